@@ -2,8 +2,8 @@
 
 use hickory_proto::op::Message;
 use muster::dns::{
-    Composer, DnsRequest, DnsSettings, Domain, InstanceOrder, LookupResult, OwnedName, QuestionContext, QuestionPlan, RecordType,
-    Transport, question,
+    Composer, DnsRequest, DnsSettings, Domain, InstanceOrder, LookupResult, OwnedName,
+    QuestionContext, QuestionPlan, RecordType, Transport, question,
 };
 use muster::logic::query::Rows;
 use muster::model::{CheckStatus, Datacenter, NodeName, ServiceSpec, Timestamp};
@@ -23,9 +23,12 @@ fn main() {
     let mut bench = Bench::new();
     bench.fill("other", OTHERS);
     println!("{:<64}{:>10}", "us each", "");
-    for (kind, size, goal) in
-        [(RecordType::A, 3, 3.0), (RecordType::Srv, 3, f64::NAN), (RecordType::A, 100, f64::NAN), (RecordType::Srv, 100, 60.0)]
-    {
+    for (kind, size, goal) in [
+        (RecordType::A, 3, 3.0),
+        (RecordType::Srv, 3, f64::NAN),
+        (RecordType::A, 100, f64::NAN),
+        (RecordType::Srv, 100, 60.0),
+    ] {
         let service = format!("sized-{size}");
         if bench.state.services().count(&service) == 0 {
             bench.fill(&service, size);
@@ -58,8 +61,16 @@ fn tell(what: &str, each: f64, goal: f64) {
 
 impl Bench {
     fn new() -> Bench {
-        let settings = DnsSettings::new(Domain::parse("consul").expect("a domain"), None, Datacenter::parse("dc1").expect("a datacenter"));
-        Bench { state: State::default(), settings, nodes: 0 }
+        let settings = DnsSettings::new(
+            Domain::parse("consul").expect("a domain"),
+            None,
+            Datacenter::parse("dc1").expect("a datacenter"),
+        );
+        Bench {
+            state: State::default(),
+            settings,
+            nodes: 0,
+        }
     }
 
     /// Registers `count` instances, each on its own node, with one service check and one node check.
@@ -74,8 +85,14 @@ impl Bench {
                 tagged_addresses: [].into(),
                 meta: [("consul-network-segment".to_owned(), String::new())].into(),
             };
-            let spec = ServiceSpec { port: 8080, ..ServiceSpec::new(format!("{service}-{n}"), service) };
-            let own = CheckSpec { service_id: spec.id.clone(), ..CheckSpec::of_node("own", "own", CheckStatus::Passing, "fine") };
+            let spec = ServiceSpec {
+                port: 8080,
+                ..ServiceSpec::new(format!("{service}-{n}"), service)
+            };
+            let own = CheckSpec {
+                service_id: spec.id.clone(),
+                ..CheckSpec::of_node("own", "own", CheckStatus::Passing, "fine")
+            };
             let command = CatalogCommand::Register {
                 node,
                 update: NodeUpdate::Apply,
@@ -83,7 +100,13 @@ impl Bench {
                 checks: vec![CheckSpec::serf_alive(), own],
             };
             let index = self.state.last_change() + 1;
-            self.state.apply(index, &Stamped { at: Timestamp::default(), command: Command::Catalog(command) });
+            self.state.apply(
+                index,
+                &Stamped {
+                    at: Timestamp::default(),
+                    command: Command::Catalog(command),
+                },
+            );
         }
     }
 
@@ -98,29 +121,77 @@ impl Bench {
         let whole = each(rounds, || {
             let request = DnsRequest::read(black_box(&asked), Transport::Udp).expect("a question");
             let plan = QuestionPlan::of(request.name, request.kind, &self.settings);
-            let QuestionPlan::Ask(ask) = &plan else { panic!("a question to the catalog") };
+            let QuestionPlan::Ask(ask) = &plan else {
+                panic!("a question to the catalog")
+            };
             let rows = ask.query.answer(&self.state).rows;
             self.compose(&request, &plan, &rows, &mut composer, &mut draws);
         });
-        tell(&format!("{what}: question, look at the catalog, answer"), whole, goal);
+        tell(
+            &format!("{what}: question, look at the catalog, answer"),
+            whole,
+            goal,
+        );
         let request = DnsRequest::read(&asked, Transport::Udp).expect("a question");
         let plan = QuestionPlan::of(request.name, request.kind, &self.settings);
-        let QuestionPlan::Ask(ask) = &plan else { panic!("a question to the catalog") };
+        let QuestionPlan::Ask(ask) = &plan else {
+            panic!("a question to the catalog")
+        };
         let rows = ask.query.answer(&self.state).rows;
-        let answer = each(rounds, || self.compose(&request, &plan, &rows, &mut composer, &mut draws));
-        tell(&format!("{what}: choose and write alone, {} bytes", composer.message().len()), answer, goal);
-        let read = each(rounds, || drop(black_box(DnsRequest::read(black_box(&asked), Transport::Udp))));
+        let answer = each(rounds, || {
+            self.compose(&request, &plan, &rows, &mut composer, &mut draws)
+        });
+        tell(
+            &format!(
+                "{what}: choose and write alone, {} bytes",
+                composer.message().len()
+            ),
+            answer,
+            goal,
+        );
+        let read = each(rounds, || {
+            drop(black_box(DnsRequest::read(
+                black_box(&asked),
+                Transport::Udp,
+            )))
+        });
         tell(&format!("{what}: read the question alone"), read, f64::NAN);
-        let read = each(rounds, || drop(black_box(Message::from_vec(black_box(&asked)))));
-        tell(&format!("{what}: hickory-proto reads the question"), read, f64::NAN);
+        let read = each(rounds, || {
+            drop(black_box(Message::from_vec(black_box(&asked))))
+        });
+        tell(
+            &format!("{what}: hickory-proto reads the question"),
+            read,
+            f64::NAN,
+        );
         let message = Message::from_vec(composer.message()).expect("a message");
         let written = each(rounds, || drop(black_box(message.to_vec())));
-        tell(&format!("{what}: hickory-proto writes the answer from records it has"), written, f64::NAN);
+        tell(
+            &format!("{what}: hickory-proto writes the answer from records it has"),
+            written,
+            f64::NAN,
+        );
     }
 
-    fn compose(&self, request: &DnsRequest<'_>, plan: &QuestionPlan, rows: &Rows, composer: &mut Composer, draws: &mut ChaCha8Rng) {
-        let found = LookupResult::Rows { rows, order: InstanceOrder::Shuffled, age: Duration::ZERO };
-        let lookup = QuestionContext { settings: &self.settings, request, plan, found };
+    fn compose(
+        &self,
+        request: &DnsRequest<'_>,
+        plan: &QuestionPlan,
+        rows: &Rows,
+        composer: &mut Composer,
+        draws: &mut ChaCha8Rng,
+    ) {
+        let found = LookupResult::Rows {
+            rows,
+            order: InstanceOrder::Shuffled,
+            age: Duration::ZERO,
+        };
+        let lookup = QuestionContext {
+            settings: &self.settings,
+            request,
+            plan,
+            found,
+        };
         composer.choose(&lookup, draws);
         black_box(composer.compose(&lookup, &[], Timestamp::default()));
     }

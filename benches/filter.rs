@@ -29,33 +29,69 @@ fn main() {
     println!("{:<64}{:>14}{:>14}", "expression", "ready, ns", "a row, ns");
     let instances: Vec<Instance> = (0..100).map(instance).collect();
     for expression in EXPRESSIONS {
-        let choice = RowFilter { filter: expression.to_owned(), ..RowFilter::default() };
-        let ready = each(ROUNDS, || drop(black_box(choice.ready(RowShape::Instances))));
+        let choice = RowFilter {
+            filter: expression.to_owned(),
+            ..RowFilter::default()
+        };
+        let ready = each(ROUNDS, || {
+            drop(black_box(choice.ready(RowShape::Instances)))
+        });
         let chooser = choice.ready(RowShape::Instances);
         let row = each(ROUNDS, || {
-            black_box(instances.iter().filter(|one| chooser.takes_instance(one)).count());
+            black_box(
+                instances
+                    .iter()
+                    .filter(|one| chooser.takes_instance(one))
+                    .count(),
+            );
         }) / 100.0;
         println!("{expression:<64}{ready:>14.0}{row:>14.1}");
     }
-    let passing = RowFilter { health: HealthFilter::Passing, tags: vec!["V1".to_owned()], ..RowFilter::default() };
+    let passing = RowFilter {
+        health: HealthFilter::Passing,
+        tags: vec!["V1".to_owned()],
+        ..RowFilter::default()
+    };
     let chooser = passing.ready(RowShape::Instances);
     let row = each(ROUNDS, || {
-        black_box(instances.iter().filter(|one| chooser.takes_instance(one)).count());
+        black_box(
+            instances
+                .iter()
+                .filter(|one| chooser.takes_instance(one))
+                .count(),
+        );
     }) / 100.0;
-    println!("{:<64}{:>14}{row:>14.1}", "passing, tag=V1, no expression", "");
+    println!(
+        "{:<64}{:>14}{row:>14.1}",
+        "passing, tag=V1, no expression", ""
+    );
     println!("\n{:<64}{:>14}{:>14}", "answer written", "us", "bytes");
     for count in [10, 100, 1_000] {
         let instances: Vec<Instance> = (0..count).map(instance).collect();
         let bytes = written(&instances).len();
-        let whole = each(ROUNDS.min(200_000 / count as u32), || drop(black_box(written(&instances)))) / 1_000.0;
-        println!("{:<64}{whole:>14.1}{bytes:>14}", format!("health/service of {count} instances"));
+        let whole = each(ROUNDS.min(200_000 / count as u32), || {
+            drop(black_box(written(&instances)))
+        }) / 1_000.0;
+        println!(
+            "{:<64}{whole:>14.1}{bytes:>14}",
+            format!("health/service of {count} instances")
+        );
     }
 }
 
 fn written(instances: &[Instance]) -> Vec<u8> {
     let datacenter = Datacenter::parse("dc1").expect("a name");
     let mut to = Document::with_capacity(instances.len() * 1_424);
-    to.list(instances, |to, one| write_instance(to, &one.node, &one.service, &one.checks, &datacenter, EmptyList::List));
+    to.list(instances, |to, one| {
+        write_instance(
+            to,
+            &one.node,
+            &one.service,
+            &one.checks,
+            &datacenter,
+            EmptyList::List,
+        )
+    });
     to.finish(Layout::Compact)
 }
 
@@ -71,12 +107,24 @@ fn each(rounds: u32, mut once: impl FnMut()) -> f64 {
 fn instance(number: usize) -> Instance {
     let name = NodeName::parse(&format!("node-{number:04}")).expect("a name");
     let address = format!("10.0.{}.{}", number / 250, number % 250 + 1);
-    let map = |pairs: &[(&str, &str)]| pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+    let map = |pairs: &[(&str, &str)]| {
+        pairs
+            .iter()
+            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+            .collect()
+    };
     let spec = NodeSpec {
-        id: Some(NodeId::from_u128(0x4000_8000_0000_0000_0000 + number as u128)),
+        id: Some(NodeId::from_u128(
+            0x4000_8000_0000_0000_0000 + number as u128,
+        )),
         name: name.clone(),
         address: address.clone(),
-        tagged_addresses: map(&[("lan", &address), ("lan_ipv4", &address), ("wan", &address), ("wan_ipv4", &address)]),
+        tagged_addresses: map(&[
+            ("lan", &address),
+            ("lan_ipv4", &address),
+            ("wan", &address),
+            ("wan_ipv4", &address),
+        ]),
         meta: map(&[("consul-network-segment", ""), ("rack", "r1")]),
     };
     let service = ServiceSpec {
@@ -96,7 +144,17 @@ fn instance(number: usize) -> Instance {
             "HTTP GET http://127.0.0.1:8080/: 200 OK Output: fine",
         )
     };
-    let checks =
-        vec![Arc::new(Check::new(&name, &CheckSpec::serf_alive(), None, 5, 5)), Arc::new(Check::new(&name, &http, Some(&service), 10, 10))];
-    Instance { node: Arc::new(Node { spec, create_index: 5, modify_index: 5 }), service: Arc::new(service), checks }
+    let checks = vec![
+        Arc::new(Check::new(&name, &CheckSpec::serf_alive(), None, 5, 5)),
+        Arc::new(Check::new(&name, &http, Some(&service), 10, 10)),
+    ];
+    Instance {
+        node: Arc::new(Node {
+            spec,
+            create_index: 5,
+            modify_index: 5,
+        }),
+        service: Arc::new(service),
+        checks,
+    }
 }

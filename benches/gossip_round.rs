@@ -4,7 +4,9 @@
 use bytes::Bytes;
 use muster::config::GossipTuning;
 use muster::gossip::packet::{self, Alive, Packet, ProbeMessage, Rumor};
-use muster::gossip::{Clocks, Gossip, GossipInput, GossipOutput, GossipSetup, Profile, RejoinKind, Tags, Versions};
+use muster::gossip::{
+    Clocks, Gossip, GossipInput, GossipOutput, GossipSetup, Profile, RejoinKind, Tags, Versions,
+};
 use muster::model::{Datacenter, Instant, Machine, NodeName};
 use muster::runtime::{Runtime, tokio::Tokio};
 use std::net::SocketAddr;
@@ -15,7 +17,10 @@ use std::time::Duration;
 type Measure = fn(usize) -> f64;
 
 fn main() {
-    println!("{:<34}{:>12}{:>12}", "ns each", "30 members", "1000 members");
+    println!(
+        "{:<34}{:>12}{:>12}",
+        "ns each", "30 members", "1000 members"
+    );
     let rows: [(&str, Measure); 4] = [
         ("probe round (ping out, ack in)", probe_round),
         ("ping received and answered", ping_received),
@@ -37,12 +42,29 @@ fn addr(n: usize) -> SocketAddr {
 
 fn tags(n: usize) -> Tags {
     let id = format!("{n:08x}-0000-4000-8000-000000000000");
-    let pairs = [("role", "node"), ("dc", "dc1"), ("id", &id), ("build", "0.1.0"), ("vsn", "2")];
-    Tags::parse(pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into()).expect("short")
+    let pairs = [
+        ("role", "node"),
+        ("dc", "dc1"),
+        ("id", &id),
+        ("build", "0.1.0"),
+        ("vsn", "2"),
+    ];
+    Tags::parse(
+        pairs
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .into(),
+    )
+    .expect("short")
 }
 
 fn profile(n: usize) -> Arc<Profile> {
-    Profile { name: name(n), addr: addr(n), tags: tags(n), versions: Versions::OURS }.into()
+    Profile {
+        name: name(n),
+        addr: addr(n),
+        tags: tags(n),
+        versions: Versions::OURS,
+    }
+    .into()
 }
 
 fn start() -> Instant {
@@ -78,7 +100,10 @@ fn time(steps: u64, mut step: impl FnMut(u64)) -> f64 {
 }
 
 fn datagram(from: usize, packet: &Packet) -> GossipInput {
-    GossipInput::Datagram { from: addr(from), bytes: Bytes::from(packet::encode(packet)) }
+    GossipInput::Datagram {
+        from: addr(from),
+        bytes: Bytes::from(packet::encode(packet)),
+    }
 }
 
 fn drained(machine: &mut Gossip) -> usize {
@@ -91,14 +116,27 @@ fn probe_round(members: usize) -> f64 {
         loop {
             let due = machine.poll_timeout().expect("timers");
             machine.handle_timeout(due.at);
-            let pinged = std::iter::from_fn(|| machine.poll_output()).find_map(|output| match output {
-                GossipOutput::Send { to, bytes } => packet::decode(&bytes).ok().and_then(|packet| packet.head).map(|head| (to, head)),
-                _ => None,
-            });
+            let pinged =
+                std::iter::from_fn(|| machine.poll_output()).find_map(|output| match output {
+                    GossipOutput::Send { to, bytes } => packet::decode(&bytes)
+                        .ok()
+                        .and_then(|packet| packet.head)
+                        .map(|head| (to, head)),
+                    _ => None,
+                });
             drained(&mut machine);
             if let Some((to, ProbeMessage::Ping { seq, .. })) = pinged {
-                let ack = packet::encode(&Packet { head: Some(ProbeMessage::Ack { seq }), rumors: vec![] });
-                machine.handle(due.at + Duration::from_millis(1), GossipInput::Datagram { from: to, bytes: ack.into() });
+                let ack = packet::encode(&Packet {
+                    head: Some(ProbeMessage::Ack { seq }),
+                    rumors: vec![],
+                });
+                machine.handle(
+                    due.at + Duration::from_millis(1),
+                    GossipInput::Datagram {
+                        from: to,
+                        bytes: ack.into(),
+                    },
+                );
                 drained(&mut machine);
                 return;
             }
@@ -108,7 +146,17 @@ fn probe_round(members: usize) -> f64 {
 
 fn ping_received(members: usize) -> f64 {
     let mut machine = member_of(members);
-    let ping = datagram(1, &Packet { head: Some(ProbeMessage::Ping { seq: 7, to: name(0), from: name(1) }), rumors: vec![] });
+    let ping = datagram(
+        1,
+        &Packet {
+            head: Some(ProbeMessage::Ping {
+                seq: 7,
+                to: name(0),
+                from: name(1),
+            }),
+            rumors: vec![],
+        },
+    );
     time(100_000, |_| {
         machine.handle(start(), ping.clone());
         assert_eq!(drained(&mut machine), 1);
@@ -117,13 +165,22 @@ fn ping_received(members: usize) -> f64 {
 
 fn news(incarnation: u64, members: usize) -> Packet {
     let about = |n: u64| 1 + (incarnation * 4 + n) as usize % (members - 1);
-    let rumors = (0..4).map(|n| Rumor::Alive(Alive { profile: profile(about(n)), incarnation })).collect();
+    let rumors = (0..4)
+        .map(|n| {
+            Rumor::Alive(Alive {
+                profile: profile(about(n)),
+                incarnation,
+            })
+        })
+        .collect();
     Packet { head: None, rumors }
 }
 
 fn news_received(members: usize) -> f64 {
     let mut machine = member_of(members);
-    let packets: Vec<GossipInput> = (1..=11_000).map(|n| datagram(1, &news(n, members))).collect();
+    let packets: Vec<GossipInput> = (1..=11_000)
+        .map(|n| datagram(1, &news(n, members)))
+        .collect();
     time(10_000, |n| {
         machine.handle(start(), packets[n as usize].clone());
         drained(&mut machine);

@@ -22,10 +22,15 @@ fn main() {
     if std::env::args().any(|arg| arg == "--serve") {
         return serve();
     }
-    let mut server =
-        Command::new(std::env::current_exe().expect("a program")).arg("--serve").stdout(Stdio::piped()).spawn().expect("starts");
+    let mut server = Command::new(std::env::current_exe().expect("a program"))
+        .arg("--serve")
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("starts");
     let mut line = String::new();
-    BufReader::new(server.stdout.take().expect("piped")).read_line(&mut line).expect("an address");
+    BufReader::new(server.stdout.take().expect("piped"))
+        .read_line(&mut line)
+        .expect("an address");
     let addr: SocketAddr = line.trim().parse().expect("an address");
     let begun = cpu();
     Tokio::block_on(measure(addr));
@@ -65,7 +70,9 @@ async fn measure(addr: SocketAddr) {
                 for _ in 0..CHECKS / AT_ONCE {
                     // One task per check, as in the agent.
                     let (probe, setting) = (probe.clone(), setting.clone());
-                    let checking = Tokio::spawn(async move { run::<Tokio>(&probe, Duration::from_secs(10), 4096, &setting).await });
+                    let checking = Tokio::spawn(async move {
+                        run::<Tokio>(&probe, Duration::from_secs(10), 4096, &setting).await
+                    });
                     let verdict = checking.await.expect("not aborted");
                     assert_eq!(verdict.status, CheckStatus::Passing, "{}", verdict.output);
                 }

@@ -1,6 +1,9 @@
 //! Read and write throughput of one server over HTTP and HTTPS: the server on one core, 64 keep-alive connections on
 //! another. `cargo bench --bench https`.
-#![allow(clippy::disallowed_methods, reason = "the client of a real process lives on the real clock")]
+#![allow(
+    clippy::disallowed_methods,
+    reason = "the client of a real process lives on the real clock"
+)]
 
 use rustix::thread::{CpuSet, sched_setaffinity};
 use rustls::RootCertStore;
@@ -29,7 +32,10 @@ fn main() {
     let mut client = CpuSet::new();
     client.set(1);
     sched_setaffinity(None, &client).expect("two cores");
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .expect("a runtime");
     runtime.block_on(measure(&dir));
     drop(agent);
     std::fs::remove_dir_all(&dir).expect("removed");
@@ -58,8 +64,22 @@ impl Agent {
             file("dc1-server-consul-0-key.pem")
         );
         let agent = Command::new("taskset")
-            .args(["-c", "0", muster, "agent", "-server", "-bootstrap-expect=1", "-log-level=error", "-dns-port=-1"])
-            .args([format!("-bind={HOST}"), format!("-client={HOST}"), format!("-data-dir={}", file("data")), format!("-hcl={settings}")])
+            .args([
+                "-c",
+                "0",
+                muster,
+                "agent",
+                "-server",
+                "-bootstrap-expect=1",
+                "-log-level=error",
+                "-dns-port=-1",
+            ])
+            .args([
+                format!("-bind={HOST}"),
+                format!("-client={HOST}"),
+                format!("-data-dir={}", file("data")),
+                format!("-hcl={settings}"),
+            ])
             .spawn();
         Agent(agent.expect("taskset runs"))
     }
@@ -85,21 +105,33 @@ async fn measure(dir: &Path) {
             encrypted.push(rate(request, Some(&tls)).await);
         }
         let [plain, encrypted] = [median(plain), median(encrypted)];
-        println!("{name} per second: HTTP {plain:.0}, HTTPS {encrypted:.0}, {:.0} %", encrypted / plain * 100.0);
+        println!(
+            "{name} per second: HTTP {plain:.0}, HTTPS {encrypted:.0}, {:.0} %",
+            encrypted / plain * 100.0
+        );
     }
 }
 
 /// Whether the server accepts writes yet.
 async fn written(write: &str) -> bool {
-    let Ok(mut stream) = TcpStream::connect((HOST, 8500)).await else { return false };
-    exchange(&mut stream, write, &mut vec![0; 4096]).await.starts_with(b"HTTP/1.1 200")
+    let Ok(mut stream) = TcpStream::connect((HOST, 8500)).await else {
+        return false;
+    };
+    exchange(&mut stream, write, &mut vec![0; 4096])
+        .await
+        .starts_with(b"HTTP/1.1 200")
 }
 
 fn connector(dir: &Path) -> TlsConnector {
     let mut cas = RootCertStore::empty();
-    let authority = CertificateDer::from_pem_file(dir.join("consul-agent-ca.pem")).expect("a certificate");
+    let authority =
+        CertificateDer::from_pem_file(dir.join("consul-agent-ca.pem")).expect("a certificate");
     cas.add(authority).expect("an authority");
-    TlsConnector::from(Arc::new(rustls::ClientConfig::builder().with_root_certificates(cas).with_no_client_auth()))
+    TlsConnector::from(Arc::new(
+        rustls::ClientConfig::builder()
+            .with_root_certificates(cas)
+            .with_no_client_auth(),
+    ))
 }
 
 /// Requests per second over all connections, counted once all are open.
@@ -111,7 +143,14 @@ async fn rate(request: &str, tls: Option<&TlsConnector>) -> f64 {
         stream.set_nodelay(true).expect("set");
         streams.push(match tls {
             None => Box::new(stream),
-            Some(tls) => Box::new(tls.connect(ServerName::try_from("server.dc1.consul").expect("a name"), stream).await.expect("agrees")),
+            Some(tls) => Box::new(
+                tls.connect(
+                    ServerName::try_from("server.dc1.consul").expect("a name"),
+                    stream,
+                )
+                .await
+                .expect("agrees"),
+            ),
         });
     }
     let begun = Instant::now();
@@ -119,12 +158,19 @@ async fn rate(request: &str, tls: Option<&TlsConnector>) -> f64 {
         let (mut answer, mut asked) = (vec![0; 4096], 0);
         while begun.elapsed() < ROUND {
             let answer = exchange(&mut stream, request, &mut answer).await;
-            assert!(answer.starts_with(b"HTTP/1.1 200"), "{}", String::from_utf8_lossy(answer));
+            assert!(
+                answer.starts_with(b"HTTP/1.1 200"),
+                "{}",
+                String::from_utf8_lossy(answer)
+            );
             asked += 1;
         }
         asked
     });
-    let asked: u32 = futures_util::future::join_all(asking).await.into_iter().sum();
+    let asked: u32 = futures_util::future::join_all(asking)
+        .await
+        .into_iter()
+        .sum();
     f64::from(asked) / begun.elapsed().as_secs_f64()
 }
 
@@ -133,7 +179,11 @@ trait Stream: AsyncRead + AsyncWrite + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Unpin> Stream for S {}
 
 /// Sends a request and reads the response. The agent writes it at once, so a small response arrives whole.
-async fn exchange<'a>(stream: &mut (impl Stream + ?Sized), request: &str, answer: &'a mut [u8]) -> &'a [u8] {
+async fn exchange<'a>(
+    stream: &mut (impl Stream + ?Sized),
+    request: &str,
+    answer: &'a mut [u8],
+) -> &'a [u8] {
     stream.write_all(request.as_bytes()).await.expect("written");
     stream.flush().await.expect("written");
     let read = stream.read(answer).await.expect("read");

@@ -3,7 +3,10 @@
 //!
 //! A bare server parses nothing and keeps no state. It only makes the system calls that a durable write needs. All
 //! contenders take turns every few dozen milliseconds, because the speed of a virtual machine changes within seconds.
-#![allow(clippy::disallowed_methods, reason = "real processes live on the real clock")]
+#![allow(
+    clippy::disallowed_methods,
+    reason = "real processes live on the real clock"
+)]
 
 #[path = "growth/agent.rs"]
 #[expect(dead_code, reason = "shared with the growth tables")]
@@ -31,9 +34,17 @@ fn main() {
     let (one, three, mut log) = (cluster(1), cluster(3), BareLog::new());
     let mut contenders = [
         Contender::new("`fdatasync` alone", Box::new(move || log.append()), &[]),
-        Contender::new("one bare server", writer(Connection::to(bare_cluster(0))), &[]),
+        Contender::new(
+            "one bare server",
+            writer(Connection::to(bare_cluster(0))),
+            &[],
+        ),
         Contender::new("one server", writer(one[0].connect()), &one),
-        Contender::new("three bare servers", writer(Connection::to(bare_cluster(2))), &[]),
+        Contender::new(
+            "three bare servers",
+            writer(Connection::to(bare_cluster(2))),
+            &[],
+        ),
         Contender::new("three servers", writer(three[0].connect()), &three),
     ];
     for _ in 0..TURNS {
@@ -42,14 +53,26 @@ fn main() {
     println!("| what | per second: median (p10 to p90) | CPU time each |\n|---|---|---|");
     for contender in contenders {
         let ([slow, median, fast], [_, micros, _]) = (contender.spread(0), contender.spread(1));
-        let time = if contender.servers.is_empty() { String::new() } else { format!("{micros:.0} µs") };
-        println!("| {} | {median:.0} ({slow:.0} to {fast:.0}) | {time} |", contender.name);
+        let time = if contender.servers.is_empty() {
+            String::new()
+        } else {
+            format!("{micros:.0} µs")
+        };
+        println!(
+            "| {} | {median:.0} ({slow:.0} to {fast:.0}) | {time} |",
+            contender.name
+        );
     }
 }
 
 impl<'a> Contender<'a> {
     fn new(name: &'static str, write: Box<dyn FnMut()>, servers: &'a [Agent]) -> Contender<'a> {
-        Contender { name, write, servers, turns: Vec::new() }
+        Contender {
+            name,
+            write,
+            servers,
+            turns: Vec::new(),
+        }
     }
 
     fn take_turn(&mut self) {
@@ -59,7 +82,8 @@ impl<'a> Contender<'a> {
         let (before, start) = (used(), Instant::now());
         (0..WRITES_A_TURN).for_each(|_| (self.write)());
         let rate = WRITES_A_TURN as f64 / start.elapsed().as_secs_f64();
-        self.turns.push([rate, (used() - before) / WRITES_A_TURN as f64]);
+        self.turns
+            .push([rate, (used() - before) / WRITES_A_TURN as f64]);
     }
 
     /// The 10th, 50th and 90th percentile of a column of `turns`.

@@ -17,18 +17,34 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const VALUE: usize = 64;
 
 fn main() {
-    let keys: u64 = std::env::args().filter_map(|arg| arg.parse().ok()).next().unwrap_or(1_000_000);
+    let keys: u64 = std::env::args()
+        .filter_map(|arg| arg.parse().ok())
+        .next()
+        .unwrap_or(1_000_000);
     let mut state = State::default();
     let filled = seconds(|| (1..=keys).for_each(|index| put(&mut state, index, index)));
-    println!("{:<40}{:>10.3} us", "a put, applied alone", filled / keys as f64 * 1e6);
+    println!(
+        "{:<40}{:>10.3} us",
+        "a put, applied alone",
+        filled / keys as f64 * 1e6
+    );
     let path = std::env::temp_dir().join(format!("muster-bench-snapshot-{}", std::process::id()));
     let mut length = 0;
     let saved = seconds(|| {
         let file = File::create(&path).expect("a temporary file");
-        length = write(file, &state, Meta::new(keys, 1, 0)).expect("room on the disk").1;
+        length = write(file, &state, Meta::new(keys, 1, 0))
+            .expect("room on the disk")
+            .1;
     });
-    println!("{:<40}{saved:>10.3} s, {} MB", format!("an archive of {keys} keys, written"), length >> 20);
-    let open = || ArchiveReader::open(BufReader::new(File::open(&path).expect("just written"))).expect("an archive");
+    println!(
+        "{:<40}{saved:>10.3} s, {} MB",
+        format!("an archive of {keys} keys, written"),
+        length >> 20
+    );
+    let open = || {
+        ArchiveReader::open(BufReader::new(File::open(&path).expect("just written")))
+            .expect("an archive")
+    };
     let read = seconds(|| {
         let mut reader = open();
         while reader.piece(1 << 20).expect("whole").is_some() {}
@@ -38,22 +54,49 @@ fn main() {
     let (mut own, mut imported) = (State::default(), State::default());
     let loaded = read + seconds(|| own = open().load().expect("whole"));
     println!("{:<40}{loaded:>10.3} s", "the same, checked and loaded");
-    let meta = Meta { format: String::new(), ..Meta::new(keys, 1, 0) };
-    write_encoded(File::create(&path).expect("a temporary file"), export(state.rows(), "dc1"), meta).expect("room on the disk");
+    let meta = Meta {
+        format: String::new(),
+        ..Meta::new(keys, 1, 0)
+    };
+    write_encoded(
+        File::create(&path).expect("a temporary file"),
+        export(state.rows(), "dc1"),
+        meta,
+    )
+    .expect("room on the disk");
     let converted = seconds(|| {
-        let sections = import_archive(open()).expect("whole").rows.encode().expect("consistent rows");
+        let sections = import_archive(open())
+            .expect("whole")
+            .rows
+            .encode()
+            .expect("consistent rows");
         imported = State::decode(&sections.concat()).expect("a state");
     });
     assert!(imported.rows().entries == own.rows().entries);
-    println!("{:<40}{converted:>10.3} s, {:.2} times as long", "the same from Consul's format", converted / loaded);
+    println!(
+        "{:<40}{converted:>10.3} s, {:.2} times as long",
+        "the same from Consul's format",
+        converted / loaded
+    );
     std::fs::remove_file(&path).expect("it is ours");
 }
 
 fn put(state: &mut State, index: u64, key: u64) {
     let key = Key::new(format!("services/web/{key:08}").as_bytes());
     let value = key.iter().cycle().take(VALUE).copied().collect::<Vec<u8>>();
-    let command = Command::Kv(KvCommand::Put { key, value: value.into(), flags: 0, condition: Condition::Always });
-    state.apply(index, &Stamped { at: Timestamp::from_unix_nanos(index), command });
+    let command = Command::Kv(KvCommand::Put {
+        key,
+        value: value.into(),
+        flags: 0,
+        condition: Condition::Always,
+    });
+    state.apply(
+        index,
+        &Stamped {
+            at: Timestamp::from_unix_nanos(index),
+            command,
+        },
+    );
 }
 
 /// Seconds that `work` takes.

@@ -40,7 +40,10 @@ pub const CONSUL_VERSION: &str = "1.10.11";
 macro_rules! renamed_constant {
     ($old:ident: $type:ty = $new:ident) => {
         #[doc = concat!("Renamed to [`", stringify!($new), "`].")]
-        #[deprecated(since = "0.3.0", note = "renamed: its documentation links to the new name")]
+        #[deprecated(
+            since = "0.3.0",
+            note = "renamed: its documentation links to the new name"
+        )]
         pub const $old: $type = $new;
     };
 }

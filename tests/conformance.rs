@@ -3,7 +3,10 @@
 //!
 //! `cargo test --test conformance -- kv/` runs the cases whose name contains `kv/`. Cases for unimplemented features
 //! are listed in `tests/conformance/expected-fail.txt`; one that passes fails the run, so that the list only shrinks.
-#![allow(clippy::disallowed_methods, reason = "a test of real sockets and processes lives on the real clock and on threads")]
+#![allow(
+    clippy::disallowed_methods,
+    reason = "a test of real sockets and processes lives on the real clock and on threads"
+)]
 
 #[path = "conformance/mod.rs"]
 mod conformance;

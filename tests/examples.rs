@@ -20,16 +20,30 @@ const LONG: Duration = Duration::from_secs(40);
 
 /// The first block of this language in a page below `docs/`.
 fn block(page: &str, language: &str) -> String {
-    let text = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs").join(page)).expect("the page is there");
-    let (_, rest) = text.split_once(&format!("```{language}\n")).unwrap_or_else(|| panic!("{page} shows no {language}"));
+    let text = fs::read_to_string(
+        Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("docs")
+            .join(page),
+    )
+    .expect("the page is there");
+    let (_, rest) = text
+        .split_once(&format!("```{language}\n"))
+        .unwrap_or_else(|| panic!("{page} shows no {language}"));
     rest.split_once("```").expect("the block ends").0.to_owned()
 }
 
 /// A command's output, or the details of its failure.
 fn printed(command: &mut Command) -> Result<String, String> {
     let output = command.output().map_err(|e| format!("{command:?}: {e}"))?;
-    let (out, errors) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    if output.status.success() { Ok(out.into_owned()) } else { Err(format!("{command:?}: {}\n{out}{errors}", output.status)) }
+    let (out, errors) = (
+        String::from_utf8_lossy(&output.stdout),
+        String::from_utf8_lossy(&output.stderr),
+    );
+    if output.status.success() {
+        Ok(out.into_owned())
+    } else {
+        Err(format!("{command:?}: {}\n{out}{errors}", output.status))
+    }
 }
 
 fn probe(program: &str, args: &[&str]) -> Option<String> {
@@ -50,7 +64,11 @@ impl Site {
         let number = std::process::id() * 8 + NEXT.fetch_add(1, Ordering::Relaxed);
         let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("examples-{number}"));
         fs::create_dir_all(&folder).expect("a folder");
-        Site { network: format!("127.{}.{}", number / 250 % 30 + 220, number % 250 + 1), folder, agent: None }
+        Site {
+            network: format!("127.{}.{}", number / 250 % 30 + 220, number % 250 + 1),
+            folder,
+            agent: None,
+        }
     }
 
     /// An agent with two instances of `web`, and a file with the lookup in this language, which queries that agent.
@@ -58,12 +76,28 @@ impl Site {
         let mut site = Site::new();
         let address = format!("{}.1", site.network);
         let program = block("dns.md", language);
-        assert!(program.contains("127.0.0.1"), "the lookup names no agent:\n{program}");
-        fs::write(site.folder.join(file), program.replace("127.0.0.1", &address)).expect("written");
+        assert!(
+            program.contains("127.0.0.1"),
+            "the lookup names no agent:\n{program}"
+        );
+        fs::write(
+            site.folder.join(file),
+            program.replace("127.0.0.1", &address),
+        )
+        .expect("written");
         let services = r#"services = [{ id = "a", name = "web", port = 8080 }, { id = "b", name = "web", port = 8081 }]"#;
-        let flags = ["agent", "-dev", "-node=n1", "-bind", &address, "-client", &address, "-hcl", services];
+        let flags = [
+            "agent", "-dev", "-node=n1", "-bind", &address, "-client", &address, "-hcl", services,
+        ];
         let log = File::create(site.folder.join("agent.log")).expect("a log");
-        site.agent = Some(site.command(MUSTER).args(flags).stdout(Stdio::null()).stderr(log).spawn().expect("the binary runs"));
+        site.agent = Some(
+            site.command(MUSTER)
+                .args(flags)
+                .stdout(Stdio::null())
+                .stderr(log)
+                .spawn()
+                .expect("the binary runs"),
+        );
         site
     }
 
@@ -92,7 +126,8 @@ fn assert_finds_both(lookup: &mut Command) {
     let end = Instant::now() + LONG;
     loop {
         // Node leaves out the dot at the end of a name.
-        let answer = printed(lookup).map_or_else(|failure| failure, |answer| answer.replace(". ", " "));
+        let answer =
+            printed(lookup).map_or_else(|failure| failure, |answer| answer.replace(". ", " "));
         let mut lines: Vec<&str> = answer.lines().collect();
         lines.sort_unstable();
         if lines == ["n1.node.dc1.consul 8080", "n1.node.dc1.consul 8081"] {
@@ -126,14 +161,20 @@ fn python_finds_a_service() {
 
 #[test]
 fn node_finds_a_service() {
-    if has("Node 16 or newer", "node -e \"require('node:dns/promises')\"") {
+    if has(
+        "Node 16 or newer",
+        "node -e \"require('node:dns/promises')\"",
+    ) {
         assert_interpreted("javascript", "node", "srv.mjs");
     }
 }
 
 #[test]
 fn java_finds_a_service() {
-    if has("Java with its compiler", "java --list-modules | grep -q jdk.compiler") {
+    if has(
+        "Java with its compiler",
+        "java --list-modules | grep -q jdk.compiler",
+    ) {
         assert_interpreted("java", "java", "Srv.java");
     }
 }
@@ -145,7 +186,12 @@ fn go_finds_a_service() {
     }
     let site = Site::with_lookup("go", "srv.go");
     let cache = Path::new(env!("CARGO_TARGET_TMPDIR")).join("go-cache");
-    printed(site.command("go").args(["build", "srv.go"]).env("GOCACHE", cache)).expect("it compiles");
+    printed(
+        site.command("go")
+            .args(["build", "srv.go"])
+            .env("GOCACHE", cache),
+    )
+    .expect("it compiles");
     assert_finds_both(&mut site.command(site.folder.join("srv")));
 }
 
@@ -153,18 +199,38 @@ fn go_finds_a_service() {
 /// there too, so one that fits is enough.
 #[test]
 fn rust_finds_a_service() {
-    let built = std::env::current_exe().expect("the test's path").with_file_name("");
-    let names = fs::read_dir(&built).expect("a folder").filter_map(|entry| entry.ok()?.file_name().into_string().ok());
-    let libraries: Vec<String> = names.filter(|name| name.starts_with("libhickory_proto-") && name.ends_with(".rlib")).collect();
-    assert!(!libraries.is_empty(), "no hickory-proto in {}", built.display());
+    let built = std::env::current_exe()
+        .expect("the test's path")
+        .with_file_name("");
+    let names = fs::read_dir(&built)
+        .expect("a folder")
+        .filter_map(|entry| entry.ok()?.file_name().into_string().ok());
+    let libraries: Vec<String> = names
+        .filter(|name| name.starts_with("libhickory_proto-") && name.ends_with(".rlib"))
+        .collect();
+    assert!(
+        !libraries.is_empty(),
+        "no hickory-proto in {}",
+        built.display()
+    );
     let site = Site::with_lookup("rust", "srv.rs");
     let compile = |library: &String| {
         let mut rustc = Command::new("rustc");
-        rustc.arg("--edition=2024").arg(site.folder.join("srv.rs")).arg("--out-dir").arg(&site.folder);
+        rustc
+            .arg("--edition=2024")
+            .arg(site.folder.join("srv.rs"))
+            .arg("--out-dir")
+            .arg(&site.folder);
         rustc.arg(format!("-Ldependency={}", built.display()));
-        printed(rustc.arg(format!("--extern=hickory_proto={}", built.join(library).display())))
+        printed(rustc.arg(format!(
+            "--extern=hickory_proto={}",
+            built.join(library).display()
+        )))
     };
-    let failures: Vec<String> = libraries.iter().map_while(|library| compile(library).err()).collect();
+    let failures: Vec<String> = libraries
+        .iter()
+        .map_while(|library| compile(library).err())
+        .collect();
     assert!(failures.len() < libraries.len(), "{}", failures.concat());
     assert_finds_both(&mut site.command(site.folder.join("srv")));
 }
@@ -181,15 +247,32 @@ fn the_script_of_three_reads_prints_what_its_page_shows_and_leaves_nothing() {
         return skip("bash with curl 7.84 or newer is not installed");
     }
     let site = Site::new();
-    let path = format!("{}:{}", Path::new(MUSTER).with_file_name("").display(), std::env::var("PATH").expect("a PATH"));
+    let path = format!(
+        "{}:{}",
+        Path::new(MUSTER).with_file_name("").display(),
+        std::env::var("PATH").expect("a PATH")
+    );
     let scratch = site.folder.join("scratch");
     fs::create_dir_all(&scratch).expect("a folder");
     fs::write(site.folder.join("reads"), block("guarantees.md", "bash")).expect("written");
-    let answer = printed(site.command("bash").arg("reads").env("PATH", path).env("NET", &site.network).env("TMPDIR", &scratch));
+    let answer = printed(
+        site.command("bash")
+            .arg("reads")
+            .env("PATH", path)
+            .env("NET", &site.network)
+            .env("TMPDIR", &scratch),
+    );
     let answer = answer.unwrap_or_else(|failure| panic!("{failure}"));
-    assert_eq!(fs::read_dir(&scratch).expect("a folder").count(), 0, "files are left");
+    assert_eq!(
+        fs::read_dir(&scratch).expect("a folder").count(),
+        0,
+        "files are left"
+    );
     for host in 1..=3 {
-        assert!(TcpStream::connect(format!("{}.{host}:8300", site.network)).is_err(), "n{host} still runs");
+        assert!(
+            TcpStream::connect(format!("{}.{host}:8300", site.network)).is_err(),
+            "n{host} still runs"
+        );
     }
     assert_eq!(answer, block("guarantees.md", "text"));
 }

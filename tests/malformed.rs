@@ -22,27 +22,132 @@ struct Target {
 }
 
 const TARGETS: &[Target] = &[
-    Target { name: "acl_rules", run: targets::acl_rules::run, seeds: targets::acl_rules::seeds, rounds: 4000 },
-    Target { name: "auto_join", run: targets::auto_join::run, seeds: targets::auto_join::seeds, rounds: 2000 },
-    Target { name: "catalog_body", run: targets::catalog_body::run, seeds: targets::catalog_body::seeds, rounds: 6000 },
-    Target { name: "consul_files", run: targets::consul_files::run, seeds: targets::consul_files::seeds, rounds: 1000 },
-    Target { name: "enrollment", run: targets::enrollment::run, seeds: targets::enrollment::seeds, rounds: 4000 },
-    Target { name: "filter_expression", run: targets::filter_expression::run, seeds: targets::filter_expression::seeds, rounds: 3000 },
-    Target { name: "definition", run: targets::definition::run, seeds: targets::definition::seeds, rounds: 6000 },
-    Target { name: "dns_message", run: targets::dns_message::run, seeds: targets::dns_message::seeds, rounds: 3000 },
-    Target { name: "dns_records", run: targets::dns_records::run, seeds: targets::dns_records::seeds, rounds: 3000 },
-    Target { name: "gossip_packet", run: targets::gossip_packet::run, seeds: targets::gossip_packet::seeds, rounds: 3000 },
-    Target { name: "http_answer", run: targets::http_answer::run, seeds: targets::http_answer::seeds, rounds: 4000 },
-    Target { name: "keyring_file", run: targets::keyring_file::run, seeds: targets::keyring_file::seeds, rounds: 4000 },
-    Target { name: "kv_request_line", run: targets::kv_request_line::run, seeds: targets::kv_request_line::seeds, rounds: 8000 },
-    Target { name: "login", run: targets::login::run, seeds: targets::login::seeds, rounds: 2000 },
-    Target { name: "query_template", run: targets::query_template::run, seeds: targets::query_template::seeds, rounds: 3000 },
-    Target { name: "rpc_frame", run: targets::rpc_frame::run, seeds: targets::rpc_frame::seeds, rounds: 4000 },
-    Target { name: "sealed_datagram", run: targets::sealed_datagram::run, seeds: targets::sealed_datagram::seeds, rounds: 3000 },
-    Target { name: "snapshot_archive", run: targets::snapshot_archive::run, seeds: targets::snapshot_archive::seeds, rounds: 1500 },
-    Target { name: "state_command", run: targets::state_command::run, seeds: targets::state_command::seeds, rounds: 3000 },
-    Target { name: "state_snapshot", run: targets::state_snapshot::run, seeds: targets::state_snapshot::seeds, rounds: 3000 },
-    Target { name: "wal_recovery", run: targets::wal_recovery::run, seeds: targets::wal_recovery::seeds, rounds: 600 },
+    Target {
+        name: "acl_rules",
+        run: targets::acl_rules::run,
+        seeds: targets::acl_rules::seeds,
+        rounds: 4000,
+    },
+    Target {
+        name: "auto_join",
+        run: targets::auto_join::run,
+        seeds: targets::auto_join::seeds,
+        rounds: 2000,
+    },
+    Target {
+        name: "catalog_body",
+        run: targets::catalog_body::run,
+        seeds: targets::catalog_body::seeds,
+        rounds: 6000,
+    },
+    Target {
+        name: "consul_files",
+        run: targets::consul_files::run,
+        seeds: targets::consul_files::seeds,
+        rounds: 1000,
+    },
+    Target {
+        name: "enrollment",
+        run: targets::enrollment::run,
+        seeds: targets::enrollment::seeds,
+        rounds: 4000,
+    },
+    Target {
+        name: "filter_expression",
+        run: targets::filter_expression::run,
+        seeds: targets::filter_expression::seeds,
+        rounds: 3000,
+    },
+    Target {
+        name: "definition",
+        run: targets::definition::run,
+        seeds: targets::definition::seeds,
+        rounds: 6000,
+    },
+    Target {
+        name: "dns_message",
+        run: targets::dns_message::run,
+        seeds: targets::dns_message::seeds,
+        rounds: 3000,
+    },
+    Target {
+        name: "dns_records",
+        run: targets::dns_records::run,
+        seeds: targets::dns_records::seeds,
+        rounds: 3000,
+    },
+    Target {
+        name: "gossip_packet",
+        run: targets::gossip_packet::run,
+        seeds: targets::gossip_packet::seeds,
+        rounds: 3000,
+    },
+    Target {
+        name: "http_answer",
+        run: targets::http_answer::run,
+        seeds: targets::http_answer::seeds,
+        rounds: 4000,
+    },
+    Target {
+        name: "keyring_file",
+        run: targets::keyring_file::run,
+        seeds: targets::keyring_file::seeds,
+        rounds: 4000,
+    },
+    Target {
+        name: "kv_request_line",
+        run: targets::kv_request_line::run,
+        seeds: targets::kv_request_line::seeds,
+        rounds: 8000,
+    },
+    Target {
+        name: "login",
+        run: targets::login::run,
+        seeds: targets::login::seeds,
+        rounds: 2000,
+    },
+    Target {
+        name: "query_template",
+        run: targets::query_template::run,
+        seeds: targets::query_template::seeds,
+        rounds: 3000,
+    },
+    Target {
+        name: "rpc_frame",
+        run: targets::rpc_frame::run,
+        seeds: targets::rpc_frame::seeds,
+        rounds: 4000,
+    },
+    Target {
+        name: "sealed_datagram",
+        run: targets::sealed_datagram::run,
+        seeds: targets::sealed_datagram::seeds,
+        rounds: 3000,
+    },
+    Target {
+        name: "snapshot_archive",
+        run: targets::snapshot_archive::run,
+        seeds: targets::snapshot_archive::seeds,
+        rounds: 1500,
+    },
+    Target {
+        name: "state_command",
+        run: targets::state_command::run,
+        seeds: targets::state_command::seeds,
+        rounds: 3000,
+    },
+    Target {
+        name: "state_snapshot",
+        run: targets::state_snapshot::run,
+        seeds: targets::state_snapshot::seeds,
+        rounds: 3000,
+    },
+    Target {
+        name: "wal_recovery",
+        run: targets::wal_recovery::run,
+        seeds: targets::wal_recovery::seeds,
+        rounds: 600,
+    },
 ];
 
 /// Longest input generated.
@@ -50,30 +155,53 @@ const MAX_INPUT_BYTES: usize = 8192;
 
 impl Target {
     fn folder(&self) -> PathBuf {
-        PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus").join(self.name)
+        PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+            .join("fuzz/corpus")
+            .join(self.name)
     }
 
     /// The committed inputs, by name.
     fn corpus(&self) -> Vec<(String, Vec<u8>)> {
-        let entries = fs::read_dir(self.folder()).unwrap_or_else(|e| panic!("{}: {e}", self.folder().display()));
-        let mut files: Vec<PathBuf> = entries.map(|e| e.expect("a readable folder").path()).filter(|p| p.is_file()).collect();
+        let entries = fs::read_dir(self.folder())
+            .unwrap_or_else(|e| panic!("{}: {e}", self.folder().display()));
+        let mut files: Vec<PathBuf> = entries
+            .map(|e| e.expect("a readable folder").path())
+            .filter(|p| p.is_file())
+            .collect();
         files.sort();
-        files.iter().map(|file| (file.display().to_string(), fs::read(file).expect("a readable file"))).collect()
+        files
+            .iter()
+            .map(|file| {
+                (
+                    file.display().to_string(),
+                    fs::read(file).expect("a readable file"),
+                )
+            })
+            .collect()
     }
 
     /// Runs one input; the panic reports which it was, so that it can be put into the corpus.
     fn try_one(&self, what: &str, input: &[u8]) {
         if catch_unwind(AssertUnwindSafe(|| (self.run)(input))).is_err() {
-            panic!("{} panicked on {what}: {} bytes, hex {}", self.name, input.len(), hex(input));
+            panic!(
+                "{} panicked on {what}: {} bytes, hex {}",
+                self.name,
+                input.len(),
+                hex(input)
+            );
         }
     }
 
     fn replay(&self) {
         let corpus = self.corpus();
         assert!(!corpus.is_empty(), "{} has no corpus", self.name);
-        let seeds = (self.seeds)().into_iter().map(|(name, input)| (name.to_owned(), input));
+        let seeds = (self.seeds)()
+            .into_iter()
+            .map(|(name, input)| (name.to_owned(), input));
         let starts: Vec<(String, Vec<u8>)> = corpus.into_iter().chain(seeds).collect();
-        starts.iter().for_each(|(what, input)| self.try_one(what, input));
+        starts
+            .iter()
+            .for_each(|(what, input)| self.try_one(what, input));
         let mut draws = ChaCha8Rng::seed_from_u64(self.name.bytes().map(u64::from).sum());
         for round in 0..self.rounds {
             let (what, start) = &starts[below(&mut draws, starts.len())];
@@ -112,7 +240,11 @@ fn changed(draws: &mut ChaCha8Rng, start: &[u8], other: &[u8]) -> Vec<u8> {
             5 => {
                 let extremes = [0, 1, 0x7F, 0x80, 0xFF];
                 let value = extremes[below(draws, extremes.len())];
-                input.iter_mut().skip(at).take(4).for_each(|byte| *byte = value);
+                input
+                    .iter_mut()
+                    .skip(at)
+                    .take(4)
+                    .for_each(|byte| *byte = value);
             }
             _ => input.insert(at.min(input.len()), draws.next_u32() as u8),
         }
@@ -122,11 +254,18 @@ fn changed(draws: &mut ChaCha8Rng, start: &[u8], other: &[u8]) -> Vec<u8> {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    bytes.iter().take(2048).map(|byte| format!("{byte:02x}")).collect()
+    bytes
+        .iter()
+        .take(2048)
+        .map(|byte| format!("{byte:02x}"))
+        .collect()
 }
 
 fn target(name: &str) -> &'static Target {
-    TARGETS.iter().find(|target| target.name == name).expect("a target")
+    TARGETS
+        .iter()
+        .find(|target| target.name == name)
+        .expect("a target")
 }
 
 #[test]
@@ -226,15 +365,28 @@ fn rpc_frames_of_any_bytes_are_read_or_refused() {
 
 #[test]
 fn a_target_that_panics_is_reported_with_its_input() {
-    let broken = Target { name: "rpc_frame", run: |input| assert!(input.len() < 17, "too long"), seeds: Vec::new, rounds: 1 };
+    let broken = Target {
+        name: "rpc_frame",
+        run: |input| assert!(input.len() < 17, "too long"),
+        seeds: Vec::new,
+        rounds: 1,
+    };
     let panic = catch_unwind(|| broken.replay()).expect_err("the corpus holds longer inputs");
-    assert!(panic.downcast_ref::<String>().is_some_and(|text| text.contains("rpc_frame panicked on") && text.contains("hex ")));
+    assert!(
+        panic
+            .downcast_ref::<String>()
+            .is_some_and(|text| text.contains("rpc_frame panicked on") && text.contains("hex "))
+    );
 }
 
 #[test]
 fn every_target_of_the_fuzzer_is_replayed() {
     let manifest = include_str!("../fuzz/Cargo.toml");
-    let binaries: Vec<&str> = manifest.split("[[bin]]").skip(1).filter_map(|bin| bin.split('"').nth(1)).collect();
+    let binaries: Vec<&str> = manifest
+        .split("[[bin]]")
+        .skip(1)
+        .filter_map(|bin| bin.split('"').nth(1))
+        .collect();
     let replayed: Vec<&str> = TARGETS.iter().map(|target| target.name).collect();
     assert_eq!(binaries, replayed);
 }

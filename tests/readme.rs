@@ -5,10 +5,17 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Documents at the root, in addition to those in `docs/`.
-const AT_ROOT: [&str; 4] = ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "CONTRIBUTING.md"];
+const AT_ROOT: [&str; 4] = [
+    "README.md",
+    "ARCHITECTURE.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
+];
 
 /// Prefixes of paths in this repository.
-const FOLDERS: [&str; 9] = ["scripts/", "src/", "sim/", "tests/", "docs/", "fuzz/", "benches/", ".ci/", ".cargo/"];
+const FOLDERS: [&str; 9] = [
+    "scripts/", "src/", "sim/", "tests/", "docs/", "fuzz/", "benches/", ".ci/", ".cargo/",
+];
 
 fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
@@ -21,40 +28,83 @@ fn text(path: &str) -> String {
 /// Every document with its path.
 fn documents() -> Vec<(String, String)> {
     let below = std::fs::read_dir(root().join("docs")).expect("docs/ is there");
-    let names = below.map(|entry| format!("docs/{}", entry.expect("readable").file_name().to_string_lossy()));
-    let mut paths: Vec<String> =
-        AT_ROOT.iter().map(|path| (*path).to_owned()).chain(names.filter(|name| !name.ends_with(".png"))).collect();
+    let names = below.map(|entry| {
+        format!(
+            "docs/{}",
+            entry.expect("readable").file_name().to_string_lossy()
+        )
+    });
+    let mut paths: Vec<String> = AT_ROOT
+        .iter()
+        .map(|path| (*path).to_owned())
+        .chain(names.filter(|name| !name.ends_with(".png")))
+        .collect();
     paths.sort();
-    paths.into_iter().map(|path| (path.clone(), text(&path))).collect()
+    paths
+        .into_iter()
+        .map(|path| (path.clone(), text(&path)))
+        .collect()
 }
 
 /// The blocks of this language, also indented ones.
 fn blocks<'a>(document: &'a str, language: &str) -> Vec<&'a str> {
     let opening = format!("```{language}\n");
-    document.split(&opening).skip(1).map(|rest| rest.split("```").next().unwrap_or_default()).collect()
+    document
+        .split(&opening)
+        .skip(1)
+        .map(|rest| rest.split("```").next().unwrap_or_default())
+        .collect()
 }
 
 /// The lines after `$ ` in the console blocks.
 fn commands(document: &str) -> Vec<String> {
     let lines = blocks(document, "console").into_iter().flat_map(str::lines);
-    lines.filter_map(|line| line.trim_start().strip_prefix("$ ")).map(str::to_owned).collect()
+    lines
+        .filter_map(|line| line.trim_start().strip_prefix("$ "))
+        .map(str::to_owned)
+        .collect()
 }
 
 fn all_commands() -> Vec<String> {
-    documents().iter().flat_map(|(_, document)| commands(document)).collect()
+    documents()
+        .iter()
+        .flat_map(|(_, document)| commands(document))
+        .collect()
 }
 
 /// The words that name a command, and the names of the flags after them. What follows `--` is another program's.
 fn parts(line: &str) -> (Vec<&str>, Vec<&str>) {
-    let words: Vec<&str> = line.split_whitespace().take_while(|word| *word != "--").collect();
-    let named = words.iter().take_while(|word| !word.starts_with('-')).copied().collect();
-    let flags = words.iter().filter_map(|word| word.strip_prefix('-')).map(|flag| flag.trim_start_matches('-'));
-    (named, flags.map(|flag| flag.split('=').next().unwrap_or_default()).collect())
+    let words: Vec<&str> = line
+        .split_whitespace()
+        .take_while(|word| *word != "--")
+        .collect();
+    let named = words
+        .iter()
+        .take_while(|word| !word.starts_with('-'))
+        .copied()
+        .collect();
+    let flags = words
+        .iter()
+        .filter_map(|word| word.strip_prefix('-'))
+        .map(|flag| flag.trim_start_matches('-'));
+    (
+        named,
+        flags
+            .map(|flag| flag.split('=').next().unwrap_or_default())
+            .collect(),
+    )
 }
 
 fn muster(args: &[&str]) -> String {
-    let output = Command::new(env!("CARGO_BIN_EXE_muster")).args(args).output().expect("the binary runs");
-    assert!(output.status.success(), "muster {args:?}: {}", String::from_utf8_lossy(&output.stderr));
+    let output = Command::new(env!("CARGO_BIN_EXE_muster"))
+        .args(args)
+        .output()
+        .expect("the binary runs");
+    assert!(
+        output.status.success(),
+        "muster {args:?}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
@@ -62,8 +112,13 @@ fn muster(args: &[&str]) -> String {
 /// words are its arguments, and are not passed.
 fn help(words: &[&str]) -> String {
     let listed = muster(&["help", "-all"]);
-    let names: Vec<&str> = listed.lines().filter_map(|line| line.strip_prefix("  ")?.split("  ").next()).collect();
-    let named = (1..=words.len()).rev().find(|taken| names.contains(&words[..*taken].join(" ").as_str()));
+    let names: Vec<&str> = listed
+        .lines()
+        .filter_map(|line| line.strip_prefix("  ")?.split("  ").next())
+        .collect();
+    let named = (1..=words.len())
+        .rev()
+        .find(|taken| names.contains(&words[..*taken].join(" ").as_str()));
     let named = named.unwrap_or_else(|| panic!("`muster {}` is no command", words.join(" ")));
     muster(&[&words[..named], &["-help"]].concat())
 }
@@ -72,7 +127,11 @@ fn assert_known(line: &str) {
     let (words, flags) = parts(line);
     let help = help(&words);
     for flag in flags {
-        let known = help.lines().any(|line| line.strip_prefix("  -").and_then(|rest| rest.split(['=', '[']).next()) == Some(flag));
+        let known = help.lines().any(|line| {
+            line.strip_prefix("  -")
+                .and_then(|rest| rest.split(['=', '[']).next())
+                == Some(flag)
+        });
         assert!(known, "`muster {line}`: no flag -{flag} in\n{help}");
     }
 }
@@ -80,7 +139,10 @@ fn assert_known(line: &str) {
 #[test]
 fn every_muster_command_and_flag_is_known() {
     let lines = all_commands();
-    let ours = lines.iter().filter_map(|line| line.strip_prefix("muster ").or_else(|| line.strip_prefix("cargo run --release -- ")));
+    let ours = lines.iter().filter_map(|line| {
+        line.strip_prefix("muster ")
+            .or_else(|| line.strip_prefix("cargo run --release -- "))
+    });
     let tried = ours.map(assert_known).count();
     assert!(tried >= 45, "only {tried} commands were tried");
 }
@@ -89,12 +151,18 @@ fn every_muster_command_and_flag_is_known() {
 fn every_simulator_command_is_declared() {
     let declared: String = text("sim/src/cli/commands.rs");
     let lines = all_commands();
-    let tried = lines.iter().filter_map(|line| line.strip_prefix("cargo sim -- ")).map(|line| {
-        let (words, flags) = parts(line);
-        for name in words.iter().take(1).chain(&flags) {
-            assert!(declared.contains(&format!("name: \"{name}\"")), "`cargo sim -- {line}`: {name} is not declared");
-        }
-    });
+    let tried = lines
+        .iter()
+        .filter_map(|line| line.strip_prefix("cargo sim -- "))
+        .map(|line| {
+            let (words, flags) = parts(line);
+            for name in words.iter().take(1).chain(&flags) {
+                assert!(
+                    declared.contains(&format!("name: \"{name}\"")),
+                    "`cargo sim -- {line}`: {name} is not declared"
+                );
+            }
+        });
     assert!(tried.count() >= 6);
 }
 
@@ -103,13 +171,19 @@ fn every_simulator_command_is_declared() {
 fn the_first_commands_are_smoked() {
     let script = text(".ci/smoke");
     let lines = commands(&text("README.md"));
-    let first: Vec<&String> = lines.iter().filter(|line| line.starts_with("curl ") || line.starts_with("dig ")).collect();
+    let first: Vec<&String> = lines
+        .iter()
+        .filter(|line| line.starts_with("curl ") || line.starts_with("dig "))
+        .collect();
     assert!(first.len() >= 5, "{first:?}");
     for line in first {
         let quoted = format!(" '{}'\n", line.replace('\'', r"'\''"));
         assert!(script.contains(&quoted), ".ci/smoke does not run{quoted}");
     }
-    assert!(lines.contains(&"cargo run --release -- agent -dev".to_owned()) && script.contains(r#""$@" agent -dev"#));
+    assert!(
+        lines.contains(&"cargo run --release -- agent -dev".to_owned())
+            && script.contains(r#""$@" agent -dev"#)
+    );
 }
 
 /// Each HCL block is a valid configuration, given the two settings that every agent needs.
@@ -123,8 +197,16 @@ fn every_configuration_shown_is_valid() {
     for (path, document) in documents() {
         for block in blocks(&document, "hcl") {
             std::fs::write(dir.join("shown.hcl"), block).expect("written");
-            let output = Command::new(env!("CARGO_BIN_EXE_muster")).arg("validate").arg(&dir).output().expect("the binary runs");
-            assert!(output.status.success(), "{path}: {}\n{block}", String::from_utf8_lossy(&output.stderr));
+            let output = Command::new(env!("CARGO_BIN_EXE_muster"))
+                .arg("validate")
+                .arg(&dir)
+                .output()
+                .expect("the binary runs");
+            assert!(
+                output.status.success(),
+                "{path}: {}\n{block}",
+                String::from_utf8_lossy(&output.stderr)
+            );
             tried += 1;
         }
     }
@@ -133,23 +215,46 @@ fn every_configuration_shown_is_valid() {
 
 /// A heading's anchor: lower case, spaces as dashes, no other punctuation.
 fn anchor(heading: &str) -> String {
-    let kept = heading.trim().chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c));
-    kept.map(|c| if c == ' ' { '-' } else { c.to_ascii_lowercase() }).collect()
+    let kept = heading
+        .trim()
+        .chars()
+        .filter(|c| c.is_alphanumeric() || " -_".contains(*c));
+    kept.map(|c| {
+        if c == ' ' {
+            '-'
+        } else {
+            c.to_ascii_lowercase()
+        }
+    })
+    .collect()
 }
 
 #[test]
 fn every_link_leads_somewhere() {
     let mut followed = 0;
     for (path, document) in documents() {
-        let dir = Path::new(&path).parent().expect("a document lies in a folder").to_owned();
-        let links = document.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+        let dir = Path::new(&path)
+            .parent()
+            .expect("a document lies in a folder")
+            .to_owned();
+        let links = document
+            .split("](")
+            .skip(1)
+            .filter_map(|rest| rest.split(')').next());
         for link in links.filter(|link| !link.starts_with("http")) {
             let (file, place) = link.split_once('#').unwrap_or((link, ""));
-            let target = if file.is_empty() { root().join(&path) } else { root().join(&dir).join(file) };
-            let there = std::fs::read(&target).unwrap_or_else(|e| panic!("{path} links to {link}: {e}"));
+            let target = if file.is_empty() {
+                root().join(&path)
+            } else {
+                root().join(&dir).join(file)
+            };
+            let there =
+                std::fs::read(&target).unwrap_or_else(|e| panic!("{path} links to {link}: {e}"));
             let there = String::from_utf8_lossy(&there);
-            let found =
-                place.is_empty() || there.lines().any(|line| line.starts_with('#') && anchor(line.trim_start_matches('#')) == place);
+            let found = place.is_empty()
+                || there.lines().any(|line| {
+                    line.starts_with('#') && anchor(line.trim_start_matches('#')) == place
+                });
             assert!(found, "{path} links to {link}, which has no such heading");
             followed += 1;
         }
@@ -162,11 +267,18 @@ fn every_link_leads_somewhere() {
 fn every_file_named_is_there() {
     let mut named = 0;
     for (path, document) in documents() {
-        let quoted = document.lines().flat_map(|line| line.split('`').skip(1).step_by(2));
-        for file in quoted.filter(|word| FOLDERS.iter().any(|dir| word.starts_with(dir)) && !word.contains("NAME")) {
+        let quoted = document
+            .lines()
+            .flat_map(|line| line.split('`').skip(1).step_by(2));
+        for file in quoted.filter(|word| {
+            FOLDERS.iter().any(|dir| word.starts_with(dir)) && !word.contains("NAME")
+        }) {
             // A script may be named with its arguments.
             let file = file.split(' ').next().unwrap_or_default();
-            assert!(root().join(file).exists(), "{path} names {file}, which is not there");
+            assert!(
+                root().join(file).exists(),
+                "{path} names {file}, which is not there"
+            );
             named += 1;
         }
     }

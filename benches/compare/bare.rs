@@ -18,7 +18,11 @@ pub struct BareLog {
 
 impl BareLog {
     pub fn new() -> BareLog {
-        let path = format!("{}/bare-log-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+        let path = format!(
+            "{}/bare-log-{}",
+            env!("CARGO_TARGET_TMPDIR"),
+            std::process::id()
+        );
         let mut file = File::create(&path).expect("a file");
         std::fs::remove_file(path).expect("it stays while it is open");
         (0..RECORDS_A_FILE).for_each(|_| file.write_all(&[0; RECORD]).expect("room on the disk"));
@@ -27,7 +31,12 @@ impl BareLog {
     }
 
     pub fn append(&mut self) {
-        self.file.write_all_at(&[7; RECORD], (self.records % RECORDS_A_FILE * RECORD) as u64).expect("room on the disk");
+        self.file
+            .write_all_at(
+                &[7; RECORD],
+                (self.records % RECORDS_A_FILE * RECORD) as u64,
+            )
+            .expect("room on the disk");
         self.file.sync_data().expect("a disk that works");
         self.records += 1;
     }
@@ -36,13 +45,19 @@ impl BareLog {
 /// A leader for one connection. It responds when its own log and that of one follower, if any, have the write.
 pub fn bare_cluster(followers: usize) -> SocketAddr {
     let followers: Vec<SocketAddr> = (0..followers).map(|_| bare_follower()).collect();
-    let (listener, socket, mut log) = (TcpListener::bind("127.0.0.1:0").expect("a port"), udp_socket(), BareLog::new());
+    let (listener, socket, mut log) = (
+        TcpListener::bind("127.0.0.1:0").expect("a port"),
+        udp_socket(),
+        BareLog::new(),
+    );
     let address = listener.local_addr().expect("bound");
     std::thread::spawn(move || {
         let (mut client, mut request) = (listener.accept().expect("a client").0, [0; 1024]);
         for index in (1..).map(u64::to_be_bytes) {
             // The client writes a request at once, so it arrives whole.
-            let Ok(1..) = client.read(&mut request) else { return };
+            let Ok(1..) = client.read(&mut request) else {
+                return;
+            };
             for follower in &followers {
                 socket.send_to(&index, follower).expect("sent");
             }
@@ -51,7 +66,9 @@ pub fn bare_cluster(followers: usize) -> SocketAddr {
             while !followers.is_empty() && confirmed != index {
                 socket.recv(&mut confirmed).expect("a follower's answer");
             }
-            client.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\ntrue").expect("the client waits");
+            client
+                .write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\ntrue")
+                .expect("the client waits");
         }
     });
     address

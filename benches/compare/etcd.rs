@@ -15,27 +15,55 @@ pub struct Etcd {
 
 impl Etcd {
     pub fn start(size: u8) -> Etcd {
-        let directory = format!("{}/etcd-{}-{size}", env!("CARGO_TARGET_TMPDIR"), std::process::id());
-        let address = |member: u8, port| SocketAddr::from(([127, 231, std::process::id() as u8, size * 10 + member], port));
-        let peers: Vec<String> = (0..size).map(|member| format!("m{member}=http://{}", address(member, 2380))).collect();
+        let directory = format!(
+            "{}/etcd-{}-{size}",
+            env!("CARGO_TARGET_TMPDIR"),
+            std::process::id()
+        );
+        let address = |member: u8, port| {
+            SocketAddr::from((
+                [127, 231, std::process::id() as u8, size * 10 + member],
+                port,
+            ))
+        };
+        let peers: Vec<String> = (0..size)
+            .map(|member| format!("m{member}=http://{}", address(member, 2380)))
+            .collect();
         let start = |member| {
-            let (client, peer, peers) = (address(member, 2379), address(member, 2380), peers.join(","));
+            let (client, peer, peers) = (
+                address(member, 2379),
+                address(member, 2380),
+                peers.join(","),
+            );
             let flags = format!(
                 "--name=m{member} --listen-client-urls=http://{client} --advertise-client-urls=http://{client} \
                  --listen-peer-urls=http://{peer} --initial-advertise-peer-urls=http://{peer} --initial-cluster={peers}"
             );
             let mut command = Command::new("etcd");
-            command.args(flags.split(' ')).arg(format!("--data-dir={directory}/{member}")).stdout(Stdio::null()).stderr(Stdio::null());
+            command
+                .args(flags.split(' '))
+                .arg(format!("--data-dir={directory}/{member}"))
+                .stdout(Stdio::null())
+                .stderr(Stdio::null());
             (command.spawn().expect("etcd is installed"), client)
         };
-        Etcd { members: (0..size).map(start).collect(), directory }
+        Etcd {
+            members: (0..size).map(start).collect(),
+            directory,
+        }
     }
 
     pub fn leader(&self) -> SocketAddr {
         let leads = |address: &SocketAddr| {
-            wait_until("etcd listens", || std::net::TcpStream::connect(address).is_ok());
-            let status = Connection::to(address).call("POST", "/v3/maintenance/status", "{}").body;
-            serde_json::from_slice::<Value>(&status).is_ok_and(|it| it["leader"].is_string() && it["leader"] == it["header"]["member_id"])
+            wait_until("etcd listens", || {
+                std::net::TcpStream::connect(address).is_ok()
+            });
+            let status = Connection::to(address)
+                .call("POST", "/v3/maintenance/status", "{}")
+                .body;
+            serde_json::from_slice::<Value>(&status).is_ok_and(|it| {
+                it["leader"].is_string() && it["leader"] == it["header"]["member_id"]
+            })
         };
         let find = || self.members.iter().map(|(_, address)| *address).find(leads);
         wait_until("etcd has a leader", || find().is_some());
@@ -45,23 +73,53 @@ impl Etcd {
 
 impl Drop for Etcd {
     fn drop(&mut self) {
-        self.members.iter_mut().for_each(|(member, _)| drop((member.kill(), member.wait())));
+        self.members
+            .iter_mut()
+            .for_each(|(member, _)| drop((member.kill(), member.wait())));
         let _ = std::fs::remove_dir_all(&self.directory);
     }
 }
 
 /// Puts `value`, or reads linearizably if it is empty. Key and value must be shorter than 128 bytes.
 pub async fn call(channel: &mut SendRequest<Bytes>, key: &str, value: &str) {
-    let fields = [&[0x0a, key.len() as u8], key.as_bytes(), &[0x12, value.len() as u8], value.as_bytes()].concat();
+    let fields = [
+        &[0x0a, key.len() as u8],
+        key.as_bytes(),
+        &[0x12, value.len() as u8],
+        value.as_bytes(),
+    ]
+    .concat();
     let message = [&[0][..], &(fields.len() as u32).to_be_bytes(), &fields].concat();
-    let uri = if value.is_empty() { "http://etcd/etcdserverpb.KV/Range" } else { "http://etcd/etcdserverpb.KV/Put" };
-    let head = http::Request::post(uri).header("content-type", "application/grpc").header("te", "trailers").body(());
-    std::future::poll_fn(|cx| channel.poll_ready(cx)).await.expect("an open connection");
-    let (response, mut request) = channel.send_request(head.expect("a request"), false).expect("an open connection");
-    request.send_data(message.into(), true).expect("an open stream");
+    let uri = if value.is_empty() {
+        "http://etcd/etcdserverpb.KV/Range"
+    } else {
+        "http://etcd/etcdserverpb.KV/Put"
+    };
+    let head = http::Request::post(uri)
+        .header("content-type", "application/grpc")
+        .header("te", "trailers")
+        .body(());
+    std::future::poll_fn(|cx| channel.poll_ready(cx))
+        .await
+        .expect("an open connection");
+    let (response, mut request) = channel
+        .send_request(head.expect("a request"), false)
+        .expect("an open connection");
+    request
+        .send_data(message.into(), true)
+        .expect("an open stream");
     let mut body = response.await.expect("etcd responds").into_body();
     while let Some(chunk) = body.data().await {
-        body.flow_control().release_capacity(chunk.expect("a whole body").len()).expect("it was received");
+        body.flow_control()
+            .release_capacity(chunk.expect("a whole body").len())
+            .expect("it was received");
     }
-    assert_eq!(body.trailers().await.ok().flatten().expect("the call succeeds")["grpc-status"], "0");
+    assert_eq!(
+        body.trailers()
+            .await
+            .ok()
+            .flatten()
+            .expect("the call succeeds")["grpc-status"],
+        "0"
+    );
 }

@@ -27,21 +27,31 @@ pub struct Load {
 
 impl Load {
     pub fn on(target: Target, connections: usize) -> Load {
-        let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
-        Load { clients: runtime.block_on(join_all((0..connections).map(|_| Client::connect(target)))), runtime }
+        let runtime = Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .expect("a runtime");
+        Load {
+            clients: runtime.block_on(join_all((0..connections).map(|_| Client::connect(target)))),
+            runtime,
+        }
     }
 
     /// Writes `value`, or reads if it is empty. Returns the requests per second.
     pub fn rate(&mut self, value: &str, length: Duration) -> f64 {
         let start = Instant::now();
-        let clients = self.clients.iter_mut().enumerate().map(async |(number, client)| {
-            let (key, mut count) = (format!("key{number}"), 0.0);
-            while start.elapsed() < length {
-                client.call(&key, value).await;
-                count += 1.0;
-            }
-            count
-        });
+        let clients = self
+            .clients
+            .iter_mut()
+            .enumerate()
+            .map(async |(number, client)| {
+                let (key, mut count) = (format!("key{number}"), 0.0);
+                while start.elapsed() < length {
+                    client.call(&key, value).await;
+                    count += 1.0;
+                }
+                count
+            });
         self.runtime.block_on(join_all(clients)).iter().sum::<f64>() / start.elapsed().as_secs_f64()
     }
 }
@@ -49,7 +59,9 @@ impl Load {
 impl Client {
     async fn connect(target: Target) -> Client {
         let (Target::Http(address) | Target::Grpc(address)) = target;
-        let stream = TcpStream::connect(address).await.expect("the server listens");
+        let stream = TcpStream::connect(address)
+            .await
+            .expect("the server listens");
         stream.set_nodelay(true).expect("an open socket");
         if let Target::Http(_) = target {
             return Client::Http(BufReader::new(stream));
@@ -65,12 +77,27 @@ impl Client {
             Client::Http(stream) => stream,
         };
         let method = if value.is_empty() { "GET" } else { "PUT" };
-        let request = format!("{method} /v1/kv/{key} HTTP/1.1\r\nHost: agent\r\nContent-Length: {}\r\n\r\n{value}", value.len());
-        stream.write_all(request.as_bytes()).await.expect("the server takes it");
+        let request = format!(
+            "{method} /v1/kv/{key} HTTP/1.1\r\nHost: agent\r\nContent-Length: {}\r\n\r\n{value}",
+            value.len()
+        );
+        stream
+            .write_all(request.as_bytes())
+            .await
+            .expect("the server takes it");
         let mut head = String::with_capacity(512);
-        while stream.read_line(&mut head).await.expect("the server responds") > 2 {}
+        while stream
+            .read_line(&mut head)
+            .await
+            .expect("the server responds")
+            > 2
+        {}
         assert!(head.starts_with("HTTP/1.1 200"), "{head}");
-        let length = crate::agent::first_number(head.split_once("Content-Length:").expect("a length").1);
-        stream.read_exact(&mut vec![0; length as usize]).await.expect("a whole body");
+        let length =
+            crate::agent::first_number(head.split_once("Content-Length:").expect("a length").1);
+        stream
+            .read_exact(&mut vec![0; length as usize])
+            .await
+            .expect("a whole body");
     }
 }

@@ -2,7 +2,10 @@
 //! `etcd`, `wrk` and `dnsperf`.
 //!
 //! The two sides of a ratio take short turns, because the speed of a virtual machine changes within seconds.
-#![allow(clippy::disallowed_methods, reason = "real processes live on the real clock")]
+#![allow(
+    clippy::disallowed_methods,
+    reason = "real processes live on the real clock"
+)]
 
 #[path = "../growth/agent.rs"]
 #[expect(dead_code, reason = "shared with the growth tables")]
@@ -38,16 +41,28 @@ const VALUE_BYTES: usize = 100;
 const TURNS: usize = 5;
 
 fn main() {
-    let chosen: Vec<String> = std::env::args().skip(1).filter(|arg| arg.starts_with(char::is_alphabetic)).collect();
+    let chosen: Vec<String> = std::env::args()
+        .skip(1)
+        .filter(|arg| arg.starts_with(char::is_alphabetic))
+        .collect();
     let names = PARTS.map(|(name, _)| name);
-    assert!(chosen.iter().all(|name| names.contains(&name.as_str())), "the parts are {names:?}");
+    assert!(
+        chosen.iter().all(|name| names.contains(&name.as_str())),
+        "the parts are {names:?}"
+    );
     println!("| what | Muster | against | its figure | ratio |\n|---|---|---|---|---|");
-    PARTS.iter().filter(|(name, _)| chosen.is_empty() || chosen.iter().any(|it| it == name)).for_each(|(_, run)| run());
+    PARTS
+        .iter()
+        .filter(|(name, _)| chosen.is_empty() || chosen.iter().any(|it| it == name))
+        .for_each(|(_, run)| run());
 }
 
 /// Prints the medians of both sides, and of their ratio in each turn.
 fn row(what: &str, against: &str, turns: impl IntoIterator<Item = [f64; 2]>) {
-    let mut turns: Vec<[f64; 3]> = turns.into_iter().map(|[ours, theirs]| [ours, theirs, ours / theirs]).collect();
+    let mut turns: Vec<[f64; 3]> = turns
+        .into_iter()
+        .map(|[ours, theirs]| [ours, theirs, ours / theirs])
+        .collect();
     let [ours, theirs, ratio] = [0, 1, 2].map(|column| {
         turns.sort_by(|one, other| one[column].total_cmp(&other[column]));
         turns[turns.len() / 2][column]
@@ -61,30 +76,63 @@ fn http_address(agent: &Agent) -> SocketAddr {
 
 /// Runs a program, and returns what it printed.
 fn output(command: &mut Command) -> String {
-    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
+    let output = command
+        .output()
+        .unwrap_or_else(|error| panic!("{command:?}: {error}"));
     assert!(output.status.success(), "{command:?}: {output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
 fn number_after(text: &str, label: &str) -> f64 {
-    first_number(text.split_once(label).unwrap_or_else(|| panic!("no {label:?} in {text}")).1)
+    first_number(
+        text.split_once(label)
+            .unwrap_or_else(|| panic!("no {label:?} in {text}"))
+            .1,
+    )
 }
 
 /// Reads for a second. Returns the requests per second, and their number.
 fn wrk(address: SocketAddr) -> (f64, f64) {
-    let report = output(Command::new("wrk").args(["-t1", "-d1", &format!("-c{CONNECTIONS}"), &format!("http://{address}/v1/kv/key")]));
-    assert!(!report.contains("Non-2xx") && !report.contains("errors"), "{report}");
-    (number_after(&report, "Requests/sec:"), first_number(report.lines().find(|line| line.contains("requests in")).expect("a total")))
+    let report = output(Command::new("wrk").args([
+        "-t1",
+        "-d1",
+        &format!("-c{CONNECTIONS}"),
+        &format!("http://{address}/v1/kv/key"),
+    ]));
+    assert!(
+        !report.contains("Non-2xx") && !report.contains("errors"),
+        "{report}"
+    );
+    (
+        number_after(&report, "Requests/sec:"),
+        first_number(
+            report
+                .lines()
+                .find(|line| line.contains("requests in"))
+                .expect("a total"),
+        ),
+    )
 }
 
 fn put_key(server: &Agent) {
-    server.connect().call("PUT", "/v1/kv/key", &"x".repeat(VALUE_BYTES)).ok();
+    server
+        .connect()
+        .call("PUT", "/v1/kv/key", &"x".repeat(VALUE_BYTES))
+        .ok();
 }
 
 fn writer() {
     for (size, name) in [(1, "one server"), (3, "three servers")] {
-        let (servers, etcd, value) = (cluster(size), Etcd::start(size as u8), "x".repeat(VALUE_BYTES));
-        let targets = [Target::Http(http_address(&servers[0])), Target::Grpc(etcd.leader()), Target::Http(bare::bare_cluster(size - 1))];
+        let (servers, etcd, value) = (
+            cluster(size),
+            Etcd::start(size as u8),
+            "x".repeat(VALUE_BYTES),
+        );
+        let targets = [
+            Target::Http(http_address(&servers[0])),
+            Target::Grpc(etcd.leader()),
+            Target::Http(bare::bare_cluster(size - 1)),
+        ];
         let mut loads = targets.map(|target| Load::on(target, 1));
         let turn = |load: &mut Load| {
             // Not counted: caches are cold, and a leader needs a few writes to notice a busy client.
@@ -92,36 +140,73 @@ fn writer() {
             load.rate(&value, Duration::from_millis(60))
         };
         let turns: Vec<[f64; 3]> = (0..TURNS * 8).map(|_| loads.each_mut().map(turn)).collect();
-        row(&format!("writes per second, one writer, {name}"), "etcd", turns.iter().map(|turn| [turn[0], turn[1]]));
-        row("the same", "bare servers", turns.iter().map(|turn| [turn[0], turn[2]]));
+        row(
+            &format!("writes per second, one writer, {name}"),
+            "etcd",
+            turns.iter().map(|turn| [turn[0], turn[1]]),
+        );
+        row(
+            "the same",
+            "bare servers",
+            turns.iter().map(|turn| [turn[0], turn[2]]),
+        );
     }
 }
 
 fn busy_cluster() {
     let (servers, etcd) = (cluster(3), Etcd::start(3));
-    let mut loads = [Target::Http(http_address(&servers[0])), Target::Grpc(etcd.leader())].map(|target| Load::on(target, CONNECTIONS));
-    for (what, value) in [("writes", "x".repeat(VALUE_BYTES)), ("linearizable reads", String::new())] {
-        let turns = (0..TURNS).map(|_| loads.each_mut().map(|load| load.rate(&value, Duration::from_secs(1))));
-        row(&format!("{what} per second, {CONNECTIONS} connections, three servers"), "etcd", turns);
+    let mut loads = [
+        Target::Http(http_address(&servers[0])),
+        Target::Grpc(etcd.leader()),
+    ]
+    .map(|target| Load::on(target, CONNECTIONS));
+    for (what, value) in [
+        ("writes", "x".repeat(VALUE_BYTES)),
+        ("linearizable reads", String::new()),
+    ] {
+        let turns = (0..TURNS).map(|_| {
+            loads
+                .each_mut()
+                .map(|load| load.rate(&value, Duration::from_secs(1)))
+        });
+        row(
+            &format!("{what} per second, {CONNECTIONS} connections, three servers"),
+            "etcd",
+            turns,
+        );
     }
 }
 
 /// Against `hyper` on tokio, which returns the same body from memory.
 fn gets() {
-    let (server, runtime) = (Agent::server(), tokio::runtime::Runtime::new().expect("a runtime"));
+    let (server, runtime) = (
+        Agent::server(),
+        tokio::runtime::Runtime::new().expect("a runtime"),
+    );
     put_key(&server);
     let body = Bytes::from_static(server.connect().get("/v1/kv/key").body.leak());
-    let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).expect("a port");
+    let listener = runtime
+        .block_on(tokio::net::TcpListener::bind("127.0.0.1:0"))
+        .expect("a port");
     let addresses = [http_address(&server), listener.local_addr().expect("bound")];
-    let respond = hyper::service::service_fn(move |_| std::future::ready(http::Response::builder().body(Full::new(body.clone()))));
+    let respond = hyper::service::service_fn(move |_| {
+        std::future::ready(http::Response::builder().body(Full::new(body.clone())))
+    });
     runtime.spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             stream.set_nodelay(true).expect("an open socket");
-            tokio::spawn(hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), respond.clone()));
+            tokio::spawn(
+                hyper::server::conn::http1::Builder::new()
+                    .serve_connection(TokioIo::new(stream), respond.clone()),
+            );
         }
     });
     let turns = (0..TURNS).map(|_| addresses.map(|address| wrk(address).0));
-    row(&format!("reads per second, {CONNECTIONS} connections, one server"), "a bare HTTP server", turns);
+    row(
+        &format!("reads per second, {CONNECTIONS} connections, one server"),
+        "a bare HTTP server",
+        turns,
+    );
 }
 
 /// A client agent sends its only server the same RPC as a follower that forwards a read.
@@ -133,9 +218,21 @@ fn follower() {
         let (before, (rate, reads)) = (leader.micros(), wrk(http_address(asked)));
         [(leader.micros() - before) * 1e3 / reads, rate]
     };
-    let turns: Vec<_> = (0..TURNS).map(|_| [(&servers[0], &servers[1]), (&alone, &client)].map(cost)).collect();
-    for (column, what) in ["ns of the leader's CPU time per read at a follower", "reads per second at a follower"].into_iter().enumerate() {
-        row(what, "forwarded reads", turns.iter().map(|turn| turn.map(|side| side[column])));
+    let turns: Vec<_> = (0..TURNS)
+        .map(|_| [(&servers[0], &servers[1]), (&alone, &client)].map(cost))
+        .collect();
+    for (column, what) in [
+        "ns of the leader's CPU time per read at a follower",
+        "reads per second at a follower",
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        row(
+            what,
+            "forwarded reads",
+            turns.iter().map(|turn| turn.map(|side| side[column])),
+        );
     }
 }
 
@@ -157,11 +254,23 @@ fn dns() {
         file
     });
     let rate = |file| {
-        let report = output(Command::new("dnsperf").args(["-s", &server.address, "-p8600", "-l1", "-c8", "-q100", "-d"]).arg(file));
-        assert_eq!(number_after(&report, "NOERROR"), number_after(&report, "Queries completed:"), "{report}");
+        let report = output(
+            Command::new("dnsperf")
+                .args(["-s", &server.address, "-p8600", "-l1", "-c8", "-q100", "-d"])
+                .arg(file),
+        );
+        assert_eq!(
+            number_after(&report, "NOERROR"),
+            number_after(&report, "Queries completed:"),
+            "{report}"
+        );
         number_after(&report, "Queries per second:")
     };
-    row("DNS queries per second, 100 instances", "3 instances", (0..TURNS).map(|_| files.each_ref().map(rate)));
+    row(
+        "DNS queries per second, 100 instances",
+        "3 instances",
+        (0..TURNS).map(|_| files.each_ref().map(rate)),
+    );
 }
 
 fn memory() {
@@ -169,16 +278,25 @@ fn memory() {
     let server = Agent::server();
     let client = Agent::client_of(&server);
     register(&server, WATCHERS, |number| format!("web{number}"));
-    let (index, before) = (server.connect().get("/v1/catalog/services").index, server.memory());
-    let _open = server.open_watchers(WATCHERS, |number| format!("/v1/health/service/web{number}?index={index}"));
+    let (index, before) = (
+        server.connect().get("/v1/catalog/services").index,
+        server.memory(),
+    );
+    let _open = server.open_watchers(WATCHERS, |number| {
+        format!("/v1/health/service/web{number}?index={index}")
+    });
     server.settle();
-    let status = std::fs::read_to_string(format!("/proc/{}/status", client.process.id())).expect("a running agent");
+    let status = std::fs::read_to_string(format!("/proc/{}/status", client.process.id()))
+        .expect("a running agent");
     println!("\n| what | measure | KiB |\n|---|---|---|");
     println!(
         "| an idle blocking query, each on another service | `RssAnon` | {:.1} |",
         (server.memory() - before) / 1024.0 / WATCHERS as f64
     );
     for measure in ["RssAnon", "VmRSS"] {
-        println!("| an idle client agent | `{measure}` | {} |", number_after(&status, &format!("{measure}:")));
+        println!(
+            "| an idle client agent | `{measure}` | {} |",
+            number_after(&status, &format!("{measure}:"))
+        );
     }
 }

@@ -10,38 +10,80 @@ const PER_NODE: usize = 10;
 const SERVICES: usize = 1_000;
 
 pub fn restart() {
-    let instances: usize = std::env::args().find_map(|arg| arg.parse().ok()).unwrap_or(1_000_000);
-    let settings = format!("{}/restart-{}.hcl", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    let instances: usize = std::env::args()
+        .find_map(|arg| arg.parse().ok())
+        .unwrap_or(1_000_000);
+    let settings = format!(
+        "{}/restart-{}.hcl",
+        env!("CARGO_TARGET_TMPDIR"),
+        std::process::id()
+    );
     fs::write(&settings, r#"raft_snapshot_interval = "1h""#).expect("room on the disk");
     let mut server = Agent::start(&["-server", "-bootstrap", "-config-file", &settings]);
-    server.put_all(instances / PER_NODE, |node| ("/v1/txn".to_owned(), registration(node)));
+    server.put_all(instances / PER_NODE, |node| {
+        ("/v1/txn".to_owned(), registration(node))
+    });
     let (mut connection, before) = (server.connect(), idle_seconds(&server));
     connection.send("GET", "/v1/snapshot", "");
     let (index, archived) = (connection.skim().ok().index, idle_seconds(&server));
-    fs::write(&settings, r#"raft_snapshot_interval = "1s" raft_snapshot_threshold = 10"#).expect("room on the disk");
+    fs::write(
+        &settings,
+        r#"raft_snapshot_interval = "1s" raft_snapshot_threshold = 10"#,
+    )
+    .expect("room on the disk");
     connection.call("PUT", "/v1/agent/reload", "").ok();
     wait_until("a snapshot has the whole catalog", || {
-        let files = fs::read_dir(server.folder.join("raft/snapshots")).expect("a server's directory").flatten();
+        let files = fs::read_dir(server.folder.join("raft/snapshots"))
+            .expect("a server's directory")
+            .flatten();
         files
             .filter_map(|file| file.file_name().into_string().ok())
             .any(|name| name.ends_with(".snapshot") && name > format!("{index:020}"))
     });
     let snapshot = idle_seconds(&server) - archived;
-    let line = fs::read_to_string(format!("/proc/{}/cmdline", server.process.id())).expect("a running agent");
+    let line = fs::read_to_string(format!("/proc/{}/cmdline", server.process.id()))
+        .expect("a running agent");
     let words: Vec<&str> = line.split_terminator('\0').collect();
-    server.process.kill().and_then(|()| server.process.wait()).expect("our own child");
-    server.process = Command::new(words[0]).args(&words[1..]).stdout(Stdio::null()).spawn().expect("the binary runs");
-    wait_until("the server listens", || std::net::TcpStream::connect(crate::http_address(&server)).is_ok());
-    assert!(server.connect().get("/v1/health/service/service-0000").length > 3);
+    server
+        .process
+        .kill()
+        .and_then(|()| server.process.wait())
+        .expect("our own child");
+    server.process = Command::new(words[0])
+        .args(&words[1..])
+        .stdout(Stdio::null())
+        .spawn()
+        .expect("the binary runs");
+    wait_until("the server listens", || {
+        std::net::TcpStream::connect(crate::http_address(&server)).is_ok()
+    });
+    assert!(
+        server
+            .connect()
+            .get("/v1/health/service/service-0000")
+            .length
+            > 3
+    );
     let restart = cpu_seconds(&server);
-    row(&format!("ms of CPU time to restart with {instances} instances"), "their Raft snapshot", [[restart * 1e3, snapshot * 1e3]]);
-    row("the same", "`snapshot save`", [[restart * 1e3, (archived - before) * 1e3]]);
+    row(
+        &format!("ms of CPU time to restart with {instances} instances"),
+        "their Raft snapshot",
+        [[restart * 1e3, snapshot * 1e3]],
+    );
+    row(
+        "the same",
+        "`snapshot save`",
+        [[restart * 1e3, (archived - before) * 1e3]],
+    );
     fs::remove_file(settings).expect("it is ours");
 }
 
 /// A node and its instances, each with a check.
 fn registration(node: usize) -> Value {
-    let (name, address) = (format!("node-{node:06}"), std::net::Ipv4Addr::from(0x0a00_0000 + node as u32).to_string());
+    let (name, address) = (
+        format!("node-{node:06}"),
+        std::net::Ipv4Addr::from(0x0a00_0000 + node as u32).to_string(),
+    );
     let instances = (node * PER_NODE..).take(PER_NODE).flat_map(|number| {
         let service = format!("service-{:04}", number % SERVICES);
         let id = format!("{service}-{number:07}");
@@ -49,7 +91,10 @@ fn registration(node: usize) -> Value {
         let check = json!({"Node": name, "CheckID": format!("service:{id}"), "Name": service, "ServiceID": id, "Status": "passing"});
         [json!({"Service": {"Verb": "set", "Node": name, "Service": instance}}), json!({"Check": {"Verb": "set", "Check": check}})]
     });
-    [json!({"Node": {"Verb": "set", "Node": {"Node": name, "Address": address}}})].into_iter().chain(instances).collect()
+    [json!({"Node": {"Verb": "set", "Node": {"Node": name, "Address": address}}})]
+        .into_iter()
+        .chain(instances)
+        .collect()
 }
 
 fn idle_seconds(server: &Agent) -> f64 {
@@ -59,6 +104,12 @@ fn idle_seconds(server: &Agent) -> f64 {
 
 /// Unlike [`Agent::micros`], this includes threads that have ended.
 fn cpu_seconds(server: &Agent) -> f64 {
-    let stat = fs::read_to_string(format!("/proc/{}/stat", server.process.id())).expect("a running agent");
-    stat.split(' ').skip(13).take(2).map(first_number).sum::<f64>() / 100.0
+    let stat =
+        fs::read_to_string(format!("/proc/{}/stat", server.process.id())).expect("a running agent");
+    stat.split(' ')
+        .skip(13)
+        .take(2)
+        .map(first_number)
+        .sum::<f64>()
+        / 100.0
 }

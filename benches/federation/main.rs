@@ -1,6 +1,9 @@
 //! Cost of a request to a healthy and to a frozen datacenter. With `-- idle`, the traffic of 15 idle servers instead;
 //! that counts all of loopback, so run it in its own network namespace.
-#![allow(clippy::disallowed_methods, reason = "real processes live on the real clock")]
+#![allow(
+    clippy::disallowed_methods,
+    reason = "real processes live on the real clock"
+)]
 
 #[path = "../growth/agent.rs"]
 #[expect(dead_code, reason = "it is shared")]
@@ -14,7 +17,13 @@ const LOCAL: &str = "/v1/kv/bystander";
 const REMOTE: &str = "/v1/kv/bystander?dc=dc2";
 
 fn joined(home: &Agent, number: u8) -> Agent {
-    Agent::start(&["-server", "-bootstrap", &format!("-datacenter=dc{number}"), "-join-wan", &home.address])
+    Agent::start(&[
+        "-server",
+        "-bootstrap",
+        &format!("-datacenter=dc{number}"),
+        "-join-wan",
+        &home.address,
+    ])
 }
 
 fn main() {
@@ -25,20 +34,41 @@ fn main() {
     let (client, far) = (Agent::client_of(&home), joined(&home, 2));
     let (mut at_client, mut at_server) = (client.connect(), home.connect());
     for _ in 0..3 {
-        println!("median read: forwarded {:?}, in dc2 {:?}", median(&mut at_client, LOCAL, 200), median(&mut at_server, REMOTE, 200));
+        println!(
+            "median read: forwarded {:?}, in dc2 {:?}",
+            median(&mut at_client, LOCAL, 200),
+            median(&mut at_server, REMOTE, 200)
+        );
     }
-    let files = || std::fs::read_dir(format!("/proc/{}/fd", far.process.id())).expect("it runs").count();
+    let files = || {
+        std::fs::read_dir(format!("/proc/{}/fd", far.process.id()))
+            .expect("it runs")
+            .count()
+    };
     let (index, before) = (at_server.get(REMOTE).index, files());
     let mut watchers = home.open_watchers(10_000, |_| format!("{REMOTE}&index={index}"));
     far.settle();
     let (during, start) = (files(), Instant::now());
     far.connect().call("PUT", LOCAL, "new").ok();
-    assert!(watchers.iter_mut().all(|watcher| watcher.receive().ok().index > index));
-    println!("10,000 blocking queries: dc2 has {during} files open ({before} before); all answered after {:?}", start.elapsed());
+    assert!(
+        watchers
+            .iter_mut()
+            .all(|watcher| watcher.receive().ok().index > index)
+    );
+    println!(
+        "10,000 blocking queries: dc2 has {during} files open ({before} before); all answered after {:?}",
+        start.elapsed()
+    );
     let calm = median(&mut at_server, LOCAL, 200);
     kill_process(Pid::from_child(&far.process), Signal::STOP).expect("our own child");
-    let (first, later) = (time(&mut at_server, REMOTE, 500), median(&mut at_server, REMOTE, 500));
-    println!("frozen: first {first:?}, later {later:?}; local {:?} ({calm:?} before)", median(&mut at_server, LOCAL, 200));
+    let (first, later) = (
+        time(&mut at_server, REMOTE, 500),
+        median(&mut at_server, REMOTE, 500),
+    );
+    println!(
+        "frozen: first {first:?}, later {later:?}; local {:?} ({calm:?} before)",
+        median(&mut at_server, LOCAL, 200)
+    );
 }
 
 fn time(connection: &mut Connection, path: &str, status: u16) -> Duration {
@@ -56,7 +86,16 @@ fn idle(home: &Agent) {
     let _others: Vec<Agent> = (2..=15).map(|number| joined(home, number)).collect();
     let [before, after] = [60, 120].map(|seconds| {
         std::thread::sleep(Duration::from_secs(seconds));
-        agent::first_number(std::fs::read_to_string("/proc/net/dev").expect("Linux").split_once("lo:").expect("loopback").1)
+        agent::first_number(
+            std::fs::read_to_string("/proc/net/dev")
+                .expect("Linux")
+                .split_once("lo:")
+                .expect("loopback")
+                .1,
+        )
     });
-    println!("each of 15 servers sends {:.0} B/s, with pings and IP headers", (after - before) / 15.0 / 120.0);
+    println!(
+        "each of 15 servers sends {:.0} B/s, with pings and IP headers",
+        (after - before) / 15.0 / 120.0
+    );
 }

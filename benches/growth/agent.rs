@@ -32,7 +32,12 @@ impl Usage {
     /// Usage per step, for `count` steps since `before`.
     pub fn each_since(self, before: Usage, count: usize) -> Usage {
         let each = |of: fn(Usage) -> f64| (of(self) - of(before)) / count as f64;
-        Usage { micros: each(|it| it.micros), rows: each(|it| it.rows), bytes: each(|it| it.bytes), entries: each(|it| it.entries) }
+        Usage {
+            micros: each(|it| it.micros),
+            rows: each(|it| it.rows),
+            bytes: each(|it| it.bytes),
+            entries: each(|it| it.entries),
+        }
     }
 }
 
@@ -48,16 +53,53 @@ impl Agent {
     /// Starts the binary that `AGENT_BIN` names, or else this build.
     pub fn start(flags: &[&str]) -> Agent {
         static NEXT: AtomicU8 = AtomicU8::new(1);
-        let address = format!("127.230.{}.{}", std::process::id() % 250, NEXT.fetch_add(1, Ordering::Relaxed));
-        let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("growth-{address}-{}", std::process::id()));
-        let mut command = Command::new(std::env::var_os("AGENT_BIN").unwrap_or(env!("CARGO_BIN_EXE_muster").into()));
-        command.args(["agent", "-log-level=err", "-node", &address.replace('.', "-"), "-bind", &address, "-client", &address]);
-        command.args(["-hcl", "limits { http_max_conns_per_client = 20000 }"]).arg("-data-dir").arg(&folder).args(flags);
-        let agent = Agent { process: command.stdout(Stdio::null()).spawn().expect("the binary runs"), address, folder };
-        wait_until("the agent listens", || TcpStream::connect((agent.address.as_str(), 8500)).is_ok());
-        wait_until("the agent takes writes", || agent.connect().call("PUT", "/v1/kv/bystander", "here").status == 200);
+        let address = format!(
+            "127.230.{}.{}",
+            std::process::id() % 250,
+            NEXT.fetch_add(1, Ordering::Relaxed)
+        );
+        let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR"))
+            .join(format!("growth-{address}-{}", std::process::id()));
+        let mut command = Command::new(
+            std::env::var_os("AGENT_BIN").unwrap_or(env!("CARGO_BIN_EXE_muster").into()),
+        );
+        command.args([
+            "agent",
+            "-log-level=err",
+            "-node",
+            &address.replace('.', "-"),
+            "-bind",
+            &address,
+            "-client",
+            &address,
+        ]);
+        command
+            .args(["-hcl", "limits { http_max_conns_per_client = 20000 }"])
+            .arg("-data-dir")
+            .arg(&folder)
+            .args(flags);
+        let agent = Agent {
+            process: command
+                .stdout(Stdio::null())
+                .spawn()
+                .expect("the binary runs"),
+            address,
+            folder,
+        };
+        wait_until("the agent listens", || {
+            TcpStream::connect((agent.address.as_str(), 8500)).is_ok()
+        });
+        wait_until("the agent takes writes", || {
+            agent
+                .connect()
+                .call("PUT", "/v1/kv/bystander", "here")
+                .status
+                == 200
+        });
         let checks = format!("/v1/health/node/{}", agent.address.replace('.', "-"));
-        wait_until("the catalog has the agent", || agent.connect().get(&checks).length > 3);
+        wait_until("the catalog has the agent", || {
+            agent.connect().get(&checks).length > 3
+        });
         agent
     }
 
@@ -74,7 +116,9 @@ impl Agent {
                 let (path, body) = request(number);
                 connection.send("PUT", &path, &body.to_string());
             }
-            connections.iter_mut().for_each(|connection| drop(connection.receive().ok()));
+            connections
+                .iter_mut()
+                .for_each(|connection| drop(connection.receive().ok()));
         }
     }
 
@@ -93,30 +137,55 @@ impl Agent {
 
     /// Anonymous memory in bytes.
     pub fn memory(&self) -> f64 {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.process.id())).expect("a running agent");
+        let status = fs::read_to_string(format!("/proc/{}/status", self.process.id()))
+            .expect("a running agent");
         first_number(status.split_once("RssAnon:").expect("Linux tells it").1) * 1024.0
     }
 
     /// CPU time of the live threads.
     pub fn micros(&self) -> f64 {
-        self.micros_by_thread().iter().map(|(_, micros)| micros).sum()
+        self.micros_by_thread()
+            .iter()
+            .map(|(_, micros)| micros)
+            .sum()
     }
 
     /// CPU time by thread ID.
     pub fn micros_by_thread(&self) -> Vec<(u64, f64)> {
-        let threads = fs::read_dir(format!("/proc/{}/task", self.process.id())).expect("a running agent").flatten();
-        let micros = |thread: &fs::DirEntry| Some(first_number(&fs::read_to_string(thread.path().join("schedstat")).ok()?) / 1e3);
-        threads.filter_map(|thread| Some((thread.file_name().to_str()?.parse().ok()?, micros(&thread)?))).collect()
+        let threads = fs::read_dir(format!("/proc/{}/task", self.process.id()))
+            .expect("a running agent")
+            .flatten();
+        let micros = |thread: &fs::DirEntry| {
+            Some(first_number(&fs::read_to_string(thread.path().join("schedstat")).ok()?) / 1e3)
+        };
+        threads
+            .filter_map(|thread| {
+                Some((thread.file_name().to_str()?.parse().ok()?, micros(&thread)?))
+            })
+            .collect()
     }
 
     fn counts(&self) -> Usage {
-        let metrics: Value = serde_json::from_slice(&self.connect().get("/v1/agent/metrics").body).expect("JSON");
+        let metrics: Value =
+            serde_json::from_slice(&self.connect().get("/v1/agent/metrics").body).expect("JSON");
         let gauge = |name: &str| {
             let mut gauges = metrics["Gauges"].as_array().into_iter().flatten();
-            gauges.find(|gauge| gauge["Name"].as_str().is_some_and(|full| full.ends_with(name))).and_then(|gauge| gauge["Value"].as_f64())
+            gauges
+                .find(|gauge| {
+                    gauge["Name"]
+                        .as_str()
+                        .is_some_and(|full| full.ends_with(name))
+                })
+                .and_then(|gauge| gauge["Value"].as_f64())
         };
-        let [rows, bytes] = ["work.rows_visited", "work.bytes_encoded"].map(|name| gauge(name).expect("agents count their work"));
-        Usage { micros: 0.0, rows, bytes, entries: gauge("raft.last_index").unwrap_or(0.0) }
+        let [rows, bytes] = ["work.rows_visited", "work.bytes_encoded"]
+            .map(|name| gauge(name).expect("agents count their work"));
+        Usage {
+            micros: 0.0,
+            rows,
+            bytes,
+            entries: gauge("raft.last_index").unwrap_or(0.0),
+        }
     }
 
     /// Usage per step: the mean of the counters, and the median CPU time.
@@ -129,7 +198,10 @@ impl Agent {
             times.push(self.micros() - start);
         }
         times.sort_by(f64::total_cmp);
-        Usage { micros: times[count / 2], ..self.counts().each_since(before, count) }
+        Usage {
+            micros: times[count / 2],
+            ..self.counts().each_since(before, count)
+        }
     }
 
     /// Waits until the agent has processed all pending work.
@@ -145,7 +217,11 @@ impl Agent {
 
 impl Drop for Agent {
     fn drop(&mut self) {
-        let _ = (self.process.kill(), self.process.wait(), fs::remove_dir_all(&self.folder));
+        let _ = (
+            self.process.kill(),
+            self.process.wait(),
+            fs::remove_dir_all(&self.folder),
+        );
     }
 }
 
@@ -154,22 +230,46 @@ impl Drop for Agent {
 pub fn cluster(size: usize) -> Vec<Agent> {
     let mut servers = vec![Agent::server()];
     while servers.len() < size {
-        servers.push(Agent::start(&["-server", "-retry-join", &servers[0].address]));
+        servers.push(Agent::start(&[
+            "-server",
+            "-retry-join",
+            &servers[0].address,
+        ]));
     }
-    let peers = || String::from_utf8_lossy(&servers[0].connect().get("/v1/operator/raft/configuration").body).into_owned();
-    wait_until("all servers vote", || peers().matches(r#""Voter":true"#).count() == size);
+    let peers = || {
+        String::from_utf8_lossy(
+            &servers[0]
+                .connect()
+                .get("/v1/operator/raft/configuration")
+                .body,
+        )
+        .into_owned()
+    };
+    wait_until("all servers vote", || {
+        peers().matches(r#""Voter":true"#).count() == size
+    });
     servers
 }
 
 /// Raises the open-file limit to the hard limit, and returns it.
 pub fn raise_open_files() -> u64 {
     let max = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: max, maximum: max }).expect("anybody may go up to the hard limit");
+    setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: max,
+            maximum: max,
+        },
+    )
+    .expect("anybody may go up to the hard limit");
     max.unwrap_or(u64::MAX)
 }
 
 pub fn first_number(text: &str) -> f64 {
-    text.split_whitespace().next().and_then(|word| word.parse().ok()).unwrap_or(0.0)
+    text.split_whitespace()
+        .next()
+        .and_then(|word| word.parse().ok())
+        .unwrap_or(0.0)
 }
 
 pub fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
@@ -201,18 +301,33 @@ impl Answer {
 impl Connection {
     pub fn to(address: impl ToSocketAddrs) -> Connection {
         let stream = TcpStream::connect(address).expect("the agent listens");
-        stream.set_nodelay(true).and_then(|()| stream.set_read_timeout(Some(TIMEOUT))).expect("an open socket");
+        stream
+            .set_nodelay(true)
+            .and_then(|()| stream.set_read_timeout(Some(TIMEOUT)))
+            .expect("an open socket");
         Connection(BufReader::new(stream))
     }
 
     pub fn send(&mut self, method: &str, path: &str, body: &str) {
-        let request = format!("{method} {path} HTTP/1.1\r\nHost: agent\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-        self.0.get_mut().write_all(request.as_bytes()).expect("the agent takes it");
+        let request = format!(
+            "{method} {path} HTTP/1.1\r\nHost: agent\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        self.0
+            .get_mut()
+            .write_all(request.as_bytes())
+            .expect("the agent takes it");
     }
 
     fn head(&mut self) -> Answer {
         let mut answer = Answer::default();
-        for line in self.0.by_ref().lines().map(|line| line.expect("the agent answers")).take_while(|line| !line.is_empty()) {
+        for line in self
+            .0
+            .by_ref()
+            .lines()
+            .map(|line| line.expect("the agent answers"))
+            .take_while(|line| !line.is_empty())
+        {
             match line.split_once(' ') {
                 Some(("HTTP/1.1", rest)) => answer.status = first_number(rest) as u16,
                 Some(("X-Consul-Index:", rest)) => answer.index = first_number(rest) as u64,
@@ -225,15 +340,25 @@ impl Connection {
 
     pub fn receive(&mut self) -> Answer {
         let mut answer = self.head();
-        self.0.by_ref().take(answer.length).read_to_end(&mut answer.body).expect("a whole body");
+        self.0
+            .by_ref()
+            .take(answer.length)
+            .read_to_end(&mut answer.body)
+            .expect("a whole body");
         answer
     }
 
     /// Reads a response and discards its body.
     pub fn skim(&mut self) -> Answer {
         let answer = self.head();
-        let mut body = BufReader::with_capacity(answer.length.clamp(1, 1 << 18) as usize, self.0.by_ref().take(answer.length));
-        assert_eq!(io::copy(&mut body, &mut io::sink()).ok(), Some(answer.length));
+        let mut body = BufReader::with_capacity(
+            answer.length.clamp(1, 1 << 18) as usize,
+            self.0.by_ref().take(answer.length),
+        );
+        assert_eq!(
+            io::copy(&mut body, &mut io::sink()).ok(),
+            Some(answer.length)
+        );
         answer
     }
 

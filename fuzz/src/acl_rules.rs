@@ -1,6 +1,8 @@
 //! Fuzzes ACL rules. Accepted rules compile and decide as their explanation says; an error names a line.
 
-use muster::acl::{Grant, GrantedPolicy, PolicyTemplate, Resource, Rights, UnknownWords, parse_rules};
+use muster::acl::{
+    Grant, GrantedPolicy, PolicyTemplate, Resource, Rights, UnknownWords, parse_rules,
+};
 use muster::config::DefaultPolicy;
 use std::sync::Arc;
 
@@ -12,14 +14,37 @@ pub fn run(input: &[u8]) {
         Ok(rules) => rules,
         Err(error) => return assert!(error.to_string().contains("line"), "{error}"),
     };
-    assert_eq!(lenient.as_ref(), Ok(&rules), "a stored policy is compiled as it was checked");
-    let policies = vec![GrantedPolicy { name: String::new(), role: None, rules: text.into() }];
-    let grant = Arc::new(Grant { policies, ..Grant::empty(Default::default()) });
+    assert_eq!(
+        lenient.as_ref(),
+        Ok(&rules),
+        "a stored policy is compiled as it was checked"
+    );
+    let policies = vec![GrantedPolicy {
+        name: String::new(),
+        role: None,
+        rules: text.into(),
+    }];
+    let grant = Arc::new(Grant {
+        policies,
+        ..Grant::empty(Default::default())
+    });
     let rights = Rights::of(grant.clone(), DefaultPolicy::Deny);
-    for rule in rules.iter().filter(|rule| rule.resource != Resource::Intention).take(8) {
-        let deciding = grant.matches(rule.resource, &rule.name).expect("it was read before")[0].rule.disposition;
+    for rule in rules
+        .iter()
+        .filter(|rule| rule.resource != Resource::Intention)
+        .take(8)
+    {
+        let deciding = grant
+            .matches(rule.resource, &rule.name)
+            .expect("it was read before")[0]
+            .rule
+            .disposition;
         for asked in [rule.resource.read(), rule.resource.write()] {
-            assert_eq!(rights.allows(asked, &rule.name), deciding.allows(asked.access), "{asked} under {rule}");
+            assert_eq!(
+                rights.allows(asked, &rule.name),
+                deciding.allows(asked.access),
+                "{asked} under {rule}"
+            );
         }
     }
 }

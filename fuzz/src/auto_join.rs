@@ -9,7 +9,10 @@ const BASE: &str = "https://api.test";
 
 /// Gives `input` to every parser. The request for a next page must stay on the API's host.
 pub fn run(input: &[u8]) {
-    let Ok(JoinEntry::Cloud(query)) = JoinEntry::parse("provider=hcloud address_type=public_v6") else { panic!("a valid entry") };
+    let Ok(JoinEntry::Cloud(query)) = JoinEntry::parse("provider=hcloud address_type=public_v6")
+    else {
+        panic!("a valid entry")
+    };
     for list in [
         aws::instances(BASE, &query),
         aws::task_addresses(BASE, &query, "c", &[]),
@@ -26,10 +29,21 @@ pub fn run(input: &[u8]) {
         }
     }
     let text = String::from_utf8_lossy(input);
-    drop((JoinEntry::parse(&text), aws_profile::profiles(&text, &text), KubeAccess::of_files(&[("/k".into(), text.to_string())])));
-    drop((aws::role_credentials(input), aws::json_credentials(input), aws::region(input)));
+    drop((
+        JoinEntry::parse(&text),
+        aws_profile::profiles(&text, &text),
+        KubeAccess::of_files(&[("/k".into(), text.to_string())]),
+    ));
+    drop((
+        aws::role_credentials(input),
+        aws::json_credentials(input),
+        aws::region(input),
+    ));
     drop(json(input).and_then(|file| google::token(&file, None, Timestamp::default())));
-    drop((srv::response(&srv::query(7, "_s._tcp.x").expect("a name"), input), srv::resolver_plan(&text, "x")));
+    drop((
+        srv::response(&srv::query(7, "_s._tcp.x").expect("a name"), input),
+        srv::resolver_plan(&text, "x"),
+    ));
 }
 
 /// One input of each kind.

@@ -7,29 +7,47 @@ use muster::state::CatalogCommand;
 /// Parses `input` as both.
 pub fn run(input: &[u8]) {
     match parse_registration(input).map(|asked| asked.command) {
-        Ok(CatalogCommand::Register { service, checks, .. }) => {
-            for text in checks
-                .iter()
-                .map(|check| check.definition.as_str())
-                .chain(service.iter().filter_map(|s| Some(s.mesh.as_ref()?.proxy.as_str())))
-            {
-                assert!(text.is_empty() || serde_json::from_str::<serde_json::Value>(text).is_ok(), "{text} is shown as JSON");
+        Ok(CatalogCommand::Register {
+            service, checks, ..
+        }) => {
+            for text in checks.iter().map(|check| check.definition.as_str()).chain(
+                service
+                    .iter()
+                    .filter_map(|s| Some(s.mesh.as_ref()?.proxy.as_str())),
+            ) {
+                assert!(
+                    text.is_empty() || serde_json::from_str::<serde_json::Value>(text).is_ok(),
+                    "{text} is shown as JSON"
+                );
             }
-            assert!(service.is_none_or(|service| !service.id.is_empty() && !service.name.is_empty()), "a service without a name");
-            assert!(checks.iter().all(|check| !check.id.is_empty()), "a check without an id");
+            assert!(
+                service.is_none_or(|service| !service.id.is_empty() && !service.name.is_empty()),
+                "a service without a name"
+            );
+            assert!(
+                checks.iter().all(|check| !check.id.is_empty()),
+                "a check without an id"
+            );
         }
         Ok(other) => panic!("a registration asks for {other:?}"),
         Err(refused) => says_why(&refused),
     }
     match parse_deregistration(input) {
-        Ok(asked) => assert!(!matches!(asked.command, CatalogCommand::Register { .. }), "a deregistration registers"),
+        Ok(asked) => assert!(
+            !matches!(asked.command, CatalogCommand::Register { .. }),
+            "a deregistration registers"
+        ),
         Err(refused) => says_why(&refused),
     }
 }
 
 /// An error must have a fitting status and a message.
 fn says_why(refused: &ApiError) {
-    assert!(matches!(refused.status, 400 | 500), "refused with {}", refused.status);
+    assert!(
+        matches!(refused.status, 400 | 500),
+        "refused with {}",
+        refused.status
+    );
     assert!(!refused.text.is_empty(), "refused without a word");
 }
 

@@ -22,20 +22,38 @@ fn says_why(refused: &ApiError) {
 }
 
 fn holds(service: &ServiceDefinition) {
-    assert!(!service.spec.name.is_empty() && !service.spec.id.is_empty(), "a service without a name");
+    assert!(
+        !service.spec.name.is_empty() && !service.spec.id.is_empty(),
+        "a service without a name"
+    );
     for (at, check) in service.checks.iter().enumerate() {
         holds_of(check);
         assert_eq!(check.service_id, service.spec.id);
-        assert!(service.checks[..at].iter().all(|other| other.id != check.id), "two checks of one id");
+        assert!(
+            service.checks[..at]
+                .iter()
+                .all(|other| other.id != check.id),
+            "two checks of one id"
+        );
     }
     let written = service_to_json(service).to_string();
-    assert_eq!(service_from_json(written.as_bytes()).as_ref(), Ok(service), "{written}");
+    assert_eq!(
+        service_from_json(written.as_bytes()).as_ref(),
+        Ok(service),
+        "{written}"
+    );
 }
 
 fn holds_of(check: &CheckDefinition) {
-    assert!(!check.id.is_empty() && !check.name.is_empty(), "a check without a name");
+    assert!(
+        !check.id.is_empty() && !check.name.is_empty(),
+        "a check without a name"
+    );
     match &check.probe {
-        Probe::Ttl { ttl } => assert!(!ttl.is_zero() && check.interval.is_zero(), "a heartbeat is waited for, not run"),
+        Probe::Ttl { ttl } => assert!(
+            !ttl.is_zero() && check.interval.is_zero(),
+            "a heartbeat is waited for, not run"
+        ),
         Probe::Alias { .. } => assert!(check.interval.is_zero(), "an alias is not run"),
         Probe::Tree(tree) => {
             assert!(!check.interval.is_zero(), "a tree without an interval");
@@ -53,7 +71,10 @@ fn holds_of_tree(tree: &ProbeTree) {
             branches.iter().for_each(holds_of_tree);
         }
         ProbeTree::Leaf(check) => {
-            assert!(!matches!(check.probe, Probe::Ttl { .. } | Probe::Alias { .. }), "a leaf nobody can feed");
+            assert!(
+                !matches!(check.probe, Probe::Ttl { .. } | Probe::Alias { .. }),
+                "a leaf nobody can feed"
+            );
             holds_of(check);
         }
     }

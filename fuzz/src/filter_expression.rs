@@ -3,14 +3,23 @@
 use muster::filter::{Expression, FilterError, TextList};
 use muster::logic::query::{CheckRecord, RowFilter, RowShape};
 
-const SUBJECTS: [RowShape; 5] = [RowShape::Nodes, RowShape::CatalogServices, RowShape::Services, RowShape::Instances, RowShape::Checks];
+const SUBJECTS: [RowShape; 5] = [
+    RowShape::Nodes,
+    RowShape::CatalogServices,
+    RowShape::Services,
+    RowShape::Instances,
+    RowShape::Checks,
+];
 
 /// Parses `input` as an expression.
 pub fn run(input: &[u8]) {
     let text = String::from_utf8_lossy(input);
     if let Ok(expression) = Expression::parse(&text) {
         match Expression::parse(&expression.to_string()) {
-            Ok(again) => assert_eq!(again, expression, "an expression changes when it is written"),
+            Ok(again) => assert_eq!(
+                again, expression,
+                "an expression changes when it is written"
+            ),
             // The printed form is longer, because it has explicit parentheses.
             Err(FilterError::TooLong(_) | FilterError::TooDeep) => {}
             Err(error) => panic!("{expression} is refused: {error}"),
@@ -26,7 +35,10 @@ pub fn run(input: &[u8]) {
 }
 
 fn is_taken(filter: &str) -> bool {
-    let choice = RowFilter { filter: filter.to_owned(), ..RowFilter::default() };
+    let choice = RowFilter {
+        filter: filter.to_owned(),
+        ..RowFilter::default()
+    };
     choice.ready(RowShape::Checks).takes_record(&CheckRecord {
         node: "n1",
         id: "service:web",

@@ -4,16 +4,33 @@ use muster::agent::checks::http::{Body, ResponseError, ResponseHead, ResponseRea
 use std::mem::{Discriminant, discriminant};
 
 /// The result of parsing: head, body and the kind of error. An error's text depends on how much had arrived.
-type Outcome = (Option<ResponseHead>, Vec<u8>, Result<(), Discriminant<ResponseError>>);
+type Outcome = (
+    Option<ResponseHead>,
+    Vec<u8>,
+    Result<(), Discriminant<ResponseError>>,
+);
 
 /// Parses `input` as a response. The result must not depend on how it is split, and the body is never larger than the
 /// input.
 pub fn run(input: &[u8]) {
     for body in [Body::Allowed, Body::None] {
         let whole = read(input, input.len().max(1), body);
-        assert_eq!(whole, read(input, 1, body), "the answer depends on how the stream was cut");
-        assert_eq!(whole, read(input, 7, body), "the answer depends on how the stream was cut");
-        assert!(whole.1.len() <= input.len(), "{} bytes of body out of {}", whole.1.len(), input.len());
+        assert_eq!(
+            whole,
+            read(input, 1, body),
+            "the answer depends on how the stream was cut"
+        );
+        assert_eq!(
+            whole,
+            read(input, 7, body),
+            "the answer depends on how the stream was cut"
+        );
+        assert!(
+            whole.1.len() <= input.len(),
+            "{} bytes of body out of {}",
+            whole.1.len(),
+            input.len()
+        );
     }
 }
 
@@ -27,7 +44,11 @@ fn read(input: &[u8], at_a_time: usize, body: Body) -> Outcome {
         }
     }
     let end = end.and_then(|()| reader.end());
-    (reader.head().cloned(), content, end.map_err(|refused| discriminant(&refused)))
+    (
+        reader.head().cloned(),
+        content,
+        end.map_err(|refused| discriminant(&refused)),
+    )
 }
 
 /// Typical responses.

@@ -12,7 +12,11 @@ pub fn run(input: &[u8]) {
         let keys: Vec<String> = ring.keys().map(|key| key.reveal()).collect();
         assert!((1..=MAX_KEYS).contains(&keys.len()) && keys[0] == ring.primary().reveal());
         let written = serde_json::to_vec(&keys).expect("texts are JSON");
-        let again: Vec<String> = parse_ring(&written).expect("what was read can be written").keys().map(|key| key.reveal()).collect();
+        let again: Vec<String> = parse_ring(&written)
+            .expect("what was read can be written")
+            .keys()
+            .map(|key| key.reveal())
+            .collect();
         assert_eq!(again, keys, "the keys and their order stay");
     }
 }

@@ -1,7 +1,9 @@
 //! Fuzzes everything that a login parses: configurations, rules, bearer tokens, claims and the responses of issuers.
 
 use muster::api::acl::{parse_auth_method, parse_binding_rule, parse_login};
-use muster::logic::login::{JwtConfig, JwtKeys, LoginIdentity, MethodConfig, ServiceAccount, bind, check_rule};
+use muster::logic::login::{
+    JwtConfig, JwtKeys, LoginIdentity, MethodConfig, ServiceAccount, bind, check_rule,
+};
 use muster::model::Timestamp;
 use serde_json::{Value, json};
 use std::sync::LazyLock;
@@ -9,10 +11,13 @@ use std::sync::LazyLock;
 const CONFIG: &str = r#"{"JWKSURL": "https://i/k", "ClaimMappings": {"sub": "sub", "/a/0": "a"}, "ListClaimMappings": {"g": "g"}}"#;
 const RULE: &str = r#"{"Selector": "x in list.g or value.sub != b", "BindType": "service", "BindName": "a-${value.sub}"}"#;
 
-static SAMPLES: LazyLock<Value> = LazyLock::new(|| serde_json::from_str(include_str!("../../tests/tls/jwt.json")).expect("JSON"));
+static SAMPLES: LazyLock<Value> =
+    LazyLock::new(|| serde_json::from_str(include_str!("../../tests/tls/jwt.json")).expect("JSON"));
 
 fn key_set() -> Vec<u8> {
-    json!({"keys": [SAMPLES["RS256"]["jwk"], SAMPLES["ES256"]["jwk"], SAMPLES["EdDSA"]["jwk"]]}).to_string().into_bytes()
+    json!({"keys": [SAMPLES["RS256"]["jwk"], SAMPLES["ES256"]["jwk"], SAMPLES["EdDSA"]["jwk"]]})
+        .to_string()
+        .into_bytes()
 }
 
 fn token(algorithm: &str) -> &'static str {
@@ -21,20 +26,45 @@ fn token(algorithm: &str) -> &'static str {
 
 /// Gives `input` to each parser.
 pub fn run(input: &[u8]) {
-    let (config, now) = (JwtConfig::from_json(CONFIG).expect("valid"), Timestamp::default());
-    if let Ok(claims) = config.verify(&JwtKeys::from_jwks(&key_set()).expect("valid"), &String::from_utf8_lossy(input), now) {
+    let (config, now) = (
+        JwtConfig::from_json(CONFIG).expect("valid"),
+        Timestamp::default(),
+    );
+    if let Ok(claims) = config.verify(
+        &JwtKeys::from_jwks(&key_set()).expect("valid"),
+        &String::from_utf8_lossy(input),
+        now,
+    ) {
         assert_eq!(claims.values["sub"], "web", "nothing else was signed");
     }
     if let Ok(keys) = JwtKeys::from_jwks(input) {
-        drop(["RS256", "ES256", "EdDSA"].map(|algorithm| config.verify(&keys, token(algorithm), now)));
+        drop(
+            ["RS256", "ES256", "EdDSA"]
+                .map(|algorithm| config.verify(&keys, token(algorithm), now)),
+        );
     }
     if let Ok(claims) = config.accept(&serde_json::from_slice(input).unwrap_or_default(), now) {
-        let links = bind([&parse_binding_rule(RULE.as_bytes()).expect("valid").1], &LoginIdentity::Jwt(claims), "dc1").unwrap_or_default();
-        assert!(links.identities.iter().all(|one| !one.name.contains(['"', '\n', ' '])), "a claim cannot write rules");
+        let links = bind(
+            [&parse_binding_rule(RULE.as_bytes()).expect("valid").1],
+            &LoginIdentity::Jwt(claims),
+            "dc1",
+        )
+        .unwrap_or_default();
+        assert!(
+            links
+                .identities
+                .iter()
+                .all(|one| !one.name.contains(['"', '\n', ' '])),
+            "a claim cannot write rules"
+        );
     }
     drop(parse_auth_method(input).map(|spec| MethodConfig::of(&spec)));
     drop(parse_binding_rule(input).map(|(_, rule)| check_rule(&rule, &MethodConfig::Jwt(config))));
-    drop((parse_login(input), JwtKeys::discovered_url("https://i", input), ServiceAccount::of_review(input).map(|it| it.annotated(input))));
+    drop((
+        parse_login(input),
+        JwtKeys::discovered_url("https://i", input),
+        ServiceAccount::of_review(input).map(|it| it.annotated(input)),
+    ));
 }
 
 /// One valid input for each parser.

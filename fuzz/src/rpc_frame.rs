@@ -12,7 +12,11 @@ pub fn run(input: &[u8]) {
     let bytewise = read_all(input, 1);
     assert_eq!(whole, bytewise, "frames depend on how the stream was cut");
     let taken: usize = whole.0.iter().map(|body| body.len() + 20).sum();
-    assert!(taken <= input.len(), "{taken} bytes of frames out of {}", input.len());
+    assert!(
+        taken <= input.len(),
+        "{taken} bytes of frames out of {}",
+        input.len()
+    );
 }
 
 /// The bodies read and how the reading ended.
@@ -23,7 +27,11 @@ fn read_all(input: &[u8], at_a_time: usize) -> (Vec<Vec<u8>>, Option<FrameError>
         loop {
             match read_frame(&mut buffer, LIMIT) {
                 Ok(Some(frame)) => {
-                    assert!(frame.body.len() <= LIMIT, "a body of {} bytes", frame.body.len());
+                    assert!(
+                        frame.body.len() <= LIMIT,
+                        "a body of {} bytes",
+                        frame.body.len()
+                    );
                     bodies.push(frame.body.to_vec());
                 }
                 Ok(None) => break,
@@ -37,7 +45,13 @@ fn read_all(input: &[u8], at_a_time: usize) -> (Vec<Vec<u8>>, Option<FrameError>
 /// Frames in the wire format: length, protocol, kind, method, ID, timeout, body.
 pub fn seeds() -> Vec<(&'static str, Vec<u8>)> {
     let request = frame(1, 515, 7, b"hello");
-    let stream = [frame(0, 0, 0, b""), request.clone(), frame(2, 0, 7, &[7; 300]), frame(4, 0, 8, b"")].concat();
+    let stream = [
+        frame(0, 0, 0, b""),
+        request.clone(),
+        frame(2, 0, 7, &[7; 300]),
+        frame(4, 0, 8, b""),
+    ]
+    .concat();
     let mut too_long = request.clone();
     too_long[..4].copy_from_slice(&u32::MAX.to_le_bytes());
     vec![

@@ -15,9 +15,16 @@ struct LastServed(Duration);
 /// Gets a new port at each start, as under a scheduler, and registers it.
 async fn backend() -> sim::Result {
     let port = sim::random(20_000..30_000) as u16;
-    let server = sim::spawn(http::serve(port, |_| async { Ok(Response::new(200, "hello")) }));
+    let server = sim::spawn(http::serve(port, |_| async {
+        Ok(Response::new(200, "hello"))
+    }));
     let service = json!({"Name": "web", "Address": sim::address(), "Port": port});
-    while http::put("/v1/agent/service/register").json(&service).await.and_then(Response::error_for_status).is_err() {
+    while http::put("/v1/agent/service/register")
+        .json(&service)
+        .await
+        .and_then(Response::error_for_status)
+        .is_err()
+    {
         time::sleep(SECOND).await;
     }
     sim::log(format!("serves port {port}"));
@@ -27,7 +34,10 @@ async fn backend() -> sim::Result {
 /// The URL of an instance, and how long it may be cached.
 async fn discover() -> Option<(String, Duration)> {
     let record = dns::srv("web.service.consul").await.ok()?.pop()?;
-    Some((format!("http://{}:{}/", record.ip?, record.port), record.ttl))
+    Some((
+        format!("http://{}:{}/", record.ip?, record.port),
+        record.ttl,
+    ))
 }
 
 async fn client(honours_ttl: bool) -> sim::Result {
@@ -37,7 +47,14 @@ async fn client(honours_ttl: bool) -> sim::Result {
         if time::now() >= expiry
             && let Some((url, ttl)) = discover().await
         {
-            (cached, expiry) = (Some(url), if honours_ttl { time::now() + ttl } else { Duration::MAX });
+            (cached, expiry) = (
+                Some(url),
+                if honours_ttl {
+                    time::now() + ttl
+                } else {
+                    Duration::MAX
+                },
+            );
         }
         if let Some(url) = &cached
             && http::get(url).timeout(SECOND).await.is_ok()
@@ -56,7 +73,10 @@ fn discovery(honours_ttl: bool) -> Simulation {
         .reliable_host("client", move || client(honours_ttl))
         .finally(|| async {
             let unserved = time::true_time() - sim::state(|last: &mut LastServed| last.0);
-            assert!(unserved < SECOND, "the client has not been served for {unserved:.1?}");
+            assert!(
+                unserved < SECOND,
+                "the client has not been served for {unserved:.1?}"
+            );
             Ok(())
         })
         .faults([FaultKind::ProcessCrash, FaultKind::Partition])
@@ -77,9 +97,18 @@ fn a_client_that_honours_the_ttl_finds_the_backend_again() {
 
 #[test]
 fn a_client_that_caches_forever_loses_the_backend_at_its_first_crash() {
-    let failed = discovery(false).shrink_timeout(600 * SECOND).try_run().unwrap_err();
+    let failed = discovery(false)
+        .shrink_timeout(600 * SECOND)
+        .try_run()
+        .unwrap_err();
     assert!(failed.message.contains("has not been served"), "{failed}");
     let plan = std::fs::read_to_string(failed.plan.unwrap()).unwrap();
-    let faults: Vec<&str> = plan.lines().filter(|line| line.starts_with("fault ")).collect();
-    assert!(matches!(faults[..], [only] if only.ends_with("crash n101 process")), "{plan}");
+    let faults: Vec<&str> = plan
+        .lines()
+        .filter(|line| line.starts_with("fault "))
+        .collect();
+    assert!(
+        matches!(faults[..], [only] if only.ends_with("crash n101 process")),
+        "{plan}"
+    );
 }

@@ -7,18 +7,39 @@ use std::{collections::BTreeSet, time::Duration};
 
 /// Tries to become the leader, and then numbers invoices until a request fails.
 async fn lead(fenced: bool) -> sim::Result {
-    let session: Value = http::put("/v1/session/create").json(&json!({"TTL": "1s", "LockDelay": "0s"})).await?.json()?;
+    let session: Value = http::put("/v1/session/create")
+        .json(&json!({"TTL": "1s", "LockDelay": "0s"}))
+        .await?
+        .json()?;
     let id = session["ID"].as_str().ok_or("no session")?;
     let lock = http::put(format!("/v1/kv/leader?acquire={id}")).await?;
-    let token = lock.header("X-Muster-Lock-Token").ok_or("another worker leads")?;
-    let fence = if fenced { format!("?fence={token}") } else { String::new() };
+    let token = lock
+        .header("X-Muster-Lock-Token")
+        .ok_or("another worker leads")?;
+    let fence = if fenced {
+        format!("?fence={token}")
+    } else {
+        String::new()
+    };
     loop {
-        http::put(format!("/v1/session/renew/{id}")).await?.error_for_status()?;
+        http::put(format!("/v1/session/renew/{id}"))
+            .await?
+            .error_for_status()?;
         let last = http::get("/v1/kv/invoice?raw").await?;
-        let number = if last.status() == 404 { 1 } else { last.json::<u64>()? + 1 };
+        let number = if last.status() == 404 {
+            1
+        } else {
+            last.json::<u64>()? + 1
+        };
         time::sleep(Duration::from_millis(500)).await; // Writes the invoice.
-        http::put(format!("/v1/kv/invoice{fence}")).json(&number).await?.error_for_status()?;
-        assert!(sim::state(|issued: &mut BTreeSet<u64>| issued.insert(number)), "invoice {number} is issued twice");
+        http::put(format!("/v1/kv/invoice{fence}"))
+            .json(&number)
+            .await?
+            .error_for_status()?;
+        assert!(
+            sim::state(|issued: &mut BTreeSet<u64>| issued.insert(number)),
+            "invoice {number} is issued twice"
+        );
     }
 }
 
@@ -30,14 +51,27 @@ fn election(fenced: bool) -> Simulation {
         }
         Ok(())
     };
-    let simulation = Simulation::new().servers(1).hosts("worker", 2, worker).faults([FaultKind::Freeze]);
-    simulation.duration(Duration::from_secs(10)).recovery(Duration::ZERO).seeds(0..4)
+    let simulation = Simulation::new()
+        .servers(1)
+        .hosts("worker", 2, worker)
+        .faults([FaultKind::Freeze]);
+    simulation
+        .duration(Duration::from_secs(10))
+        .recovery(Duration::ZERO)
+        .seeds(0..4)
 }
 
 #[test]
 fn only_a_fenced_leader_issues_each_invoice_once() {
     election(true).run();
-    assert!(election(false).seeds(0..50).try_run().unwrap_err().message.contains("is issued twice"));
+    assert!(
+        election(false)
+            .seeds(0..50)
+            .try_run()
+            .unwrap_err()
+            .message
+            .contains("is issued twice")
+    );
 }
 
 fn main() {
@@ -48,8 +82,15 @@ fn main() {
 
 #[test]
 fn the_manual_begins_with_this_test() {
-    let shown = include_str!("../../docs/simulator.md").split("```").nth(1).and_then(|block| block.strip_prefix("rust\n")).unwrap();
+    let shown = include_str!("../../docs/simulator.md")
+        .split("```")
+        .nth(1)
+        .and_then(|block| block.strip_prefix("rust\n"))
+        .unwrap();
     let source = include_str!("leader_election.rs");
-    assert_eq!(shown, &source[source.find("use sim").unwrap()..source.find("\nfn main").unwrap()]);
+    assert_eq!(
+        shown,
+        &source[source.find("use sim").unwrap()..source.find("\nfn main").unwrap()]
+    );
     assert!(shown.lines().count() < 40);
 }

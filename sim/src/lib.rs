@@ -89,7 +89,10 @@ pub mod world;
 #[cfg(any(madsim, doc))]
 #[doc(inline)]
 pub use {
-    library::program::{Result, Task, address, agent, agents, faults_are_over, log, name, random, spawn, state, use_agent},
+    library::program::{
+        Result, Task, address, agent, agents, faults_are_over, log, name, random, spawn, state,
+        use_agent,
+    },
     library::{FailedRun, Simulation, dns, fs, http, net, time},
     plan::FaultKind,
 };

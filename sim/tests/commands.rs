@@ -16,7 +16,8 @@ fn command(line: &str) -> Command {
 /// Runs a command that has to end with `code`, and returns its output, or its errors if the code is 2.
 fn sim(line: &str, code: i32) -> String {
     let output = command(line).output().unwrap();
-    let [out, errors] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+    let [out, errors] =
+        [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
     assert_eq!(output.status.code(), Some(code), "{line}\n{out}{errors}");
     if code == 2 { errors } else { out }
 }
@@ -28,18 +29,37 @@ fn json(line: &str, code: i32) -> Value {
 /// The input of a page's script.
 fn page(name: &str) -> Value {
     let html = std::fs::read_to_string(format!("{DIRECTORY}/{name}")).unwrap();
-    serde_json::from_str(html.split_once("application/json\">").unwrap().1.split_once("</script>").unwrap().0).unwrap()
+    serde_json::from_str(
+        html.split_once("application/json\">")
+            .unwrap()
+            .1
+            .split_once("</script>")
+            .unwrap()
+            .0,
+    )
+    .unwrap()
 }
 
 /// The names of a page's lanes that have a bar of this shade.
 fn lanes_with(page: &Value, shade: &str) -> BTreeSet<String> {
-    let lanes = page["bars"].as_array().unwrap().iter().filter(|bar| bar[3] == shade).filter_map(|bar| bar[0].as_u64());
-    lanes.map(|lane| page["lanes"][lane as usize][0].as_str().unwrap().to_owned()).collect()
+    let lanes = page["bars"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|bar| bar[3] == shade)
+        .filter_map(|bar| bar[0].as_u64());
+    lanes
+        .map(|lane| page["lanes"][lane as usize][0].as_str().unwrap().to_owned())
+        .collect()
 }
 
 /// Writes the manual's example with more lines at its end.
 fn write_example(name: &str, more: &str) {
-    let example = include_str!("../../docs/plans.md").split("```").nth(1).unwrap().trim_start_matches("text\n");
+    let example = include_str!("../../docs/plans.md")
+        .split("```")
+        .nth(1)
+        .unwrap()
+        .trim_start_matches("text\n");
     let path = std::path::Path::new(DIRECTORY).join(name);
     std::fs::create_dir_all(path.parent().unwrap()).unwrap();
     std::fs::write(path, format!("{example}{more}")).unwrap();
@@ -48,12 +68,22 @@ fn write_example(name: &str, more: &str) {
 #[test]
 fn every_command_has_help_with_an_example_and_stands_in_the_manual() {
     let help = sim("help", 0);
-    let names: Vec<&str> = help.lines().skip(2).map_while(|line| line.split_whitespace().next()).collect();
+    let names: Vec<&str> = help
+        .lines()
+        .skip(2)
+        .map_while(|line| line.split_whitespace().next())
+        .collect();
     assert!(names.contains(&"shrink"));
     for name in names {
         let help = sim(&format!("{name} -h"), 0);
-        assert!(help.contains(&format!("Example: cargo sim -- {name} ")) && help.contains("Exit codes"), "{help}");
-        assert!(include_str!("../../docs/simulator.md").contains(&format!("| `{name}")), "{name}");
+        assert!(
+            help.contains(&format!("Example: cargo sim -- {name} ")) && help.contains("Exit codes"),
+            "{help}"
+        );
+        assert!(
+            include_str!("../../docs/simulator.md").contains(&format!("| `{name}")),
+            "{name}"
+        );
     }
 }
 
@@ -61,14 +91,33 @@ fn every_command_has_help_with_an_example_and_stands_in_the_manual() {
 fn a_wrong_run_leaves_a_plan_that_runs_the_same() {
     let run = json("run --plant damage-as-tail --seed 1 --out left", 1);
     let file = run["plan"].as_str().unwrap();
-    assert_eq!(json(&format!("replay {file}"), 1)["trace_hash"], run["trace_hash"]);
+    assert_eq!(
+        json(&format!("replay {file}"), 1)["trace_hash"],
+        run["trace_hash"]
+    );
     sim(&format!("replay {file} --plant none"), 0);
     let told = sim("run --plant damage-as-tail --seed 1 --out left", 1);
-    let hint = told.lines().find_map(|line| line.strip_prefix("  page:   cargo sim ")).unwrap_or_else(|| panic!("{told}"));
+    let hint = told
+        .lines()
+        .find_map(|line| line.strip_prefix("  page:   cargo sim "))
+        .unwrap_or_else(|| panic!("{told}"));
     sim(hint, 1);
-    assert!(page(hint.rsplit(' ').next().unwrap())["bars"].as_array().unwrap().iter().any(|bar| bar[3] == "down"));
-    let junit = sim("run --plant damage-as-tail --seeds 1..3 --format junit --out left", 1);
-    assert!(junit.contains(r#"tests="2" failures="2""#) && junit.contains(r#"<failure type="F9-damage-is-refused""#), "{junit}");
+    assert!(
+        page(hint.rsplit(' ').next().unwrap())["bars"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|bar| bar[3] == "down")
+    );
+    let junit = sim(
+        "run --plant damage-as-tail --seeds 1..3 --format junit --out left",
+        1,
+    );
+    assert!(
+        junit.contains(r#"tests="2" failures="2""#)
+            && junit.contains(r#"<failure type="F9-damage-is-refused""#),
+        "{junit}"
+    );
 }
 
 #[test]
@@ -79,11 +128,22 @@ fn a_plan_is_shrunk_to_its_cause_which_is_explained() {
     );
     let small = json("shrink noisy.plan --out . --for 10m", 1);
     assert_eq!(small["invariant"], "K2-real-time-order");
-    assert!(small["shrunk"]["to"]["faults"].as_u64() <= Some(1) && small["shrunk"]["to"]["operations"] == 2, "{small}");
+    assert!(
+        small["shrunk"]["to"]["faults"].as_u64() <= Some(1)
+            && small["shrunk"]["to"]["operations"] == 2,
+        "{small}"
+    );
     let told = sim("explain noisy-shrunk.plan", 1);
     assert!(
         told.lines().count() <= 20
-            && ["K2-real-time-order", "PUT /v1/kv/w/0", "s  client 1 asked", "leads term"].iter().all(|it| told.contains(it)),
+            && [
+                "K2-real-time-order",
+                "PUT /v1/kv/w/0",
+                "s  client 1 asked",
+                "leads term"
+            ]
+            .iter()
+            .all(|it| told.contains(it)),
         "{told}"
     );
 }
@@ -92,20 +152,35 @@ fn a_plan_is_shrunk_to_its_cause_which_is_explained() {
 fn a_replay_shows_one_nodes_log_until_a_time() {
     write_example("looked-at.plan", "");
     let text = sim("replay looked-at.plan --until 3.5s --log node3=info", 0);
-    assert!(text.contains("n3 log INFO") && !text.contains("n2 log") && !text.contains("DEBUG"), "{text}");
-    assert!(text.contains("fault: block n") && !text.contains("over:") && text.contains("unfinished 3.5 s"), "{text}");
+    assert!(
+        text.contains("n3 log INFO") && !text.contains("n2 log") && !text.contains("DEBUG"),
+        "{text}"
+    );
+    assert!(
+        text.contains("fault: block n")
+            && !text.contains("over:")
+            && text.contains("unfinished 3.5 s"),
+        "{text}"
+    );
 }
 
 #[test]
 fn a_kept_plan_is_run_with_and_without_its_fix() {
     write_example("kept/one.plan", "");
     let played = json("regressions --from kept", 0);
-    assert!(played["verdict"] == "right" && played["fails_without_repair"] == true, "{played}");
+    assert!(
+        played["verdict"] == "right" && played["fails_without_repair"] == true,
+        "{played}"
+    );
 }
 
 #[test]
 fn bad_input_is_reported_what_is_wrong() {
-    std::fs::write(format!("{DIRECTORY}/bad.plan"), "scenario chaos\n\nstorm soon\n").unwrap();
+    std::fs::write(
+        format!("{DIRECTORY}/bad.plan"),
+        "scenario chaos\n\nstorm soon\n",
+    )
+    .unwrap();
     assert!(sim("replay bad.plan", 2).starts_with("bad.plan:3: \"soon\" must be a time"));
     assert!(sim("explain missing.plan", 2).starts_with("missing.plan: No such file"));
     assert!(sim("run --only wipe", 2).contains("--scenario one of turnover"));
@@ -115,37 +190,78 @@ fn bad_input_is_reported_what_is_wrong() {
 
 #[test]
 fn ctrl_c_ends_a_run_with_what_it_has_found() {
-    let mut running = command("run --plant any-length --for 10m --out left").stdout(Stdio::piped()).spawn().unwrap();
-    let (mut output, mut text) = (BufReader::new(running.stdout.take().unwrap()), String::new());
+    let mut running = command("run --plant any-length --for 10m --out left")
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let (mut output, mut text) = (
+        BufReader::new(running.stdout.take().unwrap()),
+        String::new(),
+    );
     while !text.contains("WRONG") {
         assert!(output.read_line(&mut text).unwrap() > 0, "{text}");
     }
-    assert!(Command::new("sh").args(["-c", &format!("kill -INT {}", running.id())]).status().unwrap().success());
+    assert!(
+        Command::new("sh")
+            .args(["-c", &format!("kill -INT {}", running.id())])
+            .status()
+            .unwrap()
+            .success()
+    );
     output.read_to_string(&mut text).unwrap();
     assert_eq!(running.wait().unwrap().code(), Some(1));
-    assert!(text.starts_with("fresh seeds: ") && text.contains("failed seeds: [") && text.contains("interrupted: ran"), "{text}");
+    assert!(
+        text.starts_with("fresh seeds: ")
+            && text.contains("failed seeds: [")
+            && text.contains("interrupted: ran"),
+        "{text}"
+    );
 }
 
 #[test]
 fn runs_repeat_from_their_plan_files_and_in_another_process() {
-    assert_eq!(sim("determinism --scenario hello,events --seeds 0..6", 0).matches("6 of 6 seeds identical").count(), 2);
+    assert_eq!(
+        sim("determinism --scenario hello,events --seeds 0..6", 0)
+            .matches("6 of 6 seeds identical")
+            .count(),
+        2
+    );
 }
 
 #[test]
 fn a_history_is_checked_by_either_command_and_its_exit_code_is_the_verdict() {
     let log = "INFO  jepsen.util - 0\t:invoke\t:write\t1\nINFO  jepsen.util - 0\t:ok\t:write\t1\n\
                INFO  jepsen.util - 1\t:invoke\t:read\tnil\nINFO  jepsen.util - 1\t:ok\t:read\t";
-    for (name, end) in [("right.log", "1"), ("wrong.log", "nil"), ("broken.log", "[")] {
+    for (name, end) in [
+        ("right.log", "1"),
+        ("wrong.log", "nil"),
+        ("broken.log", "["),
+    ] {
         std::fs::write(format!("{DIRECTORY}/{name}"), format!("{log}{end}\n")).unwrap();
     }
     assert!(sim("check history right.log", 0).contains("Right: "));
-    assert!(sim("check right.log wrong.log --html wrong.html", 1).contains("b has no place: :read nil"));
-    assert!(std::fs::read_to_string(format!("{DIRECTORY}/wrong.html")).unwrap().contains("wrong.log: WRONG"));
+    assert!(
+        sim("check right.log wrong.log --html wrong.html", 1).contains("b has no place: :read nil")
+    );
+    assert!(
+        std::fs::read_to_string(format!("{DIRECTORY}/wrong.html"))
+            .unwrap()
+            .contains("wrong.log: WRONG")
+    );
     assert!(sim("check history wrong.log --budget 1", 6).contains("Try --budget 4"));
     assert!(sim("check right.log --html ./right.log", 2).contains("would overwrite"));
     let full = std::fs::File::create("/dev/full").unwrap();
-    assert_eq!(command("check history missing.log").stderr(full).status().unwrap().code(), Some(2));
-    assert!(sim("check history broken.log", 2).starts_with("broken.log: line 4: [ must be closed by ]"));
+    assert_eq!(
+        command("check history missing.log")
+            .stderr(full)
+            .status()
+            .unwrap()
+            .code(),
+        Some(2)
+    );
+    assert!(
+        sim("check history broken.log", 2).starts_with("broken.log: line 4: [ must be closed by ]")
+    );
 }
 
 #[test]
@@ -153,12 +269,28 @@ fn a_verdict_names_its_assumptions_and_flags_change_them() {
     let log = "0 :invoke :read nil\n0 :ok :read 0\n0 :invoke :cas [0 1]\n0 :fail :cas [0 1]\n";
     std::fs::write(format!("{DIRECTORY}/assumed.log"), log).unwrap();
     assert!(sim("check assumed.log", 1).contains("The history is linearizable with --initial 0\n"));
-    assert!(sim("check assumed.log --initial register=0", 0).contains("1 :cas operation ended in :fail"));
-    assert!(sim("check assumed.log --initial 0 --failed-cas refused", 1).contains("give --failed-cas ignored"));
-    assert!(sim("check assumed.log --initial x=0", 2).contains("--initial: key \"x\" must be one of the history's: register"));
-    assert!(sim("check assumed.log --initial 0 --initial 1", 2).contains("--initial \"1\" must not replace \"0\""));
+    assert!(
+        sim("check assumed.log --initial register=0", 0)
+            .contains("1 :cas operation ended in :fail")
+    );
+    assert!(
+        sim("check assumed.log --initial 0 --failed-cas refused", 1)
+            .contains("give --failed-cas ignored")
+    );
+    assert!(
+        sim("check assumed.log --initial x=0", 2)
+            .contains("--initial: key \"x\" must be one of the history's: register")
+    );
+    assert!(
+        sim("check assumed.log --initial 0 --initial 1", 2)
+            .contains("--initial \"1\" must not replace \"0\"")
+    );
     let after_missing = command("check missing.log assumed.log").output().unwrap();
-    assert!(after_missing.status.code() == Some(2) && after_missing.stdout.starts_with(b"assumed.log: NOT"), "{after_missing:?}");
+    assert!(
+        after_missing.status.code() == Some(2)
+            && after_missing.stdout.starts_with(b"assumed.log: NOT"),
+        "{after_missing:?}"
+    );
     assert!(sim("check history -h", 0).contains("1 not linearizable"));
 }
 
@@ -169,56 +301,121 @@ fn stale_reads_are_measured_and_fail_only_a_strict_check() {
     std::fs::write(format!("{DIRECTORY}/stale.jsonl"), lines).unwrap();
     let stale = &json("check stale.jsonl", 0)["stale_reads"];
     assert!(stale["out_of_date"] == 1 && stale["max"] == 2.5, "{stale}");
-    assert!(sim("check stale.jsonl --stale-reads strict", 1).contains("Out of date: 1 of 1 stale read, by 2.5s"));
+    assert!(
+        sim("check stale.jsonl --stale-reads strict", 1)
+            .contains("Out of date: 1 of 1 stale read, by 2.5s")
+    );
 }
 
 #[test]
 fn a_replay_is_drawn_with_roles_messages_and_its_violation_and_runs_the_same() {
     write_example("drawn.plan", "");
-    assert_eq!(json("replay drawn.plan --html drawn.html", 1)["trace_hash"], json("replay drawn.plan", 1)["trace_hash"]);
+    assert_eq!(
+        json("replay drawn.plan --html drawn.html", 1)["trace_hash"],
+        json("replay drawn.plan", 1)["trace_hash"]
+    );
     let html = std::fs::read_to_string(format!("{DIRECTORY}/drawn.html")).unwrap();
-    for part in ["leader, term 2", "Raft or RPC", "gossip, ", "block n", "\"violation\",\"get: nothing", "K2-real-time-order"] {
+    for part in [
+        "leader, term 2",
+        "Raft or RPC",
+        "gossip, ",
+        "block n",
+        "\"violation\",\"get: nothing",
+        "K2-real-time-order",
+    ] {
         assert!(html.contains(part), "{part}");
     }
     let page = page("drawn.html");
-    assert!(lanes_with(&page, "fault").is_subset(&lanes_with(&page, "leader")) && lanes_with(&page, "fault").len() == 1);
+    assert!(
+        lanes_with(&page, "fault").is_subset(&lanes_with(&page, "leader"))
+            && lanes_with(&page, "fault").len() == 1
+    );
     assert_eq!(Vec::from_iter(lanes_with(&page, "violation")), ["client 1"]);
 }
 
 #[test]
 fn every_client_of_a_plan_has_its_own_name_and_lane() {
     for scenario in ["catalog", "locks", "changes", "everything"] {
-        let text = sim(&format!("replay 2 --scenario {scenario} --until 3s --html {scenario}.html"), 0);
-        assert!(text.contains(" client ") && (101..106).all(|host| !text.contains(&format!("n{host} asked"))), "{text}");
-        assert!(lanes_with(&page(&format!("{scenario}.html")), "unjudged").iter().any(|lane| lane.starts_with("client ")), "{scenario}");
+        let text = sim(
+            &format!("replay 2 --scenario {scenario} --until 3s --html {scenario}.html"),
+            0,
+        );
+        assert!(
+            text.contains(" client ")
+                && (101..106).all(|host| !text.contains(&format!("n{host} asked"))),
+            "{text}"
+        );
+        assert!(
+            lanes_with(&page(&format!("{scenario}.html")), "unjudged")
+                .iter()
+                .any(|lane| lane.starts_with("client ")),
+            "{scenario}"
+        );
     }
-    assert!(page("everything.html")["lanes"].to_string().contains(r#"["n21","in dc2"]"#));
+    assert!(
+        page("everything.html")["lanes"]
+            .to_string()
+            .contains(r#"["n21","in dc2"]"#)
+    );
 }
 
 #[test]
 fn an_explanation_includes_what_happened_while_the_wrong_request_was_in_flight() {
     // One of the example's three reads goes to the deposed leader.
-    write_example("in-flight.plan", &[0, 1, 2].map(|tenth| format!("fault 6.{tenth}002s for 10ms duplicate 1 ppm\n")).concat());
+    write_example(
+        "in-flight.plan",
+        &[0, 1, 2]
+            .map(|tenth| format!("fault 6.{tenth}002s for 10ms duplicate 1 ppm\n"))
+            .concat(),
+    );
     let told = sim("explain in-flight.plan", 1);
-    assert!(told.contains("fault: duplicate 1 ppm, still active"), "{told}");
+    assert!(
+        told.contains("fault: duplicate 1 ppm, still active"),
+        "{told}"
+    );
 }
 
 #[test]
 fn a_scenario_is_run_with_the_users_configuration_and_held_against_its_expectations() {
     let story = "duration = \"6s\"\nseeds = 1\n[config]\nservers = [\"slow.hcl\"]\n[workload]\nrequests = [\"write\", \"dns\"]\n\
                  [[zone]]\nname = \"a\"\nservers = 3\nclients = 1\n[[fault]]\nat = \"1s\"\nfor = \"5s\"\nwhat = \"freeze leader\"\n";
-    std::fs::write(format!("{DIRECTORY}/story.toml"), format!("{story}[expect]\nnew_leader = \"1.2s\"")).unwrap();
+    std::fs::write(
+        format!("{DIRECTORY}/story.toml"),
+        format!("{story}[expect]\nnew_leader = \"1.2s\""),
+    )
+    .unwrap();
     let new_leader = |multiplier: u8, code| {
-        let config = format!("bind_addr = \"192.0.2.1\"\nretry_join = [\"elsewhere\"]\nperformance {{ raft_multiplier = {multiplier} }}");
+        let config = format!(
+            "bind_addr = \"192.0.2.1\"\nretry_join = [\"elsewhere\"]\nperformance {{ raft_multiplier = {multiplier} }}"
+        );
         std::fs::write(format!("{DIRECTORY}/slow.hcl"), config).unwrap();
         let played = json("play story.toml --html story.html", code);
-        assert!(played["requests"][0]["unavailable"]["max"].as_f64() > Some(0.4) && played["elections"]["max"] == 1.0, "{played}");
+        assert!(
+            played["requests"][0]["unavailable"]["max"].as_f64() > Some(0.4)
+                && played["elections"]["max"] == 1.0,
+            "{played}"
+        );
         played["new_leader"]["median"].as_f64().unwrap()
     };
     assert!(new_leader(10, 1) > new_leader(5, 0));
     let page = page("story.html");
-    assert!(page["title"] == "story.toml: as expected" && page["text"].as_str().unwrap().contains("time to a new leader"));
-    assert!(lanes_with(&page, "answered").contains("zone a, write") && lanes_with(&page, "unjudged").contains("zone a, dns"));
-    assert!(lanes_with(&page, "outdated").contains("zone a, dns"), "DNS still names the frozen server");
-    assert!(lanes_with(&page, "paused").len() == 1 && lanes_with(&page, "paused") == lanes_with(&page, "fault"));
+    assert!(
+        page["title"] == "story.toml: as expected"
+            && page["text"]
+                .as_str()
+                .unwrap()
+                .contains("time to a new leader")
+    );
+    assert!(
+        lanes_with(&page, "answered").contains("zone a, write")
+            && lanes_with(&page, "unjudged").contains("zone a, dns")
+    );
+    assert!(
+        lanes_with(&page, "outdated").contains("zone a, dns"),
+        "DNS still names the frozen server"
+    );
+    assert!(
+        lanes_with(&page, "paused").len() == 1
+            && lanes_with(&page, "paused") == lanes_with(&page, "fault")
+    );
 }

@@ -1,5 +1,8 @@
 //! `check live` against real processes. The clusters are on loopback addresses of their own, or in a private network.
-#![allow(clippy::disallowed_methods, reason = "a test of real processes lives on the real clock")]
+#![allow(
+    clippy::disallowed_methods,
+    reason = "a test of real processes lives on the real clock"
+)]
 
 #[path = "../../tests/support/skip.rs"]
 mod skip;
@@ -13,19 +16,28 @@ const FOLDER: &str = env!("CARGO_TARGET_TMPDIR");
 
 fn command(line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_muster-sim"));
-    command.args(line.split(' ')).current_dir(FOLDER).stdout(Stdio::piped()).stderr(Stdio::piped());
+    command
+        .args(line.split(' '))
+        .current_dir(FOLDER)
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped());
     command
 }
 
 /// Returns the exit code and all output.
 fn run(line: &str) -> (i32, String) {
     let output = command(line).output().unwrap();
-    (output.status.code().unwrap(), String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned())
+    (
+        output.status.code().unwrap(),
+        String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned(),
+    )
 }
 
 /// Runs a check until it has reported this many faults, and then presses Ctrl-C.
 fn interrupt_after(faults: usize, line: &str) -> (i32, String) {
-    let mut check = command(&format!("check live --for 10m --rate 100 {line}")).spawn().unwrap();
+    let mut check = command(&format!("check live --for 10m --rate 100 {line}"))
+        .spawn()
+        .unwrap();
     let (mut remarks, mut text) = (BufReader::new(check.stderr.take().unwrap()), String::new());
     while text.matches(" s  ").count() < faults {
         assert!(remarks.read_line(&mut text).unwrap() > 0, "{text}");
@@ -33,8 +45,14 @@ fn interrupt_after(faults: usize, line: &str) -> (i32, String) {
     kill_process(Pid::from_child(&check), Signal::INT).unwrap();
     remarks.read_to_string(&mut text).unwrap();
     let output = check.wait_with_output().unwrap();
-    assert!(text.contains("interrupted: checking the history so far"), "{text}");
-    (output.status.code().unwrap(), text + &String::from_utf8_lossy(&output.stdout))
+    assert!(
+        text.contains("interrupted: checking the history so far"),
+        "{text}"
+    );
+    (
+        output.status.code().unwrap(),
+        text + &String::from_utf8_lossy(&output.stdout),
+    )
 }
 
 fn history(name: &str) -> String {
@@ -43,52 +61,108 @@ fn history(name: &str) -> String {
 
 #[test]
 fn muster_is_right_while_servers_are_killed_and_its_history_is_refused_once_a_value_is_changed() {
-    let (code, text) = interrupt_after(2, "--start 3 --nemesis kill,pause --workload transactions --history killed.jsonl");
-    assert!(code == 0 && text.contains("kill s") && text.contains("Right: "), "{text}");
+    let (code, text) = interrupt_after(
+        2,
+        "--start 3 --nemesis kill,pause --workload transactions --history killed.jsonl",
+    );
+    assert!(
+        code == 0 && text.contains("kill s") && text.contains("Right: "),
+        "{text}"
+    );
     let lines = history("killed.jsonl");
-    assert!([r#""op":"txn""#, r#""mode":"stale""#, r#""op":"cas""#, r#"{"fault":"kill"#].iter().all(|it| lines.contains(it)));
+    assert!(
+        [
+            r#""op":"txn""#,
+            r#""mode":"stale""#,
+            r#""op":"cas""#,
+            r#"{"fault":"kill"#
+        ]
+        .iter()
+        .all(|it| lines.contains(it))
+    );
     assert_eq!(run("check history killed.jsonl").0, 0);
-    std::fs::write(format!("{FOLDER}/changed.jsonl"), lines.replacen(r#""found":{"value":""#, r#""found":{"value":"x"#, 1)).unwrap();
+    std::fs::write(
+        format!("{FOLDER}/changed.jsonl"),
+        lines.replacen(r#""found":{"value":""#, r#""found":{"value":"x"#, 1),
+    )
+    .unwrap();
     assert_eq!(run("check history changed.jsonl").0, 1);
 }
 
 #[test]
 fn a_leader_that_answers_without_proof_is_caught_when_it_is_cut_off() {
-    if skip::has("a user namespace with a bridge", "unshare --net --map-root-user ip link add name b type bridge") {
+    if skip::has(
+        "a user namespace with a bridge",
+        "unshare --net --map-root-user ip link add name b type bridge",
+    ) {
         // On a busy host, leadership may have moved before the partition starts.
-        let mut tries =
-            (2..6).map(|faults| interrupt_after(faults, "--start 3 --nemesis partition --plant unproven-reads --history cut.jsonl"));
-        assert!(tries.any(|(code, text)| code == 1 && text.contains("Wrong: ")), "{}", run("check cut.jsonl").1);
+        let mut tries = (2..6).map(|faults| {
+            interrupt_after(
+                faults,
+                "--start 3 --nemesis partition --plant unproven-reads --history cut.jsonl",
+            )
+        });
+        assert!(
+            tries.any(|(code, text)| code == 1 && text.contains("Wrong: ")),
+            "{}",
+            run("check cut.jsonl").1
+        );
     }
 }
 
 #[test]
 fn stale_reads_go_on_at_a_server_that_is_cut_off_and_fail_a_strict_check() {
-    if skip::has("a user namespace with a bridge", "unshare --net --map-root-user ip link add name b type bridge") {
+    if skip::has(
+        "a user namespace with a bridge",
+        "unshare --net --map-root-user ip link add name b type bridge",
+    ) {
         // With this timeout, a client that blocks at the cut-off server is stuck for the whole fault.
-        let (code, text) = interrupt_after(2, "--start 3 --nemesis partition --timeout 10s --history behind.jsonl --stale-reads strict");
-        assert!(code == 1 && text.contains("get?stale") && text.contains("Out of date: "), "{text}");
+        let (code, text) = interrupt_after(
+            2,
+            "--start 3 --nemesis partition --timeout 10s --history behind.jsonl --stale-reads strict",
+        );
+        assert!(
+            code == 1 && text.contains("get?stale") && text.contains("Out of date: "),
+            "{text}"
+        );
         let (code, text) = run("check behind.jsonl --format json");
         let stale = &serde_json::from_str::<serde_json::Value>(&text).unwrap()["stale_reads"];
-        assert!(code == 0 && stale["out_of_date"].as_u64() >= Some(3), "{text}");
+        assert!(
+            code == 0 && stale["out_of_date"].as_u64() >= Some(3),
+            "{text}"
+        );
     }
 }
 
 #[test]
 fn the_probe_of_a_cluster_touches_no_key_of_the_clients() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let check = command(&format!("check live --http {}", listener.local_addr().unwrap())).spawn().unwrap();
+    let check = command(&format!(
+        "check live --http {}",
+        listener.local_addr().unwrap()
+    ))
+    .spawn()
+    .unwrap();
     let mut request = String::new();
-    BufReader::new(listener.accept().unwrap().0).read_line(&mut request).unwrap();
+    BufReader::new(listener.accept().unwrap().0)
+        .read_line(&mut request)
+        .unwrap();
     assert_eq!(check.wait_with_output().unwrap().status.code(), Some(2));
-    assert!(request.starts_with("DELETE /v1/kv/muster-check/") && request.contains("/probe "), "{request}");
+    assert!(
+        request.starts_with("DELETE /v1/kv/muster-check/") && request.contains("/probe "),
+        "{request}"
+    );
 }
 
 #[test]
 fn etcd_is_right_while_its_leader_is_paused() {
     if skip::has_programs(&["etcd"]) {
-        let (code, text) = interrupt_after(2, "--etcd --start 3 --nemesis pause --history etcd.jsonl");
-        assert!(code == 0 && history("etcd.jsonl").contains(r#""found":{"value":"#), "{text}");
+        let (code, text) =
+            interrupt_after(2, "--etcd --start 3 --nemesis pause --history etcd.jsonl");
+        assert!(
+            code == 0 && history("etcd.jsonl").contains(r#""found":{"value":"#),
+            "{text}"
+        );
     }
 }
 
@@ -104,32 +178,70 @@ impl Drop for Agent {
 fn a_given_process_is_paused_and_goes_on_after_ctrl_c() {
     let [.., high, low] = std::process::id().to_be_bytes();
     let ip = format!("127.{}.{low}.200", high | 0x80);
-    let mut agent = Agent(command(&format!("agent -dev -log-level=error -bind={ip} -client={ip}")).spawn().unwrap());
+    let mut agent = Agent(
+        command(&format!(
+            "agent -dev -log-level=error -bind={ip} -client={ip}"
+        ))
+        .spawn()
+        .unwrap(),
+    );
     let (began, address) = (Instant::now(), format!("{ip}:8500"));
-    while run(&format!("check live --http {address} --workload locks --for 100ms --history given.jsonl")).0 != 0 {
+    while run(&format!(
+        "check live --http {address} --workload locks --for 100ms --history given.jsonl"
+    ))
+    .0 != 0
+    {
         assert!(began.elapsed() < Duration::from_secs(60) && agent.0.try_wait().unwrap().is_none());
         std::thread::sleep(Duration::from_millis(20));
     }
     let flags = format!("--http {address} --timeout 20s --workload locks --history given.jsonl");
-    let (code, text) = interrupt_after(1, &format!("{flags} --nemesis pause --pid {}", agent.0.id()));
-    assert!(code == 0 && text.contains("pause process") && history("given.jsonl").contains(r#""op":"acquire""#), "{text}");
+    let (code, text) = interrupt_after(
+        1,
+        &format!("{flags} --nemesis pause --pid {}", agent.0.id()),
+    );
+    assert!(
+        code == 0
+            && text.contains("pause process")
+            && history("given.jsonl").contains(r#""op":"acquire""#),
+        "{text}"
+    );
     let state = std::fs::read_to_string(format!("/proc/{}/status", agent.0.id())).unwrap();
     assert!(!state.contains("(stopped)"), "{state}");
     drop(agent);
     let (code, text) = run(&format!("check live {flags}"));
-    assert!(code == 2 && text.contains(&format!("{address}: Connection refused")) && !history("given.jsonl").is_empty(), "{text}");
+    assert!(
+        code == 2
+            && text.contains(&format!("{address}: Connection refused"))
+            && !history("given.jsonl").is_empty(),
+        "{text}"
+    );
 }
 
 #[test]
 fn what_it_must_not_touch_is_refused_with_the_reason() {
     for (flags, reason) in [
-        ("--http 127.255.0.1:1 --nemesis partition", "a cluster that this command did not start"),
-        ("--http 127.255.0.1:1 --nemesis kill", "name them with --pid"),
-        ("--http 127.255.0.1:1 --nemesis kill --pid 2147483647", "there is no process 2147483647"),
+        (
+            "--http 127.255.0.1:1 --nemesis partition",
+            "a cluster that this command did not start",
+        ),
+        (
+            "--http 127.255.0.1:1 --nemesis kill",
+            "name them with --pid",
+        ),
+        (
+            "--http 127.255.0.1:1 --nemesis kill --pid 2147483647",
+            "there is no process 2147483647",
+        ),
         ("--http 127.255.0.1:1 --start 3", "give one of them"),
         ("--start 10", "--start 10 must be from 1 to 9"),
-        ("--start 1 --binary /nowhere", "server s1 of /nowhere has ended"),
-        ("--start 1 --history /nowhere/h", "name another file with --history"),
+        (
+            "--start 1 --binary /nowhere",
+            "server s1 of /nowhere has ended",
+        ),
+        (
+            "--start 1 --history /nowhere/h",
+            "name another file with --history",
+        ),
     ] {
         let (code, text) = run(&format!("check live {flags}"));
         assert!(code == 2 && text.contains(reason), "{flags}: {text}");

@@ -36,16 +36,29 @@ struct PrefixRule {
 /// Adds implied rules: `operator` is the fallback for `mesh` and `peering`, and reading a service implies reading its
 /// intentions, unless a rule says otherwise.
 pub(super) fn implied<'a>(rules: impl Iterator<Item = &'a Rule>) -> impl Fn(&Rule) -> Vec<Rule> {
-    let stated: std::collections::BTreeSet<_> = rules.map(|rule| (rule.resource, rule.scope, rule.name.as_str())).collect();
+    let stated: std::collections::BTreeSet<_> = rules
+        .map(|rule| (rule.resource, rule.scope, rule.name.as_str()))
+        .collect();
     move |rule| {
         let follow: &[(Resource, Disposition)] = match (rule.resource, rule.disposition) {
             (Resource::Operator, same) => &[(Resource::Mesh, same), (Resource::Peering, same)],
             (Resource::Service, Disposition::Deny) => &[(Resource::Intention, Disposition::Deny)],
-            (Resource::Service, Disposition::Allow(_)) => &[(Resource::Intention, Disposition::Allow(Access::Read))],
+            (Resource::Service, Disposition::Allow(_)) => {
+                &[(Resource::Intention, Disposition::Allow(Access::Read))]
+            }
             _ => &[],
         };
-        let unstated = follow.iter().filter(|(resource, _)| !stated.contains(&(*resource, rule.scope, rule.name.as_str())));
-        unstated.map(|&(resource, disposition)| Rule { resource, disposition, ..rule.clone() }).chain([rule.clone()]).collect()
+        let unstated = follow
+            .iter()
+            .filter(|(resource, _)| !stated.contains(&(*resource, rule.scope, rule.name.as_str())));
+        unstated
+            .map(|&(resource, disposition)| Rule {
+                resource,
+                disposition,
+                ..rule.clone()
+            })
+            .chain([rule.clone()])
+            .collect()
     }
 }
 
@@ -53,21 +66,36 @@ impl Authorizer {
     /// Merges `rules`. Where none matches, `default` decides.
     pub fn new(rules: &[Rule], default: DefaultPolicy) -> Authorizer {
         let rules: Vec<Rule> = rules.iter().flat_map(implied(rules.iter())).collect();
-        let of = |resource| rules.iter().filter(move |rule: &&Rule| rule.resource == resource);
+        let of = |resource| {
+            rules
+                .iter()
+                .filter(move |rule: &&Rule| rule.resource == resource)
+        };
         let caseless = Resource::ALL.map(|(resource, _)| {
-            let differs = resource.ignores_case() && of(resource).any(|rule| !is_lower_case(rule.name.as_bytes()));
+            let differs = resource.ignores_case()
+                && of(resource).any(|rule| !is_lower_case(rule.name.as_bytes()));
             differs.then(|| Box::new(RuleTable::new(of(resource), lower_case)))
         });
-        Authorizer { tables: Resource::ALL.map(|(resource, _)| RuleTable::new(of(resource), str::to_owned)), caseless, default }
+        Authorizer {
+            tables: Resource::ALL.map(|(resource, _)| RuleTable::new(of(resource), str::to_owned)),
+            caseless,
+            default,
+        }
     }
 
     /// Whether `permission` is granted on `name`.
     pub fn allows(&self, permission: Permission, name: &[u8]) -> bool {
-        let (table, caseless) = (&self.tables[permission.resource as usize], self.caseless[permission.resource as usize].as_deref());
+        let (table, caseless) = (
+            &self.tables[permission.resource as usize],
+            self.caseless[permission.resource as usize].as_deref(),
+        );
         let allows = |table: &RuleTable, name: &[u8]| self.decides(permission, table.find(name));
         allows(table, name)
             && match permission.resource.ignores_case() && !is_lower_case(name) {
-                true => allows(caseless.unwrap_or(table), lower_case(&String::from_utf8_lossy(name)).as_bytes()),
+                true => allows(
+                    caseless.unwrap_or(table),
+                    lower_case(&String::from_utf8_lossy(name)).as_bytes(),
+                ),
                 false => caseless.is_none_or(|caseless| allows(caseless, name)),
             }
     }
@@ -83,36 +111,59 @@ impl Authorizer {
             return Some(prefix);
         }
         let table = &self.tables[Resource::Key as usize];
-        let exact = table.exact.iter().map(|(name, disposition)| (&**name, *disposition));
-        let mut rules = exact.chain(table.prefixes.iter().map(|rule| (&*rule.prefix, rule.disposition)));
-        rules.find(|(name, disposition)| name.starts_with(prefix) && !disposition.allows(Access::Write)).map(|(name, _)| name)
+        let exact = table
+            .exact
+            .iter()
+            .map(|(name, disposition)| (&**name, *disposition));
+        let mut rules = exact.chain(
+            table
+                .prefixes
+                .iter()
+                .map(|rule| (&*rule.prefix, rule.disposition)),
+        );
+        rules
+            .find(|(name, disposition)| {
+                name.starts_with(prefix) && !disposition.allows(Access::Write)
+            })
+            .map(|(name, _)| name)
     }
 
     fn allows_by_prefix(&self, permission: Permission, name: &[u8]) -> bool {
-        self.decides(permission, self.tables[permission.resource as usize].by_prefix(name))
+        self.decides(
+            permission,
+            self.tables[permission.resource as usize].by_prefix(name),
+        )
     }
 
     fn decides(&self, permission: Permission, rule: Option<Disposition>) -> bool {
-        let by_default = self.default == DefaultPolicy::Allow && permission.resource != Resource::Acl;
+        let by_default =
+            self.default == DefaultPolicy::Allow && permission.resource != Resource::Acl;
         rule.map_or(by_default, |rule| rule.allows(permission.access))
     }
 }
 
 fn is_lower_case(name: &[u8]) -> bool {
-    name.iter().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase())
+    name.iter()
+        .all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase())
 }
 
 /// Folds final sigma too: Unicode lowercases it to `ς` depending on what follows, which would break prefix matching.
 pub(super) fn lower_case(name: &str) -> String {
     let lower = name.to_lowercase();
-    if lower.is_ascii() { lower } else { lower.replace('ς', "σ") }
+    if lower.is_ascii() {
+        lower
+    } else {
+        lower.replace('ς', "σ")
+    }
 }
 
 impl RuleTable {
     fn new<'a>(rules: impl Iterator<Item = &'a Rule>, spell: fn(&str) -> String) -> RuleTable {
         let (mut merged, mut table) = (BTreeMap::new(), RuleTable::default());
         for rule in rules {
-            let strongest = merged.entry((rule.scope, spell(&rule.name))).or_insert(rule.disposition);
+            let strongest = merged
+                .entry((rule.scope, spell(&rule.name)))
+                .or_insert(rule.disposition);
             *strongest = rule.disposition.max(*strongest);
         }
         for ((scope, name), disposition) in merged {
@@ -120,7 +171,11 @@ impl RuleTable {
             table.has_denials |= disposition == Disposition::Deny;
             match scope {
                 RuleScope::Exact => table.exact.push((name, disposition)),
-                RuleScope::Prefix => table.prefixes.push(PrefixRule { parent: table.longest_prefix(&name), prefix: name, disposition }),
+                RuleScope::Prefix => table.prefixes.push(PrefixRule {
+                    parent: table.longest_prefix(&name),
+                    prefix: name,
+                    disposition,
+                }),
             }
         }
         table
@@ -128,18 +183,28 @@ impl RuleTable {
 
     /// The disposition of the most specific matching rule.
     fn find(&self, name: &[u8]) -> Option<Disposition> {
-        let exact = self.exact.binary_search_by(|(ruled, _)| (**ruled).cmp(name)).ok();
-        exact.map(|at| self.exact[at].1).or_else(|| self.by_prefix(name))
+        let exact = self
+            .exact
+            .binary_search_by(|(ruled, _)| (**ruled).cmp(name))
+            .ok();
+        exact
+            .map(|at| self.exact[at].1)
+            .or_else(|| self.by_prefix(name))
     }
 
     fn by_prefix(&self, name: &[u8]) -> Option<Disposition> {
-        self.longest_prefix(name).map(|at| self.prefixes[at].disposition)
+        self.longest_prefix(name)
+            .map(|at| self.prefixes[at].disposition)
     }
 
     fn longest_prefix(&self, name: &[u8]) -> Option<usize> {
         // Whatever sorts between a prefix of the name and the name begins with that prefix, too. Example: among `a`,
         // `ab` and `abd`, the last one before `abx` is `abd`. It does not match, but its parent `ab` does.
-        let before = self.prefixes.partition_point(|rule| *rule.prefix <= *name).checked_sub(1);
-        std::iter::successors(before, |at| self.prefixes[*at].parent).find(|at| name.starts_with(&self.prefixes[*at].prefix))
+        let before = self
+            .prefixes
+            .partition_point(|rule| *rule.prefix <= *name)
+            .checked_sub(1);
+        std::iter::successors(before, |at| self.prefixes[*at].parent)
+            .find(|at| name.starts_with(&self.prefixes[*at].prefix))
     }
 }

@@ -44,7 +44,12 @@ pub struct RuleMatch<'a> {
 impl Grant {
     /// The grant of a token without policies.
     pub fn empty(accessor: AclId) -> Grant {
-        Grant { accessor, expires: None, changed: 0, policies: Vec::new() }
+        Grant {
+            accessor,
+            expires: None,
+            changed: 0,
+            policies: Vec::new(),
+        }
     }
 
     /// The rules of all policies.
@@ -52,31 +57,54 @@ impl Grant {
         let mut all = Vec::new();
         for policy in &self.policies {
             // Unknown keywords were accepted or rejected when the policy was written.
-            all.extend(parse_rules(&policy.rules, UnknownWords::Ignored)?.into_iter().map(|rule| RuleMatch { policy, rule }));
+            all.extend(
+                parse_rules(&policy.rules, UnknownWords::Ignored)?
+                    .into_iter()
+                    .map(|rule| RuleMatch { policy, rule }),
+            );
         }
         Ok(all)
     }
 
     /// The rules that match `name` of `resource`, by precedence. The first one decides.
-    pub fn matches(&self, resource: Resource, name: &str) -> Result<Vec<RuleMatch<'_>>, RulesError> {
+    pub fn matches(
+        &self,
+        resource: Resource,
+        name: &str,
+    ) -> Result<Vec<RuleMatch<'_>>, RulesError> {
         let rules = self.rules()?;
         let implied = implied(rules.iter().map(|found| &found.rule));
         let about = |spell: fn(&str) -> String| {
             let is_about = |found: &&RuleMatch<'_>| {
-                Rule { name: spell(&found.rule.name), ..found.rule.clone() }.covers(&spell(name))
-                    && implied(&found.rule).iter().any(|rule| rule.resource == resource)
+                Rule {
+                    name: spell(&found.rule.name),
+                    ..found.rule.clone()
+                }
+                .covers(&spell(name))
+                    && implied(&found.rule)
+                        .iter()
+                        .any(|rule| rule.resource == resource)
             };
             let mut matches: Vec<RuleMatch<'_>> = rules.iter().filter(is_about).cloned().collect();
-            matches.sort_by_key(|RuleMatch { rule, .. }| Reverse((rule.scope, rule.name.len(), rule.disposition)));
+            matches.sort_by_key(|RuleMatch { rule, .. }| {
+                Reverse((rule.scope, rule.name.len(), rule.disposition))
+            });
             matches
         };
         let mut matches = about(str::to_owned);
         // A rule that differs only in case wins if it is more restrictive.
-        let withholds = |other: &RuleMatch<'_>| match (other.rule.disposition, matches.first().map(|first| first.rule.disposition)) {
+        let withholds = |other: &RuleMatch<'_>| match (
+            other.rule.disposition,
+            matches.first().map(|first| first.rule.disposition),
+        ) {
             (other, Some(Disposition::Allow(given))) => !other.allows(given),
             (other, first) => other == Disposition::Deny && first.is_none(),
         };
-        if let Some(other) = about(lower_case).into_iter().next().filter(|other| resource.ignores_case() && withholds(other)) {
+        if let Some(other) = about(lower_case)
+            .into_iter()
+            .next()
+            .filter(|other| resource.ignores_case() && withholds(other))
+        {
             matches.retain(|found| *found != other);
             matches.insert(0, other);
         }

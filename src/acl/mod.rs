@@ -16,7 +16,10 @@ pub use authorizer::Authorizer;
 pub use grant::{Grant, GrantedPolicy, RuleMatch};
 pub use permission::{Access, Permission, Resource};
 pub use rights::{Denial, Rights};
-pub use rules::{Disposition, Rule, RuleScope, RulesError, UnknownWords, parse_rules, translate_legacy_rules, write_rules};
+pub use rules::{
+    Disposition, Rule, RuleScope, RulesError, UnknownWords, parse_rules, translate_legacy_rules,
+    write_rules,
+};
 pub use template::PolicyTemplate;
 
 use crate::model::AclId;

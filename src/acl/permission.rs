@@ -54,7 +54,10 @@ impl Resource {
 
     /// Parses a rule keyword such as `key`.
     pub fn parse(word: &str) -> Option<Resource> {
-        Resource::ALL.iter().find(|(_, known)| *known == word).map(|(resource, _)| *resource)
+        Resource::ALL
+            .iter()
+            .find(|(_, known)| *known == word)
+            .map(|(resource, _)| *resource)
     }
 
     /// The keyword used in rules.
@@ -64,22 +67,38 @@ impl Resource {
 
     /// Whether rules name instances of this resource. Other resources are authorized with the empty name.
     pub const fn has_names(self) -> bool {
-        !matches!(self, Resource::Acl | Resource::Keyring | Resource::Mesh | Resource::Operator | Resource::Peering)
+        !matches!(
+            self,
+            Resource::Acl
+                | Resource::Keyring
+                | Resource::Mesh
+                | Resource::Operator
+                | Resource::Peering
+        )
     }
 
     /// Whether its names are case-insensitive. Session rules use node names.
     pub const fn ignores_case(self) -> bool {
-        matches!(self, Resource::Node | Resource::Query | Resource::Service | Resource::Session)
+        matches!(
+            self,
+            Resource::Node | Resource::Query | Resource::Service | Resource::Session
+        )
     }
 
     /// Read permission on this resource.
     pub const fn read(self) -> Permission {
-        Permission { resource: self, access: Access::Read }
+        Permission {
+            resource: self,
+            access: Access::Read,
+        }
     }
 
     /// Write permission on this resource.
     pub const fn write(self) -> Permission {
-        Permission { resource: self, access: Access::Write }
+        Permission {
+            resource: self,
+            access: Access::Write,
+        }
     }
 }
 
@@ -97,7 +116,9 @@ pub enum Access {
 impl Access {
     /// Parses an access level; `None` if `resource` does not support it.
     pub fn parse(word: &str, resource: Resource) -> Option<Access> {
-        let access = [Access::Read, Access::List, Access::Write].into_iter().find(|access| access.as_str() == word)?;
+        let access = [Access::Read, Access::List, Access::Write]
+            .into_iter()
+            .find(|access| access.as_str() == word)?;
         (access != Access::List || resource == Resource::Key).then_some(access)
     }
 
@@ -125,12 +146,22 @@ impl Permission {
     pub fn parse(resource: &str, access: &str) -> Result<Permission, String> {
         let Some(resource) = Resource::parse(resource) else {
             let known = Resource::ALL.map(|(_, word)| word).join(", ");
-            return Err(format!("Invalid ACL resource requested: {}; there are {known}", quote(resource)));
+            return Err(format!(
+                "Invalid ACL resource requested: {}; there are {known}",
+                quote(resource)
+            ));
         };
         let invalid = || {
-            format!("Invalid access level for {} resource: {}; there are read, write, and list for keys", resource.as_str(), quote(access))
+            format!(
+                "Invalid access level for {} resource: {}; there are read, write, and list for keys",
+                resource.as_str(),
+                quote(access)
+            )
         };
-        Ok(Permission { resource, access: Access::parse(access, resource).ok_or_else(invalid)? })
+        Ok(Permission {
+            resource,
+            access: Access::parse(access, resource).ok_or_else(invalid)?,
+        })
     }
 }
 

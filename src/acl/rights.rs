@@ -10,7 +10,8 @@ use crate::model::{AclId, Index, NodeName, Timestamp, quote};
 use std::sync::Arc;
 
 /// Clients of Consul compare the whole message.
-const ANONYMOUS_HINT: &str = "The anonymous token is used implicitly when a request does not specify a token.";
+const ANONYMOUS_HINT: &str =
+    "The anonymous token is used implicitly when a request does not specify a token.";
 
 /// The permissions of a request. Cloning is cheap.
 #[derive(Debug, Clone)]
@@ -50,12 +51,13 @@ pub enum Denial {
 
 impl Denial {
     /// The message for an unknown token while no management token has been created.
-    pub const NOT_BOOTSTRAPPED: &str =
-        "ACL system must be bootstrapped before making any requests that require authorization: ACL not found";
+    pub const NOT_BOOTSTRAPPED: &str = "ACL system must be bootstrapped before making any requests that require authorization: ACL not found";
 
     /// Whether `text` is a denial's message. RPCs carry denials as text so that every release understands them.
     pub fn is_text_of(text: &str) -> bool {
-        text.starts_with("Permission denied: ") || text.starts_with("ACL not found") || text == Denial::NOT_BOOTSTRAPPED
+        text.starts_with("Permission denied: ")
+            || text.starts_with("ACL not found")
+            || text == Denial::NOT_BOOTSTRAPPED
     }
 }
 
@@ -66,7 +68,13 @@ impl Rights {
     /// Compiles the permissions of a token.
     pub fn of(grant: Arc<Grant>, default: DefaultPolicy) -> Rights {
         let authorizer = match grant.rules() {
-            Ok(rules) => Authorizer::new(&rules.into_iter().map(|found| found.rule).collect::<Vec<_>>(), default),
+            Ok(rules) => Authorizer::new(
+                &rules
+                    .into_iter()
+                    .map(|found| found.rule)
+                    .collect::<Vec<_>>(),
+                default,
+            ),
             // Fail closed: a policy that this release cannot parse may contain a deny rule.
             Err(_) => Authorizer::new(&[], DefaultPolicy::Deny),
         };
@@ -75,18 +83,33 @@ impl Rights {
 
     /// The permissions of the recovery token of the agent on `node`.
     pub fn of_recovery_token(node: &NodeName) -> Rights {
-        let allow =
-            |resource, scope, name: &str, access| Rule { resource, scope, name: name.to_owned(), disposition: Disposition::Allow(access) };
+        let allow = |resource, scope, name: &str, access| Rule {
+            resource,
+            scope,
+            name: name.to_owned(),
+            disposition: Disposition::Allow(access),
+        };
         let rules = [
-            allow(Resource::Agent, RuleScope::Exact, node.as_str(), Access::Write),
+            allow(
+                Resource::Agent,
+                RuleScope::Exact,
+                node.as_str(),
+                Access::Write,
+            ),
             allow(Resource::Node, RuleScope::Prefix, "", Access::Read),
         ];
-        Rights::restricted(RightsHolder::Other("the agent's recovery token"), Authorizer::new(&rules, DefaultPolicy::Deny))
+        Rights::restricted(
+            RightsHolder::Other("the agent's recovery token"),
+            Authorizer::new(&rules, DefaultPolicy::Deny),
+        )
     }
 
     /// Allows everything except ACL management, for a request admitted while no server can resolve its token.
     pub fn of_unconfirmed_token() -> Rights {
-        Rights::restricted(RightsHolder::Other("a token that no server has confirmed"), Authorizer::new(&[], DefaultPolicy::Allow))
+        Rights::restricted(
+            RightsHolder::Other("a token that no server has confirmed"),
+            Authorizer::new(&[], DefaultPolicy::Allow),
+        )
     }
 
     fn restricted(holder: RightsHolder, authorizer: Authorizer) -> Rights {
@@ -110,7 +133,9 @@ impl Rights {
 
     /// A number shared only by clones of this value, valid while one of them lives.
     pub fn identity(&self) -> usize {
-        self.0.as_ref().map_or(0, |restriction| Arc::as_ptr(restriction).addr())
+        self.0
+            .as_ref()
+            .map_or(0, |restriction| Arc::as_ptr(restriction).addr())
     }
 
     /// The grant these were compiled from; `None` if they are not a token's.
@@ -128,12 +153,15 @@ impl Rights {
 
     /// Whether these are the anonymous token's permissions.
     pub fn is_anonymous(&self) -> bool {
-        self.grant().is_some_and(|grant| grant.accessor == ANONYMOUS_TOKEN)
+        self.grant()
+            .is_some_and(|grant| grant.accessor == ANONYMOUS_TOKEN)
     }
 
     /// Fails if the token has expired. Reads the clock only for tokens with an expiration time.
     pub fn unexpired(self, now: impl FnOnce() -> Timestamp) -> Result<Rights, Denial> {
-        let end = self.grant().and_then(|grant| Some((grant.accessor, grant.expires?)));
+        let end = self
+            .grant()
+            .and_then(|grant| Some((grant.accessor, grant.expires?)));
         match end.filter(|(_, at)| *at <= now()) {
             Some((accessor, at)) => Err(Denial::Expired { accessor, at }),
             None => Ok(self),
@@ -142,37 +170,57 @@ impl Rights {
 
     /// Whether `permission` is granted on `name`.
     pub fn allows(&self, permission: Permission, name: impl AsRef<[u8]>) -> bool {
-        self.0.as_ref().is_none_or(|restriction| restriction.authorizer.allows(permission, name.as_ref()))
+        self.0
+            .as_ref()
+            .is_none_or(|restriction| restriction.authorizer.allows(permission, name.as_ref()))
     }
 
     /// Whether every name of `resource` may be read.
     pub fn reads_all(&self, resource: Resource) -> bool {
-        self.0.as_ref().is_none_or(|restriction| restriction.authorizer.reads_all(resource))
+        self.0
+            .as_ref()
+            .is_none_or(|restriction| restriction.authorizer.reads_all(resource))
     }
 
     /// Fails unless `permission` is granted on `name`.
     pub fn require(&self, permission: Permission, name: impl AsRef<[u8]>) -> Result<(), Denial> {
         match &self.0 {
-            Some(restriction) if !self.allows(permission, &name) => Err(restriction.denial(permission, name.as_ref())),
+            Some(restriction) if !self.allows(permission, &name) => {
+                Err(restriction.denial(permission, name.as_ref()))
+            }
             Some(_) | None => Ok(()),
         }
     }
 
     /// Fails unless every key with `prefix` is writable.
     pub fn require_tree(&self, prefix: &[u8]) -> Result<(), Denial> {
-        let Some(restriction) = &self.0 else { return Ok(()) };
-        restriction.authorizer.unwritable_below(prefix).map_or(Ok(()), |name| Err(restriction.denial(Resource::Key.write(), name)))
+        let Some(restriction) = &self.0 else {
+            return Ok(());
+        };
+        restriction
+            .authorizer
+            .unwritable_below(prefix)
+            .map_or(Ok(()), |name| {
+                Err(restriction.denial(Resource::Key.write(), name))
+            })
     }
 }
 
 impl Restriction {
     fn denial(&self, permission: Permission, name: &[u8]) -> Denial {
-        let on = if permission.resource.has_names() { format!(" on {}", quote(&String::from_utf8_lossy(name))) } else { String::new() };
+        let on = if permission.resource.has_names() {
+            format!(" on {}", quote(&String::from_utf8_lossy(name)))
+        } else {
+            String::new()
+        };
         Denial::Forbidden(match &self.holder {
             RightsHolder::Token(grant) if grant.accessor == ANONYMOUS_TOKEN => {
                 format!("anonymous token lacks permission '{permission}'{on}. {ANONYMOUS_HINT}")
             }
-            RightsHolder::Token(grant) => format!("token with AccessorID '{}' lacks permission '{permission}'{on}", grant.accessor),
+            RightsHolder::Token(grant) => format!(
+                "token with AccessorID '{}' lacks permission '{permission}'{on}",
+                grant.accessor
+            ),
             RightsHolder::Other(who) => format!("{who} lacks permission '{permission}'{on}"),
         })
     }

@@ -65,10 +65,21 @@ impl Rule {
 impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (name, disposition) = (quote(&self.name), self.disposition.as_str());
-        let suffix = if self.scope == RuleScope::Prefix { "_prefix" } else { "" };
+        let suffix = if self.scope == RuleScope::Prefix {
+            "_prefix"
+        } else {
+            ""
+        };
         match self.resource {
-            Resource::Intention => write!(f, "service{suffix} {name} {{ intentions = \"{disposition}\" }}"),
-            named if named.has_names() => write!(f, "{}{suffix} {name} {{ policy = \"{disposition}\" }}", named.as_str()),
+            Resource::Intention => write!(
+                f,
+                "service{suffix} {name} {{ intentions = \"{disposition}\" }}"
+            ),
+            named if named.has_names() => write!(
+                f,
+                "{}{suffix} {name} {{ policy = \"{disposition}\" }}",
+                named.as_str()
+            ),
             single => write!(f, "{} = \"{disposition}\"", single.as_str()),
         }
     }
@@ -90,7 +101,11 @@ pub struct RulesError(String);
 
 /// Reads the rules of a policy.
 pub fn parse_rules(text: &str, unknown: UnknownWords) -> Result<Vec<Rule>, RulesError> {
-    let mut reader = RuleReader { text, unknown, rules: Vec::new() };
+    let mut reader = RuleReader {
+        text,
+        unknown,
+        rules: Vec::new(),
+    };
     for (word, value) in &parse_hcl_or_json(text).map_err(RulesError)? {
         reader.resource(word, value)?;
     }
@@ -99,22 +114,51 @@ pub fn parse_rules(text: &str, unknown: UnknownWords) -> Result<Vec<Rule>, Rules
 
 /// Writes rules as HCL.
 pub fn write_rules(rules: &[Rule]) -> String {
-    let blocks = rules.iter().filter(|rule| rule.resource != Resource::Intention).map(|rule| {
-        if !rule.resource.has_names() {
-            return rule.to_string();
-        }
-        let is_its = |other: &&Rule| other.resource == Resource::Intention && (other.scope, &other.name) == (rule.scope, &rule.name);
-        let intentions = (rule.resource == Resource::Service).then(|| rules.iter().find(is_its)).flatten();
-        let intentions = intentions.map(|other| format!("  intentions = \"{}\"\n", other.disposition.as_str())).unwrap_or_default();
-        let (suffix, name) = (if rule.scope == RuleScope::Prefix { "_prefix" } else { "" }, serde_json::Value::from(rule.name.as_str()));
-        format!("{}{suffix} {name} {{\n  policy = \"{}\"\n{intentions}}}", rule.resource.as_str(), rule.disposition.as_str())
-    });
+    let blocks = rules
+        .iter()
+        .filter(|rule| rule.resource != Resource::Intention)
+        .map(|rule| {
+            if !rule.resource.has_names() {
+                return rule.to_string();
+            }
+            let is_its = |other: &&Rule| {
+                other.resource == Resource::Intention
+                    && (other.scope, &other.name) == (rule.scope, &rule.name)
+            };
+            let intentions = (rule.resource == Resource::Service)
+                .then(|| rules.iter().find(is_its))
+                .flatten();
+            let intentions = intentions
+                .map(|other| format!("  intentions = \"{}\"\n", other.disposition.as_str()))
+                .unwrap_or_default();
+            let (suffix, name) = (
+                if rule.scope == RuleScope::Prefix {
+                    "_prefix"
+                } else {
+                    ""
+                },
+                serde_json::Value::from(rule.name.as_str()),
+            );
+            format!(
+                "{}{suffix} {name} {{\n  policy = \"{}\"\n{intentions}}}",
+                rule.resource.as_str(),
+                rule.disposition.as_str()
+            )
+        });
     blocks.collect::<Vec<_>>().join("\n\n")
 }
 
 /// Translates rules from the syntax before Consul 1.4, in which every name is a prefix.
 pub fn translate_legacy_rules(text: &str, unknown: UnknownWords) -> Result<String, RulesError> {
-    Ok(write_rules(&parse_rules(text, unknown)?.into_iter().map(|rule| Rule { scope: RuleScope::Prefix, ..rule }).collect::<Vec<_>>()))
+    Ok(write_rules(
+        &parse_rules(text, unknown)?
+            .into_iter()
+            .map(|rule| Rule {
+                scope: RuleScope::Prefix,
+                ..rule
+            })
+            .collect::<Vec<_>>(),
+    ))
 }
 
 struct RuleReader<'a> {
@@ -126,48 +170,96 @@ struct RuleReader<'a> {
 impl RuleReader<'_> {
     fn resource(&mut self, word: &str, value: &ConfigTree) -> Result<(), RulesError> {
         // Consul has retired this resource, and ignores it in policies that still have it.
-        if ["identity", "identity_prefix"].iter().any(|retired| retired.eq_ignore_ascii_case(word)) {
+        if ["identity", "identity_prefix"]
+            .iter()
+            .any(|retired| retired.eq_ignore_ascii_case(word))
+        {
             return Ok(());
         }
-        let Some((_, resource, scope)) = resource_words().find(|(known, ..)| known.eq_ignore_ascii_case(word)) else {
+        let Some((_, resource, scope)) =
+            resource_words().find(|(known, ..)| known.eq_ignore_ascii_case(word))
+        else {
             let known: Vec<String> = resource_words().map(|(known, ..)| known).collect();
-            return self.unknown_word(&[word], "resource", &known.iter().map(String::as_str).collect::<Vec<_>>());
+            return self.unknown_word(
+                &[word],
+                "resource",
+                &known.iter().map(String::as_str).collect::<Vec<_>>(),
+            );
         };
         if !resource.has_names() {
-            return if is_unset(value) { Ok(()) } else { self.add(&[word], (resource, scope, ""), value) };
+            return if is_unset(value) {
+                Ok(())
+            } else {
+                self.add(&[word], (resource, scope, ""), value)
+            };
         }
         let shape = || format!("a rule has the form {word} \"NAME\" {{ policy = \"read\" }}");
-        for (name, bodies) in blocks(value).ok_or_else(|| self.error(&[word], &shape()))?.into_iter().flatten() {
+        for (name, bodies) in blocks(value)
+            .ok_or_else(|| self.error(&[word], &shape()))?
+            .into_iter()
+            .flatten()
+        {
             for body in blocks(bodies).ok_or_else(|| self.error(&[word, name], &shape()))? {
                 for (attribute, value) in body {
                     let path = [word, name, attribute];
                     match (attribute.to_ascii_lowercase().as_str(), resource) {
                         ("policy", _) => self.add(&path, (resource, scope, name), value)?,
                         ("intentions", Resource::Service) if is_unset(value) => {}
-                        ("intentions", Resource::Service) => self.add(&path, (Resource::Intention, scope, name), value)?,
-                        (_, Resource::Service) => self.unknown_word(&path, "attribute", &["policy", "intentions"])?,
+                        ("intentions", Resource::Service) => {
+                            self.add(&path, (Resource::Intention, scope, name), value)?
+                        }
+                        (_, Resource::Service) => {
+                            self.unknown_word(&path, "attribute", &["policy", "intentions"])?
+                        }
                         _ => self.unknown_word(&path, "attribute", &["policy"])?,
                     }
                 }
-                if !body.keys().any(|attribute| attribute.eq_ignore_ascii_case("policy")) {
-                    return Err(self.error(&[word, name], &format!("Invalid {word} policy: none is given; {}", shape())));
+                if !body
+                    .keys()
+                    .any(|attribute| attribute.eq_ignore_ascii_case("policy"))
+                {
+                    return Err(self.error(
+                        &[word, name],
+                        &format!("Invalid {word} policy: none is given; {}", shape()),
+                    ));
                 }
             }
         }
         Ok(())
     }
 
-    fn add(&mut self, path: &[&str], (resource, scope, name): (Resource, RuleScope, &str), value: &ConfigTree) -> Result<(), RulesError> {
-        let word = if let ConfigTree::Text(word) = value { word.as_str() } else { "" };
+    fn add(
+        &mut self,
+        path: &[&str],
+        (resource, scope, name): (Resource, RuleScope, &str),
+        value: &ConfigTree,
+    ) -> Result<(), RulesError> {
+        let word = if let ConfigTree::Text(word) = value {
+            word.as_str()
+        } else {
+            ""
+        };
         let disposition = match word.to_ascii_lowercase().as_str() {
             "deny" => Some(Disposition::Deny),
             word => Access::parse(word, resource).map(Disposition::Allow),
         };
         let Some(disposition) = disposition else {
-            let known: &[&str] = if resource == Resource::Key { &["read", "list", "write", "deny"] } else { &["read", "write", "deny"] };
-            return Err(self.error(&[path, &[word]].concat(), &format!("Invalid {} policy: {value}; {}", path[0], hint(word, known))));
+            let known: &[&str] = if resource == Resource::Key {
+                &["read", "list", "write", "deny"]
+            } else {
+                &["read", "write", "deny"]
+            };
+            return Err(self.error(
+                &[path, &[word]].concat(),
+                &format!("Invalid {} policy: {value}; {}", path[0], hint(word, known)),
+            ));
         };
-        self.rules.push(Rule { resource, scope, name: name.to_owned(), disposition });
+        self.rules.push(Rule {
+            resource,
+            scope,
+            name: name.to_owned(),
+            disposition,
+        });
         Ok(())
     }
 
@@ -176,7 +268,10 @@ impl RuleReader<'_> {
         let word = path[path.len() - 1];
         match self.unknown {
             UnknownWords::Ignored => Ok(()),
-            UnknownWords::Refused => Err(self.error(path, &format!("unknown {what} {}; {}", quote(word), hint(word, known)))),
+            UnknownWords::Refused => Err(self.error(
+                path,
+                &format!("unknown {what} {}; {}", quote(word), hint(word, known)),
+            )),
         }
     }
 
@@ -187,13 +282,18 @@ impl RuleReader<'_> {
 
 /// The keywords that can start a rule.
 fn resource_words() -> impl Iterator<Item = (String, Resource, RuleScope)> {
-    Resource::ALL.into_iter().flat_map(|(resource, word)| match resource {
-        Resource::Intention => Vec::new(),
-        named if named.has_names() => {
-            vec![(word.to_owned(), named, RuleScope::Exact), (format!("{word}_prefix"), named, RuleScope::Prefix)]
-        }
-        single => vec![(word.to_owned(), single, RuleScope::Prefix)],
-    })
+    Resource::ALL
+        .into_iter()
+        .flat_map(|(resource, word)| match resource {
+            Resource::Intention => Vec::new(),
+            named if named.has_names() => {
+                vec![
+                    (word.to_owned(), named, RuleScope::Exact),
+                    (format!("{word}_prefix"), named, RuleScope::Prefix),
+                ]
+            }
+            single => vec![(word.to_owned(), single, RuleScope::Prefix)],
+        })
 }
 
 fn is_unset(value: &ConfigTree) -> bool {
@@ -207,7 +307,16 @@ fn blocks(value: &ConfigTree) -> Option<Vec<&std::collections::BTreeMap<String, 
         ConfigTree::List(items) => items.as_slice(),
         one => std::slice::from_ref(one),
     };
-    items.iter().map(|item| if let ConfigTree::Object(block) = item { Some(block) } else { None }).collect()
+    items
+        .iter()
+        .map(|item| {
+            if let ConfigTree::Object(block) = item {
+                Some(block)
+            } else {
+                None
+            }
+        })
+        .collect()
 }
 
 fn hint(word: &str, known: &[&str]) -> String {

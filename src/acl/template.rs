@@ -26,12 +26,28 @@ pub enum PolicyTemplate {
 
 impl PolicyTemplate {
     /// Every built-in template.
-    pub const ALL: [PolicyTemplate; 6] = [Self::Service, Self::Node, Self::Dns, Self::NomadServer, Self::NomadClient, Self::ApiGateway];
+    pub const ALL: [PolicyTemplate; 6] = [
+        Self::Service,
+        Self::Node,
+        Self::Dns,
+        Self::NomadServer,
+        Self::NomadClient,
+        Self::ApiGateway,
+    ];
 
     /// Looks a template up by name. The error lists the valid names.
     pub fn parse(name: &str) -> Result<PolicyTemplate, String> {
-        let unknown = || format!("Invalid templated policy Name: {}; there are {}", quote(name), Self::ALL.map(Self::name).join(", "));
-        Self::ALL.into_iter().find(|template| template.name() == name).ok_or_else(unknown)
+        let unknown = || {
+            format!(
+                "Invalid templated policy Name: {}; there are {}",
+                quote(name),
+                Self::ALL.map(Self::name).join(", ")
+            )
+        };
+        Self::ALL
+            .into_iter()
+            .find(|template| template.name() == name)
+            .ok_or_else(unknown)
     }
 
     /// Its name in the API.
@@ -67,9 +83,15 @@ impl PolicyTemplate {
     pub fn check_name(self, name: &str) -> Result<(), &'static str> {
         // Agents are named after their hosts, so nodes may have capitals and dots as well.
         let is_node = self == Self::Node;
-        let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || is_node && c.is_ascii_uppercase();
+        let plain = |c: char| {
+            c.is_ascii_lowercase() || c.is_ascii_digit() || is_node && c.is_ascii_uppercase()
+        };
         let inside = |c: char| plain(c) || c == '-' || c == '_' || is_node && c == '.';
-        match name.starts_with(plain) && name.ends_with(plain) && name.chars().all(inside) && name.len() <= MAX_NAME_LEN {
+        match name.starts_with(plain)
+            && name.ends_with(plain)
+            && name.chars().all(inside)
+            && name.len() <= MAX_NAME_LEN
+        {
             _ if !self.takes_name() => {
                 if name.is_empty() {
                     Ok(())
@@ -78,8 +100,12 @@ impl PolicyTemplate {
                 }
             }
             true => Ok(()),
-            false if is_node => Err("Only alphanumeric characters, '.', '-' and '_' are allowed, from 1 to 256 of them"),
-            false => Err("Only lowercase alphanumeric characters, '-' and '_' are allowed, from 1 to 256 of them"),
+            false if is_node => Err(
+                "Only alphanumeric characters, '.', '-' and '_' are allowed, from 1 to 256 of them",
+            ),
+            false => Err(
+                "Only lowercase alphanumeric characters, '-' and '_' are allowed, from 1 to 256 of them",
+            ),
         }
     }
 
@@ -90,12 +116,18 @@ impl PolicyTemplate {
 
     /// Its rules for this name.
     pub fn rules(self, name: &str) -> String {
-        let rule = |word: &str, name: &str, access: &str| format!("{word} {} {{\n\tpolicy = \"{access}\"\n}}\n", quote(name));
+        let rule = |word: &str, name: &str, access: &str| {
+            format!("{word} {} {{\n\tpolicy = \"{access}\"\n}}\n", quote(name))
+        };
         let all = |resource: &str, access: &str| rule(&format!("{resource}_prefix"), "", access);
         let discovery = all("service", "read") + &all("node", "read");
         let nomad = || all("agent", "read") + &all("node", "read") + &all("service", "write");
         match self {
-            Self::Service => rule("service", name, "write") + &rule("service", &format!("{name}-sidecar-proxy"), "write") + &discovery,
+            Self::Service => {
+                rule("service", name, "write")
+                    + &rule("service", &format!("{name}-sidecar-proxy"), "write")
+                    + &discovery
+            }
             Self::Node => rule("node", name, "write") + &all("service", "read"),
             Self::Dns => discovery + &all("query", "read"),
             Self::NomadServer => nomad() + "acl = \"write\"\n",

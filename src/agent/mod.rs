@@ -19,7 +19,9 @@ mod wire;
 
 pub use assembly::handle::{Agent, ShutdownMode};
 pub use assembly::identity::{CA_FILE, MANAGEMENT_TOKEN_FILE};
-pub use assembly::{certificates::read_certificates, check_start::check_start, reload::ReloadError, start::start};
+pub use assembly::{
+    certificates::read_certificates, check_start::check_start, reload::ReloadError, start::start,
+};
 pub(crate) use cluster::migration::ConsulClient;
 pub use production::run_production;
 pub(crate) use support::data_dir::refuse_consul_server;

@@ -38,7 +38,13 @@ pub fn run_production(
     reread: impl Fn() -> Result<Config, String> + Send + Sync + 'static,
     started: impl FnOnce(&Agent<Tokio>),
 ) -> ExitCode {
-    let (loaded, is_json) = (config.auto_reload.as_ref().map(|paths| FileStamps::of(paths, &config.tls)), config.log_json);
+    let (loaded, is_json) = (
+        config
+            .auto_reload
+            .as_ref()
+            .map(|paths| FileStamps::of(paths, &config.tls)),
+        config.log_json,
+    );
     let log = logging::install(&config, LogOutputs::of(&config));
     let temp_file = DevDirectory::for_dev(&config);
     let mut config = config;
@@ -118,8 +124,13 @@ async fn live(
     loaded: Option<FileStamps>,
     started: impl FnOnce(&Agent<Tokio>),
 ) -> Result<(), StartError> {
-    let Signals { mut terminate, mut interrupt, mut hang_up } = Signals::catch().map_err(StartError::Signals)?;
-    let (leave_on_terminate, leave_on_interrupt) = (config.leave_on_terminate, !config.skip_leave_on_interrupt);
+    let Signals {
+        mut terminate,
+        mut interrupt,
+        mut hang_up,
+    } = Signals::catch().map_err(StartError::Signals)?;
+    let (leave_on_terminate, leave_on_interrupt) =
+        (config.leave_on_terminate, !config.skip_leave_on_interrupt);
     // The pid file may be inside a data directory that does not exist yet. Startup reports a failure to create it.
     drop(config.data_dir.as_deref().map(Tokio::disk));
     let pid_file = config.pid_file.clone().map(PidFile::write).transpose()?;
@@ -173,7 +184,11 @@ fn stopped_early(name: &str) -> Result<(), StartError> {
 
 fn farewell_of(leaves: bool, name: &str) -> ShutdownMode {
     tracing::info!(signal = name, leaves, "stopping");
-    if leaves { ShutdownMode::Leave } else { ShutdownMode::Vanish }
+    if leaves {
+        ShutdownMode::Leave
+    } else {
+        ShutdownMode::Vanish
+    }
 }
 
 struct Signals {
@@ -186,7 +201,10 @@ impl Signals {
     fn catch() -> std::io::Result<Signals> {
         let caught = |kind| signal(kind);
         // Consul survives these, and logrotate scripts send them. Unlike SIG_IGN, a handler is not inherited.
-        for (kind, name) in [(SignalKind::user_defined1(), "SIGUSR1"), (SignalKind::user_defined2(), "SIGUSR2")] {
+        for (kind, name) in [
+            (SignalKind::user_defined1(), "SIGUSR1"),
+            (SignalKind::user_defined2(), "SIGUSR2"),
+        ] {
             let mut unused = caught(kind)?;
             drop(Tokio::spawn(async move {
                 while unused.recv().await.is_some() {
@@ -208,7 +226,13 @@ struct DevDirectory(PathBuf);
 impl DevDirectory {
     fn for_dev(config: &Config) -> Option<DevDirectory> {
         let wanted = config.dev && config.data_dir.is_none();
-        wanted.then(|| DevDirectory(std::env::temp_dir().join(format!("muster-dev-{}-{:08x}", std::process::id(), Tokio::random() as u32))))
+        wanted.then(|| {
+            DevDirectory(std::env::temp_dir().join(format!(
+                "muster-dev-{}-{:08x}",
+                std::process::id(),
+                Tokio::random() as u32
+            )))
+        })
     }
 }
 

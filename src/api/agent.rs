@@ -268,13 +268,24 @@ mod tests {
             delegate_cur: 4,
         };
         let want = r#"{"Name":"n1","Addr":"10.0.0.1","Port":8301,"Tags":{"role":"consul"},"Status":4,"ProtocolMin":1,"ProtocolMax":5,"ProtocolCur":2,"DelegateMin":2,"DelegateMax":5,"DelegateCur":4}"#;
-        assert_eq!(String::from_utf8(to_vec(Layout::Compact, &member)).unwrap(), want);
+        assert_eq!(
+            String::from_utf8(to_vec(Layout::Compact, &member)).unwrap(),
+            want
+        );
     }
 
     #[test]
     fn acronyms_keep_their_capitals() {
-        let version = Version { sha: "a".to_owned(), build_date: String::new(), human_version: "1".to_owned(), fips: String::new() };
+        let version = Version {
+            sha: "a".to_owned(),
+            build_date: String::new(),
+            human_version: "1".to_owned(),
+            fips: String::new(),
+        };
         let want = r#"{"SHA":"a","BuildDate":"","HumanVersion":"1","FIPS":""}"#;
-        assert_eq!(String::from_utf8(to_vec(Layout::Compact, &version)).unwrap(), want);
+        assert_eq!(
+            String::from_utf8(to_vec(Layout::Compact, &version)).unwrap(),
+            want
+        );
     }
 }

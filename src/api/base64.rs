@@ -11,10 +11,17 @@ use base64::engine::general_purpose::STANDARD;
 pub fn from_base64(text: &str) -> Result<Vec<u8>, usize> {
     use base64::DecodeError::{InvalidByte, InvalidLastSymbol, InvalidLength, InvalidPadding};
     let is_end = |c: char| matches!(c, '\r' | '\n');
-    let decoded = if text.contains(is_end) { STANDARD.decode(text.replace(is_end, "")) } else { STANDARD.decode(text) };
+    let decoded = if text.contains(is_end) {
+        STANDARD.decode(text.replace(is_end, ""))
+    } else {
+        STANDARD.decode(text)
+    };
     decoded.map_err(|error| match error {
         InvalidByte(at, _) | InvalidLastSymbol(at, _) => {
-            let mut sent = text.bytes().enumerate().filter(|(_, byte)| !matches!(byte, b'\r' | b'\n'));
+            let mut sent = text
+                .bytes()
+                .enumerate()
+                .filter(|(_, byte)| !matches!(byte, b'\r' | b'\n'));
             sent.nth(at).map_or(text.len(), |(place, _)| place)
         }
         InvalidLength(_) | InvalidPadding => text.len(),
@@ -29,7 +36,14 @@ mod tests {
     fn ends_of_lines_are_overlooked_and_other_bytes_are_told_where_they_stand() {
         assert_eq!(from_base64("MTIz\r\nNDU2\n"), Ok(b"123456".to_vec()));
         assert_eq!(from_base64(""), Ok(Vec::new()));
-        assert_eq!((from_base64("!!!"), from_base64("MTIz\nND!2"), from_base64("MTI")), (Err(0), Err(7), Err(3)));
+        assert_eq!(
+            (
+                from_base64("!!!"),
+                from_base64("MTIz\nND!2"),
+                from_base64("MTI")
+            ),
+            (Err(0), Err(7), Err(3))
+        );
         assert_eq!(from_base64("MT Iz"), Err(2));
     }
 }

@@ -32,14 +32,20 @@ fn write_node_fields(to: &mut Document, node: &Node, datacenter: &Datacenter) {
 }
 
 pub(super) fn write_node_addresses(to: &mut Document, node: &Node) {
-    match node.spec.tagged_addresses.is_empty() && node.spec.meta.contains_key(field_key::EMPTY_ADDRESSES) {
+    match node.spec.tagged_addresses.is_empty()
+        && node.spec.meta.contains_key(field_key::EMPTY_ADDRESSES)
+    {
         true => to.raw("{}"),
         false => to.map_or_null(&node.spec.tagged_addresses),
     }
 }
 
 pub(super) fn write_meta(to: &mut Document, meta: &impl StoredMeta) {
-    if meta.is_null() { to.raw("null") } else { to.object(meta.user_pairs(), Document::text) }
+    if meta.is_null() {
+        to.raw("null")
+    } else {
+        to.object(meta.user_pairs(), Document::text)
+    }
 }
 
 fn write_optional(to: &mut Document, name: &str, value: Option<impl Serialize>) {
@@ -121,13 +127,16 @@ fn write_tagged_addresses(to: &mut Document, name: &str, addresses: &[TaggedAddr
         return;
     }
     to.raw(name);
-    to.object(addresses.iter().map(|tagged| (&*tagged.tag, tagged)), |to, tagged| {
-        to.raw("{\"Address\":");
-        to.text(&tagged.address);
-        to.raw(",\"Port\":");
-        to.number(tagged.port);
-        to.raw("}");
-    });
+    to.object(
+        addresses.iter().map(|tagged| (&*tagged.tag, tagged)),
+        |to, tagged| {
+            to.raw("{\"Address\":");
+            to.text(&tagged.address);
+            to.raw(",\"Port\":");
+            to.number(tagged.port);
+            to.raw("}");
+        },
+    );
 }
 
 fn write_weights(to: &mut Document, service: &Service) {
@@ -147,11 +156,20 @@ fn write_proxy(to: &mut Document, mesh: Option<&Mesh>) {
 }
 
 fn write_connect(to: &mut Document, mesh: Option<&Mesh>) {
-    to.raw(if mesh.is_some_and(|mesh| mesh.native) { "{\"Native\":true}" } else { "{}" });
+    to.raw(if mesh.is_some_and(|mesh| mesh.native) {
+        "{\"Native\":true}"
+    } else {
+        "{}"
+    });
 }
 
 /// Writes an instance with its node, flat, as `/v1/catalog/service/` lists it.
-pub fn write_catalog_service(to: &mut Document, node: &Node, service: &Service, datacenter: &Datacenter) {
+pub fn write_catalog_service(
+    to: &mut Document,
+    node: &Node,
+    service: &Service,
+    datacenter: &Datacenter,
+) {
     write_node_fields(to, node, datacenter);
     to.raw(",\"NodeMeta\":");
     write_meta(to, &node.spec.meta);
@@ -165,7 +183,11 @@ pub fn write_catalog_service(to: &mut Document, node: &Node, service: &Service, 
     write_tags(to, service.tags(), EmptyList::List);
     to.raw(",\"ServiceAddress\":");
     to.text(service.address());
-    write_tagged_addresses(to, ",\"ServiceTaggedAddresses\":", service.tagged_addresses());
+    write_tagged_addresses(
+        to,
+        ",\"ServiceTaggedAddresses\":",
+        service.tagged_addresses(),
+    );
     to.raw(",\"ServiceWeights\":");
     write_weights(to, service);
     to.raw(",\"ServiceMeta\":");

@@ -27,7 +27,12 @@ pub struct CoordinateShape {
 
 impl From<&Coordinate> for CoordinateShape {
     fn from(from: &Coordinate) -> CoordinateShape {
-        CoordinateShape { vec: from.vec.to_vec(), error: from.error, adjustment: from.adjustment, height: from.height }
+        CoordinateShape {
+            vec: from.vec.to_vec(),
+            error: from.error,
+            adjustment: from.adjustment,
+            height: from.height,
+        }
     }
 }
 
@@ -43,7 +48,11 @@ pub struct LocatedShape {
 
 impl From<&Located> for LocatedShape {
     fn from(from: &Located) -> LocatedShape {
-        LocatedShape { node: from.node.to_string(), segment: String::new(), coord: CoordinateShape::from(&from.coordinate) }
+        LocatedShape {
+            node: from.node.to_string(),
+            segment: String::new(),
+            coord: CoordinateShape::from(&from.coordinate),
+        }
     }
 }
 
@@ -68,9 +77,16 @@ pub fn datacenter_maps(servers: &[(String, Located)]) -> Vec<DatacenterMap> {
     sorted.sort_by(|(one, a), (other, b)| (one, &a.node).cmp(&(other, &b.node)));
     for (datacenter, located) in sorted {
         if maps.last().is_none_or(|map| map.datacenter != *datacenter) {
-            maps.push(DatacenterMap { datacenter: datacenter.clone(), area: "wan".to_owned(), coordinates: Vec::new() });
+            maps.push(DatacenterMap {
+                datacenter: datacenter.clone(),
+                area: "wan".to_owned(),
+                coordinates: Vec::new(),
+            });
         }
-        maps.last_mut().expect("one was just added").coordinates.push(LocatedShape::from(located));
+        maps.last_mut()
+            .expect("one was just added")
+            .coordinates
+            .push(LocatedShape::from(located));
     }
     maps
 }
@@ -84,10 +100,18 @@ pub fn parse_update(body: &[u8]) -> Result<Located, ApiError> {
     if body.iter().all(u8::is_ascii_whitespace) {
         return Err(undecoded("EOF".to_owned()));
     }
-    let shape: LocatedShape = serde_json::from_slice(body).map_err(|error| undecoded(error.to_string()))?;
-    let node = NodeName::parse(&shape.node).map_err(|error| ApiError::bad_request(error.to_string()))?;
-    let CoordinateShape { vec, error, adjustment, height } = shape.coord;
-    let coordinate = Coordinate::parse(&vec, error, adjustment, height).map_err(|error| ApiError::internal(error.to_string()))?;
+    let shape: LocatedShape =
+        serde_json::from_slice(body).map_err(|error| undecoded(error.to_string()))?;
+    let node =
+        NodeName::parse(&shape.node).map_err(|error| ApiError::bad_request(error.to_string()))?;
+    let CoordinateShape {
+        vec,
+        error,
+        adjustment,
+        height,
+    } = shape.coord;
+    let coordinate = Coordinate::parse(&vec, error, adjustment, height)
+        .map_err(|error| ApiError::internal(error.to_string()))?;
     Ok(Located { node, coordinate })
 }
 
@@ -103,8 +127,14 @@ mod tests {
     #[test]
     fn an_update_is_shown_as_it_was_given() {
         let located = parse_update(BODY.as_bytes()).unwrap();
-        assert_eq!(String::from_utf8(to_vec(Layout::Compact, &LocatedShape::from(&located))).unwrap(), BODY);
-        assert!(parse_update(br#"{"Node":"n1","Coord":{"Vec":[0,0,0,0,0,0,0,0]}}"#).is_ok(), "what is left out is zero");
+        assert_eq!(
+            String::from_utf8(to_vec(Layout::Compact, &LocatedShape::from(&located))).unwrap(),
+            BODY
+        );
+        assert!(
+            parse_update(br#"{"Node":"n1","Coord":{"Vec":[0,0,0,0,0,0,0,0]}}"#).is_ok(),
+            "what is left out is zero"
+        );
     }
 
     #[test]
@@ -112,12 +142,29 @@ mod tests {
         for (body, status, text) in [
             ("", 400, "Request decode failed: EOF"),
             ("{bad", 400, "Request decode failed: "),
-            (r#"{"Node":"n","Coord":{"Vec":[0.1],"Error":1.5}}"#, 500, "incompatible coordinate"),
-            (r#"{"Node":"n","Coord":{"Vec":[1e300,0,0,0,0,0,0,0]}}"#, 500, "invalid coordinate: Vec"),
-            (r#"{"Node":"","Coord":{"Vec":[0,0,0,0,0,0,0,0]}}"#, 400, "node name"),
+            (
+                r#"{"Node":"n","Coord":{"Vec":[0.1],"Error":1.5}}"#,
+                500,
+                "incompatible coordinate",
+            ),
+            (
+                r#"{"Node":"n","Coord":{"Vec":[1e300,0,0,0,0,0,0,0]}}"#,
+                500,
+                "invalid coordinate: Vec",
+            ),
+            (
+                r#"{"Node":"","Coord":{"Vec":[0,0,0,0,0,0,0,0]}}"#,
+                400,
+                "node name",
+            ),
         ] {
             let refused = parse_update(body.as_bytes()).unwrap_err();
-            assert!(refused.status == status && refused.text.starts_with(text), "{body}: {} {}", refused.status, refused.text);
+            assert!(
+                refused.status == status && refused.text.starts_with(text),
+                "{body}: {} {}",
+                refused.status,
+                refused.text
+            );
         }
     }
 
@@ -127,7 +174,11 @@ mod tests {
             node: crate::model::NodeName::parse(node).unwrap(),
             ..parse_update(BODY.as_bytes()).unwrap()
         };
-        let servers = [("dc2".to_owned(), one("b.dc2")), ("dc1".to_owned(), one("z.dc1")), ("dc1".to_owned(), one("a.dc1"))];
+        let servers = [
+            ("dc2".to_owned(), one("b.dc2")),
+            ("dc1".to_owned(), one("z.dc1")),
+            ("dc1".to_owned(), one("a.dc1")),
+        ];
         let text = String::from_utf8(to_vec(Layout::Compact, &datacenter_maps(&servers))).unwrap();
         assert!(
             text.starts_with(r#"[{"Datacenter":"dc1","AreaID":"wan","Coordinates":[{"Node":"a.dc1","Segment":"","Coord":{"Vec":["#),

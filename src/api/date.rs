@@ -8,7 +8,10 @@ const LAST_SECOND: u64 = 253_402_300_799;
 
 /// `2021-01-01 00:00:00`.
 pub fn date_and_time(seconds: u64) -> String {
-    DateTime::from_timestamp(seconds.min(LAST_SECOND) as i64, 0).unwrap_or_default().naive_utc().to_string()
+    DateTime::from_timestamp(seconds.min(LAST_SECOND) as i64, 0)
+        .unwrap_or_default()
+        .naive_utc()
+        .to_string()
 }
 
 /// `2021-01-01T00:00:00Z` (RFC 3339).

@@ -31,7 +31,9 @@ const SPECIAL: [u8; 256] = {
 impl Document {
     /// An empty document with `bytes` preallocated.
     pub fn with_capacity(bytes: usize) -> Document {
-        Document { out: Vec::with_capacity(bytes) }
+        Document {
+            out: Vec::with_capacity(bytes),
+        }
     }
 
     /// Appends literal JSON, unescaped.
@@ -67,10 +69,21 @@ impl Document {
             b'\r' => self.raw("\\r"),
             b'\t' => self.raw("\\t"),
             0xe2 => {
-                self.raw(if third == Some(0xa8) { "\\u2028" } else { "\\u2029" });
+                self.raw(if third == Some(0xa8) {
+                    "\\u2028"
+                } else {
+                    "\\u2029"
+                });
                 return 3;
             }
-            byte => self.out.extend_from_slice(&[b'\\', b'u', b'0', b'0', HEX[usize::from(byte >> 4)], HEX[usize::from(byte & 15)]]),
+            byte => self.out.extend_from_slice(&[
+                b'\\',
+                b'u',
+                b'0',
+                b'0',
+                HEX[usize::from(byte >> 4)],
+                HEX[usize::from(byte & 15)],
+            ]),
         }
         1
     }
@@ -108,14 +121,20 @@ impl Document {
         self.out.push(b'"');
         if let Some(id) = id {
             let mut buffer = uuid::Uuid::encode_buffer();
-            let text: &str = uuid::Uuid::from_u128(id.as_u128()).hyphenated().encode_lower(&mut buffer);
+            let text: &str = uuid::Uuid::from_u128(id.as_u128())
+                .hyphenated()
+                .encode_lower(&mut buffer);
             self.raw(text);
         }
         self.out.push(b'"');
     }
 
     /// Writes a list.
-    pub fn list<T>(&mut self, items: impl IntoIterator<Item = T>, mut write: impl FnMut(&mut Document, T)) {
+    pub fn list<T>(
+        &mut self,
+        items: impl IntoIterator<Item = T>,
+        mut write: impl FnMut(&mut Document, T),
+    ) {
         self.out.push(b'[');
         for (at, item) in items.into_iter().enumerate() {
             if at > 0 {
@@ -132,7 +151,11 @@ impl Document {
     }
 
     /// Writes an object. The keys must already be sorted.
-    pub fn object<'k, T>(&mut self, fields: impl IntoIterator<Item = (&'k str, T)>, mut write: impl FnMut(&mut Document, T)) {
+    pub fn object<'k, T>(
+        &mut self,
+        fields: impl IntoIterator<Item = (&'k str, T)>,
+        mut write: impl FnMut(&mut Document, T),
+    ) {
         self.out.push(b'{');
         for (at, (key, value)) in fields.into_iter().enumerate() {
             if at > 0 {
@@ -149,7 +172,11 @@ impl Document {
     pub fn map_or_null(&mut self, map: &BTreeMap<String, String>) {
         match map.is_empty() {
             true => self.raw("null"),
-            false => self.object(map.iter().map(|(key, value)| (key.as_str(), value.as_str())), Document::text),
+            false => self.object(
+                map.iter()
+                    .map(|(key, value)| (key.as_str(), value.as_str())),
+                Document::text,
+            ),
         }
     }
 

@@ -36,7 +36,10 @@ impl ApiError {
 
     /// An error with an arbitrary status.
     pub fn new(status: u16, text: impl Into<Cow<'static, str>>) -> ApiError {
-        ApiError { status, text: text.into() }
+        ApiError {
+            status,
+            text: text.into(),
+        }
     }
 
     /// 400: a parameter or body is malformed.

@@ -37,13 +37,24 @@ pub fn write_check(to: &mut Document, check: &Check, blank: EmptyList) {
     to.raw(",\"Timeout\":");
     to.text(check.timeout());
     to.raw(",\"ExposedPort\":0,\"Definition\":");
-    to.raw(if check.definition().is_empty() { "{}" } else { check.definition() });
+    to.raw(if check.definition().is_empty() {
+        "{}"
+    } else {
+        check.definition()
+    });
     write_indexes(to, check.create_index(), check.modify_index());
 }
 
 /// Writes an instance with its node and checks, as `/v1/health/service/` (with [`EmptyList::List`]) and prepared
 /// queries list it.
-pub fn write_instance(to: &mut Document, node: &Node, service: &Service, checks: &[Arc<Check>], datacenter: &Datacenter, blank: EmptyList) {
+pub fn write_instance(
+    to: &mut Document,
+    node: &Node,
+    service: &Service,
+    checks: &[Arc<Check>],
+    datacenter: &Datacenter,
+    blank: EmptyList,
+) {
     to.raw("{\"Node\":");
     write_node(to, node, datacenter);
     to.raw(",\"Service\":");

@@ -25,19 +25,34 @@ impl HistoryRequest {
     ///
     /// # Errors
     /// 400 for an invalid index or conflicting parameters.
-    pub fn parse(params: &Params<'_>, last_event: Option<&str>) -> Result<Option<HistoryRequest>, ApiError> {
-        let given: Vec<&str> = ["at", "history", "stream"].into_iter().filter(|name| params.has(name)).collect();
-        let index = |text: &str| number::parse_u64(text).map_err(|_| ApiError::bad_request("Invalid index"));
+    pub fn parse(
+        params: &Params<'_>,
+        last_event: Option<&str>,
+    ) -> Result<Option<HistoryRequest>, ApiError> {
+        let given: Vec<&str> = ["at", "history", "stream"]
+            .into_iter()
+            .filter(|name| params.has(name))
+            .collect();
+        let index = |text: &str| {
+            number::parse_u64(text).map_err(|_| ApiError::bad_request("Invalid index"))
+        };
         match given.as_slice() {
             [] => Ok(None),
-            ["at"] => Ok(Some(HistoryRequest::At(index(params.given("at").unwrap_or_default())?))),
+            ["at"] => Ok(Some(HistoryRequest::At(index(
+                params.given("at").unwrap_or_default(),
+            )?))),
             ["history"] => Ok(Some(HistoryRequest::Changes)),
             ["stream"] => {
                 // A reconnecting client repeats its original URL, which may carry an older index.
                 let resumed = last_event.or(params.value("index"));
-                Ok(Some(HistoryRequest::Stream(resumed.map(index).transpose()?)))
+                Ok(Some(HistoryRequest::Stream(
+                    resumed.map(index).transpose()?,
+                )))
             }
-            more => Err(ApiError::bad_request(format!("Conflicting parameters: {}", more.join(" and ")))),
+            more => Err(ApiError::bad_request(format!(
+                "Conflicting parameters: {}",
+                more.join(" and ")
+            ))),
         }
     }
 }
@@ -45,8 +60,17 @@ impl HistoryRequest {
 /// The error for an index outside the history window.
 pub fn outside(at: Index, window: &HistoryWindow) -> ApiError {
     match at > window.newest {
-        true => ApiError::bad_request(format!("index {at} has not been reached: the newest is {}", window.newest)),
-        false => ApiError::new(410, format!("index {at} is not remembered any more: the history kept begins at {}", window.oldest)),
+        true => ApiError::bad_request(format!(
+            "index {at} has not been reached: the newest is {}",
+            window.newest
+        )),
+        false => ApiError::new(
+            410,
+            format!(
+                "index {at} is not remembered any more: the history kept begins at {}",
+                window.oldest
+            ),
+        ),
     }
 }
 
@@ -102,13 +126,30 @@ fn time<S: Serializer>(at: &Option<Timestamp>, to: S) -> Result<S::Ok, S::Error>
 
 fn shape(change: &Change) -> ChangeShape<'_> {
     let entry = change.after.as_deref().map(EntryShape::from);
-    ChangeShape { index: None, time: None, key: &change.key, deleted: entry.is_none(), entry }
+    ChangeShape {
+        index: None,
+        time: None,
+        key: &change.key,
+        deleted: entry.is_none(),
+        entry,
+    }
 }
 
 /// The changes of a key as a document.
 pub fn document(layout: Layout, window: &HistoryWindow, changes: &[Arc<Change>]) -> Vec<u8> {
-    let changes = changes.iter().map(|change| ChangeShape { index: Some(change.index), time: Some(change.at), ..shape(change) });
-    to_vec(layout, &HistoryShape { oldest: window.oldest, newest: window.newest, changes: changes.collect() })
+    let changes = changes.iter().map(|change| ChangeShape {
+        index: Some(change.index),
+        time: Some(change.at),
+        ..shape(change)
+    });
+    to_vec(
+        layout,
+        &HistoryShape {
+            oldest: window.oldest,
+            newest: window.newest,
+            changes: changes.collect(),
+        },
+    )
 }
 
 /// Encodes changes as server-sent events, one per command, so that an event's ID covers all changes at that index.
@@ -116,7 +157,10 @@ pub fn events(changes: &[Arc<Change>]) -> Vec<u8> {
     let mut out = Vec::new();
     for together in changes.chunk_by(|one, other| one.index == other.index) {
         let index = together[0].index;
-        let shape = ChangeEventShape { index, changes: together.iter().map(|change| shape(change)).collect() };
+        let shape = ChangeEventShape {
+            index,
+            changes: together.iter().map(|change| shape(change)).collect(),
+        };
         event(&mut out, "change", index, &to_vec(Layout::Compact, &shape));
     }
     out
@@ -126,9 +170,18 @@ pub fn events(changes: &[Arc<Change>]) -> Vec<u8> {
 /// index given.
 pub fn gap(after: Index, window: &HistoryWindow) -> Vec<u8> {
     let error = outside(after, window).text.into_owned();
-    let shape = GapShape { error, oldest: window.oldest, resume: window.newest };
+    let shape = GapShape {
+        error,
+        oldest: window.oldest,
+        resume: window.newest,
+    };
     let mut out = Vec::new();
-    event(&mut out, "gap", window.newest, &to_vec(Layout::Compact, &shape));
+    event(
+        &mut out,
+        "gap",
+        window.newest,
+        &to_vec(Layout::Compact, &shape),
+    );
     out
 }
 
@@ -139,7 +192,10 @@ pub fn alive(index: Index) -> Vec<u8> {
 
 /// A keepalive while reads are unavailable.
 pub fn waiting(why: &str) -> Vec<u8> {
-    let line: String = why.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).collect();
+    let line: String = why
+        .chars()
+        .map(|letter| if letter.is_control() { ' ' } else { letter })
+        .collect();
     format!(": waiting: {line}\n\n").into_bytes()
 }
 
@@ -162,21 +218,46 @@ mod tests {
     fn change(index: u64, key: &str, value: Option<&[u8]>) -> Arc<Change> {
         let key = Key::from(key);
         let after = value.map(|value| {
-            Arc::new(Entry { key: key.clone(), value: value.into(), flags: 0, hold: None, create_index: index, modify_index: index })
+            Arc::new(Entry {
+                key: key.clone(),
+                value: value.into(),
+                flags: 0,
+                hold: None,
+                create_index: index,
+                modify_index: index,
+            })
         });
-        Arc::new(Change { index, at: Timestamp::from_unix_nanos(1_000_000_000), key, before: None, after })
+        Arc::new(Change {
+            index,
+            at: Timestamp::from_unix_nanos(1_000_000_000),
+            key,
+            before: None,
+            after,
+        })
     }
 
     #[test]
     fn one_kind_of_past_is_asked_for_at_a_time() {
         let of = |query: &str, header| HistoryRequest::parse(&Params::parse(query), header);
         assert_eq!(of("index=4&raw", Some("9")), Ok(None));
-        assert_eq!((of("at=7", None), of("history", None)), (Ok(Some(HistoryRequest::At(7))), Ok(Some(HistoryRequest::Changes))));
+        assert_eq!(
+            (of("at=7", None), of("history", None)),
+            (
+                Ok(Some(HistoryRequest::At(7))),
+                Ok(Some(HistoryRequest::Changes))
+            )
+        );
         assert_eq!(
             (of("stream", None), of("stream&index=4", None)),
-            (Ok(Some(HistoryRequest::Stream(None))), Ok(Some(HistoryRequest::Stream(Some(4)))))
+            (
+                Ok(Some(HistoryRequest::Stream(None))),
+                Ok(Some(HistoryRequest::Stream(Some(4))))
+            )
         );
-        assert_eq!(of("stream&index=4", Some("9")), Ok(Some(HistoryRequest::Stream(Some(9)))));
+        assert_eq!(
+            of("stream&index=4", Some("9")),
+            Ok(Some(HistoryRequest::Stream(Some(9))))
+        );
         for wrong in ["at", "at=x", "stream&index=-1", "at=1&history"] {
             assert_eq!(of(wrong, None).unwrap_err().status, 400, "{wrong}");
         }
@@ -184,7 +265,11 @@ mod tests {
 
     #[test]
     fn changes_of_one_command_are_one_event() {
-        let actual = events(&[change(5, "a", Some(b"x")), change(5, "b\n", None), change(7, "c", None)]);
+        let actual = events(&[
+            change(5, "a", Some(b"x")),
+            change(5, "b\n", None),
+            change(7, "c", None),
+        ]);
         assert_eq!(
             String::from_utf8(actual).unwrap(),
             "event: change\nid: 5\ndata: {\"Index\":5,\"Changes\":[\
@@ -198,12 +283,26 @@ mod tests {
 
     #[test]
     fn what_the_window_does_not_hold_is_refused_with_its_bounds() {
-        let window = HistoryWindow { oldest: 10, newest: 20 };
-        assert_eq!((outside(9, &window).status, outside(21, &window).status), (410, 400));
+        let window = HistoryWindow {
+            oldest: 10,
+            newest: 20,
+        };
+        assert_eq!(
+            (outside(9, &window).status, outside(21, &window).status),
+            (410, 400)
+        );
         let actual = String::from_utf8(gap(9, &window)).unwrap();
-        assert!(actual.starts_with("event: gap\nid: 20\ndata: {\"Error\":\"index 9 is not"), "{actual}");
-        assert!(actual.ends_with("\"Oldest\":10,\"Resume\":20}\n\n"), "{actual}");
-        let actual = String::from_utf8(document(Layout::Compact, &window, &[change(12, "a", None)])).unwrap();
+        assert!(
+            actual.starts_with("event: gap\nid: 20\ndata: {\"Error\":\"index 9 is not"),
+            "{actual}"
+        );
+        assert!(
+            actual.ends_with("\"Oldest\":10,\"Resume\":20}\n\n"),
+            "{actual}"
+        );
+        let actual =
+            String::from_utf8(document(Layout::Compact, &window, &[change(12, "a", None)]))
+                .unwrap();
         assert!(
             actual.starts_with("{\"Oldest\":10,\"Newest\":20,\"Changes\":[{\"Index\":12,\"Time\":\"1970-01-01T00:00:01Z\",\"Key\":\"a\""),
             "{actual}"

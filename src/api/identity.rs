@@ -2,7 +2,10 @@
 
 use super::ApiError;
 use crate::config::{Config, IdentityMode};
-use crate::model::{CaRoot, Index, JoinToken, NodeName, NodeRole, Secret, Timestamp, TrustBundle, duration, short_id};
+use crate::model::{
+    CaRoot, Index, JoinToken, NodeName, NodeRole, Secret, Timestamp, TrustBundle, duration,
+    short_id,
+};
 use crate::state::identity::StoredJoinToken;
 use sec1::der::pem::{LineEnding, encode_string};
 use serde::{Deserialize, Serialize};
@@ -51,12 +54,20 @@ impl IdentityOperation {
             ttl: Option<String>,
         }
         let read = serde_json::from_slice(if body.is_empty() { b"{}" } else { body });
-        let JoinTokenBody { role, ttl } = read.map_err(|error| ApiError::bad_request(format!("Request decode failed: {error}")))?;
+        let JoinTokenBody { role, ttl } =
+            read.map_err(|error| ApiError::bad_request(format!("Request decode failed: {error}")))?;
         let ttl = ttl.map_or(Ok(JOIN_TOKEN_TTL), |text| {
-            let ttl = duration::parse(&text).ok().filter(|ttl| (Duration::from_secs(1)..=MAX_JOIN_TOKEN_TTL).contains(ttl));
-            ttl.ok_or_else(|| ApiError::bad_request(format!("TTL {text:?} must be a duration from 1s to 720h")))
+            let ttl = duration::parse(&text)
+                .ok()
+                .filter(|ttl| (Duration::from_secs(1)..=MAX_JOIN_TOKEN_TTL).contains(ttl));
+            ttl.ok_or_else(|| {
+                ApiError::bad_request(format!("TTL {text:?} must be a duration from 1s to 720h"))
+            })
         })?;
-        Ok(IdentityOperation::CreateJoinToken(role.unwrap_or(NodeRole::Client), ttl))
+        Ok(IdentityOperation::CreateJoinToken(
+            role.unwrap_or(NodeRole::Client),
+            ttl,
+        ))
     }
 }
 
@@ -95,18 +106,35 @@ pub struct NewJoinToken {
 impl NewJoinToken {
     /// Describes `token`, which the server with this configuration has created.
     pub fn of(token: &JoinToken, stored: &StoredJoinToken, config: &Config) -> NewJoinToken {
-        let (is_server, gossip) = (stored.role == NodeRole::Server, SocketAddr::new(config.advertise_addr, config.listen.serf_lan.port()));
-        let domain = config.tls.server_name.splitn(3, '.').last().unwrap_or_default();
+        let (is_server, gossip) = (
+            stored.role == NodeRole::Server,
+            SocketAddr::new(config.advertise_addr, config.listen.serf_lan.port()),
+        );
+        let domain = config
+            .tls
+            .server_name
+            .splitn(3, '.')
+            .last()
+            .unwrap_or_default();
         let flags = [
             is_server.then(|| "-server".to_owned()),
-            (is_server && config.bootstrap_expect > 1).then(|| format!("-bootstrap-expect={}", config.bootstrap_expect)),
-            (config.datacenter.as_str() != "dc1").then(|| format!("-datacenter={}", config.datacenter)),
+            (is_server && config.bootstrap_expect > 1)
+                .then(|| format!("-bootstrap-expect={}", config.bootstrap_expect)),
+            (config.datacenter.as_str() != "dc1")
+                .then(|| format!("-datacenter={}", config.datacenter)),
             (domain != "consul").then(|| format!("-domain={domain}")),
-            config.data_dir.as_ref().map(|path| format!("-data-dir={}", path.display())),
+            config
+                .data_dir
+                .as_ref()
+                .map(|path| format!("-data-dir={}", path.display())),
             Some(format!("-retry-join={gossip}")),
             Some("-secure".to_owned()),
         ];
-        let flags = flags.into_iter().flatten().filter(|_| config.identity.mode == IdentityMode::Secure).collect();
+        let flags = flags
+            .into_iter()
+            .flatten()
+            .filter(|_| config.identity.mode == IdentityMode::Secure)
+            .collect();
         NewJoinToken {
             id: short_id(&stored.digest),
             role: stored.role,
@@ -138,13 +166,23 @@ impl ListedJoinToken {
     /// Describes `token` as of `now`.
     pub fn of(token: &StoredJoinToken, now: Timestamp) -> ListedJoinToken {
         let status = match token {
-            StoredJoinToken { used_by: Some(_), .. } => "used",
-            StoredJoinToken { is_revoked: true, .. } => "revoked",
+            StoredJoinToken {
+                used_by: Some(_), ..
+            } => "used",
+            StoredJoinToken {
+                is_revoked: true, ..
+            } => "revoked",
             _ if token.expires <= now => "expired",
             _ => "unused",
         };
         let (id, expiration_time) = (short_id(&token.digest), to_seconds(token.expires));
-        ListedJoinToken { id, role: token.role, expiration_time, status: status.to_owned(), node: token.used_by.clone() }
+        ListedJoinToken {
+            id,
+            role: token.role,
+            expiration_time,
+            status: status.to_owned(),
+            node: token.used_by.clone(),
+        }
     }
 }
 

@@ -18,10 +18,14 @@ pub enum Layout {
 pub fn to_vec<T: Serialize + ?Sized>(layout: Layout, value: &T) -> Vec<u8> {
     let mut out = Vec::with_capacity(256);
     let written = match layout {
-        Layout::Compact => value.serialize(&mut serde_json::Serializer::with_formatter(&mut out, GoFormatter(CompactFormatter))),
+        Layout::Compact => value.serialize(&mut serde_json::Serializer::with_formatter(
+            &mut out,
+            GoFormatter(CompactFormatter),
+        )),
         Layout::Pretty => {
             let lines = GoFormatter(PrettyFormatter::with_indent(b"    "));
-            let written = value.serialize(&mut serde_json::Serializer::with_formatter(&mut out, lines));
+            let written =
+                value.serialize(&mut serde_json::Serializer::with_formatter(&mut out, lines));
             out.push(b'\n');
             written
         }
@@ -81,7 +85,11 @@ impl<F: Formatter> Formatter for GoFormatter<F> {
         end_object_value();
     }
 
-    fn write_string_fragment<W: ?Sized + Write>(&mut self, writer: &mut W, fragment: &str) -> io::Result<()> {
+    fn write_string_fragment<W: ?Sized + Write>(
+        &mut self,
+        writer: &mut W,
+        fragment: &str,
+    ) -> io::Result<()> {
         let mut rest = fragment;
         while let Some((at, length, escape)) = first_escape(rest) {
             writer.write_all(&rest.as_bytes()[..at])?;
@@ -91,7 +99,11 @@ impl<F: Formatter> Formatter for GoFormatter<F> {
         writer.write_all(rest.as_bytes())
     }
 
-    fn write_char_escape<W: ?Sized + Write>(&mut self, writer: &mut W, escape: CharEscape) -> io::Result<()> {
+    fn write_char_escape<W: ?Sized + Write>(
+        &mut self,
+        writer: &mut W,
+        escape: CharEscape,
+    ) -> io::Result<()> {
         match escape {
             CharEscape::Backspace => writer.write_all(b"\\u0008"),
             CharEscape::FormFeed => writer.write_all(b"\\u000c"),
@@ -162,19 +174,34 @@ mod tests {
 
     #[test]
     fn text_is_escaped_as_go_escapes_it() {
-        assert_eq!(compact("<a href=\"x\">&\u{2028}\u{2029}\u{20ac}\u{e9}"), r#""\u003ca href=\"x\"\u003e\u0026\u2028\u2029€é""#);
-        assert_eq!(compact("\u{8}\u{c}\n\r\t\u{1}\u{7f}"), "\"\\u0008\\u000c\\n\\r\\t\\u0001\u{7f}\"");
+        assert_eq!(
+            compact("<a href=\"x\">&\u{2028}\u{2029}\u{20ac}\u{e9}"),
+            r#""\u003ca href=\"x\"\u003e\u0026\u2028\u2029€é""#
+        );
+        assert_eq!(
+            compact("\u{8}\u{c}\n\r\t\u{1}\u{7f}"),
+            "\"\\u0008\\u000c\\n\\r\\t\\u0001\u{7f}\""
+        );
     }
 
     #[test]
     fn every_byte_that_is_no_utf8_is_replaced() {
-        let row = Row { key: b"a\xff\xe2\x80<".to_vec(), value: vec![] };
-        assert_eq!(compact(&row), "{\"key\":\"a\u{fffd}\u{fffd}\u{fffd}\\u003c\",\"value\":null}");
+        let row = Row {
+            key: b"a\xff\xe2\x80<".to_vec(),
+            value: vec![],
+        };
+        assert_eq!(
+            compact(&row),
+            "{\"key\":\"a\u{fffd}\u{fffd}\u{fffd}\\u003c\",\"value\":null}"
+        );
     }
 
     #[test]
     fn bytes_are_base64() {
-        let row = Row { key: vec![], value: b"\x00\x01\xff\x80\r\n\x00\xfe".to_vec() };
+        let row = Row {
+            key: vec![],
+            value: b"\x00\x01\xff\x80\r\n\x00\xfe".to_vec(),
+        };
         assert_eq!(compact(&row), r#"{"key":"","value":"AAH/gA0KAP4="}"#);
     }
 
@@ -198,7 +225,10 @@ mod tests {
 
     #[test]
     fn pretty_is_four_spaces_and_a_newline() {
-        assert_eq!(String::from_utf8(to_vec(Layout::Pretty, &["dc1"])).unwrap(), "[\n    \"dc1\"\n]\n");
+        assert_eq!(
+            String::from_utf8(to_vec(Layout::Pretty, &["dc1"])).unwrap(),
+            "[\n    \"dc1\"\n]\n"
+        );
         assert_eq!(to_vec(Layout::Pretty, &[0; 0]), b"[]\n");
     }
 }

@@ -51,7 +51,11 @@ pub struct RingReport {
 
 impl RingReport {
     fn name(&self) -> String {
-        if self.wan { "WAN".to_owned() } else { format!("{} (LAN)", self.datacenter) }
+        if self.wan {
+            "WAN".to_owned()
+        } else {
+            format!("{} (LAN)", self.datacenter)
+        }
     }
 
     /// One line for the pool and one for each member that reported an error.
@@ -60,12 +64,22 @@ impl RingReport {
             return Vec::new();
         }
         let count = match self.errors.len() {
-            0 => format!("{}/{} nodes reported success", self.members.saturating_sub(self.silent.len()), self.members),
+            0 => format!(
+                "{}/{} nodes reported success",
+                self.members.saturating_sub(self.silent.len()),
+                self.members
+            ),
             failed => format!("{failed}/{} nodes reported failure", self.members),
         };
         let summary = format!("{} error: {count}", self.name());
-        let failed = self.errors.iter().map(|(name, error)| format!("{name}: {error}"));
-        let silent = self.silent.iter().map(|name| format!("{name}: no answer: ask again when it is reachable"));
+        let failed = self
+            .errors
+            .iter()
+            .map(|(name, error)| format!("{name}: {error}"));
+        let silent = self
+            .silent
+            .iter()
+            .map(|name| format!("{name}: no answer: ask again when it is reachable"));
         [summary].into_iter().chain(failed).chain(silent).collect()
     }
 }
@@ -77,7 +91,10 @@ pub fn complaint(rings: &[RingReport]) -> Option<String> {
 
 fn listed(errors: Vec<String>) -> Option<String> {
     let plural = if errors.len() == 1 { "error" } else { "errors" };
-    let lines: String = errors.iter().map(|error| format!("\t* {error}\n")).collect();
+    let lines: String = errors
+        .iter()
+        .map(|error| format!("\t* {error}\n"))
+        .collect();
     (!errors.is_empty()).then(|| format!("{} {plural} occurred:\n{lines}\n", errors.len()))
 }
 
@@ -88,29 +105,57 @@ struct KeyBody {
 }
 
 /// Parses a request. `change` pairs the method's operation with the body that holds the key; `None` means list.
-pub fn parse(params: &Params<'_>, change: Option<(ChangeOfKey, &[u8])>, datacenter: &str) -> Result<KeyringCall, ApiError> {
+pub fn parse(
+    params: &Params<'_>,
+    change: Option<(ChangeOfKey, &[u8])>,
+    datacenter: &str,
+) -> Result<KeyringCall, ApiError> {
     let relays = relays(params)?;
-    let local_only = match params.value("local-only").map(str::to_ascii_lowercase).as_deref() {
+    let local_only = match params
+        .value("local-only")
+        .map(str::to_ascii_lowercase)
+        .as_deref()
+    {
         None if !params.has("local-only") => false,
         None | Some("true" | "t" | "1") => true,
         Some("false" | "f" | "0") => false,
-        Some(other) => return Err(bad(format!("Error parsing local-only: {other:?} must be true or false"))),
+        Some(other) => {
+            return Err(bad(format!(
+                "Error parsing local-only: {other:?} must be true or false"
+            )));
+        }
     };
-    let Some((change, body)) = change else { return Ok(KeyringCall { request: KeyringRequest::List, relays, local_only }) };
+    let Some((change, body)) = change else {
+        return Ok(KeyringCall {
+            request: KeyringRequest::List,
+            relays,
+            local_only,
+        });
+    };
     if local_only {
-        return Err(bad("Error validating local-only: local-only can only be set for list requests".to_owned()));
+        return Err(bad(
+            "Error validating local-only: local-only can only be set for list requests".to_owned(),
+        ));
     }
     let unreadable = |why: String| bad(format!("Request decode failed: {why}"));
-    let KeyBody { key } = serde_json::from_slice(body).map_err(|error| unreadable(error.to_string()))?;
+    let KeyBody { key } =
+        serde_json::from_slice(body).map_err(|error| unreadable(error.to_string()))?;
     let key = GossipKey::parse(&key).map_err(|error| match error {
         // Consul queries no node in this case and reports the error once per pool.
         GossipKeyError::Base64(_) => {
-            let errors = vec![format!("WAN error: {error}"), format!("{datacenter} (LAN) error: {error}")];
+            let errors = vec![
+                format!("WAN error: {error}"),
+                format!("{datacenter} (LAN) error: {error}"),
+            ];
             ApiError::internal(listed(errors).unwrap_or_default())
         }
         GossipKeyError::Length(_) => ApiError::internal(error.to_string()),
     })?;
-    Ok(KeyringCall { request: KeyringRequest::Change(change(key)), relays, local_only })
+    Ok(KeyringCall {
+        request: KeyringRequest::Change(change(key)),
+        relays,
+        local_only,
+    })
 }
 
 fn bad(text: String) -> ApiError {
@@ -118,11 +163,19 @@ fn bad(text: String) -> ApiError {
 }
 
 fn relays(params: &Params<'_>) -> Result<u8, ApiError> {
-    let Some(text) = params.value("relay-factor") else { return Ok(0) };
-    let factor: i64 = text.parse().map_err(|_| bad(format!("Error parsing relay factor: {text:?} must be a number from 0 to 5")))?;
+    let Some(text) = params.value("relay-factor") else {
+        return Ok(0);
+    };
+    let factor: i64 = text.parse().map_err(|_| {
+        bad(format!(
+            "Error parsing relay factor: {text:?} must be a number from 0 to 5"
+        ))
+    })?;
     match u8::try_from(factor) {
         Ok(factor @ 0..=5) => Ok(factor),
-        _ => Err(bad("Invalid relay-factor: Relay factor must be in range: [0, 5]".to_owned())),
+        _ => Err(bad(
+            "Invalid relay-factor: Relay factor must be in range: [0, 5]".to_owned(),
+        )),
     }
 }
 
@@ -162,32 +215,72 @@ mod tests {
     const KEY: &str = "pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s=";
 
     fn refusal(query: &str, body: &str) -> String {
-        parse(&Params::parse(query), Some((KeyringChange::Install, body.as_bytes())), "dc1").unwrap_err().text.into_owned()
+        parse(
+            &Params::parse(query),
+            Some((KeyringChange::Install, body.as_bytes())),
+            "dc1",
+        )
+        .unwrap_err()
+        .text
+        .into_owned()
     }
 
     #[test]
     fn a_change_names_a_key_that_is_one() {
         let body = format!("{{\"Key\": \"{KEY}\"}}");
-        let call = parse(&Params::parse("relay-factor=2"), Some((KeyringChange::Use, body.as_bytes())), "dc1").unwrap();
-        assert_eq!(call.request, KeyringRequest::Change(KeyringChange::Use(GossipKey::parse(KEY).unwrap())));
+        let call = parse(
+            &Params::parse("relay-factor=2"),
+            Some((KeyringChange::Use, body.as_bytes())),
+            "dc1",
+        )
+        .unwrap();
+        assert_eq!(
+            call.request,
+            KeyringRequest::Change(KeyringChange::Use(GossipKey::parse(KEY).unwrap()))
+        );
         assert_eq!(call.relays, 2);
-        assert!(refusal("", "{\"Key\": \"c2hvcnQ=\"}").starts_with("key size must be 16, 24 or 32 bytes"));
-        assert!(refusal("", "{\"Key\": \"*\"}").starts_with("2 errors occurred:\n\t* WAN error: illegal base64 data"));
-        assert_eq!(refusal("relay-factor=9", &body), "Bad request: Invalid relay-factor: Relay factor must be in range: [0, 5]");
-        assert!(refusal("local-only", &body).contains("local-only can only be set for list requests"));
+        assert!(
+            refusal("", "{\"Key\": \"c2hvcnQ=\"}")
+                .starts_with("key size must be 16, 24 or 32 bytes")
+        );
+        assert!(
+            refusal("", "{\"Key\": \"*\"}")
+                .starts_with("2 errors occurred:\n\t* WAN error: illegal base64 data")
+        );
+        assert_eq!(
+            refusal("relay-factor=9", &body),
+            "Bad request: Invalid relay-factor: Relay factor must be in range: [0, 5]"
+        );
+        assert!(
+            refusal("local-only", &body).contains("local-only can only be set for list requests")
+        );
     }
 
     #[test]
     fn errors_are_listed_for_the_pool_and_each_member() {
         let name = |name: &str| NodeName::parse(name).unwrap();
         let errors = [(name("g1"), "no".to_owned()), (name("g2"), "no".to_owned())].into();
-        let lan = RingReport { datacenter: "dc1".to_owned(), members: 2, errors, ..RingReport::default() };
+        let lan = RingReport {
+            datacenter: "dc1".to_owned(),
+            members: 2,
+            errors,
+            ..RingReport::default()
+        };
         assert_eq!(
             complaint(&[lan]).unwrap(),
             "3 errors occurred:\n\t* dc1 (LAN) error: 2/2 nodes reported failure\n\t* g1: no\n\t* g2: no\n\n"
         );
-        let wan = RingReport { wan: true, members: 3, silent: vec![name("g3.dc1")], ..RingReport::default() };
-        assert!(complaint(&[wan]).unwrap().contains("* WAN error: 2/3 nodes reported success\n\t* g3.dc1: no answer"));
+        let wan = RingReport {
+            wan: true,
+            members: 3,
+            silent: vec![name("g3.dc1")],
+            ..RingReport::default()
+        };
+        assert!(
+            complaint(&[wan])
+                .unwrap()
+                .contains("* WAN error: 2/3 nodes reported success\n\t* g3.dc1: no answer")
+        );
         assert_eq!(complaint(&[RingReport::default()]), None);
     }
 }

@@ -39,14 +39,25 @@ pub enum EntryForm {
 pub fn lookup(key: &[u8], params: &Params<'_>) -> Result<KvRead, ApiError> {
     if params.has("keys") {
         // Clients still send the misspelled parameter, which is the older one.
-        let separator = params.value("separator").or_else(|| params.value("seperator")).unwrap_or_default();
-        return Ok(KvRead::Keys { separator: Key::from(separator) });
+        let separator = params
+            .value("separator")
+            .or_else(|| params.value("seperator"))
+            .unwrap_or_default();
+        return Ok(KvRead::Keys {
+            separator: Key::from(separator),
+        });
     }
     if params.has("recurse") {
         return Ok(KvRead::Entries);
     }
     ensure_named(key)?;
-    Ok(KvRead::Entry { form: if params.has("raw") { EntryForm::Raw } else { EntryForm::Json } })
+    Ok(KvRead::Entry {
+        form: if params.has("raw") {
+            EntryForm::Raw
+        } else {
+            EntryForm::Json
+        },
+    })
 }
 
 /// The operation that a `PUT` requests.
@@ -93,25 +104,48 @@ pub fn put(key: &[u8], params: &Params<'_>) -> Result<Put, ApiError> {
         return Ok(Put::Refresh);
     }
     let flags = params.given("flags").map_or(Ok(0), unsigned)?;
-    let condition = params.given("cas").map_or(Ok(Condition::Always), |cas| unsigned(cas).map(Condition::of_write))?;
+    let condition = params.given("cas").map_or(Ok(Condition::Always), |cas| {
+        unsigned(cas).map(Condition::of_write)
+    })?;
     if let Some(session) = params.given("acquire") {
-        return Ok(Put::Acquire { session: session_id(session)?, flags });
+        return Ok(Put::Acquire {
+            session: session_id(session)?,
+            flags,
+        });
     }
     if let Some(session) = params.given("release") {
-        let session = if session.is_empty() { Some(session_id(session)?) } else { SessionId::parse(session).ok() };
+        let session = if session.is_empty() {
+            Some(session_id(session)?)
+        } else {
+            SessionId::parse(session).ok()
+        };
         return Ok(Put::Release { session, flags });
     }
-    Ok(Put::Write { flags, condition, ttl: params.given("ttl").map(ttl).transpose()? })
+    Ok(Put::Write {
+        flags,
+        condition,
+        ttl: params.given("ttl").map(ttl).transpose()?,
+    })
 }
 
 fn ttl(text: &str) -> Result<Duration, ApiError> {
     let bounds = MIN_TTL..=super::session::MAX_TTL;
     let broken = |why: &str| {
-        let (least, max) = (duration::format(*bounds.start()), duration::format(*bounds.end()));
-        ApiError::bad_request(format!("Invalid ttl {}: {why}must be between {least} and {max}", crate::model::quote(text)))
+        let (least, max) = (
+            duration::format(*bounds.start()),
+            duration::format(*bounds.end()),
+        );
+        ApiError::bad_request(format!(
+            "Invalid ttl {}: {why}must be between {least} and {max}",
+            crate::model::quote(text)
+        ))
     };
     let length = duration::parse(text).map_err(|error| broken(&format!("{error}; ")))?;
-    if bounds.contains(&length) { Ok(length) } else { Err(broken("")) }
+    if bounds.contains(&length) {
+        Ok(length)
+    } else {
+        Err(broken(""))
+    }
 }
 
 /// Parses `fence`: the fencing token of a lock that must be held for the write to apply.
@@ -119,7 +153,10 @@ fn ttl(text: &str) -> Result<Duration, ApiError> {
 /// # Errors
 /// 400 for an invalid token.
 pub fn fence(params: &Params<'_>) -> Result<Option<LockToken>, ApiError> {
-    params.given("fence").map(super::lock::parse_token).transpose()
+    params
+        .given("fence")
+        .map(super::lock::parse_token)
+        .transpose()
 }
 
 /// What a `DELETE` deletes.
@@ -141,12 +178,18 @@ pub fn delete(key: &[u8], params: &Params<'_>) -> Result<Delete, ApiError> {
         return Ok(Delete::Tree);
     }
     ensure_named(key)?;
-    let condition = params.given("cas").map_or(Ok(Condition::Always), |cas| unsigned(cas).map(Condition::At))?;
+    let condition = params.given("cas").map_or(Ok(Condition::Always), |cas| {
+        unsigned(cas).map(Condition::At)
+    })?;
     Ok(Delete::Key { condition })
 }
 
 fn ensure_named(key: &[u8]) -> Result<(), ApiError> {
-    if key.is_empty() { Err(ApiError::bad_request("Missing key name")) } else { Ok(()) }
+    if key.is_empty() {
+        Err(ApiError::bad_request("Missing key name"))
+    } else {
+        Ok(())
+    }
 }
 
 fn unsigned(text: &str) -> Result<u64, ApiError> {
@@ -156,7 +199,10 @@ fn unsigned(text: &str) -> Result<u64, ApiError> {
 fn refuse_conflict(params: &Params<'_>, exclusive: &[&str]) -> Result<(), ApiError> {
     match exclusive.iter().filter(|name| params.has(name)).count() {
         0 | 1 => Ok(()),
-        _ => Err(ApiError::bad_request(format!("Conflicting flags: {}", params.encode()))),
+        _ => Err(ApiError::bad_request(format!(
+            "Conflicting flags: {}",
+            params.encode()
+        ))),
     }
 }
 
@@ -183,9 +229,24 @@ pub struct EntryShape<'a> {
 
 impl<'a> From<&'a Entry> for EntryShape<'a> {
     fn from(entry: &'a Entry) -> EntryShape<'a> {
-        let Entry { key, value, flags, hold: _, create_index, modify_index } = entry;
+        let Entry {
+            key,
+            value,
+            flags,
+            hold: _,
+            create_index,
+            modify_index,
+        } = entry;
         let (lock_index, session) = (entry.lock_index(), entry.session());
-        EntryShape { lock_index, key, flags: *flags, value, session, create_index: *create_index, modify_index: *modify_index }
+        EntryShape {
+            lock_index,
+            key,
+            flags: *flags,
+            value,
+            session,
+            create_index: *create_index,
+            modify_index: *modify_index,
+        }
     }
 }
 
@@ -227,19 +288,51 @@ mod tests {
     #[test]
     fn keys_wins_over_recurse_and_recurse_over_raw() {
         let of = |query: &str| lookup(b"a", &Params::parse(query)).unwrap();
-        assert_eq!(of("keys&recurse&separator=/"), KvRead::Keys { separator: Key::from("/") });
-        assert_eq!(of("keys&seperator=:"), KvRead::Keys { separator: Key::from(":") });
+        assert_eq!(
+            of("keys&recurse&separator=/"),
+            KvRead::Keys {
+                separator: Key::from("/")
+            }
+        );
+        assert_eq!(
+            of("keys&seperator=:"),
+            KvRead::Keys {
+                separator: Key::from(":")
+            }
+        );
         assert_eq!(of("recurse&raw"), KvRead::Entries);
-        assert_eq!(of("raw"), KvRead::Entry { form: EntryForm::Raw });
-        assert_eq!(of(""), KvRead::Entry { form: EntryForm::Json });
+        assert_eq!(
+            of("raw"),
+            KvRead::Entry {
+                form: EntryForm::Raw
+            }
+        );
+        assert_eq!(
+            of(""),
+            KvRead::Entry {
+                form: EntryForm::Json
+            }
+        );
     }
 
     #[test]
     fn only_lists_and_tree_deletions_go_without_a_key() {
-        assert_eq!(lookup(b"", &Params::default()).unwrap_err().text, "Missing key name");
-        assert_eq!(put(b"", &Params::default()).unwrap_err().text, "Missing key name");
-        assert_eq!(delete(b"", &Params::default()).unwrap_err().text, "Missing key name");
-        assert!(lookup(b"", &Params::parse("keys")).is_ok() && lookup(b"", &Params::parse("recurse")).is_ok());
+        assert_eq!(
+            lookup(b"", &Params::default()).unwrap_err().text,
+            "Missing key name"
+        );
+        assert_eq!(
+            put(b"", &Params::default()).unwrap_err().text,
+            "Missing key name"
+        );
+        assert_eq!(
+            delete(b"", &Params::default()).unwrap_err().text,
+            "Missing key name"
+        );
+        assert!(
+            lookup(b"", &Params::parse("keys")).is_ok()
+                && lookup(b"", &Params::parse("recurse")).is_ok()
+        );
         assert_eq!(delete(b"", &Params::parse("recurse")), Ok(Delete::Tree));
     }
 
@@ -247,14 +340,36 @@ mod tests {
     fn a_ttl_is_read_and_its_bounds_are_told() {
         let of = |query: &str| put(b"a", &Params::parse(query));
         let condition = Condition::Absent;
-        assert_eq!(of("ttl=90s&cas=0"), Ok(Put::Write { flags: 0, condition, ttl: Some(Duration::from_secs(90)) }));
+        assert_eq!(
+            of("ttl=90s&cas=0"),
+            Ok(Put::Write {
+                flags: 0,
+                condition,
+                ttl: Some(Duration::from_secs(90))
+            })
+        );
         assert_eq!(of("ttl-refresh"), Ok(Put::Refresh));
         for ttl in ["0s", "999ms", "24h1s", "", "x", "30"] {
             let error = of(&format!("ttl={ttl}")).unwrap_err();
-            assert!(error.status == 400 && error.text.contains("must be between 1s and 24h0m0s"), "{ttl}: {error}");
+            assert!(
+                error.status == 400 && error.text.contains("must be between 1s and 24h0m0s"),
+                "{ttl}: {error}"
+            );
         }
-        for query in ["ttl=9s&acquire=b", "ttl=9s&release=b", "ttl=9s&ttl-refresh", "cas=1&ttl-refresh", "fence=x&ttl-refresh"] {
-            assert!(of(query).unwrap_err().text.starts_with("Conflicting flags: "), "{query}");
+        for query in [
+            "ttl=9s&acquire=b",
+            "ttl=9s&release=b",
+            "ttl=9s&ttl-refresh",
+            "cas=1&ttl-refresh",
+            "fence=x&ttl-refresh",
+        ] {
+            assert!(
+                of(query)
+                    .unwrap_err()
+                    .text
+                    .starts_with("Conflicting flags: "),
+                "{query}"
+            );
         }
     }
 
@@ -262,44 +377,113 @@ mod tests {
     fn a_fence_is_a_token_or_refused() {
         assert_eq!(fence(&Params::parse("")), Ok(None));
         let error = fence(&Params::parse("fence=x")).unwrap_err();
-        assert!(error.status == 400 && error.text.contains("lock token"), "{error}");
+        assert!(
+            error.status == 400 && error.text.contains("lock token"),
+            "{error}"
+        );
         let text = "11111111-2222-3333-4444-555555555555.7.1.YQ";
-        assert_eq!(fence(&Params::parse(&format!("fence={text}"))).unwrap().unwrap().to_string(), text);
+        assert_eq!(
+            fence(&Params::parse(&format!("fence={text}")))
+                .unwrap()
+                .unwrap()
+                .to_string(),
+            text
+        );
     }
 
     #[test]
     fn cas_flags_and_locks_are_read() {
         let of = |query: &str| put(b"a", &Params::parse(query));
-        assert_eq!(of("flags=18446744073709551615&cas=0"), Ok(Put::Write { flags: u64::MAX, condition: Condition::Absent, ttl: None }));
+        assert_eq!(
+            of("flags=18446744073709551615&cas=0"),
+            Ok(Put::Write {
+                flags: u64::MAX,
+                condition: Condition::Absent,
+                ttl: None
+            })
+        );
         let session = "11111111-2222-3333-4444-555555555555";
         let id = SessionId::parse(session).unwrap();
-        assert_eq!(of(&format!("acquire={session}&flags=9")), Ok(Put::Acquire { session: id, flags: 9 }));
-        assert_eq!(of(&format!("release={session}")), Ok(Put::Release { session: Some(id), flags: 0 }));
-        for (query, why) in [("acquire=", "missing session"), ("release=", "missing session"), ("acquire=b", "UUID must be 36 characters")]
-        {
+        assert_eq!(
+            of(&format!("acquire={session}&flags=9")),
+            Ok(Put::Acquire {
+                session: id,
+                flags: 9
+            })
+        );
+        assert_eq!(
+            of(&format!("release={session}")),
+            Ok(Put::Release {
+                session: Some(id),
+                flags: 0
+            })
+        );
+        for (query, why) in [
+            ("acquire=", "missing session"),
+            ("release=", "missing session"),
+            ("acquire=b", "UUID must be 36 characters"),
+        ] {
             assert!(of(query).unwrap_err().text.ends_with(why), "{query}");
         }
-        assert_eq!(of("cas=7"), Ok(Put::Write { flags: 0, condition: Condition::At(7), ttl: None }));
-        assert_eq!(of("release=b"), Ok(Put::Release { session: None, flags: 0 }));
+        assert_eq!(
+            of("cas=7"),
+            Ok(Put::Write {
+                flags: 0,
+                condition: Condition::At(7),
+                ttl: None
+            })
+        );
+        assert_eq!(
+            of("release=b"),
+            Ok(Put::Release {
+                session: None,
+                flags: 0
+            })
+        );
         let refused = of("flags=abc").unwrap_err();
-        assert_eq!((refused.status, refused.text.as_ref()), (500, "strconv.ParseUint: parsing \"abc\": invalid syntax"));
+        assert_eq!(
+            (refused.status, refused.text.as_ref()),
+            (500, "strconv.ParseUint: parsing \"abc\": invalid syntax")
+        );
         assert_eq!(of("cas").unwrap_err().status, 500);
         let refused = of("cas=0&acquire=zz").unwrap_err();
-        assert_eq!((refused.status, refused.text.as_ref()), (400, "Conflicting flags: acquire=zz&cas=0"));
+        assert_eq!(
+            (refused.status, refused.text.as_ref()),
+            (400, "Conflicting flags: acquire=zz&cas=0")
+        );
     }
 
     #[test]
     fn a_deletion_at_index_zero_matches_nothing() {
         let of = |query: &str| delete(b"a", &Params::parse(query));
-        assert_eq!(of("cas=0"), Ok(Delete::Key { condition: Condition::At(0) }));
-        assert_eq!(of(""), Ok(Delete::Key { condition: Condition::Always }));
-        assert_eq!(of("recurse&cas=3").unwrap_err().text, "Conflicting flags: cas=3&recurse=");
+        assert_eq!(
+            of("cas=0"),
+            Ok(Delete::Key {
+                condition: Condition::At(0)
+            })
+        );
+        assert_eq!(
+            of(""),
+            Ok(Delete::Key {
+                condition: Condition::Always
+            })
+        );
+        assert_eq!(
+            of("recurse&cas=3").unwrap_err().text,
+            "Conflicting flags: cas=3&recurse="
+        );
     }
 
     #[test]
     fn an_entry_has_consuls_fields_in_consuls_order() {
-        let entry =
-            Entry { key: Key::from("a/b"), value: b"v".as_slice().into(), flags: u64::MAX, hold: None, create_index: 1, modify_index: 2 };
+        let entry = Entry {
+            key: Key::from("a/b"),
+            value: b"v".as_slice().into(),
+            flags: u64::MAX,
+            hold: None,
+            create_index: 1,
+            modify_index: 2,
+        };
         let text = String::from_utf8(to_vec(Layout::Compact, &[EntryShape::from(&entry)])).unwrap();
         let want = r#"[{"LockIndex":0,"Key":"a/b","Flags":18446744073709551615,"Value":"dg==","CreateIndex":1,"ModifyIndex":2}]"#;
         assert_eq!(text, want);
@@ -307,12 +491,28 @@ mod tests {
 
     #[test]
     fn a_locked_entry_shows_its_session_and_its_token_follows_from_it() {
-        let hold = LockAndTtl { lock_index: 3, session: Some(SessionId::from_u128(1)), ttl: None };
+        let hold = LockAndTtl {
+            lock_index: 3,
+            session: Some(SessionId::from_u128(1)),
+            ttl: None,
+        };
         let key = Key::from("a");
-        let entry = Entry { key, value: Box::default(), flags: 0, hold: Some(Box::new(hold)), create_index: 4, modify_index: 5 };
+        let entry = Entry {
+            key,
+            value: Box::default(),
+            flags: 0,
+            hold: Some(Box::new(hold)),
+            create_index: 4,
+            modify_index: 5,
+        };
         let text = String::from_utf8(to_vec(Layout::Compact, &EntryShape::from(&entry))).unwrap();
         let session = "00000000-0000-0000-0000-000000000001";
-        let want = format!(r#"{{"LockIndex":3,"Key":"a","Flags":0,"Value":null,"Session":"{session}","CreateIndex":4,"ModifyIndex":5}}"#);
-        assert_eq!((text, entry.token().unwrap().to_string()), (want, format!("{session}.4.3.YQ")));
+        let want = format!(
+            r#"{{"LockIndex":3,"Key":"a","Flags":0,"Value":null,"Session":"{session}","CreateIndex":4,"ModifyIndex":5}}"#
+        );
+        assert_eq!(
+            (text, entry.token().unwrap().to_string()),
+            (want, format!("{session}.4.3.YQ"))
+        );
     }
 }

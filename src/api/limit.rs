@@ -17,26 +17,51 @@ pub struct BodyLimit {
 impl BodyLimit {
     /// A limit that is not configurable.
     pub const fn fixed(bytes: u64) -> BodyLimit {
-        BodyLimit { bytes, setting: None }
+        BodyLimit {
+            bytes,
+            setting: None,
+        }
     }
 
     /// The limit of a KV value, `limits.kv_max_value_size`.
     pub const fn of_value(bytes: u64) -> BodyLimit {
-        BodyLimit { bytes, setting: Some("https://www.consul.io/docs/agent/options.html#kv_max_value_size") }
+        BodyLimit {
+            bytes,
+            setting: Some("https://www.consul.io/docs/agent/options.html#kv_max_value_size"),
+        }
     }
 
     /// The limit of a transaction, `limits.txn_max_req_len`, raised if necessary to fit one base64-encoded KV value of
     /// maximum size.
     pub const fn of_txn(bytes: u64, longest_value: u64) -> BodyLimit {
-        let with_value = longest_value.div_ceil(3).saturating_mul(4).saturating_add(BESIDE_VALUE);
-        let bytes = if bytes > with_value { bytes } else { with_value };
-        BodyLimit { bytes, setting: Some("https://www.consul.io/docs/agent/options.html#txn_max_req_len") }
+        let with_value = longest_value
+            .div_ceil(3)
+            .saturating_mul(4)
+            .saturating_add(BESIDE_VALUE);
+        let bytes = if bytes > with_value {
+            bytes
+        } else {
+            with_value
+        };
+        BodyLimit {
+            bytes,
+            setting: Some("https://www.consul.io/docs/agent/options.html#txn_max_req_len"),
+        }
     }
 
     /// The error for a body of `length` bytes.
     pub fn refusal(self, length: u64) -> ApiError {
-        let see = self.setting.map(|page| format!(" See {page}.")).unwrap_or_default();
-        ApiError::new(413, format!("Request body({length} bytes) too large, max size: {} bytes.{see}", self.bytes))
+        let see = self
+            .setting
+            .map(|page| format!(" See {page}."))
+            .unwrap_or_default();
+        ApiError::new(
+            413,
+            format!(
+                "Request body({length} bytes) too large, max size: {} bytes.{see}",
+                self.bytes
+            ),
+        )
     }
 }
 
@@ -47,9 +72,21 @@ mod tests {
     #[test]
     fn a_refusal_names_the_setting_that_bounds_the_body_and_no_other() {
         let text = |limit: BodyLimit| limit.refusal(9).text.into_owned();
-        assert_eq!(text(BodyLimit::fixed(8)), "Request body(9 bytes) too large, max size: 8 bytes.");
-        assert_eq!((BodyLimit::of_txn(9, 9).bytes, BodyLimit::of_txn(1 << 20, 9).bytes), (12 + 65_536, 1 << 20));
+        assert_eq!(
+            text(BodyLimit::fixed(8)),
+            "Request body(9 bytes) too large, max size: 8 bytes."
+        );
+        assert_eq!(
+            (
+                BodyLimit::of_txn(9, 9).bytes,
+                BodyLimit::of_txn(1 << 20, 9).bytes
+            ),
+            (12 + 65_536, 1 << 20)
+        );
         let page = "https://www.consul.io/docs/agent/options.html#kv_max_value_size";
-        assert_eq!(text(BodyLimit::of_value(8)), format!("Request body(9 bytes) too large, max size: 8 bytes. See {page}."));
+        assert_eq!(
+            text(BodyLimit::of_value(8)),
+            format!("Request body(9 bytes) too large, max size: 8 bytes. See {page}.")
+        );
     }
 }

@@ -1,7 +1,9 @@
 //! JSON encoding of the agent's local services and their health.
 
 use super::ApiError;
-use crate::model::{CheckStatus, Datacenter, NamedPort, RegionAndZone, ServiceSpec, StoredMeta, quote};
+use crate::model::{
+    CheckStatus, Datacenter, NamedPort, RegionAndZone, ServiceSpec, StoredMeta, quote,
+};
 use crate::state::checks::Check;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -64,7 +66,13 @@ impl<'a> ServiceShape<'a> {
     pub fn new(spec: &'a ServiceSpec, datacenter: &'a Datacenter) -> ServiceShape<'a> {
         let mesh = spec.mesh.as_deref();
         let address = |(name, at): (&'a String, &'a crate::model::ServiceAddress)| {
-            (name.as_str(), AddressShape { address: &at.address, port: at.port })
+            (
+                name.as_str(),
+                AddressShape {
+                    address: &at.address,
+                    port: at.port,
+                },
+            )
         };
         ServiceShape {
             kind: mesh.map_or("", |mesh| &mesh.kind),
@@ -78,21 +86,31 @@ impl<'a> ServiceShape<'a> {
             address: &spec.address,
             socket_path: &spec.socket_path,
             tagged_addresses: spec.tagged_addresses.iter().map(address).collect(),
-            weights: WeightsShape { passing: spec.weights.passing, warning: spec.weights.warning },
+            weights: WeightsShape {
+                passing: spec.weights.passing,
+                warning: spec.weights.warning,
+            },
             enable_tag_override: match spec.tag_authority {
                 crate::model::TagAuthority::Agent => false,
                 crate::model::TagAuthority::Catalog => true,
             },
             content_hash: None,
-            proxy: mesh.filter(|mesh| !mesh.proxy.is_empty()).and_then(|mesh| serde_json::from_str(&mesh.proxy).ok()),
-            connect: mesh.filter(|mesh| mesh.native).map(|_| ConnectShape { native: true }),
+            proxy: mesh
+                .filter(|mesh| !mesh.proxy.is_empty())
+                .and_then(|mesh| serde_json::from_str(&mesh.proxy).ok()),
+            connect: mesh
+                .filter(|mesh| mesh.native)
+                .map(|_| ConnectShape { native: true }),
             datacenter: datacenter.as_str(),
         }
     }
 
     /// Adds `ContentHash`, as `/v1/agent/service/` returns it.
     pub fn with_hash(self, hash: &'a str) -> ServiceShape<'a> {
-        ServiceShape { content_hash: Some(hash), ..self }
+        ServiceShape {
+            content_hash: Some(hash),
+            ..self
+        }
     }
 }
 
@@ -207,7 +225,8 @@ pub fn parse_heartbeat(body: &[u8]) -> Result<HeartbeatBody, ApiError> {
     if body.iter().all(u8::is_ascii_whitespace) {
         return Err(refused("EOF"));
     }
-    let fields: BTreeMap<String, Option<String>> = serde_json::from_slice(body).map_err(|error| refused(&error.to_string()))?;
+    let fields: BTreeMap<String, Option<String>> =
+        serde_json::from_slice(body).map_err(|error| refused(&error.to_string()))?;
     let (mut status, mut output) = (String::new(), String::new());
     for (name, value) in fields {
         match name.to_lowercase().as_str() {
@@ -218,7 +237,9 @@ pub fn parse_heartbeat(body: &[u8]) -> Result<HeartbeatBody, ApiError> {
     }
     match CheckStatus::parse(&status) {
         Some(status) => Ok(HeartbeatBody { status, output }),
-        None => Err(ApiError::bad_request(format!("Invalid check status: '{status}'"))),
+        None => Err(ApiError::bad_request(format!(
+            "Invalid check status: '{status}'"
+        ))),
     }
 }
 
@@ -226,7 +247,9 @@ pub fn parse_heartbeat(body: &[u8]) -> Result<HeartbeatBody, ApiError> {
 mod tests {
     use super::{HealthCheckShape, HeartbeatBody, ServiceShape, parse_heartbeat};
     use crate::api::json::{Layout, to_vec};
-    use crate::model::{CheckStatus, Datacenter, Mesh, NodeName, ServiceAddress, ServiceSpec, TagAuthority};
+    use crate::model::{
+        CheckStatus, Datacenter, Mesh, NodeName, ServiceAddress, ServiceSpec, TagAuthority,
+    };
     use crate::state::checks::{Check, CheckSpec};
     use crate::state::services::Service;
 
@@ -251,8 +274,18 @@ mod tests {
         let mut spec = ServiceSpec::new("w1", "web");
         spec.tag_authority = TagAuthority::Catalog;
         spec.socket_path = "/s".to_owned();
-        spec.tagged_addresses.insert("lan".to_owned(), ServiceAddress { address: "10.0.0.1".to_owned(), port: 8 });
-        spec.mesh = Some(Box::new(Mesh { kind: "connect-proxy".to_owned(), proxy: r#"{"X":1}"#.to_owned(), native: true }));
+        spec.tagged_addresses.insert(
+            "lan".to_owned(),
+            ServiceAddress {
+                address: "10.0.0.1".to_owned(),
+                port: 8,
+            },
+        );
+        spec.mesh = Some(Box::new(Mesh {
+            kind: "connect-proxy".to_owned(),
+            proxy: r#"{"X":1}"#.to_owned(),
+            native: true,
+        }));
         let want = r#"{"Kind":"connect-proxy","ID":"w1","Service":"web","Tags":[],"Meta":{},"Port":0,"Address":"","SocketPath":"/s","TaggedAddresses":{"lan":{"Address":"10.0.0.1","Port":8}},"Weights":{"Passing":1,"Warning":1},"EnableTagOverride":true,"ContentHash":"abc","Proxy":{"X":1},"Connect":{"Native":true},"Datacenter":"dc1"}"#;
         assert_eq!(json(&spec, Some("abc")), want);
     }
@@ -260,26 +293,54 @@ mod tests {
     #[test]
     fn a_check_in_a_service_s_health_has_the_client_library_s_shape() {
         let node = NodeName::parse("n1").unwrap();
-        let spec = CheckSpec { kind: "ttl".to_owned(), ..CheckSpec::of_node("c", "C", CheckStatus::Warning, "hm") };
-        let service = Service::new(&node, &ServiceSpec { tags: vec!["a".to_owned()], ..ServiceSpec::new("w", "web") }, 0, 0);
+        let spec = CheckSpec {
+            kind: "ttl".to_owned(),
+            ..CheckSpec::of_node("c", "C", CheckStatus::Warning, "hm")
+        };
+        let service = Service::new(
+            &node,
+            &ServiceSpec {
+                tags: vec!["a".to_owned()],
+                ..ServiceSpec::new("w", "web")
+            },
+            0,
+            0,
+        );
         let check = Check::new(&node, &spec, Some(&service), 0, 0);
         let want = r#"{"Node":"n1","CheckID":"c","Name":"C","Status":"warning","Notes":"","Output":"hm","ServiceID":"w","ServiceName":"web","ServiceTags":["a"],"Type":"","Definition":{"Interval":"0s","Timeout":"0s","DeregisterCriticalServiceAfter":"0s","HTTP":"","Header":null,"Method":"","Body":"","TLSServerName":"","TLSSkipVerify":false,"TCP":"","GRPC":"","GRPCUseTLS":false},"CreateIndex":0,"ModifyIndex":0}"#;
-        assert_eq!(String::from_utf8(to_vec(Layout::Compact, &HealthCheckShape::from(&check))).unwrap(), want);
+        assert_eq!(
+            String::from_utf8(to_vec(Layout::Compact, &HealthCheckShape::from(&check))).unwrap(),
+            want
+        );
     }
 
     #[test]
     fn a_heartbeat_names_a_status_and_nothing_unknown() {
         let actual = parse_heartbeat(br#"{"status":"warning","Output":"x"}"#).unwrap();
-        assert_eq!(actual, HeartbeatBody { status: CheckStatus::Warning, output: "x".to_owned() });
+        assert_eq!(
+            actual,
+            HeartbeatBody {
+                status: CheckStatus::Warning,
+                output: "x".to_owned()
+            }
+        );
         for (body, text) in [
             ("", "Request decode failed: EOF"),
             (r#"{"Status":"zz"}"#, "Invalid check status: 'zz'"),
             (r#"{"Output":"x"}"#, "Invalid check status: ''"),
-            (r#"{"Status":"passing","Note":""}"#, "Request decode failed: json: unknown field \"Note\""),
+            (
+                r#"{"Status":"passing","Note":""}"#,
+                "Request decode failed: json: unknown field \"Note\"",
+            ),
         ] {
             let error = parse_heartbeat(body.as_bytes()).unwrap_err();
             assert_eq!((error.status, error.text.as_ref()), (400, text));
         }
-        assert!(parse_heartbeat(br#"{"Status":7}"#).unwrap_err().text.starts_with("Request decode failed: "));
+        assert!(
+            parse_heartbeat(br#"{"Status":7}"#)
+                .unwrap_err()
+                .text
+                .starts_with("Request decode failed: ")
+        );
     }
 }

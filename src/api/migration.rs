@@ -88,26 +88,62 @@ impl MigrationStatus {
     /// Fills in `next_step`.
     #[must_use]
     pub fn advised(self) -> MigrationStatus {
-        let pending = self.pending(if self.aborted { HostPlace::Consul } else { HostPlace::Muster });
-        let moving = self.hosts.iter().find(|host| host.agent == HostPlace::Moving);
-        let client = self.hosts.iter().find(|host| host.agent == HostPlace::Consul && !host.server);
+        let pending = self.pending(if self.aborted {
+            HostPlace::Consul
+        } else {
+            HostPlace::Muster
+        });
+        let moving = self
+            .hosts
+            .iter()
+            .find(|host| host.agent == HostPlace::Moving);
+        let client = self
+            .hosts
+            .iter()
+            .find(|host| host.agent == HostPlace::Consul && !host.server);
         let next_step = match (self.phase, moving, client) {
             (None, ..) => "Run 'muster migrate check', then 'muster migrate start'.".to_owned(),
-            (Some(MigrationPhase::Finishing), ..) => "Muster decides. Wait until it has taken over the copies.".to_owned(),
-            (Some(MigrationPhase::Switched), ..) if pending.is_empty() => "Stop Consul's servers.".to_owned(),
-            (Some(MigrationPhase::Switched), ..) => {
-                format!("Stop Consul. Start Muster on these hosts, whose health is frozen until then: {}.", pending.join(", "))
+            (Some(MigrationPhase::Finishing), ..) => {
+                "Muster decides. Wait until it has taken over the copies.".to_owned()
             }
-            _ if !self.errors.is_empty() => "Fix the errors. 'muster migrate start' replaces Consul's addresses and token.".to_owned(),
-            (Some(MigrationPhase::Switching), ..) => "Wait for the switch, or cancel it with 'muster migrate abort'.".to_owned(),
+            (Some(MigrationPhase::Switched), ..) if pending.is_empty() => {
+                "Stop Consul's servers.".to_owned()
+            }
+            (Some(MigrationPhase::Switched), ..) => {
+                format!(
+                    "Stop Consul. Start Muster on these hosts, whose health is frozen until then: {}.",
+                    pending.join(", ")
+                )
+            }
+            _ if !self.errors.is_empty() => {
+                "Fix the errors. 'muster migrate start' replaces Consul's addresses and token."
+                    .to_owned()
+            }
+            (Some(MigrationPhase::Switching), ..) => {
+                "Wait for the switch, or cancel it with 'muster migrate abort'.".to_owned()
+            }
             (Some(MigrationPhase::Lifting), ..) => "Wait until the fence is lifted.".to_owned(),
             _ if self.lag_millis.is_none() => "Wait for the first copy.".to_owned(),
-            (_, Some(host), _) => format!("Replace the agent of {}, and wait until its checks have run.", host.node),
-            _ if self.aborted && pending.is_empty() => "No host is left to move back. Stop Muster's servers.".to_owned(),
-            _ if self.aborted => format!("Move these hosts back, each after 'muster migrate host -back NAME': {}.", pending.join(", ")),
-            (_, _, Some(host)) => format!("Run 'muster migrate host {}', then replace its agent.", host.node),
+            (_, Some(host), _) => format!(
+                "Replace the agent of {}, and wait until its checks have run.",
+                host.node
+            ),
+            _ if self.aborted && pending.is_empty() => {
+                "No host is left to move back. Stop Muster's servers.".to_owned()
+            }
+            _ if self.aborted => format!(
+                "Move these hosts back, each after 'muster migrate host -back NAME': {}.",
+                pending.join(", ")
+            ),
+            (_, _, Some(host)) => format!(
+                "Run 'muster migrate host {}', then replace its agent.",
+                host.node
+            ),
             _ if pending.is_empty() => "Run 'muster migrate switch'.".to_owned(),
-            _ => format!("Move the services off Consul's servers ({}), or run 'muster migrate switch -force'.", pending.join(", ")),
+            _ => format!(
+                "Move the services off Consul's servers ({}), or run 'muster migrate switch -force'.",
+                pending.join(", ")
+            ),
         };
         MigrationStatus { next_step, ..self }
     }

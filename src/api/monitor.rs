@@ -70,8 +70,16 @@ pub struct Monitor {
 /// 400 for an unknown level.
 pub fn monitor(params: &Params<'_>) -> Result<Monitor, ApiError> {
     let name = params.value("loglevel").unwrap_or("info");
-    let level = Level::parse(name).ok_or_else(|| ApiError::bad_request(format!("Unknown log level: {name}")))?;
-    Ok(Monitor { level, form: if params.has("logjson") { LineFormat::Json } else { LineFormat::Text } })
+    let level = Level::parse(name)
+        .ok_or_else(|| ApiError::bad_request(format!("Unknown log level: {name}")))?;
+    Ok(Monitor {
+        level,
+        form: if params.has("logjson") {
+            LineFormat::Json
+        } else {
+            LineFormat::Text
+        },
+    })
 }
 
 /// The body of `/v1/agent/log-level`, a Muster extension.
@@ -88,9 +96,14 @@ pub struct LogLevelShape {
 /// # Errors
 /// 400 for a body that names none.
 pub fn wanted_level(body: &[u8]) -> Result<Level, ApiError> {
-    let shape: LogLevelShape =
-        serde_json::from_slice(body).map_err(|error| ApiError::bad_request(format!("Request decode failed: {error}")))?;
-    let unknown = || ApiError::bad_request(format!("Level {} must be one of trace, debug, info, warn, error", quote(&shape.level)));
+    let shape: LogLevelShape = serde_json::from_slice(body)
+        .map_err(|error| ApiError::bad_request(format!("Request decode failed: {error}")))?;
+    let unknown = || {
+        ApiError::bad_request(format!(
+            "Level {} must be one of trace, debug, info, warn, error",
+            quote(&shape.level)
+        ))
+    };
     Level::parse(&shape.level).ok_or_else(unknown)
 }
 
@@ -139,10 +152,18 @@ impl LogLine {
             on_one_line(&self.message)
         );
         for (at, (name, value)) in self.fields.iter().enumerate() {
-            text.push_str(if at == 0 && !self.message.is_empty() { ": " } else { " " });
+            text.push_str(if at == 0 && !self.message.is_empty() {
+                ": "
+            } else {
+                " "
+            });
             text.push_str(name);
             text.push('=');
-            if value.is_empty() || value.chars().any(|c| c.is_whitespace() || c.is_control() || "\"=\\".contains(c)) {
+            if value.is_empty()
+                || value
+                    .chars()
+                    .any(|c| c.is_whitespace() || c.is_control() || "\"=\\".contains(c))
+            {
                 text.push_str(&quote(value));
             } else {
                 text.push_str(value);
@@ -162,12 +183,30 @@ struct LogObject<'a>(&'a LogLine);
 
 impl Serialize for LogObject<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        let LogLine { time, level, module, message, fields } = self.0;
+        let LogLine {
+            time,
+            level,
+            module,
+            message,
+            fields,
+        } = self.0;
         let nanos = time.as_unix_nanos();
         let seconds = date::rfc3339(nanos / 1_000_000_000);
-        let mut object: BTreeMap<&str, &str> = fields.iter().map(|(name, value)| (name.as_str(), cut(value))).collect();
-        let timestamp = format!("{}.{:06}Z", seconds.trim_end_matches('Z'), nanos / 1_000 % 1_000_000);
-        object.extend([("@level", level.as_str()), ("@message", cut(message)), ("@module", module), ("@timestamp", &timestamp)]);
+        let mut object: BTreeMap<&str, &str> = fields
+            .iter()
+            .map(|(name, value)| (name.as_str(), cut(value)))
+            .collect();
+        let timestamp = format!(
+            "{}.{:06}Z",
+            seconds.trim_end_matches('Z'),
+            nanos / 1_000 % 1_000_000
+        );
+        object.extend([
+            ("@level", level.as_str()),
+            ("@message", cut(message)),
+            ("@module", module),
+            ("@timestamp", &timestamp),
+        ]);
         object.serialize(to)
     }
 }
@@ -188,27 +227,58 @@ mod tests {
             level,
             module: "agent".to_owned(),
             message: message.to_owned(),
-            fields: fields.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
+            fields: fields
+                .iter()
+                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+                .collect(),
         }
     }
 
     #[test]
     fn levels_are_asked_for_in_any_case_and_info_is_what_nobody_asks_for() {
         let asked = |query: &str| monitor(&Params::parse(query));
-        assert_eq!(asked(""), Ok(Monitor { level: Level::Info, form: LineFormat::Text }));
-        assert_eq!(asked("loglevel=ERR&logjson"), Ok(Monitor { level: Level::Error, form: LineFormat::Json }));
+        assert_eq!(
+            asked(""),
+            Ok(Monitor {
+                level: Level::Info,
+                form: LineFormat::Text
+            })
+        );
+        assert_eq!(
+            asked("loglevel=ERR&logjson"),
+            Ok(Monitor {
+                level: Level::Error,
+                form: LineFormat::Json
+            })
+        );
         assert_eq!(asked("loglevel=Trace").unwrap().level, Level::Trace);
         let refused = asked("loglevel=zz").unwrap_err();
-        assert_eq!((refused.status, refused.text.as_ref()), (400, "Unknown log level: zz"));
+        assert_eq!(
+            (refused.status, refused.text.as_ref()),
+            (400, "Unknown log level: zz")
+        );
     }
 
     #[test]
     fn a_line_is_time_level_module_message_and_fields() {
         assert_eq!(
-            line(Level::Info, "joined", &[("node", "a"), ("why", "two words"), ("none", ""), ("q", "x=\"y\"")]).write(LineFormat::Text),
+            line(
+                Level::Info,
+                "joined",
+                &[
+                    ("node", "a"),
+                    ("why", "two words"),
+                    ("none", ""),
+                    ("q", "x=\"y\"")
+                ]
+            )
+            .write(LineFormat::Text),
             "2021-01-01T00:00:00.012Z [INFO]  agent: joined: node=a why=\"two words\" none=\"\" q=\"x=\\\"y\\\"\"\n"
         );
-        assert_eq!(line(Level::Error, "a\nb", &[]).write(LineFormat::Text), "2021-01-01T00:00:00.012Z [ERROR] agent: a\\nb\n");
+        assert_eq!(
+            line(Level::Error, "a\nb", &[]).write(LineFormat::Text),
+            "2021-01-01T00:00:00.012Z [ERROR] agent: a\\nb\n"
+        );
     }
 
     #[test]
@@ -221,8 +291,15 @@ mod tests {
 
     #[test]
     fn a_line_without_end_is_cut_between_characters() {
-        let long = line(Level::Info, &"\u{e9}".repeat(20_000), &[("f", &"\u{e9}".repeat(20_000))]);
-        assert!(long.write(LineFormat::Text).len() < 17_000 && long.write(LineFormat::Text).ends_with("...\n"));
+        let long = line(
+            Level::Info,
+            &"\u{e9}".repeat(20_000),
+            &[("f", &"\u{e9}".repeat(20_000))],
+        );
+        assert!(
+            long.write(LineFormat::Text).len() < 17_000
+                && long.write(LineFormat::Text).ends_with("...\n")
+        );
         assert!(long.write(LineFormat::Json).len() < 34_000);
     }
 }

@@ -69,7 +69,10 @@ impl<'a> From<&'a RaftConfiguration> for RaftConfigurationShape<'a> {
             voter: server.voter,
             last_index: server.last_index,
         });
-        RaftConfigurationShape { servers: servers.collect(), index: configuration.index }
+        RaftConfigurationShape {
+            servers: servers.collect(),
+            index: configuration.index,
+        }
     }
 }
 
@@ -92,7 +95,9 @@ impl PeerSelector {
                 let text = "Must specify either ?id with the server's ID or ?address with IP:port of peer to remove";
                 Err(ApiError::bad_request(text))
             }
-            (Some(_), Some(_)) => Err(ApiError::bad_request("Must specify only one of ?id or ?address")),
+            (Some(_), Some(_)) => Err(ApiError::bad_request(
+                "Must specify only one of ?id or ?address",
+            )),
         }
     }
 
@@ -100,7 +105,9 @@ impl PeerSelector {
     pub fn not_found(&self) -> String {
         match self {
             PeerSelector::Id(id) => format!("id \"{id}\" was not found in the Raft configuration"),
-            PeerSelector::Address(address) => format!("address \"{address}\" was not found in the Raft configuration"),
+            PeerSelector::Address(address) => {
+                format!("address \"{address}\" was not found in the Raft configuration")
+            }
         }
     }
 }
@@ -149,11 +156,16 @@ impl<'a> From<&'a AutopilotRow> for AutopilotShape<'a> {
 
 /// Parses an autopilot configuration. Field names are case-insensitive; omitted fields get their defaults.
 pub fn parse_autopilot(body: &[u8]) -> Result<AutopilotSettings, ApiError> {
-    let refused = |why: String| ApiError::bad_request(format!("Bad request: Error parsing autopilot config: {why}"));
+    let refused = |why: String| {
+        ApiError::bad_request(format!(
+            "Bad request: Error parsing autopilot config: {why}"
+        ))
+    };
     if body.iter().all(u8::is_ascii_whitespace) {
         return Err(refused("EOF".to_owned()));
     }
-    let fields: BTreeMap<String, serde_json::Value> = serde_json::from_slice(body).map_err(|error| refused(error.to_string()))?;
+    let fields: BTreeMap<String, serde_json::Value> =
+        serde_json::from_slice(body).map_err(|error| refused(error.to_string()))?;
     let mut settings = default_settings();
     for (name, value) in fields {
         set(&mut settings, &name, value).map_err(refused)?;
@@ -172,7 +184,11 @@ fn default_settings() -> AutopilotSettings {
     }
 }
 
-fn set(settings: &mut AutopilotSettings, name: &str, value: serde_json::Value) -> Result<(), String> {
+fn set(
+    settings: &mut AutopilotSettings,
+    name: &str,
+    value: serde_json::Value,
+) -> Result<(), String> {
     match name.to_lowercase().as_str() {
         "cleanupdeadservers" => settings.cleanup_dead_servers = typed(name, value)?,
         "lastcontactthreshold" => settings.last_contact_threshold = span(name, &value)?,
@@ -189,7 +205,10 @@ fn set(settings: &mut AutopilotSettings, name: &str, value: serde_json::Value) -
     Ok(())
 }
 
-fn typed<T: serde::de::DeserializeOwned + Default>(name: &str, value: serde_json::Value) -> Result<T, String> {
+fn typed<T: serde::de::DeserializeOwned + Default>(
+    name: &str,
+    value: serde_json::Value,
+) -> Result<T, String> {
     if value.is_null() {
         return Ok(T::default());
     }
@@ -198,13 +217,20 @@ fn typed<T: serde::de::DeserializeOwned + Default>(name: &str, value: serde_json
 
 /// A duration: text, or a number of nanoseconds.
 fn span(name: &str, value: &serde_json::Value) -> Result<Duration, String> {
-    let refused = || format!("{name}: must be a duration such as \"200ms\", or a number of nanoseconds");
+    let refused =
+        || format!("{name}: must be a duration such as \"200ms\", or a number of nanoseconds");
     match value {
         serde_json::Value::Null => Ok(Duration::ZERO),
         serde_json::Value::String(text) if text.is_empty() => Ok(Duration::ZERO),
-        serde_json::Value::String(text) => duration::parse(text).map_err(|error| format!("{name}: {error}")),
-        serde_json::Value::Number(nanos) => nanos.as_u64().map(Duration::from_nanos).ok_or_else(refused),
-        serde_json::Value::Bool(_) | serde_json::Value::Array(_) | serde_json::Value::Object(_) => Err(refused()),
+        serde_json::Value::String(text) => {
+            duration::parse(text).map_err(|error| format!("{name}: {error}"))
+        }
+        serde_json::Value::Number(nanos) => {
+            nanos.as_u64().map(Duration::from_nanos).ok_or_else(refused)
+        }
+        serde_json::Value::Bool(_) | serde_json::Value::Array(_) | serde_json::Value::Object(_) => {
+            Err(refused())
+        }
     }
 }
 

@@ -12,11 +12,16 @@ pub struct Params<'a> {
 impl<'a> Params<'a> {
     /// Reads what follows the `?`.
     pub fn parse(query: &'a str) -> Params<'a> {
-        let pairs = query.split('&').filter(|pair| !pair.is_empty()).filter_map(|pair| {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            Some((unescape(name)?, unescape(value)?))
-        });
-        Params { pairs: pairs.collect() }
+        let pairs = query
+            .split('&')
+            .filter(|pair| !pair.is_empty())
+            .filter_map(|pair| {
+                let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+                Some((unescape(name)?, unescape(value)?))
+            });
+        Params {
+            pairs: pairs.collect(),
+        }
     }
 
     /// Whether `name` was given, with a value or without.
@@ -26,24 +31,37 @@ impl<'a> Params<'a> {
 
     /// The first value of `name`; `None` if it was not given or is empty.
     pub fn value(&self, name: &str) -> Option<&str> {
-        self.pairs.iter().find(|(given, _)| given == name).map(|(_, value)| value.as_ref()).filter(|value| !value.is_empty())
+        self.pairs
+            .iter()
+            .find(|(given, _)| given == name)
+            .map(|(_, value)| value.as_ref())
+            .filter(|value| !value.is_empty())
     }
 
     /// The first value of `name`, empty or not; `None` if it was not given.
     pub fn given(&self, name: &str) -> Option<&str> {
-        self.pairs.iter().find(|(given, _)| given == name).map(|(_, value)| value.as_ref())
+        self.pairs
+            .iter()
+            .find(|(given, _)| given == name)
+            .map(|(_, value)| value.as_ref())
     }
 
     /// Every value of `name`, in order.
     pub fn all(&self, name: &str) -> impl Iterator<Item = &str> {
-        self.pairs.iter().filter(move |(given, _)| given == name).map(|(_, value)| value.as_ref())
+        self.pairs
+            .iter()
+            .filter(move |(given, _)| given == name)
+            .map(|(_, value)| value.as_ref())
     }
 
     /// All pairs, sorted by name and escaped again.
     pub fn encode(&self) -> String {
         let mut sorted: Vec<_> = self.pairs.iter().collect();
         sorted.sort_by(|(one, _), (other, _)| one.cmp(other));
-        let pairs: Vec<String> = sorted.iter().map(|(name, value)| format!("{}={}", escape(name), escape(value))).collect();
+        let pairs: Vec<String> = sorted
+            .iter()
+            .map(|(name, value)| format!("{}={}", escape(name), escape(value)))
+            .collect();
         pairs.join("&")
     }
 }
@@ -62,7 +80,9 @@ fn escape(text: &str) -> String {
     let mut out = String::new();
     for byte in text.bytes() {
         match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => out.push(char::from(byte)),
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => {
+                out.push(char::from(byte))
+            }
             b' ' => out.push('+'),
             byte => out.push_str(&format!("%{byte:02X}")),
         }
@@ -78,14 +98,24 @@ mod tests {
     fn a_name_without_a_value_is_there_and_empty() {
         let params = Params::parse("passing&tag=a&tag=b&x=");
         assert!(params.has("passing") && params.has("x") && !params.has("pass"));
-        assert_eq!((params.value("passing"), params.value("tag"), params.given("x")), (None, Some("a"), Some("")));
+        assert_eq!(
+            (
+                params.value("passing"),
+                params.value("tag"),
+                params.given("x")
+            ),
+            (None, Some("a"), Some(""))
+        );
         assert_eq!(params.all("tag").collect::<Vec<_>>(), ["a", "b"]);
     }
 
     #[test]
     fn escapes_are_undone_once_and_a_plus_is_a_blank() {
         let params = Params::parse("a=%2Fx+y%2525&%62=1");
-        assert_eq!((params.value("a"), params.value("b")), (Some("/x y%25"), Some("1")));
+        assert_eq!(
+            (params.value("a"), params.value("b")),
+            (Some("/x y%25"), Some("1"))
+        );
     }
 
     #[test]
@@ -95,6 +125,9 @@ mod tests {
 
     #[test]
     fn encoding_sorts_names_and_keeps_the_order_of_values() {
-        assert_eq!(Params::parse("release=b&acquire=a c&x&acquire=/").encode(), "acquire=a+c&acquire=%2F&release=b&x=");
+        assert_eq!(
+            Params::parse("release=b&acquire=a c&x&acquire=/").encode(),
+            "acquire=a+c&acquire=%2F&release=b&x="
+        );
     }
 }

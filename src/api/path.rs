@@ -22,7 +22,12 @@ pub fn cleaned(path: &[u8], before_name: impl Fn(&[u8]) -> bool) -> Option<Vec<u
         };
         match segment {
             b"" | b"." => {}
-            b".." => clean.truncate(clean[..clean.len() - 1].iter().rposition(|b| *b == b'/').map_or(1, |at| at + 1)),
+            b".." => clean.truncate(
+                clean[..clean.len() - 1]
+                    .iter()
+                    .rposition(|b| *b == b'/')
+                    .map_or(1, |at| at + 1),
+            ),
             segment => clean.extend([segment, b"/"].concat()),
         }
         rest = behind.unwrap_or_default();
@@ -39,17 +44,25 @@ pub fn cleaned(path: &[u8], before_name: impl Fn(&[u8]) -> bool) -> Option<Vec<u
 }
 
 fn is_dirty(path: &[u8]) -> bool {
-    let Some(rooted) = path.strip_prefix(b"/") else { return true };
+    let Some(rooted) = path.strip_prefix(b"/") else {
+        return true;
+    };
     let mut segments = rooted.split(|b| *b == b'/').peekable();
-    std::iter::from_fn(|| segments.next().map(|segment| (segment, segments.peek().is_none())))
-        .any(|(segment, is_last)| matches!(segment, b"." | b"..") || (segment.is_empty() && !is_last))
+    std::iter::from_fn(|| {
+        segments
+            .next()
+            .map(|segment| (segment, segments.peek().is_none()))
+    })
+    .any(|(segment, is_last)| matches!(segment, b"." | b"..") || (segment.is_empty() && !is_last))
 }
 
 /// Whether a path begins with `start` once it is unescaped.
 pub fn begins_with(path: &[u8], start: &[u8]) -> bool {
     let mut rest = path;
     start.iter().all(|want| {
-        let Some((byte, behind)) = unescape_first(rest) else { return false };
+        let Some((byte, behind)) = unescape_first(rest) else {
+            return false;
+        };
         rest = behind;
         byte == *want
     })
@@ -84,7 +97,10 @@ fn unescape_first(text: &[u8]) -> Option<(u8, &[u8])> {
 /// Whether every character can be printed: no control characters, no whitespace but the space. Bytes that are not UTF-8
 /// pass; they are shown as U+FFFD.
 pub fn is_printable(path: &[u8]) -> bool {
-    path.iter().all(|b| (0x20..0x7f).contains(b)) || path.utf8_chunks().all(|chunk| chunk.valid().chars().all(can_be_printed))
+    path.iter().all(|b| (0x20..0x7f).contains(b))
+        || path
+            .utf8_chunks()
+            .all(|chunk| chunk.valid().chars().all(can_be_printed))
 }
 
 /// Go's `unicode.IsPrint` for what matters in a path: its table of unassigned characters is not followed.
@@ -130,8 +146,19 @@ mod tests {
 
     #[test]
     fn a_name_stays_as_it_is_written_whatever_stands_before_its_route() {
-        let of = |path: &str| cleaned(path.as_bytes(), |start| begins_with(start, b"/kv/")).map(|clean| String::from_utf8(clean).unwrap());
-        for path in ["/kv/a//b", "/kv/../b/.", "/kv//", "/kv/", "/%6bv/a//b", "/kv%2Fa//b", "/kvs/a"] {
+        let of = |path: &str| {
+            cleaned(path.as_bytes(), |start| begins_with(start, b"/kv/"))
+                .map(|clean| String::from_utf8(clean).unwrap())
+        };
+        for path in [
+            "/kv/a//b",
+            "/kv/../b/.",
+            "/kv//",
+            "/kv/",
+            "/%6bv/a//b",
+            "/kv%2Fa//b",
+            "/kvs/a",
+        ] {
             assert_eq!(of(path), None, "{path}");
         }
         for (path, want) in [
@@ -148,8 +175,15 @@ mod tests {
 
     #[test]
     fn escapes_are_undone_once() {
-        assert_eq!(unescape(b"with%20space/and%2Fslash/pct%2525+").unwrap().as_ref(), b"with space/and/slash/pct%25+");
-        assert!(unescape(b"%zz").is_none() && unescape(b"a%4").is_none() && unescape(b"%").is_none());
+        assert_eq!(
+            unescape(b"with%20space/and%2Fslash/pct%2525+")
+                .unwrap()
+                .as_ref(),
+            b"with space/and/slash/pct%25+"
+        );
+        assert!(
+            unescape(b"%zz").is_none() && unescape(b"a%4").is_none() && unescape(b"%").is_none()
+        );
     }
 
     #[test]

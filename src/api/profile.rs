@@ -19,9 +19,10 @@ pub fn profile_length(params: &Params<'_>) -> Result<Duration, ApiError> {
         // As in Go.
         Ok(0) => Ok(Duration::from_secs(30)),
         Ok(seconds @ 1..=MAX_PROFILE_DURATION) => Ok(Duration::from_secs(seconds)),
-        Ok(_) | Err(_) => {
-            Err(ApiError::bad_request(format!("seconds {} must be a whole number from 1 to {MAX_PROFILE_DURATION}", quote(text))))
-        }
+        Ok(_) | Err(_) => Err(ApiError::bad_request(format!(
+            "seconds {} must be a whole number from 1 to {MAX_PROFILE_DURATION}",
+            quote(text)
+        ))),
     }
 }
 
@@ -45,7 +46,9 @@ impl ProtoMessage {
 
     fn packed(self, field: u64, values: impl IntoIterator<Item = u64>) -> ProtoMessage {
         let mut bytes = Vec::new();
-        values.into_iter().for_each(|value| varint(&mut bytes, value));
+        values
+            .into_iter()
+            .for_each(|value| varint(&mut bytes, value));
         self.bytes(field, &bytes)
     }
 }
@@ -84,15 +87,27 @@ struct ProfileWriter {
 impl ProfileWriter {
     /// `types` lists the name and unit of each value in a sample. The last is the period type.
     fn new(types: &[[&str; 2]], now: Timestamp) -> ProfileWriter {
-        let mut writer = ProfileWriter { message: ProtoMessage::default(), texts: BTreeMap::new(), functions: BTreeMap::new() };
+        let mut writer = ProfileWriter {
+            message: ProtoMessage::default(),
+            texts: BTreeMap::new(),
+            functions: BTreeMap::new(),
+        };
         writer.text("");
-        let fields = types.iter().map(|names| (field::SAMPLE_TYPE, names)).chain(types.last().map(|names| (field::PERIOD_TYPE, names)));
+        let fields = types
+            .iter()
+            .map(|names| (field::SAMPLE_TYPE, names))
+            .chain(types.last().map(|names| (field::PERIOD_TYPE, names)));
         for (field, [name, unit]) in fields {
-            let value_type = ProtoMessage::default().number(1, writer.text(name)).number(2, writer.text(unit));
+            let value_type = ProtoMessage::default()
+                .number(1, writer.text(name))
+                .number(2, writer.text(unit));
             writer.bytes(field, &value_type.0);
         }
         // ID, file and `has_functions`, so that pprof does not try to symbolize.
-        let mapping = ProtoMessage::default().number(1, 1).number(5, writer.text("muster")).number(7, 1);
+        let mapping = ProtoMessage::default()
+            .number(1, 1)
+            .number(5, writer.text("muster"))
+            .number(7, 1);
         writer.bytes(field::MAPPING, &mapping.0);
         writer.number(field::TIME, now.as_unix_nanos());
         writer
@@ -120,9 +135,19 @@ impl ProfileWriter {
         let (name, next) = (self.text(function), self.functions.len() as u64 + 1);
         let id = *self.functions.entry(name).or_insert(next);
         if id == next {
-            self.bytes(field::FUNCTION, &ProtoMessage::default().number(1, id).number(2, name).0);
+            self.bytes(
+                field::FUNCTION,
+                &ProtoMessage::default().number(1, id).number(2, name).0,
+            );
             let line = ProtoMessage::default().number(1, id);
-            self.bytes(field::LOCATION, &ProtoMessage::default().number(1, id).number(2, 1).bytes(4, &line.0).0);
+            self.bytes(
+                field::LOCATION,
+                &ProtoMessage::default()
+                    .number(1, id)
+                    .number(2, 1)
+                    .bytes(4, &line.0)
+                    .0,
+            );
         }
         id
     }
@@ -130,14 +155,28 @@ impl ProfileWriter {
 
 /// An uncompressed CPU profile. `stacks` maps call stacks (innermost function first) to sample counts; one sample was
 /// taken per `period` of CPU time.
-pub fn cpu_profile(stacks: &BTreeMap<Vec<String>, u64>, period: Duration, began: Timestamp, length: Duration) -> Vec<u8> {
+pub fn cpu_profile(
+    stacks: &BTreeMap<Vec<String>, u64>,
+    period: Duration,
+    began: Timestamp,
+    length: Duration,
+) -> Vec<u8> {
     let mut writer = ProfileWriter::new(&[["samples", "count"], ["cpu", "nanoseconds"]], began);
     let period = period.as_nanos() as u64;
     writer.number(field::PERIOD, period);
     writer.number(field::DURATION, length.as_nanos() as u64);
     for (stack, count) in stacks {
-        let locations: Vec<u64> = stack.iter().map(|function| writer.location(function)).collect();
-        writer.bytes(field::SAMPLE, &ProtoMessage::default().packed(1, locations).packed(2, [*count, count * period]).0);
+        let locations: Vec<u64> = stack
+            .iter()
+            .map(|function| writer.location(function))
+            .collect();
+        writer.bytes(
+            field::SAMPLE,
+            &ProtoMessage::default()
+                .packed(1, locations)
+                .packed(2, [*count, count * period])
+                .0,
+        );
     }
     writer.message.0
 }
@@ -159,10 +198,17 @@ pub fn empty_trace(why: &str) -> Vec<u8> {
     const STRING: u8 = 37;
     let mut trace = b"go 1.11 trace\0\0\0".to_vec();
     // An event's first byte also says how many numbers follow its first.
-    let events: [(u8, &[u64]); 4] = [(BATCH, &[0, 1]), (PROCESSOR_START, &[1, 0]), (PROCESSOR_STOP, &[1]), (FREQUENCY, &[1_000_000_000])];
+    let events: [(u8, &[u64]); 4] = [
+        (BATCH, &[0, 1]),
+        (PROCESSOR_START, &[1, 0]),
+        (PROCESSOR_STOP, &[1]),
+        (FREQUENCY, &[1_000_000_000]),
+    ];
     for (kind, numbers) in events {
         trace.push(kind | (numbers.len() as u8 - 1) << 6);
-        numbers.iter().for_each(|number| varint(&mut trace, *number));
+        numbers
+            .iter()
+            .for_each(|number| varint(&mut trace, *number));
     }
     trace.extend([STRING, 1]);
     varint(&mut trace, why.len() as u64);
@@ -179,7 +225,11 @@ mod tests {
 
     fn number(bytes: &mut &[u8]) -> u64 {
         let length = bytes.iter().position(|byte| byte & 0x80 == 0).unwrap() + 1;
-        bytes.split_off(..length).unwrap().iter().rfold(0, |value, byte| value << 7 | u64::from(byte & 0x7f))
+        bytes
+            .split_off(..length)
+            .unwrap()
+            .iter()
+            .rfold(0, |value, byte| value << 7 | u64::from(byte & 0x7f))
     }
 
     /// The length-delimited fields with this number.
@@ -188,7 +238,11 @@ mod tests {
         while !message.is_empty() {
             let (key, value) = (number(&mut message), number(&mut message));
             if key & 7 == 2 {
-                found.extend(message.split_off(..value as usize).filter(|_| key >> 3 == wanted));
+                found.extend(
+                    message
+                        .split_off(..value as usize)
+                        .filter(|_| key >> 3 == wanted),
+                );
             }
         }
         found
@@ -198,20 +252,61 @@ mod tests {
     fn stacks_share_their_functions_and_weigh_as_much_as_their_time() {
         let stack = |names: &str| names.split(' ').map(str::to_owned).collect();
         let stacks = [(stack("read main"), 3), (stack("write main"), 1)].into();
-        let profile = cpu_profile(&stacks, Duration::from_nanos(100), Timestamp::default(), Duration::from_secs(1));
-        let texts: Vec<&str> = fields(&profile, field::STRING).into_iter().map(|text| str::from_utf8(text).unwrap()).collect();
-        assert_eq!(texts, ["", "samples", "count", "cpu", "nanoseconds", "muster", "read", "main", "write"]);
-        assert_eq!(fields(&profile, field::FUNCTION), [[8, 1, 16, 6], [8, 2, 16, 7], [8, 3, 16, 8]]);
+        let profile = cpu_profile(
+            &stacks,
+            Duration::from_nanos(100),
+            Timestamp::default(),
+            Duration::from_secs(1),
+        );
+        let texts: Vec<&str> = fields(&profile, field::STRING)
+            .into_iter()
+            .map(|text| str::from_utf8(text).unwrap())
+            .collect();
+        assert_eq!(
+            texts,
+            [
+                "",
+                "samples",
+                "count",
+                "cpu",
+                "nanoseconds",
+                "muster",
+                "read",
+                "main",
+                "write"
+            ]
+        );
+        assert_eq!(
+            fields(&profile, field::FUNCTION),
+            [[8, 1, 16, 6], [8, 2, 16, 7], [8, 3, 16, 8]]
+        );
         let samples = fields(&profile, field::SAMPLE);
-        assert_eq!((fields(samples[0], 1), fields(samples[0], 2)), (vec![&[1, 2][..]], vec![&[3, 0xac, 0x02][..]]));
-        assert_eq!((fields(samples[1], 1), fields(samples[1], 2)), (vec![&[3, 2][..]], vec![&[1, 100][..]]));
+        assert_eq!(
+            (fields(samples[0], 1), fields(samples[0], 2)),
+            (vec![&[1, 2][..]], vec![&[3, 0xac, 0x02][..]])
+        );
+        assert_eq!(
+            (fields(samples[1], 1), fields(samples[1], 2)),
+            (vec![&[3, 2][..]], vec![&[1, 100][..]])
+        );
     }
 
     #[test]
     fn a_profile_takes_half_a_minute_unless_it_is_told_and_an_hour_at_most() {
-        let of = |query| profile_length(&Params::parse(query)).map(|length| length.as_secs()).map_err(|error| error.status);
+        let of = |query| {
+            profile_length(&Params::parse(query))
+                .map(|length| length.as_secs())
+                .map_err(|error| error.status)
+        };
         assert_eq!(
-            ["", "seconds=3600", "seconds=3601", "seconds=-1", "seconds=1s"].map(of),
+            [
+                "",
+                "seconds=3600",
+                "seconds=3601",
+                "seconds=-1",
+                "seconds=1s"
+            ]
+            .map(of),
             [Ok(30), Ok(3_600), Err(400), Err(400), Err(400)]
         );
     }

@@ -54,7 +54,11 @@ pub struct ProxyTraffic {
 impl ProxyStatus {
     /// The status as metrics.
     pub fn metrics(&self) -> [Metric; 7] {
-        let instances = self.instances.iter().filter(|instance| instance.status != "critical").count();
+        let instances = self
+            .instances
+            .iter()
+            .filter(|instance| instance.status != "critical")
+            .count();
         let metrics = [
             Metric::gauge("proxy.instances", instances as f64),
             Metric::gauge("proxy.open", self.traffic.open as f64),
@@ -64,6 +68,10 @@ impl ProxyStatus {
             Metric::total("proxy.bytes_sent", self.traffic.bytes_sent),
             Metric::total("proxy.bytes_received", self.traffic.bytes_received),
         ];
-        metrics.map(|metric| metric.labelled("listen", &self.listen).labelled("service", &self.service))
+        metrics.map(|metric| {
+            metric
+                .labelled("listen", &self.listen)
+                .labelled("service", &self.service)
+        })
     }
 }

@@ -2,7 +2,10 @@
 
 use super::ApiError;
 use super::document::Document;
-use crate::config::definition::{self as bodies, DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape, field};
+use crate::config::definition::{
+    self as bodies, DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape,
+    field,
+};
 use crate::model::{Index, duration, quote};
 use crate::state::queries::{QuerySpec, ServiceQuery, TemplateSpec};
 use std::collections::BTreeSet;
@@ -10,7 +13,12 @@ use std::collections::BTreeSet;
 /// Placeholder for a redacted token. It is never stored.
 const HIDDEN: &str = crate::model::Secret::HIDDEN;
 
-const OTHERS: &[FieldSpec] = &[field("CreateIndex", ""), field("ModifyIndex", ""), field("Namespace", ""), field("Partition", "")];
+const OTHERS: &[FieldSpec] = &[
+    field("CreateIndex", ""),
+    field("ModifyIndex", ""),
+    field("Namespace", ""),
+    field("Partition", ""),
+];
 
 static QUERY: ObjectShape = ObjectShape {
     name: "PreparedQuery",
@@ -28,8 +36,14 @@ static QUERY: ObjectShape = ObjectShape {
     ],
 };
 
-static TEMPLATE: ObjectShape =
-    ObjectShape { name: "QueryTemplateOptions", fields: &[&[field("Type", ""), field("Regexp", ""), field("RemoveEmptyTags", "")]] };
+static TEMPLATE: ObjectShape = ObjectShape {
+    name: "QueryTemplateOptions",
+    fields: &[&[
+        field("Type", ""),
+        field("Regexp", ""),
+        field("RemoveEmptyTags", ""),
+    ]],
+};
 
 static SERVICE: ObjectShape = ObjectShape {
     name: "ServiceQuery",
@@ -53,12 +67,23 @@ static SERVICE: ObjectShape = ObjectShape {
 
 static FAILOVER: ObjectShape = ObjectShape {
     name: "QueryFailoverOptions",
-    fields: &[&[field("NearestN", ""), field("Datacenters", ""), field("Targets", ""), field("Regions", "")]],
+    fields: &[&[
+        field("NearestN", ""),
+        field("Datacenters", ""),
+        field("Targets", ""),
+        field("Regions", ""),
+    ]],
 };
 
-static TARGET: ObjectShape = ObjectShape { name: "QueryFailoverTarget", fields: &[&[field("Datacenter", ""), field("Peer", "")], OTHERS] };
+static TARGET: ObjectShape = ObjectShape {
+    name: "QueryFailoverTarget",
+    fields: &[&[field("Datacenter", ""), field("Peer", "")], OTHERS],
+};
 
-static DNS: ObjectShape = ObjectShape { name: "QueryDNSOptions", fields: &[&[field("TTL", "")]] };
+static DNS: ObjectShape = ObjectShape {
+    name: "QueryDNSOptions",
+    fields: &[&[field("TTL", "")]],
+};
 
 /// A prepared query from a request body.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,8 +100,18 @@ fn unread(error: DefinitionError) -> ApiError {
     ApiError::bad_request(format!("Request decode failed: {}", error.named()))
 }
 
-fn part<'a>(fields: &Fields<'a>, name: &'static str, shape: &'static ObjectShape) -> Result<Fields<'a>, ApiError> {
-    Fields::open(fields.given(name).unwrap_or(&DefinitionValue::Null), shape, Dialect::Http, String::new()).map_err(unread)
+fn part<'a>(
+    fields: &Fields<'a>,
+    name: &'static str,
+    shape: &'static ObjectShape,
+) -> Result<Fields<'a>, ApiError> {
+    Fields::open(
+        fields.given(name).unwrap_or(&DefinitionValue::Null),
+        shape,
+        Dialect::Http,
+        String::new(),
+    )
+    .map_err(unread)
 }
 
 /// Reads a body.
@@ -101,7 +136,11 @@ pub fn parse(body: &[u8]) -> Result<SentQuery, ApiError> {
         service,
         dns_ttl: part(&fields, "DNS", &DNS)?.text("TTL").map_err(unread)?,
     };
-    Ok(SentQuery { id: text("ID")?, spec, nearest_n })
+    Ok(SentQuery {
+        id: text("ID")?,
+        spec,
+        nearest_n,
+    })
 }
 
 fn service(fields: &Fields<'_>) -> Result<(ServiceQuery, i64), ApiError> {
@@ -109,9 +148,16 @@ fn service(fields: &Fields<'_>) -> Result<(ServiceQuery, i64), ApiError> {
     let mut datacenters = failover.texts("Datacenters").map_err(unread)?;
     for (target, _) in failover.objects("Targets").map_err(unread)? {
         let target = Fields::open(target, &TARGET, Dialect::Http, String::new()).map_err(unread)?;
-        datacenters.extend(Some(target.text("Datacenter").map_err(unread)?).filter(|name| !name.is_empty()));
+        datacenters.extend(
+            Some(target.text("Datacenter").map_err(unread)?).filter(|name| !name.is_empty()),
+        );
     }
-    let switch = |name| fields.switch(name).map(|on| on == Some(true)).map_err(unread);
+    let switch = |name| {
+        fields
+            .switch(name)
+            .map(|on| on == Some(true))
+            .map_err(unread)
+    };
     let nearest_n = failover.int("NearestN").map_err(unread)?.unwrap_or(0);
     let service = ServiceQuery {
         service: fields.text("Service").map_err(unread)?,
@@ -144,26 +190,45 @@ pub fn check(sent: &SentQuery) -> Result<(), ApiError> {
         return refused("Must be bound to a session".to_owned());
     }
     if looks_like_an_id(&spec.name) {
-        return refused(format!("Bad Name '{}', it must not look like a UUID: a query is found by its id before its name", spec.name));
+        return refused(format!(
+            "Bad Name '{}', it must not look like a UUID: a query is found by its id before its name",
+            spec.name
+        ));
     }
     if spec.token == HIDDEN {
-        return refused(format!("Bad Token '{HIDDEN}', it looks like a query definition with a redacted token was submitted"));
+        return refused(format!(
+            "Bad Token '{HIDDEN}', it looks like a query definition with a redacted token was submitted"
+        ));
     }
     if spec.service.service.is_empty() {
         return refused("Must provide a Service name to query".to_owned());
     }
     if u32::try_from(sent.nearest_n).is_err() {
-        let rule = if sent.nearest_n < 0 { ">= 0".to_owned() } else { format!("<= {}", u32::MAX) };
+        let rule = if sent.nearest_n < 0 {
+            ">= 0".to_owned()
+        } else {
+            format!("<= {}", u32::MAX)
+        };
         return refused(format!("Bad NearestN '{}', must be {rule}", sent.nearest_n));
     }
     let mut listed = BTreeSet::new();
-    if let Some(twice) = spec.service.datacenters.iter().find(|name| !listed.insert(*name)) {
-        return refused(format!("Bad Failover.Datacenters, {} is listed twice: name each datacenter once", quote(twice)));
+    if let Some(twice) = spec
+        .service
+        .datacenters
+        .iter()
+        .find(|name| !listed.insert(*name))
+    {
+        return refused(format!(
+            "Bad Failover.Datacenters, {} is listed twice: name each datacenter once",
+            quote(twice)
+        ));
     }
     match duration::parse(&spec.dns_ttl) {
         _ if spec.dns_ttl.is_empty() => Ok(()),
         Ok(_) => Ok(()),
-        Err(duration::DurationError::Negative(_)) => refused(format!("DNS TTL '{}', must be >=0", spec.dns_ttl)),
+        Err(duration::DurationError::Negative(_)) => {
+            refused(format!("DNS TTL '{}', must be >=0", spec.dns_ttl))
+        }
         Err(e) => refused(format!("Bad DNS TTL '{}': {e}", spec.dns_ttl)),
     }
 }
@@ -182,7 +247,10 @@ pub enum QueryPath<'a> {
 impl<'a> QueryPath<'a> {
     /// Parses the part of the path after the route.
     pub fn of(segment: &'a str) -> QueryPath<'a> {
-        match (segment.strip_suffix("/execute"), segment.strip_suffix("/explain")) {
+        match (
+            segment.strip_suffix("/execute"),
+            segment.strip_suffix("/explain"),
+        ) {
             (Some(name), _) => QueryPath::Execute(name),
             (None, Some(name)) => QueryPath::Explain(name),
             (None, None) => QueryPath::Itself(segment),
@@ -197,12 +265,19 @@ impl<'a> QueryPath<'a> {
 pub fn id(text: &str) -> Result<String, ApiError> {
     match text.len() {
         36 => Ok(text.to_lowercase()),
-        _ => Err(ApiError::internal("failed prepared query lookup: index error: UUID must be 36 characters")),
+        _ => Err(ApiError::internal(
+            "failed prepared query lookup: index error: UUID must be 36 characters",
+        )),
     }
 }
 
 /// Writes a query as clients see it.
-pub fn write_query(to: &mut Document, id: &str, spec: &QuerySpec, (create_index, modify_index): (Index, Index)) {
+pub fn write_query(
+    to: &mut Document,
+    id: &str,
+    spec: &QuerySpec,
+    (create_index, modify_index): (Index, Index),
+) {
     let text = |to: &mut Document, name: &str, text: &str| {
         to.raw(name);
         to.text(text);

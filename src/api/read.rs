@@ -86,7 +86,14 @@ impl ReadOptions {
             Some(index) => index.map_err(|_| ApiError::bad_request("Invalid index"))?,
         };
         let cached = params.has("cached").then(CacheControl::default);
-        Ok(ReadOptions { requester: Requester::Anonymous, mode: mode(params)?, min_index, wait, dc: datacenter(params), cached })
+        Ok(ReadOptions {
+            requester: Requester::Anonymous,
+            mode: mode(params)?,
+            min_index,
+            wait,
+            dc: datacenter(params),
+            cached,
+        })
     }
 }
 
@@ -96,15 +103,19 @@ fn mode(params: &Params<'_>) -> Result<ReadMode, ApiError> {
         Some(Ok(age)) => Some(age).filter(|age| !age.is_zero()),
         Some(Err(_)) => {
             let value = crate::model::quote(params.value("max_stale").unwrap_or_default());
-            return Err(ApiError::bad_request(format!("Invalid max_stale value {value}")));
+            return Err(ApiError::bad_request(format!(
+                "Invalid max_stale value {value}"
+            )));
         }
     };
     let stale = params.has("stale") || max_age.is_some();
     match (stale, params.has("consistent")) {
-        (true, true) => Err(ApiError::bad_request("Cannot specify ?stale with ?consistent, conflicting semantics.")),
-        (false, true) if params.has("cached") => {
-            Err(ApiError::bad_request("Cannot specify ?cached with ?consistent, conflicting semantics."))
-        }
+        (true, true) => Err(ApiError::bad_request(
+            "Cannot specify ?stale with ?consistent, conflicting semantics.",
+        )),
+        (false, true) if params.has("cached") => Err(ApiError::bad_request(
+            "Cannot specify ?cached with ?consistent, conflicting semantics.",
+        )),
         (false, true) => Ok(ReadMode::Consistent),
         (true, false) => Ok(ReadMode::Stale { max_age }),
         (false, false) => Ok(ReadMode::Default),
@@ -113,7 +124,10 @@ fn mode(params: &Params<'_>) -> Result<ReadMode, ApiError> {
 
 /// The requested datacenter. `datacenter` takes precedence over the older `dc`.
 pub fn datacenter(params: &Params<'_>) -> Option<String> {
-    params.value("datacenter").or_else(|| params.value("dc")).map(str::to_owned)
+    params
+        .value("datacenter")
+        .or_else(|| params.value("dc"))
+        .map(str::to_owned)
 }
 
 /// Rejects a request for a peer, a sameness group or any partition but the default one, which local rows would answer
@@ -121,24 +135,44 @@ pub fn datacenter(params: &Params<'_>) -> Option<String> {
 pub fn check_partition(params: &Params<'_>, header: Option<&str>) -> Result<(), ApiError> {
     let refused = |place: &str, value: &str, feature: &str| {
         let value = crate::model::quote(value);
-        Err(ApiError::bad_request(format!("Bad request: Invalid {place} with value {value} - {feature} not supported")))
+        Err(ApiError::bad_request(format!(
+            "Bad request: Invalid {place} with value {value} - {feature} not supported"
+        )))
     };
     let foreign = |partition: &&str| !partition.is_empty() && *partition != "default";
     if let Some(peer) = params.value("peer") {
         return refused("query parameter: \"peer\"", peer, "Cluster peering is");
     }
     if let Some(group) = params.value("sameness-group") {
-        return refused("query parameter: \"sameness-group\"", group, "Sameness groups are");
+        return refused(
+            "query parameter: \"sameness-group\"",
+            group,
+            "Sameness groups are",
+        );
     }
     if let Some(partition) = params.value("partition").filter(foreign) {
-        return refused("query parameter: \"partition\"", partition, "Partitions are");
+        return refused(
+            "query parameter: \"partition\"",
+            partition,
+            "Partitions are",
+        );
     }
-    header.filter(foreign).map_or(Ok(()), |partition| refused("header: \"X-Consul-Partition\"", partition, "Partitions are"))
+    header.filter(foreign).map_or(Ok(()), |partition| {
+        refused(
+            "header: \"X-Consul-Partition\"",
+            partition,
+            "Partitions are",
+        )
+    })
 }
 
 /// Rejects any namespace but the default one.
 pub fn check_namespace(params: &Params<'_>, header: Option<&str>) -> Result<(), ApiError> {
-    let refused = |place: &str| ApiError::bad_request(format!("Bad request: Invalid {place} - Namespaces are a Consul Enterprise feature"));
+    let refused = |place: &str| {
+        ApiError::bad_request(format!(
+            "Bad request: Invalid {place} - Namespaces are a Consul Enterprise feature"
+        ))
+    };
     let foreign = |namespace: &&str| !namespace.is_empty() && *namespace != "default";
     if params.value("ns").filter(foreign).is_some() {
         return Err(refused("query parameter: \"ns\""));
@@ -169,14 +203,26 @@ mod tests {
     #[test]
     fn without_parameters_the_leader_answers_at_once() {
         assert_eq!(parse("").unwrap(), ReadOptions::default());
-        assert_eq!(parse("leader&index=&wait=").unwrap(), ReadOptions::default());
-        assert_eq!(parse("cached").unwrap(), ReadOptions { cached: Some(CacheControl::default()), ..ReadOptions::default() });
+        assert_eq!(
+            parse("leader&index=&wait=").unwrap(),
+            ReadOptions::default()
+        );
+        assert_eq!(
+            parse("cached").unwrap(),
+            ReadOptions {
+                cached: Some(CacheControl::default()),
+                ..ReadOptions::default()
+            }
+        );
     }
 
     #[test]
     fn index_and_wait_make_it_block() {
         let options = parse("index=7&wait=1m30s&dc=dc1").unwrap();
-        assert_eq!((options.min_index, options.wait, options.dc.as_deref()), (7, Some(Duration::from_secs(90)), Some("dc1")));
+        assert_eq!(
+            (options.min_index, options.wait, options.dc.as_deref()),
+            (7, Some(Duration::from_secs(90)), Some("dc1"))
+        );
         assert_eq!(parse("wait=-1s").unwrap().wait, None);
         assert_eq!(refusal("index=-1"), "Invalid index");
         assert_eq!(refusal("wait=10"), "Invalid wait time");
@@ -184,28 +230,63 @@ mod tests {
 
     #[test]
     fn the_modes_exclude_one_another() {
-        assert_eq!(parse("stale").unwrap().mode, ReadMode::Stale { max_age: None });
-        assert_eq!(parse("max_stale=5s").unwrap().mode, ReadMode::Stale { max_age: Some(Duration::from_secs(5)) });
+        assert_eq!(
+            parse("stale").unwrap().mode,
+            ReadMode::Stale { max_age: None }
+        );
+        assert_eq!(
+            parse("max_stale=5s").unwrap().mode,
+            ReadMode::Stale {
+                max_age: Some(Duration::from_secs(5))
+            }
+        );
         assert_eq!(parse("max_stale=0s").unwrap().mode, ReadMode::Default);
         assert_eq!(parse("consistent").unwrap().mode, ReadMode::Consistent);
-        assert_eq!(refusal("stale&consistent"), "Cannot specify ?stale with ?consistent, conflicting semantics.");
-        assert_eq!(refusal("cached&consistent"), "Cannot specify ?cached with ?consistent, conflicting semantics.");
+        assert_eq!(
+            refusal("stale&consistent"),
+            "Cannot specify ?stale with ?consistent, conflicting semantics."
+        );
+        assert_eq!(
+            refusal("cached&consistent"),
+            "Cannot specify ?cached with ?consistent, conflicting semantics."
+        );
         assert_eq!(refusal("max_stale=x"), "Invalid max_stale value \"x\"");
     }
 
     #[test]
     fn only_the_default_namespace_is_there() {
-        assert_eq!(check_namespace(&Params::parse("ns=default&ns="), Some("")), Ok(()));
-        assert!(check_namespace(&Params::parse("ns=team"), None).unwrap_err().text.contains("\"ns\""));
+        assert_eq!(
+            check_namespace(&Params::parse("ns=default&ns="), Some("")),
+            Ok(())
+        );
+        assert!(
+            check_namespace(&Params::parse("ns=team"), None)
+                .unwrap_err()
+                .text
+                .contains("\"ns\"")
+        );
         assert!(check_namespace(&Params::parse(""), Some("team")).is_err());
     }
 
     #[test]
     fn peers_and_partitions_are_rejected_by_name() {
-        assert_eq!(check_partition(&Params::parse("partition=default&peer=&sameness-group="), Some("default")), Ok(()));
+        assert_eq!(
+            check_partition(
+                &Params::parse("partition=default&peer=&sameness-group="),
+                Some("default")
+            ),
+            Ok(())
+        );
         for name in ["peer", "partition", "sameness-group"] {
-            let error = check_partition(&Params::parse(&format!("{name}=other")), None).unwrap_err();
-            assert!(error.status == 400 && error.text.contains(&format!("\"{name}\" with value \"other\"")), "{error}");
+            let error =
+                check_partition(&Params::parse(&format!("{name}=other")), None).unwrap_err();
+            assert!(
+                error.status == 400
+                    && error
+                        .text
+                        .contains(&format!("\"{name}\" with value \"other\"")),
+                "{error}"
+            );
         }
         assert!(check_partition(&Params::parse(""), Some("other")).is_err());
     }
@@ -214,11 +295,24 @@ mod tests {
     fn ages_in_cache_control_are_seconds() {
         let seconds = |seconds| Some(Duration::from_secs(seconds));
         let control = CacheControl::parse("no-cache, max-age=5, stale-if-error=10").unwrap();
-        assert_eq!(control, CacheControl { max_age: seconds(5), stale_if_error: seconds(10) });
-        assert_eq!(CacheControl::parse("must-revalidate").unwrap().max_age, seconds(0));
+        assert_eq!(
+            control,
+            CacheControl {
+                max_age: seconds(5),
+                stale_if_error: seconds(10)
+            }
+        );
+        assert_eq!(
+            CacheControl::parse("must-revalidate").unwrap().max_age,
+            seconds(0)
+        );
         assert_eq!(CacheControl::parse("").unwrap(), CacheControl::default());
         for header in ["max-age=5s", "max-age=", "stale-if-error=-1"] {
-            assert_eq!(CacheControl::parse(header).unwrap_err().text, "Invalid Cache-Control header.", "{header}");
+            assert_eq!(
+                CacheControl::parse(header).unwrap_err().text,
+                "Invalid Cache-Control header.",
+                "{header}"
+            );
         }
     }
 }

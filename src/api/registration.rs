@@ -5,8 +5,14 @@ mod definition;
 
 use super::ApiError;
 use super::limit::BodyLimit;
-use crate::config::definition::{self as bodies, DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape, field};
-use crate::model::{CatalogStatus, Mesh, NodeId, NodeName, ServiceAddress, ServiceSpec, TagAuthority, Weights, quote};
+use crate::config::definition::{
+    self as bodies, DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape,
+    field,
+};
+use crate::model::{
+    CatalogStatus, Mesh, NodeId, NodeName, ServiceAddress, ServiceSpec, TagAuthority, Weights,
+    quote,
+};
 use crate::state::checks::CheckSpec;
 use crate::state::nodes::NodeSpec;
 use crate::state::{CatalogCommand, NodeUpdate};
@@ -105,9 +111,18 @@ static CHECK: ObjectShape = ObjectShape {
     ],
 };
 
-static ADDRESS: ObjectShape = ObjectShape { name: "ServiceAddress", fields: &[&[field("Address", ""), field("Port", "")]] };
-static WEIGHTS: ObjectShape = ObjectShape { name: "Weights", fields: &[&[field("Passing", ""), field("Warning", "")]] };
-static CONNECT: ObjectShape = ObjectShape { name: "ServiceConnect", fields: &[&[field("Native", ""), field("SidecarService", "")]] };
+static ADDRESS: ObjectShape = ObjectShape {
+    name: "ServiceAddress",
+    fields: &[&[field("Address", ""), field("Port", "")]],
+};
+static WEIGHTS: ObjectShape = ObjectShape {
+    name: "Weights",
+    fields: &[&[field("Passing", ""), field("Warning", "")]],
+};
+static CONNECT: ObjectShape = ObjectShape {
+    name: "ServiceConnect",
+    fields: &[&[field("Native", ""), field("SidecarService", "")]],
+};
 
 static DEREGISTRATION: ObjectShape = ObjectShape {
     name: "DeregisterRequest",
@@ -134,7 +149,10 @@ pub(super) fn modify_index(value: &DefinitionValue, kind: RowKind) -> Result<u64
         RowKind::Service => &SERVICE,
         RowKind::Check => &CHECK,
     };
-    Ok(open(value, shape)?.unsigned("ModifyIndex").map_err(unread)?.unwrap_or(0))
+    Ok(open(value, shape)?
+        .unsigned("ModifyIndex")
+        .map_err(unread)?
+        .unwrap_or(0))
 }
 
 /// The kind of a catalog row.
@@ -146,12 +164,18 @@ pub(super) enum RowKind {
     Check,
 }
 
-fn open<'a>(value: &'a DefinitionValue, shape: &'static ObjectShape) -> Result<Fields<'a>, ApiError> {
+fn open<'a>(
+    value: &'a DefinitionValue,
+    shape: &'static ObjectShape,
+) -> Result<Fields<'a>, ApiError> {
     Fields::open(value, shape, Dialect::Http, String::new()).map_err(unread)
 }
 
 /// Opens an object that may have [`OTHERS`], and rejects any namespace but the default one.
-fn open_row<'a>(value: &'a DefinitionValue, shape: &'static ObjectShape) -> Result<Fields<'a>, ApiError> {
+fn open_row<'a>(
+    value: &'a DefinitionValue,
+    shape: &'static ObjectShape,
+) -> Result<Fields<'a>, ApiError> {
     let fields = open(value, shape)?;
     bodies::refuse_enterprise(&fields).map_err(unread)?;
     Ok(fields)
@@ -166,7 +190,12 @@ pub fn parse_registration(body: &[u8]) -> Result<CatalogWrite, ApiError> {
     let fields = open_row(&value, &REGISTRATION)?;
     let text = |name| fields.text(name).map_err(unread);
     // Decode everything before validating anything.
-    let (name, id, address, datacenter) = (text("Node")?, text("ID")?, text("Address")?, text("Datacenter")?);
+    let (name, id, address, datacenter) = (
+        text("Node")?,
+        text("ID")?,
+        text("Address")?,
+        text("Datacenter")?,
+    );
     let tagged_addresses = fields.text_map("TaggedAddresses").map_err(unread)?;
     let meta = bodies::catalog_node_meta(&fields, "NodeMeta").map_err(unread)?;
     let skip = fields.switch("SkipNodeUpdate").map_err(unread)? == Some(true);
@@ -180,15 +209,38 @@ pub fn parse_registration(body: &[u8]) -> Result<CatalogWrite, ApiError> {
     }
     let name = node_name(&name)?;
     if address.is_empty() && !skip {
-        return Err(ApiError::internal("Must provide address if SkipNodeUpdate is not set"));
+        return Err(ApiError::internal(
+            "Must provide address if SkipNodeUpdate is not set",
+        ));
     }
     let id = node_id(&id)?;
     let service = service.map(with_id).transpose()?;
-    let checks = checks.into_iter().map(|check| check.of(&name)).collect::<Result<Vec<CheckSpec>, ApiError>>()?;
-    let node = NodeSpec { id, name, address, tagged_addresses, meta };
-    let update = if skip { NodeUpdate::Skip } else { NodeUpdate::Apply };
-    let command = CatalogCommand::Register { node, update, service, checks };
-    Ok(CatalogWrite { command, datacenter: Some(datacenter).filter(|name| !name.is_empty()) })
+    let checks = checks
+        .into_iter()
+        .map(|check| check.of(&name))
+        .collect::<Result<Vec<CheckSpec>, ApiError>>()?;
+    let node = NodeSpec {
+        id,
+        name,
+        address,
+        tagged_addresses,
+        meta,
+    };
+    let update = if skip {
+        NodeUpdate::Skip
+    } else {
+        NodeUpdate::Apply
+    };
+    let command = CatalogCommand::Register {
+        node,
+        update,
+        service,
+        checks,
+    };
+    Ok(CatalogWrite {
+        command,
+        datacenter: Some(datacenter).filter(|name| !name.is_empty()),
+    })
 }
 
 pub(super) fn node_name(name: &str) -> Result<NodeName, ApiError> {
@@ -201,8 +253,12 @@ pub(super) fn node_name(name: &str) -> Result<NodeName, ApiError> {
 pub(super) fn node_id(id: &str) -> Result<Option<NodeId>, ApiError> {
     match id {
         "" => Ok(None),
-        id if id.len() != 36 => Err(ApiError::internal("Bad node ID: uuid string is wrong length")),
-        id => NodeId::parse(id).map(Some).map_err(|_| ApiError::internal("Bad node ID: uuid is improperly formatted")),
+        id if id.len() != 36 => Err(ApiError::internal(
+            "Bad node ID: uuid string is wrong length",
+        )),
+        id => NodeId::parse(id)
+            .map(Some)
+            .map_err(|_| ApiError::internal("Bad node ID: uuid is improperly formatted")),
     }
 }
 
@@ -231,10 +287,19 @@ pub(super) fn with_id(service: ServiceSpec) -> Result<ServiceSpec, ApiError> {
     if service.name.is_empty() {
         return Err(ApiError::internal("Must provide service name with ID"));
     }
-    if service.address.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) || service.address == "[::]" {
+    if service
+        .address
+        .parse()
+        .is_ok_and(|ip: IpAddr| ip.is_unspecified())
+        || service.address == "[::]"
+    {
         return Err(ApiError::internal("Invalid service address"));
     }
-    let id = if service.id.is_empty() { service.name.clone() } else { service.id };
+    let id = if service.id.is_empty() {
+        service.name.clone()
+    } else {
+        service.id
+    };
     Ok(ServiceSpec { id, ..service })
 }
 
@@ -242,7 +307,10 @@ fn addresses(fields: &Fields<'_>) -> Result<BTreeMap<String, ServiceAddress>, Ap
     let mut addresses = BTreeMap::new();
     for (tag, value) in fields.pairs("TaggedAddresses").map_err(unread)? {
         let at = open(value, &ADDRESS)?;
-        let (address, port) = (at.text("Address").map_err(unread)?, at.int("Port").map_err(unread)?.unwrap_or(0));
+        let (address, port) = (
+            at.text("Address").map_err(unread)?,
+            at.int("Port").map_err(unread)?.unwrap_or(0),
+        );
         addresses.insert(tag.clone(), ServiceAddress { address, port });
     }
     Ok(addresses)
@@ -250,11 +318,25 @@ fn addresses(fields: &Fields<'_>) -> Result<BTreeMap<String, ServiceAddress>, Ap
 
 /// Invalid weights fall back to the defaults, as in Consul's catalog: its Go client sends zeros when none are set.
 fn weights(fields: &Fields<'_>) -> Result<Weights, ApiError> {
-    let Some(value) = fields.given("Weights") else { return Ok(Weights::default()) };
+    let Some(value) = fields.given("Weights") else {
+        return Ok(Weights::default());
+    };
     let given = open(value, &WEIGHTS)?;
-    let weight = |name| given.int(name).map_err(unread).map(Option::unwrap_or_default);
-    let weights = Weights { passing: weight("Passing")?, warning: weight("Warning")? };
-    Ok(if weights.broken_rule().is_none() { weights } else { Weights::default() })
+    let weight = |name| {
+        given
+            .int(name)
+            .map_err(unread)
+            .map(Option::unwrap_or_default)
+    };
+    let weights = Weights {
+        passing: weight("Passing")?,
+        warning: weight("Warning")?,
+    };
+    Ok(if weights.broken_rule().is_none() {
+        weights
+    } else {
+        Weights::default()
+    })
 }
 
 fn mesh(fields: &Fields<'_>) -> Result<Option<Box<Mesh>>, ApiError> {
@@ -268,14 +350,20 @@ fn mesh(fields: &Fields<'_>) -> Result<Option<Box<Mesh>>, ApiError> {
                 "json: cannot unmarshal {} into Go struct field NodeService.Proxy of type structs.ConnectProxyConfig",
                 other.json_kind()
             );
-            return Err(ApiError::bad_request(format!("Request decode failed: {text}")));
+            return Err(ApiError::bad_request(format!(
+                "Request decode failed: {text}"
+            )));
         }
     };
     let native = match fields.given("Connect") {
         None => false,
         Some(value) => open(value, &CONNECT)?.switch("Native").map_err(unread)? == Some(true),
     };
-    let mesh = Mesh { kind, proxy, native };
+    let mesh = Mesh {
+        kind,
+        proxy,
+        native,
+    };
     Ok(Some(Box::new(mesh)).filter(|mesh| **mesh != Mesh::default()))
 }
 
@@ -287,11 +375,15 @@ fn proxy(given: &[(String, DefinitionValue)]) -> String {
         ("MeshGateway", DefinitionValue::Object(Vec::new())),
         ("Expose", DefinitionValue::Object(Vec::new())),
     ] {
-        if !fields.iter().any(|(given, _)| given.eq_ignore_ascii_case(name)) {
+        if !fields
+            .iter()
+            .any(|(given, _)| given.eq_ignore_ascii_case(name))
+        {
             fields.push((name.to_owned(), empty));
         }
     }
-    serde_json::to_string(&DefinitionValue::Object(fields)).expect("a value without a schema has text for keys")
+    serde_json::to_string(&DefinitionValue::Object(fields))
+        .expect("a value without a schema has text for keys")
 }
 
 /// A check as it was sent.
@@ -303,9 +395,16 @@ pub(super) struct SentCheck {
 impl SentCheck {
     /// The check as one of `node`.
     pub(super) fn of(self, node: &NodeName) -> Result<CheckSpec, ApiError> {
-        let SentCheck { node: named, mut spec } = self;
+        let SentCheck {
+            node: named,
+            mut spec,
+        } = self;
         if !named.is_empty() && named.to_lowercase() != node.as_str().to_lowercase() {
-            return Err(ApiError::internal(format!("check node {} does not match node {}", quote(&named), quote(node.as_str()))));
+            return Err(ApiError::internal(format!(
+                "check node {} does not match node {}",
+                quote(&named),
+                quote(node.as_str())
+            )));
         }
         if spec.id.is_empty() {
             spec.id.clone_from(&spec.name);
@@ -320,7 +419,11 @@ impl SentCheck {
 pub(super) fn check(value: &DefinitionValue) -> Result<SentCheck, ApiError> {
     let fields = open_row(value, &CHECK)?;
     let text = |name| fields.text(name).map_err(unread);
-    let run = fields.given("Definition").map(definition::read).transpose()?.unwrap_or_default();
+    let run = fields
+        .given("Definition")
+        .map(definition::read)
+        .transpose()?
+        .unwrap_or_default();
     let kind = text("Type")?;
     let spec = CheckSpec {
         id: text("CheckID")?,
@@ -329,12 +432,19 @@ pub(super) fn check(value: &DefinitionValue) -> Result<SentCheck, ApiError> {
         notes: text("Notes")?,
         output: text("Output")?,
         service_id: text("ServiceID")?,
-        kind: if kind.is_empty() { run.kind.to_owned() } else { kind },
+        kind: if kind.is_empty() {
+            run.kind.to_owned()
+        } else {
+            kind
+        },
         interval: text("Interval")?,
         timeout: text("Timeout")?,
         definition: run.json,
     };
-    Ok(SentCheck { node: text("Node")?, spec })
+    Ok(SentCheck {
+        node: text("Node")?,
+        spec,
+    })
 }
 
 /// The stored form of a check's `Definition`.
@@ -353,11 +463,17 @@ pub fn parse_deregistration(body: &[u8]) -> Result<CatalogWrite, ApiError> {
     let (service, check, datacenter) = (text("ServiceID")?, text("CheckID")?, text("Datacenter")?);
     let node = node_name(&text("Node")?)?;
     let command = match (service.as_str(), check.as_str()) {
-        ("", "") => CatalogCommand::DeregisterNode { node, only_id: None },
+        ("", "") => CatalogCommand::DeregisterNode {
+            node,
+            only_id: None,
+        },
         ("", _) => CatalogCommand::DeregisterCheck { node, check },
         _ => CatalogCommand::DeregisterService { node, service },
     };
-    Ok(CatalogWrite { command, datacenter: Some(datacenter).filter(|name| !name.is_empty()) })
+    Ok(CatalogWrite {
+        command,
+        datacenter: Some(datacenter).filter(|name| !name.is_empty()),
+    })
 }
 
 #[cfg(test)]

@@ -31,7 +31,8 @@ pub struct ReloadReport {
 impl ReloadReport {
     /// Whether the body of a request asks for the report. Any other body is ignored, as Consul does.
     pub fn is_asked_by(body: &[u8]) -> bool {
-        serde_json::from_slice::<serde_json::Value>(body).is_ok_and(|request| request["Report"] == true)
+        serde_json::from_slice::<serde_json::Value>(body)
+            .is_ok_and(|request| request["Report"] == true)
     }
 
     /// The lists that are not empty, as names and values of headers.
@@ -41,9 +42,27 @@ impl ReloadReport {
             ("x-muster-reload-needs-restart", &self.needs_restart),
             ("x-muster-reload-ignored", &self.ignored),
         ];
-        let printable = |letter: char| if (' '..='~').contains(&letter) { letter } else { '?' };
-        let warnings = ("x-muster-reload-warnings", self.warnings.join("; ").chars().map(printable).take(MAX_WARNING_HEADER).collect());
-        lists.into_iter().map(|(name, keys)| (name, keys.join(", "))).chain([warnings]).filter(|(_, value)| !value.is_empty())
+        let printable = |letter: char| {
+            if (' '..='~').contains(&letter) {
+                letter
+            } else {
+                '?'
+            }
+        };
+        let warnings = (
+            "x-muster-reload-warnings",
+            self.warnings
+                .join("; ")
+                .chars()
+                .map(printable)
+                .take(MAX_WARNING_HEADER)
+                .collect(),
+        );
+        lists
+            .into_iter()
+            .map(|(name, keys)| (name, keys.join(", ")))
+            .chain([warnings])
+            .filter(|(_, value)| !value.is_empty())
     }
 }
 

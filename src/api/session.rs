@@ -3,7 +3,9 @@
 use super::ApiError;
 /// Maximum TTL of a session or key.
 pub use crate::config::MAX_SESSION_TTL as MAX_TTL;
-use crate::config::definition::{self as bodies, DefinitionError, DefinitionValue, Dialect, Fields, ObjectShape, field};
+use crate::config::definition::{
+    self as bodies, DefinitionError, DefinitionValue, Dialect, Fields, ObjectShape, field,
+};
 use crate::model::{NodeName, SessionId, duration};
 use crate::state::checks::SERF_HEALTH;
 use crate::state::sessions::{Behavior, ServiceCheck, Session, SessionSpec, SessionTtl};
@@ -35,7 +37,10 @@ static SESSION: ObjectShape = ObjectShape {
     ]],
 };
 
-static SERVICE_CHECK: ObjectShape = ObjectShape { name: "ServiceCheck", fields: &[&[field("ID", ""), field("Namespace", "")]] };
+static SERVICE_CHECK: ObjectShape = ObjectShape {
+    name: "ServiceCheck",
+    fields: &[&[field("ID", ""), field("Namespace", "")]],
+};
 
 fn unread(error: DefinitionError) -> ApiError {
     ApiError::bad_request(format!("Request decode failed: {}", error.named()))
@@ -47,28 +52,47 @@ fn unread(error: DefinitionError) -> ApiError {
 /// # Errors
 /// 400 for a malformed body, 500 for a validation failure.
 pub fn parse_create(body: &[u8], own: &NodeName) -> Result<SessionSpec, ApiError> {
-    let value = if body.is_empty() { DefinitionValue::Object(Vec::new()) } else { bodies::parse(body).map_err(unread)? };
+    let value = if body.is_empty() {
+        DefinitionValue::Object(Vec::new())
+    } else {
+        bodies::parse(body).map_err(unread)?
+    };
     let known = SESSION.overlook_unknown(&value);
     let fields = Fields::open(&known, &SESSION, Dialect::Http, String::new()).map_err(unread)?;
     bodies::refuse_enterprise(&fields).map_err(unread)?;
     let text = |name| fields.text(name).map_err(unread);
-    let (name, node, behavior, ttl) = (text("Name")?, text("Node")?, text("Behavior")?, text("TTL")?);
+    let (name, node, behavior, ttl) = (
+        text("Name")?,
+        text("Node")?,
+        text("Behavior")?,
+        text("TTL")?,
+    );
     let lock_delay = lock_delay(&fields)?;
     let (node_checks, service_checks) = (node_checks(&fields)?, service_checks(&fields)?);
     let node = match node.as_str() {
         "" => own.clone(),
         node => NodeName::parse(node).map_err(|error| ApiError::internal(error.to_string()))?,
     };
-    Ok(SessionSpec { name, node, lock_delay, behavior: parse_behavior(&behavior)?, ttl: parse_ttl(ttl)?, node_checks, service_checks })
+    Ok(SessionSpec {
+        name,
+        node,
+        lock_delay,
+        behavior: parse_behavior(&behavior)?,
+        ttl: parse_ttl(ttl)?,
+        node_checks,
+        service_checks,
+    })
 }
 
 fn lock_delay(fields: &Fields<'_>) -> Result<Duration, ApiError> {
     match fields.given("LockDelay") {
         None => Ok(LOCK_DELAY),
-        Some(DefinitionValue::Int(seconds)) if (0..NANOSECONDS_FROM).contains(seconds) => Ok(Duration::from_secs(seconds.unsigned_abs())),
-        Some(DefinitionValue::Text(text)) => {
-            duration::parse(text).map_err(|error| ApiError::bad_request(format!("Request decode failed: LockDelay: {error}")))
+        Some(DefinitionValue::Int(seconds)) if (0..NANOSECONDS_FROM).contains(seconds) => {
+            Ok(Duration::from_secs(seconds.unsigned_abs()))
         }
+        Some(DefinitionValue::Text(text)) => duration::parse(text).map_err(|error| {
+            ApiError::bad_request(format!("Request decode failed: LockDelay: {error}"))
+        }),
         Some(_) => fields.span("LockDelay").map_err(unread),
     }
 }
@@ -100,9 +124,13 @@ fn node_checks(fields: &Fields<'_>) -> Result<Vec<String>, ApiError> {
 fn service_checks(fields: &Fields<'_>) -> Result<Vec<ServiceCheck>, ApiError> {
     let mut checks = Vec::new();
     for (value, _) in fields.objects("ServiceChecks").map_err(unread)? {
-        let check = Fields::open(value, &SERVICE_CHECK, Dialect::Http, String::new()).map_err(unread)?;
+        let check =
+            Fields::open(value, &SERVICE_CHECK, Dialect::Http, String::new()).map_err(unread)?;
         let text = |name| check.text(name).map_err(unread);
-        checks.push(ServiceCheck { id: text("ID")?, namespace: text("Namespace")? });
+        checks.push(ServiceCheck {
+            id: text("ID")?,
+            namespace: text("Namespace")?,
+        });
     }
     Ok(checks)
 }
@@ -111,7 +139,9 @@ fn parse_behavior(text: &str) -> Result<Behavior, ApiError> {
     match text {
         "" | "release" => Ok(Behavior::Release),
         "delete" => Ok(Behavior::Delete),
-        other => Err(ApiError::internal(format!("Invalid Behavior setting '{other}'"))),
+        other => Err(ApiError::internal(format!(
+            "Invalid Behavior setting '{other}'"
+        ))),
     }
 }
 
@@ -119,7 +149,8 @@ fn parse_ttl(text: String) -> Result<Option<SessionTtl>, ApiError> {
     if text.is_empty() {
         return Ok(None);
     }
-    let length = duration::parse(&text).map_err(|error| ApiError::internal(format!("Session TTL '{text}' invalid: {error}")))?;
+    let length = duration::parse(&text)
+        .map_err(|error| ApiError::internal(format!("Session TTL '{text}' invalid: {error}")))?;
     Ok(Some(SessionTtl { text, length }))
 }
 
@@ -131,7 +162,10 @@ pub fn check_ttl(ttl: Option<&SessionTtl>, least: Duration) -> Result<(), String
     match ttl.map(|ttl| ttl.length) {
         Some(length) if !length.is_zero() && !(least..=MAX_TTL).contains(&length) => {
             let (least, max) = (duration::format(least), duration::format(MAX_TTL));
-            Err(format!("Invalid Session TTL '{}', must be between [{least}={max}]", length.as_nanos()))
+            Err(format!(
+                "Invalid Session TTL '{}', must be between [{least}={max}]",
+                length.as_nanos()
+            ))
         }
         Some(_) | None => Ok(()),
     }
@@ -156,15 +190,24 @@ const NOBODYS_ID: SessionId = SessionId::from_u128(0);
 /// # Errors
 /// 500 for an invalid ID, with the message that Consul's clients match on.
 pub fn parse_id(text: &str) -> Result<SessionId, ApiError> {
-    let refused = |why: &str| Err(ApiError::internal(format!("failed session lookup: index error: {why}")));
+    let refused = |why: &str| {
+        Err(ApiError::internal(format!(
+            "failed session lookup: index error: {why}"
+        )))
+    };
     let digits: String = text.chars().filter(|c| *c != '-').collect();
     if text.len() != 36 {
         return refused("UUID must be 36 characters");
     }
-    if text.len() - digits.len() > 4 || !digits.len().is_multiple_of(2) || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+    if text.len() - digits.len() > 4
+        || !digits.len().is_multiple_of(2)
+        || !digits.bytes().all(|digit| digit.is_ascii_hexdigit())
+    {
         return refused("invalid UUID");
     }
-    let bits = u128::from_str_radix(&digits, 16).ok().filter(|_| digits.len() == 32);
+    let bits = u128::from_str_radix(&digits, 16)
+        .ok()
+        .filter(|_| digits.len() == 32);
     Ok(bits.map_or(NOBODYS_ID, SessionId::from_u128))
 }
 
@@ -205,8 +248,19 @@ struct ServiceCheckShape<'a> {
 
 impl<'a> From<&'a Session> for SessionShape<'a> {
     fn from(session: &'a Session) -> SessionShape<'a> {
-        let SessionSpec { name, node, lock_delay, behavior, ttl, node_checks, service_checks } = &session.spec;
-        let shape = |check: &'a ServiceCheck| ServiceCheckShape { id: &check.id, namespace: &check.namespace };
+        let SessionSpec {
+            name,
+            node,
+            lock_delay,
+            behavior,
+            ttl,
+            node_checks,
+            service_checks,
+        } = &session.spec;
+        let shape = |check: &'a ServiceCheck| ServiceCheckShape {
+            id: &check.id,
+            namespace: &check.namespace,
+        };
         SessionShape {
             id: session.id.to_string(),
             name,
@@ -218,7 +272,8 @@ impl<'a> From<&'a Session> for SessionShape<'a> {
             },
             ttl: ttl.as_ref().map_or("", |ttl| &ttl.text),
             node_checks,
-            service_checks: (!service_checks.is_empty()).then(|| service_checks.iter().map(shape).collect()),
+            service_checks: (!service_checks.is_empty())
+                .then(|| service_checks.iter().map(shape).collect()),
             create_index: session.create_index,
             modify_index: session.modify_index,
         }

@@ -59,7 +59,10 @@ impl<'a> Overview<'a> {
     /// instance there.
     pub fn add(&mut self, node: &'a Node, services: &'a [Arc<Service>], checks: &'a [Arc<Check>]) {
         let mut own = CheckTally::default();
-        checks.iter().filter(|check| check.service_id().is_empty()).for_each(|check| own.add(check.status()));
+        checks
+            .iter()
+            .filter(|check| check.service_id().is_empty())
+            .for_each(|check| own.add(check.status()));
         let names: BTreeSet<&str> = services.iter().map(|service| &**service.name()).collect();
         for name in names {
             self.services.entry(name).or_default().tally.add_all(own);
@@ -69,16 +72,27 @@ impl<'a> Overview<'a> {
             summary.kind = service.mesh().map_or("", |mesh| &mesh.kind);
             summary.tags.extend(service.tags().iter().map(|tag| &**tag));
             summary.nodes.push(node.spec.name.as_str());
-            summary.sources.extend(service.meta().get(EXTERNAL_SOURCE).filter(|source| !source.is_empty()));
+            summary.sources.extend(
+                service
+                    .meta()
+                    .get(EXTERNAL_SOURCE)
+                    .filter(|source| !source.is_empty()),
+            );
         }
         for check in checks.iter().filter(|check| !check.service_id().is_empty()) {
-            self.services.entry(check.service_name()).or_default().tally.add(check.status());
+            self.services
+                .entry(check.service_name())
+                .or_default()
+                .tally
+                .add(check.status());
         }
     }
 
     /// Writes the services, by name.
     pub fn write(&self, to: &mut Document, datacenter: &Datacenter) {
-        to.list(&self.services, |to, (name, summary)| summary.write(to, name, datacenter));
+        to.list(&self.services, |to, (name, summary)| {
+            summary.write(to, name, datacenter)
+        });
     }
 }
 
@@ -113,11 +127,20 @@ impl Summary<'_> {
 }
 
 fn write_or_null(to: &mut Document, texts: &BTreeSet<&str>) {
-    if texts.is_empty() { to.raw("null") } else { to.texts(texts.iter().copied()) }
+    if texts.is_empty() {
+        to.raw("null")
+    } else {
+        to.texts(texts.iter().copied())
+    }
 }
 
 /// Writes a node with its instances and all checks.
-pub fn write_whole_node(to: &mut Document, node: &Node, services: &[Arc<Service>], checks: &[Arc<Check>]) {
+pub fn write_whole_node(
+    to: &mut Document,
+    node: &Node,
+    services: &[Arc<Service>],
+    checks: &[Arc<Check>],
+) {
     to.raw("{\"ID\":");
     to.id(node.spec.id);
     to.raw(",\"Node\":");
@@ -129,7 +152,9 @@ pub fn write_whole_node(to: &mut Document, node: &Node, services: &[Arc<Service>
     to.raw(",\"Meta\":");
     write_meta(to, &node.spec.meta);
     to.raw(",\"Services\":");
-    to.list(services, |to, service| write_service(to, service, EmptyList::Null));
+    to.list(services, |to, service| {
+        write_service(to, service, EmptyList::Null)
+    });
     to.raw(",\"Checks\":");
     to.list(checks, |to, check| write_check(to, check, EmptyList::Null));
     to.raw("}");

@@ -5,7 +5,14 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 const NATIVE: &str = "connect-native";
-const MESH_KINDS: [&str; 6] = ["api-gateway", NATIVE, "connect-proxy", "ingress-gateway", "mesh-gateway", "terminating-gateway"];
+const MESH_KINDS: [&str; 6] = [
+    "api-gateway",
+    NATIVE,
+    "connect-proxy",
+    "ingress-gateway",
+    "mesh-gateway",
+    "terminating-gateway",
+];
 
 /// The size of one datacenter's catalog.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,14 +34,25 @@ impl CatalogUsage {
     /// Counts the catalog of `state`.
     pub fn of(state: &State) -> CatalogUsage {
         let connect_service_instances = MESH_KINDS.map(|kind| (kind.to_owned(), 0)).into();
-        let mut usage = CatalogUsage { connect_service_instances, nodes: state.nodes().len() as u64, ..CatalogUsage::default() };
+        let mut usage = CatalogUsage {
+            connect_service_instances,
+            nodes: state.nodes().len() as u64,
+            ..CatalogUsage::default()
+        };
         let mut names = BTreeSet::new();
         for service in state.services().iter() {
-            let (kind, is_native) = service.mesh().map_or(("", false), |mesh| (&mesh.kind, mesh.native));
+            let (kind, is_native) = service
+                .mesh()
+                .map_or(("", false), |mesh| (&mesh.kind, mesh.native));
             usage.services += u64::from(names.insert(service.folded_name()));
             usage.service_instances += 1;
-            usage.billable_service_instances += u64::from(kind.is_empty() && &**service.name() != "consul");
-            if let Some(count) = usage.connect_service_instances.get_mut(if is_native { NATIVE } else { kind }) {
+            usage.billable_service_instances +=
+                u64::from(kind.is_empty() && &**service.name() != "consul");
+            if let Some(count) =
+                usage
+                    .connect_service_instances
+                    .get_mut(if is_native { NATIVE } else { kind })
+            {
                 *count += 1;
             }
         }

@@ -39,7 +39,11 @@ struct WatchedEvent {
 /// # Errors
 /// A malformed response.
 pub fn key(answer: &[u8]) -> Result<Vec<u8>, serde_json::Error> {
-    let found: Vec<WatchedKey> = if answer.is_empty() { Vec::new() } else { serde_json::from_slice(answer)? };
+    let found: Vec<WatchedKey> = if answer.is_empty() {
+        Vec::new()
+    } else {
+        serde_json::from_slice(answer)?
+    };
     Ok(to_vec(Layout::Pretty, &found.first()))
 }
 
@@ -48,7 +52,11 @@ pub fn key(answer: &[u8]) -> Result<Vec<u8>, serde_json::Error> {
 /// # Errors
 /// A malformed response.
 pub fn keys(answer: &[u8]) -> Result<Vec<u8>, serde_json::Error> {
-    let found: Vec<WatchedKey> = if answer.is_empty() { Vec::new() } else { serde_json::from_slice(answer)? };
+    let found: Vec<WatchedKey> = if answer.is_empty() {
+        Vec::new()
+    } else {
+        serde_json::from_slice(answer)?
+    };
     Ok(to_vec(Layout::Pretty, &found))
 }
 
@@ -64,9 +72,15 @@ impl LastEvent {
     /// A malformed response.
     pub fn news(&mut self, answer: &[u8]) -> Result<Option<Vec<u8>>, serde_json::Error> {
         let events: Vec<WatchedEvent> = serde_json::from_slice(answer)?;
-        let delivered = self.0.as_ref().and_then(|last| events.iter().rposition(|event| event.id == *last)).map_or(0, |at| at + 1);
+        let delivered = self
+            .0
+            .as_ref()
+            .and_then(|last| events.iter().rposition(|event| event.id == *last))
+            .map_or(0, |at| at + 1);
         let news = &events[delivered..];
-        let Some(newest) = news.last() else { return Ok(None) };
+        let Some(newest) = news.last() else {
+            return Ok(None);
+        };
         self.0 = Some(newest.id.clone());
         Ok(Some(to_vec(Layout::Pretty, news)))
     }
@@ -76,7 +90,8 @@ impl LastEvent {
 mod tests {
     use super::{LastEvent, key, keys};
 
-    const ENTRY: &str = r#"[{"LockIndex":0,"Key":"a","Flags":7,"Value":"eA==","CreateIndex":3,"ModifyIndex":4}]"#;
+    const ENTRY: &str =
+        r#"[{"LockIndex":0,"Key":"a","Flags":7,"Value":"eA==","CreateIndex":3,"ModifyIndex":4}]"#;
 
     fn event(id: &str) -> String {
         let filters = r#""NodeFilter":"","ServiceFilter":"","TagFilter":"""#;
@@ -86,14 +101,29 @@ mod tests {
     #[test]
     fn a_keys_fields_stand_in_consuls_order() {
         let text = String::from_utf8(key(ENTRY.as_bytes()).unwrap()).unwrap();
-        let places: Vec<usize> = ["Key", "CreateIndex", "ModifyIndex", "LockIndex", "Flags", "Value", "Session"]
-            .iter()
-            .map(|name| text.find(&format!("\"{name}\"")).unwrap())
-            .collect();
+        let places: Vec<usize> = [
+            "Key",
+            "CreateIndex",
+            "ModifyIndex",
+            "LockIndex",
+            "Flags",
+            "Value",
+            "Session",
+        ]
+        .iter()
+        .map(|name| text.find(&format!("\"{name}\"")).unwrap())
+        .collect();
         assert!(places.is_sorted(), "{text}");
         assert!(text.starts_with("{\n    \"Key\": \"a\","), "{text}");
-        assert_eq!((key(b"").unwrap(), keys(b"").unwrap()), (b"null\n".to_vec(), b"[]\n".to_vec()));
-        assert!(keys(ENTRY.as_bytes()).unwrap().starts_with(b"[\n    {\n        \"Key\""));
+        assert_eq!(
+            (key(b"").unwrap(), keys(b"").unwrap()),
+            (b"null\n".to_vec(), b"[]\n".to_vec())
+        );
+        assert!(
+            keys(ENTRY.as_bytes())
+                .unwrap()
+                .starts_with(b"[\n    {\n        \"Key\"")
+        );
         assert!(key(b"{").is_err());
     }
 
@@ -102,12 +132,29 @@ mod tests {
         let mut last = LastEvent::default();
         let mut delivered = |ids: &[&str]| {
             let events: Vec<String> = ids.iter().map(|id| event(id)).collect();
-            let news = last.news(format!("[{}]", events.join(",")).as_bytes()).unwrap();
+            let news = last
+                .news(format!("[{}]", events.join(",")).as_bytes())
+                .unwrap();
             news.map(|news| String::from_utf8(news).unwrap().matches("\"ID\"").count())
         };
         assert_eq!(delivered(&[]), None);
-        assert_eq!(delivered(&["1", "2"]), Some(2), "what there is at first is told");
-        assert_eq!((delivered(&["1", "2"]), delivered(&["1", "2", "3"]), delivered(&["2", "3", "4", "5"])), (None, Some(1), Some(2)));
-        assert_eq!(delivered(&["8", "9"]), Some(2), "the last one has fallen out of the list");
+        assert_eq!(
+            delivered(&["1", "2"]),
+            Some(2),
+            "what there is at first is told"
+        );
+        assert_eq!(
+            (
+                delivered(&["1", "2"]),
+                delivered(&["1", "2", "3"]),
+                delivered(&["2", "3", "4", "5"])
+            ),
+            (None, Some(1), Some(2))
+        );
+        assert_eq!(
+            delivered(&["8", "9"]),
+            Some(2),
+            "the last one has fallen out of the list"
+        );
     }
 }

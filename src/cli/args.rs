@@ -32,12 +32,25 @@ pub(super) struct FlagSpec {
 /// The help of a flag that is accepted and ignored.
 pub(super) const NO_EFFECT: &str = "Accepted for compatibility with Consul; has no effect.";
 
-pub(super) const fn value(name: &'static str, placeholder: &'static str, about: &'static str) -> FlagSpec {
-    FlagSpec { name, takes: FlagArity::Value, placeholder, default: "", about }
+pub(super) const fn value(
+    name: &'static str,
+    placeholder: &'static str,
+    about: &'static str,
+) -> FlagSpec {
+    FlagSpec {
+        name,
+        takes: FlagArity::Value,
+        placeholder,
+        default: "",
+        about,
+    }
 }
 
 pub(super) const fn switch(name: &'static str, about: &'static str) -> FlagSpec {
-    FlagSpec { takes: FlagArity::Nothing, ..value(name, "", about) }
+    FlagSpec {
+        takes: FlagArity::Nothing,
+        ..value(name, "", about)
+    }
 }
 
 impl FlagSpec {
@@ -53,7 +66,14 @@ impl FlagSpec {
             ("", _) => format!("-{}[=<bool>]", self.name),
             (placeholder, _) => format!("-{}=<{placeholder}>", self.name),
         };
-        (synopsis, if self.default.is_empty() { self.about.to_owned() } else { format!("{} Default: {}.", self.about, self.default) })
+        (
+            synopsis,
+            if self.default.is_empty() {
+                self.about.to_owned()
+            } else {
+                format!("{} Default: {}.", self.about, self.default)
+            },
+        )
     }
 }
 
@@ -81,25 +101,36 @@ impl Args {
         let mut parsed = Args::default();
         let mut rest = args.iter().peekable();
         while let Some(arg) = rest.next() {
-            let Some(body) = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')).filter(|_| arg != "-") else {
+            let Some(body) = arg
+                .strip_prefix("--")
+                .or_else(|| arg.strip_prefix('-'))
+                .filter(|_| arg != "-")
+            else {
                 parsed.words.push(arg.clone());
                 break;
             };
             if body.is_empty() {
                 break;
             }
-            let (name, given) = body.split_once('=').map_or((body, None), |(name, given)| (name, Some(given.to_owned())));
+            let (name, given) = body
+                .split_once('=')
+                .map_or((body, None), |(name, given)| (name, Some(given.to_owned())));
             let spec = find(name, specs)?;
             let given = match (spec.takes, given) {
-                (FlagArity::Nothing, given) => truth(spec.name, given.as_deref().unwrap_or("true"))?.to_string(),
+                (FlagArity::Nothing, given) => {
+                    truth(spec.name, given.as_deref().unwrap_or("true"))?.to_string()
+                }
                 (FlagArity::Truth, given) => {
-                    let given = given.or_else(|| rest.next_if(|next| matches!(next.as_str(), "true" | "false")).cloned());
+                    let given = given.or_else(|| {
+                        rest.next_if(|next| matches!(next.as_str(), "true" | "false"))
+                            .cloned()
+                    });
                     truth(spec.name, given.as_deref().unwrap_or("true"))?.to_string()
                 }
                 (FlagArity::Value, Some(given)) => given,
-                (FlagArity::Value, None) => {
-                    rest.next().cloned().ok_or_else(|| ArgsError::Wrong(format!("flag needs an argument: -{}", spec.name)))?
-                }
+                (FlagArity::Value, None) => rest.next().cloned().ok_or_else(|| {
+                    ArgsError::Wrong(format!("flag needs an argument: -{}", spec.name))
+                })?,
             };
             parsed.flags.push((spec.name, given));
         }
@@ -108,12 +139,19 @@ impl Args {
     }
 
     pub(super) fn value(&self, name: &str) -> Option<&str> {
-        self.flags.iter().rev().find(|(flag, _)| *flag == name).map(|(_, given)| given.as_str())
+        self.flags
+            .iter()
+            .rev()
+            .find(|(flag, _)| *flag == name)
+            .map(|(_, given)| given.as_str())
     }
 
     /// Every value given for a flag, in order.
     pub(super) fn values(&self, name: &str) -> impl Iterator<Item = &str> {
-        self.flags.iter().filter(move |(flag, _)| *flag == name).map(|(_, given)| given.as_str())
+        self.flags
+            .iter()
+            .filter(move |(flag, _)| *flag == name)
+            .map(|(_, given)| given.as_str())
     }
 
     pub(super) fn is_on(&self, name: &str) -> bool {
@@ -121,15 +159,21 @@ impl Args {
     }
 
     pub(super) fn number(&self, name: &str) -> Result<Option<u64>, String> {
-        let parsed = self
-            .value(name)
-            .map(|text| text.parse().map_err(|_| format!("invalid value {text:?} for flag -{name}: must be a whole number, not negative")));
+        let parsed = self.value(name).map(|text| {
+            text.parse().map_err(|_| {
+                format!(
+                    "invalid value {text:?} for flag -{name}: must be a whole number, not negative"
+                )
+            })
+        });
         parsed.transpose()
     }
 
     /// Parses a number with an optional base prefix: `0x` hexadecimal, `0o` or `0` octal, `0b` binary.
     pub(super) fn number_of_any_base(&self, name: &str) -> Result<Option<u64>, String> {
-        let Some(text) = self.value(name) else { return Ok(None) };
+        let Some(text) = self.value(name) else {
+            return Ok(None);
+        };
         let lower = text.to_ascii_lowercase();
         let (digits, base) = match lower.as_bytes() {
             [b'0', b'x', ..] => (&lower[2..], 16),
@@ -138,12 +182,19 @@ impl Args {
             [b'0', _, ..] => (&lower[1..], 8),
             _ => (&lower[..], 10),
         };
-        let parsed = u64::from_str_radix(digits, base).ok().filter(|_| !digits.starts_with('+'));
-        parsed.map(Some).ok_or_else(|| format!("invalid value {text:?} for flag -{name}: must be a whole number, not negative"))
+        let parsed = u64::from_str_radix(digits, base)
+            .ok()
+            .filter(|_| !digits.starts_with('+'));
+        parsed.map(Some).ok_or_else(|| {
+            format!("invalid value {text:?} for flag -{name}: must be a whole number, not negative")
+        })
     }
 
     pub(super) fn duration(&self, name: &str) -> Result<Option<Duration>, String> {
-        let read = |text: &str| duration::parse(text).map_err(|e| format!("invalid value {text:?} for flag -{name}: parse error: {e}"));
+        let read = |text: &str| {
+            duration::parse(text)
+                .map_err(|e| format!("invalid value {text:?} for flag -{name}: parse error: {e}"))
+        };
         self.value(name).map(read).transpose()
     }
 
@@ -158,7 +209,11 @@ impl Args {
 
     /// Fails if there are positional arguments.
     pub(super) fn no_words(&self) -> Result<(), String> {
-        if self.words.is_empty() { Ok(()) } else { Err(too_many(0, self.words.len())) }
+        if self.words.is_empty() {
+            Ok(())
+        } else {
+            Err(too_many(0, self.words.len()))
+        }
     }
 }
 
@@ -174,16 +229,21 @@ fn find(name: &str, specs: &[FlagSpec]) -> Result<FlagSpec, ArgsError> {
     if name == "h" || name == "help" {
         return Err(ArgsError::HelpAsked);
     }
-    let hint =
-        nearest_by_words(name, specs.iter().map(|spec| spec.name)).map(|known| format!("; did you mean -{known}?")).unwrap_or_default();
-    Err(ArgsError::Wrong(format!("flag provided but not defined: -{name}{hint}")))
+    let hint = nearest_by_words(name, specs.iter().map(|spec| spec.name))
+        .map(|known| format!("; did you mean -{known}?"))
+        .unwrap_or_default();
+    Err(ArgsError::Wrong(format!(
+        "flag provided but not defined: -{name}{hint}"
+    )))
 }
 
 fn truth(name: &str, text: &str) -> Result<bool, ArgsError> {
     match text {
         "1" | "t" | "T" | "TRUE" | "true" | "True" => Ok(true),
         "0" | "f" | "F" | "FALSE" | "false" | "False" => Ok(false),
-        other => Err(ArgsError::Wrong(format!("invalid boolean value {other:?} for -{name}"))),
+        other => Err(ArgsError::Wrong(format!(
+            "invalid boolean value {other:?} for -{name}"
+        ))),
     }
 }
 
@@ -191,20 +251,40 @@ fn truth(name: &str, text: &str) -> Result<bool, ArgsError> {
 mod tests {
     use super::{Args, ArgsError, FlagSpec, switch, value};
 
-    const SPECS: &[FlagSpec] = &[value("data-dir", "dir", ""), switch("dev", ""), value("retry-join", "address", "")];
+    const SPECS: &[FlagSpec] = &[
+        value("data-dir", "dir", ""),
+        switch("dev", ""),
+        value("retry-join", "address", ""),
+    ];
 
     fn parse(line: &str) -> Result<Args, ArgsError> {
-        let args: Vec<String> = line.split(' ').filter(|word| !word.is_empty()).map(str::to_owned).collect();
+        let args: Vec<String> = line
+            .split(' ')
+            .filter(|word| !word.is_empty())
+            .map(str::to_owned)
+            .collect();
         Args::parse(&args, SPECS)
     }
 
     #[test]
     fn all_of_gos_spellings_are_the_same_flag() {
-        for line in ["-data-dir=x -dev", "--data-dir x --dev", "-data-dir x -dev=true", "-data-dir=x -dev=1"] {
+        for line in [
+            "-data-dir=x -dev",
+            "--data-dir x --dev",
+            "-data-dir x -dev=true",
+            "-data-dir=x -dev=1",
+        ] {
             let args = parse(line).unwrap();
-            assert_eq!((args.value("data-dir"), args.is_on("dev")), (Some("x"), true), "{line}");
+            assert_eq!(
+                (args.value("data-dir"), args.is_on("dev")),
+                (Some("x"), true),
+                "{line}"
+            );
         }
-        assert_eq!(parse("-data-dir=a=b").unwrap().value("data-dir"), Some("a=b"));
+        assert_eq!(
+            parse("-data-dir=a=b").unwrap().value("data-dir"),
+            Some("a=b")
+        );
         assert!(!parse("-dev=false").unwrap().is_on("dev"));
     }
 
@@ -212,21 +292,41 @@ mod tests {
     fn numbers_are_read_in_the_base_they_are_written_in() {
         let read = |text: &str| {
             let args = [format!("-flags={text}")];
-            Args::parse(&args, &[value("flags", "n", "")]).unwrap_or_else(|_| panic!("{text}")).number_of_any_base("flags")
+            Args::parse(&args, &[value("flags", "n", "")])
+                .unwrap_or_else(|_| panic!("{text}"))
+                .number_of_any_base("flags")
         };
-        for (text, number) in
-            [("10", 10), ("010", 8), ("0o17", 15), ("0x1F", 31), ("0b101", 5), ("0", 0), ("18446744073709551615", u64::MAX)]
-        {
+        for (text, number) in [
+            ("10", 10),
+            ("010", 8),
+            ("0o17", 15),
+            ("0x1F", 31),
+            ("0b101", 5),
+            ("0", 0),
+            ("18446744073709551615", u64::MAX),
+        ] {
             assert_eq!(read(text), Ok(Some(number)), "{text}");
         }
-        for text in ["", "-1", "+1", "0x", "0xg", "09", "1e3", "18446744073709551616"] {
+        for text in [
+            "",
+            "-1",
+            "+1",
+            "0x",
+            "0xg",
+            "09",
+            "1e3",
+            "18446744073709551616",
+        ] {
             assert!(read(text).is_err(), "{text}");
         }
     }
 
     #[test]
     fn flags_end_at_the_first_argument_and_at_two_dashes() {
-        assert_eq!(parse("-dev a -data-dir x").unwrap().words, ["a", "-data-dir", "x"]);
+        assert_eq!(
+            parse("-dev a -data-dir x").unwrap().words,
+            ["a", "-data-dir", "x"]
+        );
         assert_eq!(parse("-dev -- -data-dir").unwrap().words, ["-data-dir"]);
         assert_eq!(parse("key -").unwrap().words, ["key", "-"]);
     }
@@ -234,7 +334,13 @@ mod tests {
     #[test]
     fn repeated_flags_are_kept_in_order_and_the_last_counts() {
         let args = parse("-retry-join a -retry-join b").unwrap();
-        assert_eq!(args.flags, [("retry-join", "a".to_owned()), ("retry-join", "b".to_owned())]);
+        assert_eq!(
+            args.flags,
+            [
+                ("retry-join", "a".to_owned()),
+                ("retry-join", "b".to_owned())
+            ]
+        );
         assert_eq!(args.value("retry-join"), Some("b"));
     }
 
@@ -244,10 +350,19 @@ mod tests {
             ArgsError::Wrong(text) => text,
             ArgsError::HelpAsked => "help".to_owned(),
         };
-        assert_eq!(wrong("-data-dri x"), "flag provided but not defined: -data-dri; did you mean -data-dir?");
+        assert_eq!(
+            wrong("-data-dri x"),
+            "flag provided but not defined: -data-dri; did you mean -data-dir?"
+        );
         assert_eq!(wrong("-bogus"), "flag provided but not defined: -bogus");
         assert_eq!(wrong("-data-dir"), "flag needs an argument: -data-dir");
-        assert_eq!(wrong("-dev=maybe"), "invalid boolean value \"maybe\" for -dev");
-        assert_eq!((wrong("-h"), wrong("--help")), ("help".to_owned(), "help".to_owned()));
+        assert_eq!(
+            wrong("-dev=maybe"),
+            "invalid boolean value \"maybe\" for -dev"
+        );
+        assert_eq!(
+            (wrong("-h"), wrong("--help")),
+            ("help".to_owned(), "help".to_owned())
+        );
     }
 }

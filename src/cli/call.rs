@@ -22,12 +22,16 @@ pub(super) struct CliCommand {
 impl CliCommand {
     /// The usage line.
     pub(super) fn usage(&self, program: ProgramName) -> String {
-        format!("{program} {} [flags] {}", self.name, self.arguments).trim_end().to_owned()
+        format!("{program} {} [flags] {}", self.name, self.arguments)
+            .trim_end()
+            .to_owned()
     }
 
     /// Its example as a whole line.
     pub(super) fn example_line(&self, program: ProgramName) -> String {
-        format!("{program} {} {}", self.name, self.example).trim_end().to_owned()
+        format!("{program} {} {}", self.name, self.example)
+            .trim_end()
+            .to_owned()
     }
 }
 
@@ -53,6 +57,10 @@ impl Invocation<'_> {
 
     /// Wraps `words` in an invocation of the user's shell.
     pub(super) fn in_shell(&self, words: &[String]) -> Vec<String> {
-        vec![shell(self.env.var("SHELL")), "-c".to_owned(), words.join(" ")]
+        vec![
+            shell(self.env.var("SHELL")),
+            "-c".to_owned(),
+            words.join(" "),
+        ]
     }
 }

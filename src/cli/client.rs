@@ -16,28 +16,63 @@ use std::time::Duration;
 
 /// Flags of every command that talks to an agent.
 pub(super) const CLIENT_FLAGS: &[FlagSpec] = &[
-    value("http-addr", "address", "Agent's host:port, http(s):// or unix:// URL. Env: MUSTER_HTTP_ADDR, CONSUL_HTTP_ADDR.")
-        .or("127.0.0.1:8500"),
+    value(
+        "http-addr",
+        "address",
+        "Agent's host:port, http(s):// or unix:// URL. Env: MUSTER_HTTP_ADDR, CONSUL_HTTP_ADDR.",
+    )
+    .or("127.0.0.1:8500"),
     value("token", "secret", "ACL token. Env: CONSUL_HTTP_TOKEN."),
-    value("token-file", "file", "File that contains the ACL token. Env: CONSUL_HTTP_TOKEN_FILE."),
-    value("ca-file", "file", "CA certificates for verifying the agent over HTTPS. Env: CONSUL_CACERT."),
-    value("ca-path", "dir", "Directory of CA certificates. Env: CONSUL_CAPATH."),
-    value("client-cert", "file", "Client certificate for mTLS. Env: CONSUL_CLIENT_CERT."),
-    value("client-key", "file", "Private key of -client-cert. Env: CONSUL_CLIENT_KEY."),
-    value("tls-server-name", "name", "Name to verify in the certificate. Env: CONSUL_TLS_SERVER_NAME.").or("the address's host"),
+    value(
+        "token-file",
+        "file",
+        "File that contains the ACL token. Env: CONSUL_HTTP_TOKEN_FILE.",
+    ),
+    value(
+        "ca-file",
+        "file",
+        "CA certificates for verifying the agent over HTTPS. Env: CONSUL_CACERT.",
+    ),
+    value(
+        "ca-path",
+        "dir",
+        "Directory of CA certificates. Env: CONSUL_CAPATH.",
+    ),
+    value(
+        "client-cert",
+        "file",
+        "Client certificate for mTLS. Env: CONSUL_CLIENT_CERT.",
+    ),
+    value(
+        "client-key",
+        "file",
+        "Private key of -client-cert. Env: CONSUL_CLIENT_KEY.",
+    ),
+    value(
+        "tls-server-name",
+        "name",
+        "Name to verify in the certificate. Env: CONSUL_TLS_SERVER_NAME.",
+    )
+    .or("the address's host"),
 ];
 
 /// Maximum size of a token file, in bytes.
 const MAX_TOKEN_FILE_BYTES: u64 = 64 << 10;
 
-const ASKED_DATACENTER: FlagSpec = value("datacenter", "name", "Datacenter to query.").or("the agent's");
+const ASKED_DATACENTER: FlagSpec =
+    value("datacenter", "name", "Datacenter to query.").or("the agent's");
 
 /// Flags of commands that only the leader serves.
 pub(super) const DATACENTER: &[FlagSpec] = &[ASKED_DATACENTER];
 
 /// Flags of commands that any server can serve.
-pub(super) const SERVER_FLAGS: &[FlagSpec] =
-    &[ASKED_DATACENTER, switch("stale", "Let any server respond, not only the leader. The result may be stale.")];
+pub(super) const SERVER_FLAGS: &[FlagSpec] = &[
+    ASKED_DATACENTER,
+    switch(
+        "stale",
+        "Let any server respond, not only the leader. The result may be stale.",
+    ),
+];
 
 /// The process environment and I/O of a command. Tests substitute canned responses.
 pub(super) trait CommandEnvironment {
@@ -60,16 +95,31 @@ pub(super) trait CommandEnvironment {
     /// One HTTP exchange.
     fn send(&self, to: &HttpAddress, request: HttpRequest) -> io::Result<HttpResponse>;
     /// Like `send`, with a file as the request body.
-    fn upload(&self, to: &HttpAddress, request: HttpRequest, file: FileBody) -> io::Result<HttpResponse>;
+    fn upload(
+        &self,
+        to: &HttpAddress,
+        request: HttpRequest,
+        file: FileBody,
+    ) -> io::Result<HttpResponse>;
     /// Runs a program to completion with `input` on its standard input. A non-zero exit is an error.
     fn run(&self, args: &[String], env: &[(&str, &str)], input: &[u8]) -> io::Result<()>;
     /// Prints `why` to standard error and sleeps.
     fn pause(&self, pause: Duration, why: &str) -> io::Result<()>;
     /// Like `send`, but streams a successful response's body to `into`.
-    fn stream(&self, to: &HttpAddress, request: HttpRequest, into: &mut dyn io::Write) -> io::Result<HttpResponse>;
+    fn stream(
+        &self,
+        to: &HttpAddress,
+        request: HttpRequest,
+        into: &mut dyn io::Write,
+    ) -> io::Result<HttpResponse>;
 }
 
-const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
+const IN_PATH: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~')
+    .remove(b'/');
 const IN_QUERY: &AsciiSet = &IN_PATH.add(b'/');
 const IN_NO_SEGMENT: &AsciiSet = &IN_QUERY.add(b'.');
 
@@ -78,7 +128,10 @@ const IN_NO_SEGMENT: &AsciiSet = &IN_QUERY.add(b'.');
 pub(super) fn path(text: &str) -> String {
     let mut segments = text.split('/').rev();
     // A trailing slash is significant, so an empty last segment is fine.
-    let detour = segments.next().is_some_and(|last| matches!(last, "." | "..")) || segments.any(|one| matches!(one, "" | "." | ".."));
+    let detour = segments
+        .next()
+        .is_some_and(|last| matches!(last, "." | ".."))
+        || segments.any(|one| matches!(one, "" | "." | ".."));
     utf8_percent_encode(text, if detour { IN_NO_SEGMENT } else { IN_PATH }).to_string()
 }
 
@@ -91,7 +144,8 @@ impl QueryParams {
         self.0.push(if self.0.is_empty() { '?' } else { '&' });
         self.0.push_str(name);
         self.0.push('=');
-        self.0.extend(utf8_percent_encode(&value.to_string(), IN_QUERY));
+        self.0
+            .extend(utf8_percent_encode(&value.to_string(), IN_QUERY));
         self
     }
 
@@ -105,7 +159,8 @@ impl QueryParams {
 
     /// Adds `dc` and `stale` as the flags say.
     pub(super) fn with_server_flags(self, args: &Args) -> QueryParams {
-        self.with_some("dc", args.value("datacenter")).with_some("stale", args.is_on("stale").then_some("true"))
+        self.with_some("dc", args.value("datacenter"))
+            .with_some("stale", args.is_on("stale").then_some("true"))
     }
 }
 
@@ -120,7 +175,11 @@ impl<'a> Client<'a> {
     /// Selects the agent from the flags and environment.
     pub(super) fn new(args: &Args, env: &'a dyn CommandEnvironment) -> Result<Client<'a>, String> {
         let var = |name| env.var(name);
-        let address = args.value("http-addr").map(str::to_owned).or_else(|| var("MUSTER_HTTP_ADDR")).or_else(|| var("CONSUL_HTTP_ADDR"));
+        let address = args
+            .value("http-addr")
+            .map(str::to_owned)
+            .or_else(|| var("MUSTER_HTTP_ADDR"))
+            .or_else(|| var("CONSUL_HTTP_ADDR"));
         let endpoint = located(address.as_deref().unwrap_or("127.0.0.1:8500"), args, env)?;
         let mut headers = Vec::new();
         if let Some(token) = token(args, env)? {
@@ -131,42 +190,109 @@ impl<'a> Client<'a> {
         }
         if let Some(login) = var("CONSUL_HTTP_AUTH") {
             use base64::Engine;
-            headers.push(("Authorization", format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(login))));
+            headers.push((
+                "Authorization",
+                format!(
+                    "Basic {}",
+                    base64::engine::general_purpose::STANDARD.encode(login)
+                ),
+            ));
         }
-        Ok(Client { env, endpoint, headers })
+        Ok(Client {
+            env,
+            endpoint,
+            headers,
+        })
     }
 
     /// Sends a request. Fails only if the agent is unreachable, with a hint in the message.
-    pub(super) fn send(&self, method: &'static str, path: &str, query: QueryParams, body: Vec<u8>) -> Result<HttpResponse, String> {
+    pub(super) fn send(
+        &self,
+        method: &'static str,
+        path: &str,
+        query: QueryParams,
+        body: Vec<u8>,
+    ) -> Result<HttpResponse, String> {
         let request = self.request(method, path, query, body);
-        self.env.send(&self.endpoint, request).map_err(|error| self.unreachable(&error))
+        self.env
+            .send(&self.endpoint, request)
+            .map_err(|error| self.unreachable(&error))
     }
 
     /// Streams a file in a `PUT`. Any status but 200 is an error.
-    pub(super) fn upload(&self, path: &str, query: QueryParams, file: FileBody) -> Result<(), String> {
+    pub(super) fn upload(
+        &self,
+        path: &str,
+        query: QueryParams,
+        file: FileBody,
+    ) -> Result<(), String> {
         let request = self.request("PUT", path, query, Vec::new());
-        let response = self.env.upload(&self.endpoint, request, file).map_err(|error| self.unreachable(&error))?;
-        if response.status == 200 { Ok(()) } else { Err(unexpected(&response)) }
+        let response = self
+            .env
+            .upload(&self.endpoint, request, file)
+            .map_err(|error| self.unreachable(&error))?;
+        if response.status == 200 {
+            Ok(())
+        } else {
+            Err(unexpected(&response))
+        }
     }
 
-    pub(super) fn request(&self, method: &'static str, path: &str, query: QueryParams, body: Vec<u8>) -> HttpRequest {
-        HttpRequest { method, target: format!("{path}{}", query.0), headers: self.headers.clone(), body }
+    pub(super) fn request(
+        &self,
+        method: &'static str,
+        path: &str,
+        query: QueryParams,
+        body: Vec<u8>,
+    ) -> HttpRequest {
+        HttpRequest {
+            method,
+            target: format!("{path}{}", query.0),
+            headers: self.headers.clone(),
+            body,
+        }
     }
 
     /// Streams a long or endless response to `into`. The returned body is empty on success.
-    pub(super) fn stream(&self, path: &str, query: QueryParams, into: &mut dyn io::Write) -> Result<HttpResponse, String> {
+    pub(super) fn stream(
+        &self,
+        path: &str,
+        query: QueryParams,
+        into: &mut dyn io::Write,
+    ) -> Result<HttpResponse, String> {
         let request = self.request("GET", path, query, Vec::new());
-        let failed = |error| SinkError::within(&error).map_or_else(|| self.unreachable(&error), |why| format!("cannot write it: {why}"));
-        self.env.stream(&self.endpoint, request, into).map_err(failed)
+        let failed = |error| {
+            SinkError::within(&error).map_or_else(
+                || self.unreachable(&error),
+                |why| format!("cannot write it: {why}"),
+            )
+        };
+        self.env
+            .stream(&self.endpoint, request, into)
+            .map_err(failed)
     }
 
     /// Sends a request. Any status but 200 is an error.
-    pub(super) fn succeed(&self, method: &'static str, path: &str, query: QueryParams, body: Vec<u8>) -> Result<Vec<u8>, String> {
+    pub(super) fn succeed(
+        &self,
+        method: &'static str,
+        path: &str,
+        query: QueryParams,
+        body: Vec<u8>,
+    ) -> Result<Vec<u8>, String> {
         let response = self.send(method, path, query, body)?;
-        if response.status == 200 { Ok(response.body) } else { Err(unexpected(&response)) }
+        if response.status == 200 {
+            Ok(response.body)
+        } else {
+            Err(unexpected(&response))
+        }
     }
 
-    pub(super) fn json<T: DeserializeOwned>(&self, path: &str, query: QueryParams) -> Result<T, String> {
+    pub(super) fn json<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: QueryParams,
+    ) -> Result<T, String> {
         decoded(&self.succeed("GET", path, query, Vec::new())?)
     }
 
@@ -176,7 +302,11 @@ impl<'a> Client<'a> {
 
     /// An async client for the same agent, for commands that wait on several things at once.
     pub(super) fn remote(&self, args: &Args) -> RemoteAgent {
-        RemoteAgent::new(self.endpoint.clone(), self.headers.clone(), args.value("datacenter").map(str::to_owned))
+        RemoteAgent::new(
+            self.endpoint.clone(),
+            self.headers.clone(),
+            args.value("datacenter").map(str::to_owned),
+        )
     }
 
     fn unreachable(&self, error: &io::Error) -> String {
@@ -194,7 +324,9 @@ pub(super) fn unanswered(agent: &dyn std::fmt::Display, error: &io::Error) -> St
         (io::ErrorKind::TimedOut, false) => {
             "Is the agent's host up, and no firewall in between? -http-addr or CONSUL_HTTP_ADDR names another"
         }
-        (io::ErrorKind::PermissionDenied, true) => "This user must be allowed to write to the socket: see the agent's unix_sockets",
+        (io::ErrorKind::PermissionDenied, true) => {
+            "This user must be allowed to write to the socket: see the agent's unix_sockets"
+        }
         (io::ErrorKind::PermissionDenied, false) => {
             "If the agent requires a client certificate, pass one with -client-cert and -client-key"
         }
@@ -207,7 +339,9 @@ pub(super) fn unanswered(agent: &dyn std::fmt::Display, error: &io::Error) -> St
 pub(super) fn unexpected(response: &HttpResponse) -> String {
     let body = String::from_utf8_lossy(&response.body);
     let why = match (response.status, body.trim_end()) {
-        (429, "") => "the agent's rate limit exceeded: try again later, or raise its limits.rpc_rate",
+        (429, "") => {
+            "the agent's rate limit exceeded: try again later, or raise its limits.rpc_rate"
+        }
         (_, text) => text,
     };
     format!("Unexpected response code: {} ({why})", response.status)
@@ -215,7 +349,9 @@ pub(super) fn unexpected(response: &HttpResponse) -> String {
 
 /// Reads a JSON answer.
 pub(super) fn decoded<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
-    serde_json::from_slice(body).map_err(|e| format!("the answer is not what an agent sends: {e}. Check -http-addr or CONSUL_HTTP_ADDR"))
+    serde_json::from_slice(body).map_err(|e| {
+        format!("the answer is not what an agent sends: {e}. Check -http-addr or CONSUL_HTTP_ADDR")
+    })
 }
 
 fn token(args: &Args, env: &dyn CommandEnvironment) -> Result<Option<String>, String> {
@@ -224,7 +360,10 @@ fn token(args: &Args, env: &dyn CommandEnvironment) -> Result<Option<String>, St
     match (given, file) {
         (Some(token), _) => Ok(Some(token).filter(|token| !token.is_empty())),
         (None, Some(file)) => read_token(&file).map(Some),
-        (None, None) => match (env.var("CONSUL_HTTP_TOKEN"), env.var("CONSUL_HTTP_TOKEN_FILE")) {
+        (None, None) => match (
+            env.var("CONSUL_HTTP_TOKEN"),
+            env.var("CONSUL_HTTP_TOKEN_FILE"),
+        ) {
             (_, Some(file)) => read_token(&file).map(Some),
             (token, None) => Ok(token),
         },
@@ -233,18 +372,26 @@ fn token(args: &Args, env: &dyn CommandEnvironment) -> Result<Option<String>, St
 
 fn read_token(file: &str) -> Result<String, String> {
     let failed = |e: &dyn std::fmt::Display| format!("Error loading token file {file:?}: {e}");
-    let text = decode_text(read_file(file, MAX_TOKEN_FILE_BYTES).map_err(|e| failed(&e))?).map_err(|e| failed(&e))?;
+    let text = decode_text(read_file(file, MAX_TOKEN_FILE_BYTES).map_err(|e| failed(&e))?)
+        .map_err(|e| failed(&e))?;
     Ok(text.trim().to_owned())
 }
 
 /// Resolves `address` to an endpoint, with its TLS settings.
-fn located(address: &str, args: &Args, env: &dyn CommandEnvironment) -> Result<HttpAddress, String> {
+fn located(
+    address: &str,
+    args: &Args,
+    env: &dyn CommandEnvironment,
+) -> Result<HttpAddress, String> {
     match address.strip_prefix("unix://") {
-        Some("") => Err(format!("-http-addr {address:?} must name a socket, such as unix:///run/muster/http.sock")),
+        Some("") => Err(format!(
+            "-http-addr {address:?} must name a socket, such as unix:///run/muster/http.sock"
+        )),
         Some(path) => Ok(HttpAddress::Unix(path.into())),
         None => {
             let GivenAddress { host, port, scheme } = endpoint(address)?;
-            let in_tls = scheme == Some(AddressScheme::Https) || scheme.is_none() && https::is_asked_for(env);
+            let in_tls = scheme == Some(AddressScheme::Https)
+                || scheme.is_none() && https::is_asked_for(env);
             let https = in_tls.then(|| Https::new(args, env, &host)).transpose()?;
             Ok(HttpAddress::Tcp { host, port, https })
         }
@@ -268,27 +415,45 @@ struct GivenAddress {
 /// `host`, `host:port`, `http://host:port`, `https://host:port`, `[ip6]:port` or `ip6:port`. Without a port it is the
 /// scheme's, or 8500 without a scheme.
 fn endpoint(address: &str) -> Result<GivenAddress, String> {
-    let refused = |why: &str| format!("-http-addr {:?} {why}", crate::model::without_credentials(address));
+    let refused = |why: &str| {
+        format!(
+            "-http-addr {:?} {why}",
+            crate::model::without_credentials(address)
+        )
+    };
     let (rest, default_port, scheme) = match address.split_once("://") {
         None => (address, 8500, None),
         Some(("http" | "tcp", rest)) => (rest, 80, Some(AddressScheme::Http)),
         Some(("https", rest)) => (rest, 443, Some(AddressScheme::Https)),
-        Some((_, _)) => return Err(refused("must begin with http://, https:// or unix://, or have no scheme")),
+        Some((_, _)) => {
+            return Err(refused(
+                "must begin with http://, https:// or unix://, or have no scheme",
+            ));
+        }
     };
     let rest = rest.trim_end_matches('/');
-    let (host, port) = match rest.strip_prefix('[').and_then(|inner| inner.split_once(']')) {
+    let (host, port) = match rest
+        .strip_prefix('[')
+        .and_then(|inner| inner.split_once(']'))
+    {
         Some((host, port)) => (host, port.strip_prefix(':')),
         None if rest.matches(':').count() > 1 => match rest.rsplit_once(':') {
             // `fd00::1:8500`: as in Consul, the part after the last colon is the port.
             Some((host, port)) if host.parse::<Ipv6Addr>().is_ok() => (host, Some(port)),
             _ => (rest, None),
         },
-        None => rest.split_once(':').map_or((rest, None), |(host, port)| (host, Some(port))),
+        None => rest
+            .split_once(':')
+            .map_or((rest, None), |(host, port)| (host, Some(port))),
     };
     let port = port.map_or(Some(default_port), |port| port.parse().ok());
     match port {
         Some(port) if !host.is_empty() && !host.contains(['/', ' ', '?', '#', '@']) => {
-            Ok(GivenAddress { host: host.to_owned(), port, scheme })
+            Ok(GivenAddress {
+                host: host.to_owned(),
+                port,
+                scheme,
+            })
         }
         Some(_) | None => Err(refused("must be host:port, such as 127.0.0.1:8500")),
     }
@@ -321,10 +486,24 @@ mod tests {
     #[test]
     fn paths_keep_their_slashes_and_queries_do_not() {
         assert_eq!(path("a/b c?\u{e9}"), "a/b%20c%3F%C3%A9");
-        assert_eq!((path(""), path("a/"), path("a/.b/")), (String::new(), "a/".to_owned(), "a/.b/".to_owned()));
-        for (text, written) in [("a//b", "a%2F%2Fb"), ("../up", "%2E%2E%2Fup"), ("a/.", "a%2F%2E"), ("/a", "%2Fa")] {
+        assert_eq!(
+            (path(""), path("a/"), path("a/.b/")),
+            (String::new(), "a/".to_owned(), "a/.b/".to_owned())
+        );
+        for (text, written) in [
+            ("a//b", "a%2F%2Fb"),
+            ("../up", "%2E%2E%2Fup"),
+            ("a/.", "a%2F%2E"),
+            ("/a", "%2Fa"),
+        ] {
             assert_eq!(path(text), written);
         }
-        assert_eq!(QueryParams::default().with("dc", "a/b&c").with("flags", 7).0, "?dc=a%2Fb%26c&flags=7");
+        assert_eq!(
+            QueryParams::default()
+                .with("dc", "a/b&c")
+                .with("flags", 7)
+                .0,
+            "?dc=a%2Fb%26c&flags=7"
+        );
     }
 }

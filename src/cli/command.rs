@@ -4,42 +4,78 @@ use super::call::{Action, CliCommand};
 use super::client::{CLIENT_FLAGS, DATACENTER, SERVER_FLAGS};
 use super::report::FORMAT;
 use super::{
-    agent, catalog, completion, debug, docker, event, exec, info, join, keyring, kv, leave, lock, maint, manual, members, monitor,
-    operator, proxy, registrator, reload, rtt, run, services, snapshot, supervise, tags, tls, validate, version, watch,
+    agent, catalog, completion, debug, docker, event, exec, info, join, keyring, kv, leave, lock,
+    maint, manual, members, monitor, operator, proxy, registrator, reload, rtt, run, services,
+    snapshot, supervise, tags, tls, validate, version, watch,
 };
 use std::collections::BTreeMap;
 
 /// Groups of commands, for their help.
 pub(super) const GROUPS: &[(&str, &str)] = &[
     ("acl", "Manages ACL tokens, policies and roles."),
-    ("acl auth-method", "Manages auth methods, which verify the bearer tokens of logins."),
-    ("acl binding-rule", "Manages binding rules, which give logins their permissions."),
+    (
+        "acl auth-method",
+        "Manages auth methods, which verify the bearer tokens of logins.",
+    ),
+    (
+        "acl binding-rule",
+        "Manages binding rules, which give logins their permissions.",
+    ),
     ("acl policy", "Manages policies: named sets of rules."),
     ("acl role", "Manages roles: named sets of policies."),
-    ("acl templated-policy", "Shows the built-in policy templates."),
+    (
+        "acl templated-policy",
+        "Shows the built-in policy templates.",
+    ),
     ("acl token", "Manages ACL tokens."),
-    ("bench", "Measures the throughput and latency of a Consul-compatible cluster."),
-    ("catalog", "Lists the datacenters, nodes and services in the catalog."),
-    ("docker", "Helps to run agents in Docker and to set up DNS for containers."),
-    ("explain", "Explains the state of a service, node, lock, DNS name or the leader."),
+    (
+        "bench",
+        "Measures the throughput and latency of a Consul-compatible cluster.",
+    ),
+    (
+        "catalog",
+        "Lists the datacenters, nodes and services in the catalog.",
+    ),
+    (
+        "docker",
+        "Helps to run agents in Docker and to set up DNS for containers.",
+    ),
+    (
+        "explain",
+        "Explains the state of a service, node, lock, DNS name or the leader.",
+    ),
     ("join-token", "Manages the tokens that admit new agents."),
     ("kv", "Reads and writes the key-value store."),
     ("migrate", "Moves a running Consul cluster to Muster."),
     ("node", "Revokes the credentials of a node."),
     ("operator", "Manages Raft peers and autopilot."),
-    ("operator autopilot", "Shows and configures autopilot, which tracks server health."),
+    (
+        "operator autopilot",
+        "Shows and configures autopilot, which tracks server health.",
+    ),
     ("operator raft", "Manages Raft peers and leadership."),
     ("operator usage", "Shows the size of the catalog."),
     ("services", "Registers, deregisters and inspects services."),
-    ("snapshot", "Saves, restores and inspects backups of the cluster state."),
-    ("tls", "Creates certificates for TLS, and rotates the built-in CA."),
+    (
+        "snapshot",
+        "Saves, restores and inspects backups of the cluster state.",
+    ),
+    (
+        "tls",
+        "Creates certificates for TLS, and rotates the built-in CA.",
+    ),
     ("tls ca", "Creates a certificate authority (CA)."),
     ("tls cert", "Creates certificates signed by the CA."),
 ];
 
 /// Commands that only Muster itself starts. They work, but help, completion and man pages do not list them.
-pub(super) const INTERNAL: [&str; 5] =
-    ["docker entrypoint", "docker health", supervise::guard::NAME, "lock-guard", supervise::parent_death::NAME];
+pub(super) const INTERNAL: [&str; 5] = [
+    "docker entrypoint",
+    "docker health",
+    supervise::guard::NAME,
+    "lock-guard",
+    supervise::parent_death::NAME,
+];
 
 /// All commands except the [`INTERNAL`] ones.
 pub(super) fn public_commands() -> impl Iterator<Item = &'static CliCommand> + Clone {
@@ -48,12 +84,22 @@ pub(super) fn public_commands() -> impl Iterator<Item = &'static CliCommand> + C
 
 /// The name and summary of every public command and group.
 pub(super) fn summaries() -> impl Iterator<Item = (&'static str, &'static str)> {
-    public_commands().map(|command| (command.name, command.about)).chain(GROUPS.iter().copied())
+    public_commands()
+        .map(|command| (command.name, command.about))
+        .chain(GROUPS.iter().copied())
 }
 
 /// The commands and groups directly below `prefix`, which is empty or ends in a space.
 pub(super) fn children(prefix: &str) -> BTreeMap<&'static str, &'static str> {
-    summaries().filter_map(|(name, about)| Some((name.strip_prefix(prefix).filter(|rest| !rest.contains(' '))?, about))).collect()
+    summaries()
+        .filter_map(|(name, about)| {
+            Some((
+                name.strip_prefix(prefix)
+                    .filter(|rest| !rest.contains(' '))?,
+                about,
+            ))
+        })
+        .collect()
 }
 
 /// All commands, in alphabetical order.

@@ -9,8 +9,13 @@ use crate::api::explain::{Diagnosis, ServerSummary, Severity};
 use crate::model::visible;
 
 pub(super) const DOCTOR: &str = "doctor";
-pub(super) const NO_ROUTE: &str = "the agent has no /v1/explain/: it must run Muster 0.3.0 or later";
-const TAG: FlagSpec = value("tag", "tag", "A tag that the instances must have. May be repeated.");
+pub(super) const NO_ROUTE: &str =
+    "the agent has no /v1/explain/: it must run Muster 0.3.0 or later";
+const TAG: FlagSpec = value(
+    "tag",
+    "tag",
+    "A tag that the instances must have. May be repeated.",
+);
 
 pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
@@ -19,7 +24,9 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         about: "Checks the whole cluster for problems, with Nagios exit codes.",
         example: "",
         flags: || [&[FORMAT], CLIENT_FLAGS].concat(),
-        action: Action::Report(|call| Ok(doctor(call).unwrap_or_else(|error| undiagnosed(Report::failed(error))))),
+        action: Action::Report(|call| {
+            Ok(doctor(call).unwrap_or_else(|error| undiagnosed(Report::failed(error))))
+        }),
     },
     CliCommand {
         name: "explain dns",
@@ -35,7 +42,11 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         about: "Shows which server leads, or why none does.",
         example: "",
         flags: || [&[FORMAT], CLIENT_FLAGS].concat(),
-        action: Action::Report(|call| call.args.no_words().and_then(|()| show(call, &fetch(call, "leader")?))),
+        action: Action::Report(|call| {
+            call.args
+                .no_words()
+                .and_then(|()| show(call, &fetch(call, "leader")?))
+        }),
     },
     CliCommand {
         name: "explain lock",
@@ -76,26 +87,41 @@ pub(super) fn presentation(severity: Severity) -> (&'static str, u8, u8) {
 fn explain(call: &Invocation<'_>, subject: &str, argument: &str) -> CommandResult {
     let name = call.args.only_word(argument)?;
     // As `kv` and `lock` do.
-    let name = if subject == "lock" { name.trim_start_matches('/') } else { name };
+    let name = if subject == "lock" {
+        name.trim_start_matches('/')
+    } else {
+        name
+    };
     show(call, &fetch(call, &format!("{subject}/{}", path(name)))?)
 }
 
 fn doctor(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let diagnosis = fetch(call, "cluster")?;
-    Ok(Report { code: presentation(diagnosis.status).1, ..show(call, &diagnosis)? })
+    Ok(Report {
+        code: presentation(diagnosis.status).1,
+        ..show(call, &diagnosis)?
+    })
 }
 
 /// A failure of `doctor` itself, which a monitoring system must not take for a warning.
 pub(super) fn undiagnosed(failure: Report) -> Report {
-    Report { code: presentation(Severity::Unknown).1, ..failure }
+    Report {
+        code: presentation(Severity::Unknown).1,
+        ..failure
+    }
 }
 
 fn fetch(call: &Invocation<'_>, subject: &str) -> Result<Diagnosis, String> {
     OutputFormat::of(&call.args)?;
-    let query = call.args.values("tag").fold(QueryParams::default().with_server_flags(&call.args), |query, tag| query.with("tag", tag));
-    let answer =
-        call.client()?.send("GET", &format!("/v1/explain/{subject}"), query, Vec::new()).and_then(|response| match response.status {
+    let query = call.args.values("tag").fold(
+        QueryParams::default().with_server_flags(&call.args),
+        |query, tag| query.with("tag", tag),
+    );
+    let answer = call
+        .client()?
+        .send("GET", &format!("/v1/explain/{subject}"), query, Vec::new())
+        .and_then(|response| match response.status {
             200 => decoded(&response.body),
             404 => Err(NO_ROUTE.to_owned()),
             _ => Err(unexpected(&response)),
@@ -106,17 +132,36 @@ fn fetch(call: &Invocation<'_>, subject: &str) -> Result<Diagnosis, String> {
 fn show(call: &Invocation<'_>, diagnosis: &Diagnosis) -> CommandResult {
     if OutputFormat::of(&call.args)? == OutputFormat::Json {
         // JSON may hold C1 and bidirectional controls unescaped, and their visible form is valid in it.
-        let json = serde_json::to_string_pretty(diagnosis).map_err(|error| error.to_string())?.replace('\x7f', "\\u007f");
-        return Ok(Report::text(json.lines().map(|line| format!("{}\n", visible(line))).collect::<String>()));
+        let json = serde_json::to_string_pretty(diagnosis)
+            .map_err(|error| error.to_string())?
+            .replace('\x7f', "\\u007f");
+        return Ok(Report::text(
+            json.lines()
+                .map(|line| format!("{}\n", visible(line)))
+                .collect::<String>(),
+        ));
     }
     let has_colour = call.env.stdout_is_terminal() && call.env.var("NO_COLOR").is_none();
-    let paint =
-        |severity, text: &str| if has_colour { format!("\x1b[1;3{}m{text}\x1b[0m", presentation(severity).2) } else { text.to_owned() };
+    let paint = |severity, text: &str| {
+        if has_colour {
+            format!("\x1b[1;3{}m{text}\x1b[0m", presentation(severity).2)
+        } else {
+            text.to_owned()
+        }
+    };
     let mut details = String::new();
     for (at, finding) in diagnosis.findings.iter().enumerate() {
-        let label = if finding.severity == Severity::Ok { "note".to_owned() } else { presentation(finding.severity).0.to_lowercase() };
+        let label = if finding.severity == Severity::Ok {
+            "note".to_owned()
+        } else {
+            presentation(finding.severity).0.to_lowercase()
+        };
         if at > 0 || finding.summary != diagnosis.verdict {
-            details += &format!("{} {}\n", paint(finding.severity, &format!("{label:<9}")), visible(&finding.summary));
+            details += &format!(
+                "{} {}\n",
+                paint(finding.severity, &format!("{label:<9}")),
+                visible(&finding.summary)
+            );
         }
         if !finding.next_step.is_empty() {
             details += &format!("  next:   {}\n", visible(&finding.next_step));
@@ -126,20 +171,58 @@ fn show(call: &Invocation<'_>, diagnosis: &Diagnosis) -> CommandResult {
         details += &format!("{} more findings are not shown.\n", diagnosis.omitted);
     }
     let parts = [
-        format!("{}: {}\n", paint(diagnosis.status, presentation(diagnosis.status).0), visible(&diagnosis.verdict)),
+        format!(
+            "{}: {}\n",
+            paint(diagnosis.status, presentation(diagnosis.status).0),
+            visible(&diagnosis.verdict)
+        ),
         details,
-        diagnosis.not_asked.iter().map(|source| format!("Not checked: {}.\n", visible(source))).collect(),
-        if diagnosis.servers.is_empty() { String::new() } else { server_table(&diagnosis.servers) },
+        diagnosis
+            .not_asked
+            .iter()
+            .map(|source| format!("Not checked: {}.\n", visible(source)))
+            .collect(),
+        if diagnosis.servers.is_empty() {
+            String::new()
+        } else {
+            server_table(&diagnosis.servers)
+        },
     ];
-    Ok(Report::text(parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")))
+    Ok(Report::text(
+        parts
+            .into_iter()
+            .filter(|part| !part.is_empty())
+            .collect::<Vec<_>>()
+            .join("\n"),
+    ))
 }
 
 pub(super) fn server_table(servers: &[ServerSummary]) -> String {
     let rows = servers.iter().map(|server| {
         let lag = server.lag.map_or("-".to_owned(), |lag| lag.to_string());
-        let fsync = server.fsync_micros.map_or("-".to_owned(), |micros| format!("{:.1} ms", micros as f64 / 1_000.0));
-        let link = if server.reachable || server.role == "unreachable" { "" } else { " (no link)" };
-        [server.name.clone(), server.role.clone() + link, lag, fsync, server.version.clone(), server.address.clone()]
+        let fsync = server.fsync_micros.map_or("-".to_owned(), |micros| {
+            format!("{:.1} ms", micros as f64 / 1_000.0)
+        });
+        let link = if server.reachable || server.role == "unreachable" {
+            ""
+        } else {
+            " (no link)"
+        };
+        [
+            server.name.clone(),
+            server.role.clone() + link,
+            lag,
+            fsync,
+            server.version.clone(),
+            server.address.clone(),
+        ]
     });
-    table(&[header(["Server", "Role", "Lag", "fsync", "Release", "Address"])].into_iter().chain(rows).collect::<Vec<_>>())
+    table(
+        &[header([
+            "Server", "Role", "Lag", "fsync", "Release", "Address",
+        ])]
+        .into_iter()
+        .chain(rows)
+        .collect::<Vec<_>>(),
+    )
 }

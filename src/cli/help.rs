@@ -7,17 +7,29 @@ use super::report::{Report, UNKNOWN_COMMAND};
 use crate::config::nearest;
 
 /// The program's one-line description.
-pub(super) const ABOUT: &str = "Service discovery, health checking, configuration and coordination.";
+pub(super) const ABOUT: &str =
+    "Service discovery, health checking, configuration and coordination.";
 
 /// The commands that the first screen describes, in order.
-const MAIN: [&str; 7] = ["agent", "members", "catalog", "services", "kv", "lock", "watch"];
+const MAIN: [&str; 7] = [
+    "agent", "members", "catalog", "services", "kv", "lock", "watch",
+];
 /// The other top-level commands, which the first screen only names.
 const BY_PURPOSE: [(&str, &str); 6] = [
     ("Workloads:", "run, proxy, maint, docker, registrator"),
     ("Events:", "event, query, exec"),
-    ("Cluster:", "join, leave, force-leave, tags, operator, snapshot, migrate"),
-    ("Security:", "acl, login, logout, tls, keygen, keyring, join-token, node"),
-    ("Diagnostics:", "explain, doctor, top, bench, info, monitor, debug, rtt"),
+    (
+        "Cluster:",
+        "join, leave, force-leave, tags, operator, snapshot, migrate",
+    ),
+    (
+        "Security:",
+        "acl, login, logout, tls, keygen, keyring, join-token, node",
+    ),
+    (
+        "Diagnostics:",
+        "explain, doctor, top, bench, info, monitor, debug, rtt",
+    ),
     ("Setup:", "validate, reload, completion, man, version"),
 ];
 const WIDTH: usize = 80;
@@ -32,16 +44,32 @@ pub(super) enum HelpTopic {
 
 /// The command the leading words name.
 pub(super) fn find(args: &[String], program: ProgramName) -> HelpTopic {
-    let words: Vec<&str> = args.iter().map(String::as_str).take_while(|word| !word.starts_with('-')).collect();
+    let words: Vec<&str> = args
+        .iter()
+        .map(String::as_str)
+        .take_while(|word| !word.starts_with('-'))
+        .collect();
     for taken in (1..=words.len()).rev() {
         let name = words[..taken].join(" ");
         if let Some(command) = commands().find(|command| command.name == name) {
             return HelpTopic::Command(command, taken);
         }
     }
-    let asked = args.iter().any(|arg| matches!(arg.as_str(), "-h" | "-help" | "--help")) || words.first() == Some(&"help");
-    let words: Vec<&str> = words.iter().copied().skip_while(|word| *word == "help").collect();
-    if asked && words.is_empty() && args.iter().any(|arg| matches!(arg.as_str(), "-all" | "--all")) {
+    let asked = args
+        .iter()
+        .any(|arg| matches!(arg.as_str(), "-h" | "-help" | "--help"))
+        || words.first() == Some(&"help");
+    let words: Vec<&str> = words
+        .iter()
+        .copied()
+        .skip_while(|word| *word == "help")
+        .collect();
+    if asked
+        && words.is_empty()
+        && args
+            .iter()
+            .any(|arg| matches!(arg.as_str(), "-all" | "--all"))
+    {
         let all = rows(public_commands().map(|command| (command.name, command.about)));
         return HelpTopic::Other(Report::text(page("", ABOUT, &all, program)));
     }
@@ -57,14 +85,22 @@ fn explain(words: &[&str], asked: bool, program: ProgramName) -> Report {
         if let Some((_, about)) = GROUPS.iter().find(|(group, _)| *group == name) {
             return match words.get(taken) {
                 None if asked => Report::text(of_group(&name, about, program)),
-                None => Report { err: of_group(&name, about, program), code: 1, ..Report::default() },
+                None => Report {
+                    err: of_group(&name, about, program),
+                    code: 1,
+                    ..Report::default()
+                },
                 Some(_) => unknown(words, program),
             };
         }
     }
     match words {
         [] if asked => Report::text(overview(program)),
-        [] => Report { err: overview(program), code: UNKNOWN_COMMAND, ..Report::default() },
+        [] => Report {
+            err: overview(program),
+            code: UNKNOWN_COMMAND,
+            ..Report::default()
+        },
         _ => unknown(words, program),
     }
 }
@@ -72,17 +108,30 @@ fn explain(words: &[&str], asked: bool, program: ProgramName) -> Report {
 fn unknown(words: &[&str], program: ProgramName) -> Report {
     let name = words.iter().take(3).copied().collect::<Vec<_>>().join(" ");
     let names = || summaries().map(|(name, _)| name);
-    let shorter = (1..=words.len().min(3)).rev().map(|taken| words[..taken].join(" "));
-    let hint = shorter.filter_map(|shorter| nearest(&shorter, names())).next();
-    let hint = hint.map(|known| format!("; did you mean {known}?")).unwrap_or_default();
+    let shorter = (1..=words.len().min(3))
+        .rev()
+        .map(|taken| words[..taken].join(" "));
+    let hint = shorter
+        .filter_map(|shorter| nearest(&shorter, names()))
+        .next();
+    let hint = hint
+        .map(|known| format!("; did you mean {known}?"))
+        .unwrap_or_default();
     let err = format!("unknown command {name:?}{hint}\n'{program} help -all' lists all commands\n");
-    Report { err, code: UNKNOWN_COMMAND, ..Report::default() }
+    Report {
+        err,
+        code: UNKNOWN_COMMAND,
+        ..Report::default()
+    }
 }
 
 pub(super) fn of_command(command: &CliCommand, program: ProgramName) -> String {
     let flags = (command.flags)();
     let (usage, example) = (command.usage(program), command.example_line(program));
-    let mut text = format!("Usage: {usage}\n\n  {}\n\nExample:\n  $ {example}\n", command.about);
+    let mut text = format!(
+        "Usage: {usage}\n\n  {}\n\nExample:\n  $ {example}\n",
+        command.about
+    );
     text.push_str(if flags.is_empty() { "" } else { "\nFlags:\n" });
     for (synopsis, about) in flags.iter().map(|flag| flag.help()) {
         text.push_str(&format!("  {synopsis}\n     "));
@@ -104,21 +153,41 @@ pub(super) fn of_command(command: &CliCommand, program: ProgramName) -> String {
 fn overview(program: ProgramName) -> String {
     let top = children("");
     let main = rows(MAIN.into_iter().map(|name| (name, top[name])));
-    page("", ABOUT, &format!("{main}\n{}", rows(BY_PURPOSE.into_iter())), program)
+    page(
+        "",
+        ABOUT,
+        &format!("{main}\n{}", rows(BY_PURPOSE.into_iter())),
+        program,
+    )
 }
 
 fn of_group(group: &str, about: &str, program: ProgramName) -> String {
-    page(group, about, &rows(children(&format!("{group} ")).into_iter()), program)
+    page(
+        group,
+        about,
+        &rows(children(&format!("{group} ")).into_iter()),
+        program,
+    )
 }
 
 fn rows(entries: impl Iterator<Item = (&'static str, &'static str)>) -> String {
     let entries: Vec<_> = entries.collect();
-    let width = entries.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-    entries.iter().map(|(name, about)| format!("  {name:<width$}  {about}\n")).collect()
+    let width = entries
+        .iter()
+        .map(|(name, _)| name.len())
+        .max()
+        .unwrap_or(0);
+    entries
+        .iter()
+        .map(|(name, about)| format!("  {name:<width$}  {about}\n"))
+        .collect()
 }
 
 fn page(group: &str, about: &str, rows: &str, program: ProgramName) -> String {
-    let (path, example) = (format!("{program} {group}"), example_of_group(group, program));
+    let (path, example) = (
+        format!("{program} {group}"),
+        example_of_group(group, program),
+    );
     let path = path.trim_end();
     format!(
         "Usage: {path} COMMAND [flags] [arguments]\n\n  {about}\n\nCommands:\n{rows}\nExample:\n  $ {example}\n\n\
@@ -128,8 +197,22 @@ fn page(group: &str, about: &str, rows: &str, program: ProgramName) -> String {
 
 /// The example of a command that stands for its group; `""` is the whole program.
 pub(super) fn example_of_group(group: &str, program: ProgramName) -> String {
-    const TYPICAL: [&str; 5] = ["members", "acl token create", "catalog services", "kv put", "services register"];
+    const TYPICAL: [&str; 5] = [
+        "members",
+        "acl token create",
+        "catalog services",
+        "kv put",
+        "services register",
+    ];
     let inside = public_commands().filter(|command| command.name.starts_with(group));
-    let rank = |command: &&CliCommand| TYPICAL.iter().position(|name| *name == command.name).unwrap_or(TYPICAL.len());
-    inside.min_by_key(rank).map(|command| command.example_line(program)).unwrap_or_default()
+    let rank = |command: &&CliCommand| {
+        TYPICAL
+            .iter()
+            .position(|name| *name == command.name)
+            .unwrap_or(TYPICAL.len())
+    };
+    inside
+        .min_by_key(rank)
+        .map(|command| command.example_line(program))
+        .unwrap_or_default()
 }

@@ -99,7 +99,12 @@ impl HttpResponse {
     fn headed(head: &::http::response::Parts) -> HttpResponse {
         let text = |name: &str| head.headers.get(name).and_then(|value| value.to_str().ok());
         let index = text("x-consul-index").and_then(|text| text.parse().ok());
-        HttpResponse { status: head.status.as_u16(), index, lock_token: text(TOKEN_HEADER).map(str::to_owned), body: Vec::new() }
+        HttpResponse {
+            status: head.status.as_u16(),
+            index,
+            lock_token: text(TOKEN_HEADER).map(str::to_owned),
+            body: Vec::new(),
+        }
     }
 }
 
@@ -109,29 +114,51 @@ pub(super) fn send(to: &HttpAddress, request: HttpRequest) -> io::Result<HttpRes
 }
 
 /// The async form of [`send`]. `limit` limits the wait for the response once connected.
-pub(super) async fn round_trip(to: &HttpAddress, request: HttpRequest, limit: Duration) -> io::Result<HttpResponse> {
+pub(super) async fn round_trip(
+    to: &HttpAddress,
+    request: HttpRequest,
+    limit: Duration,
+) -> io::Result<HttpResponse> {
     deliver(to, message(to, request)?, limit).await
 }
 
 /// Like [`send`], but streams a file as the body instead of the request's own.
-pub(super) fn upload(to: &HttpAddress, request: HttpRequest, file: FileBody) -> io::Result<HttpResponse> {
+pub(super) fn upload(
+    to: &HttpAddress,
+    request: HttpRequest,
+    file: FileBody,
+) -> io::Result<HttpResponse> {
     let limit = RESPONSE_TIMEOUT + Duration::from_secs(file.left() / MIN_THROUGHPUT);
     let message = message(to, request)?.map(|_| file);
     Tokio::block_on(deliver(to, message, limit))
 }
 
-async fn deliver<B>(to: &HttpAddress, message: hyper::Request<B>, limit: Duration) -> io::Result<HttpResponse>
+async fn deliver<B>(
+    to: &HttpAddress,
+    message: hyper::Request<B>,
+    limit: Duration,
+) -> io::Result<HttpResponse>
 where
     B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>> + 'static,
 {
-    let stream = timeout::<Tokio, _>(CONNECT_TIMEOUT.min(limit), connect(to)).await.map_err(|_| late("connecting"))??;
-    timeout::<Tokio, _>(limit, exchange(stream, message)).await.map_err(|_| late("the answer"))?
+    let stream = timeout::<Tokio, _>(CONNECT_TIMEOUT.min(limit), connect(to))
+        .await
+        .map_err(|_| late("connecting"))??;
+    timeout::<Tokio, _>(limit, exchange(stream, message))
+        .await
+        .map_err(|_| late("the answer"))?
 }
 
 /// Sends the request and passes a successful response's body to `print` as it arrives. Timeouts apply only to
 /// connecting and to the response head.
-pub(super) async fn stream(to: &HttpAddress, request: HttpRequest, print: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<HttpResponse> {
-    let stream = timeout::<Tokio, _>(CONNECT_TIMEOUT, connect(to)).await.map_err(|_| late("connecting"))??;
+pub(super) async fn stream(
+    to: &HttpAddress,
+    request: HttpRequest,
+    print: impl FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<HttpResponse> {
+    let stream = timeout::<Tokio, _>(CONNECT_TIMEOUT, connect(to))
+        .await
+        .map_err(|_| late("connecting"))??;
     print_while_it_comes(stream, to, request, print).await
 }
 
@@ -143,7 +170,10 @@ pub(super) struct SinkError(pub(super) io::Error);
 impl SinkError {
     /// Extracts it from an error of [`stream`], if that was the cause.
     pub(super) fn within(error: &io::Error) -> Option<&io::Error> {
-        error.get_ref()?.downcast_ref::<SinkError>().map(|sink| &sink.0)
+        error
+            .get_ref()?
+            .downcast_ref::<SinkError>()
+            .map(|sink| &sink.0)
     }
 }
 
@@ -158,14 +188,24 @@ async fn print_while_it_comes(
     mut print: impl FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<HttpResponse> {
     let message = message(to, request)?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
+        .await
+        .map_err(io::Error::other)?;
     let answer = async move {
-        let head = timeout::<Tokio, _>(RESPONSE_TIMEOUT, sender.send_request(message)).await.map_err(|_| late("the answer"))?;
+        let head = timeout::<Tokio, _>(RESPONSE_TIMEOUT, sender.send_request(message))
+            .await
+            .map_err(|_| late("the answer"))?;
         let (head, mut body) = head.map_err(io::Error::other)?.into_parts();
         let response = HttpResponse::headed(&head);
         if !head.status.is_success() {
-            let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(io::Error::other)?;
-            return Ok(HttpResponse { body: body.to_bytes().to_vec(), ..response });
+            let body = Limited::new(body, MAX_RESPONSE_BYTES)
+                .collect()
+                .await
+                .map_err(io::Error::other)?;
+            return Ok(HttpResponse {
+                body: body.to_bytes().to_vec(),
+                ..response
+            });
         }
         // A server that shuts down abruptly truncates the last chunk. Treat that as a normal end.
         while let Some(Ok(frame)) = body.frame().await {
@@ -186,18 +226,36 @@ async fn print_while_it_comes(
 }
 
 fn message(to: &HttpAddress, request: HttpRequest) -> io::Result<hyper::Request<Full<Bytes>>> {
-    let builder = hyper::Request::builder().method(request.method).uri(request.target).header("Host", to.authority());
-    let builder = request.headers.into_iter().fold(builder, |builder, (name, value)| builder.header(name, value));
-    builder.body(Full::new(Bytes::from(request.body))).map_err(io::Error::other)
+    let builder = hyper::Request::builder()
+        .method(request.method)
+        .uri(request.target)
+        .header("Host", to.authority());
+    let builder = request
+        .headers
+        .into_iter()
+        .fold(builder, |builder, (name, value)| {
+            builder.header(name, value)
+        });
+    builder
+        .body(Full::new(Bytes::from(request.body)))
+        .map_err(io::Error::other)
 }
 
 pub(super) async fn connect(to: &HttpAddress) -> io::Result<AgentStream> {
     // Use Go's wording, which scripts match on.
-    let undialled = |network: &str, error: io::Error| io::Error::new(error.kind(), format!("dial {network}: {}", os_text(&error)));
+    let undialled = |network: &str, error: io::Error| {
+        io::Error::new(error.kind(), format!("dial {network}: {}", os_text(&error)))
+    };
     match to {
-        HttpAddress::Unix(path) => Ok(Box::new(Tokio::unix_connect(path).await.map_err(|e| undialled("unix", e))?)),
+        HttpAddress::Unix(path) => Ok(Box::new(
+            Tokio::unix_connect(path)
+                .await
+                .map_err(|e| undialled("unix", e))?,
+        )),
         HttpAddress::Tcp { host, port, https } => {
-            let stream = connect_tcp(host, *port).await.map_err(|e| undialled("tcp", e))?;
+            let stream = connect_tcp(host, *port)
+                .await
+                .map_err(|e| undialled("tcp", e))?;
             match https {
                 None => Ok(Box::new(stream)),
                 Some(https) => Ok(Box::new(https.secure(stream).await?)),
@@ -226,11 +284,23 @@ async fn exchange<B>(stream: AgentStream, message: hyper::Request<B>) -> io::Res
 where
     B: Body<Data = Bytes, Error: Into<Box<dyn std::error::Error + Send + Sync>>> + 'static,
 {
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
+        .await
+        .map_err(io::Error::other)?;
     let answer = async move {
-        let (head, body) = sender.send_request(message).await.map_err(io::Error::other)?.into_parts();
-        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(io::Error::other)?;
-        Ok(HttpResponse { body: body.to_bytes().to_vec(), ..HttpResponse::headed(&head) })
+        let (head, body) = sender
+            .send_request(message)
+            .await
+            .map_err(io::Error::other)?
+            .into_parts();
+        let body = Limited::new(body, MAX_RESPONSE_BYTES)
+            .collect()
+            .await
+            .map_err(io::Error::other)?;
+        Ok(HttpResponse {
+            body: body.to_bytes().to_vec(),
+            ..HttpResponse::headed(&head)
+        })
     };
     match future::join(answer, connection).await {
         (Err(_), Err(ended)) => Err(cause(ended)),
@@ -240,9 +310,12 @@ where
 
 /// The underlying cause of a closed connection. hyper reports to the request only that it closed.
 fn cause(ended: hyper::Error) -> io::Error {
-    let io = std::error::Error::source(&ended).and_then(|source| source.downcast_ref::<io::Error>());
+    let io =
+        std::error::Error::source(&ended).and_then(|source| source.downcast_ref::<io::Error>());
     match io {
-        Some(error) if is_of_tls(error) => io::Error::new(io::ErrorKind::PermissionDenied, handshake_text(error)),
+        Some(error) if is_of_tls(error) => {
+            io::Error::new(io::ErrorKind::PermissionDenied, handshake_text(error))
+        }
         Some(_) | None => io::Error::other(ended),
     }
 }
@@ -257,12 +330,21 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     /// Serves one connection: returns what was read up to the end of `until`, having answered `answer`.
-    async fn serve_one(listener: &<Tokio as Runtime>::TcpListener, until: &[u8], answer: &[u8]) -> Vec<u8> {
+    async fn serve_one(
+        listener: &<Tokio as Runtime>::TcpListener,
+        until: &[u8],
+        answer: &[u8],
+    ) -> Vec<u8> {
         let (mut stream, _) = listener.accept().await.unwrap();
         let (mut read, mut chunk) = (Vec::new(), [0; 1024]);
         while !read.ends_with(until) {
             let n = stream.read(&mut chunk).await.unwrap();
-            assert_ne!(n, 0, "the request ends early: {:?}", String::from_utf8_lossy(&read));
+            assert_ne!(
+                n,
+                0,
+                "the request ends early: {:?}",
+                String::from_utf8_lossy(&read)
+            );
             read.extend(&chunk[..n]);
         }
         stream.write_all(answer).await.unwrap();
@@ -271,13 +353,26 @@ mod tests {
 
     fn exchange(answer: &[u8]) -> (io::Result<HttpResponse>, String) {
         Tokio::block_on(async {
-            let listener = Tokio::tcp_listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
-            let to =
-                HttpAddress::Tcp { host: "localhost".to_owned(), port: TcpListener::local_addr(&listener).unwrap().port(), https: None };
+            let listener = Tokio::tcp_listen("127.0.0.1:0".parse().unwrap())
+                .await
+                .unwrap();
+            let to = HttpAddress::Tcp {
+                host: "localhost".to_owned(),
+                port: TcpListener::local_addr(&listener).unwrap().port(),
+                https: None,
+            };
             let headers = vec![("X-Consul-Token", "t".to_owned())];
-            let request = HttpRequest { method: "PUT", target: "/v1/kv/a%20b?flags=1".to_owned(), headers, body: b"the body".to_vec() };
-            let (response, read) =
-                future::join(round_trip(&to, request, RESPONSE_TIMEOUT), serve_one(&listener, b"the body", answer)).await;
+            let request = HttpRequest {
+                method: "PUT",
+                target: "/v1/kv/a%20b?flags=1".to_owned(),
+                headers,
+                body: b"the body".to_vec(),
+            };
+            let (response, read) = future::join(
+                round_trip(&to, request, RESPONSE_TIMEOUT),
+                serve_one(&listener, b"the body", answer),
+            )
+            .await;
             (response, String::from_utf8(read).unwrap())
         })
     }
@@ -287,23 +382,41 @@ mod tests {
         let (response, request) = exchange(
             b"HTTP/1.1 200 OK\r\nX-Consul-Index: 7\r\nX-Muster-Lock-Token: t\r\nTransfer-Encoding: chunked\r\n\r\n4\r\ntrue\r\n1\r\n\n\r\n0\r\n\r\n",
         );
-        let expected = HttpResponse { status: 200, index: Some(7), lock_token: Some("t".to_owned()), body: b"true\n".to_vec() };
+        let expected = HttpResponse {
+            status: 200,
+            index: Some(7),
+            lock_token: Some("t".to_owned()),
+            body: b"true\n".to_vec(),
+        };
         assert_eq!(response.unwrap(), expected);
-        assert!(request.starts_with("PUT /v1/kv/a%20b?flags=1 HTTP/1.1\r\n"), "{request}");
-        assert!(request.contains("x-consul-token: t\r\n") && request.contains("content-length: 8\r\n"), "{request}");
+        assert!(
+            request.starts_with("PUT /v1/kv/a%20b?flags=1 HTTP/1.1\r\n"),
+            "{request}"
+        );
+        assert!(
+            request.contains("x-consul-token: t\r\n") && request.contains("content-length: 8\r\n"),
+            "{request}"
+        );
     }
 
     #[test]
     fn what_is_printed_while_it_comes_may_break_off_and_a_refusal_is_not_printed() {
         let streamed = |answer: &'static [u8]| {
             Tokio::block_on(async {
-                let listener = Tokio::tcp_listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
+                let listener = Tokio::tcp_listen("127.0.0.1:0".parse().unwrap())
+                    .await
+                    .unwrap();
                 let to = HttpAddress::Tcp {
                     host: "localhost".to_owned(),
                     port: TcpListener::local_addr(&listener).unwrap().port(),
                     https: None,
                 };
-                let request = HttpRequest { method: "GET", target: "/x".to_owned(), headers: vec![], body: vec![] };
+                let request = HttpRequest {
+                    method: "GET",
+                    target: "/x".to_owned(),
+                    headers: vec![],
+                    body: vec![],
+                };
                 let stream = super::connect(&to).await.unwrap();
                 let mut printed = Vec::new();
                 let print = |bytes: &[u8]| {
@@ -311,18 +424,36 @@ mod tests {
                     Ok(())
                 };
                 let streamed = super::print_while_it_comes(stream, &to, request, print);
-                let response = future::join(streamed, serve_one(&listener, b"\r\n\r\n", answer)).await.0.unwrap();
-                (response.status, String::from_utf8(response.body).unwrap(), String::from_utf8(printed).unwrap())
+                let response = future::join(streamed, serve_one(&listener, b"\r\n\r\n", answer))
+                    .await
+                    .0
+                    .unwrap();
+                (
+                    response.status,
+                    String::from_utf8(response.body).unwrap(),
+                    String::from_utf8(printed).unwrap(),
+                )
             })
         };
-        let chunks = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\none\n\r\n4\r\ntwo\n\r\n";
-        assert_eq!(streamed(chunks), (200, String::new(), "one\ntwo\n".to_owned()));
-        assert_eq!(streamed(b"HTTP/1.1 400 B\r\nContent-Length: 2\r\n\r\nno"), (400, "no".to_owned(), String::new()));
+        let chunks =
+            b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\none\n\r\n4\r\ntwo\n\r\n";
+        assert_eq!(
+            streamed(chunks),
+            (200, String::new(), "one\ntwo\n".to_owned())
+        );
+        assert_eq!(
+            streamed(b"HTTP/1.1 400 B\r\nContent-Length: 2\r\n\r\nno"),
+            (400, "no".to_owned(), String::new())
+        );
     }
 
     #[test]
     fn an_answer_that_breaks_off_is_an_error() {
-        assert!(exchange(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf").0.is_err());
+        assert!(
+            exchange(b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf")
+                .0
+                .is_err()
+        );
         assert!(exchange(b"").0.is_err());
     }
 }

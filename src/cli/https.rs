@@ -38,7 +38,8 @@ impl Eq for Https {}
 
 /// Whether the environment selects HTTPS for addresses without a scheme.
 pub(super) fn is_asked_for(env: &dyn CommandEnvironment) -> bool {
-    env.var("CONSUL_HTTP_SSL").is_some_and(|text| truth(&text) == Some(true))
+    env.var("CONSUL_HTTP_SSL")
+        .is_some_and(|text| truth(&text) == Some(true))
 }
 
 fn truth(text: &str) -> Option<bool> {
@@ -51,32 +52,67 @@ fn truth(text: &str) -> Option<bool> {
 
 impl Https {
     /// Builds the settings for `host` from the flags and environment.
-    pub(super) fn new(args: &Args, env: &dyn CommandEnvironment, host: &str) -> Result<Https, String> {
+    pub(super) fn new(
+        args: &Args,
+        env: &dyn CommandEnvironment,
+        host: &str,
+    ) -> Result<Https, String> {
         let given = |flag: &str, variable: &str| {
-            args.value(flag).filter(|value| !value.is_empty()).map(str::to_owned).or_else(|| env.var(variable))
+            args.value(flag)
+                .filter(|value| !value.is_empty())
+                .map(str::to_owned)
+                .or_else(|| env.var(variable))
         };
         let path = |flag, variable| given(flag, variable).map(PathBuf::from);
-        let identity = match (path("client-cert", "CONSUL_CLIENT_CERT"), path("client-key", "CONSUL_CLIENT_KEY")) {
+        let identity = match (
+            path("client-cert", "CONSUL_CLIENT_CERT"),
+            path("client-key", "CONSUL_CLIENT_KEY"),
+        ) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
             (None, None) => None,
             (Some(_), None) | (None, Some(_)) => {
                 return Err("Error connecting to Consul agent: both client cert and client key must be provided".to_owned());
             }
         };
-        let (ca_file, ca_path) = (path("ca-file", "CONSUL_CACERT"), path("ca-path", "CONSUL_CAPATH"));
-        let files = TlsFiles { ca_file, ca_path, identity, ..TlsFiles::default() };
-        let verified = env.var("CONSUL_HTTP_SSL_VERIFY").and_then(|text| truth(&text)) != Some(false);
-        let trust = if verified { ServerTrust::Verified } else { ServerTrust::Anybody };
+        let (ca_file, ca_path) = (
+            path("ca-file", "CONSUL_CACERT"),
+            path("ca-path", "CONSUL_CAPATH"),
+        );
+        let files = TlsFiles {
+            ca_file,
+            ca_path,
+            identity,
+            ..TlsFiles::default()
+        };
+        let verified = env
+            .var("CONSUL_HTTP_SSL_VERIFY")
+            .and_then(|text| truth(&text))
+            != Some(false);
+        let trust = if verified {
+            ServerTrust::Verified
+        } else {
+            ServerTrust::Anybody
+        };
         let config = Tokio::block_on(https_client::<Tokio>(&files, trust, &read_certificates));
-        let config = config.map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
-        let name = given("tls-server-name", "CONSUL_TLS_SERVER_NAME").unwrap_or_else(|| host.to_owned());
-        let name = ServerName::try_from(name.clone()).map_err(|_| format!("-tls-server-name {name:?} is not a valid server name"))?;
+        let config =
+            config.map_err(|error| format!("Error connecting to Consul agent: {error}"))?;
+        let name =
+            given("tls-server-name", "CONSUL_TLS_SERVER_NAME").unwrap_or_else(|| host.to_owned());
+        let name = ServerName::try_from(name.clone())
+            .map_err(|_| format!("-tls-server-name {name:?} is not a valid server name"))?;
         Ok(Https { name, config })
     }
 
     /// Performs the TLS handshake.
-    pub(super) async fn secure(&self, stream: <Tokio as Runtime>::TcpStream) -> io::Result<MaybeTls<<Tokio as Runtime>::TcpStream>> {
-        let secured = TlsConnector::from(self.config.clone()).connect(self.name.clone(), stream).await;
-        secured.map(|stream| MaybeTls::Tls(Box::new(stream.into()))).map_err(|error| io::Error::new(error.kind(), handshake_text(&error)))
+    pub(super) async fn secure(
+        &self,
+        stream: <Tokio as Runtime>::TcpStream,
+    ) -> io::Result<MaybeTls<<Tokio as Runtime>::TcpStream>> {
+        let secured = TlsConnector::from(self.config.clone())
+            .connect(self.name.clone(), stream)
+            .await;
+        secured
+            .map(|stream| MaybeTls::Tls(Box::new(stream.into())))
+            .map_err(|error| io::Error::new(error.kind(), handshake_text(&error)))
     }
 }

@@ -15,15 +15,21 @@ struct AgentStats {
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let format = OutputFormat::of(&call.args)?;
-    let agent: AgentStats =
-        call.client()?.json("/v1/agent/self", QueryParams::default()).map_err(|e| format!("Error querying agent: {e}"))?;
+    let agent: AgentStats = call
+        .client()?
+        .json("/v1/agent/self", QueryParams::default())
+        .map_err(|e| format!("Error querying agent: {e}"))?;
     if format == OutputFormat::Json {
         return Ok(Report::json(&agent.stats));
     }
     let mut text = String::new();
     for (name, figures) in agent.stats {
         text.push_str(&format!("{name}:\n"));
-        text.extend(figures.iter().map(|(key, value)| format!("\t{key} = {value}\n")));
+        text.extend(
+            figures
+                .iter()
+                .map(|(key, value)| format!("\t{key} = {value}\n")),
+        );
     }
     Ok(Report::text(text))
 }

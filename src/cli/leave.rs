@@ -5,12 +5,16 @@ use super::call::Invocation;
 use super::client::{QueryParams, path};
 use super::report::{CommandResult, Report};
 
-pub(super) const FORCE_FLAGS: &[FlagSpec] =
-    &[switch("prune", "Also remove the member from the member list."), switch("wan", "Act on the WAN pool.")];
+pub(super) const FORCE_FLAGS: &[FlagSpec] = &[
+    switch("prune", "Also remove the member from the member list."),
+    switch("wan", "Act on the WAN pool."),
+];
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
-    let answer = call.client()?.succeed("PUT", "/v1/agent/leave", QueryParams::default(), Vec::new());
+    let answer =
+        call.client()?
+            .succeed("PUT", "/v1/agent/leave", QueryParams::default(), Vec::new());
     answer.map_err(|e| format!("Error leaving: {e}"))?;
     Ok(Report::line("Graceful leave complete"))
 }
@@ -22,7 +26,12 @@ pub(super) fn force(call: &Invocation<'_>) -> CommandResult {
     let query = QueryParams::default()
         .with_some("prune", call.args.is_on("prune").then_some("1"))
         .with_some("wan", call.args.is_on("wan").then_some("1"));
-    let answer = call.client()?.succeed("PUT", &format!("/v1/agent/force-leave/{}", path(node)), query, Vec::new());
+    let answer = call.client()?.succeed(
+        "PUT",
+        &format!("/v1/agent/force-leave/{}", path(node)),
+        query,
+        Vec::new(),
+    );
     answer.map_err(|e| format!("Error force leaving: {e}"))?;
     Ok(Report::default())
 }

@@ -16,11 +16,27 @@ use std::collections::BTreeMap;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
     switch("detailed", "Show all tags."),
-    value("filter", "expression", "List only members that match this filter, such as 'Tags.role == consul'."),
+    value(
+        "filter",
+        "expression",
+        "List only members that match this filter, such as 'Tags.role == consul'.",
+    ),
     FORMAT,
-    value("segment", "name", "Accepted for compatibility with Consul; segments are not supported."),
-    value("status", "regex", "List only members whose status matches, such as alive or 'failed|left'."),
-    value("tag", "key=regex", "List only members with a matching tag. May be repeated."),
+    value(
+        "segment",
+        "name",
+        "Accepted for compatibility with Consul; segments are not supported.",
+    ),
+    value(
+        "status",
+        "regex",
+        "List only members whose status matches, such as alive or 'failed|left'.",
+    ),
+    value(
+        "tag",
+        "key=regex",
+        "List only members with a matching tag. May be repeated.",
+    ),
     switch("wan", "List the WAN pool: the servers of all datacenters."),
 ];
 
@@ -43,7 +59,9 @@ impl Filterable for ListedMember {
         predicate(match &self.whole[name] {
             Value::Object(_) => FieldValue::TextMap(&self.tags),
             Value::String(text) => FieldValue::Text(text),
-            other => other.as_i64().map_or(FieldValue::Nothing, FieldValue::Integer),
+            other => other
+                .as_i64()
+                .map_or(FieldValue::Nothing, FieldValue::Integer),
         })
     }
 }
@@ -53,16 +71,29 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let format = OutputFormat::of(&call.args)?;
     let wanted = status_pattern(call.args.value("status").unwrap_or(".*"))?;
     let selector = TagSelector::parse(call.args.values("tag"))?;
-    let filter = call.args.value("filter").filter(|text| !text.is_empty()).map(filter).transpose()?;
+    let filter = call
+        .args
+        .value("filter")
+        .filter(|text| !text.is_empty())
+        .map(filter)
+        .transpose()?;
     let query = if call.args.is_on("wan") {
         QueryParams::default().with("wan", "1")
     } else {
         QueryParams::default().with("segment", call.args.value("segment").unwrap_or("_all"))
     };
-    let listed: Option<Vec<Value>> =
-        call.client()?.json("/v1/agent/members", query).map_err(|e| format!("Error retrieving members: {e}"))?;
-    let read = |whole: Value| decoded(whole.to_string().as_bytes()).map(|member| ListedMember { whole, ..member });
-    let mut members: Vec<ListedMember> = listed.into_iter().flatten().map(read).collect::<Result<_, _>>()?;
+    let listed: Option<Vec<Value>> = call
+        .client()?
+        .json("/v1/agent/members", query)
+        .map_err(|e| format!("Error retrieving members: {e}"))?;
+    let read = |whole: Value| {
+        decoded(whole.to_string().as_bytes()).map(|member| ListedMember { whole, ..member })
+    };
+    let mut members: Vec<ListedMember> = listed
+        .into_iter()
+        .flatten()
+        .map(read)
+        .collect::<Result<_, _>>()?;
     members.retain(|member| {
         wanted.is_match(status(u64::from(member.status)))
             && selector.matches(&MemberTags::overlaid(&member.tags))
@@ -70,7 +101,11 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     });
     members.sort_by(|one, other| one.name.cmp(&other.name));
     if members.is_empty() {
-        let pool = if call.args.is_on("wan") { " Only servers are in the WAN pool." } else { "" };
+        let pool = if call.args.is_on("wan") {
+            " Only servers are in the WAN pool."
+        } else {
+            ""
+        };
         return Ok(Report {
             err: format!("No members match.{pool} With ACLs, the token needs node:read.\n"),
             code: 2,
@@ -78,7 +113,12 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
         });
     }
     Ok(match format {
-        OutputFormat::Json => Report::json(&members.iter().map(|member| &member.whole).collect::<Vec<_>>()),
+        OutputFormat::Json => Report::json(
+            &members
+                .iter()
+                .map(|member| &member.whole)
+                .collect::<Vec<_>>(),
+        ),
         OutputFormat::Pretty if call.args.is_on("detailed") => Report::text(detailed(&members)),
         OutputFormat::Pretty => Report::text(standard(&members, call.env.program())),
     })
@@ -87,7 +127,10 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
 fn filter(text: &str) -> Result<Filter, String> {
     Filter::parse(text, MEMBER_FIELDS).map_err(|why| {
         let fields: Vec<&str> = MEMBER_FIELDS.iter().map(|field| field.name).collect();
-        format!("invalid value {text:?} for flag -filter: {why}\nA member has the fields {}", fields.join(", "))
+        format!(
+            "invalid value {text:?} for flag -filter: {why}\nA member has the fields {}",
+            fields.join(", ")
+        )
     })
 }
 
@@ -107,13 +150,19 @@ impl ListedMember {
     }
 
     fn address(&self) -> String {
-        if self.addr.contains(':') { format!("[{}]:{}", self.addr, self.port) } else { format!("{}:{}", self.addr, self.port) }
+        if self.addr.contains(':') {
+            format!("[{}]:{}", self.addr, self.port)
+        } else {
+            format!("{}:{}", self.addr, self.port)
+        }
     }
 }
 
 /// Consul's columns, then Muster's release. Invoked as `consul`, the table has Consul's columns only.
 fn standard(members: &[ListedMember], program: ProgramName) -> String {
-    let mut rows = vec![header(["Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Segment", "Muster"])];
+    let mut rows = vec![header([
+        "Node", "Address", "Status", "Type", "Build", "Protocol", "DC", "Segment", "Muster",
+    ])];
     for member in members {
         let (kind, segment) = match (member.tag("role"), member.tag("segment")) {
             ("consul", _) => ("server", "<all>"),
@@ -121,8 +170,17 @@ fn standard(members: &[ListedMember], program: ProgramName) -> String {
             ("node", segment) => ("client", segment),
             (_, segment) => ("unknown", segment),
         };
-        let (build, release) = member.tag("build").split_once(':').unwrap_or((member.tag("build"), ""));
-        let known = |text: &str| if text.is_empty() { "unknown".to_owned() } else { text.to_owned() };
+        let (build, release) = member
+            .tag("build")
+            .split_once(':')
+            .unwrap_or((member.tag("build"), ""));
+        let known = |text: &str| {
+            if text.is_empty() {
+                "unknown".to_owned()
+            } else {
+                text.to_owned()
+            }
+        };
         rows.push([
             member.name.clone(),
             member.address(),
@@ -144,8 +202,17 @@ fn standard(members: &[ListedMember], program: ProgramName) -> String {
 fn detailed(members: &[ListedMember]) -> String {
     let mut rows = vec![header(["Node", "Address", "Status", "Tags"])];
     for member in members {
-        let tags: Vec<String> = member.tags.iter().map(|(key, value)| format!("{key}={value}")).collect();
-        rows.push([member.name.clone(), member.address(), status(u64::from(member.status)).to_owned(), tags.join(",")]);
+        let tags: Vec<String> = member
+            .tags
+            .iter()
+            .map(|(key, value)| format!("{key}={value}"))
+            .collect();
+        rows.push([
+            member.name.clone(),
+            member.address(),
+            status(u64::from(member.status)).to_owned(),
+            tags.join(","),
+        ]);
     }
     table(&rows)
 }
@@ -174,9 +241,16 @@ mod tests {
             ("[a-z]+", "alive leaving left failed"),
         ] {
             let parsed = status_pattern(pattern).unwrap();
-            let matched: Vec<&str> = ["alive", "leaving", "left", "failed"].into_iter().filter(|s| parsed.is_match(s)).collect();
+            let matched: Vec<&str> = ["alive", "leaving", "left", "failed"]
+                .into_iter()
+                .filter(|s| parsed.is_match(s))
+                .collect();
             assert_eq!(matched.join(" "), hits, "{pattern}");
         }
-        assert!(status_pattern("(").unwrap_err().starts_with("Failed to compile status regexp: "));
+        assert!(
+            status_pattern("(")
+                .unwrap_err()
+                .starts_with("Failed to compile status regexp: ")
+        );
     }
 }

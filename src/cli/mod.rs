@@ -110,14 +110,27 @@ fn call(command: &CliCommand, args: &[String], env: &dyn CommandEnvironment) -> 
     let program = env.program();
     let args = match Args::parse(args, &(command.flags)()) {
         Ok(args) => args,
-        Err(ArgsError::HelpAsked) => return CommandEnd::Report(Report::text(help::of_command(command, program))),
+        Err(ArgsError::HelpAsked) => {
+            return CommandEnd::Report(Report::text(help::of_command(command, program)));
+        }
         Err(ArgsError::Wrong(error)) => {
-            let report = Report::failed(format!("{error}\n'{program} {} -help' lists its flags", command.name));
-            return CommandEnd::Report(if command.name == explain::DOCTOR { explain::undiagnosed(report) } else { report });
+            let report = Report::failed(format!(
+                "{error}\n'{program} {} -help' lists its flags",
+                command.name
+            ));
+            return CommandEnd::Report(if command.name == explain::DOCTOR {
+                explain::undiagnosed(report)
+            } else {
+                report
+            });
         }
     };
     match command.action {
-        Action::Report(run) => CommandEnd::Report(run(&Invocation { args, env }).unwrap_or_else(Report::failed).advised()),
+        Action::Report(run) => CommandEnd::Report(
+            run(&Invocation { args, env })
+                .unwrap_or_else(Report::failed)
+                .advised(),
+        ),
         Action::Serve => match agent::configuration(&args) {
             Ok(config) => CommandEnd::Serve(Box::new(config), args),
             Err(error) => CommandEnd::Report(Report::failed(format!("==> {error}"))),
@@ -126,12 +139,16 @@ fn call(command: &CliCommand, args: &[String], env: &dyn CommandEnvironment) -> 
 }
 
 fn print(report: &Report) -> ExitCode {
-    let printed = io::stderr().write_all(report.err.as_bytes()).and_then(|()| {
-        let mut out = io::stdout().lock();
-        out.write_all(&report.out)?;
-        out.flush()
-    });
-    let Err(error) = printed else { return ExitCode::from(report.code) };
+    let printed = io::stderr()
+        .write_all(report.err.as_bytes())
+        .and_then(|()| {
+            let mut out = io::stdout().lock();
+            out.write_all(&report.out)?;
+            out.flush()
+        });
+    let Err(error) = printed else {
+        return ExitCode::from(report.code);
+    };
     let _ = io::stderr().write_all(Report::unprinted(&error).err.as_bytes());
     ExitCode::FAILURE
 }
@@ -150,10 +167,17 @@ fn serve(config: Config, args: &Args) -> ExitCode {
         config,
         move || agent::configuration(&again),
         |agent| {
-            say(&identity::founding_notice(agent.config(), agent.invitations(), &ThisProcess));
+            say(&identity::founding_notice(
+                agent.config(),
+                agent.invitations(),
+                &ThisProcess,
+            ));
             match agent.config().log_json {
                 true => tracing::info!(version = crate::VERSION, "{product} agent running!"),
-                false => say(&agent::banner(agent.config(), agent.node_id()).replacen("Muster", product, 1)),
+                false => {
+                    say(&agent::banner(agent.config(), agent.node_id())
+                        .replacen("Muster", product, 1))
+                }
             }
         },
     )
@@ -187,7 +211,8 @@ impl CommandEnvironment for ThisProcess {
 
     fn confirm(&self, question: &str) -> bool {
         let mut line = String::new();
-        let asked = write!(io::stderr(), "{question} [y/N] ").and_then(|()| io::stdin().read_line(&mut line));
+        let asked = write!(io::stderr(), "{question} [y/N] ")
+            .and_then(|()| io::stdin().read_line(&mut line));
         asked.is_ok() && ["y", "yes"].contains(&line.trim().to_lowercase().as_str())
     }
 
@@ -199,12 +224,20 @@ impl CommandEnvironment for ThisProcess {
         http::send(to, request)
     }
 
-    fn upload(&self, to: &HttpAddress, request: HttpRequest, file: FileBody) -> io::Result<HttpResponse> {
+    fn upload(
+        &self,
+        to: &HttpAddress,
+        request: HttpRequest,
+        file: FileBody,
+    ) -> io::Result<HttpResponse> {
         http::upload(to, request, file)
     }
 
     fn run(&self, args: &[String], env: &[(&str, &str)], input: &[u8]) -> io::Result<()> {
-        let variables: Vec<(&str, String)> = env.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
+        let variables: Vec<(&str, String)> = env
+            .iter()
+            .map(|(name, value)| (*name, (*value).to_owned()))
+            .collect();
         match Tokio::block_on(async { run_to_end(args, &variables, input, GRACE).await })? {
             ChildExit::Code(0) => Ok(()),
             end => Err(io::Error::other(end.to_string())),
@@ -218,7 +251,14 @@ impl CommandEnvironment for ThisProcess {
         Ok(())
     }
 
-    fn stream(&self, to: &HttpAddress, request: HttpRequest, into: &mut dyn Write) -> io::Result<HttpResponse> {
-        Tokio::block_on(http::stream(to, request, |bytes| into.write_all(bytes).and_then(|()| into.flush())))
+    fn stream(
+        &self,
+        to: &HttpAddress,
+        request: HttpRequest,
+        into: &mut dyn Write,
+    ) -> io::Result<HttpResponse> {
+        Tokio::block_on(http::stream(to, request, |bytes| {
+            into.write_all(bytes).and_then(|()| into.flush())
+        }))
     }
 }

@@ -12,7 +12,12 @@ use std::io::{self, Write};
 
 pub(super) const FLAGS: &[FlagSpec] = &[
     switch("log-json", "Print each line as a JSON object."),
-    value("log-level", "level", "Lowest log level to show: trace, debug, info, warn or error.").or("info"),
+    value(
+        "log-level",
+        "level",
+        "Lowest log level to show: trace, debug, info, warn or error.",
+    )
+    .or("info"),
 ];
 
 /// Prints lines until the agent exits, the reader closes the pipe, or a signal arrives. None of these is a failure.
@@ -29,15 +34,22 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
             interrupted.await;
             std::process::exit(0)
         }));
-        let print = |bytes: &[u8]| io::stdout().write_all(bytes).and_then(|()| io::stdout().flush());
+        let print = |bytes: &[u8]| {
+            io::stdout()
+                .write_all(bytes)
+                .and_then(|()| io::stdout().flush())
+        };
         match agent.follow("/v1/agent/monitor", query, print).await {
-            Ok(answer) if answer.status == 200 => {
-                Ok(Report::nothing("the agent ended the monitor: it was stopped, or cannot be reached any more"))
-            }
+            Ok(answer) if answer.status == 200 => Ok(Report::nothing(
+                "the agent ended the monitor: it was stopped, or cannot be reached any more",
+            )),
             Ok(answer) => Err(format!("Error starting monitor: {}", unexpected(&answer))),
             Err(error) => match SinkError::within(&error) {
                 Some(why) => Ok(Report::unprinted(why)),
-                None => Err(format!("Error starting monitor: {}", unanswered(&agent, &error))),
+                None => Err(format!(
+                    "Error starting monitor: {}",
+                    unanswered(&agent, &error)
+                )),
             },
         }
     })

@@ -17,7 +17,14 @@ pub(super) enum ProgramName {
 impl ProgramName {
     /// Derives it from `argv[0]`.
     pub(super) fn of(path: &OsStr) -> ProgramName {
-        if Path::new(path).file_name().is_some_and(|name| name == "consul") { ProgramName::Consul } else { ProgramName::Muster }
+        if Path::new(path)
+            .file_name()
+            .is_some_and(|name| name == "consul")
+        {
+            ProgramName::Consul
+        } else {
+            ProgramName::Muster
+        }
     }
 
     /// The capitalized product name.

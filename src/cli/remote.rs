@@ -34,7 +34,11 @@ pub trait AgentTransport: Clone + std::fmt::Display {
     /// The clock and timers on the caller's side.
     type Runtime: Runtime;
     /// Sends a request and waits up to `timeout` for the answer.
-    fn send(&self, request: HttpRequest, timeout: Duration) -> impl Future<Output = io::Result<HttpResponse>>;
+    fn send(
+        &self,
+        request: HttpRequest,
+        timeout: Duration,
+    ) -> impl Future<Output = io::Result<HttpResponse>>;
 }
 
 impl AgentTransport for HttpAddress {
@@ -61,13 +65,24 @@ impl<T: AgentTransport> std::fmt::Display for RemoteAgent<T> {
 
 impl<T: AgentTransport> RemoteAgent<T> {
     /// The agent at `endpoint`, with these headers in each request.
-    pub(super) fn new(endpoint: T, headers: Vec<(&'static str, String)>, datacenter: Option<String>) -> Self {
-        RemoteAgent { endpoint, headers, datacenter }
+    pub(super) fn new(
+        endpoint: T,
+        headers: Vec<(&'static str, String)>,
+        datacenter: Option<String>,
+    ) -> Self {
+        RemoteAgent {
+            endpoint,
+            headers,
+            datacenter,
+        }
     }
 
     /// The ACL token that is sent.
     pub(super) fn token(&self) -> Option<&str> {
-        self.headers.iter().find(|(name, _)| *name == "X-Consul-Token").map(|(_, token)| token.as_str())
+        self.headers
+            .iter()
+            .find(|(name, _)| *name == "X-Consul-Token")
+            .map(|(_, token)| token.as_str())
     }
 
     /// Sends a request with the default timeout.
@@ -91,7 +106,12 @@ impl<T: AgentTransport> RemoteAgent<T> {
         wait: Duration,
     ) -> Result<HttpResponse, RemoteError> {
         let QueryParams(query) = query.with_some("dc", self.datacenter.as_deref());
-        let request = HttpRequest { method, target: format!("{path}{query}"), headers: self.headers.clone(), body };
+        let request = HttpRequest {
+            method,
+            target: format!("{path}{query}"),
+            headers: self.headers.clone(),
+            body,
+        };
         // The agent adds up to a sixteenth of jitter to the wait.
         let timeout = TIMEOUT + wait + wait / 16;
         let sent = self.endpoint.send(request, timeout).await;
@@ -107,7 +127,12 @@ impl RemoteAgent {
         query: QueryParams,
         print: impl FnMut(&[u8]) -> io::Result<()>,
     ) -> io::Result<HttpResponse> {
-        let request = HttpRequest { method: "GET", target: format!("{path}{}", query.0), headers: self.headers.clone(), body: Vec::new() };
+        let request = HttpRequest {
+            method: "GET",
+            target: format!("{path}{}", query.0),
+            headers: self.headers.clone(),
+            body: Vec::new(),
+        };
         stream(&self.endpoint, request, print).await
     }
 }
@@ -116,7 +141,9 @@ impl RemoteAgent {
 fn classify(response: HttpResponse) -> Result<HttpResponse, RemoteError> {
     match response.status {
         200 | 404 => Ok(response),
-        500.. if String::from_utf8_lossy(&response.body).contains("invalid session") => Err(RemoteError::SessionGone),
+        500.. if String::from_utf8_lossy(&response.body).contains("invalid session") => {
+            Err(RemoteError::SessionGone)
+        }
         429 | 500.. => Err(RemoteError::Passing(unexpected(&response))),
         _ => Err(RemoteError::Lasting(unexpected(&response))),
     }
@@ -135,12 +162,26 @@ mod tests {
     #[test]
     fn what_an_answer_means_depends_on_its_status_and_on_lost_sessions() {
         let answer = |status, body: &str| {
-            classify(HttpResponse { status, body: body.as_bytes().to_vec(), ..HttpResponse::default() }).map(|r| r.status)
+            classify(HttpResponse {
+                status,
+                body: body.as_bytes().to_vec(),
+                ..HttpResponse::default()
+            })
+            .map(|r| r.status)
         };
         assert_eq!((answer(200, "true"), answer(404, "")), (Ok(200), Ok(404)));
-        assert_eq!(answer(500, "raft apply failed: invalid session \"x\""), Err(RemoteError::SessionGone));
-        assert!(matches!(answer(500, "No cluster leader"), Err(RemoteError::Passing(_))));
+        assert_eq!(
+            answer(500, "raft apply failed: invalid session \"x\""),
+            Err(RemoteError::SessionGone)
+        );
+        assert!(matches!(
+            answer(500, "No cluster leader"),
+            Err(RemoteError::Passing(_))
+        ));
         assert!(matches!(answer(429, ""), Err(RemoteError::Passing(_))));
-        assert!(matches!(answer(403, "Permission denied"), Err(RemoteError::Lasting(_))));
+        assert!(matches!(
+            answer(403, "Permission denied"),
+            Err(RemoteError::Lasting(_))
+        ));
     }
 }

@@ -23,7 +23,9 @@ impl OutputFormat {
         match args.value("format").unwrap_or("pretty") {
             "pretty" => Ok(OutputFormat::Pretty),
             "json" => Ok(OutputFormat::Json),
-            other => Err(format!("invalid value {other:?} for flag -format: must be pretty or json")),
+            other => Err(format!(
+                "invalid value {other:?} for flag -format: must be pretty or json"
+            )),
         }
     }
 }
@@ -44,7 +46,10 @@ pub(super) struct Report {
 impl Report {
     /// Success, printing `text`.
     pub(super) fn text(text: impl Into<String>) -> Report {
-        Report { out: text.into().into_bytes(), ..Report::default() }
+        Report {
+            out: text.into().into_bytes(),
+            ..Report::default()
+        }
     }
 
     /// Success, printing `text` and a newline.
@@ -59,20 +64,33 @@ impl Report {
 
     /// Success without results. `text` goes to standard error, so that pipelines do not see it.
     pub(super) fn nothing(text: impl std::fmt::Display) -> Report {
-        Report { err: format!("{text}\n"), ..Report::default() }
+        Report {
+            err: format!("{text}\n"),
+            ..Report::default()
+        }
     }
 
     /// Failure, with `text` on standard error.
     pub(super) fn failed(text: impl std::fmt::Display) -> Report {
-        Report { err: format!("{text}\n"), code: 1, ..Report::default() }
+        Report {
+            err: format!("{text}\n"),
+            code: 1,
+            ..Report::default()
+        }
     }
 
     /// Writing to standard output failed.
     pub(super) fn unprinted(error: &io::Error) -> Report {
         match error.kind() {
             // The reader closed the pipe, as `head` does: fail silently.
-            io::ErrorKind::BrokenPipe => Report { code: 1, ..Report::default() },
-            _ => Report::failed(format_args!("Error writing to standard output: {}", os_text(error))),
+            io::ErrorKind::BrokenPipe => Report {
+                code: 1,
+                ..Report::default()
+            },
+            _ => Report::failed(format_args!(
+                "Error writing to standard output: {}",
+                os_text(error)
+            )),
         }
     }
 

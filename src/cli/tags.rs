@@ -16,19 +16,35 @@ pub(super) const FLAGS: &[FlagSpec] = &[
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let format = OutputFormat::of(&call.args)?;
-    let mut edit = TagEdit { delete: call.args.values("delete").map(str::to_owned).collect(), ..TagEdit::default() };
+    let mut edit = TagEdit {
+        delete: call.args.values("delete").map(str::to_owned).collect(),
+        ..TagEdit::default()
+    };
     for pair in call.args.values("set") {
-        let (name, value) = pair.split_once('=').ok_or_else(|| format!("invalid value {pair:?} for flag -set: must be key=value"))?;
+        let (name, value) = pair
+            .split_once('=')
+            .ok_or_else(|| format!("invalid value {pair:?} for flag -set: must be key=value"))?;
         edit.set.insert(name.to_owned(), value.to_owned());
     }
     let (method, doing, body) = match edit.set.is_empty() && edit.delete.is_empty() {
         true => ("GET", "reading", Vec::new()),
-        false => ("PUT", "changing", serde_json::to_vec(&edit).expect("JSON of strings")),
+        false => (
+            "PUT",
+            "changing",
+            serde_json::to_vec(&edit).expect("JSON of strings"),
+        ),
     };
-    let answer = call.client()?.succeed(method, "/v1/agent/tags", QueryParams::default(), body);
-    let tags: BTreeMap<String, String> = decoded(&answer.map_err(|e| format!("Error {doing} tags: {e}"))?)?;
+    let answer = call
+        .client()?
+        .succeed(method, "/v1/agent/tags", QueryParams::default(), body);
+    let tags: BTreeMap<String, String> =
+        decoded(&answer.map_err(|e| format!("Error {doing} tags: {e}"))?)?;
     Ok(match format {
         OutputFormat::Json => Report::json(&tags),
-        OutputFormat::Pretty => Report::text(tags.iter().map(|(name, value)| format!("{name}={value}\n")).collect::<String>()),
+        OutputFormat::Pretty => Report::text(
+            tags.iter()
+                .map(|(name, value)| format!("{name}={value}\n"))
+                .collect::<String>(),
+        ),
     })
 }

@@ -47,7 +47,10 @@ impl Body for FileBody {
     type Error = io::Error;
 
     // Blocking is fine: an upload has nothing else to wait for.
-    fn poll_frame(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         Poll::Ready(self.part().transpose().map(|part| part.map(Frame::data)))
     }
 
@@ -79,7 +82,12 @@ mod tests {
         assert_eq!((parts.len(), parts.concat()), (2, content[4..].to_vec()));
         file.seek(SeekFrom::Start(0)).unwrap();
         let mut shrinks = FileBody::of_rest(file).unwrap();
-        File::options().write(true).open(&path).unwrap().set_len(7).unwrap();
+        File::options()
+            .write(true)
+            .open(&path)
+            .unwrap()
+            .set_len(7)
+            .unwrap();
         assert!(shrinks.part().is_err());
         std::fs::remove_file(path).unwrap();
     }

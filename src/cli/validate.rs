@@ -15,23 +15,48 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
-    value("config-format", "json|hcl", "Format of all configuration files.").or("by file extension"),
+    value(
+        "config-format",
+        "json|hcl",
+        "Format of all configuration files.",
+    )
+    .or("by file extension"),
     switch("quiet", "Print nothing if the configuration is valid."),
 ];
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     if call.args.words.is_empty() {
-        return Err("Must specify at least one config file or directory; - is standard input".to_owned());
+        return Err(
+            "Must specify at least one config file or directory; - is standard input".to_owned(),
+        );
     }
-    let format = call.args.value("config-format").map(SourceFormat::parse).transpose().map_err(|e| failed(e.to_string()))?;
-    let mut sources = Sources { profile: DefaultsProfile::Files, ..Sources::default() };
+    let format = call
+        .args
+        .value("config-format")
+        .map(SourceFormat::parse)
+        .transpose()
+        .map_err(|e| failed(e.to_string()))?;
+    let mut sources = Sources {
+        profile: DefaultsProfile::Files,
+        ..Sources::default()
+    };
     for path in &call.args.words {
         read_argument(path, format, &mut sources).map_err(failed)?;
     }
-    let report = if call.args.is_on("quiet") { String::new() } else { closing_report(&sources) };
+    let report = if call.args.is_on("quiet") {
+        String::new()
+    } else {
+        closing_report(&sources)
+    };
     match warnings(&sources) {
-        Ok(err) if call.args.is_on("quiet") => Ok(Report { err, ..Report::default() }),
-        Ok(err) => Ok(Report { err, ..Report::line(format!("Configuration is valid!{report}")) }),
+        Ok(err) if call.args.is_on("quiet") => Ok(Report {
+            err,
+            ..Report::default()
+        }),
+        Ok(err) => Ok(Report {
+            err,
+            ..Report::line(format!("Configuration is valid!{report}"))
+        }),
         Err(refusal) => Err(refusal + &report),
     }
 }
@@ -42,9 +67,15 @@ fn failed(error: String) -> String {
 
 /// The differences from Consul, after an empty line; nothing if there are none.
 fn closing_report(sources: &Sources) -> String {
-    let differences: String =
-        (1..).zip(consul_differences(sources)).map(|(number, difference)| format!("\n\n{number}. {difference}")).collect();
-    if differences.is_empty() { differences } else { format!("\n\nDifferences from Consul, worst first:{differences}") }
+    let differences: String = (1..)
+        .zip(consul_differences(sources))
+        .map(|(number, difference)| format!("\n\n{number}. {difference}"))
+        .collect();
+    if differences.is_empty() {
+        differences
+    } else {
+        format!("\n\nDifferences from Consul, worst first:{differences}")
+    }
 }
 
 /// Runs all checks of a start, and returns the warnings.
@@ -53,36 +84,77 @@ fn warnings(sources: &Sources) -> Result<String, String> {
     match check_start::<Tokio>(&config) {
         Ok(()) => {}
         // A partial configuration may be completed by other files.
-        Err(lacking @ (StartError::Scripts(_) | StartError::Definitions(_))) if config.data_dir.is_none() => {
-            config.warnings.push(format!("an agent with these files alone does not start: {lacking}"));
+        Err(lacking @ (StartError::Scripts(_) | StartError::Definitions(_)))
+            if config.data_dir.is_none() =>
+        {
+            config.warnings.push(format!(
+                "an agent with these files alone does not start: {lacking}"
+            ));
         }
         Err(refused) => return Err(failed(refused.to_string())),
     }
     let missing = missing_here(&config);
-    let loaded = TlsSetup::load::<Tokio>(&config.tls, config.server, &read_certificates).map_err(|error| failed(error.to_string()))?;
-    loaded.validate().map_err(|error| failed(error.to_string()))?;
-    config.warnings.extend(loaded.outside_dates::<Tokio>().into_iter().chain(loaded.warnings));
+    let loaded = TlsSetup::load::<Tokio>(&config.tls, config.server, &read_certificates)
+        .map_err(|error| failed(error.to_string()))?;
+    loaded
+        .validate()
+        .map_err(|error| failed(error.to_string()))?;
+    config.warnings.extend(
+        loaded
+            .outside_dates::<Tokio>()
+            .into_iter()
+            .chain(loaded.warnings),
+    );
     let advice = advice(&config.services, &config.checks);
-    Ok(config.warnings.iter().chain(&advice).chain(&missing).map(|warning| format!("{warning}\n")).collect())
+    Ok(config
+        .warnings
+        .iter()
+        .chain(&advice)
+        .chain(&missing)
+        .map(|warning| format!("{warning}\n"))
+        .collect())
 }
 
 /// What would prevent a start on this host. Not an error, since the configuration may be meant for another host.
 fn missing_here(config: &Config) -> Vec<String> {
     let mut missing = Vec::new();
-    if let Some(path) = config.data_dir.as_deref().filter(|path| path.exists() && !path.is_dir()) {
-        missing.push(format!("data_dir {} is not a directory: an agent would not start on this host", path.display()));
+    if let Some(path) = config
+        .data_dir
+        .as_deref()
+        .filter(|path| path.exists() && !path.is_dir())
+    {
+        missing.push(format!(
+            "data_dir {} is not a directory: an agent would not start on this host",
+            path.display()
+        ));
     }
-    let dir = config.pid_file.as_deref().and_then(Path::parent).filter(|dir| !dir.as_os_str().is_empty());
+    let dir = config
+        .pid_file
+        .as_deref()
+        .and_then(Path::parent)
+        .filter(|dir| !dir.as_os_str().is_empty());
     if let Some(dir) = dir.filter(|dir| !dir.is_dir()) {
-        missing.push(format!("pid_file needs the directory {}, which does not exist on this host", dir.display()));
+        missing.push(format!(
+            "pid_file needs the directory {}, which does not exist on this host",
+            dir.display()
+        ));
     }
     let listen = &config.listen;
-    let addresses: BTreeSet<IpAddr> = listen.http.iter().chain(&listen.dns).chain([&listen.serf_lan]).map(|address| address.ip()).collect();
+    let addresses: BTreeSet<IpAddr> = listen
+        .http
+        .iter()
+        .chain(&listen.dns)
+        .chain([&listen.serf_lan])
+        .map(|address| address.ip())
+        .collect();
     let is_foreign = |ip: &IpAddr| {
-        Tokio::block_on(Tokio::udp_bind(SocketAddr::new(*ip, 0))).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
+        Tokio::block_on(Tokio::udp_bind(SocketAddr::new(*ip, 0)))
+            .is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
     };
     missing.extend(
-        addresses.into_iter().filter(is_foreign).map(|ip| format!("{ip} is not an address of this host, so an agent cannot listen there")),
+        addresses.into_iter().filter(is_foreign).map(|ip| {
+            format!("{ip} is not an address of this host, so an agent cannot listen there")
+        }),
     );
     missing
 }

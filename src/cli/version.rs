@@ -16,7 +16,9 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     Ok(match (OutputFormat::of(&call.args)?, call.env.program()) {
         (OutputFormat::Pretty, program) => Report::text(text(program)),
-        (OutputFormat::Json, ProgramName::Muster) => Report::line(json!({"Version": VERSION, "HumanVersion": VERSION, "Revision": ""})),
+        (OutputFormat::Json, ProgramName::Muster) => {
+            Report::line(json!({"Version": VERSION, "HumanVersion": VERSION, "Revision": ""}))
+        }
         (OutputFormat::Json, ProgramName::Consul) => Report::json(&json!({
             "Version": CONSUL_VERSION, "Revision": "", "Prerelease": "", "RPC": {"Default": 2, "Min": 2, "Max": 3}, "MusterVersion": VERSION
         })),
@@ -25,7 +27,15 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
 
 /// What `version` and `--version` print.
 pub(super) fn text(program: ProgramName) -> String {
-    let first = if program == ProgramName::Consul { format!("Consul v{CONSUL_VERSION}\n") } else { String::new() };
-    let last = if first.is_empty() { format!("Compatible with the API of Consul {CONSUL_VERSION}\n") } else { String::new() };
+    let first = if program == ProgramName::Consul {
+        format!("Consul v{CONSUL_VERSION}\n")
+    } else {
+        String::new()
+    };
+    let last = if first.is_empty() {
+        format!("Compatible with the API of Consul {CONSUL_VERSION}\n")
+    } else {
+        String::new()
+    };
     format!("{first}Muster v{VERSION}\nProtocol 2 spoken by default, understands 2 to 3\n{last}")
 }

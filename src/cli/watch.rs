@@ -9,16 +9,42 @@ use crate::config::WatchTarget;
 use std::time::Duration;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
-    value("filter", "expression", "Watch only rows that match this filter (-type=services, nodes, service or checks)."),
+    value(
+        "filter",
+        "expression",
+        "Watch only rows that match this filter (-type=services, nodes, service or checks).",
+    ),
     value("key", "key", "Key to watch (-type=key)."),
     value("name", "name", "Event to watch (-type=event).").or("all events"),
-    FlagSpec { takes: FlagArity::Truth, ..switch("passingonly", "Watch only instances whose checks all pass (-type=service).") },
+    FlagSpec {
+        takes: FlagArity::Truth,
+        ..switch(
+            "passingonly",
+            "Watch only instances whose checks all pass (-type=service).",
+        )
+    },
     value("prefix", "prefix", "Key prefix to watch (-type=keyprefix)."),
-    value("service", "name", "Service to watch (-type=service or checks)."),
+    value(
+        "service",
+        "name",
+        "Service to watch (-type=service or checks).",
+    ),
     switch("shell", "Run COMMAND through a shell.").or("true"),
-    value("state", "status", "Watch only checks with this status (-type=checks)."),
-    value("tag", "string", "Watch only instances with this tag (-type=service). May be repeated."),
-    value("type", "type", "What to watch: key, keyprefix, services, nodes, service, checks or event. Required."),
+    value(
+        "state",
+        "status",
+        "Watch only checks with this status (-type=checks).",
+    ),
+    value(
+        "tag",
+        "string",
+        "Watch only instances with this tag (-type=service). May be repeated.",
+    ),
+    value(
+        "type",
+        "type",
+        "What to watch: key, keyprefix, services, nodes, service, checks or event. Required.",
+    ),
 ];
 
 /// The wait time of each blocking query.
@@ -37,14 +63,33 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     if kind.starts_with("connect_") || kind == "agent_service" {
         return Err(format!("Type {kind} is not supported in the CLI tool"));
     }
-    let target = WatchTarget::parse(kind, args.values("tag").map(str::to_owned).collect(), args.is_on("passingonly"), given)?;
-    if args.value("filter").is_some_and(|filter| !filter.is_empty()) && !["services", "nodes", "service", "checks"].contains(&kind) {
-        return Err(format!("-filter does not apply to -type={kind}, only to services, nodes, service and checks"));
+    let target = WatchTarget::parse(
+        kind,
+        args.values("tag").map(str::to_owned).collect(),
+        args.is_on("passingonly"),
+        given,
+    )?;
+    if args
+        .value("filter")
+        .is_some_and(|filter| !filter.is_empty())
+        && !["services", "nodes", "service", "checks"].contains(&kind)
+    {
+        return Err(format!(
+            "-filter does not apply to -type={kind}, only to services, nodes, service and checks"
+        ));
     }
-    let mut watch = WatchLoop { call, client: call.client()?, target, last: LastEvent::default() };
+    let mut watch = WatchLoop {
+        call,
+        client: call.client()?,
+        target,
+        last: LastEvent::default(),
+    };
     let first = watch.look(0)?;
     if args.words.is_empty() {
-        return Ok(Report { out: watch.shown(&first)?.unwrap_or_else(|| b"[]\n".to_vec()), ..Report::default() });
+        return Ok(Report {
+            out: watch.shown(&first)?.unwrap_or_else(|| b"[]\n".to_vec()),
+            ..Report::default()
+        });
     }
     watch.follow(first)
 }
@@ -66,14 +111,32 @@ struct WatchedAnswer {
 impl WatchLoop<'_> {
     fn look(&self, after: u64) -> Result<WatchedAnswer, String> {
         let (place, query) = request(&self.target)?;
-        let query = query.with_some("filter", self.call.args.value("filter").filter(|filter| !filter.is_empty()));
-        let query = query.with("pretty", "true").with_server_flags(&self.call.args);
-        let query = if after > 0 { query.with("index", after).with("wait", WAIT) } else { query };
+        let query = query.with_some(
+            "filter",
+            self.call
+                .args
+                .value("filter")
+                .filter(|filter| !filter.is_empty()),
+        );
+        let query = query
+            .with("pretty", "true")
+            .with_server_flags(&self.call.args);
+        let query = if after > 0 {
+            query.with("index", after).with("wait", WAIT)
+        } else {
+            query
+        };
         let response = self.client.send("GET", &place, query, Vec::new())?;
         match response.status {
-            200 => Ok(WatchedAnswer { index: response.index.unwrap_or(0), body: response.body }),
+            200 => Ok(WatchedAnswer {
+                index: response.index.unwrap_or(0),
+                body: response.body,
+            }),
             // A key that is not there.
-            404 => Ok(WatchedAnswer { index: response.index.unwrap_or(0), body: Vec::new() }),
+            404 => Ok(WatchedAnswer {
+                index: response.index.unwrap_or(0),
+                body: Vec::new(),
+            }),
             _ => Err(unexpected(&response)),
         }
     }
@@ -109,8 +172,12 @@ impl WatchLoop<'_> {
                     }
                     // If the index went backwards, the cluster was rebuilt, so start over. Event indexes are not
                     // monotonic.
-                    let back = next.index < seen.index && !matches!(self.target, WatchTarget::Event(_));
-                    seen = WatchedAnswer { index: if back { 0 } else { next.index }, body: next.body };
+                    let back =
+                        next.index < seen.index && !matches!(self.target, WatchTarget::Event(_));
+                    seen = WatchedAnswer {
+                        index: if back { 0 } else { next.index },
+                        body: next.body,
+                    };
                 }
                 Err(error) => {
                     failures = failures.saturating_add(1);
@@ -122,14 +189,26 @@ impl WatchLoop<'_> {
     }
 
     fn hand_over(&mut self, answer: &WatchedAnswer) -> Result<(), String> {
-        let Some(document) = self.shown(answer)? else { return Ok(()) };
+        let Some(document) = self.shown(answer)? else {
+            return Ok(());
+        };
         let args = &self.call.args;
         let shell = args.value("shell").is_none_or(|_| args.is_on("shell"));
         let words = &args.words;
-        let program = if shell { self.call.in_shell(words) } else { words.clone() };
+        let program = if shell {
+            self.call.in_shell(words)
+        } else {
+            words.clone()
+        };
         let index = answer.index.to_string();
-        let env = [("CONSUL_INDEX", index.as_str()), ("MUSTER_INDEX", index.as_str())];
-        self.call.env.run(&program, &env, &document).map_err(|e| format!("Error executing handler: {e}"))
+        let env = [
+            ("CONSUL_INDEX", index.as_str()),
+            ("MUSTER_INDEX", index.as_str()),
+        ];
+        self.call
+            .env
+            .run(&program, &env, &document)
+            .map_err(|e| format!("Error executing handler: {e}"))
     }
 }
 
@@ -138,17 +217,38 @@ fn request(target: &WatchTarget) -> Result<(String, QueryParams), String> {
     let plain = QueryParams::default;
     Ok(match target {
         WatchTarget::Key(key) => (format!("/v1/kv/{}", path(key)), plain()),
-        WatchTarget::KeyPrefix(prefix) => (format!("/v1/kv/{}", path(prefix)), plain().with("recurse", "true")),
+        WatchTarget::KeyPrefix(prefix) => (
+            format!("/v1/kv/{}", path(prefix)),
+            plain().with("recurse", "true"),
+        ),
         WatchTarget::Services => ("/v1/catalog/services".to_owned(), plain()),
         WatchTarget::Nodes => ("/v1/catalog/nodes".to_owned(), plain()),
-        WatchTarget::Service { name, tags, passing } => {
-            let query = tags.iter().fold(plain(), |query, tag| query.with("tag", tag));
-            (format!("/v1/health/service/{}", path(name)), query.with_some("passing", passing.then_some("true")))
+        WatchTarget::Service {
+            name,
+            tags,
+            passing,
+        } => {
+            let query = tags
+                .iter()
+                .fold(plain(), |query, tag| query.with("tag", tag));
+            (
+                format!("/v1/health/service/{}", path(name)),
+                query.with_some("passing", passing.then_some("true")),
+            )
         }
         WatchTarget::ChecksOf(service) => (format!("/v1/health/checks/{}", path(service)), plain()),
         WatchTarget::ChecksIn(state) => (format!("/v1/health/state/{}", path(state)), plain()),
-        WatchTarget::Event(name) => ("/v1/event/list".to_owned(), plain().with_some("name", name.as_ref())),
-        WatchTarget::Member(_) => return Err("a watch of member events must be defined in a configuration file".to_owned()),
-        WatchTarget::Query(_) => return Err("a watch of type query must be defined in a configuration file".to_owned()),
+        WatchTarget::Event(name) => (
+            "/v1/event/list".to_owned(),
+            plain().with_some("name", name.as_ref()),
+        ),
+        WatchTarget::Member(_) => {
+            return Err(
+                "a watch of member events must be defined in a configuration file".to_owned(),
+            );
+        }
+        WatchTarget::Query(_) => {
+            return Err("a watch of type query must be defined in a configuration file".to_owned());
+        }
     })
 }

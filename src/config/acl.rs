@@ -86,11 +86,30 @@ pub enum AgentTokenKind {
 
 /// Each kind with its keys, the newest first. The last part of a key is also its name in `/v1/agent/token/`.
 const TOKEN_KEYS: [(AgentTokenKind, &[&str]); 6] = [
-    (AgentTokenKind::Default, &["acl.tokens.default", "acl_token"]),
-    (AgentTokenKind::Agent, &["acl.tokens.agent", "acl_agent_token"]),
-    (AgentTokenKind::Recovery, &["acl.tokens.agent_recovery", "acl.tokens.agent_master", "acl_agent_master_token"]),
-    (AgentTokenKind::Replication, &["acl.tokens.replication", "acl_replication_token"]),
-    (AgentTokenKind::FileRegistration, &["acl.tokens.config_file_service_registration"]),
+    (
+        AgentTokenKind::Default,
+        &["acl.tokens.default", "acl_token"],
+    ),
+    (
+        AgentTokenKind::Agent,
+        &["acl.tokens.agent", "acl_agent_token"],
+    ),
+    (
+        AgentTokenKind::Recovery,
+        &[
+            "acl.tokens.agent_recovery",
+            "acl.tokens.agent_master",
+            "acl_agent_master_token",
+        ],
+    ),
+    (
+        AgentTokenKind::Replication,
+        &["acl.tokens.replication", "acl_replication_token"],
+    ),
+    (
+        AgentTokenKind::FileRegistration,
+        &["acl.tokens.config_file_service_registration"],
+    ),
     (AgentTokenKind::Dns, &["acl.tokens.dns"]),
 ];
 
@@ -98,7 +117,10 @@ impl AgentTokenKind {
     /// Parses a current or legacy name.
     pub fn parse(name: &str) -> Option<AgentTokenKind> {
         let is_named = |keys: &[&str]| keys.iter().any(|key| key.rsplit('.').next() == Some(name));
-        TOKEN_KEYS.iter().find(|(_, keys)| is_named(keys)).map(|(kind, _)| *kind)
+        TOKEN_KEYS
+            .iter()
+            .find(|(_, keys)| is_named(keys))
+            .map(|(kind, _)| *kind)
     }
 
     /// Its name in `acl-tokens.json`.
@@ -119,9 +141,19 @@ pub(super) fn acl(reader: &mut SettingsReader<'_>, is_primary: bool) -> AclSetti
     if old_form {
         reader.warnings.push("The 'acl_datacenter' field is deprecated. Use 'primary_datacenter' and 'acl.enabled' instead.".to_owned());
     }
-    let enabled = reader.switch("acl.enabled", old_form || identity::mode(reader) == IdentityMode::Secure);
-    let default_policies = [("allow", DefaultPolicy::Allow), ("deny", DefaultPolicy::Deny)];
-    let default_policy = choice(reader, &["acl.default_policy", "acl_default_policy"], &default_policies);
+    let enabled = reader.switch(
+        "acl.enabled",
+        old_form || identity::mode(reader) == IdentityMode::Secure,
+    );
+    let default_policies = [
+        ("allow", DefaultPolicy::Allow),
+        ("deny", DefaultPolicy::Deny),
+    ];
+    let default_policy = choice(
+        reader,
+        &["acl.default_policy", "acl_default_policy"],
+        &default_policies,
+    );
     if !enabled && default_policy == DefaultPolicy::Deny {
         reader.warnings.push("the default ACL policy is \"deny\", but everything is allowed until acl.enabled is true".to_owned());
     }
@@ -131,17 +163,43 @@ pub(super) fn acl(reader: &mut SettingsReader<'_>, is_primary: bool) -> AclSetti
         ("extend-cache", DownPolicy::ExtendCache),
         ("async-cache", DownPolicy::AsyncCache),
     ];
-    let initial_management = secret(reader, &["acl.tokens.initial_management", "acl.tokens.master", "acl_master_token"]);
-    let tokens: BTreeMap<_, _> = TOKEN_KEYS.iter().filter_map(|(kind, keys)| Some((*kind, secret(reader, keys)?))).collect();
-    if [initial_management.as_ref(), tokens.get(&AgentTokenKind::Recovery)].contains(&Some(Secret::anonymous())) {
+    let initial_management = secret(
+        reader,
+        &[
+            "acl.tokens.initial_management",
+            "acl.tokens.master",
+            "acl_master_token",
+        ],
+    );
+    let tokens: BTreeMap<_, _> = TOKEN_KEYS
+        .iter()
+        .filter_map(|(kind, keys)| Some((*kind, secret(reader, keys)?)))
+        .collect();
+    if [
+        initial_management.as_ref(),
+        tokens.get(&AgentTokenKind::Recovery),
+    ]
+    .contains(&Some(Secret::anonymous()))
+    {
         reader.broken("a management or recovery token cannot have the secret \"anonymous\", which everybody has: use a UUID");
     }
     AclSettings {
         enabled,
         default_policy,
-        down_policy: choice(reader, &["acl.down_policy", "acl_down_policy"], &down_policies),
-        token_ttl: reader.settings.span("acl.token_ttl").or(reader.settings.span("acl_ttl")).unwrap_or(TOKEN_TTL),
-        key_list_policy: reader.switch("acl.enable_key_list_policy", reader.switch("acl_enable_key_list_policy", false)),
+        down_policy: choice(
+            reader,
+            &["acl.down_policy", "acl_down_policy"],
+            &down_policies,
+        ),
+        token_ttl: reader
+            .settings
+            .span("acl.token_ttl")
+            .or(reader.settings.span("acl_ttl"))
+            .unwrap_or(TOKEN_TTL),
+        key_list_policy: reader.switch(
+            "acl.enable_key_list_policy",
+            reader.switch("acl_enable_key_list_policy", false),
+        ),
         persist_tokens: reader.switch("acl.enable_token_persistence", false),
         lenient_rules: reader.switch("acl.lenient_rules", false),
         // A secondary gets it from the primary, like every global token.
@@ -151,19 +209,41 @@ pub(super) fn acl(reader: &mut SettingsReader<'_>, is_primary: bool) -> AclSetti
 }
 
 /// The first of `keys` that is set, with its value.
-fn first_text<'a>(reader: &SettingsReader<'a>, keys: &[&'static str]) -> Option<(&'static str, &'a str)> {
-    keys.iter().find_map(|key| Some((*key, reader.settings.text(key).filter(|text| !text.is_empty())?)))
+fn first_text<'a>(
+    reader: &SettingsReader<'a>,
+    keys: &[&'static str],
+) -> Option<(&'static str, &'a str)> {
+    keys.iter().find_map(|key| {
+        Some((
+            *key,
+            reader.settings.text(key).filter(|text| !text.is_empty())?,
+        ))
+    })
 }
 
 fn secret(reader: &SettingsReader<'_>, keys: &[&'static str]) -> Option<Secret> {
     first_text(reader, keys).map(|(_, text)| Secret::new(text))
 }
 
-fn choice<T: Copy + Default>(reader: &mut SettingsReader<'_>, keys: &[&'static str], choices: &[(&str, T)]) -> T {
-    let Some((key, given)) = first_text(reader, keys) else { return T::default() };
-    let chosen = choices.iter().find(|(word, _)| *word == given).map(|(_, choice)| *choice).ok_or_else(|| {
-        let words: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
-        Problem::value(key, format!("{given:?}"), format!("must be one of {}", words.join(", ")))
-    });
+fn choice<T: Copy + Default>(
+    reader: &mut SettingsReader<'_>,
+    keys: &[&'static str],
+    choices: &[(&str, T)],
+) -> T {
+    let Some((key, given)) = first_text(reader, keys) else {
+        return T::default();
+    };
+    let chosen = choices
+        .iter()
+        .find(|(word, _)| *word == given)
+        .map(|(_, choice)| *choice)
+        .ok_or_else(|| {
+            let words: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
+            Problem::value(
+                key,
+                format!("{given:?}"),
+                format!("must be one of {}", words.join(", ")),
+            )
+        });
     reader.or(chosen, T::default())
 }

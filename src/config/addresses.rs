@@ -29,23 +29,49 @@ pub(super) struct Addresses {
 pub(super) fn read(reader: &mut SettingsReader<'_>, role: AgentRole) -> Addresses {
     let bind = bind(reader);
     let advertise = advertise(reader, bind);
-    let advertise_wan = ["advertise_addr_wan", "advertise_addr_wan_ipv4", "advertise_addr_wan_ipv6"];
-    let advertise_wan = advertise_wan.iter().find_map(|key| reader.address(key)).unwrap_or(advertise);
+    let advertise_wan = [
+        "advertise_addr_wan",
+        "advertise_addr_wan_ipv4",
+        "advertise_addr_wan_ipv6",
+    ];
+    let advertise_wan = advertise_wan
+        .iter()
+        .find_map(|key| reader.address(key))
+        .unwrap_or(advertise);
     if advertise_wan.is_unspecified() && !advertise.is_unspecified() {
         reader.broken("Advertise WAN address cannot be 0.0.0.0, :: or [::]");
     }
     let listen = listen(reader, role, bind);
     refuse_shared_sockets(reader, &listen);
-    Addresses { listen, advertise, advertise_wan }
+    Addresses {
+        listen,
+        advertise,
+        advertise_wan,
+    }
 }
 
 /// `tagged_addresses`, without the tags that follow the advertised addresses.
-pub(super) fn tagged(reader: &mut SettingsReader<'_>, lan: IpAddr, wan: IpAddr) -> BTreeMap<String, String> {
+pub(super) fn tagged(
+    reader: &mut SettingsReader<'_>,
+    lan: IpAddr,
+    wan: IpAddr,
+) -> BTreeMap<String, String> {
     let mut tagged = reader.settings.map("tagged_addresses");
-    for (way, ip, key) in [("lan", lan, "advertise_addr"), ("wan", wan, "advertise_addr_wan")] {
-        for tag in [way.to_owned(), format!("{way}_ipv{}", if ip.is_ipv4() { 4 } else { 6 })] {
-            if tagged.remove(&tag).is_some_and(|given| given.parse() != Ok(ip)) {
-                reader.warnings.push(format!("tagged_addresses.{tag} has no effect, as in Consul: set {key}"));
+    for (way, ip, key) in [
+        ("lan", lan, "advertise_addr"),
+        ("wan", wan, "advertise_addr_wan"),
+    ] {
+        for tag in [
+            way.to_owned(),
+            format!("{way}_ipv{}", if ip.is_ipv4() { 4 } else { 6 }),
+        ] {
+            if tagged
+                .remove(&tag)
+                .is_some_and(|given| given.parse() != Ok(ip))
+            {
+                reader.warnings.push(format!(
+                    "tagged_addresses.{tag} has no effect, as in Consul: set {key}"
+                ));
             }
         }
     }
@@ -53,16 +79,29 @@ pub(super) fn tagged(reader: &mut SettingsReader<'_>, lan: IpAddr, wan: IpAddr) 
 }
 
 fn bind(reader: &mut SettingsReader<'_>) -> IpAddr {
-    let Some(text) = reader.settings.text("bind_addr") else { return ANY };
+    let Some(text) = reader.settings.text("bind_addr") else {
+        return ANY;
+    };
     match template::expand(reader.host, "bind_addr", text) {
         Ok(found) if found.trim().is_empty() && text.contains("{{") => {
-            reader.broken(format!("bind_addr cannot be empty: {text} finds no address on this host"));
+            reader.broken(format!(
+                "bind_addr cannot be empty: {text} finds no address on this host"
+            ));
         }
         Ok(text) if text.trim().is_empty() => reader.broken("bind_addr cannot be empty"),
-        Ok(text) => match text.trim().trim_start_matches('[').trim_end_matches(']').parse() {
+        Ok(text) => match text
+            .trim()
+            .trim_start_matches('[')
+            .trim_end_matches(']')
+            .parse()
+        {
             Ok(ip) => return ip,
-            Err(_) if text.split_whitespace().count() > 1 => reader.broken("bind_addr cannot contain multiple addresses"),
-            Err(_) => reader.broken(format!("bind_addr must be an ip address, and {text:?} is none")),
+            Err(_) if text.split_whitespace().count() > 1 => {
+                reader.broken("bind_addr cannot contain multiple addresses")
+            }
+            Err(_) => reader.broken(format!(
+                "bind_addr must be an ip address, and {text:?} is none"
+            )),
         },
         Err(problem) => reader.problems.push(problem),
     }
@@ -71,7 +110,13 @@ fn bind(reader: &mut SettingsReader<'_>) -> IpAddr {
 
 /// The configured address, else the bind address, else the host's only suitable address.
 fn advertise(reader: &mut SettingsReader<'_>, bind: IpAddr) -> IpAddr {
-    let given = ["advertise_addr", "advertise_addr_ipv4", "advertise_addr_ipv6"].iter().find_map(|key| reader.address(key));
+    let given = [
+        "advertise_addr",
+        "advertise_addr_ipv4",
+        "advertise_addr_ipv6",
+    ]
+    .iter()
+    .find_map(|key| reader.address(key));
     match given {
         None if reader.is_part && bind.is_unspecified() => LOOPBACK,
         Some(ip) if ip.is_unspecified() => {
@@ -92,11 +137,21 @@ fn advertise(reader: &mut SettingsReader<'_>, bind: IpAddr) -> IpAddr {
 }
 
 fn listen(reader: &mut SettingsReader<'_>, role: AgentRole, bind: IpAddr) -> Listen {
-    let client = reader.addresses("client_addr").unwrap_or_else(|| vec![LOOPBACK]);
-    let (http, mut http_sockets) = reader.addresses_and_sockets("addresses.http").unwrap_or_else(|| (client.clone(), Vec::new()));
-    let https = reader.addresses("addresses.https").unwrap_or_else(|| client.clone());
+    let client = reader
+        .addresses("client_addr")
+        .unwrap_or_else(|| vec![LOOPBACK]);
+    let (http, mut http_sockets) = reader
+        .addresses_and_sockets("addresses.http")
+        .unwrap_or_else(|| (client.clone(), Vec::new()));
+    let https = reader
+        .addresses("addresses.https")
+        .unwrap_or_else(|| client.clone());
     let dns = reader.addresses("addresses.dns").unwrap_or(client);
-    let at = |ips: Vec<IpAddr>, port: Option<u16>| port.iter().flat_map(|port| ips.iter().map(|ip| SocketAddr::new(*ip, *port))).collect();
+    let at = |ips: Vec<IpAddr>, port: Option<u16>| {
+        port.iter()
+            .flat_map(|port| ips.iter().map(|ip| SocketAddr::new(*ip, *port)))
+            .collect()
+    };
     let serf_lan_ip = reader.address("serf_lan").unwrap_or(bind);
     let serf_wan_ip = reader.address("serf_wan").unwrap_or(bind);
     let serf_lan = reader.port("ports.serf_lan", 8301);
@@ -110,15 +165,32 @@ fn listen(reader: &mut SettingsReader<'_>, role: AgentRole, bind: IpAddr) -> Lis
     let serf_wan = reader.port("ports.serf_wan", 8302);
     let http_port = reader.port("ports.http", 8500);
     http_sockets.retain(|_| http_port.is_some());
-    let of_server = |port: Option<u16>, ip| port.filter(|_| role == AgentRole::Server).map(|port| SocketAddr::new(ip, port));
+    let of_server = |port: Option<u16>, ip| {
+        port.filter(|_| role == AgentRole::Server)
+            .map(|port| SocketAddr::new(ip, port))
+    };
     Listen {
         rpc: of_server(rpc, bind),
         serf_lan: SocketAddr::new(serf_lan_ip, serf_lan.unwrap_or(8301)),
         serf_wan: of_server(serf_wan, serf_wan_ip),
         http: at(http, http_port),
-        socket_access: if http_sockets.is_empty() { SocketAccess::default() } else { socket_access(reader) },
+        socket_access: if http_sockets.is_empty() {
+            SocketAccess::default()
+        } else {
+            socket_access(reader)
+        },
         http_sockets,
-        https: at(https, reader.port("ports.https", if identity::mode(reader) == IdentityMode::Secure { 8501 } else { 0 })),
+        https: at(
+            https,
+            reader.port(
+                "ports.https",
+                if identity::mode(reader) == IdentityMode::Secure {
+                    8501
+                } else {
+                    0
+                },
+            ),
+        ),
         dns: at(dns, reader.port("ports.dns", 8600)),
     }
 }
@@ -127,25 +199,46 @@ fn socket_access(reader: &mut SettingsReader<'_>) -> SocketAccess {
     let settings = reader.settings;
     let given = |key| settings.text(key).filter(|text| !text.is_empty());
     let mode = given("unix_sockets.mode").and_then(|text| {
-        let mode = u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o7777);
+        let mode = u32::from_str_radix(text, 8)
+            .ok()
+            .filter(|mode| *mode <= 0o7777);
         if mode.is_none() {
-            reader.problems.push(Problem::value("unix_sockets.mode", format!("{text:?}"), "must be an octal number such as \"0660\""));
+            reader.problems.push(Problem::value(
+                "unix_sockets.mode",
+                format!("{text:?}"),
+                "must be an octal number such as \"0660\"",
+            ));
         }
         mode
     });
-    SocketAccess { user: given("unix_sockets.user").map(str::to_owned), group: given("unix_sockets.group").map(str::to_owned), mode }
+    SocketAccess {
+        user: given("unix_sockets.user").map(str::to_owned),
+        group: given("unix_sockets.group").map(str::to_owned),
+        mode,
+    }
 }
 
 /// Rejects two listeners on the same socket.
 fn refuse_shared_sockets(reader: &mut SettingsReader<'_>, listen: &Listen) {
     let mut taken: BTreeMap<SocketAddr, &str> = BTreeMap::new();
     let dns = listen.dns.iter().map(|addr| ("DNS", *addr));
-    let http = listen.http.iter().map(|addr| ("HTTP", *addr)).chain(listen.https.iter().map(|addr| ("HTTPS", *addr)));
+    let http = listen
+        .http
+        .iter()
+        .map(|addr| ("HTTP", *addr))
+        .chain(listen.https.iter().map(|addr| ("HTTPS", *addr)));
     let rpc = listen.rpc.iter().map(|addr| ("RPC", *addr));
     let wan = listen.serf_wan.iter().map(|addr| ("Serf WAN", *addr));
-    for (name, addr) in dns.chain(http).chain(rpc).chain([("Serf LAN", listen.serf_lan)]).chain(wan) {
+    for (name, addr) in dns
+        .chain(http)
+        .chain(rpc)
+        .chain([("Serf LAN", listen.serf_lan)])
+        .chain(wan)
+    {
         if let Some(other) = taken.insert(addr, name) {
-            reader.broken(format!("{name} address {addr} already configured for {other}"));
+            reader.broken(format!(
+                "{name} address {addr} already configured for {other}"
+            ));
         }
     }
 }

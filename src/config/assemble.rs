@@ -11,31 +11,73 @@ use super::load::DefaultsProfile;
 use super::reader::SettingsReader;
 use super::registration;
 use super::settings::Settings;
-use super::{Config, DefaultPolicy, Listen, TlsSettings, cluster, dns, docker, gossip, nearest, telemetry, tls, tuning};
+use super::{
+    Config, DefaultPolicy, Listen, TlsSettings, cluster, dns, docker, gossip, nearest, telemetry,
+    tls, tuning,
+};
 use crate::model::{Datacenter, MemberTags, NodeId, NodeName, RegionAndZone};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 /// Reads the whole configuration.
-pub(super) fn config(settings: &Settings, host: &Host, profile: DefaultsProfile) -> Result<Config, ConfigError> {
-    let is_part = profile == DefaultsProfile::Files && settings.text("data_dir").is_none_or(str::is_empty);
-    let mut reader = SettingsReader { settings, host, is_part, problems: Vec::new(), warnings: Vec::new() };
+pub(super) fn config(
+    settings: &Settings,
+    host: &Host,
+    profile: DefaultsProfile,
+) -> Result<Config, ConfigError> {
+    let is_part =
+        profile == DefaultsProfile::Files && settings.text("data_dir").is_none_or(str::is_empty);
+    let mut reader = SettingsReader {
+        settings,
+        host,
+        is_part,
+        problems: Vec::new(),
+        warnings: Vec::new(),
+    };
     let config = read(&mut reader, profile).map(|config| identity::complete(&mut reader, config));
     let config = config.inspect(|config| warn_of_open_exec(&mut reader, config));
     let (problems, warnings) = (reader.problems, reader.warnings);
     match config {
-        Some(config) if problems.is_empty() => Ok(Config { warnings, ignored_keys: settings.without_effect(), ..config }),
-        Some(_) | None => Err(ConfigError { source: None, problems }),
+        Some(config) if problems.is_empty() => Ok(Config {
+            warnings,
+            ignored_keys: settings.without_effect(),
+            ..config
+        }),
+        Some(_) | None => Err(ConfigError {
+            source: None,
+            problems,
+        }),
     }
 }
 
 fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Config> {
-    let role = if reader.switch("server", false) { AgentRole::Server } else { AgentRole::Client };
-    let (datacenter, node_name, node_id, data_dir) = (datacenter(reader), node_name(reader), node_id(reader), data_dir(reader, profile));
-    let (bootstrap_expect, mut addresses) = (cluster::bootstrap_expect(reader, role, profile), addresses::read(reader, role));
-    let tls = tls(reader, role == AgentRole::Server, datacenter.as_ref(), &mut addresses.listen);
-    let (federation, times, defined) = (federation(reader, datacenter.as_ref()), query_times(reader), registration::definitions(reader));
+    let role = if reader.switch("server", false) {
+        AgentRole::Server
+    } else {
+        AgentRole::Client
+    };
+    let (datacenter, node_name, node_id, data_dir) = (
+        datacenter(reader),
+        node_name(reader),
+        node_id(reader),
+        data_dir(reader, profile),
+    );
+    let (bootstrap_expect, mut addresses) = (
+        cluster::bootstrap_expect(reader, role, profile),
+        addresses::read(reader, role),
+    );
+    let tls = tls(
+        reader,
+        role == AgentRole::Server,
+        datacenter.as_ref(),
+        &mut addresses.listen,
+    );
+    let (federation, times, defined) = (
+        federation(reader, datacenter.as_ref()),
+        query_times(reader),
+        registration::definitions(reader),
+    );
     Some(Config {
         node_name: node_name?,
         node_id,
@@ -57,12 +99,17 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         advertise_addr_wan: addresses.advertise_wan,
         tagged_addresses: addresses::tagged(reader, addresses.advertise, addresses.advertise_wan),
         retry_join: cluster::join_addresses(reader, "retry_join"),
-        retry_interval: reader.span("retry_interval", Duration::from_secs(30), Duration::from_millis(10)),
+        retry_interval: reader.span(
+            "retry_interval",
+            Duration::from_secs(30),
+            Duration::from_millis(10),
+        ),
         retry_max: reader.count("retry_max", 0, 0),
         start_join: cluster::join_addresses(reader, "start_join"),
         rejoin_after_leave: reader.switch("rejoin_after_leave", false),
         leave_on_terminate: reader.switch("leave_on_terminate", role == AgentRole::Client),
-        skip_leave_on_interrupt: reader.switch("skip_leave_on_interrupt", role == AgentRole::Server),
+        skip_leave_on_interrupt: reader
+            .switch("skip_leave_on_interrupt", role == AgentRole::Server),
         reconnect_timeout: reconnect_timeout(reader),
         encryption: gossip::encryption(reader),
         gossip_lan: tuning::gossip_lan(reader, profile),
@@ -77,8 +124,16 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         discovery_max_stale: reader.span("discovery_max_stale", Duration::ZERO, Duration::ZERO),
         default_query_time: times.0,
         max_query_time: times.1,
-        leave_drain_time: reader.span("performance.leave_drain_time", Duration::from_secs(5), Duration::ZERO),
-        rpc_hold_timeout: reader.span("performance.rpc_hold_timeout", Duration::from_secs(7), Duration::ZERO),
+        leave_drain_time: reader.span(
+            "performance.leave_drain_time",
+            Duration::from_secs(5),
+            Duration::ZERO,
+        ),
+        rpc_hold_timeout: reader.span(
+            "performance.rpc_hold_timeout",
+            Duration::from_secs(7),
+            Duration::ZERO,
+        ),
         log_level: log_level(reader),
         log_json: reader.switch("log_json", false),
         log_outputs: super::log::outputs(reader),
@@ -93,7 +148,11 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         disable_remote_exec: reader.switch("disable_remote_exec", true),
         enable_debug: reader.switch("enable_debug", false),
         telemetry: telemetry::telemetry(reader),
-        pid_file: reader.settings.text("pid_file").filter(|path| !path.is_empty()).map(PathBuf::from),
+        pid_file: reader
+            .settings
+            .text("pid_file")
+            .filter(|path| !path.is_empty())
+            .map(PathBuf::from),
         auto_reload: reader.switch("auto_reload_config", false).then(Vec::new),
         given: MergedSettings(reader.settings.clone()),
         ignored_keys: Vec::new(),
@@ -103,15 +162,36 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
 
 /// The default and maximum wait of a blocking query.
 fn query_times(reader: &mut SettingsReader<'_>) -> (Duration, Duration) {
-    let longest = reader.span("max_query_time", Duration::from_secs(600), Duration::from_secs(1));
-    (reader.span("default_query_time", Duration::from_secs(300), Duration::from_millis(1)).min(longest), longest)
+    let longest = reader.span(
+        "max_query_time",
+        Duration::from_secs(600),
+        Duration::from_secs(1),
+    );
+    (
+        reader
+            .span(
+                "default_query_time",
+                Duration::from_secs(300),
+                Duration::from_millis(1),
+            )
+            .min(longest),
+        longest,
+    )
 }
 
 /// TLS; without a certificate nothing listens for HTTPS.
-fn tls(reader: &mut SettingsReader<'_>, server: bool, datacenter: Option<&Datacenter>, listen: &mut Listen) -> TlsSettings {
+fn tls(
+    reader: &mut SettingsReader<'_>,
+    server: bool,
+    datacenter: Option<&Datacenter>,
+    listen: &mut Listen,
+) -> TlsSettings {
     let name = server_name(reader, datacenter);
     let tls = tls::tls(reader, server, name);
-    if tls.https.identity.is_none() && !listen.https.is_empty() && identity::mode(reader) == IdentityMode::Files {
+    if tls.https.identity.is_none()
+        && !listen.https.is_empty()
+        && identity::mode(reader) == IdentityMode::Files
+    {
         reader.warnings.push("ports.https: nothing listens there without cert_file and key_file; HTTP is on ports.http".to_owned());
         listen.https.clear();
     }
@@ -120,14 +200,23 @@ fn tls(reader: &mut SettingsReader<'_>, server: bool, datacenter: Option<&Datace
 
 /// The DNS name in the certificates of a datacenter's servers.
 fn server_name(reader: &SettingsReader<'_>, datacenter: Option<&Datacenter>) -> String {
-    let domain = reader.settings.text("domain").unwrap_or("consul").trim_matches('.').to_ascii_lowercase();
-    format!("server.{}.{domain}", datacenter.map_or("dc1", Datacenter::as_str))
+    let domain = reader
+        .settings
+        .text("domain")
+        .unwrap_or("consul")
+        .trim_matches('.')
+        .to_ascii_lowercase();
+    format!(
+        "server.{}.{domain}",
+        datacenter.map_or("dc1", Datacenter::as_str)
+    )
 }
 
 fn warn_of_open_exec(reader: &mut SettingsReader<'_>, config: &Config) {
-    if !config.disable_remote_exec && (!config.acl.enabled || config.acl.default_policy == DefaultPolicy::Allow) {
-        let warning =
-            "disable_remote_exec is false and ACLs do not deny by default: anyone who can reach an agent can run programs on this host";
+    if !config.disable_remote_exec
+        && (!config.acl.enabled || config.acl.default_policy == DefaultPolicy::Allow)
+    {
+        let warning = "disable_remote_exec is false and ACLs do not deny by default: anyone who can reach an agent can run programs on this host";
         reader.warnings.push(warning.to_owned());
     }
 }
@@ -141,20 +230,34 @@ fn read_replica(reader: &mut SettingsReader<'_>, role: AgentRole) -> bool {
 }
 
 fn datacenter(reader: &mut SettingsReader<'_>) -> Option<Datacenter> {
-    let name = reader.settings.text("datacenter").unwrap_or("dc1").to_ascii_lowercase();
+    let name = reader
+        .settings
+        .text("datacenter")
+        .unwrap_or("dc1")
+        .to_ascii_lowercase();
     refuse_reserved_alt_domain(reader, &name);
     let refused = match Datacenter::parse(&name) {
         Ok(datacenter) => return Some(datacenter),
         Err(_) if name.is_empty() => Problem::Rule("datacenter cannot be empty".to_owned()),
-        Err(_) if name.len() > 64 => Problem::value("datacenter", format!("{name:?}"), "must not be longer than 64 bytes"),
-        Err(_) => Problem::Rule("datacenter can only contain lowercase alphanumeric, - or _ characters.".to_owned()),
+        Err(_) if name.len() > 64 => Problem::value(
+            "datacenter",
+            format!("{name:?}"),
+            "must not be longer than 64 bytes",
+        ),
+        Err(_) => Problem::Rule(
+            "datacenter can only contain lowercase alphanumeric, - or _ characters.".to_owned(),
+        ),
     };
     reader.problems.push(refused);
     None
 }
 
 fn node_name(reader: &mut SettingsReader<'_>) -> Option<NodeName> {
-    let name = reader.settings.text("node_name").unwrap_or(&reader.host.name).trim();
+    let name = reader
+        .settings
+        .text("node_name")
+        .unwrap_or(&reader.host.name)
+        .trim();
     match NodeName::parse(name) {
         Ok(name) => {
             if !name.is_dns_safe() {
@@ -170,29 +273,43 @@ fn node_name(reader: &mut SettingsReader<'_>) -> Option<NodeName> {
             None
         }
         Err(error) => {
-            reader.problems.push(Problem::value("node_name", format!("{name:?}"), error.rule));
+            reader
+                .problems
+                .push(Problem::value("node_name", format!("{name:?}"), error.rule));
             None
         }
     }
 }
 
 fn node_id(reader: &mut SettingsReader<'_>) -> Option<NodeId> {
-    let text = reader.settings.text("node_id").filter(|text| !text.is_empty())?;
+    let text = reader
+        .settings
+        .text("node_id")
+        .filter(|text| !text.is_empty())?;
     match NodeId::parse(&text.to_ascii_lowercase()) {
         Ok(id) => Some(id),
         Err(error) => {
-            reader.problems.push(Problem::value("node_id", format!("{text:?}"), error.rule));
+            reader
+                .problems
+                .push(Problem::value("node_id", format!("{text:?}"), error.rule));
             None
         }
     }
 }
 
 fn data_dir(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<PathBuf> {
-    let path = reader.settings.text("data_dir").filter(|path| !path.is_empty()).map(PathBuf::from);
+    let path = reader
+        .settings
+        .text("data_dir")
+        .filter(|path| !path.is_empty())
+        .map(PathBuf::from);
     match profile {
         DefaultsProfile::Production if path.is_none() => reader.broken("data_dir cannot be empty"),
         DefaultsProfile::Files if path.is_none() && reader.settings.is_for_an_agent() => {
-            reader.warnings.push("data_dir is not in these files: the agent does not start without it, or -data-dir".to_owned());
+            reader.warnings.push(
+                "data_dir is not in these files: the agent does not start without it, or -data-dir"
+                    .to_owned(),
+            );
         }
         DefaultsProfile::Production | DefaultsProfile::Files | DefaultsProfile::Dev => {}
     }
@@ -216,14 +333,21 @@ fn node_meta(reader: &mut SettingsReader<'_>) -> BTreeMap<String, String> {
 }
 
 fn locality(reader: &SettingsReader<'_>) -> BTreeMap<String, String> {
-    let [region, zone] = ["locality.region", "locality.zone"].map(|key| reader.settings.text(key).unwrap_or_default());
+    let [region, zone] = ["locality.region", "locality.zone"]
+        .map(|key| reader.settings.text(key).unwrap_or_default());
     RegionAndZone { region, zone }.pairs()
 }
 
 fn refuse_reserved_alt_domain(reader: &mut SettingsReader<'_>, dc: &str) {
-    let first = reader.settings.text("alt_domain").and_then(|domain| domain.split('.').next()).unwrap_or("");
+    let first = reader
+        .settings
+        .text("alt_domain")
+        .and_then(|domain| domain.split('.').next())
+        .unwrap_or("");
     if !first.is_empty() && ["service", "connect", "node", "query", "addr", dc].contains(&first) {
-        reader.broken(format!("alt_domain cannot start with {{service,connect,node,query,addr,{dc}}}"));
+        reader.broken(format!(
+            "alt_domain cannot start with {{service,connect,node,query,addr,{dc}}}"
+        ));
     }
 }
 
@@ -240,13 +364,20 @@ fn reconnect_timeout(reader: &mut SettingsReader<'_>) -> Duration {
 
 fn log_level(reader: &mut SettingsReader<'_>) -> String {
     const LEVELS: [&str; 5] = ["trace", "debug", "info", "warn", "error"];
-    let given = reader.settings.text("log_level").unwrap_or("info").trim().to_ascii_lowercase();
+    let given = reader
+        .settings
+        .text("log_level")
+        .unwrap_or("info")
+        .trim()
+        .to_ascii_lowercase();
     match given.as_str() {
         "err" => "error".to_owned(),
         "warning" => "warn".to_owned(),
         level if LEVELS.contains(&level) => given,
         level => {
-            let hint = nearest(level, LEVELS).map(|known| format!("; did you mean {known}?")).unwrap_or_default();
+            let hint = nearest(level, LEVELS)
+                .map(|known| format!("; did you mean {known}?"))
+                .unwrap_or_default();
             reader.problems.push(Problem::value(
                 "log_level",
                 format!("{level:?}"),

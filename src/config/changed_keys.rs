@@ -39,7 +39,10 @@ impl MergedSettings {
 
     /// The keys that a reload applies, in alphabetical order.
     pub fn live_keys() -> Vec<&'static str> {
-        let mut live: Vec<&str> = keys::all().filter(|key| key.effect == keys::KeyEffect::Live).map(|key| key.path).collect();
+        let mut live: Vec<&str> = keys::all()
+            .filter(|key| key.effect == keys::KeyEffect::Live)
+            .map(|key| key.path)
+            .collect();
         live.sort_unstable();
         live
     }
@@ -51,16 +54,39 @@ mod tests {
     use crate::config::{Config, DefaultsProfile, Host, Sources, load};
 
     fn of(text: &str) -> Config {
-        let sources = Sources { profile: DefaultsProfile::Dev, fragments: vec![text.to_owned()], ..Sources::default() };
-        load(&sources, &Host { name: "box".to_owned(), ..Host::default() }).unwrap()
+        let sources = Sources {
+            profile: DefaultsProfile::Dev,
+            fragments: vec![text.to_owned()],
+            ..Sources::default()
+        };
+        load(
+            &sources,
+            &Host {
+                name: "box".to_owned(),
+                ..Host::default()
+            },
+        )
+        .unwrap()
     }
 
     #[test]
     fn what_changed_is_told_by_when_it_takes_effect() {
-        let before = of(r#"log_level = "info" service { name = "web" port = 1 } ports { http = 1 } ui_dir = "a""#);
-        let same = of(r#"ports { http = 1 } ui_dir = "b" log_level = "info" service { port = 1 name = "web" }"#);
-        assert_eq!(before.given.changes(&same.given), ChangedKeys { ignored: vec!["ui_dir"], ..ChangedKeys::default() });
-        let after = of(r#"log_level = "warn" service { name = "web" port = 2 } check { name = "c" ttl = "1s" } retry_max = 3"#);
+        let before = of(
+            r#"log_level = "info" service { name = "web" port = 1 } ports { http = 1 } ui_dir = "a""#,
+        );
+        let same = of(
+            r#"ports { http = 1 } ui_dir = "b" log_level = "info" service { port = 1 name = "web" }"#,
+        );
+        assert_eq!(
+            before.given.changes(&same.given),
+            ChangedKeys {
+                ignored: vec!["ui_dir"],
+                ..ChangedKeys::default()
+            }
+        );
+        let after = of(
+            r#"log_level = "warn" service { name = "web" port = 2 } check { name = "c" ttl = "1s" } retry_max = 3"#,
+        );
         let changes = before.given.changes(&after.given);
         assert_eq!(changes.live, ["check", "log_level", "service"]);
         assert_eq!(changes.at_restart, ["ports.http", "retry_max"]);

@@ -8,23 +8,30 @@ use super::reader::SettingsReader;
 use super::{JoinEntry, template};
 
 const BOOTSTRAPS_ALONE: &str = "bootstrap = true: this server forms a cluster of its own; do not use it on more than one server";
-const EXPECTS_ONE: &str =
-    "bootstrap_expect is 1, the same as bootstrap = true: this server forms a cluster of its own; do not use unless that is meant";
+const EXPECTS_ONE: &str = "bootstrap_expect is 1, the same as bootstrap = true: this server forms a cluster of its own; do not use unless that is meant";
 
 impl Config {
     /// Whether one of [`Config::warnings`] is merely informational: a server with nobody to join forms a cluster by
     /// itself.
     pub fn is_remark(&self, warning: &str) -> bool {
-        [BOOTSTRAPS_ALONE, EXPECTS_ONE].contains(&warning) && self.retry_join.is_empty() && self.start_join.is_empty()
+        [BOOTSTRAPS_ALONE, EXPECTS_ONE].contains(&warning)
+            && self.retry_join.is_empty()
+            && self.start_join.is_empty()
     }
 }
 
 /// How many servers form the first cluster; `bootstrap` and `-dev` are 1.
-pub(super) fn bootstrap_expect(reader: &mut SettingsReader<'_>, role: AgentRole, profile: DefaultsProfile) -> u32 {
+pub(super) fn bootstrap_expect(
+    reader: &mut SettingsReader<'_>,
+    role: AgentRole,
+    profile: DefaultsProfile,
+) -> u32 {
     let expect = reader.settings.int("bootstrap_expect").unwrap_or(0);
     let alone = reader.switch("bootstrap", false);
     if expect < 0 {
-        reader.broken(format!("bootstrap_expect cannot be {expect}. Must be greater than or equal to zero"));
+        reader.broken(format!(
+            "bootstrap_expect cannot be {expect}. Must be greater than or equal to zero"
+        ));
     }
     if expect > 0 && profile == DefaultsProfile::Dev {
         reader.broken("'bootstrap_expect > 0' not allowed in dev mode");
@@ -42,12 +49,17 @@ pub(super) fn bootstrap_expect(reader: &mut SettingsReader<'_>, role: AgentRole,
     match profile {
         DefaultsProfile::Dev => u32::from(role == AgentRole::Server),
         DefaultsProfile::Production | DefaultsProfile::Files if alone => 1,
-        DefaultsProfile::Production | DefaultsProfile::Files => u32::try_from(expect).unwrap_or_else(|_| {
-            if expect > 0 {
-                reader.problems.push(Problem::value("bootstrap_expect", expect, "must be below 4294967296"));
-            }
-            0
-        }),
+        DefaultsProfile::Production | DefaultsProfile::Files => u32::try_from(expect)
+            .unwrap_or_else(|_| {
+                if expect > 0 {
+                    reader.problems.push(Problem::value(
+                        "bootstrap_expect",
+                        expect,
+                        "must be below 4294967296",
+                    ));
+                }
+                0
+            }),
     }
 }
 
@@ -55,7 +67,9 @@ fn warn_of_size(reader: &mut SettingsReader<'_>, expect: i64, alone: bool) {
     let warning = match expect {
         _ if alone => BOOTSTRAPS_ALONE,
         1 => EXPECTS_ONE,
-        2 => "bootstrap_expect is 2: a cluster of 2 servers has no fault tolerance, it stops when either is lost",
+        2 => {
+            "bootstrap_expect is 2: a cluster of 2 servers has no fault tolerance, it stops when either is lost"
+        }
         n if n > 2 && n % 2 == 0 => {
             "bootstrap_expect is even: a cluster with an odd number of servers tolerates as many failures with one server less"
         }
@@ -80,7 +94,11 @@ pub(super) fn join_addresses(reader: &mut SettingsReader<'_>, key: &'static str)
         for address in reader.expanded(key, entry).split_whitespace() {
             match JoinEntry::parse(address) {
                 Ok(_) => entries.push(address.to_owned()),
-                Err(rule) => reader.problems.push(Problem::value(key, format!("{address:?}"), rule)),
+                Err(rule) => {
+                    reader
+                        .problems
+                        .push(Problem::value(key, format!("{address:?}"), rule))
+                }
             }
         }
     }
@@ -89,10 +107,25 @@ pub(super) fn join_addresses(reader: &mut SettingsReader<'_>, key: &'static str)
 
 /// A `provider=` or `exec=` entry. A command is not expanded, since `{{` may belong to the program that it runs.
 fn lookup_entry(reader: &mut SettingsReader<'_>, key: &str, entry: &str) -> Result<String, String> {
-    let rule_of = |problem| if let Problem::Value { rule, .. } = problem { rule } else { problem.to_string() };
-    let entry = if entry.starts_with("exec=") { entry.to_owned() } else { template::expand(reader.host, key, entry).map_err(rule_of)? };
+    let rule_of = |problem| {
+        if let Problem::Value { rule, .. } = problem {
+            rule
+        } else {
+            problem.to_string()
+        }
+    };
+    let entry = if entry.starts_with("exec=") {
+        entry.to_owned()
+    } else {
+        template::expand(reader.host, key, entry).map_err(rule_of)?
+    };
     if let JoinEntry::Cloud(query) = JoinEntry::parse(&entry)? {
-        reader.warnings.extend(query.fallbacks().iter().map(|fallback| format!("{key} provider={}: {fallback}", query.provider.name())));
+        reader.warnings.extend(
+            query
+                .fallbacks()
+                .iter()
+                .map(|fallback| format!("{key} provider={}: {fallback}", query.provider.name())),
+        );
     }
     Ok(entry)
 }

@@ -37,7 +37,13 @@ pub struct ConsulDifference {
 impl fmt::Display for ConsulDifference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let impact = format!("{:?}", self.impact).to_ascii_lowercase();
-        write!(f, "[{impact}] {}\n   {}\n   What to do: {}", self.causes.join(", "), self.effect, self.advice)
+        write!(
+            f,
+            "[{impact}] {}\n   {}\n   What to do: {}",
+            self.causes.join(", "),
+            self.effect,
+            self.advice
+        )
     }
 }
 
@@ -49,7 +55,12 @@ const MESH_KEYS: &str = "connect ports.grpc ports.sidecar ports.expose ports.pro
 
 /// Keys without effect by their beginnings, with impact, effect and advice. Other such keys are harmless.
 const MISSING: &[(&str, DifferenceImpact, &str, &str)] = &[
-    ("audit", Unprotected, "No audit log is written.", "Log requests in a reverse proxy in front of the HTTP API."),
+    (
+        "audit",
+        Unprotected,
+        "No audit log is written.",
+        "Log requests in a reverse proxy in front of the HTTP API.",
+    ),
     (
         "limits.request_limits",
         Unprotected,
@@ -74,10 +85,30 @@ const MISSING: &[(&str, DifferenceImpact, &str, &str)] = &[
         "Datacenters do not federate through mesh gateways.",
         "Let their servers reach each other on ports 8300 and 8302, and set retry_join_wan.",
     ),
-    ("peering", Lost, "There is no cluster peering.", "If this cluster has peers, federate with retry_join_wan instead."),
-    ("snapshot_agent", Lost, "No snapshots are saved on a schedule.", "Run 'muster snapshot save' from a timer."),
-    ("ui_dir ui_config.dir", Lost, "A custom web UI is not served.", "Set ui_config.enabled for the built-in one, or use a web server."),
-    ("ui_config.metrics", Lost, "The web UI draws no metrics.", "Link to your dashboards with ui_config.dashboard_url_templates."),
+    (
+        "peering",
+        Lost,
+        "There is no cluster peering.",
+        "If this cluster has peers, federate with retry_join_wan instead.",
+    ),
+    (
+        "snapshot_agent",
+        Lost,
+        "No snapshots are saved on a schedule.",
+        "Run 'muster snapshot save' from a timer.",
+    ),
+    (
+        "ui_dir ui_config.dir",
+        Lost,
+        "A custom web UI is not served.",
+        "Set ui_config.enabled for the built-in one, or use a web server.",
+    ),
+    (
+        "ui_config.metrics",
+        Lost,
+        "The web UI draws no metrics.",
+        "Link to your dashboards with ui_config.dashboard_url_templates.",
+    ),
     (
         "telemetry.statsite telemetry.circonus",
         Lost,
@@ -90,15 +121,30 @@ const MISSING: &[(&str, DifferenceImpact, &str, &str)] = &[
         "There are no metrics of the host.",
         "Collect them with a host exporter, or read /v1/agent/host.",
     ),
-    ("telemetry.certificate", Lost, "These settings do not monitor certificates.", "Watch the log, which warns 28 days before expiry."),
-    ("cloud", Lost, "The cluster is not linked to HashiCorp Cloud Platform.", "Remove the block."),
+    (
+        "telemetry.certificate",
+        Lost,
+        "These settings do not monitor certificates.",
+        "Watch the log, which warns 28 days before expiry.",
+    ),
+    (
+        "cloud",
+        Lost,
+        "The cluster is not linked to HashiCorp Cloud Platform.",
+        "Remove the block.",
+    ),
     (
         "autopilot.redundancy_zone_tag autopilot.upgrade_version_tag",
         Lost,
         "Autopilot has no redundancy zones and no automated upgrades.",
         "Run one voter in each zone, and upgrade servers one at a time.",
     ),
-    ("server_name", Changed, "It does not replace the name that TLS expects.", "Issue server certificates for server.DATACENTER.DOMAIN."),
+    (
+        "server_name",
+        Changed,
+        "It does not replace the name that TLS expects.",
+        "Issue server certificates for server.DATACENTER.DOMAIN.",
+    ),
     (
         "advertise_reconnect_timeout",
         Changed,
@@ -117,14 +163,32 @@ const MISSING: &[(&str, DifferenceImpact, &str, &str)] = &[
         "Policies and roles are cached with their token.",
         "Set acl.token_ttl.",
     ),
-    ("auto_config.authorization.static.allow_reuse", Harmless, "A JWT can be used until it expires.", "Nothing."),
-    ("raft_boltdb raft_logstore", Harmless, "The Raft log has its own format, and needs no tuning.", "Nothing."),
+    (
+        "auto_config.authorization.static.allow_reuse",
+        Harmless,
+        "A JWT can be used until it expires.",
+        "Nothing.",
+    ),
+    (
+        "raft_boltdb raft_logstore",
+        Harmless,
+        "The Raft log has its own format, and needs no tuning.",
+        "Nothing.",
+    ),
 ];
 
 /// Keys for which false, zero or nothing asks for something.
 const ON_WHEN_BLANK: [(&str, &str, &str); 2] = [
-    ("disable_host_node_id", "The node ID is random, not derived from the host.", "Set node_id if it must outlive the data directory."),
-    ("disable_kv_key_validation", "Keys are not validated: any text is a key.", "Nothing, unless you rely on the refusal of keys."),
+    (
+        "disable_host_node_id",
+        "The node ID is random, not derived from the host.",
+        "Set node_id if it must outlive the data directory.",
+    ),
+    (
+        "disable_kv_key_validation",
+        "Keys are not validated: any text is a key.",
+        "Nothing, unless you rely on the refusal of keys.",
+    ),
 ];
 
 /// The differences that `sources` cause, worst first. It skips invalid keys, so it also works for sources that do not
@@ -132,30 +196,67 @@ const ON_WHEN_BLANK: [(&str, &str, &str); 2] = [
 pub fn consul_differences(sources: &Sources) -> Vec<ConsulDifference> {
     let (mut settings, mut mesh_services) = (Settings::default(), Vec::new());
     for source in &sources.files {
-        let Ok((tree, _)) = source.tree() else { return Vec::new() };
+        let Ok((tree, _)) = source.tree() else {
+            return Vec::new();
+        };
         settings.merge(Settings::read_valid(&source.name, &tree).0);
         let tree = ConfigTree::Object(tree);
-        mesh_services.extend(children(&tree, "service").into_iter().chain(children(&tree, "services")).filter_map(mesh_service));
+        mesh_services.extend(
+            children(&tree, "service")
+                .into_iter()
+                .chain(children(&tree, "services"))
+                .filter_map(mesh_service),
+        );
     }
     let mut ignored: BTreeSet<String> = settings.without_effect().into_iter().collect();
-    let mut found = vec![mesh(&settings, mesh_services, take(&mut ignored, MESH_KEYS, |_| true))];
-    let mut add = |impact, causes, effect, advice| found.push(ConsulDifference { impact, causes, effect, advice });
-    let sets_ca = |block| {
-        ["caprovider", "caconfig"].iter().flat_map(|key| children(block, key)).any(|value| *value != ConfigTree::Text("consul".into()))
+    let mut found = vec![mesh(
+        &settings,
+        mesh_services,
+        take(&mut ignored, MESH_KEYS, |_| true),
+    )];
+    let mut add = |impact, causes, effect, advice| {
+        found.push(ConsulDifference {
+            impact,
+            causes,
+            effect,
+            advice,
+        })
     };
-    if matches!(settings.at("connect"), Some(SettingValue::Open(blocks)) if blocks.iter().any(sets_ca)) {
+    let sets_ca = |block| {
+        ["caprovider", "caconfig"]
+            .iter()
+            .flat_map(|key| children(block, key))
+            .any(|value| *value != ConfigTree::Text("consul".into()))
+    };
+    if matches!(settings.at("connect"), Some(SettingValue::Open(blocks)) if blocks.iter().any(sets_ca))
+    {
         add(
             Changed,
-            vec!["connect.ca_provider".to_owned(), "connect.ca_config".to_owned()],
+            vec![
+                "connect.ca_provider".to_owned(),
+                "connect.ca_config".to_owned(),
+            ],
             "Agents get certificates from the built-in CA, with a key that it generates.",
             "Set certificate_ttl for their lifetime. For another CA, use cert_file and key_file.",
         );
     }
     for (starts, impact, effect, advice) in MISSING {
-        add(*impact, take(&mut ignored, starts, |key| asks_for_something(&settings, key)), effect, advice);
+        add(
+            *impact,
+            take(&mut ignored, starts, |key| {
+                asks_for_something(&settings, key)
+            }),
+            effect,
+            advice,
+        );
     }
     for (key, effect, advice) in ON_WHEN_BLANK {
-        add(Changed, take(&mut ignored, key, |key| !asks_for_something(&settings, key)), effect, advice);
+        add(
+            Changed,
+            take(&mut ignored, key, |key| !asks_for_something(&settings, key)),
+            effect,
+            advice,
+        );
     }
     let with_entry = |keys: &[&str], part: &str| {
         keys.iter()
@@ -175,7 +276,12 @@ pub fn consul_differences(sources: &Sources) -> Vec<ConsulDifference> {
         "Cloud auto-join follows each provider's published API, but was tested against mocks only. validate contacts nobody.",
         "Start one agent first, and look for \"discovered agents to join\" in its log.",
     );
-    add(Harmless, ignored.into_iter().collect(), "These have no effect, and with these values none is needed.", "Nothing.");
+    add(
+        Harmless,
+        ignored.into_iter().collect(),
+        "These have no effect, and with these values none is needed.",
+        "Nothing.",
+    );
     found.retain(|difference| !difference.causes.is_empty());
     found.sort_by_key(|difference| difference.impact);
     found
@@ -183,17 +289,27 @@ pub fn consul_differences(sources: &Sources) -> Vec<ConsulDifference> {
 
 /// Removes and returns the `keys` that begin with one of the words of `starts`, and are `chosen`.
 fn take(keys: &mut BTreeSet<String>, starts: &str, chosen: impl Fn(&str) -> bool) -> Vec<String> {
-    keys.extract_if(.., |key| starts.split(' ').any(|start| key.starts_with(start)) && chosen(key)).collect()
+    keys.extract_if(.., |key| {
+        starts.split(' ').any(|start| key.starts_with(start)) && chosen(key)
+    })
+    .collect()
 }
 
 /// Templates set many keys to a value that turns their feature off.
 fn asks_for_something(settings: &Settings, key: &str) -> bool {
     let is_off = |block: &ConfigTree| {
         let says = |key, value: ConfigTree| children(block, key).contains(&&value);
-        block.is_blank() || says("enabled", ConfigTree::Bool(false)) || says("mode", ConfigTree::Text("disabled".to_owned()))
+        block.is_blank()
+            || says("enabled", ConfigTree::Bool(false))
+            || says("mode", ConfigTree::Text("disabled".to_owned()))
     };
     match settings.at(key) {
-        _ if key.starts_with("ui_config.") && settings.switch("ui_config.enabled") == Some(false) && key != "ui_config.dir" => false,
+        _ if key.starts_with("ui_config.")
+            && settings.switch("ui_config.enabled") == Some(false)
+            && key != "ui_config.dir" =>
+        {
+            false
+        }
         Some(SettingValue::Bool(on)) => *on,
         Some(SettingValue::Text(text)) => !text.is_empty() && text != "default",
         Some(SettingValue::Texts(texts)) => !texts.is_empty(),
@@ -204,28 +320,62 @@ fn asks_for_something(settings: &Settings, key: &str) -> bool {
 
 /// The values under `key`, with lists flattened. As in definitions, case and underscores do not matter.
 fn children<'a>(tree: &'a ConfigTree, key: &str) -> Vec<&'a ConfigTree> {
-    let ConfigTree::Object(object) = tree else { return Vec::new() };
-    let values = object.iter().filter(|(name, value)| name.replace('_', "").eq_ignore_ascii_case(key) && **value != ConfigTree::Null);
-    values.flat_map(|(_, value)| if let ConfigTree::List(items) = value { items.as_slice() } else { std::slice::from_ref(value) }).collect()
+    let ConfigTree::Object(object) = tree else {
+        return Vec::new();
+    };
+    let values = object.iter().filter(|(name, value)| {
+        name.replace('_', "").eq_ignore_ascii_case(key) && **value != ConfigTree::Null
+    });
+    values
+        .flat_map(|(_, value)| {
+            if let ConfigTree::List(items) = value {
+                items.as_slice()
+            } else {
+                std::slice::from_ref(value)
+            }
+        })
+        .collect()
 }
 
 /// The name of a service that is part of a mesh, and whether it has a sidecar.
 fn mesh_service(service: &ConfigTree) -> Option<(String, bool)> {
-    let in_connect = |key| children(service, "connect").into_iter().flat_map(move |connect| children(connect, key));
+    let in_connect = |key| {
+        children(service, "connect")
+            .into_iter()
+            .flat_map(move |connect| children(connect, key))
+    };
     let has_sidecar = in_connect("sidecarservice").next().is_some();
-    let is_member = has_sidecar || in_connect("native").chain(children(service, "kind")).any(|value| !value.is_blank());
-    let name = children(service, "name").first().map(|name| format!(" {name}")).unwrap_or_default();
+    let is_member = has_sidecar
+        || in_connect("native")
+            .chain(children(service, "kind"))
+            .any(|value| !value.is_blank());
+    let name = children(service, "name")
+        .first()
+        .map(|name| format!(" {name}"))
+        .unwrap_or_default();
     is_member.then(|| (format!("service{name}"), has_sidecar))
 }
 
 fn mesh(settings: &Settings, services: Vec<(String, bool)>, keys: Vec<String>) -> ConsulDifference {
-    let blocks = |key| if let Some(SettingValue::Open(blocks)) = settings.at(key) { blocks.as_slice() } else { &[] };
-    let entries = blocks("config_entries").iter().flat_map(|block| children(block, "bootstrap"));
+    let blocks = |key| {
+        if let Some(SettingValue::Open(blocks)) = settings.at(key) {
+            blocks.as_slice()
+        } else {
+            &[]
+        }
+    };
+    let entries = blocks("config_entries")
+        .iter()
+        .flat_map(|block| children(block, "bootstrap"));
     // Templates write the defaults for all proxies whether or not there are any.
     let is_default = |kind: &ConfigTree| matches!(kind, ConfigTree::Text(kind) if kind == "proxy-defaults" || kind == "mesh");
-    let has_entries = !entries.flat_map(|entry| children(entry, "kind")).all(is_default);
-    let has_gateways =
-        blocks("connect").iter().flat_map(|block| children(block, "enablemeshgatewaywanfederation")).any(|on| !on.is_blank());
+    let has_entries = !entries
+        .flat_map(|entry| children(entry, "kind"))
+        .all(is_default);
+    let has_gateways = blocks("connect")
+        .iter()
+        .flat_map(|block| children(block, "enablemeshgatewaywanfederation"))
+        .any(|on| !on.is_blank());
     let (impact, effect, advice) = if services.is_empty() && !has_entries && !has_gateways {
         (
             Harmless,
@@ -234,12 +384,25 @@ fn mesh(settings: &Settings, services: Vec<(String, bool)>, keys: Vec<String>) -
         )
     } else {
         (
-            if services.iter().any(|(_, has_sidecar)| *has_sidecar) { Refused } else { Unprotected },
+            if services.iter().any(|(_, has_sidecar)| *has_sidecar) {
+                Refused
+            } else {
+                Unprotected
+            },
             "You lose the service mesh: there are no sidecars, gateways, intentions or mTLS between services.",
             "Keep Consul for these services. Or remove their mesh settings, and connect them through DNS or 'muster proxy' with their own TLS.",
         )
     };
-    ConsulDifference { impact, causes: services.into_iter().map(|(name, _)| name).chain(keys).collect(), effect, advice }
+    ConsulDifference {
+        impact,
+        causes: services
+            .into_iter()
+            .map(|(name, _)| name)
+            .chain(keys)
+            .collect(),
+        effect,
+        advice,
+    }
 }
 
 #[cfg(test)]
@@ -250,31 +413,68 @@ mod tests {
     use crate::config::{ConfigSource, SourceFormat, Sources};
 
     fn check(text: &str, expected: &[(DifferenceImpact, &str)]) {
-        let files = vec![ConfigSource { name: "a.hcl".to_owned(), format: SourceFormat::Hcl, text: text.to_owned() }];
-        let found = consul_differences(&Sources { files, ..Sources::default() });
-        let found: Vec<_> = found.iter().map(|difference| (difference.impact, difference.causes.join(" "))).collect();
-        assert_eq!(found, expected.iter().map(|(impact, causes)| (*impact, (*causes).to_owned())).collect::<Vec<_>>(), "{text}");
+        let files = vec![ConfigSource {
+            name: "a.hcl".to_owned(),
+            format: SourceFormat::Hcl,
+            text: text.to_owned(),
+        }];
+        let found = consul_differences(&Sources {
+            files,
+            ..Sources::default()
+        });
+        let found: Vec<_> = found
+            .iter()
+            .map(|difference| (difference.impact, difference.causes.join(" ")))
+            .collect();
+        assert_eq!(
+            found,
+            expected
+                .iter()
+                .map(|(impact, causes)| (*impact, (*causes).to_owned()))
+                .collect::<Vec<_>>(),
+            "{text}"
+        );
     }
 
     #[test]
     fn the_mesh_is_lost_only_if_something_uses_it() {
         check("server = true service { name = \"web\" connect {} }", &[]);
-        check("connect { enabled = true } ports { grpc = 8502 }", &[(Harmless, "connect ports.grpc")]);
-        check("config_entries { bootstrap = [{ kind = \"proxy-defaults\" }] }", &[(Harmless, "config_entries")]);
-        check("config_entries { bootstrap { Kind = \"service-intentions\" } }", &[(Unprotected, "config_entries")]);
-        check("services = [{ name = \"gw\" kind = \"mesh-gateway\" }]", &[(Unprotected, "service \"gw\"")]);
+        check(
+            "connect { enabled = true } ports { grpc = 8502 }",
+            &[(Harmless, "connect ports.grpc")],
+        );
+        check(
+            "config_entries { bootstrap = [{ kind = \"proxy-defaults\" }] }",
+            &[(Harmless, "config_entries")],
+        );
+        check(
+            "config_entries { bootstrap { Kind = \"service-intentions\" } }",
+            &[(Unprotected, "config_entries")],
+        );
+        check(
+            "services = [{ name = \"gw\" kind = \"mesh-gateway\" }]",
+            &[(Unprotected, "service \"gw\"")],
+        );
         check(
             "connect { enabled = true } service { name = \"web\" connect { sidecar_service {} } }",
             &[(Refused, "service \"web\" connect")],
         );
-        check(r#"{"service": {"Name": "web", "Connect": [{"SidecarService": {}}]}}"#, &[(Refused, "service \"web\"")]);
+        check(
+            r#"{"service": {"Name": "web", "Connect": [{"SidecarService": {}}]}}"#,
+            &[(Refused, "service \"web\"")],
+        );
     }
 
     #[test]
     fn the_worst_comes_first_and_a_feature_that_is_off_is_harmless() {
         check(
             r#"disable_update_check = true start_join = ["a"] ui_dir = "a" audit { enabled = true } auto_encrypt { tls = true } bogus = 1"#,
-            &[(Unprotected, "audit"), (Lost, "ui_dir"), (Changed, "start_join"), (Harmless, "disable_update_check")],
+            &[
+                (Unprotected, "audit"),
+                (Lost, "ui_dir"),
+                (Changed, "start_join"),
+                (Harmless, "disable_update_check"),
+            ],
         );
         check(
             r#"ui_dir = "" partition = "default" peering { enabled = false } limits { request_limits { mode = "disabled" read_rate = -1 } }"#,
@@ -284,8 +484,17 @@ mod tests {
 
     #[test]
     fn every_row_is_about_keys_without_effect() {
-        for start in MISSING.iter().map(|row| row.0).chain([MESH_KEYS]).flat_map(|starts| starts.split(' ')) {
-            assert!(keys::all().any(|key| key.effect == KeyEffect::NotYet && key.path.starts_with(start)), "{start}");
+        for start in MISSING
+            .iter()
+            .map(|row| row.0)
+            .chain([MESH_KEYS])
+            .flat_map(|starts| starts.split(' '))
+        {
+            assert!(
+                keys::all()
+                    .any(|key| key.effect == KeyEffect::NotYet && key.path.starts_with(start)),
+                "{start}"
+            );
         }
     }
 }

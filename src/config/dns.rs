@@ -23,7 +23,11 @@ pub(super) fn dns(reader: &mut SettingsReader<'_>) -> DnsTuning {
         alt_domain: domain(reader, "alt_domain"),
         recursors: recursors(reader),
         recursor_strategy: strategy(reader),
-        recursor_timeout: reader.span("dns_config.recursor_timeout", Duration::from_secs(2), Duration::from_millis(1)),
+        recursor_timeout: reader.span(
+            "dns_config.recursor_timeout",
+            Duration::from_secs(2),
+            Duration::from_millis(1),
+        ),
         allow_stale: reader.switch("dns_config.allow_stale", true),
         max_stale: reader.span("dns_config.max_stale", MAX_STALE, Duration::ZERO),
         use_cache: reader.switch("dns_config.use_cache", false),
@@ -42,24 +46,38 @@ pub(super) fn dns(reader: &mut SettingsReader<'_>) -> DnsTuning {
             expire: reader.count("dns_config.soa.expire", 86_400, 0),
             min_ttl: reader.count("dns_config.soa.min_ttl", 0, 0),
         },
-        srv_weight_factor: reader.count_within("dns_config.srv_weight_factor", 1, 1, u16::MAX.into()) as u16,
+        srv_weight_factor: reader.count_within(
+            "dns_config.srv_weight_factor",
+            1,
+            1,
+            u16::MAX.into(),
+        ) as u16,
         response_rate_limit: reader.count("dns_config.response_rate_limit", 0, 0),
     }
 }
 
 /// A domain in lower case without its final dot; `None` if it is not set.
 fn domain(reader: &mut SettingsReader<'_>, key: &'static str) -> Option<String> {
-    let given = reader.settings.text(key).map(str::trim).filter(|text| !text.is_empty())?;
+    let given = reader
+        .settings
+        .text(key)
+        .map(str::trim)
+        .filter(|text| !text.is_empty())?;
     let name = given.trim_matches('.').to_ascii_lowercase();
     let is_label = |label: &str| {
-        (1..=63).contains(&label.len()) && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_')
+        (1..=63).contains(&label.len())
+            && label
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_')
     };
     // Room for the names under it: RFC 1035 section 2.3.4 allows 255 bytes.
     if name.len() <= 128 && name.split('.').all(is_label) {
         return Some(name);
     }
     let rule = "must be a domain name: labels of letters, digits, - and _ with dots between them, 128 bytes at most";
-    reader.problems.push(Problem::value(key, format!("{given:?}"), rule));
+    reader
+        .problems
+        .push(Problem::value(key, format!("{given:?}"), rule));
     None
 }
 
@@ -73,12 +91,23 @@ fn recursors(reader: &mut SettingsReader<'_>) -> Vec<SocketAddr> {
             match address(word) {
                 Some(addr) if recursors.contains(&addr) => {}
                 Some(addr) => recursors.push(addr),
-                None => reader.problems.push(Problem::value("recursors", format!("{word:?}"), "must be an ip address, or ip:port")),
+                None => reader.problems.push(Problem::value(
+                    "recursors",
+                    format!("{word:?}"),
+                    "must be an ip address, or ip:port",
+                )),
             }
         }
     }
     if recursors.is_empty() && reader.switch("docker.dns", false) {
-        recursors.extend(reader.host.resolvers.iter().take(MAX_RECURSORS).map(|ip| SocketAddr::new(*ip, PORT)));
+        recursors.extend(
+            reader
+                .host
+                .resolvers
+                .iter()
+                .take(MAX_RECURSORS)
+                .map(|ip| SocketAddr::new(*ip, PORT)),
+        );
     }
     if recursors.len() > MAX_RECURSORS {
         reader.broken(format!("recursors cannot be more than {MAX_RECURSORS}"));
@@ -87,8 +116,15 @@ fn recursors(reader: &mut SettingsReader<'_>) -> Vec<SocketAddr> {
 }
 
 fn address(text: &str) -> Option<SocketAddr> {
-    let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
-    let whole = text.parse().ok().or_else(|| bare.parse::<IpAddr>().ok().map(|ip| SocketAddr::new(ip, PORT)));
+    let bare = text
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'))
+        .unwrap_or(text);
+    let whole = text.parse().ok().or_else(|| {
+        bare.parse::<IpAddr>()
+            .ok()
+            .map(|ip| SocketAddr::new(ip, PORT))
+    });
     whole.filter(|addr: &SocketAddr| addr.port() != 0 && !addr.ip().is_unspecified())
 }
 
@@ -98,7 +134,11 @@ fn strategy(reader: &mut SettingsReader<'_>) -> RecursorStrategy {
         "" | "sequential" => RecursorStrategy::Sequential,
         "random" => RecursorStrategy::Random,
         other => {
-            reader.problems.push(Problem::value(key, format!("{other:?}"), "must be \"sequential\" or \"random\""));
+            reader.problems.push(Problem::value(
+                key,
+                format!("{other:?}"),
+                "must be \"sequential\" or \"random\"",
+            ));
             RecursorStrategy::Sequential
         }
     }
@@ -111,7 +151,11 @@ fn service_ttl(reader: &mut SettingsReader<'_>) -> BTreeMap<String, Duration> {
             Ok(ttl) => drop(ttls.insert(service, ttl)),
             Err(_) => {
                 let key = format!("dns_config.service_ttl.{service}");
-                reader.problems.push(Problem::value(&key, format!("{text:?}"), "must be a duration, not negative, with a unit: \"10s\""));
+                reader.problems.push(Problem::value(
+                    &key,
+                    format!("{text:?}"),
+                    "must be a duration, not negative, with a unit: \"10s\"",
+                ));
             }
         }
     }
@@ -121,11 +165,17 @@ fn service_ttl(reader: &mut SettingsReader<'_>) -> BTreeMap<String, Duration> {
 #[cfg(test)]
 mod tests {
     use super::{MAX_STALE, address};
-    use crate::config::{Config, DefaultsProfile, Host, HostAddress, RecursorStrategy, Sources, load};
+    use crate::config::{
+        Config, DefaultsProfile, Host, HostAddress, RecursorStrategy, Sources, load,
+    };
     use std::time::Duration;
 
     fn parse(text: &str) -> Result<Config, String> {
-        let sources = Sources { profile: DefaultsProfile::Dev, fragments: vec![text.to_owned()], ..Sources::default() };
+        let sources = Sources {
+            profile: DefaultsProfile::Dev,
+            fragments: vec![text.to_owned()],
+            ..Sources::default()
+        };
         let eth0 = HostAddress {
             interface: "eth0".to_owned(),
             ip: "10.1.2.3".parse().unwrap(),
@@ -134,47 +184,127 @@ mod tests {
             on_default_route: true,
             interface_flags: None,
         };
-        let host = Host { name: "box".to_owned(), addresses: vec![eth0], resolvers: vec!["10.0.0.2".parse().unwrap()] };
+        let host = Host {
+            name: "box".to_owned(),
+            addresses: vec![eth0],
+            resolvers: vec!["10.0.0.2".parse().unwrap()],
+        };
         load(&sources, &host).map_err(|error| error.to_string())
     }
 
     #[test]
     fn what_is_not_given_is_as_in_consul() {
         let dns = parse("").unwrap().dns;
-        assert_eq!((dns.domain.as_str(), dns.alt_domain, dns.recursors), ("consul", None, vec![]));
-        assert_eq!((dns.allow_stale, dns.max_stale, dns.use_cache, dns.only_passing), (true, MAX_STALE, false, false));
-        assert_eq!((dns.udp_answer_limit, dns.a_record_limit, dns.enable_truncate, dns.disable_compression), (3, 0, false, false));
-        assert_eq!((dns.soa.refresh, dns.soa.retry, dns.soa.expire, dns.soa.min_ttl), (3_600, 600, 86_400, 0));
-        assert_eq!((dns.additional_node_meta_txt, dns.recursor_timeout, dns.response_rate_limit), (true, Duration::from_secs(2), 0));
+        assert_eq!(
+            (dns.domain.as_str(), dns.alt_domain, dns.recursors),
+            ("consul", None, vec![])
+        );
+        assert_eq!(
+            (
+                dns.allow_stale,
+                dns.max_stale,
+                dns.use_cache,
+                dns.only_passing
+            ),
+            (true, MAX_STALE, false, false)
+        );
+        assert_eq!(
+            (
+                dns.udp_answer_limit,
+                dns.a_record_limit,
+                dns.enable_truncate,
+                dns.disable_compression
+            ),
+            (3, 0, false, false)
+        );
+        assert_eq!(
+            (
+                dns.soa.refresh,
+                dns.soa.retry,
+                dns.soa.expire,
+                dns.soa.min_ttl
+            ),
+            (3_600, 600, 86_400, 0)
+        );
+        assert_eq!(
+            (
+                dns.additional_node_meta_txt,
+                dns.recursor_timeout,
+                dns.response_rate_limit
+            ),
+            (true, Duration::from_secs(2), 0)
+        );
     }
 
     #[test]
     fn domains_lose_their_final_dot_and_their_case() {
-        let dns = parse(r#"domain = "Corp.Example." alt_domain = "alt.test""#).unwrap().dns;
-        assert_eq!((dns.domain.as_str(), dns.alt_domain.as_deref()), ("corp.example", Some("alt.test")));
+        let dns = parse(r#"domain = "Corp.Example." alt_domain = "alt.test""#)
+            .unwrap()
+            .dns;
+        assert_eq!(
+            (dns.domain.as_str(), dns.alt_domain.as_deref()),
+            ("corp.example", Some("alt.test"))
+        );
         for bad in ["a b", "a..b", &"a".repeat(64), &"abc.".repeat(40)] {
-            assert!(parse(&format!("domain = {bad:?}")).unwrap_err().contains("must be a domain name"), "{bad}");
+            assert!(
+                parse(&format!("domain = {bad:?}"))
+                    .unwrap_err()
+                    .contains("must be a domain name"),
+                "{bad}"
+            );
         }
     }
 
     #[test]
     fn containers_find_what_the_host_finds() {
-        let recursors = |text: &str| parse(text).unwrap().dns.recursors.iter().map(ToString::to_string).collect::<Vec<_>>();
+        let recursors = |text: &str| {
+            parse(text)
+                .unwrap()
+                .dns
+                .recursors
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+        };
         assert_eq!(recursors("docker { dns = true }"), ["10.0.0.2:53"]);
-        assert_eq!(recursors(r#"docker { dns = true } recursors = ["8.8.8.8"]"#), ["8.8.8.8:53"]);
+        assert_eq!(
+            recursors(r#"docker { dns = true } recursors = ["8.8.8.8"]"#),
+            ["8.8.8.8:53"]
+        );
         assert!(recursors("").is_empty());
     }
 
     #[test]
     fn recursors_are_addresses_with_or_without_port_or_templates() {
-        let dns =
-            parse(r#"recursors = ["8.8.8.8", "127.0.0.1:5353", "::1", "[fd00::1]:54", "{{ GetInterfaceIP \"eth0\" }}", "8.8.8.8:53"]"#);
-        let shown: Vec<String> = dns.unwrap().dns.recursors.iter().map(ToString::to_string).collect();
-        assert_eq!(shown, ["8.8.8.8:53", "127.0.0.1:5353", "[::1]:53", "[fd00::1]:54", "10.1.2.3:53"]);
-        assert!(
-            parse(r#"recursors = ["dns.example"]"#).unwrap_err().contains("recursors \"dns.example\" must be an ip address, or ip:port")
+        let dns = parse(
+            r#"recursors = ["8.8.8.8", "127.0.0.1:5353", "::1", "[fd00::1]:54", "{{ GetInterfaceIP \"eth0\" }}", "8.8.8.8:53"]"#,
         );
-        assert_eq!(["0.0.0.0", "1.2.3.4:0", "", "[::1]"].map(|text| address(text).is_some()), [false, false, false, true]);
+        let shown: Vec<String> = dns
+            .unwrap()
+            .dns
+            .recursors
+            .iter()
+            .map(ToString::to_string)
+            .collect();
+        assert_eq!(
+            shown,
+            [
+                "8.8.8.8:53",
+                "127.0.0.1:5353",
+                "[::1]:53",
+                "[fd00::1]:54",
+                "10.1.2.3:53"
+            ]
+        );
+        assert!(
+            parse(r#"recursors = ["dns.example"]"#)
+                .unwrap_err()
+                .contains("recursors \"dns.example\" must be an ip address, or ip:port")
+        );
+        assert_eq!(
+            ["0.0.0.0", "1.2.3.4:0", "", "[::1]"].map(|text| address(text).is_some()),
+            [false, false, false, true]
+        );
     }
 
     #[test]
@@ -182,8 +312,19 @@ mod tests {
         let text = r#"dns_config { service_ttl { "*" = "5s" "web*" = "1m" } recursor_strategy = "random" soa { min_ttl = 60 } }"#;
         let dns = parse(text).unwrap().dns;
         assert_eq!(dns.service_ttl["web*"], Duration::from_secs(60));
-        assert_eq!((dns.recursor_strategy, dns.soa.min_ttl), (RecursorStrategy::Random, 60));
-        assert!(parse(r#"dns_config { service_ttl { web = "5" } }"#).unwrap_err().contains("dns_config.service_ttl.web \"5\""));
-        assert!(parse(r#"dns_config { recursor_strategy = "fast" }"#).unwrap_err().contains("must be \"sequential\" or \"random\""));
+        assert_eq!(
+            (dns.recursor_strategy, dns.soa.min_ttl),
+            (RecursorStrategy::Random, 60)
+        );
+        assert!(
+            parse(r#"dns_config { service_ttl { web = "5" } }"#)
+                .unwrap_err()
+                .contains("dns_config.service_ttl.web \"5\"")
+        );
+        assert!(
+            parse(r#"dns_config { recursor_strategy = "fast" }"#)
+                .unwrap_err()
+                .contains("must be \"sequential\" or \"random\"")
+        );
     }
 }

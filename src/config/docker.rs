@@ -81,11 +81,16 @@ impl Default for ContainerRules {
 pub(super) fn docker(reader: &mut SettingsReader<'_>) -> DockerTuning {
     let settings = reader.settings;
     let text = |path: &str| settings.text(path).filter(|text| !text.is_empty());
-    let deregister = match text("docker.deregister").map(|word| (word, DeregisterMode::parse(word))) {
+    let deregister = match text("docker.deregister").map(|word| (word, DeregisterMode::parse(word)))
+    {
         None => DeregisterMode::Always,
         Some((_, Some(mode))) => mode,
         Some((word, None)) => {
-            reader.problems.push(Problem::value("docker.deregister", format!("{word:?}"), "must be \"always\" or \"on-success\""));
+            reader.problems.push(Problem::value(
+                "docker.deregister",
+                format!("{word:?}"),
+                "must be \"always\" or \"on-success\"",
+            ));
             DeregisterMode::Always
         }
     };
@@ -93,7 +98,9 @@ pub(super) fn docker(reader: &mut SettingsReader<'_>) -> DockerTuning {
         ip: text("docker.ip").and_then(|_| reader.address("docker.ip")),
         internal: reader.switch("docker.internal", false),
         explicit: reader.switch("docker.explicit", false),
-        ip_label: text("docker.use_ip_from_label").unwrap_or_default().to_owned(),
+        ip_label: text("docker.use_ip_from_label")
+            .unwrap_or_default()
+            .to_owned(),
         tags: text("docker.tags").unwrap_or_default().to_owned(),
         deregister,
         cleanup: reader.switch("docker.cleanup", false),
@@ -114,7 +121,9 @@ fn socket_path(reader: &mut SettingsReader<'_>, text: &str) -> Option<PathBuf> {
         return Some(path.into());
     }
     let rule = "must be the path of a Unix socket, such as /var/run/docker.sock: remote engines are not supported";
-    reader.problems.push(Problem::value("docker.socket", format!("{text:?}"), rule));
+    reader
+        .problems
+        .push(Problem::value("docker.socket", format!("{text:?}"), rule));
     None
 }
 
@@ -126,14 +135,34 @@ mod tests {
 
     fn docker(block: &str) -> Result<DockerTuning, String> {
         let text = format!("data_dir = \"/d\" bind_addr = \"127.0.0.1\"\ndocker {{ {block} }}");
-        let file = ConfigSource { name: "a.hcl".to_owned(), format: SourceFormat::Hcl, text };
-        let loaded = load(&Sources { files: vec![file], ..Sources::default() }, &Host { name: "box".to_owned(), ..Host::default() });
-        loaded.map(|config| config.docker).map_err(|error| error.to_string())
+        let file = ConfigSource {
+            name: "a.hcl".to_owned(),
+            format: SourceFormat::Hcl,
+            text,
+        };
+        let loaded = load(
+            &Sources {
+                files: vec![file],
+                ..Sources::default()
+            },
+            &Host {
+                name: "box".to_owned(),
+                ..Host::default()
+            },
+        );
+        loaded
+            .map(|config| config.docker)
+            .map_err(|error| error.to_string())
     }
 
     #[test]
     fn nothing_is_registered_unless_asked_for() {
-        let off = DockerTuning { enabled: false, socket: None, dns: false, rules: ContainerRules::default() };
+        let off = DockerTuning {
+            enabled: false,
+            socket: None,
+            dns: false,
+            rules: ContainerRules::default(),
+        };
         assert_eq!(docker(""), Ok(off));
     }
 
@@ -151,16 +180,33 @@ mod tests {
             cleanup: true,
             resync: Duration::from_secs(5),
         };
-        assert_eq!(docker(block), Ok(DockerTuning { enabled: true, socket: Some("/run/podman.sock".into()), dns: true, rules }));
+        assert_eq!(
+            docker(block),
+            Ok(DockerTuning {
+                enabled: true,
+                socket: Some("/run/podman.sock".into()),
+                dns: true,
+                rules
+            })
+        );
     }
 
     #[test]
     fn mistakes_name_key_value_and_rule() {
         for (block, parts) in [
-            (r#"deregister = "never""#, ["docker.deregister", "never", "on-success"]),
-            (r#"socket = "tcp://10.0.0.1:2375""#, ["docker.socket", "tcp://10.0.0.1:2375", "Unix socket"]),
+            (
+                r#"deregister = "never""#,
+                ["docker.deregister", "never", "on-success"],
+            ),
+            (
+                r#"socket = "tcp://10.0.0.1:2375""#,
+                ["docker.socket", "tcp://10.0.0.1:2375", "Unix socket"],
+            ),
             (r#"ip = "here""#, ["docker.ip", "here", "ip address"]),
-            (r#"resync = "10ms""#, ["docker.resync", "10ms", "at least 1s"]),
+            (
+                r#"resync = "10ms""#,
+                ["docker.resync", "10ms", "at least 1s"],
+            ),
             ("enable = true", ["enable", "docker.enabled", ""]),
         ] {
             let error = docker(block).expect_err(block);

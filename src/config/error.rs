@@ -44,16 +44,28 @@ pub enum Problem {
 }
 
 fn hint(nearest: &Option<&'static str>) -> String {
-    nearest.map(|known| format!("; did you mean {known}?")).unwrap_or_default()
+    nearest
+        .map(|known| format!("; did you mean {known}?"))
+        .unwrap_or_default()
 }
 
 impl Problem {
     /// A value that breaks a rule. It is not shown if it may be a secret.
     pub(super) fn value(key: &str, value: impl fmt::Display, rule: impl Into<String>) -> Problem {
-        let is_secret = ["encrypt", "acl"].contains(&key) || key.starts_with("acl.tokens") || key.ends_with("token");
+        let is_secret = ["encrypt", "acl"].contains(&key)
+            || key.starts_with("acl.tokens")
+            || key.ends_with("token");
         let is_secret = is_secret || (key.contains("_join") && value.to_string().contains("exec="));
-        let value = if is_secret { Secret::HIDDEN.to_owned() } else { without_credentials(&value.to_string()) };
-        Problem::Value { key: key.to_owned(), value, rule: rule.into() }
+        let value = if is_secret {
+            Secret::HIDDEN.to_owned()
+        } else {
+            without_credentials(&value.to_string())
+        };
+        Problem::Value {
+            key: key.to_owned(),
+            value,
+            rule: rule.into(),
+        }
     }
 }
 
@@ -74,8 +86,14 @@ impl fmt::Display for ConfigError {
             return only.fmt(f);
         }
         let count = self.problems.len();
-        write!(f, "{count} error{} occurred:", if count == 1 { "" } else { "s" })?;
-        self.problems.iter().try_for_each(|problem| write!(f, "\n\t* {problem}"))
+        write!(
+            f,
+            "{count} error{} occurred:",
+            if count == 1 { "" } else { "s" }
+        )?;
+        self.problems
+            .iter()
+            .try_for_each(|problem| write!(f, "\n\t* {problem}"))
     }
 }
 

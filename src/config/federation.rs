@@ -25,7 +25,10 @@ pub struct FederationSettings {
     pub translate_addresses: bool,
 }
 
-pub(super) fn federation(reader: &mut SettingsReader<'_>, own: Option<&Datacenter>) -> FederationSettings {
+pub(super) fn federation(
+    reader: &mut SettingsReader<'_>,
+    own: Option<&Datacenter>,
+) -> FederationSettings {
     let primary = primary(reader).filter(|primary| Some(primary) != own);
     if primary.is_some() && !reader.switch("acl.enable_token_replication", true) {
         reader.warnings.push("acl.enable_token_replication = false has no effect: global tokens are always replicated".to_owned());
@@ -34,9 +37,21 @@ pub(super) fn federation(reader: &mut SettingsReader<'_>, own: Option<&Datacente
         primary,
         start_join: addresses(reader, "start_join_wan"),
         retry_join: addresses(reader, "retry_join_wan"),
-        retry_interval: reader.span("retry_interval_wan", Duration::from_secs(30), Duration::ZERO).max(Duration::from_millis(10)),
+        retry_interval: reader
+            .span(
+                "retry_interval_wan",
+                Duration::from_secs(30),
+                Duration::ZERO,
+            )
+            .max(Duration::from_millis(10)),
         retry_max: reader.count("retry_max_wan", 0, 0),
-        reconnect_timeout: reader.span("reconnect_timeout_wan", Duration::from_secs(72 * 3600), Duration::ZERO).max(Duration::from_secs(1)),
+        reconnect_timeout: reader
+            .span(
+                "reconnect_timeout_wan",
+                Duration::from_secs(72 * 3600),
+                Duration::ZERO,
+            )
+            .max(Duration::from_secs(1)),
         translate_addresses: reader.switch("translate_wan_addrs", false),
     }
 }
@@ -46,16 +61,35 @@ fn addresses(reader: &mut SettingsReader<'_>, key: &'static str) -> Vec<String> 
     let before = reader.problems.len();
     let found = join_addresses(reader, key);
     reader.warnings.extend(
-        reader.problems.extract_if(before.., |problem| matches!(problem, Problem::Value { .. })).map(|problem| problem.to_string()),
+        reader
+            .problems
+            .extract_if(before.., |problem| matches!(problem, Problem::Value { .. }))
+            .map(|problem| problem.to_string()),
     );
     found
 }
 
 fn primary(reader: &mut SettingsReader<'_>) -> Option<Datacenter> {
-    let given = |key| Some((key, reader.settings.text(key).filter(|name| !name.is_empty())?));
-    let (key, name) = ["primary_datacenter", "acl_datacenter"].into_iter().find_map(given)?;
+    let given = |key| {
+        Some((
+            key,
+            reader.settings.text(key).filter(|name| !name.is_empty())?,
+        ))
+    };
+    let (key, name) = ["primary_datacenter", "acl_datacenter"]
+        .into_iter()
+        .find_map(given)?;
     let parsed = Datacenter::parse(&name.to_ascii_lowercase());
-    reader.or(parsed.map(Some).map_err(|_| Problem::value(key, format!("{name:?}"), "must consist of letters, digits, '-' and '_'")), None)
+    reader.or(
+        parsed.map(Some).map_err(|_| {
+            Problem::value(
+                key,
+                format!("{name:?}"),
+                "must consist of letters, digits, '-' and '_'",
+            )
+        }),
+        None,
+    )
 }
 
 impl Config {

@@ -21,14 +21,25 @@ pub struct GossipEncryption {
 
 impl Default for GossipEncryption {
     fn default() -> GossipEncryption {
-        GossipEncryption { key: None, verify_incoming: true, verify_outgoing: true, keyring_file: true }
+        GossipEncryption {
+            key: None,
+            verify_incoming: true,
+            verify_outgoing: true,
+            keyring_file: true,
+        }
     }
 }
 
 /// Reads the encryption settings. The error for an invalid key does not include the key.
 pub(super) fn encryption(reader: &mut SettingsReader<'_>) -> GossipEncryption {
-    let text = reader.settings.text("encrypt").filter(|text| !text.is_empty());
-    let key = text.map(GossipKey::parse).transpose().map_err(|error| Problem::Rule(format!("encrypt has invalid key: {error}")));
+    let text = reader
+        .settings
+        .text("encrypt")
+        .filter(|text| !text.is_empty());
+    let key = text
+        .map(GossipKey::parse)
+        .transpose()
+        .map_err(|error| Problem::Rule(format!("encrypt has invalid key: {error}")));
     GossipEncryption {
         key: reader.or(key, None),
         verify_incoming: reader.switch("encrypt_verify_incoming", true),

@@ -16,12 +16,20 @@ pub(super) fn parse(text: &str) -> Result<Object, String> {
 }
 
 fn parse_with(text: &str, typos: Option<Vec<String>>) -> Result<(Object, Vec<String>), String> {
-    let mut parser = HclParser { lexer: Lexer::new(text), token: Token::End, place: String::new(), depth: 0, typos };
+    let mut parser = HclParser {
+        lexer: Lexer::new(text),
+        token: Token::End,
+        place: String::new(),
+        depth: 0,
+        typos,
+    };
     parser.advance()?;
-    let parsed = parser.items().and_then(|object| match parser.token.clone() {
-        Token::End => Ok(object),
-        other => parser.expected("a key", &other),
-    });
+    let parsed = parser
+        .items()
+        .and_then(|object| match parser.token.clone() {
+            Token::End => Ok(object),
+            other => parser.expected("a key", &other),
+        });
     match (parsed, parser.typos.unwrap_or_default()) {
         // The brace was not meant for the list after all, and is the first mistake.
         (Err(_), typos) if !typos.is_empty() => parse_with(text, None),
@@ -30,18 +38,28 @@ fn parse_with(text: &str, typos: Option<Vec<String>>) -> Result<(Object, Vec<Str
 }
 
 fn is_json(text: &str) -> bool {
-    text.trim_start_matches('\u{feff}').trim_start().starts_with('{')
+    text.trim_start_matches('\u{feff}')
+        .trim_start()
+        .starts_with('{')
 }
 
 /// Parses HCL, which takes JSON, too.
 pub(crate) fn parse_hcl_or_json(text: &str) -> Result<Object, String> {
-    if is_json(text) { parse_json(text) } else { parse(text) }
+    if is_json(text) {
+        parse_json(text)
+    } else {
+        parse(text)
+    }
 }
 
 /// Like [`parse_hcl_or_json`], but takes a list that is closed with `}` and returns a warning, since Consul starts with
 /// such a file. That is unambiguous, because all other braces must still balance.
 pub(super) fn parse_leniently(text: &str) -> Result<(Object, Vec<String>), String> {
-    if is_json(text) { Ok((parse_json(text)?, Vec::new())) } else { parse_with(text, Some(Vec::new())) }
+    if is_json(text) {
+        Ok((parse_json(text)?, Vec::new()))
+    } else {
+        parse_with(text, Some(Vec::new()))
+    }
 }
 
 /// Line and column of the last of `words`, for an error about a text that parses. The words are a path in its tree,
@@ -51,9 +69,12 @@ pub(crate) fn place_of_words(text: &str, words: &[&str]) -> String {
     let text = text.replace(':', "=");
     let mut lexer = Lexer::new(&text);
     let mut place = lexer.place();
-    let mut tokens = std::iter::from_fn(|| lexer.next().ok().filter(|(token, _)| *token != Token::End));
+    let mut tokens =
+        std::iter::from_fn(|| lexer.next().ok().filter(|(token, _)| *token != Token::End));
     for wanted in words.iter().map(|word| word.replace(':', "=")) {
-        match tokens.find(|(token, _)| matches!(token, Token::Word(word) | Token::Text(word) if *word == wanted)) {
+        match tokens.find(
+            |(token, _)| matches!(token, Token::Word(word) | Token::Text(word) if *word == wanted),
+        ) {
             Some((_, found)) => place = found,
             None => break,
         }
@@ -128,8 +149,15 @@ impl HclParser<'_> {
                 Token::Mark('{') => {
                     let block = self.nested(Self::block)?;
                     let key = keys.remove(0);
-                    let labelled = |inner, label| ConfigTree::Object(Object::from([(label, inner)]));
-                    ConfigTree::put(object, key, keys.into_iter().rev().fold(ConfigTree::Object(block), labelled));
+                    let labelled =
+                        |inner, label| ConfigTree::Object(Object::from([(label, inner)]));
+                    ConfigTree::put(
+                        object,
+                        key,
+                        keys.into_iter()
+                            .rev()
+                            .fold(ConfigTree::Object(block), labelled),
+                    );
                     return Ok(());
                 }
                 other => return self.expected("= or {", &other),
@@ -158,7 +186,9 @@ impl HclParser<'_> {
             Token::Text(text) => self.scalar(ConfigTree::Text(text)),
             Token::Int(n) => self.scalar(ConfigTree::Int(n)),
             Token::Float(x) => self.scalar(ConfigTree::Float(x)),
-            other @ (Token::Word(_) | Token::Mark(_) | Token::End) => self.expected("a value", &other),
+            other @ (Token::Word(_) | Token::Mark(_) | Token::End) => {
+                self.expected("a value", &other)
+            }
         }
     }
 
@@ -203,7 +233,11 @@ pub(super) fn parse_json(text: &str) -> Result<Object, String> {
     for (at, c) in text.char_indices() {
         let last = || text[at + 1..].trim_start().starts_with([']', '}']);
         // Replace it with a space, so that error columns stay correct.
-        plain.push(if c == ',' && !quoted && last() { ' ' } else { c });
+        plain.push(if c == ',' && !quoted && last() {
+            ' '
+        } else {
+            c
+        });
         quoted ^= c == '"' && !escaped;
         escaped = c == '\\' && !escaped;
     }
@@ -223,16 +257,37 @@ mod tests {
     #[test]
     fn the_forms_operators_write_are_read() {
         same("\"server\" = true", r#"{"server": true}"#);
-        same("ports { http = 8500 dns = -1 }", r#"{"ports": {"http": 8500, "dns": -1}}"#);
-        same("ports = { http = 0x10, dns = 1.5 }", r#"{"ports": {"http": 16, "dns": 1.5}}"#);
-        same("# a\n// b\n/* c */ retry_join = [\"a\", \"b\",]", r#"{"retry_join": ["a", "b"]}"#);
-        same("service \"web\" { port = 80 }", r#"{"service": {"web": {"port": 80}}}"#);
+        same(
+            "ports { http = 8500 dns = -1 }",
+            r#"{"ports": {"http": 8500, "dns": -1}}"#,
+        );
+        same(
+            "ports = { http = 0x10, dns = 1.5 }",
+            r#"{"ports": {"http": 16, "dns": 1.5}}"#,
+        );
+        same(
+            "# a\n// b\n/* c */ retry_join = [\"a\", \"b\",]",
+            r#"{"retry_join": ["a", "b"]}"#,
+        );
+        same(
+            "service \"web\" { port = 80 }",
+            r#"{"service": {"web": {"port": 80}}}"#,
+        );
         same("a {} b = \"x\\ty\"", r#"{"a": {}, "b": "x\ty"}"#);
-        same("a = <<EOT\n  x\n y\nEOT\nb = <<-EOT\n  x\n   y\n  EOT\n", r#"{"a": "  x\n y\n", "b": "x\n y\n"}"#);
-        same(r#"bind_addr = "{{ GetInterfaceIP \"eth0\" }}""#, r#"{"bind_addr": "{{ GetInterfaceIP \"eth0\" }}"}"#);
+        same(
+            "a = <<EOT\n  x\n y\nEOT\nb = <<-EOT\n  x\n   y\n  EOT\n",
+            r#"{"a": "  x\n y\n", "b": "x\n y\n"}"#,
+        );
+        same(
+            r#"bind_addr = "{{ GetInterfaceIP \"eth0\" }}""#,
+            r#"{"bind_addr": "{{ GetInterfaceIP \"eth0\" }}"}"#,
+        );
         same(r#"a = "${x("y")}""#, r#"{"a": "${x(\"y\")}"}"#);
         same("", "");
-        same(r#"a = "\a\b\f\v\101\x41""#, "{\"a\": \"\\u0007\\u0008\\u000c\\u000bAA\"}");
+        same(
+            r#"a = "\a\b\f\v\101\x41""#,
+            "{\"a\": \"\\u0007\\u0008\\u000c\\u000bAA\"}",
+        );
         same("a = .5", r#"{"a": 0.5}"#);
     }
 
@@ -244,33 +299,63 @@ mod tests {
 
     #[test]
     fn lists_given_twice_add_up_and_of_other_values_the_last_counts() {
-        same("a = [1]\nb = 1\na = [2, 3]\nb = 2", r#"{"a": [1, 2, 3], "b": 2}"#);
-        same("check { args = [\"x\"] args = [\"y\"] }", r#"{"check": {"args": ["x", "y"]}}"#);
+        same(
+            "a = [1]\nb = 1\na = [2, 3]\nb = 2",
+            r#"{"a": [1, 2, 3], "b": 2}"#,
+        );
+        same(
+            "check { args = [\"x\"] args = [\"y\"] }",
+            r#"{"check": {"args": ["x", "y"]}}"#,
+        );
     }
 
     #[test]
     fn json_in_hcl_may_have_a_comma_behind_the_last_item() {
         let text = r#"{"a": [1, 2 , ], "b": {"c": "x,]\",}", },}"#;
-        assert_eq!(super::parse_json(text), ConfigTree::from_json(r#"{"a": [1, 2], "b": {"c": "x,]\",}"}}"#));
+        assert_eq!(
+            super::parse_json(text),
+            ConfigTree::from_json(r#"{"a": [1, 2], "b": {"c": "x,]\",}"}}"#)
+        );
         assert!(super::parse_json(r#"{"a": [1,, 2]}"#).is_err());
     }
 
     #[test]
     fn repeated_blocks_become_a_list() {
-        same("check { a = 1 }\ncheck { a = 2 }\ncheck { a = 3 }", r#"{"check": [{"a": 1}, {"a": 2}, {"a": 3}]}"#);
+        same(
+            "check { a = 1 }\ncheck { a = 2 }\ncheck { a = 3 }",
+            r#"{"check": [{"a": 1}, {"a": 2}, {"a": 3}]}"#,
+        );
     }
 
     #[test]
     fn a_mistake_is_told_with_its_place() {
         for (text, error) in [
-            ("server = ", "line 1, column 10: expected a value, found the end"),
-            ("a = 1\nserver true", "line 2, column 12: expected = or {, found the end"),
-            ("ports {\n http = 1", "line 2, column 10: expected a key or }, found the end"),
-            ("a = yes", "line 1, column 5: expected a value, found a word without quotes"),
+            (
+                "server = ",
+                "line 1, column 10: expected a value, found the end",
+            ),
+            (
+                "a = 1\nserver true",
+                "line 2, column 12: expected = or {, found the end",
+            ),
+            (
+                "ports {\n http = 1",
+                "line 2, column 10: expected a key or }, found the end",
+            ),
+            (
+                "a = yes",
+                "line 1, column 5: expected a value, found a word without quotes",
+            ),
             ("a = \"x", "line 1, column 5: string not closed"),
-            ("a = [1 2]", "line 1, column 8: expected , or ], found a number"),
+            (
+                "a = [1 2]",
+                "line 1, column 8: expected , or ], found a number",
+            ),
             ("}", "line 1, column 1: expected a key, found '}'"),
-            ("a = 1x", "line 1, column 5: this is not a number, and a string needs quotes"),
+            (
+                "a = 1x",
+                "line 1, column 5: this is not a number, and a string needs quotes",
+            ),
         ] {
             assert_eq!(parse(text), Err(error.to_owned()), "{text}");
         }
@@ -280,15 +365,29 @@ mod tests {
     fn a_list_that_is_closed_with_a_brace_is_taken_only_if_the_other_braces_balance() {
         let (object, typos) = super::parse_leniently("a { b = [\"x\"} }\nc = 1").unwrap();
         assert_eq!(Ok(object), parse("a { b = [\"x\"] } c = 1"));
-        assert!(typos.len() == 1 && typos[0].starts_with("line 1, column 13: a list is closed with }"), "{typos:?}");
-        assert_eq!(super::parse_leniently("a { b = [1 }\nc = 1"), Err("line 1, column 12: expected , or ], found '}'".to_owned()));
+        assert!(
+            typos.len() == 1 && typos[0].starts_with("line 1, column 13: a list is closed with }"),
+            "{typos:?}"
+        );
+        assert_eq!(
+            super::parse_leniently("a { b = [1 }\nc = 1"),
+            Err("line 1, column 12: expected , or ], found '}'".to_owned())
+        );
         assert!(parse("a { b = [1} }").is_err(), "ACL rules stay strict");
     }
 
     #[test]
     fn deep_nesting_is_refused_rather_than_followed() {
-        assert!(parse(&format!("a = {}", "[".repeat(100_000))).unwrap_err().contains("nested deeper"));
-        assert!(parse(&"a {".repeat(100_000)).unwrap_err().contains("nested deeper"));
+        assert!(
+            parse(&format!("a = {}", "[".repeat(100_000)))
+                .unwrap_err()
+                .contains("nested deeper")
+        );
+        assert!(
+            parse(&"a {".repeat(100_000))
+                .unwrap_err()
+                .contains("nested deeper")
+        );
         assert!(parse(&"a ".repeat(100_000)).is_err());
     }
 

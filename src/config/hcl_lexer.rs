@@ -27,7 +27,11 @@ pub(super) struct Lexer<'a> {
 
 impl<'a> Lexer<'a> {
     pub(super) fn new(text: &'a str) -> Lexer<'a> {
-        Lexer { chars: text.trim_start_matches('\u{feff}').chars().peekable(), line: 1, column: 1 }
+        Lexer {
+            chars: text.trim_start_matches('\u{feff}').chars().peekable(),
+            line: 1,
+            column: 1,
+        }
     }
 
     /// The position of the next character, for errors.
@@ -65,7 +69,9 @@ impl<'a> Lexer<'a> {
             Some('"') => Token::Text(self.quoted()?),
             Some('<') => Token::Text(self.heredoc()?),
             Some(c) if c.is_ascii_digit() || c == '-' || c == '.' => self.number()?,
-            Some(c) if c.is_alphabetic() || c == '_' => Token::Word(self.run(|c| c.is_alphanumeric() || c == '_' || c == '-' || c == '.')),
+            Some(c) if c.is_alphabetic() || c == '_' => {
+                Token::Word(self.run(|c| c.is_alphanumeric() || c == '_' || c == '-' || c == '.'))
+            }
             Some(c) => return self.error(&format!("unexpected {c:?}")),
         };
         Ok((token, place))
@@ -118,10 +124,15 @@ impl<'a> Lexer<'a> {
     fn number(&mut self) -> Result<Token, String> {
         let place = self.place();
         let word = self.run(|c| c.is_ascii_alphanumeric() || c == '.' || c == '-' || c == '+');
-        let (sign, digits) = word.strip_prefix('-').map_or((1, word.as_str()), |rest| (-1, rest));
+        let (sign, digits) = word
+            .strip_prefix('-')
+            .map_or((1, word.as_str()), |rest| (-1, rest));
         let whole = if let Some(hex) = digits.strip_prefix("0x").or(digits.strip_prefix("0X")) {
             i64::from_str_radix(hex, 16).ok()
-        } else if digits.len() > 1 && digits.starts_with('0') && digits.bytes().all(|b| b.is_ascii_digit()) {
+        } else if digits.len() > 1
+            && digits.starts_with('0')
+            && digits.bytes().all(|b| b.is_ascii_digit())
+        {
             i64::from_str_radix(digits, 8).ok()
         } else {
             digits.parse().ok()
@@ -130,7 +141,9 @@ impl<'a> Lexer<'a> {
             Some(n) => Ok(Token::Int(sign * n)),
             None => match word.parse::<f64>() {
                 Ok(x) if x.is_finite() => Ok(Token::Float(x)),
-                Ok(_) | Err(_) => Err(format!("{place}: this is not a number, and a string needs quotes")),
+                Ok(_) | Err(_) => Err(format!(
+                    "{place}: this is not a number, and a string needs quotes"
+                )),
             },
         }
     }
@@ -144,7 +157,9 @@ impl<'a> Lexer<'a> {
             match self.bump() {
                 None => return Err(format!("{opened}: string not closed")),
                 Some('"') if depth == 0 => return Ok(text),
-                Some('\n') if depth == 0 => return Err(format!("{opened}: string not closed on its line")),
+                Some('\n') if depth == 0 => {
+                    return Err(format!("{opened}: string not closed on its line"));
+                }
                 Some('\\') if depth == 0 => text.push(self.escape()?),
                 Some('$') if self.peek() == Some('{') => {
                     self.bump();
@@ -168,7 +183,8 @@ impl<'a> Lexer<'a> {
             let mut code = 0;
             for _ in 0..digits {
                 let digit = lexer.bump().and_then(|c| c.to_digit(16));
-                code = code * 16 + digit.ok_or_else(|| format!("{}: bad \\ escape", lexer.place()))?;
+                code =
+                    code * 16 + digit.ok_or_else(|| format!("{}: bad \\ escape", lexer.place()))?;
             }
             char::from_u32(code).ok_or_else(|| format!("{}: no such character", lexer.place()))
         };
@@ -194,9 +210,14 @@ impl<'a> Lexer<'a> {
         let mut code = first.to_digit(8).unwrap_or_default();
         for _ in 0..2 {
             let digit = self.bump().and_then(|c| c.to_digit(8));
-            code = code * 8 + digit.ok_or_else(|| format!("{}: an octal \\ escape has three digits", self.place()))?;
+            code = code * 8
+                + digit.ok_or_else(|| {
+                    format!("{}: an octal \\ escape has three digits", self.place())
+                })?;
         }
-        char::from_u32(code).filter(|_| code < 256).ok_or_else(|| format!("{}: no such character", self.place()))
+        char::from_u32(code)
+            .filter(|_| code < 256)
+            .ok_or_else(|| format!("{}: no such character", self.place()))
     }
 
     /// `<<WORD` up to a line holding only `WORD`; `<<-WORD` also strips the indentation of that last line.
@@ -231,6 +252,13 @@ impl<'a> Lexer<'a> {
 
 /// The lines without `indent`. If one of them does not have it, all stay as they are.
 fn joined(lines: &[String], indent: &str) -> String {
-    let indent = if lines.iter().all(|line| line.starts_with(indent)) { indent } else { "" };
-    lines.iter().map(|line| format!("{}\n", &line[indent.len()..])).collect()
+    let indent = if lines.iter().all(|line| line.starts_with(indent)) {
+        indent
+    } else {
+        ""
+    };
+    lines
+        .iter()
+        .map(|line| format!("{}\n", &line[indent.len()..]))
+        .collect()
 }

@@ -35,27 +35,61 @@ pub struct HostAddress {
 impl Host {
     /// The private IPv4 address (RFC 1918, and RFC 6598's shared space) to advertise when none is given.
     pub(super) fn private_ipv4(&self) -> Result<IpAddr, Problem> {
-        self.choose("private IPv4", |ip| matches!(ip, IpAddr::V4(v4) if is_private_v4(v4)), IpAddr::V4(Ipv4Addr::LOCALHOST))
+        self.choose(
+            "private IPv4",
+            |ip| matches!(ip, IpAddr::V4(v4) if is_private_v4(v4)),
+            IpAddr::V4(Ipv4Addr::LOCALHOST),
+        )
     }
 
     /// The public IPv6 address to advertise when none is given.
     pub(super) fn public_ipv6(&self) -> Result<IpAddr, Problem> {
-        self.choose("public IPv6", |ip| matches!(ip, IpAddr::V6(v6) if is_public_v6(v6)), IpAddr::V6(Ipv6Addr::LOCALHOST))
+        self.choose(
+            "public IPv6",
+            |ip| matches!(ip, IpAddr::V6(v6) if is_public_v6(v6)),
+            IpAddr::V6(Ipv6Addr::LOCALHOST),
+        )
     }
 
     /// The only address that `suits`; of several the only one on the default route; `loopback` where nothing else is
     /// up.
-    fn choose(&self, what: &str, suits: fn(IpAddr) -> bool, loopback: IpAddr) -> Result<IpAddr, Problem> {
+    fn choose(
+        &self,
+        what: &str,
+        suits: fn(IpAddr) -> bool,
+        loopback: IpAddr,
+    ) -> Result<IpAddr, Problem> {
         const HINT: &str = "Please configure one with 'bind' and/or 'advertise'.";
-        let found: Vec<&HostAddress> = self.addresses.iter().filter(|address| suits(address.ip)).collect();
-        let routed: Vec<&HostAddress> = found.iter().copied().filter(|address| address.on_default_route).collect();
+        let found: Vec<&HostAddress> = self
+            .addresses
+            .iter()
+            .filter(|address| suits(address.ip))
+            .collect();
+        let routed: Vec<&HostAddress> = found
+            .iter()
+            .copied()
+            .filter(|address| address.on_default_route)
+            .collect();
         match (found.as_slice(), routed.as_slice()) {
             ([one], _) | (_, [one]) => Ok(one.ip),
-            ([], _) if self.addresses.iter().all(|address| !address.is_up || address.ip.is_loopback()) => Ok(loopback),
+            ([], _)
+                if self
+                    .addresses
+                    .iter()
+                    .all(|address| !address.is_up || address.ip.is_loopback()) =>
+            {
+                Ok(loopback)
+            }
             ([], _) => Err(Problem::Rule(format!("No {what} address found. {HINT}"))),
             (several, _) => {
-                let listed: Vec<String> = several.iter().map(|address| format!("{} ({})", address.ip, address.interface)).collect();
-                Err(Problem::Rule(format!("Multiple {what} addresses found: {}. {HINT}", listed.join(", "))))
+                let listed: Vec<String> = several
+                    .iter()
+                    .map(|address| format!("{} ({})", address.ip, address.interface))
+                    .collect();
+                Err(Problem::Rule(format!(
+                    "Multiple {what} addresses found: {}. {HINT}",
+                    listed.join(", ")
+                )))
             }
         }
     }
@@ -66,7 +100,11 @@ fn is_private_v4(ip: Ipv4Addr) -> bool {
 }
 
 fn is_public_v6(ip: Ipv6Addr) -> bool {
-    !(ip.is_loopback() || ip.is_unspecified() || ip.is_unique_local() || ip.is_unicast_link_local() || ip.is_multicast())
+    !(ip.is_loopback()
+        || ip.is_unspecified()
+        || ip.is_unique_local()
+        || ip.is_unicast_link_local()
+        || ip.is_multicast())
 }
 
 /// Whether the address is link-local.
@@ -109,22 +147,50 @@ pub(super) mod tests {
             // Up, running, and either loopback, or broadcast and multicast.
             interface_flags: Some(if *interface == "lo" { 0x49 } else { 0x1043 }),
         };
-        Host { name: "h".to_owned(), addresses: addresses.iter().map(address).collect(), ..Host::default() }
+        Host {
+            name: "h".to_owned(),
+            addresses: addresses.iter().map(address).collect(),
+            ..Host::default()
+        }
     }
 
     #[test]
     fn the_address_to_advertise_is_the_only_one_or_that_of_the_default_route() {
-        let one = host(&[("lo", "127.0.0.1", ""), ("eth0", "10.1.2.3", ""), ("eth0", "8.8.8.8", ""), ("eth0", "2001:db8::1", "")]);
+        let one = host(&[
+            ("lo", "127.0.0.1", ""),
+            ("eth0", "10.1.2.3", ""),
+            ("eth0", "8.8.8.8", ""),
+            ("eth0", "2001:db8::1", ""),
+        ]);
         assert_eq!(one.private_ipv4().unwrap().to_string(), "10.1.2.3");
         assert_eq!(one.public_ipv6().unwrap().to_string(), "2001:db8::1");
         let two = host(&[("eth0", "192.168.0.1", ""), ("eth1", "100.64.0.1", "")]);
         let text = two.private_ipv4().unwrap_err().to_string();
-        let listed = "Multiple private IPv4 addresses found: 192.168.0.1 (eth0), 100.64.0.1 (eth1). ";
-        assert_eq!(text, format!("{listed}Please configure one with 'bind' and/or 'advertise'."));
-        let routed = host(&[("eth0", "192.168.0.1", ""), ("eth1", "100.64.0.1", "default")]);
+        let listed =
+            "Multiple private IPv4 addresses found: 192.168.0.1 (eth0), 100.64.0.1 (eth1). ";
+        assert_eq!(
+            text,
+            format!("{listed}Please configure one with 'bind' and/or 'advertise'.")
+        );
+        let routed = host(&[
+            ("eth0", "192.168.0.1", ""),
+            ("eth1", "100.64.0.1", "default"),
+        ]);
         assert_eq!(routed.private_ipv4().unwrap().to_string(), "100.64.0.1");
-        assert_eq!(host(&[("lo", "127.0.0.1", ""), ("lo", "::1", "")]).private_ipv4().unwrap().to_string(), "127.0.0.1");
-        let text = host(&[("lo", "::1", ""), ("eth0", "10.0.0.1", "")]).public_ipv6().unwrap_err().to_string();
-        assert_eq!(text, "No public IPv6 address found. Please configure one with 'bind' and/or 'advertise'.");
+        assert_eq!(
+            host(&[("lo", "127.0.0.1", ""), ("lo", "::1", "")])
+                .private_ipv4()
+                .unwrap()
+                .to_string(),
+            "127.0.0.1"
+        );
+        let text = host(&[("lo", "::1", ""), ("eth0", "10.0.0.1", "")])
+            .public_ipv6()
+            .unwrap_err()
+            .to_string();
+        assert_eq!(
+            text,
+            "No public IPv6 address found. Please configure one with 'bind' and/or 'advertise'."
+        );
     }
 }

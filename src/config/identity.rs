@@ -81,29 +81,50 @@ pub(super) fn issues(reader: &SettingsReader<'_>) -> bool {
     mode(reader) == IdentityMode::Secure || SERVER_KEYS.iter().any(|key| reader.switch(key, false))
 }
 
-const SERVER_KEYS: [&str; 2] = ["auto_encrypt.allow_tls", "auto_config.authorization.enabled"];
+const SERVER_KEYS: [&str; 2] = [
+    "auto_encrypt.allow_tls",
+    "auto_config.authorization.enabled",
+];
 const CLIENT_KEYS: [&str; 2] = ["auto_encrypt.tls", "auto_config.enabled"];
 
 fn given<'a>(reader: &SettingsReader<'a>, key: &str) -> Option<&'a str> {
-    reader.settings.text(key).filter(|text| !text.trim().is_empty())
+    reader
+        .settings
+        .text(key)
+        .filter(|text| !text.trim().is_empty())
 }
 
 pub(super) fn identity(reader: &mut SettingsReader<'_>, server: bool) -> IdentitySettings {
-    let (others, role) = if server { (CLIENT_KEYS, "client") } else { (SERVER_KEYS, "server") };
+    let (others, role) = if server {
+        (CLIENT_KEYS, "client")
+    } else {
+        (SERVER_KEYS, "server")
+    };
     if let Some(key) = others.iter().find(|key| reader.switch(key, false)) {
         reader.broken(format!("{key} can only be used on a {role}."));
     }
-    let modes: Vec<&str> = CLIENT_KEYS.into_iter().chain(["secure"]).filter(|key| reader.switch(key, false)).collect();
+    let modes: Vec<&str> = CLIENT_KEYS
+        .into_iter()
+        .chain(["secure"])
+        .filter(|key| reader.switch(key, false))
+        .collect();
     if modes.len() > 1 {
-        reader.broken(format!("{} each get a certificate: set only one", modes.join(" and ")));
+        reader.broken(format!(
+            "{} each get a certificate: set only one",
+            modes.join(" and ")
+        ));
     }
-    let join_token = given(reader, "join_token").map(JoinToken::parse).transpose();
+    let join_token = given(reader, "join_token")
+        .map(JoinToken::parse)
+        .transpose();
     let mut ip_sans = Vec::new();
     for key in ["auto_encrypt.ip_san", "auto_config.ip_sans"] {
         for text in reader.settings.texts(key) {
             for word in reader.expanded(key, text).split_whitespace() {
                 ip_sans.extend(reader.or(
-                    word.parse::<IpAddr>().map(Some).map_err(|_| Problem::value(key, format!("{word:?}"), "must be an IP address")),
+                    word.parse::<IpAddr>().map(Some).map_err(|_| {
+                        Problem::value(key, format!("{word:?}"), "must be an IP address")
+                    }),
                     None,
                 ));
             }
@@ -112,25 +133,46 @@ pub(super) fn identity(reader: &mut SettingsReader<'_>, server: bool) -> Identit
     let is_mesh_on = |block: &ConfigTree| matches!(block, ConfigTree::Object(keys) if keys.get("enabled") == Some(&ConfigTree::Bool(true)));
     IdentitySettings {
         mode: mode(reader),
-        join_token: reader.or(join_token.map_err(|rule| Problem::Rule(format!("join_token (-join-token) {rule}"))), None),
-        dns_sans: ["auto_encrypt.dns_san", "auto_config.dns_sans"].map(|key| reader.settings.texts(key)).concat(),
+        join_token: reader.or(
+            join_token.map_err(|rule| Problem::Rule(format!("join_token (-join-token) {rule}"))),
+            None,
+        ),
+        dns_sans: ["auto_encrypt.dns_san", "auto_config.dns_sans"]
+            .map(|key| reader.settings.texts(key))
+            .concat(),
         ip_sans,
         intro_token: given(reader, "auto_config.intro_token").map(|text| Secret::new(text.trim())),
         intro_token_file: given(reader, "auto_config.intro_token_file").map(PathBuf::from),
         server_addresses: cluster::join_addresses(reader, "auto_config.server_addresses"),
-        server_port: reader.settings.int("ports.server").and_then(|port| port.try_into().ok()).unwrap_or(8300),
+        server_port: reader
+            .settings
+            .int("ports.server")
+            .and_then(|port| port.try_into().ok())
+            .unwrap_or(8300),
         allows_auto_encrypt: reader.switch("auto_encrypt.allow_tls", false),
-        authorizer: reader.switch("auto_config.authorization.enabled", false).then(|| authorizer(reader)),
+        authorizer: reader
+            .switch("auto_config.authorization.enabled", false)
+            .then(|| authorizer(reader)),
         creates_ca: issues(reader)
             || matches!(reader.settings.at("connect"), Some(SettingValue::Open(blocks)) if blocks.iter().any(is_mesh_on)),
-        certificate_ttl: reader.span_within("certificate_ttl", HOUR * 72, Duration::from_secs(10), HOUR * 24 * 365),
+        certificate_ttl: reader.span_within(
+            "certificate_ttl",
+            HOUR * 72,
+            Duration::from_secs(10),
+            HOUR * 24 * 365,
+        ),
         root_in_use: None,
     }
 }
 
 fn authorizer(reader: &SettingsReader<'_>) -> IntroAuthorizer {
-    let (settings, key) = (reader.settings, |name: &str| format!("auto_config.authorization.static.{name}"));
-    let (text, texts) = (|name| settings.text(&key(name)).unwrap_or_default(), |name| settings.texts(&key(name)));
+    let (settings, key) = (reader.settings, |name: &str| {
+        format!("auto_config.authorization.static.{name}")
+    });
+    let (text, texts) = (
+        |name| settings.text(&key(name)).unwrap_or_default(),
+        |name| settings.texts(&key(name)),
+    );
     let span = |name| duration::format(settings.span(&key(name)).unwrap_or_default());
     let method = json!({
         "JWTValidationPubKeys": texts("jwt_validation_pub_keys"),
@@ -147,26 +189,57 @@ fn authorizer(reader: &SettingsReader<'_>) -> IntroAuthorizer {
         "NotBeforeLeeway": span("not_before_leeway"),
         "ClockSkewLeeway": span("clock_skew_leeway"),
     });
-    IntroAuthorizer { method, claim_assertions: texts("claim_assertions").to_vec() }
+    IntroAuthorizer {
+        method,
+        claim_assertions: texts("claim_assertions").to_vec(),
+    }
 }
 
 /// Validates the further names of a certificate. `server_name` is that of the servers, which no client's may match in
 /// any datacenter.
-pub fn check_sans(dns_sans: &[String], ip_sans: &[IpAddr], server_name: &str) -> Result<(), String> {
+pub fn check_sans(
+    dns_sans: &[String],
+    ip_sans: &[IpAddr],
+    server_name: &str,
+) -> Result<(), String> {
     if dns_sans.len() + ip_sans.len() > MAX_SANS {
-        return Err(format!("dns_san and ip_san have {} entries, and the limit is {MAX_SANS}", dns_sans.len() + ip_sans.len()));
+        return Err(format!(
+            "dns_san and ip_san have {} entries, and the limit is {MAX_SANS}",
+            dns_sans.len() + ip_sans.len()
+        ));
     }
-    let is_label = |label: &str| (1..64).contains(&label.len()) && label.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
+    let is_label = |label: &str| {
+        (1..64).contains(&label.len())
+            && label
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-_".contains(c))
+    };
     for name in dns_sans {
-        if name.len() > 253 || !name.strip_prefix("*.").unwrap_or(name).split('.').all(is_label) {
-            return Err(format!("dns_san {name:?} must be a DNS name, such as web.example.com"));
+        if name.len() > 253
+            || !name
+                .strip_prefix("*.")
+                .unwrap_or(name)
+                .split('.')
+                .all(is_label)
+        {
+            return Err(format!(
+                "dns_san {name:?} must be a DNS name, such as web.example.com"
+            ));
         }
         let lower = name.to_ascii_lowercase();
-        let [first, datacenter, domain] = lower.splitn(3, '.').collect::<Vec<_>>()[..] else { continue };
+        let [first, datacenter, domain] = lower.splitn(3, '.').collect::<Vec<_>>()[..] else {
+            continue;
+        };
         // `*.service.consul` is common, and no server's name unless the datacenter is called `service`.
-        let is_lookup = ["service", "node", "query"].contains(&datacenter) && server_name.split('.').nth(1) != Some(datacenter);
-        if ["server", "*"].contains(&first) && !is_lookup && server_name.splitn(3, '.').nth(2) == Some(domain) {
-            return Err(format!("dns_san {name:?} matches the name of servers, which no other certificate may have"));
+        let is_lookup = ["service", "node", "query"].contains(&datacenter)
+            && server_name.split('.').nth(1) != Some(datacenter);
+        if ["server", "*"].contains(&first)
+            && !is_lookup
+            && server_name.splitn(3, '.').nth(2) == Some(domain)
+        {
+            return Err(format!(
+                "dns_san {name:?} matches the name of servers, which no other certificate may have"
+            ));
         }
     }
     Ok(())
@@ -175,8 +248,13 @@ pub fn check_sans(dns_sans: &[String], ip_sans: &[IpAddr], server_name: &str) ->
 /// Validates the rules that involve other keys, and closes a `secure` agent.
 pub(super) fn complete(reader: &mut SettingsReader<'_>, mut config: Config) -> Config {
     let identity = &config.identity;
-    if let Some(rule) =
-        check_sans(&identity.dns_sans, &identity.ip_sans, &config.tls.server_name).err().filter(|_| identity.mode != IdentityMode::Files)
+    if let Some(rule) = check_sans(
+        &identity.dns_sans,
+        &identity.ip_sans,
+        &config.tls.server_name,
+    )
+    .err()
+    .filter(|_| identity.mode != IdentityMode::Files)
     {
         reader.broken(rule);
     }
@@ -185,7 +263,9 @@ pub(super) fn complete(reader: &mut SettingsReader<'_>, mut config: Config) -> C
         IdentityMode::AutoConfig if identity.server_addresses.is_empty() && !reader.is_part => {
             reader.broken("auto_config.enabled is set without auto_config.server_addresses");
         }
-        IdentityMode::Files if config.tls.accepts_enrollment && config.tls.rpc.identity.is_none() => {
+        IdentityMode::Files
+            if config.tls.accepts_enrollment && config.tls.rpc.identity.is_none() =>
+        {
             reader
                 .warnings
                 .push("auto_encrypt, auto_config: this server issues no certificates until it has cert_file and key_file".to_owned());
@@ -197,23 +277,49 @@ pub(super) fn complete(reader: &mut SettingsReader<'_>, mut config: Config) -> C
 
 fn close(reader: &mut SettingsReader<'_>, config: &mut Config) {
     let settings = reader.settings;
-    let is_off = |keys: &str| keys.split(' ').any(|key| settings.switch(key) == Some(false));
+    let is_off = |keys: &str| {
+        keys.split(' ')
+            .any(|key| settings.switch(key) == Some(false))
+    };
     let is_exposed = |address: &SocketAddr| !address.ip().is_loopback();
     let federation = &config.federation;
     for (conflicts, what) in [
-        (is_off("secure"), "secure = false, which a join token contradicts"),
+        (
+            is_off("secure"),
+            "secure = false, which a join token contradicts",
+        ),
         (is_off("acl.enabled"), "acl.enabled = false"),
         (
-            ["acl.default_policy", "acl_default_policy"].iter().any(|key| settings.text(key) == Some("allow")),
+            ["acl.default_policy", "acl_default_policy"]
+                .iter()
+                .any(|key| settings.text(key) == Some("allow")),
             "acl.default_policy = \"allow\"",
         ),
-        (config.acl.down_policy == DownPolicy::Allow, "acl.down_policy = \"allow\""),
-        (config.encryption.key.is_some(), "encrypt: the first server generates the gossip key"),
-        (is_off("encrypt_verify_incoming encrypt_verify_outgoing"), "encrypt_verify_incoming or encrypt_verify_outgoing = false"),
+        (
+            config.acl.down_policy == DownPolicy::Allow,
+            "acl.down_policy = \"allow\"",
+        ),
+        (
+            config.encryption.key.is_some(),
+            "encrypt: the first server generates the gossip key",
+        ),
+        (
+            is_off("encrypt_verify_incoming encrypt_verify_outgoing"),
+            "encrypt_verify_incoming or encrypt_verify_outgoing = false",
+        ),
         (!config.encryption.keyring_file, "disable_keyring_file"),
-        (is_off("verify_incoming_rpc tls.internal_rpc.verify_incoming"), "verify_incoming = false for RPC"),
-        (is_off("verify_outgoing tls.defaults.verify_outgoing tls.internal_rpc.verify_outgoing"), "verify_outgoing = false"),
-        (is_off("verify_server_hostname tls.internal_rpc.verify_server_hostname"), "verify_server_hostname = false"),
+        (
+            is_off("verify_incoming_rpc tls.internal_rpc.verify_incoming"),
+            "verify_incoming = false for RPC",
+        ),
+        (
+            is_off("verify_outgoing tls.defaults.verify_outgoing tls.internal_rpc.verify_outgoing"),
+            "verify_outgoing = false",
+        ),
+        (
+            is_off("verify_server_hostname tls.internal_rpc.verify_server_hostname"),
+            "verify_server_hostname = false",
+        ),
         (
             config.tls.rpc.has_authorities() || config.tls.rpc.identity.is_some(),
             "certificate files for RPC: set those for HTTPS in tls.https",
@@ -223,7 +329,9 @@ fn close(reader: &mut SettingsReader<'_>, config: &mut Config) {
             "an addresses.http outside loopback: use HTTPS",
         ),
         (
-            federation.primary.is_some() || !federation.retry_join.is_empty() || !federation.start_join.is_empty(),
+            federation.primary.is_some()
+                || !federation.retry_join.is_empty()
+                || !federation.start_join.is_empty(),
             "federation: datacenters need a common CA in ca_file",
         ),
     ] {
@@ -232,7 +340,12 @@ fn close(reader: &mut SettingsReader<'_>, config: &mut Config) {
         }
     }
     config.acl.default_policy = DefaultPolicy::Deny;
-    config.listen.http.iter_mut().filter(|address| is_exposed(address)).for_each(|address| address.set_ip(Ipv4Addr::LOCALHOST.into()));
+    config
+        .listen
+        .http
+        .iter_mut()
+        .filter(|address| is_exposed(address))
+        .for_each(|address| address.set_ip(Ipv4Addr::LOCALHOST.into()));
     config.listen.http.sort();
     config.listen.http.dedup();
 }

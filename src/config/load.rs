@@ -34,8 +34,15 @@ impl SourceFormat {
             "json" => Ok(SourceFormat::Json),
             "hcl" => Ok(SourceFormat::Hcl),
             other => {
-                let problem = Problem::value("-config-format", format!("{other:?}"), "must be either 'hcl' or 'json'");
-                Err(ConfigError { source: None, problems: vec![problem] })
+                let problem = Problem::value(
+                    "-config-format",
+                    format!("{other:?}"),
+                    "must be either 'hcl' or 'json'",
+                );
+                Err(ConfigError {
+                    source: None,
+                    problems: vec![problem],
+                })
             }
         }
     }
@@ -59,7 +66,11 @@ impl ConfigSource {
     /// All problems in the file.
     pub fn services(&self) -> Result<Vec<ServiceDefinition>, ConfigError> {
         let settings = self.settings(&mut Vec::new())?;
-        Ok(["service", "services"].into_iter().flat_map(|path| settings.services(path)).map(|placed| placed.definition.clone()).collect())
+        Ok(["service", "services"]
+            .into_iter()
+            .flat_map(|path| settings.services(path))
+            .map(|placed| placed.definition.clone())
+            .collect())
     }
 
     /// The parsed text, and warnings about its syntax.
@@ -71,7 +82,10 @@ impl ConfigSource {
     }
 
     fn settings(&self, warnings: &mut Vec<String>) -> Result<Settings, ConfigError> {
-        let refused = |error| ConfigError { source: Some(self.name.clone()), problems: vec![Problem::Syntax(error)] };
+        let refused = |error| ConfigError {
+            source: Some(self.name.clone()),
+            problems: vec![Problem::Syntax(error)],
+        };
         let (tree, typos) = self.tree().map_err(refused)?;
         warnings.extend(typos.iter().map(|typo| format!("{}: {typo}", self.name)));
         Settings::read(&self.name, &tree)
@@ -125,7 +139,14 @@ const DEV: &str = r#"
 pub fn load(sources: &Sources, host: &Host) -> Result<Config, ConfigError> {
     let (mut settings, mut warnings) = (Settings::default(), sources.skipped.clone());
     if sources.profile == DefaultsProfile::Dev {
-        settings.merge(ConfigSource { name: "-dev".to_owned(), format: SourceFormat::Hcl, text: DEV.to_owned() }.settings(&mut warnings)?);
+        settings.merge(
+            ConfigSource {
+                name: "-dev".to_owned(),
+                format: SourceFormat::Hcl,
+                text: DEV.to_owned(),
+            }
+            .settings(&mut warnings)?,
+        );
     }
     settings.merge(flagged(sources, Flag::is_list)?);
     for file in &sources.files {
@@ -133,11 +154,22 @@ pub fn load(sources: &Sources, host: &Host) -> Result<Config, ConfigError> {
     }
     settings.merge(flagged(sources, |flag| !flag.is_list())?);
     for text in &sources.fragments {
-        settings.merge(ConfigSource { name: "-hcl".to_owned(), format: SourceFormat::Hcl, text: text.clone() }.settings(&mut warnings)?);
+        settings.merge(
+            ConfigSource {
+                name: "-hcl".to_owned(),
+                format: SourceFormat::Hcl,
+                text: text.clone(),
+            }
+            .settings(&mut warnings)?,
+        );
     }
     let config = super::assemble::config(&settings, host, sources.profile)?;
     let auto_reload = config.auto_reload.as_ref().map(|_| sources.paths.clone());
-    Ok(Config { warnings: [warnings, config.warnings].concat(), auto_reload, ..config })
+    Ok(Config {
+        warnings: [warnings, config.warnings].concat(),
+        auto_reload,
+        ..config
+    })
 }
 
 fn flagged(sources: &Sources, chosen: fn(&Flag) -> bool) -> Result<Settings, ConfigError> {
@@ -147,5 +179,12 @@ fn flagged(sources: &Sources, chosen: fn(&Flag) -> bool) -> Result<Settings, Con
             problems.push(problem);
         }
     }
-    if problems.is_empty() { Ok(settings) } else { Err(ConfigError { source: Some(flags::SOURCE.to_owned()), problems }) }
+    if problems.is_empty() {
+        Ok(settings)
+    } else {
+        Err(ConfigError {
+            source: Some(flags::SOURCE.to_owned()),
+            problems,
+        })
+    }
 }

@@ -70,7 +70,9 @@ pub use tls_names::{CipherSuites, TlsVersion};
 pub(crate) use tree::ConfigTree;
 pub use tuning::{MAX_SESSION_TTL, MAX_VALUE_BYTES};
 pub use ui::UiSettings;
-pub use watch::{HandlerInput, HandlerProgram, MemberTransition, WatchConfig, WatchHandler, WatchTarget};
+pub use watch::{
+    HandlerInput, HandlerProgram, MemberTransition, WatchConfig, WatchHandler, WatchTarget,
+};
 
 use crate::model::{CheckDefinition, Datacenter, MemberTags, NodeId, NodeName, ServiceDefinition};
 use std::collections::BTreeMap;
@@ -280,7 +282,9 @@ impl RaftTuning {
             needed @ ..=10 => format!("set performance.raft_multiplier = {needed} on all servers"),
             _ => "performance.raft_multiplier = 10 supports 1000 ms, the most; federate datacenters instead".to_owned(),
         };
-        (measured > limit + limit / 10).then(|| format!("the round trip is {measured} ms, and {limit} ms are supported: {remedy}"))
+        (measured > limit + limit / 10).then(|| {
+            format!("the round trip is {measured} ms, and {limit} ms are supported: {remedy}")
+        })
     }
 }
 

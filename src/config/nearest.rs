@@ -5,26 +5,43 @@
 pub fn nearest<'a>(given: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let bound = (given.chars().count() / 3).max(1);
     let scored = known.into_iter().map(|name| (distance(given, name), name));
-    scored.filter(|(edits, _)| *edits <= bound).min_by_key(|(edits, _)| *edits).map(|(_, name)| name)
+    scored
+        .filter(|(edits, _)| *edits <= bound)
+        .min_by_key(|(edits, _)| *edits)
+        .map(|(_, name)| name)
 }
 
 /// Pairs of words that are alike and name different things.
-const DISTINCT: [[&str; 2]; 6] =
-    [["lan", "wan"], ["rpc", "grpc"], ["http", "https"], ["min", "max"], ["ipv4", "ipv6"], ["enable", "disable"]];
+const DISTINCT: [[&str; 2]; 6] = [
+    ["lan", "wan"],
+    ["rpc", "grpc"],
+    ["http", "https"],
+    ["min", "max"],
+    ["ipv4", "ipv6"],
+    ["enable", "disable"],
+];
 
 /// Like [`nearest`], for names of several words, such as keys and flags. Each word must be a misspelling of its
 /// counterpart, so that `retry_join_ec2` and `retry_join_lan` do not lead to `retry_join_wan`.
-pub(crate) fn nearest_by_words<'a>(given: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub(crate) fn nearest_by_words<'a>(
+    given: &str,
+    known: impl IntoIterator<Item = &'a str>,
+) -> Option<&'a str> {
     const MARKS: [char; 3] = ['_', '-', '.'];
     let is_typo = |(typed, word): (&str, &str)| {
-        nearest(typed, [word]).is_some() && !DISTINCT.contains(&[typed, word]) && !DISTINCT.contains(&[word, typed])
+        nearest(typed, [word]).is_some()
+            && !DISTINCT.contains(&[typed, word])
+            && !DISTINCT.contains(&[word, typed])
     };
     let is_meant = |name: &&str| {
-        let has_same_words =
-            given.split(MARKS).count() == name.split(MARKS).count() && given.split(MARKS).zip(name.split(MARKS)).all(is_typo);
+        let has_same_words = given.split(MARKS).count() == name.split(MARKS).count()
+            && given.split(MARKS).zip(name.split(MARKS)).all(is_typo);
         has_same_words || given.replace(MARKS, "") == name.replace(MARKS, "")
     };
-    known.into_iter().filter(is_meant).min_by_key(|name| distance(given, name))
+    known
+        .into_iter()
+        .filter(is_meant)
+        .min_by_key(|name| distance(given, name))
 }
 
 /// Edits between two names: insert, delete, replace, or swap two neighbours (optimal string alignment).

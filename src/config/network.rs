@@ -15,12 +15,19 @@ impl Network {
         let (ip, length) = text.split_once('/')?;
         let ip: IpAddr = ip.parse().ok()?;
         let longest = if ip.is_ipv4() { 32 } else { 128 };
-        length.parse().ok().filter(|length| *length <= longest).map(|length| Network { ip, length })
+        length
+            .parse()
+            .ok()
+            .filter(|length| *length <= longest)
+            .map(|length| Network { ip, length })
     }
 
     /// Whether `ip` lies in one of `allowed`. An empty list allows every address.
     pub fn any_allows(allowed: &[Network], ip: IpAddr) -> bool {
-        allowed.is_empty() || allowed.iter().any(|network| network.holds(ip) || network.holds(ip.to_canonical()))
+        allowed.is_empty()
+            || allowed
+                .iter()
+                .any(|network| network.holds(ip) || network.holds(ip.to_canonical()))
     }
 
     /// Whether the network contains `ip`.
@@ -40,7 +47,8 @@ mod tests {
 
     #[test]
     fn a_network_holds_the_addresses_with_its_prefix() {
-        let holds = |network: &str, ip: &str| Network::parse(network).unwrap().holds(ip.parse().unwrap());
+        let holds =
+            |network: &str, ip: &str| Network::parse(network).unwrap().holds(ip.parse().unwrap());
         assert!(holds("10.0.0.0/8", "10.255.0.1") && !holds("10.0.0.0/8", "11.0.0.1"));
         assert!(holds("0.0.0.0/0", "8.8.8.8") && !holds("0.0.0.0/0", "::1"));
         assert!(holds("10.1.2.3/32", "10.1.2.3") && !holds("10.1.2.3/32", "10.1.2.2"));

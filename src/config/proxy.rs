@@ -1,6 +1,8 @@
 //! Proxy settings, parsed from `proxy` blocks and from the flags of `muster proxy`.
 
-use super::definition::{DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape, field};
+use super::definition::{
+    DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape, field,
+};
 use super::reader::SettingsReader;
 use super::{ConfigTree, Problem};
 use crate::model::{Secret, duration, quote};
@@ -70,17 +72,29 @@ pub type ProxyProblem = (&'static str, String);
 impl ListenAddress {
     fn parse(text: &str) -> Option<ListenAddress> {
         let is_path = text.contains('/') && !text.contains("://");
-        if let Some(path) = text.strip_prefix("unix://").or(text.strip_prefix("unix:")).or(is_path.then_some(text)) {
+        if let Some(path) = text
+            .strip_prefix("unix://")
+            .or(text.strip_prefix("unix:"))
+            .or(is_path.then_some(text))
+        {
             return (!path.is_empty()).then(|| ListenAddress::Unix(path.into()));
         }
         let port = text.strip_prefix("localhost:").unwrap_or(text).parse();
-        port.map(|port| SocketAddr::from(([127, 0, 0, 1], port))).or(text.parse()).ok().map(ListenAddress::Tcp)
+        port.map(|port| SocketAddr::from(([127, 0, 0, 1], port)))
+            .or(text.parse())
+            .ok()
+            .map(ListenAddress::Tcp)
     }
 
     /// Whether the two addresses conflict.
     pub fn overlaps(&self, other: &ListenAddress) -> bool {
-        let (ListenAddress::Tcp(one), ListenAddress::Tcp(two)) = (self, other) else { return self == other };
-        one == two || one.port() == two.port() && one.is_ipv4() == two.is_ipv4() && (one.ip().is_unspecified() || two.ip().is_unspecified())
+        let (ListenAddress::Tcp(one), ListenAddress::Tcp(two)) = (self, other) else {
+            return self == other;
+        };
+        one == two
+            || one.port() == two.port()
+                && one.is_ipv4() == two.is_ipv4()
+                && (one.ip().is_unspecified() || two.ip().is_unspecified())
     }
 }
 
@@ -95,24 +109,42 @@ impl fmt::Display for ListenAddress {
 
 impl ProxySettings {
     /// Reads the values that `given` has for the keys.
-    pub fn parse(tags: Vec<String>, given: impl Fn(&'static str) -> Option<String>) -> Result<ProxySettings, ProxyProblem> {
+    pub fn parse(
+        tags: Vec<String>,
+        given: impl Fn(&'static str) -> Option<String>,
+    ) -> Result<ProxySettings, ProxyProblem> {
         let given = |key| given(key).filter(|text| !text.trim().is_empty());
-        let wrong = |key, rule: &str| (key, format!("{} must be {rule}", quote(&given(key).unwrap_or_default())));
+        let wrong = |key, rule: &str| {
+            (
+                key,
+                format!("{} must be {rule}", quote(&given(key).unwrap_or_default())),
+            )
+        };
         let time = |key, default| {
-            let parsed = given(key).map_or(Some(Duration::from_secs(default)), |text| duration::parse(&text).ok());
+            let parsed = given(key).map_or(Some(Duration::from_secs(default)), |text| {
+                duration::parse(&text).ok()
+            });
             parsed.ok_or_else(|| wrong(key, "a duration, such as 30s"))
         };
         let count = |key, default, max| {
-            let parsed = given(key).map_or(Some(default), |text| text.parse().ok()).filter(|count| (1..=max).contains(count));
+            let parsed = given(key)
+                .map_or(Some(default), |text| text.parse().ok())
+                .filter(|count| (1..=max).contains(count));
             parsed.ok_or_else(|| wrong(key, &format!("a number from 1 to {max}")))
         };
         let choice = |key, words: &[&str]| {
-            let place = given(key).map_or(Some(0), |text| words.iter().position(|word| *word == text));
+            let place =
+                given(key).map_or(Some(0), |text| words.iter().position(|word| *word == text));
             place.ok_or_else(|| wrong(key, &words.join(" or ")))
         };
         let listen = given("listen").and_then(|text| ListenAddress::parse(&text));
         Ok(ProxySettings {
-            listen: listen.ok_or_else(|| wrong("listen", "a port, an address such as 127.0.0.1:5432, or unix:///path"))?,
+            listen: listen.ok_or_else(|| {
+                wrong(
+                    "listen",
+                    "a port, an address such as 127.0.0.1:5432, or unix:///path",
+                )
+            })?,
             service: given("service").ok_or_else(|| wrong("service", "the name of a service"))?,
             tags: tags.into_iter().filter(|tag| !tag.is_empty()).collect(),
             datacenter: given("datacenter"),
@@ -129,7 +161,8 @@ impl ProxySettings {
             idle_timeout: time("idle_timeout", 24 * 3_600)?,
             max_lifetime: time("max_lifetime", 0)?,
             max_connections: count("max_connections", 20_000, 1_000_000)?,
-            proxy_protocol: [None, Some(ProxyProtocol::V1), Some(ProxyProtocol::V2)][choice("proxy_protocol", &["off", "v1", "v2"])?],
+            proxy_protocol: [None, Some(ProxyProtocol::V1), Some(ProxyProtocol::V2)]
+                [choice("proxy_protocol", &["off", "v1", "v2"])?],
         })
     }
 }
@@ -141,9 +174,29 @@ const fn key(name: &'static str) -> FieldSpec {
 static PROXY: ObjectShape = ObjectShape {
     name: "Proxy",
     fields: &[
-        &[key("listen"), key("service"), key("tag"), key("tags"), key("datacenter"), key("token"), key("near"), key("only_passing")],
-        &[key("on_critical"), key("wait"), key("attempts"), key("connect_timeout"), key("resend"), key("idle_timeout")],
-        &[key("max_lifetime"), key("max_connections"), key("proxy_protocol")],
+        &[
+            key("listen"),
+            key("service"),
+            key("tag"),
+            key("tags"),
+            key("datacenter"),
+            key("token"),
+            key("near"),
+            key("only_passing"),
+        ],
+        &[
+            key("on_critical"),
+            key("wait"),
+            key("attempts"),
+            key("connect_timeout"),
+            key("resend"),
+            key("idle_timeout"),
+        ],
+        &[
+            key("max_lifetime"),
+            key("max_connections"),
+            key("proxy_protocol"),
+        ],
     ],
 };
 
@@ -151,13 +204,26 @@ static PROXY: ObjectShape = ObjectShape {
 pub(super) fn proxy_from_file(block: &ConfigTree) -> Result<ProxySettings, DefinitionError> {
     let value = DefinitionValue::from(block);
     let fields = Fields::open(&value, &PROXY, Dialect::File, String::new())?;
-    let tags = fields.texts("tags")?.into_iter().chain([fields.text("tag")?]).collect();
+    let tags = fields
+        .texts("tags")?
+        .into_iter()
+        .chain([fields.text("tag")?])
+        .collect();
     let unreadable = std::cell::Cell::new(None);
     let given = |key| {
         let other = || {
-            fields.int(key).ok().flatten().map(|number| number.to_string()).or(fields.switch(key).ok().flatten().map(|on| on.to_string()))
+            fields
+                .int(key)
+                .ok()
+                .flatten()
+                .map(|number| number.to_string())
+                .or(fields.switch(key).ok().flatten().map(|on| on.to_string()))
         };
-        fields.text(key).or_else(|error| other().ok_or(error)).map_err(|error| unreadable.set(Some(error))).ok()
+        fields
+            .text(key)
+            .or_else(|error| other().ok_or(error))
+            .map_err(|error| unreadable.set(Some(error)))
+            .ok()
     };
     let parsed = ProxySettings::parse(tags, given).map_err(|(key, rule)| fields.broken(key, rule));
     unreadable.take().map_or(parsed, Err)
@@ -167,9 +233,20 @@ pub(super) fn proxy_from_file(block: &ConfigTree) -> Result<ProxySettings, Defin
 pub(super) fn proxies(reader: &mut SettingsReader<'_>) -> Vec<ProxySettings> {
     let all = reader.settings.proxies("proxy").to_vec();
     for (place, proxy) in all.iter().enumerate() {
-        if let Some(other) = all[..place].iter().find(|other| other.listen.overlaps(&proxy.listen)) {
-            let rule = format!("is taken by the proxy of {}: give the one of {} another", quote(&other.service), quote(&proxy.service));
-            reader.problems.push(Problem::value("proxy.listen", proxy.listen.to_string(), rule));
+        if let Some(other) = all[..place]
+            .iter()
+            .find(|other| other.listen.overlaps(&proxy.listen))
+        {
+            let rule = format!(
+                "is taken by the proxy of {}: give the one of {} another",
+                quote(&other.service),
+                quote(&proxy.service)
+            );
+            reader.problems.push(Problem::value(
+                "proxy.listen",
+                proxy.listen.to_string(),
+                rule,
+            ));
         }
     }
     all

@@ -46,7 +46,11 @@ impl SettingsReader<'_> {
             None => default,
             Some(n) if (min..=max).contains(&n) => n,
             Some(n) => {
-                self.problems.push(Problem::value(path, n, format!("must be between {min} and {max}")));
+                self.problems.push(Problem::value(
+                    path,
+                    n,
+                    format!("must be between {min} and {max}"),
+                ));
                 default
             }
         }
@@ -54,7 +58,12 @@ impl SettingsReader<'_> {
 
     /// A count: like [`SettingsReader::int`], limited only by `u32`.
     pub(super) fn count(&mut self, path: &str, default: u32, min: u32) -> u32 {
-        let n = self.int(path, i64::from(default), i64::from(min), i64::from(u32::MAX));
+        let n = self.int(
+            path,
+            i64::from(default),
+            i64::from(min),
+            i64::from(u32::MAX),
+        );
         u32::try_from(n).expect("within its bounds")
     }
 
@@ -79,29 +88,54 @@ impl SettingsReader<'_> {
             Some(d) if d >= min => d,
             Some(d) => {
                 let rule = format!("must be at least {}", crate::model::duration::format(min));
-                self.problems.push(Problem::value(path, crate::model::duration::format(d), rule));
+                self.problems.push(Problem::value(
+                    path,
+                    crate::model::duration::format(d),
+                    rule,
+                ));
                 default
             }
         }
     }
 
     /// A duration from `min` to `max`.
-    pub(super) fn span_within(&mut self, path: &str, default: Duration, min: Duration, max: Duration) -> Duration {
+    pub(super) fn span_within(
+        &mut self,
+        path: &str,
+        default: Duration,
+        min: Duration,
+        max: Duration,
+    ) -> Duration {
         let given = self.span(path, default, min);
         if given <= max {
             return given;
         }
         let [shown, min, max] = [given, min, max].map(crate::model::duration::format);
-        self.problems.push(Problem::value(path, shown, format!("must be between {min} and {max}")));
+        self.problems.push(Problem::value(
+            path,
+            shown,
+            format!("must be between {min} and {max}"),
+        ));
         default
     }
 
     /// `text` with its templates expanded. Warns if they leave nothing.
     pub(super) fn expanded(&mut self, path: &str, text: &str) -> String {
         let expanded = template::expand(self.host, path, text);
-        if expanded.as_ref().is_ok_and(|expanded| expanded.trim().is_empty()) && !text.trim().is_empty() {
-            let effect = if path == "client_addr" { "no address is taken from it for HTTP and DNS" } else { "it is left out" };
-            self.warnings.push(format!("{path} {} finds no address on this host: {effect}", text.trim()));
+        if expanded
+            .as_ref()
+            .is_ok_and(|expanded| expanded.trim().is_empty())
+            && !text.trim().is_empty()
+        {
+            let effect = if path == "client_addr" {
+                "no address is taken from it for HTTP and DNS"
+            } else {
+                "it is left out"
+            };
+            self.warnings.push(format!(
+                "{path} {} finds no address on this host: {effect}",
+                text.trim()
+            ));
         }
         self.or(expanded, String::new())
     }
@@ -111,13 +145,20 @@ impl SettingsReader<'_> {
         let (addresses, sockets) = self.addresses_and_sockets(path)?;
         for socket in sockets {
             let value = format!("{:?}", format!("unix://{}", socket.display()));
-            self.problems.push(Problem::value(path, value, "is a unix socket, which only addresses.http can be"));
+            self.problems.push(Problem::value(
+                path,
+                value,
+                "is a unix socket, which only addresses.http can be",
+            ));
         }
         Some(addresses)
     }
 
     /// Like `addresses`, but also returns the paths of `unix://` entries.
-    pub(super) fn addresses_and_sockets(&mut self, path: &str) -> Option<(Vec<IpAddr>, Vec<PathBuf>)> {
+    pub(super) fn addresses_and_sockets(
+        &mut self,
+        path: &str,
+    ) -> Option<(Vec<IpAddr>, Vec<PathBuf>)> {
         let text = self.settings.text(path)?;
         let expanded = self.expanded(path, text);
         // As in Consul, `client_addr` does not fall back to its default.
@@ -126,14 +167,24 @@ impl SettingsReader<'_> {
         }
         let (mut addresses, mut sockets) = (Vec::new(), Vec::new());
         for word in expanded.split_whitespace() {
-            match (word.strip_prefix("unix://"), word.trim_start_matches('[').trim_end_matches(']').parse()) {
-                (Some(socket), _) if (1..=MAX_SOCKET_PATH_LEN).contains(&socket.len()) => sockets.push(socket.into()),
+            match (
+                word.strip_prefix("unix://"),
+                word.trim_start_matches('[').trim_end_matches(']').parse(),
+            ) {
+                (Some(socket), _) if (1..=MAX_SOCKET_PATH_LEN).contains(&socket.len()) => {
+                    sockets.push(socket.into())
+                }
                 (Some(_), _) => {
                     let rule = format!("must have a path of 1 to {MAX_SOCKET_PATH_LEN} bytes");
-                    self.problems.push(Problem::value(path, format!("{word:?}"), rule));
+                    self.problems
+                        .push(Problem::value(path, format!("{word:?}"), rule));
                 }
                 (None, Ok(ip)) => addresses.push(ip),
-                (None, Err(_)) => self.problems.push(Problem::value(path, format!("{word:?}"), "must be an ip address")),
+                (None, Err(_)) => self.problems.push(Problem::value(
+                    path,
+                    format!("{word:?}"),
+                    "must be an ip address",
+                )),
             }
         }
         Some((addresses, sockets))
@@ -154,7 +205,8 @@ impl SettingsReader<'_> {
         match u16::try_from(n) {
             Ok(port) if port > 0 => Some(port),
             Err(_) if n > 0 => {
-                self.problems.push(Problem::value(path, n, "must be between -1 and 65535"));
+                self.problems
+                    .push(Problem::value(path, n, "must be between -1 and 65535"));
                 None
             }
             Ok(_) | Err(_) => None,

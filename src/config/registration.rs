@@ -42,21 +42,39 @@ pub(super) struct Definitions {
 
 pub(super) fn definitions(reader: &mut SettingsReader<'_>) -> Definitions {
     let settings = reader.settings;
-    let (mut services, mut checks, mut places) = (Vec::new(), Vec::new(), SourceLocations::default());
-    for Placed { place, definition } in ["service", "services"].into_iter().flat_map(|path| settings.services(path)) {
+    let (mut services, mut checks, mut places) =
+        (Vec::new(), Vec::new(), SourceLocations::default());
+    for Placed { place, definition } in ["service", "services"]
+        .into_iter()
+        .flat_map(|path| settings.services(path))
+    {
         services.push(definition.clone());
         places.services.push(place.clone());
     }
-    for Placed { place, definition } in ["check", "checks"].into_iter().flat_map(|path| settings.checks(path)) {
+    for Placed { place, definition } in ["check", "checks"]
+        .into_iter()
+        .flat_map(|path| settings.checks(path))
+    {
         checks.push(definition.clone());
         places.checks.push(place.clone());
     }
-    let definitions = Definitions { services, checks, places };
-    let ids = definitions.services.iter().map(|service| service.spec.id.as_str());
+    let definitions = Definitions {
+        services,
+        checks,
+        places,
+    };
+    let ids = definitions
+        .services
+        .iter()
+        .map(|service| service.spec.id.as_str());
     reader.warnings.extend(
         repeated(ids).map(|id| format!("service {id:?} is defined more than once; the last definition counts: give each its own id")),
     );
-    let ids = definitions.checks.iter().filter(|check| check.service_id.is_empty()).map(|check| check.id.as_str());
+    let ids = definitions
+        .checks
+        .iter()
+        .filter(|check| check.service_id.is_empty())
+        .map(|check| check.id.as_str());
     reader.warnings.extend(
         repeated(ids).map(|id| format!("check {id:?} is defined more than once; the last definition counts: give each its own id")),
     );
@@ -71,13 +89,21 @@ fn repeated<'a>(ids: impl Iterator<Item = &'a str>) -> impl Iterator<Item = &'a 
 
 pub(super) fn checks(reader: &mut SettingsReader<'_>) -> CheckTuning {
     let everywhere = reader.switch("enable_script_checks", false);
-    let scripts = match (everywhere, reader.switch("enable_local_script_checks", false)) {
+    let scripts = match (
+        everywhere,
+        reader.switch("enable_local_script_checks", false),
+    ) {
         (true, _) => ScriptChecks::All,
         (false, true) => ScriptChecks::Files,
         (false, false) => ScriptChecks::Off,
     };
     // Anyone who can write over HTTP can then run any program as the agent's user.
-    if everywhere && reader.settings.texts("http_config.allow_write_http_from").is_empty() {
+    if everywhere
+        && reader
+            .settings
+            .texts("http_config.allow_write_http_from")
+            .is_empty()
+    {
         reader.warnings.push(
             "enable_script_checks lets everyone who reaches the HTTP port run programs as this agent's user: use enable_local_script_checks, or \
              limit who may write with http_config.allow_write_http_from"
@@ -87,7 +113,11 @@ pub(super) fn checks(reader: &mut SettingsReader<'_>) -> CheckTuning {
     let output_max_size = reader.int("check_output_max_size", 4096, 1, 1 << 20);
     CheckTuning {
         scripts,
-        update_interval: reader.span("check_update_interval", Duration::from_secs(300), Duration::ZERO),
+        update_interval: reader.span(
+            "check_update_interval",
+            Duration::from_secs(300),
+            Duration::ZERO,
+        ),
         output_max_size: usize::try_from(output_max_size).expect("within its bounds"),
         discard_output: reader.switch("discard_check_output", false),
     }
@@ -98,31 +128,44 @@ impl Config {
     pub fn refused_scripts(&self, policy: ScriptChecks) -> Vec<(SourceLocation, &str)> {
         match policy {
             ScriptChecks::Files | ScriptChecks::All => Vec::new(),
-            ScriptChecks::Off => {
-                self.placed_checks().filter(|(_, check)| runs_programs(&check.probe)).map(|(at, check)| (at, check.id.as_str())).collect()
-            }
+            ScriptChecks::Off => self
+                .placed_checks()
+                .filter(|(_, check)| runs_programs(&check.probe))
+                .map(|(at, check)| (at, check.id.as_str()))
+                .collect(),
         }
     }
 
     /// The location of the key by which a standalone check refers to `service`.
     pub fn place_of_check_for(&self, service: &str) -> Option<SourceLocation> {
         let mut alone = self.places.checks.iter().zip(&self.checks);
-        alone.find(|(_, check)| check.service_id == service).map(|(place, _)| place.key("service_id"))
+        alone
+            .find(|(_, check)| check.service_id == service)
+            .map(|(place, _)| place.key("service_id"))
     }
 
     /// The location of the check `id`.
     pub fn place_of_check(&self, id: &str) -> Option<SourceLocation> {
-        self.placed_checks().find(|(_, check)| check.id == id).map(|(place, _)| place)
+        self.placed_checks()
+            .find(|(_, check)| check.id == id)
+            .map(|(place, _)| place)
     }
 
     /// The location of a check whose ID collides with a check of `holder`.
     pub fn place_of_rival_check(&self, id: &str, holder: &str) -> Option<SourceLocation> {
-        self.placed_checks().find(|(_, check)| check.id == id && check.service_id != holder).map(|(place, _)| place)
+        self.placed_checks()
+            .find(|(_, check)| check.id == id && check.service_id != holder)
+            .map(|(place, _)| place)
     }
 
     fn placed_checks(&self) -> impl Iterator<Item = (SourceLocation, &CheckDefinition)> {
         let of_services = self.places.services.iter().zip(&self.services);
-        let inside = of_services.flat_map(|(place, service)| service.checks.iter().map(|check| (place.key("checks"), check)));
+        let inside = of_services.flat_map(|(place, service)| {
+            service
+                .checks
+                .iter()
+                .map(|check| (place.key("checks"), check))
+        });
         inside.chain(self.places.checks.iter().cloned().zip(&self.checks))
     }
 }
@@ -138,7 +181,9 @@ pub fn runs_programs(probe: &Probe) -> bool {
 
 fn tree_runs_programs(tree: &ProbeTree) -> bool {
     match tree {
-        ProbeTree::All(branches) | ProbeTree::Any(branches) => branches.iter().any(tree_runs_programs),
+        ProbeTree::All(branches) | ProbeTree::Any(branches) => {
+            branches.iter().any(tree_runs_programs)
+        }
         ProbeTree::Leaf(check) => runs_programs(&check.probe),
     }
 }
@@ -157,7 +202,16 @@ mod tests {
             text: text.to_owned(),
         };
         let files = files.iter().copied().chain([own]).map(source).collect();
-        load(&Sources { files, ..Sources::default() }, &Host { name: "box".to_owned(), ..Host::default() })
+        load(
+            &Sources {
+                files,
+                ..Sources::default()
+            },
+            &Host {
+                name: "box".to_owned(),
+                ..Host::default()
+            },
+        )
     }
 
     #[test]
@@ -168,10 +222,21 @@ mod tests {
             ("c.json", r#"{"check":{"ID":"mem","Name":"Memory","TTL":"60s"},"services":[]}"#),
         ])
         .unwrap();
-        let names: Vec<&str> = config.services.iter().map(|service| service.spec.id.as_str()).collect();
+        let names: Vec<&str> = config
+            .services
+            .iter()
+            .map(|service| service.spec.id.as_str())
+            .collect();
         assert_eq!(names, ["web", "db", "cache", "x1"]);
         assert_eq!(config.services[0].checks[0].id, "service:web");
-        assert_eq!(config.checks.iter().map(|check| check.id.as_str()).collect::<Vec<_>>(), ["mem", "disk"]);
+        assert_eq!(
+            config
+                .checks
+                .iter()
+                .map(|check| check.id.as_str())
+                .collect::<Vec<_>>(),
+            ["mem", "disk"]
+        );
         assert!(config.warnings.is_empty(), "{:?}", config.warnings);
     }
 
@@ -197,24 +262,45 @@ mod tests {
 
     #[test]
     fn a_definition_that_another_replaces_is_warned_of_once() {
-        let config = of_files(&[("a.hcl", "services = [{ name = \"w\" }, { name = \"w\" }, { name = \"w\" id = \"w\" }]")]).unwrap();
-        assert_eq!(config.warnings, ["service \"w\" is defined more than once; the last definition counts: give each its own id"]);
+        let config = of_files(&[(
+            "a.hcl",
+            "services = [{ name = \"w\" }, { name = \"w\" }, { name = \"w\" id = \"w\" }]",
+        )])
+        .unwrap();
+        assert_eq!(
+            config.warnings,
+            [
+                "service \"w\" is defined more than once; the last definition counts: give each its own id"
+            ]
+        );
     }
 
     #[test]
     fn how_checks_are_looked_after_is_read() {
         let tuning = |text: &str| of_files(&[("a.hcl", text)]).unwrap().check_tuning;
         let minutes = |n: u64| Duration::from_secs(60 * n);
-        let default = CheckTuning { scripts: ScriptChecks::Off, update_interval: minutes(5), output_max_size: 4096, discard_output: false };
+        let default = CheckTuning {
+            scripts: ScriptChecks::Off,
+            update_interval: minutes(5),
+            output_max_size: 4096,
+            discard_output: false,
+        };
         assert_eq!(tuning(""), default);
-        let text =
-            "enable_local_script_checks = true check_update_interval = \"0s\" check_output_max_size = 10 discard_check_output = true";
+        let text = "enable_local_script_checks = true check_update_interval = \"0s\" check_output_max_size = 10 discard_check_output = true";
         assert_eq!(
             tuning(text),
-            CheckTuning { scripts: ScriptChecks::Files, update_interval: minutes(0), output_max_size: 10, discard_output: true }
+            CheckTuning {
+                scripts: ScriptChecks::Files,
+                update_interval: minutes(0),
+                output_max_size: 10,
+                discard_output: true
+            }
         );
         let open = of_files(&[("a.hcl", "enable_script_checks = true")]).unwrap();
-        assert_eq!((open.check_tuning.scripts, open.warnings.len()), (ScriptChecks::All, 1));
+        assert_eq!(
+            (open.check_tuning.scripts, open.warnings.len()),
+            (ScriptChecks::All, 1)
+        );
         assert!(of_files(&[("a.hcl", "check_output_max_size = 0")]).is_err());
     }
 
@@ -227,9 +313,21 @@ mod tests {
         ])
         .unwrap();
         let reported = |place: Option<SourceLocation>| place.map(|place| place.to_string());
-        assert_eq!(reported(config.place_of_check_for("nobody")).as_deref(), Some("b.hcl: checks[1].service_id"));
-        assert_eq!(reported(config.place_of_check("service:db")).as_deref(), Some("c.hcl: services[0].checks"));
-        assert_eq!((reported(config.place_of_check_for("db")), reported(config.place_of_check("db"))), (None, None));
+        assert_eq!(
+            reported(config.place_of_check_for("nobody")).as_deref(),
+            Some("b.hcl: checks[1].service_id")
+        );
+        assert_eq!(
+            reported(config.place_of_check("service:db")).as_deref(),
+            Some("c.hcl: services[0].checks")
+        );
+        assert_eq!(
+            (
+                reported(config.place_of_check_for("db")),
+                reported(config.place_of_check("db"))
+            ),
+            (None, None)
+        );
     }
 
     #[test]
@@ -244,8 +342,15 @@ mod tests {
             of_files(&[("a.hcl", &text)]).unwrap()
         };
         let config = files(false);
-        let refused: Vec<String> = config.refused_scripts(ScriptChecks::Off).iter().map(|(place, id)| format!("{place} {id}")).collect();
-        assert_eq!(refused, ["a.hcl: service.checks service:a", "a.hcl: check[0] t"]);
+        let refused: Vec<String> = config
+            .refused_scripts(ScriptChecks::Off)
+            .iter()
+            .map(|(place, id)| format!("{place} {id}"))
+            .collect();
+        assert_eq!(
+            refused,
+            ["a.hcl: service.checks service:a", "a.hcl: check[0] t"]
+        );
         assert!(files(true).refused_scripts(ScriptChecks::Files).is_empty());
     }
 }

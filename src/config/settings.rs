@@ -36,7 +36,14 @@ impl Settings {
     /// Parses one file or fragment, reporting all its problems.
     pub(super) fn read(source: &str, object: &Object) -> Result<Settings, ConfigError> {
         let (settings, problems) = Settings::read_valid(source, object);
-        if problems.is_empty() { Ok(settings) } else { Err(ConfigError { source: Some(source.to_owned()), problems }) }
+        if problems.is_empty() {
+            Ok(settings)
+        } else {
+            Err(ConfigError {
+                source: Some(source.to_owned()),
+                problems,
+            })
+        }
     }
 
     /// The valid settings of one file or fragment, and the problems of the others.
@@ -53,33 +60,60 @@ impl Settings {
             match (keys::find(&path), tree) {
                 (KeyLookup::Key(_) | KeyLookup::Block, ConfigTree::Null) => {}
                 (KeyLookup::Key(key), tree) if key.kind == ValueType::Services => {
-                    let services = definitions(source, key, tree, definition::service_from_file, problems);
+                    let services =
+                        definitions(source, key, tree, definition::service_from_file, problems);
                     self.add(key, SettingValue::Services(services));
                 }
                 (KeyLookup::Key(key), tree) if key.kind == ValueType::Checks => {
-                    let checks = definitions(source, key, tree, definition::check_from_file, problems);
+                    let checks =
+                        definitions(source, key, tree, definition::check_from_file, problems);
                     self.add(key, SettingValue::Checks(checks));
                 }
                 (KeyLookup::Key(key), tree) if key.kind == ValueType::Proxies => {
-                    let proxies = definitions(source, key, tree, super::proxy::proxy_from_file, problems);
-                    self.add(key, SettingValue::Proxies(proxies.into_iter().map(|proxy| proxy.definition).collect()));
+                    let proxies =
+                        definitions(source, key, tree, super::proxy::proxy_from_file, problems);
+                    self.add(
+                        key,
+                        SettingValue::Proxies(
+                            proxies.into_iter().map(|proxy| proxy.definition).collect(),
+                        ),
+                    );
                 }
                 (KeyLookup::Key(key), tree) if key.kind == ValueType::Watches => {
                     let watches = definitions(source, key, tree, watch_from_file, problems);
-                    self.add(key, SettingValue::Watches(watches.into_iter().map(|watch| watch.definition).collect()));
+                    self.add(
+                        key,
+                        SettingValue::Watches(
+                            watches.into_iter().map(|watch| watch.definition).collect(),
+                        ),
+                    );
                 }
                 (KeyLookup::Key(key), tree) => match setting(key, tree) {
                     Ok(setting) => self.add(key, setting),
                     Err(problem) => problems.push(problem),
                 },
-                (KeyLookup::Block, ConfigTree::Object(inner)) => self.walk(source, inner, &path, problems),
-                (KeyLookup::Block, ConfigTree::List(blocks)) if blocks.iter().all(|b| matches!(b, ConfigTree::Object(_))) => {
-                    blocks.iter().filter_map(object_of).for_each(|inner| self.walk(source, inner, &path, problems));
+                (KeyLookup::Block, ConfigTree::Object(inner)) => {
+                    self.walk(source, inner, &path, problems)
                 }
-                (KeyLookup::Block, other) => problems.push(Problem::value(&path, other, "must be a block: { key = value }")),
+                (KeyLookup::Block, ConfigTree::List(blocks))
+                    if blocks.iter().all(|b| matches!(b, ConfigTree::Object(_))) =>
+                {
+                    blocks
+                        .iter()
+                        .filter_map(object_of)
+                        .for_each(|inner| self.walk(source, inner, &path, problems));
+                }
+                (KeyLookup::Block, other) => problems.push(Problem::value(
+                    &path,
+                    other,
+                    "must be a block: { key = value }",
+                )),
                 (KeyLookup::Nothing, _) => {
                     let nearest = keys::nearest(&path);
-                    problems.push(Problem::UnknownKey { key: format!("{block}{separator}{name}"), nearest });
+                    problems.push(Problem::UnknownKey {
+                        key: format!("{block}{separator}{name}"),
+                        nearest,
+                    });
                 }
             }
         }
@@ -93,8 +127,12 @@ impl Settings {
                 "0" | "f" | "F" | "FALSE" | "false" | "False" => ConfigTree::Bool(false),
                 other => ConfigTree::Text(other.to_owned()),
             },
-            ValueType::Int => text.parse().map_or_else(|_| ConfigTree::Text(text.to_owned()), ConfigTree::Int),
-            ValueType::Float => text.parse().map_or_else(|_| ConfigTree::Text(text.to_owned()), ConfigTree::Float),
+            ValueType::Int => text
+                .parse()
+                .map_or_else(|_| ConfigTree::Text(text.to_owned()), ConfigTree::Int),
+            ValueType::Float => text
+                .parse()
+                .map_or_else(|_| ConfigTree::Text(text.to_owned()), ConfigTree::Float),
             ValueType::Text
             | ValueType::Span
             | ValueType::Services
@@ -105,9 +143,16 @@ impl Settings {
             ValueType::Texts => ConfigTree::List(vec![ConfigTree::Text(text.to_owned())]),
             ValueType::TextMap => {
                 // `-tag` is Serf's flag, the others are Consul's.
-                let (separator, rule) = if key.path == "member_tags" { ('=', "must be key=value") } else { (':', "must be key:value") };
+                let (separator, rule) = if key.path == "member_tags" {
+                    ('=', "must be key=value")
+                } else {
+                    (':', "must be key:value")
+                };
                 match text.split_once(separator) {
-                    Some((name, value)) => ConfigTree::Object(Object::from([(name.to_owned(), ConfigTree::Text(value.to_owned()))])),
+                    Some((name, value)) => ConfigTree::Object(Object::from([(
+                        name.to_owned(),
+                        ConfigTree::Text(value.to_owned()),
+                    )])),
                     None => return Err(Problem::value(key.path, format!("{text:?}"), rule)),
                 }
             }
@@ -131,10 +176,16 @@ impl Settings {
         match (self.0.get_mut(path), setting) {
             (Some(SettingValue::Texts(texts)), SettingValue::Texts(more)) => texts.extend(more),
             (Some(SettingValue::TextMap(map)), SettingValue::TextMap(more)) => map.extend(more),
-            (Some(SettingValue::Services(services)), SettingValue::Services(more)) => services.extend(more),
+            (Some(SettingValue::Services(services)), SettingValue::Services(more)) => {
+                services.extend(more)
+            }
             (Some(SettingValue::Checks(checks)), SettingValue::Checks(more)) => checks.extend(more),
-            (Some(SettingValue::Watches(watches)), SettingValue::Watches(more)) => watches.extend(more),
-            (Some(SettingValue::Proxies(proxies)), SettingValue::Proxies(more)) => proxies.extend(more),
+            (Some(SettingValue::Watches(watches)), SettingValue::Watches(more)) => {
+                watches.extend(more)
+            }
+            (Some(SettingValue::Proxies(proxies)), SettingValue::Proxies(more)) => {
+                proxies.extend(more)
+            }
             (Some(SettingValue::Open(trees)), SettingValue::Open(more)) => trees.extend(more),
             (Some(_) | None, setting) => drop(self.0.insert(path, setting)),
         }
@@ -142,8 +193,12 @@ impl Settings {
 
     /// Keys that were set and have no effect, by name.
     pub(super) fn without_effect(&self) -> Vec<String> {
-        let ignored = |key: &&ConfigKey| key.effect == KeyEffect::NotYet && self.0.contains_key(key.path);
-        let mut names: Vec<String> = keys::all().filter(ignored).map(|key| key.path.to_owned()).collect();
+        let ignored =
+            |key: &&ConfigKey| key.effect == KeyEffect::NotYet && self.0.contains_key(key.path);
+        let mut names: Vec<String> = keys::all()
+            .filter(ignored)
+            .map(|key| key.path.to_owned())
+            .collect();
         names.sort();
         names
     }
@@ -151,7 +206,13 @@ impl Settings {
     /// Whether anything is set besides service and check definitions.
     pub(super) fn is_for_an_agent(&self) -> bool {
         let is_definition = |setting: &SettingValue| {
-            matches!(setting, SettingValue::Services(_) | SettingValue::Checks(_) | SettingValue::Watches(_) | SettingValue::Proxies(_))
+            matches!(
+                setting,
+                SettingValue::Services(_)
+                    | SettingValue::Checks(_)
+                    | SettingValue::Watches(_)
+                    | SettingValue::Proxies(_)
+            )
         };
         !self.0.values().all(is_definition)
     }
@@ -162,7 +223,10 @@ impl Settings {
     }
 
     pub(super) fn at(&self, path: &str) -> Option<&SettingValue> {
-        assert!(matches!(keys::find(path), KeyLookup::Key(_)), "{path} is not in the table of keys");
+        assert!(
+            matches!(keys::find(path), KeyLookup::Key(_)),
+            "{path} is not in the table of keys"
+        );
         self.0.get(path)
     }
 
@@ -259,15 +323,24 @@ fn wrong_kind<T>(path: &str, found: &SettingValue) -> T {
 fn object_of(tree: &ConfigTree) -> Option<&Object> {
     match tree {
         ConfigTree::Object(object) => Some(object),
-        ConfigTree::Null | ConfigTree::Bool(_) | ConfigTree::Int(_) | ConfigTree::Float(_) | ConfigTree::Text(_) | ConfigTree::List(_) => {
-            None
-        }
+        ConfigTree::Null
+        | ConfigTree::Bool(_)
+        | ConfigTree::Int(_)
+        | ConfigTree::Float(_)
+        | ConfigTree::Text(_)
+        | ConfigTree::List(_) => None,
     }
 }
 
 /// Converts `tree` to the key's type. A one-element list counts as its element, as with HCL blocks.
 fn setting(key: &'static ConfigKey, tree: &ConfigTree) -> Result<SettingValue, Problem> {
-    let wrong = |rule: &str| Err(Problem::value(key.path, tree, format!("must be {rule}, not {}", tree.kind())));
+    let wrong = |rule: &str| {
+        Err(Problem::value(
+            key.path,
+            tree,
+            format!("must be {rule}, not {}", tree.kind()),
+        ))
+    };
     match (key.kind, tree) {
         (ValueType::Services | ValueType::Checks | ValueType::Watches | ValueType::Proxies, _) => wrong("a block in a file or fragment"),
         (ValueType::Open, ConfigTree::List(items)) => Ok(SettingValue::Open(items.clone())),
@@ -313,13 +386,26 @@ fn definitions<T>(
     problems: &mut Vec<Problem>,
 ) -> Vec<Placed<T>> {
     let items: Vec<(String, &ConfigTree)> = match tree {
-        ConfigTree::List(items) => items.iter().enumerate().map(|(at, item)| (format!("{}[{at}]", key.path), item)).collect(),
+        ConfigTree::List(items) => items
+            .iter()
+            .enumerate()
+            .map(|(at, item)| (format!("{}[{at}]", key.path), item))
+            .collect(),
         one => vec![(key.path.to_owned(), one)],
     };
     let mut found = Vec::with_capacity(items.len());
-    for (path, item) in items.into_iter().filter(|(_, item)| **item != ConfigTree::Null) {
+    for (path, item) in items
+        .into_iter()
+        .filter(|(_, item)| **item != ConfigTree::Null)
+    {
         match read(item) {
-            Ok(definition) => found.push(Placed { place: SourceLocation { source: source.to_owned(), field: path }, definition }),
+            Ok(definition) => found.push(Placed {
+                place: SourceLocation {
+                    source: source.to_owned(),
+                    field: path,
+                },
+                definition,
+            }),
             Err(error) => problems.push(Problem::Rule(error.below(&path).to_string())),
         }
     }
@@ -329,15 +415,26 @@ fn definitions<T>(
 fn string(key: &ConfigKey, tree: &ConfigTree) -> Result<String, Problem> {
     match tree {
         ConfigTree::Text(text) => Ok(text.clone()),
-        other => Err(Problem::value(key.path, other, format!("must be a list of strings, but holds {}", other.kind()))),
+        other => Err(Problem::value(
+            key.path,
+            other,
+            format!("must be a list of strings, but holds {}", other.kind()),
+        )),
     }
 }
 
-fn text_map<'a>(key: &ConfigKey, blocks: impl IntoIterator<Item = &'a Object>) -> Result<SettingValue, Problem> {
+fn text_map<'a>(
+    key: &ConfigKey,
+    blocks: impl IntoIterator<Item = &'a Object>,
+) -> Result<SettingValue, Problem> {
     let mut map = BTreeMap::new();
     for (name, tree) in blocks.into_iter().flatten() {
         let ConfigTree::Text(text) = tree else {
-            return Err(Problem::value(&format!("{}.{name}", key.path), tree, format!("must be a string, not {}", tree.kind())));
+            return Err(Problem::value(
+                &format!("{}.{name}", key.path),
+                tree,
+                format!("must be a string, not {}", tree.kind()),
+            ));
         };
         map.insert(name.clone(), text.clone());
     }

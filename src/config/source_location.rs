@@ -15,7 +15,10 @@ pub struct SourceLocation {
 impl SourceLocation {
     /// The location of a key within this definition.
     pub(super) fn key(&self, name: &str) -> SourceLocation {
-        SourceLocation { source: self.source.clone(), field: format!("{}.{name}", self.field) }
+        SourceLocation {
+            source: self.source.clone(),
+            field: format!("{}.{name}", self.field),
+        }
     }
 }
 

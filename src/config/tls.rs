@@ -65,17 +65,33 @@ struct KeyNames<'a, 'r> {
 impl KeyNames<'_, '_> {
     /// The full name of the highest-precedence key that sets `key`.
     fn place(&self, key: &str, old: &str) -> String {
-        let blocks = [format!("{}.{key}", self.block), format!("tls.defaults.{key}")];
-        let is_set = |path: &String| self.reader.settings.text(path).is_some_and(|text| !text.is_empty());
-        blocks.into_iter().find(is_set).unwrap_or_else(|| old.to_owned())
+        let blocks = [
+            format!("{}.{key}", self.block),
+            format!("tls.defaults.{key}"),
+        ];
+        let is_set = |path: &String| {
+            self.reader
+                .settings
+                .text(path)
+                .is_some_and(|text| !text.is_empty())
+        };
+        blocks
+            .into_iter()
+            .find(is_set)
+            .unwrap_or_else(|| old.to_owned())
     }
 
     fn path(&mut self, key: &str) -> Option<PathBuf> {
         let place = self.place(key, key);
-        let path = self.reader.settings.text(&place).filter(|path| !path.is_empty())?;
+        let path = self
+            .reader
+            .settings
+            .text(&place)
+            .filter(|path| !path.is_empty())?;
         // Error messages print the path, which here would leak the private key.
         if path.contains("-----BEGIN") {
-            let problem = Problem::Rule(format!("{place} must be the path of a file, not PEM text"));
+            let problem =
+                Problem::Rule(format!("{place} must be the path of a file, not PEM text"));
             self.reader.problems.retain(|known| *known != problem);
             self.reader.problems.push(problem);
         }
@@ -84,9 +100,13 @@ impl KeyNames<'_, '_> {
 
     /// As in Consul, `old` is an alias of this block's `key`, so it overrides `tls.defaults`.
     fn switch_or_old(&self, key: &str, old: &str) -> Option<bool> {
-        [format!("{}.{key}", self.block), old.to_owned(), format!("tls.defaults.{key}")]
-            .iter()
-            .find_map(|path| self.reader.settings.switch(path))
+        [
+            format!("{}.{key}", self.block),
+            old.to_owned(),
+            format!("tls.defaults.{key}"),
+        ]
+        .iter()
+        .find_map(|path| self.reader.settings.switch(path))
     }
 
     fn verify_incoming(&mut self, old: &str) -> bool {
@@ -97,7 +117,11 @@ impl KeyNames<'_, '_> {
             None => flat || self.reader.switch(old, false),
         };
         if self.reader.settings.switch(old) == Some(false)
-            && self.reader.settings.switch(&format!("{}.verify_incoming", self.block)).is_none()
+            && self
+                .reader
+                .settings
+                .switch(&format!("{}.verify_incoming", self.block))
+                .is_none()
         {
             if verifies {
                 let block = self.block;
@@ -105,7 +129,9 @@ impl KeyNames<'_, '_> {
                     .warnings
                     .push(format!("{old} = false has no effect beside verify_incoming = true: set {block}.verify_incoming"));
             } else if self.switch("verify_incoming") == Some(true) {
-                self.reader.warnings.push(format!("{old} = false turns tls.defaults.verify_incoming off"));
+                self.reader.warnings.push(format!(
+                    "{old} = false turns tls.defaults.verify_incoming off"
+                ));
             }
         }
         verifies
@@ -113,7 +139,9 @@ impl KeyNames<'_, '_> {
 
     fn switch(&self, key: &str) -> Option<bool> {
         let settings = self.reader.settings;
-        settings.switch(&format!("{}.{key}", self.block)).or_else(|| settings.switch(&format!("tls.defaults.{key}")))
+        settings
+            .switch(&format!("{}.{key}", self.block))
+            .or_else(|| settings.switch(&format!("tls.defaults.{key}")))
     }
 
     fn files(mut self, verify_incoming_old: &str) -> TlsFiles {
@@ -140,7 +168,8 @@ impl KeyNames<'_, '_> {
 
     /// Consul also starts with only one of the pair, and presents no certificate.
     fn half(&mut self, given: &str, missing: &str) -> Option<(PathBuf, PathBuf)> {
-        let warning = format!("{given} has no effect without {missing}: this agent has no certificate");
+        let warning =
+            format!("{given} has no effect without {missing}: this agent has no certificate");
         if !self.reader.warnings.contains(&warning) {
             self.reader.warnings.push(warning);
         }
@@ -149,15 +178,34 @@ impl KeyNames<'_, '_> {
 }
 
 /// Reads all TLS keys. `server_name` is the DNS name in server certificates.
-pub(super) fn tls(reader: &mut SettingsReader<'_>, server: bool, server_name: String) -> TlsSettings {
+pub(super) fn tls(
+    reader: &mut SettingsReader<'_>,
+    server: bool,
+    server_name: String,
+) -> TlsSettings {
     let mode = identity::mode(reader);
-    let mut rpc = KeyNames { reader: &mut *reader, block: "tls.internal_rpc" }.files("verify_incoming_rpc");
+    let mut rpc = KeyNames {
+        reader: &mut *reader,
+        block: "tls.internal_rpc",
+    }
+    .files("verify_incoming_rpc");
     rpc.verify_incoming |= mode == IdentityMode::Secure;
-    let https = KeyNames { reader: &mut *reader, block: "tls.https" }.files("verify_incoming_https");
-    let names = KeyNames { reader: &mut *reader, block: "tls.internal_rpc" };
-    let verify_server_hostname =
-        names.switch_or_old("verify_server_hostname", "verify_server_hostname").unwrap_or(false) || mode == IdentityMode::Secure;
-    let verify_outgoing = names.switch("verify_outgoing").unwrap_or_else(|| names.reader.switch("verify_outgoing", false));
+    let https = KeyNames {
+        reader: &mut *reader,
+        block: "tls.https",
+    }
+    .files("verify_incoming_https");
+    let names = KeyNames {
+        reader: &mut *reader,
+        block: "tls.internal_rpc",
+    };
+    let verify_server_hostname = names
+        .switch_or_old("verify_server_hostname", "verify_server_hostname")
+        .unwrap_or(false)
+        || mode == IdentityMode::Secure;
+    let verify_outgoing = names
+        .switch("verify_outgoing")
+        .unwrap_or_else(|| names.reader.switch("verify_outgoing", false));
     let for_checks = reader.switch("enable_agent_tls_for_checks", false);
     let settings = TlsSettings {
         rpc,
@@ -169,7 +217,9 @@ pub(super) fn tls(reader: &mut SettingsReader<'_>, server: bool, server_name: St
         accepts_enrollment: server && identity::issues(reader),
     };
     refuse_what_cannot_be_verified(reader, &settings, mode);
-    if (settings.verify_outgoing || settings.rpc.verify_incoming) && !settings.verify_server_hostname {
+    if (settings.verify_outgoing || settings.rpc.verify_incoming)
+        && !settings.verify_server_hostname
+    {
         reader.warnings.push(
             "verify_server_hostname is off: any certificate signed by the CA, even a client agent's, is enough to act as a server"
                 .to_owned(),
@@ -178,11 +228,20 @@ pub(super) fn tls(reader: &mut SettingsReader<'_>, server: bool, server_name: St
     settings
 }
 
-fn refuse_what_cannot_be_verified(reader: &mut SettingsReader<'_>, settings: &TlsSettings, mode: IdentityMode) {
+fn refuse_what_cannot_be_verified(
+    reader: &mut SettingsReader<'_>,
+    settings: &TlsSettings,
+    mode: IdentityMode,
+) {
     let mut rules = Vec::new();
-    for files in [&settings.rpc, &settings.https].into_iter().filter(|_| mode == IdentityMode::Files) {
+    for files in [&settings.rpc, &settings.https]
+        .into_iter()
+        .filter(|_| mode == IdentityMode::Files)
+    {
         if files.verify_incoming && !files.has_authorities() {
-            rules.push("VerifyIncoming set but no CA certificates were provided: set ca_file or ca_path");
+            rules.push(
+                "VerifyIncoming set but no CA certificates were provided: set ca_file or ca_path",
+            );
         } else if files.verify_incoming && files.identity.is_none() {
             rules.push("VerifyIncoming requires either a Cert and Key pair in the configuration file: set cert_file and key_file");
         }
@@ -199,6 +258,10 @@ fn refuse_what_cannot_be_verified(reader: &mut SettingsReader<'_>, settings: &Tl
     rules.dedup();
     for rule in rules {
         // In a partial configuration, other files may supply what is missing.
-        if reader.is_part { reader.warnings.push(rule.to_owned()) } else { reader.broken(rule) }
+        if reader.is_part {
+            reader.warnings.push(rule.to_owned())
+        } else {
+            reader.broken(rule)
+        }
     }
 }

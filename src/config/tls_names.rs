@@ -54,7 +54,10 @@ const LACKING: [&str; 14] = [
 ];
 
 /// Like [`LACKING`], with GCM but without forward secrecy.
-const LACKING_GCM: [&str; 2] = ["TLS_RSA_WITH_AES_128_GCM_SHA256", "TLS_RSA_WITH_AES_256_GCM_SHA384"];
+const LACKING_GCM: [&str; 2] = [
+    "TLS_RSA_WITH_AES_128_GCM_SHA256",
+    "TLS_RSA_WITH_AES_256_GCM_SHA384",
+];
 
 fn warn(reader: &mut SettingsReader<'_>, warning: String) {
     if !reader.warnings.contains(&warning) {
@@ -76,11 +79,23 @@ pub(super) fn min_version(reader: &mut SettingsReader<'_>, path: &str) -> TlsVer
         "" | "tls12" | "TLSv1_2" | "TLS_AUTO" => TlsVersion::Tls12,
         "tls13" | "TLSv1_3" => TlsVersion::Tls13,
         "tls10" | "tls11" | "TLSv1_0" | "TLSv1_1" => {
-            warn(reader, format!("{path}: {text} is not spoken any more; TLS 1.2 is the oldest version that clients can use"));
+            warn(
+                reader,
+                format!(
+                    "{path}: {text} is not spoken any more; TLS 1.2 is the oldest version that clients can use"
+                ),
+            );
             TlsVersion::Tls12
         }
         _ => {
-            refuse(reader, Problem::value(path, format!("{text:?}"), "must be one of tls10, tls11, tls12, tls13"));
+            refuse(
+                reader,
+                Problem::value(
+                    path,
+                    format!("{text:?}"),
+                    "must be one of tls10, tls11, tls12, tls13",
+                ),
+            );
             TlsVersion::Tls12
         }
     }
@@ -89,7 +104,11 @@ pub(super) fn min_version(reader: &mut SettingsReader<'_>, path: &str) -> TlsVer
 /// The suites under `path`, separated by commas.
 pub(super) fn cipher_suites(reader: &mut SettingsReader<'_>, path: &str) -> CipherSuites {
     let text = reader.settings.text(path).unwrap_or_default().to_owned();
-    let names: Vec<&str> = text.split(',').map(str::trim).filter(|name| !name.is_empty()).collect();
+    let names: Vec<&str> = text
+        .split(',')
+        .map(str::trim)
+        .filter(|name| !name.is_empty())
+        .collect();
     if names.is_empty() {
         return CipherSuites::All;
     }
@@ -99,18 +118,33 @@ pub(super) fn cipher_suites(reader: &mut SettingsReader<'_>, path: &str) -> Ciph
             Some((_, number)) => suites.push(*number),
             None if LACKING.contains(&name) || LACKING_GCM.contains(&name) => lacking.push(name),
             None => {
-                refuse(reader, Problem::Rule(format!("{path}: invalid tls cipher suites: unsupported cipher {name:?}")));
+                refuse(
+                    reader,
+                    Problem::Rule(format!(
+                        "{path}: invalid tls cipher suites: unsupported cipher {name:?}"
+                    )),
+                );
                 return CipherSuites::All;
             }
         }
     }
     let lacking = lacking.join(", ");
     if suites.is_empty() {
-        let known: Vec<&str> = BUILT_IN.iter().map(|(name, _)| *name).filter(|name| !name.ends_with("POLY1305")).collect();
-        let rule = format!("{path}: none of these cipher suites is built in: {lacking}. Name one of {}", known.join(", "));
+        let known: Vec<&str> = BUILT_IN
+            .iter()
+            .map(|(name, _)| *name)
+            .filter(|name| !name.ends_with("POLY1305"))
+            .collect();
+        let rule = format!(
+            "{path}: none of these cipher suites is built in: {lacking}. Name one of {}",
+            known.join(", ")
+        );
         refuse(reader, Problem::Rule(rule));
     } else if !lacking.is_empty() {
-        warn(reader, format!("{path}: not built in, and left out: {lacking}"));
+        warn(
+            reader,
+            format!("{path}: not built in, and left out: {lacking}"),
+        );
     }
     CipherSuites::Only(suites)
 }

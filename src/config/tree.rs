@@ -36,15 +36,22 @@ impl ConfigTree {
         }
         match serde_json::from_str(text).map_err(|e| json_fault(text, &e))? {
             ConfigTree::Object(object) => Ok(object),
-            other => Err(format!("expected an object {{...}}, found {}", other.kind())),
+            other => Err(format!(
+                "expected an object {{...}}, found {}",
+                other.kind()
+            )),
         }
     }
 
     /// Adds `value` under `key`. Repeated blocks become a list, as in HCL; otherwise the last value wins.
     pub fn put(object: &mut Object, key: String, value: ConfigTree) {
         let value = match (object.remove(&key), value) {
-            (Some(first @ ConfigTree::Object(_)), second @ ConfigTree::Object(_)) => ConfigTree::List(vec![first, second]),
-            (Some(ConfigTree::List(mut blocks)), block @ ConfigTree::Object(_)) if matches!(blocks.last(), Some(ConfigTree::Object(_))) => {
+            (Some(first @ ConfigTree::Object(_)), second @ ConfigTree::Object(_)) => {
+                ConfigTree::List(vec![first, second])
+            }
+            (Some(ConfigTree::List(mut blocks)), block @ ConfigTree::Object(_))
+                if matches!(blocks.last(), Some(ConfigTree::Object(_))) =>
+            {
                 blocks.push(block);
                 ConfigTree::List(blocks)
             }
@@ -87,7 +94,9 @@ impl fmt::Display for ConfigTree {
             ConfigTree::Bool(on) => on.fmt(f),
             ConfigTree::Int(n) => n.fmt(f),
             ConfigTree::Float(x) => x.fmt(f),
-            ConfigTree::Text(text) if text.chars().count() > 80 => write!(f, "{:?}...", text.chars().take(80).collect::<String>()),
+            ConfigTree::Text(text) if text.chars().count() > 80 => {
+                write!(f, "{:?}...", text.chars().take(80).collect::<String>())
+            }
             ConfigTree::Text(text) => write!(f, "{text:?}"),
             ConfigTree::List(_) => f.write_str("[...]"),
             ConfigTree::Object(_) => f.write_str("{...}"),

@@ -1,6 +1,8 @@
 //! Watch definitions, parsed from configuration files and from the `watch` command.
 
-use super::definition::{DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape, field};
+use super::definition::{
+    DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape, field,
+};
 use super::tree::ConfigTree;
 use crate::model::{CertificateTrust, Datacenter, HttpProbe, Redirects, Secret, TlsProbe};
 use std::collections::BTreeMap;
@@ -71,31 +73,50 @@ impl WatchTarget {
     ///
     /// # Errors
     /// An unknown type, or a missing required parameter.
-    pub fn parse(kind: &str, tags: Vec<String>, passing: bool, given: impl Fn(&str) -> Option<String>) -> Result<WatchTarget, String> {
+    pub fn parse(
+        kind: &str,
+        tags: Vec<String>,
+        passing: bool,
+        given: impl Fn(&str) -> Option<String>,
+    ) -> Result<WatchTarget, String> {
         let some = |name: &str| given(name).filter(|value| !value.is_empty());
-        let needed = |name: &str| some(name).ok_or_else(|| format!("a watch of type {kind} must have a {name}"));
+        let needed = |name: &str| {
+            some(name).ok_or_else(|| format!("a watch of type {kind} must have a {name}"))
+        };
         Ok(match kind {
             "key" => WatchTarget::Key(needed("key")?),
             "keyprefix" => WatchTarget::KeyPrefix(needed("prefix")?),
             "services" => WatchTarget::Services,
             "nodes" => WatchTarget::Nodes,
-            "service" => WatchTarget::Service { name: needed("service")?, tags, passing },
+            "service" => WatchTarget::Service {
+                name: needed("service")?,
+                tags,
+                passing,
+            },
             "checks" => match (some("service"), some("state")) {
-                (Some(_), Some(_)) => return Err("a watch of type checks has a service or a state, not both".to_owned()),
+                (Some(_), Some(_)) => {
+                    return Err(
+                        "a watch of type checks has a service or a state, not both".to_owned()
+                    );
+                }
                 (Some(service), None) => WatchTarget::ChecksOf(service),
                 (None, state) => WatchTarget::ChecksIn(state.unwrap_or_else(|| "any".to_owned())),
             },
             "event" => WatchTarget::Event(some("name")),
             "query" => WatchTarget::Query(needed("name")?),
             _ if kind.starts_with("member") && (!tags.is_empty() || some("name").is_some()) => {
-                return Err(format!("a watch of type {kind} has no tag or name: its handler receives the events of all members"));
+                return Err(format!(
+                    "a watch of type {kind} has no tag or name: its handler receives the events of all members"
+                ));
             }
             "member" => WatchTarget::Member(None),
             "member-join" => WatchTarget::Member(Some(MemberTransition::Join)),
             "member-leave" => WatchTarget::Member(Some(MemberTransition::Leave)),
             "member-failed" => WatchTarget::Member(Some(MemberTransition::Failed)),
             "member-update" => WatchTarget::Member(Some(MemberTransition::Update)),
-            "connect_roots" | "connect_leaf" | "agent_service" => return Err(format!("watches of type {kind} are not in this version")),
+            "connect_roots" | "connect_leaf" | "agent_service" => {
+                return Err(format!("watches of type {kind} are not in this version"));
+            }
             other => {
                 let known = "key, keyprefix, services, nodes, service, checks, event, query, \
                     member, member-join, member-leave, member-failed or member-update";
@@ -187,7 +208,10 @@ pub struct WatchConfig {
     pub datacenter: Option<Datacenter>,
 }
 
-static WATCH: ObjectShape = ObjectShape { name: "Watch", fields: &[TARGET_FIELDS, HANDLER_FIELDS] };
+static WATCH: ObjectShape = ObjectShape {
+    name: "Watch",
+    fields: &[TARGET_FIELDS, HANDLER_FIELDS],
+};
 
 const TARGET_FIELDS: &[FieldSpec] = &[
     field("Type", "type"),
@@ -232,13 +256,24 @@ pub(super) fn watch_from_file(block: &ConfigTree) -> Result<WatchConfig, Definit
         _ => fields.texts("Tag")?,
     };
     let mut parameters = BTreeMap::new();
-    for (name, field) in [("key", "Key"), ("prefix", "Prefix"), ("service", "Service"), ("state", "State"), ("name", "Name")] {
+    for (name, field) in [
+        ("key", "Key"),
+        ("prefix", "Prefix"),
+        ("service", "Service"),
+        ("state", "State"),
+        ("name", "Name"),
+    ] {
         parameters.insert(name, fields.text(field)?);
     }
     let passing = fields.switch("PassingOnly")?.unwrap_or(false);
-    let target = WatchTarget::parse(&fields.text("Type")?, tags, passing, |name| parameters.get(name).cloned());
+    let target = WatchTarget::parse(&fields.text("Type")?, tags, passing, |name| {
+        parameters.get(name).cloned()
+    });
     let target = target.map_err(|text| fields.broken("Type", text))?;
-    let (stale, initial) = (fields.switch("Stale")?.unwrap_or(false), fields.switch("Initial")?.unwrap_or(true));
+    let (stale, initial) = (
+        fields.switch("Stale")?.unwrap_or(false),
+        fields.switch("Initial")?.unwrap_or(true),
+    );
     let handler = handler(&fields, &target)?;
     let datacenter = Datacenter::parse(&fields.text("Datacenter")?).ok();
     Ok(WatchConfig {
@@ -256,41 +291,98 @@ fn handler(fields: &Fields<'_>, target: &WatchTarget) -> Result<WatchHandler, De
     let (line, args) = (fields.text("Handler")?, fields.texts("Args")?);
     let kind = fields.text("HandlerType")?;
     let contract = match (kind.as_str(), target) {
-        ("serf", WatchTarget::Event(_)) | ("" | "script" | "serf", WatchTarget::Query(_) | WatchTarget::Member(_)) => HandlerInput::Serf,
-        ("serf", _) => return Err(fields.broken("HandlerType", "\"serf\" is for watches of type event, query and member")),
-        ("http", WatchTarget::Query(_)) => return Err(fields.broken("HandlerType", "\"http\" cannot answer a query")),
-        ("http", WatchTarget::Member(_)) => return Err(fields.broken("HandlerType", "\"http\" is not for member events: use a program")),
+        ("serf", WatchTarget::Event(_))
+        | ("" | "script" | "serf", WatchTarget::Query(_) | WatchTarget::Member(_)) => {
+            HandlerInput::Serf
+        }
+        ("serf", _) => {
+            return Err(fields.broken(
+                "HandlerType",
+                "\"serf\" is for watches of type event, query and member",
+            ));
+        }
+        ("http", WatchTarget::Query(_)) => {
+            return Err(fields.broken("HandlerType", "\"http\" cannot answer a query"));
+        }
+        ("http", WatchTarget::Member(_)) => {
+            return Err(fields.broken(
+                "HandlerType",
+                "\"http\" is not for member events: use a program",
+            ));
+        }
         (_, _) => HandlerInput::Consul,
     };
     match kind.as_str() {
         "" | "script" | "serf" => match (line.is_empty(), args.is_empty()) {
             (false, false) => Err(fields.broken("Args", "must not be given beside handler")),
-            (true, true) => Err(fields.broken("Args", "must name a program: args = [\"/usr/bin/handler\"]")),
-            (true, false) => Ok(WatchHandler::Script { program: HandlerProgram::Args(args), contract }),
-            (false, true) => Ok(WatchHandler::Script { program: HandlerProgram::Line(line), contract }),
+            (true, true) => {
+                Err(fields.broken("Args", "must name a program: args = [\"/usr/bin/handler\"]"))
+            }
+            (true, false) => Ok(WatchHandler::Script {
+                program: HandlerProgram::Args(args),
+                contract,
+            }),
+            (false, true) => Ok(WatchHandler::Script {
+                program: HandlerProgram::Line(line),
+                contract,
+            }),
         },
         "http" => http(fields),
-        other => Err(fields.broken("HandlerType", format!("{other:?} must be script, serf or http"))),
+        other => Err(fields.broken(
+            "HandlerType",
+            format!("{other:?} must be script, serf or http"),
+        )),
     }
 }
 
 fn http(fields: &Fields<'_>) -> Result<WatchHandler, DefinitionError> {
     let absent = DefinitionValue::Null;
     let given = fields.given("HTTPHandlerConfig").unwrap_or(&absent);
-    let config = Fields::open(given, &HTTP, Dialect::File, fields.path_of("HTTPHandlerConfig"))?;
+    let config = Fields::open(
+        given,
+        &HTTP,
+        Dialect::File,
+        fields.path_of("HTTPHandlerConfig"),
+    )?;
     let url = config.text("Path")?;
     if !url.starts_with("http://") && !url.starts_with("https://") {
-        return Err(
-            config.broken("Path", format!("{:?} must be an address: http://host:port/path", crate::model::without_credentials(&url)))
-        );
+        return Err(config.broken(
+            "Path",
+            format!(
+                "{:?} must be an address: http://host:port/path",
+                crate::model::without_credentials(&url)
+            ),
+        ));
     }
-    let method = Some(config.text("Method")?).filter(|method| !method.is_empty()).unwrap_or_else(|| "POST".to_owned());
-    let timeout = Some(config.span("Timeout")?).filter(|timeout| !timeout.is_zero()).unwrap_or(HTTP_TIMEOUT);
-    let trust = if config.switch("TLSSkipVerify")?.unwrap_or(false) { CertificateTrust::Any } else { CertificateTrust::default() };
-    let tls = TlsProbe { trust, server_name: String::new() };
+    let method = Some(config.text("Method")?)
+        .filter(|method| !method.is_empty())
+        .unwrap_or_else(|| "POST".to_owned());
+    let timeout = Some(config.span("Timeout")?)
+        .filter(|timeout| !timeout.is_zero())
+        .unwrap_or(HTTP_TIMEOUT);
+    let trust = if config.switch("TLSSkipVerify")?.unwrap_or(false) {
+        CertificateTrust::Any
+    } else {
+        CertificateTrust::default()
+    };
+    let tls = TlsProbe {
+        trust,
+        server_name: String::new(),
+    };
     let headers = config.texts_map("Header")?;
-    let request = HttpProbe { url, method, headers, body: String::new(), tls, redirects: Redirects::Follow, expect: None };
-    Ok(WatchHandler::Http { request: Box::new(request), timeout })
+    let request = HttpProbe {
+        url,
+        method,
+        headers,
+        body: String::new(),
+        tls,
+        redirects: Redirects::Follow,
+        expect: None,
+    };
+    Ok(WatchHandler::Http {
+        request: Box::new(request),
+        timeout,
+    })
 }
 
 #[cfg(test)]
@@ -300,8 +392,19 @@ mod tests {
     use std::time::Duration;
 
     fn config(text: &str) -> Result<Config, String> {
-        let sources = Sources { profile: DefaultsProfile::Dev, fragments: vec![text.to_owned()], ..Sources::default() };
-        load(&sources, &Host { name: "box".to_owned(), ..Host::default() }).map_err(|error| error.to_string())
+        let sources = Sources {
+            profile: DefaultsProfile::Dev,
+            fragments: vec![text.to_owned()],
+            ..Sources::default()
+        };
+        load(
+            &sources,
+            &Host {
+                name: "box".to_owned(),
+                ..Host::default()
+            },
+        )
+        .map_err(|error| error.to_string())
     }
 
     fn watches(text: &str) -> Vec<WatchConfig> {
@@ -326,15 +429,33 @@ mod tests {
         );
         assert!(found[0].initial && !found[0].stale);
         let tags = vec!["v1".to_owned(), "eu".to_owned()];
-        assert_eq!(found[1].target, WatchTarget::Service { name: "web".to_owned(), tags, passing: true });
+        assert_eq!(
+            found[1].target,
+            WatchTarget::Service {
+                name: "web".to_owned(),
+                tags,
+                passing: true
+            }
+        );
         assert_eq!(
             found[1].handler,
-            WatchHandler::Script { program: HandlerProgram::Line("cat > /tmp/x".to_owned()), contract: HandlerInput::Consul }
+            WatchHandler::Script {
+                program: HandlerProgram::Line("cat > /tmp/x".to_owned()),
+                contract: HandlerInput::Consul
+            }
         );
-        assert_eq!(HandlerProgram::Line("a | b".to_owned()).args("/bin/bash"), ["/bin/bash", "-c", "a | b"]);
+        assert_eq!(
+            HandlerProgram::Line("a | b".to_owned()).args("/bin/bash"),
+            ["/bin/bash", "-c", "a | b"]
+        );
         assert!(found[1].stale);
-        let WatchHandler::Http { request, timeout } = &found[2].handler else { panic!("{:?}", found[2]) };
-        assert_eq!((request.url.as_str(), request.method.as_str(), *timeout), ("https://127.0.0.1/hook", "POST", Duration::from_secs(5)));
+        let WatchHandler::Http { request, timeout } = &found[2].handler else {
+            panic!("{:?}", found[2])
+        };
+        assert_eq!(
+            (request.url.as_str(), request.method.as_str(), *timeout),
+            ("https://127.0.0.1/hook", "POST", Duration::from_secs(5))
+        );
         assert_eq!(request.headers["X-Foo"], ["bar"]);
         assert!(!found[2].initial);
     }
@@ -345,28 +466,73 @@ mod tests {
             r#"watches = [{ type = "query", name = "load", args = ["uptime"] }, { type = "event", name = "deploy", handler_type = "serf", handler = "x" }]"#,
         );
         assert_eq!(found[0].target, WatchTarget::Query("load".to_owned()));
-        assert!(found.iter().all(|watch| matches!(watch.handler, WatchHandler::Script { contract: HandlerInput::Serf, .. })));
-        for wrong in
-            [r#"{ type = "nodes", handler_type = "serf", handler = "x" }"#, r#"{ type = "query", name = "x", handler_type = "http" }"#]
-        {
-            assert!(config(&format!("watches = [{wrong}]")).unwrap_err().contains("handler_type"), "{wrong}");
+        assert!(found.iter().all(|watch| matches!(
+            watch.handler,
+            WatchHandler::Script {
+                contract: HandlerInput::Serf,
+                ..
+            }
+        )));
+        for wrong in [
+            r#"{ type = "nodes", handler_type = "serf", handler = "x" }"#,
+            r#"{ type = "query", name = "x", handler_type = "http" }"#,
+        ] {
+            assert!(
+                config(&format!("watches = [{wrong}]"))
+                    .unwrap_err()
+                    .contains("handler_type"),
+                "{wrong}"
+            );
         }
     }
 
     #[test]
     fn what_is_no_watch_is_refused_by_its_place() {
         for (text, message) in [
-            (r#"{ type = "key", args = ["x"] }"#, "watches[0].type: a watch of type key must have a key"),
-            (r#"{ type = "keys", key = "x", args = ["x"] }"#, "watches[0].type: watch type \"keys\" must be key, keyprefix"),
-            (r#"{ type = "member-died", args = ["x"] }"#, "member-join, member-leave, member-failed or member-update"),
-            (r#"{ type = "member", tag = "a", args = ["x"] }"#, "has no tag or name"),
-            (r#"{ type = "nodes" }"#, "watches[0].args: must name a program"),
-            (r#"{ type = "nodes", handler = "x", args = ["x"] }"#, "watches[0].args: must not be given beside handler"),
-            (r#"{ type = "nodes", handler_type = "mail" }"#, "watches[0].handler_type: \"mail\" must be script, serf or http"),
-            (r#"{ type = "nodes", handler_type = "http" }"#, "http_handler_config.path: \"\" must be an address"),
-            (r#"{ type = "connect_roots", args = ["x"] }"#, "are not in this version"),
-            (r#"{ type = "checks", service = "a", state = "passing", args = ["x"] }"#, "not both"),
-            (r#"{ type = "nodes", args = ["x"], bogus = 1 }"#, "invalid config key watches[0].bogus"),
+            (
+                r#"{ type = "key", args = ["x"] }"#,
+                "watches[0].type: a watch of type key must have a key",
+            ),
+            (
+                r#"{ type = "keys", key = "x", args = ["x"] }"#,
+                "watches[0].type: watch type \"keys\" must be key, keyprefix",
+            ),
+            (
+                r#"{ type = "member-died", args = ["x"] }"#,
+                "member-join, member-leave, member-failed or member-update",
+            ),
+            (
+                r#"{ type = "member", tag = "a", args = ["x"] }"#,
+                "has no tag or name",
+            ),
+            (
+                r#"{ type = "nodes" }"#,
+                "watches[0].args: must name a program",
+            ),
+            (
+                r#"{ type = "nodes", handler = "x", args = ["x"] }"#,
+                "watches[0].args: must not be given beside handler",
+            ),
+            (
+                r#"{ type = "nodes", handler_type = "mail" }"#,
+                "watches[0].handler_type: \"mail\" must be script, serf or http",
+            ),
+            (
+                r#"{ type = "nodes", handler_type = "http" }"#,
+                "http_handler_config.path: \"\" must be an address",
+            ),
+            (
+                r#"{ type = "connect_roots", args = ["x"] }"#,
+                "are not in this version",
+            ),
+            (
+                r#"{ type = "checks", service = "a", state = "passing", args = ["x"] }"#,
+                "not both",
+            ),
+            (
+                r#"{ type = "nodes", args = ["x"], bogus = 1 }"#,
+                "invalid config key watches[0].bogus",
+            ),
         ] {
             let error = config(&format!("watches = [{text}]")).unwrap_err();
             assert!(error.contains(message), "{text}: {error}");

@@ -28,7 +28,9 @@ impl QuestionContext<'_> {
         }
         match self.plan {
             QuestionPlan::Ask(ask) => match &ask.subject {
-                NameMeaning::Node(name) => Some(NamesBelow::Ask(Query::NodeBelow { name: name.clone() })),
+                NameMeaning::Node(name) => {
+                    Some(NamesBelow::Ask(Query::NodeBelow { name: name.clone() }))
+                }
                 NameMeaning::Service { name, tag } => below_service(name, tag.as_deref()),
                 NameMeaning::Apex
                 | NameMeaning::Between
@@ -42,8 +44,12 @@ impl QuestionContext<'_> {
                 | NameMeaning::Foreign => None,
             },
             // `_geo._tcp.query` is the prepared query `geo`.
-            QuestionPlan::PreparedQuery { name } if is_marked(name) && !name.contains('.') => Some(NamesBelow::Certain),
-            QuestionPlan::PreparedQuery { name } => Some(NamesBelow::Ask(Query::PreparedBelow { name: name.clone() })),
+            QuestionPlan::PreparedQuery { name } if is_marked(name) && !name.contains('.') => {
+                Some(NamesBelow::Certain)
+            }
+            QuestionPlan::PreparedQuery { name } => {
+                Some(NamesBelow::Ask(Query::PreparedBelow { name: name.clone() }))
+            }
             QuestionPlan::Settled(_) | QuestionPlan::Recurse => None,
         }
     }
@@ -52,14 +58,23 @@ impl QuestionContext<'_> {
     pub fn has_below(&self, rows: &Rows) -> bool {
         let subject = match self.plan {
             QuestionPlan::Ask(ask) => Some(&ask.subject),
-            QuestionPlan::Settled(_) | QuestionPlan::PreparedQuery { .. } | QuestionPlan::Recurse => None,
+            QuestionPlan::Settled(_)
+            | QuestionPlan::PreparedQuery { .. }
+            | QuestionPlan::Recurse => None,
         };
         match (rows, subject) {
             (Rows::Nodes(nodes), _) => !nodes.is_empty(),
             (Rows::PreparedQueries(queries), _) => !queries.is_empty(),
             (Rows::Instances(instances), Some(NameMeaning::Service { tag: Some(tag), .. })) => {
                 let mut answered = instances.iter().filter(|instance| self.takes(instance));
-                answered.any(|instance| PROTOCOLS.contains(&tag.as_str()) || instance.service.tags().iter().any(|own| lies_below(own, tag)))
+                answered.any(|instance| {
+                    PROTOCOLS.contains(&tag.as_str())
+                        || instance
+                            .service
+                            .tags()
+                            .iter()
+                            .any(|own| lies_below(own, tag))
+                })
             }
             (Rows::ServiceNames(services), Some(NameMeaning::Service { name, tag })) => {
                 let wanted = name.strip_prefix('_').filter(|tag| *tag != "tcp");
@@ -75,7 +90,10 @@ impl QuestionContext<'_> {
     /// Whether the lookup found nothing to answer with.
     fn is_missing(&self) -> bool {
         match self.found {
-            LookupResult::Rows { rows: Rows::Instances(instances), .. } => !instances.iter().any(|instance| self.takes(instance)),
+            LookupResult::Rows {
+                rows: Rows::Instances(instances),
+                ..
+            } => !instances.iter().any(|instance| self.takes(instance)),
             LookupResult::Rows { rows, .. } => found_nothing(rows),
             LookupResult::Executed { instances, .. } => instances.is_empty(),
             LookupResult::NoQuery => true,
@@ -89,13 +107,20 @@ impl QuestionContext<'_> {
 fn below_service(name: &str, tag: Option<&str>) -> Option<NamesBelow> {
     match tag {
         None if PROTOCOLS.contains(&name) => Some(NamesBelow::Certain),
-        _ if is_marked(name) => Some(NamesBelow::Ask(Query::CatalogServices { choice: RowFilter::default() })),
-        Some(_) => Some(NamesBelow::Ask(Query::HealthService { service: name.to_owned(), choice: RowFilter::default() })),
+        _ if is_marked(name) => Some(NamesBelow::Ask(Query::CatalogServices {
+            choice: RowFilter::default(),
+        })),
+        Some(_) => Some(NamesBelow::Ask(Query::HealthService {
+            service: name.to_owned(),
+            choice: RowFilter::default(),
+        })),
         None => None,
     }
 }
 
 /// Whether `name` is a proper subdomain of `end`, which is in lower case.
 fn lies_below(name: &str, end: &str) -> bool {
-    name.to_lowercase().strip_suffix(end).is_some_and(|front| front.ends_with('.'))
+    name.to_lowercase()
+        .strip_suffix(end)
+        .is_some_and(|front| front.ends_with('.'))
 }

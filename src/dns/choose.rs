@@ -58,25 +58,49 @@ impl<'a> QuestionContext<'a> {
     /// The instances that were found, healthy or not.
     pub(super) fn instances(&self) -> &'a InstanceList {
         match self.found {
-            LookupResult::Rows { rows: Rows::Instances(instances), .. } => instances,
+            LookupResult::Rows {
+                rows: Rows::Instances(instances),
+                ..
+            } => instances,
             LookupResult::Executed { instances, .. } => instances,
-            LookupResult::Rows { .. } | LookupResult::Nothing | LookupResult::NoQuery | LookupResult::Between | LookupResult::Unknown => {
-                InstanceList::EMPTY
-            }
+            LookupResult::Rows { .. }
+            | LookupResult::Nothing
+            | LookupResult::NoQuery
+            | LookupResult::Between
+            | LookupResult::Unknown => InstanceList::EMPTY,
         }
     }
 
     /// Fills `picks` with the eligible instances, in response order. With `enough`, it stops at that many distinct
     /// addresses of the queried family, and looks at no further instance.
-    pub(super) fn pick<R: Rng>(&self, picks: &mut Vec<ChosenInstance>, enough: Option<usize>, rng: &mut R) {
+    pub(super) fn pick<R: Rng>(
+        &self,
+        picks: &mut Vec<ChosenInstance>,
+        enough: Option<usize>,
+        rng: &mut R,
+    ) {
         let (instances, label) = (self.instances(), self.label());
         let is_shuffled = matches!(
             self.found,
-            LookupResult::Rows { order: InstanceOrder::Shuffled, .. } | LookupResult::Executed { order: InstanceOrder::Shuffled, .. }
+            LookupResult::Rows {
+                order: InstanceOrder::Shuffled,
+                ..
+            } | LookupResult::Executed {
+                order: InstanceOrder::Shuffled,
+                ..
+            }
         );
-        let unplaced = |row| ChosenInstance { row, place: Locality::Named, order: 0, leads_target: true, leads_node: true };
+        let unplaced = |row| ChosenInstance {
+            row,
+            place: Locality::Named,
+            order: 0,
+            leads_target: true,
+            leads_node: true,
+        };
         picks.clear();
-        instances.positions().for_each(|(row, _)| picks.push(unplaced(row)));
+        instances
+            .positions()
+            .for_each(|(row, _)| picks.push(unplaced(row)));
         let (mut kept, mut seen) = (0, Vec::new());
         for next in 0..picks.len() {
             // One step of a Fisher-Yates shuffle.
@@ -88,13 +112,19 @@ impl<'a> QuestionContext<'a> {
                 continue;
             }
             let place = Locality::of(address_of(instance));
-            if enough.is_some() && matches!(place, Locality::At(address) if is_wanted(address, self.request.kind)) {
+            if enough.is_some()
+                && matches!(place, Locality::At(address) if is_wanted(address, self.request.kind))
+            {
                 if seen.contains(&place) {
                     continue;
                 }
                 seen.push(place);
             }
-            picks[kept] = ChosenInstance { place, order: kept, ..picks[next] };
+            picks[kept] = ChosenInstance {
+                place,
+                order: kept,
+                ..picks[next]
+            };
             kept += 1;
             if enough == Some(seen.len()) {
                 break;
@@ -120,7 +150,9 @@ impl<'a> QuestionContext<'a> {
                 | NameMeaning::NoName(_)
                 | NameMeaning::Foreign => None,
             },
-            QuestionPlan::Settled(_) | QuestionPlan::PreparedQuery { .. } | QuestionPlan::Recurse => None,
+            QuestionPlan::Settled(_)
+            | QuestionPlan::PreparedQuery { .. }
+            | QuestionPlan::Recurse => None,
         }
     }
 
@@ -133,19 +165,24 @@ impl<'a> QuestionContext<'a> {
     pub(super) fn takes(&self, instance: &Instance) -> bool {
         match self.found {
             LookupResult::Executed { .. } => true,
-            LookupResult::Rows { .. } | LookupResult::Nothing | LookupResult::NoQuery | LookupResult::Between | LookupResult::Unknown => {
-                match worst(instance) {
-                    CheckStatus::Passing => true,
-                    CheckStatus::Warning => !self.settings.only_passing,
-                    CheckStatus::Critical => false,
-                }
-            }
+            LookupResult::Rows { .. }
+            | LookupResult::Nothing
+            | LookupResult::NoQuery
+            | LookupResult::Between
+            | LookupResult::Unknown => match worst(instance) {
+                CheckStatus::Passing => true,
+                CheckStatus::Warning => !self.settings.only_passing,
+                CheckStatus::Critical => false,
+            },
         }
     }
 }
 
 /// Removes duplicates, keeping the first of each and the original order.
-pub(super) fn distinct(picks: &mut Vec<ChosenInstance>, compare: impl Fn(&ChosenInstance, &ChosenInstance) -> Ordering) {
+pub(super) fn distinct(
+    picks: &mut Vec<ChosenInstance>,
+    compare: impl Fn(&ChosenInstance, &ChosenInstance) -> Ordering,
+) {
     picks.sort_unstable_by(|one, other| compare(one, other).then(one.order.cmp(&other.order)));
     picks.dedup_by(|one, other| compare(one, other).is_eq());
     picks.sort_unstable_by_key(|pick| pick.order);

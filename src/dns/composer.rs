@@ -11,7 +11,10 @@ use super::name::{Name, OwnedName};
 use super::plan::{KnownAnswer, QuestionPlan};
 use super::request::Transport;
 use super::settings::{DnsTtl, Recursion};
-use super::writer::{Compression, MessageSection, MessageWriter, NameTarget, NameWriter, RecordContent, RecordTooLong};
+use super::writer::{
+    Compression, MessageSection, MessageWriter, NameTarget, NameWriter, RecordContent,
+    RecordTooLong,
+};
 use super::{node, service, zone};
 use crate::logic::query::Rows;
 use crate::model::Timestamp;
@@ -63,30 +66,60 @@ impl Composer {
 
     /// Writes the response. `followed` holds the records of the names that [`Composer::choose`] just returned for the
     /// same query. `now` becomes the SOA serial.
-    pub fn compose(&mut self, query: &QuestionContext<'_>, followed: &[LookedUpRecord], now: Timestamp) -> ComposedAnswer {
-        let Composer { message, extras, picks, why } = self;
+    pub fn compose(
+        &mut self,
+        query: &QuestionContext<'_>,
+        followed: &[LookedUpRecord],
+        now: Timestamp,
+    ) -> ComposedAnswer {
+        let Composer {
+            message,
+            extras,
+            picks,
+            why,
+        } = self;
         let request = query.request;
         let mut opt = request.edns.map(|edns| Opt {
             udp_size: edns.udp_size,
             rcode: 0,
             dnssec_ok: edns.dnssec_ok,
-            subnet: edns.subnet.map(|subnet| (subnet, query.scope(subnet.prefix))),
+            subnet: edns
+                .subnet
+                .map(|subnet| (subnet, query.scope(subnet.prefix))),
             cookie: request.cookie,
             explained: None,
         });
         let limit = request.limit() - opt.map_or(0, |opt| opt.len());
-        let writer = MessageWriter::begin(message, extras, (request.name, request.question), limit, query.naming());
-        let mut response = ResponseBuilder { writer, query: *query, picks, followed, now, rcode: Rcode::NoError, cut: Truncation::Nothing };
+        let writer = MessageWriter::begin(
+            message,
+            extras,
+            (request.name, request.question),
+            limit,
+            query.naming(),
+        );
+        let mut response = ResponseBuilder {
+            writer,
+            query: *query,
+            picks,
+            followed,
+            now,
+            rcode: Rcode::NoError,
+            cut: Truncation::Nothing,
+        };
         response.fill();
         let composed = response.close(opt.as_ref());
         if let Some(opt) = &mut opt {
             opt.rcode = composed.rcode.number();
-            let explained = explain::explain(query, composed.rcode, why).map(|explained| (explained, why.as_str()));
+            let explained = explain::explain(query, composed.rcode, why)
+                .map(|explained| (explained, why.as_str()));
             let whole = Opt { explained, ..*opt };
             let fits = message.len() + whole.len() <= request.limit();
             if fits { whole } else { *opt }.write(message);
         }
-        assert!(message.len() <= request.limit(), "an answer is never longer than the asker takes");
+        assert!(
+            message.len() <= request.limit(),
+            "an answer is never longer than the asker takes"
+        );
         composed
     }
 
@@ -99,33 +132,49 @@ impl Composer {
 impl<'a> QuestionContext<'a> {
     /// Whether the response is limited to 512 bytes.
     pub(super) fn is_plain(&self) -> bool {
-        self.request.transport == Transport::Udp && self.request.edns.is_none_or(|edns| usize::from(edns.udp_size) <= 512)
+        self.request.transport == Transport::Udp
+            && self
+                .request
+                .edns
+                .is_none_or(|edns| usize::from(edns.udp_size) <= 512)
     }
 
     /// The maximum number of answer records.
     pub(super) fn max_answers(&self) -> usize {
-        if self.is_plain() { self.settings.udp_answer_limit.clamp(1, MAX_PLAIN) } else { usize::MAX }
+        if self.is_plain() {
+            self.settings.udp_answer_limit.clamp(1, MAX_PLAIN)
+        } else {
+            usize::MAX
+        }
     }
 
     /// For a response with only a few of a service's addresses: one more than it holds, which shows truncation.
     fn enough_addresses(&self) -> Option<usize> {
-        let is_apex = matches!(self.plan, QuestionPlan::Ask(ask) if ask.subject == NameMeaning::Apex);
+        let is_apex =
+            matches!(self.plan, QuestionPlan::Ask(ask) if ask.subject == NameMeaning::Apex);
         let limit = match self.settings.a_record_limit {
             0 => self.max_answers(),
             limit => self.max_answers().min(limit),
         };
-        (service::takes_alias(self.request.kind) && !is_apex && limit <= MAX_PLAIN).then(|| limit + 1)
+        (service::takes_alias(self.request.kind) && !is_apex && limit <= MAX_PLAIN)
+            .then(|| limit + 1)
     }
 
     /// The name writer for this query's zone.
     fn naming(&self) -> NameWriter<'a> {
         let datacenter = match self.found {
             LookupResult::Executed { datacenter, .. } => datacenter,
-            LookupResult::Rows { .. } | LookupResult::Nothing | LookupResult::NoQuery | LookupResult::Between | LookupResult::Unknown => {
-                self.settings.datacenter.as_str()
-            }
+            LookupResult::Rows { .. }
+            | LookupResult::Nothing
+            | LookupResult::NoQuery
+            | LookupResult::Between
+            | LookupResult::Unknown => self.settings.datacenter.as_str(),
         };
-        let compression = if self.settings.disable_compression { Compression::Off } else { Compression::On };
+        let compression = if self.settings.disable_compression {
+            Compression::Off
+        } else {
+            Compression::On
+        };
         let zone = self.settings.zone_of(self.request.name);
         NameWriter {
             zone: zone.map_or(&self.settings.domain, |(zone, _)| zone),
@@ -162,14 +211,21 @@ impl ResponseBuilder<'_, '_> {
             (QuestionPlan::Recurse, _) => self.unresolved(),
             (_, LookupResult::Between) => self.negative(Rcode::NoError),
             (QuestionPlan::PreparedQuery { .. }, LookupResult::Executed { service, ttl, .. }) => {
-                let ttl = ttl.unwrap_or_else(|| self.query.settings.service_ttl.of(&service.to_lowercase()));
+                let ttl = ttl
+                    .unwrap_or_else(|| self.query.settings.service_ttl.of(&service.to_lowercase()));
                 service::answer(self, ttl);
             }
-            (QuestionPlan::PreparedQuery { .. }, LookupResult::NoQuery) => self.negative(Rcode::NxDomain),
-            (QuestionPlan::Ask(ask), LookupResult::Rows { rows, .. }) => self.asked(&ask.subject, rows),
+            (QuestionPlan::PreparedQuery { .. }, LookupResult::NoQuery) => {
+                self.negative(Rcode::NxDomain)
+            }
+            (QuestionPlan::Ask(ask), LookupResult::Rows { rows, .. }) => {
+                self.asked(&ask.subject, rows)
+            }
             (QuestionPlan::Ask(ask), _) if ask.subject == NameMeaning::Apex => zone::apex(self),
             // A failed lookup must not be reported as NXDOMAIN.
-            (QuestionPlan::Ask(_), _) | (QuestionPlan::PreparedQuery { .. }, _) => self.rcode = Rcode::ServFail,
+            (QuestionPlan::Ask(_), _) | (QuestionPlan::PreparedQuery { .. }, _) => {
+                self.rcode = Rcode::ServFail
+            }
         }
     }
 
@@ -186,7 +242,10 @@ impl ResponseBuilder<'_, '_> {
     fn asked(&mut self, subject: &NameMeaning, rows: &Rows) {
         match (subject, rows) {
             (NameMeaning::Apex, Rows::Instances(_)) => zone::apex(self),
-            (NameMeaning::Service { name, .. } | NameMeaning::Instance { name, .. }, Rows::Instances(_)) => {
+            (
+                NameMeaning::Service { name, .. } | NameMeaning::Instance { name, .. },
+                Rows::Instances(_),
+            ) => {
                 let ttl = self.query.settings.service_ttl.of(name);
                 service::answer(self, ttl);
             }
@@ -219,7 +278,11 @@ impl ResponseBuilder<'_, '_> {
     /// The name is outside the zone and was not resolved: no recursor responded, or the client did not request
     /// recursion.
     fn unresolved(&mut self) {
-        self.rcode = if self.query.request.recursion_desired { Rcode::ServFail } else { Rcode::Refused };
+        self.rcode = if self.query.request.recursion_desired {
+            Rcode::ServFail
+        } else {
+            Rcode::Refused
+        };
     }
 
     /// The query type.
@@ -228,8 +291,14 @@ impl ResponseBuilder<'_, '_> {
     }
 
     /// Appends an answer.
-    pub(super) fn answer(&mut self, ttl: DnsTtl, content: RecordContent<'_>) -> Result<(), RecordTooLong> {
-        let written = self.writer.record(MessageSection::Answer, NameTarget::Question, ttl, content);
+    pub(super) fn answer(
+        &mut self,
+        ttl: DnsTtl,
+        content: RecordContent<'_>,
+    ) -> Result<(), RecordTooLong> {
+        let written =
+            self.writer
+                .record(MessageSection::Answer, NameTarget::Question, ttl, content);
         if written == Err(RecordTooLong::Full) {
             self.omit();
         }
@@ -238,16 +307,29 @@ impl ResponseBuilder<'_, '_> {
 
     /// Notes that answer records were omitted for lack of space.
     pub(super) fn omit(&mut self) {
-        self.cut = if self.writer.counts[MessageSection::Answer as usize] == 0 { Truncation::All } else { Truncation::Some };
+        self.cut = if self.writer.counts[MessageSection::Answer as usize] == 0 {
+            Truncation::All
+        } else {
+            Truncation::Some
+        };
     }
 
     /// Appends a CNAME for the queried name, and the records of its target.
     pub(super) fn alias(&mut self, ttl: DnsTtl, address: &str) {
-        let Some(name) = self.query.name_at(address) else { return };
-        if self.answer(ttl, RecordContent::Cname(NameTarget::Whole(name.as_name()))).is_err() {
+        let Some(name) = self.query.name_at(address) else {
+            return;
+        };
+        if self
+            .answer(ttl, RecordContent::Cname(NameTarget::Whole(name.as_name())))
+            .is_err()
+        {
             return;
         }
-        let max = if self.query.request.edns.is_some() { usize::MAX } else { MAX_FOLLOWED };
+        let max = if self.query.request.edns.is_some() {
+            usize::MAX
+        } else {
+            MAX_FOLLOWED
+        };
         for record in self.followed.iter().take(max) {
             let content = match &record.content {
                 Followed::Address(address) => RecordContent::Address(*address),
@@ -262,8 +344,12 @@ impl ResponseBuilder<'_, '_> {
                     return;
                 }
             };
-            if self.writer.record(MessageSection::Answer, NameTarget::Whole(record.owner.as_name()), record.ttl, content)
-                == Err(RecordTooLong::Full)
+            if self.writer.record(
+                MessageSection::Answer,
+                NameTarget::Whole(record.owner.as_name()),
+                record.ttl,
+                content,
+            ) == Err(RecordTooLong::Full)
             {
                 return self.omit();
             }
@@ -275,7 +361,11 @@ impl ResponseBuilder<'_, '_> {
         let mut next = Some(target);
         for _ in 0..=MAX_HOPS {
             let Some(owner) = next.take() else { break };
-            for record in self.followed.iter().filter(|record| record.owner.as_name() == owner) {
+            for record in self
+                .followed
+                .iter()
+                .filter(|record| record.owner.as_name() == owner)
+            {
                 let content = match &record.content {
                     Followed::Address(address) => RecordContent::Address(*address),
                     Followed::Alias(name) => {
@@ -284,7 +374,12 @@ impl ResponseBuilder<'_, '_> {
                     }
                     Followed::Nonexistent | Followed::CutShort => continue,
                 };
-                self.writer.record(MessageSection::Additional, NameTarget::Whole(owner), record.ttl, content)?;
+                self.writer.record(
+                    MessageSection::Additional,
+                    NameTarget::Whole(owner),
+                    record.ttl,
+                    content,
+                )?;
             }
         }
         Ok(())
@@ -300,10 +395,19 @@ impl ResponseBuilder<'_, '_> {
     }
 
     /// Appends the SOA record.
-    pub(super) fn soa(&mut self, section: MessageSection, owner: NameTarget<'_>) -> Result<(), RecordTooLong> {
+    pub(super) fn soa(
+        &mut self,
+        section: MessageSection,
+        owner: NameTarget<'_>,
+    ) -> Result<(), RecordTooLong> {
         let soa = self.query.settings.soa;
         let serial = (self.now.as_unix_nanos() / 1_000_000_000) as u32;
-        self.writer.record(section, owner, soa.min_ttl, RecordContent::Soa { serial, soa })
+        self.writer.record(
+            section,
+            owner,
+            soa.min_ttl,
+            RecordContent::Soa { serial, soa },
+        )
     }
 
     /// Makes the response NODATA if no answer was written.
@@ -320,9 +424,17 @@ impl ResponseBuilder<'_, '_> {
 
     /// Writes the header and joins the sections.
     fn close(self, opt: Option<&Opt<'_>>) -> ComposedAnswer {
-        let ResponseBuilder { writer, query, rcode, cut, .. } = self;
+        let ResponseBuilder {
+            writer,
+            query,
+            rcode,
+            cut,
+            ..
+        } = self;
         let counts = writer.counts;
-        let QuestionContext { request, settings, .. } = query;
+        let QuestionContext {
+            request, settings, ..
+        } = query;
         let authoritative = !matches!(rcode, Rcode::ServFail | Rcode::Refused);
         let truncated = match cut {
             Truncation::Nothing => false,
@@ -330,8 +442,12 @@ impl ResponseBuilder<'_, '_> {
             Truncation::All => true,
         };
         let bit = |set: bool, bit: u8| if set { bit } else { 0 };
-        let flags = 0x80 | bit(authoritative, 0x04) | bit(truncated, 0x02) | bit(request.recursion_desired, 0x01);
-        let more_flags = bit(settings.recursion == Recursion::Offered, 0x80) | (rcode.number() & 0xF) as u8;
+        let flags = 0x80
+            | bit(authoritative, 0x04)
+            | bit(truncated, 0x02)
+            | bit(request.recursion_desired, 0x01);
+        let more_flags =
+            bit(settings.recursion == Recursion::Offered, 0x80) | (rcode.number() & 0xF) as u8;
         writer.end(|message| {
             message[..2].copy_from_slice(&request.id.to_be_bytes());
             message[2..6].copy_from_slice(&[flags, more_flags, 0, 1]);
@@ -340,6 +456,10 @@ impl ResponseBuilder<'_, '_> {
                 message[6 + 2 * at..8 + 2 * at].copy_from_slice(&count.to_be_bytes());
             }
         });
-        ComposedAnswer { rcode, answers: counts[0], cut }
+        ComposedAnswer {
+            rcode,
+            answers: counts[0],
+            cut,
+        }
     }
 }

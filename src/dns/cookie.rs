@@ -63,7 +63,9 @@ impl CookieSecret {
 
     /// Verifies that we issued this cookie to `from` within the last hour.
     pub fn judge(&self, cookie: &Cookie<'_>, from: IpAddr, now: u32) -> CookieStatus {
-        let &[1, _, _, _, t0, t1, t2, t3, ref hash @ ..] = cookie.server else { return CookieStatus::Unknown };
+        let &[1, _, _, _, t0, t1, t2, t3, ref hash @ ..] = cookie.server else {
+            return CookieStatus::Unknown;
+        };
         // Serial arithmetic (RFC 1982): the counter wraps in 2106.
         let age = now.wrapping_sub(u32::from_be_bytes([t0, t1, t2, t3])) as i32;
         if !(-(AHEAD as i32)..=HOLDS as i32).contains(&age) || hash.len() != 8 {
@@ -72,8 +74,16 @@ impl CookieSecret {
         let mut hashed = [0; 16];
         hashed[..8].copy_from_slice(&cookie.client);
         hashed[8..].copy_from_slice(&cookie.server[..8]);
-        let differing = self.hash(&hashed, from).iter().zip(hash).fold(0, |differing, (ours, theirs)| differing | (ours ^ theirs));
-        if differing == 0 { CookieStatus::Known } else { CookieStatus::Unknown }
+        let differing = self
+            .hash(&hashed, from)
+            .iter()
+            .zip(hash)
+            .fold(0, |differing, (ours, theirs)| differing | (ours ^ theirs));
+        if differing == 0 {
+            CookieStatus::Known
+        } else {
+            CookieStatus::Unknown
+        }
     }
 
     /// RFC 9018 section 4.4: the client's cookie, version, reserved bytes and time, and the address, through
@@ -91,7 +101,9 @@ impl CookieSecret {
                 32
             }
         };
-        SipHasher24::new_with_key(&self.0).hash(&bytes[..length]).to_le_bytes()
+        SipHasher24::new_with_key(&self.0)
+            .hash(&bytes[..length])
+            .to_le_bytes()
     }
 }
 
@@ -102,9 +114,14 @@ mod tests {
     use std::net::IpAddr;
 
     /// RFC 9018 appendix A.1.
-    const SECRET: [u8; 16] = [0xe5, 0xe9, 0x73, 0xe5, 0xa6, 0xb2, 0xa4, 0x3f, 0x48, 0xe7, 0xdc, 0x84, 0x9e, 0x37, 0xbf, 0xcf];
+    const SECRET: [u8; 16] = [
+        0xe5, 0xe9, 0x73, 0xe5, 0xa6, 0xb2, 0xa4, 0x3f, 0x48, 0xe7, 0xdc, 0x84, 0x9e, 0x37, 0xbf,
+        0xcf,
+    ];
     const CLIENT: [u8; 8] = [0x24, 0x64, 0xc4, 0xab, 0xcf, 0x10, 0xc9, 0x57];
-    const SERVER: [u8; 16] = [0x01, 0, 0, 0, 0x5c, 0xf7, 0x9f, 0x11, 0x1f, 0x81, 0x30, 0xc3, 0xee, 0xe2, 0x94, 0x80];
+    const SERVER: [u8; 16] = [
+        0x01, 0, 0, 0, 0x5c, 0xf7, 0x9f, 0x11, 0x1f, 0x81, 0x30, 0xc3, 0xee, 0xe2, 0x94, 0x80,
+    ];
     const MADE: u32 = 1_559_731_985;
 
     fn from() -> IpAddr {
@@ -120,7 +137,16 @@ mod tests {
     #[test]
     fn a_cookie_holds_an_hour_at_its_address() {
         let secret = CookieSecret::new(SECRET);
-        let judge = |server: &[u8], from: &str, now: u32| secret.judge(&Cookie { client: CLIENT, server }, from.parse().unwrap(), now);
+        let judge = |server: &[u8], from: &str, now: u32| {
+            secret.judge(
+                &Cookie {
+                    client: CLIENT,
+                    server,
+                },
+                from.parse().unwrap(),
+                now,
+            )
+        };
         let here = "198.51.100.100";
         for (now, standing) in [
             (MADE - 301, CookieStatus::Unknown),
@@ -131,12 +157,31 @@ mod tests {
         ] {
             assert_eq!(judge(&SERVER, here, now), standing, "{now}");
         }
-        assert_eq!(judge(&SERVER, "198.51.100.101", MADE), CookieStatus::Unknown);
+        assert_eq!(
+            judge(&SERVER, "198.51.100.101", MADE),
+            CookieStatus::Unknown
+        );
         let mut forged = SERVER;
         forged[15] ^= 1;
-        for wrong in [&forged[..], &SERVER[..8], &[], &[2; 16], &[&SERVER[..], &[0]].concat()] {
+        for wrong in [
+            &forged[..],
+            &SERVER[..8],
+            &[],
+            &[2; 16],
+            &[&SERVER[..], &[0]].concat(),
+        ] {
             assert_eq!(judge(wrong, here, MADE), CookieStatus::Unknown, "{wrong:?}");
         }
-        assert_eq!(CookieSecret::new([0; 16]).judge(&Cookie { client: CLIENT, server: &SERVER }, from(), MADE), CookieStatus::Unknown);
+        assert_eq!(
+            CookieSecret::new([0; 16]).judge(
+                &Cookie {
+                    client: CLIENT,
+                    server: &SERVER
+                },
+                from(),
+                MADE
+            ),
+            CookieStatus::Unknown
+        );
     }
 }

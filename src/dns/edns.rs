@@ -48,10 +48,18 @@ pub(super) struct BadOption;
 impl<'a> Edns<'a> {
     /// Parses an OPT record's data. Unknown options are skipped; of duplicates, the first wins.
     pub(super) fn read(udp_size: u16, mut options: &'a [u8]) -> Result<Edns<'a>, BadOption> {
-        let mut edns = Edns { udp_size, dnssec_ok: false, subnet: None, cookie: None };
+        let mut edns = Edns {
+            udp_size,
+            dnssec_ok: false,
+            subnet: None,
+            cookie: None,
+        };
         while !options.is_empty() {
             let (head, rest) = options.split_at_checked(4).ok_or(BadOption)?;
-            let (code, length) = (u16::from_be_bytes([head[0], head[1]]), usize::from(u16::from_be_bytes([head[2], head[3]])));
+            let (code, length) = (
+                u16::from_be_bytes([head[0], head[1]]),
+                usize::from(u16::from_be_bytes([head[2], head[3]])),
+            );
             let (option, rest) = rest.split_at_checked(length).ok_or(BadOption)?;
             match code {
                 SUBNET if edns.subnet.is_none() => edns.subnet = Some(Subnet::read(option)?),
@@ -67,12 +75,17 @@ impl<'a> Edns<'a> {
 impl<'a> Subnet<'a> {
     /// RFC 7871 section 6: exactly the bytes of the prefix, the bits beyond it zero, no scope in a query.
     fn read(option: &'a [u8]) -> Result<Subnet<'a>, BadOption> {
-        let &[0, family, prefix, 0, ref bytes @ ..] = option else { return Err(BadOption) };
+        let &[0, family, prefix, 0, ref bytes @ ..] = option else {
+            return Err(BadOption);
+        };
         if bytes.len() != usize::from(prefix).div_ceil(8) {
             return Err(BadOption);
         }
         let spare = (bytes.len() * 8) as u32 - u32::from(prefix);
-        if bytes.last().is_some_and(|last| last.trailing_zeros() < spare) {
+        if bytes
+            .last()
+            .is_some_and(|last| last.trailing_zeros() < spare)
+        {
             return Err(BadOption);
         }
         let address = match family {
@@ -81,23 +94,35 @@ impl<'a> Subnet<'a> {
             2 => Some(IpAddr::V6(Ipv6Addr::from(filled::<16>(bytes)?))),
             _ => return Err(BadOption),
         };
-        Ok(Subnet { address: address.filter(|_| prefix > 0), prefix, option })
+        Ok(Subnet {
+            address: address.filter(|_| prefix > 0),
+            prefix,
+            option,
+        })
     }
 }
 
 /// Zero-pads `bytes`.
 fn filled<const N: usize>(bytes: &[u8]) -> Result<[u8; N], BadOption> {
     let mut whole = [0; N];
-    whole.get_mut(..bytes.len()).ok_or(BadOption)?.copy_from_slice(bytes);
+    whole
+        .get_mut(..bytes.len())
+        .ok_or(BadOption)?
+        .copy_from_slice(bytes);
     Ok(whole)
 }
 
 impl<'a> Cookie<'a> {
     /// RFC 7873 section 4: 8 bytes, or 8 and 8 to 32 more.
     fn read(option: &'a [u8]) -> Result<Cookie<'a>, BadOption> {
-        let (client, server) = option.split_first_chunk::<CLIENT_COOKIE>().ok_or(BadOption)?;
+        let (client, server) = option
+            .split_first_chunk::<CLIENT_COOKIE>()
+            .ok_or(BadOption)?;
         match server.len() {
-            0 | 8..=32 => Ok(Cookie { client: *client, server }),
+            0 | 8..=32 => Ok(Cookie {
+                client: *client,
+                server,
+            }),
             _ => Err(BadOption),
         }
     }
@@ -150,17 +175,30 @@ impl Opt<'_> {
         to.extend_from_slice(&[0, 0, 41]);
         to.extend_from_slice(&self.udp_size.to_be_bytes());
         // The upper eight bits of the code, version 0, and DO of the flags.
-        to.extend_from_slice(&[(self.rcode >> 4) as u8, 0, if self.dnssec_ok { 0x80 } else { 0 }, 0]);
+        to.extend_from_slice(&[
+            (self.rcode >> 4) as u8,
+            0,
+            if self.dnssec_ok { 0x80 } else { 0 },
+            0,
+        ]);
         let length_at = to.len();
         to.extend_from_slice(&[0, 0]);
         if let Some((subnet, scope)) = &self.subnet {
-            push_option(to, SUBNET, &[&subnet.option[..3], &[*scope], &subnet.option[4..]]);
+            push_option(
+                to,
+                SUBNET,
+                &[&subnet.option[..3], &[*scope], &subnet.option[4..]],
+            );
         }
         if let Some(cookie) = &self.cookie {
             push_option(to, COOKIE, &[cookie.as_bytes()]);
         }
         if let Some((explained, text)) = self.explained {
-            push_option(to, EXTENDED_ERROR, &[&explained.code().to_be_bytes(), text.as_bytes()]);
+            push_option(
+                to,
+                EXTENDED_ERROR,
+                &[&explained.code().to_be_bytes(), text.as_bytes()],
+            );
         }
         let length = (to.len() - length_at - 2) as u16;
         to[length_at..length_at + 2].copy_from_slice(&length.to_be_bytes());
@@ -189,10 +227,17 @@ mod tests {
     fn a_subnet_has_the_bytes_of_its_prefix_and_no_scope() {
         let read = |option: &[u8]| {
             let options = [&[0, 8, 0, option.len() as u8], option].concat();
-            Edns::read(4096, &options).map(|edns| edns.subnet.map(|subnet| (subnet.address, subnet.prefix)))
+            Edns::read(4096, &options)
+                .map(|edns| edns.subnet.map(|subnet| (subnet.address, subnet.prefix)))
         };
-        assert_eq!(read(&[0, 1, 24, 0, 198, 51, 100]), Ok(Some((Some("198.51.100.0".parse().unwrap()), 24))));
-        assert_eq!(read(&[0, 2, 33, 0, 0x20, 1, 0xd, 0xb8, 0x80]), Ok(Some((Some("2001:db8:8000::".parse().unwrap()), 33))));
+        assert_eq!(
+            read(&[0, 1, 24, 0, 198, 51, 100]),
+            Ok(Some((Some("198.51.100.0".parse().unwrap()), 24)))
+        );
+        assert_eq!(
+            read(&[0, 2, 33, 0, 0x20, 1, 0xd, 0xb8, 0x80]),
+            Ok(Some((Some("2001:db8:8000::".parse().unwrap()), 33)))
+        );
         assert_eq!(read(&[0, 1, 0, 0]), Ok(Some((None, 0))));
         assert_eq!(read(&[0, 0, 0, 0]), Ok(Some((None, 0))));
         for bad in [
@@ -215,7 +260,11 @@ mod tests {
             Edns::read(512, &options).map(|edns| edns.cookie.unwrap().server.len())
         };
         assert_eq!((read(8), read(16), read(40)), (Ok(0), Ok(8), Ok(32)));
-        assert!([0, 7, 9, 15, 41].into_iter().all(|length| read(length) == Err(BadOption)));
+        assert!(
+            [0, 7, 9, 15, 41]
+                .into_iter()
+                .all(|length| read(length) == Err(BadOption))
+        );
     }
 
     #[test]
@@ -241,6 +290,9 @@ mod tests {
         opt.write(&mut bytes);
         assert_eq!(bytes.len(), opt.len());
         assert_eq!(bytes[..11], [0, 0, 41, 16, 0, 1, 0, 0, 0, 0, 20]);
-        assert_eq!(bytes[11..], *b"\x00\x08\x00\x07\x00\x01\x18\x18\xc6\x33\x64\x00\x0f\x00\x05\x00\x00why");
+        assert_eq!(
+            bytes[11..],
+            *b"\x00\x08\x00\x07\x00\x01\x18\x18\xc6\x33\x64\x00\x0f\x00\x05\x00\x00why"
+        );
     }
 }

@@ -22,8 +22,16 @@ const MAX_TARGETS: usize = 8;
 impl<'a> DnsRequest<'a> {
     /// The same client's query for the addresses of `name`: both families, unless it asked for one.
     pub fn about<'b>(&'b self, name: Name<'b>) -> DnsRequest<'b> {
-        let kind = if takes_alias(self.kind) { self.kind } else { RecordType::Any };
-        DnsRequest { name, kind, ..self.clone() }
+        let kind = if takes_alias(self.kind) {
+            self.kind
+        } else {
+            RecordType::Any
+        };
+        DnsRequest {
+            name,
+            kind,
+            ..self.clone()
+        }
     }
 }
 
@@ -39,7 +47,9 @@ impl<'a> QuestionContext<'a> {
                 let mut names: Vec<OwnedName> = Vec::new();
                 for pick in picks.iter().filter(|pick| pick.place == Locality::Named) {
                     let name = self.name_at(address_of(&self.instances()[pick.row]));
-                    let name = name.filter(|name| self.settings.zone_of(name.as_name()).is_some() && !names.contains(name));
+                    let name = name.filter(|name| {
+                        self.settings.zone_of(name.as_name()).is_some() && !names.contains(name)
+                    });
                     names.extend(name);
                     if names.len() == MAX_TARGETS {
                         break;
@@ -47,7 +57,12 @@ impl<'a> QuestionContext<'a> {
                 }
                 names
             }
-            RecordType::Ns | RecordType::Cname | RecordType::Soa | RecordType::Ptr | RecordType::Txt | RecordType::Other(_) => Vec::new(),
+            RecordType::Ns
+            | RecordType::Cname
+            | RecordType::Soa
+            | RecordType::Ptr
+            | RecordType::Txt
+            | RecordType::Other(_) => Vec::new(),
         }
     }
 
@@ -55,8 +70,13 @@ impl<'a> QuestionContext<'a> {
     /// may be unable to resolve the other.
     pub(super) fn name_at(&self, address: &str) -> Option<OwnedName> {
         let name = OwnedName::parse(address)?;
-        let moved = match (self.settings.zone_of(name.as_name()), self.settings.zone_of(self.request.name)) {
-            (Some((own, offset)), Some((asked, _))) if own != asked => name.moved(offset, asked.name()),
+        let moved = match (
+            self.settings.zone_of(name.as_name()),
+            self.settings.zone_of(self.request.name),
+        ) {
+            (Some((own, offset)), Some((asked, _))) if own != asked => {
+                name.moved(offset, asked.name())
+            }
             _ => None,
         };
         Some(moved.unwrap_or(name))
@@ -64,23 +84,32 @@ impl<'a> QuestionContext<'a> {
 
     fn places(&self, picks: &[ChosenInstance]) -> FollowedAddresses<'a> {
         let kind = self.request.kind;
-        let is_address = |place: Locality| matches!(place, Locality::At(address) if is_wanted(address, kind));
+        let is_address =
+            |place: Locality| matches!(place, Locality::At(address) if is_wanted(address, kind));
         if picks.iter().any(|pick| is_address(pick.place)) {
             return FollowedAddresses::Addresses;
         }
-        let named = picks.iter().find(|pick| pick.place == Locality::Named).map(|pick| address_of(&self.instances()[pick.row]));
-        let named = named.or_else(|| self.node_address().filter(|address| Locality::of(address) == Locality::Named));
+        let named = picks
+            .iter()
+            .find(|pick| pick.place == Locality::Named)
+            .map(|pick| address_of(&self.instances()[pick.row]));
+        let named = named.or_else(|| {
+            self.node_address()
+                .filter(|address| Locality::of(address) == Locality::Named)
+        });
         named.map_or(FollowedAddresses::Addresses, FollowedAddresses::Name)
     }
 
     /// The address of the node that was asked for.
     fn node_address(&self) -> Option<&'a str> {
         match (self.plan, self.found) {
-            (QuestionPlan::Ask(ask), LookupResult::Rows { rows: Rows::NodeServices(Some(found)), .. })
-                if matches!(ask.subject, NameMeaning::Node(_)) =>
-            {
-                Some(&found.node.spec.address)
-            }
+            (
+                QuestionPlan::Ask(ask),
+                LookupResult::Rows {
+                    rows: Rows::NodeServices(Some(found)),
+                    ..
+                },
+            ) if matches!(ask.subject, NameMeaning::Node(_)) => Some(&found.node.spec.address),
             _ => None,
         }
     }
@@ -93,27 +122,42 @@ impl<'a> QuestionContext<'a> {
         }
         let mut picks = Vec::new();
         self.pick(&mut picks, None, rng);
-        let record = |ttl: DnsTtl, content: FollowedTarget| LookedUpRecord { owner: self.request.name.to_owned(), ttl, content };
+        let record = |ttl: DnsTtl, content: FollowedTarget| LookedUpRecord {
+            owner: self.request.name.to_owned(),
+            ttl,
+            content,
+        };
         if let FollowedAddresses::Name(name) = self.places(&picks) {
-            return self.name_at(name).map(|name| record(self.ttl(), FollowedTarget::Alias(name))).into_iter().collect();
+            return self
+                .name_at(name)
+                .map(|name| record(self.ttl(), FollowedTarget::Alias(name)))
+                .into_iter()
+                .collect();
         }
         let address_of = |pick: &ChosenInstance| match pick.place {
             Locality::At(address) => Some(address).filter(|address| is_wanted(*address, kind)),
             Locality::Named => None,
         };
-        distinct(&mut picks, |one, other| address_of(one).cmp(&address_of(other)));
-        let of_one = self.sole_address().filter(|address| is_wanted(*address, kind));
+        distinct(&mut picks, |one, other| {
+            address_of(one).cmp(&address_of(other))
+        });
+        let of_one = self
+            .sole_address()
+            .filter(|address| is_wanted(*address, kind));
         let addresses = picks.iter().filter_map(address_of).chain(of_one);
-        addresses.map(|address| record(self.ttl(), FollowedTarget::Address(address))).collect()
+        addresses
+            .map(|address| record(self.ttl(), FollowedTarget::Address(address)))
+            .collect()
     }
 
     /// The address of a node, or the one encoded in the name.
     fn sole_address(&self) -> Option<IpAddr> {
         match self.plan {
             QuestionPlan::Settled(KnownAnswer::Address(address)) => Some(*address),
-            QuestionPlan::Settled(_) | QuestionPlan::Ask(_) | QuestionPlan::PreparedQuery { .. } | QuestionPlan::Recurse => {
-                self.node_address()?.parse().ok()
-            }
+            QuestionPlan::Settled(_)
+            | QuestionPlan::Ask(_)
+            | QuestionPlan::PreparedQuery { .. }
+            | QuestionPlan::Recurse => self.node_address()?.parse().ok(),
         }
     }
 
@@ -121,9 +165,13 @@ impl<'a> QuestionContext<'a> {
     pub(super) fn ttl(&self) -> DnsTtl {
         match (self.plan, self.found) {
             (_, LookupResult::Executed { ttl: Some(ttl), .. }) => ttl,
-            (_, LookupResult::Executed { service, .. }) => self.settings.service_ttl.of(&service.to_lowercase()),
+            (_, LookupResult::Executed { service, .. }) => {
+                self.settings.service_ttl.of(&service.to_lowercase())
+            }
             (QuestionPlan::Ask(ask), _) => match &ask.subject {
-                NameMeaning::Service { name, .. } | NameMeaning::Instance { name, .. } => self.settings.service_ttl.of(name),
+                NameMeaning::Service { name, .. } | NameMeaning::Instance { name, .. } => {
+                    self.settings.service_ttl.of(name)
+                }
                 NameMeaning::Apex
                 | NameMeaning::Between
                 | NameMeaning::Node(_)
@@ -135,7 +183,12 @@ impl<'a> QuestionContext<'a> {
                 | NameMeaning::NoName(_)
                 | NameMeaning::Foreign => self.settings.node_ttl,
             },
-            (QuestionPlan::Settled(_) | QuestionPlan::PreparedQuery { .. } | QuestionPlan::Recurse, _) => self.settings.node_ttl,
+            (
+                QuestionPlan::Settled(_)
+                | QuestionPlan::PreparedQuery { .. }
+                | QuestionPlan::Recurse,
+                _,
+            ) => self.settings.node_ttl,
         }
     }
 }

@@ -79,26 +79,42 @@ pub(super) fn subject(name: Name<'_>, offset: usize, ours: &Datacenter) -> NameM
         }
         at += 1 + bytes.len();
         // A label that is not UTF-8 matches nothing.
-        let Ok(text) = std::str::from_utf8(bytes) else { return FORM };
+        let Ok(text) = std::str::from_utf8(bytes) else {
+            return FORM;
+        };
         labels.push(text.to_lowercase());
     }
-    if labels.is_empty() { NameMeaning::Apex } else { meaning(&labels, ours) }
+    if labels.is_empty() {
+        NameMeaning::Apex
+    } else {
+        meaning(&labels, ours)
+    }
 }
 
 /// Parses lower-case labels.
 fn meaning(labels: &[String], ours: &Datacenter) -> NameMeaning {
-    let found = labels.iter().enumerate().rev().find_map(|(at, label)| match word(label) {
-        Some(word) => Some((word, &labels[..at], &labels[at + 1..])),
-        // RFC 2782's form needs no keyword, but a datacenter's name may start with `_` too.
-        None if label.starts_with('_') && label != ours.as_str() => Some((NameKeyword::Service, &labels[..=at], &labels[at + 1..])),
-        None => None,
-    });
-    let Some((word, front, behind)) = found else { return datacenter(labels, ours) };
+    let found = labels
+        .iter()
+        .enumerate()
+        .rev()
+        .find_map(|(at, label)| match word(label) {
+            Some(word) => Some((word, &labels[..at], &labels[at + 1..])),
+            // RFC 2782's form needs no keyword, but a datacenter's name may start with `_` too.
+            None if label.starts_with('_') && label != ours.as_str() => {
+                Some((NameKeyword::Service, &labels[..=at], &labels[at + 1..]))
+            }
+            None => None,
+        });
+    let Some((word, front, behind)) = found else {
+        return datacenter(labels, ours);
+    };
     // An address is the same in every datacenter.
     if word == NameKeyword::Addr {
         return match front {
             [hex] => address(hex).map_or(FORM, NameMeaning::Address),
-            [] if matches!(behind, [] | [_]) || behind.get(1).is_some_and(|word| word == "dc") => NameMeaning::Between,
+            [] if matches!(behind, [] | [_]) || behind.get(1).is_some_and(|word| word == "dc") => {
+                NameMeaning::Between
+            }
             _ => FORM,
         };
     }
@@ -107,7 +123,9 @@ fn meaning(labels: &[String], ours: &Datacenter) -> NameMeaning {
         [datacenter] if datacenter == ours.as_str() => {}
         [datacenter, word] if word == "dc" && datacenter == ours.as_str() => {}
         [datacenter] => return NameMeaning::NoName(NoSuchName::Datacenter(datacenter.clone())),
-        [datacenter, word] if word == "dc" => return NameMeaning::NoName(NoSuchName::Datacenter(datacenter.clone())),
+        [datacenter, word] if word == "dc" => {
+            return NameMeaning::NoName(NoSuchName::Datacenter(datacenter.clone()));
+        }
         _ => return FORM,
     }
     match (word, front) {
@@ -115,7 +133,9 @@ fn meaning(labels: &[String], ours: &Datacenter) -> NameMeaning {
         (_, []) => NameMeaning::Between,
         (NameKeyword::Service, front) => service(front),
         (NameKeyword::Node, front) => NameMeaning::Node(joined(front)),
-        (NameKeyword::Query, [query, proto]) if is_marked(query) && is_marked(proto) => NameMeaning::PreparedQuery(query[1..].to_owned()),
+        (NameKeyword::Query, [query, proto]) if is_marked(query) && is_marked(proto) => {
+            NameMeaning::PreparedQuery(query[1..].to_owned())
+        }
         (NameKeyword::Query, front) => NameMeaning::PreparedQuery(joined(front)),
         (NameKeyword::Addr, _) => FORM,
     }
@@ -126,8 +146,12 @@ fn datacenter(labels: &[String], ours: &Datacenter) -> NameMeaning {
     match labels {
         [datacenter] if datacenter == ours.as_str() || datacenter == "dc" => NameMeaning::Between,
         [datacenter, word] if word == "dc" && datacenter == ours.as_str() => NameMeaning::Between,
-        [label] if Datacenter::parse(label).is_ok() => NameMeaning::NoName(NoSuchName::Label(label.clone())),
-        [datacenter, word] if word == "dc" => NameMeaning::NoName(NoSuchName::Datacenter(datacenter.clone())),
+        [label] if Datacenter::parse(label).is_ok() => {
+            NameMeaning::NoName(NoSuchName::Label(label.clone()))
+        }
+        [datacenter, word] if word == "dc" => {
+            NameMeaning::NoName(NoSuchName::Datacenter(datacenter.clone()))
+        }
         _ => FORM,
     }
 }
@@ -151,14 +175,24 @@ fn service(front: &[String]) -> NameMeaning {
         },
         [sd, proto] if sd == "_dns-sd" && proto == "_udp" => NameMeaning::Between,
         [instance, name, proto] if !is_marked(instance) && is_marked(name) && is_marked(proto) => {
-            NameMeaning::Instance { label: instance.clone(), name: name[1..].to_owned(), tag: tag_of(proto) }
+            NameMeaning::Instance {
+                label: instance.clone(),
+                name: name[1..].to_owned(),
+                tag: tag_of(proto),
+            }
         }
         // Only this form can carry a service's dots.
         [name, .., proto] if is_marked(name) && is_marked(proto) => {
             let name = &front[..front.len() - 1];
-            NameMeaning::Service { name: joined(name)[1..].to_owned(), tag: tag_of(proto) }
+            NameMeaning::Service {
+                name: joined(name)[1..].to_owned(),
+                tag: tag_of(proto),
+            }
         }
-        [tags @ .., name] => NameMeaning::Service { name: name.clone(), tag: (!tags.is_empty()).then(|| joined(tags)) },
+        [tags @ .., name] => NameMeaning::Service {
+            name: name.clone(),
+            tag: (!tags.is_empty()).then(|| joined(tags)),
+        },
         [] => FORM,
     }
 }
@@ -174,8 +208,12 @@ fn address(hex: &str) -> Option<IpAddr> {
         return None;
     }
     match hex.len() {
-        8 => u32::from_str_radix(hex, 16).ok().map(|bits| Ipv4Addr::from_bits(bits).into()),
-        32 => u128::from_str_radix(hex, 16).ok().map(|bits| Ipv6Addr::from_bits(bits).into()),
+        8 => u32::from_str_radix(hex, 16)
+            .ok()
+            .map(|bits| Ipv4Addr::from_bits(bits).into()),
+        32 => u128::from_str_radix(hex, 16)
+            .ok()
+            .map(|bits| Ipv6Addr::from_bits(bits).into()),
         _ => None,
     }
 }
@@ -183,7 +221,9 @@ fn address(hex: &str) -> Option<IpAddr> {
 /// Decodes a reverse name below `in-addr.arpa` (RFC 1035 section 3.5) or `ip6.arpa` (RFC 3596 section 2.5).
 pub(super) fn reversed(name: Name<'_>) -> Option<IpAddr> {
     let labels = || name.labels();
-    let is = |label: Option<&[u8]>, text: &str| label.is_some_and(|label| label.eq_ignore_ascii_case(text.as_bytes()));
+    let is = |label: Option<&[u8]>, text: &str| {
+        label.is_some_and(|label| label.eq_ignore_ascii_case(text.as_bytes()))
+    };
     let count = labels().count();
     if !is(labels().nth(count.checked_sub(1)?), "arpa") {
         return None;
@@ -191,7 +231,9 @@ pub(super) fn reversed(name: Name<'_>) -> Option<IpAddr> {
     let zone = labels().nth(count.checked_sub(2)?);
     if is(zone, "in-addr") && count == 6 {
         let octets = labels().take(4).map(|label| {
-            let digits = std::str::from_utf8(label).ok().filter(|label| label.bytes().all(|byte| byte.is_ascii_digit()));
+            let digits = std::str::from_utf8(label)
+                .ok()
+                .filter(|label| label.bytes().all(|byte| byte.is_ascii_digit()));
             digits?.parse::<u8>().ok()
         });
         let octets: Vec<u8> = octets.collect::<Option<_>>()?;

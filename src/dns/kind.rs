@@ -46,7 +46,10 @@ const KINDS: [(RecordType, u16); 11] = [
 impl RecordType {
     /// Converts from the wire value.
     pub fn of(number: u16) -> RecordType {
-        KINDS.iter().find(|(_, known)| *known == number).map_or(RecordType::Other(number), |(kind, _)| *kind)
+        KINDS
+            .iter()
+            .find(|(_, known)| *known == number)
+            .map_or(RecordType::Other(number), |(kind, _)| *kind)
     }
 
     /// The wire value.
@@ -130,7 +133,11 @@ mod tests {
 
     #[test]
     fn kinds_and_numbers_belong_together() {
-        assert!(KINDS.iter().all(|(kind, number)| kind.number() == *number && RecordType::of(*number) == *kind));
+        assert!(
+            KINDS
+                .iter()
+                .all(|(kind, number)| kind.number() == *number && RecordType::of(*number) == *kind)
+        );
         assert!((0..=u16::MAX).all(|number| RecordType::of(number).number() == number));
         assert!(RecordType::of(252).is_operation() && !RecordType::of(15).is_operation());
     }

@@ -38,10 +38,14 @@ pub use kind::{Rcode, RecordType};
 pub use name::{MAX_NAME_LEN, Name, OwnedName};
 pub use plan::{CatalogLookup, KnownAnswer, NoSuchName, QuestionPlan, found_nothing};
 pub use relay::{cut_short, relay};
-pub use request::{DnsRequest, MAX_TCP_BYTES, MAX_UDP_BYTES, PLAIN_UDP, RefusalReason, Refused, Transport};
+pub use request::{
+    DnsRequest, MAX_TCP_BYTES, MAX_UDP_BYTES, PLAIN_UDP, RefusalReason, Refused, Transport,
+};
 pub use settings::{DnsSettings, DnsTtl, Domain, DomainError, Recursion, ServiceTtls, Soa};
 pub(crate) use target::{has_label, target_of};
-pub use upstream::{RecursorReply, judge, question, read_records, upstream_question, with_id, without_opt};
+pub use upstream::{
+    RecursorReply, judge, question, read_records, upstream_question, with_id, without_opt,
+};
 
 #[cfg(test)]
 mod tests;

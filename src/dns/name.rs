@@ -93,7 +93,11 @@ impl fmt::Display for Name<'_> {
             }
             f.write_str(".")?;
         }
-        if self.0.len() == 1 { f.write_str(".") } else { Ok(()) }
+        if self.0.len() == 1 {
+            f.write_str(".")
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -168,7 +172,8 @@ pub(super) fn push_text(to: &mut Vec<u8>, text: &str) -> Option<()> {
     if text.len() + 2 > MAX_NAME_LEN {
         return None;
     }
-    text.split('.').try_for_each(|label| push_label(to, label.as_bytes()))
+    text.split('.')
+        .try_for_each(|label| push_label(to, label.as_bytes()))
 }
 
 #[cfg(test)]
@@ -183,19 +188,49 @@ mod tests {
     fn a_name_is_read_up_to_its_root_and_no_further() {
         let bytes = b"\x03web\x06consul\x00\x00\x01";
         let read = Name::read(bytes).unwrap();
-        assert_eq!((read.as_bytes().len(), read.to_string()), (12, "web.consul.".to_owned()));
-        assert_eq!(read.labels().collect::<Vec<_>>(), [b"web".as_slice(), b"consul"]);
-        assert_eq!((Name::ROOT.to_string(), Name::ROOT.labels().count()), (".".to_owned(), 0));
+        assert_eq!(
+            (read.as_bytes().len(), read.to_string()),
+            (12, "web.consul.".to_owned())
+        );
+        assert_eq!(
+            read.labels().collect::<Vec<_>>(),
+            [b"web".as_slice(), b"consul"]
+        );
+        assert_eq!(
+            (Name::ROOT.to_string(), Name::ROOT.labels().count()),
+            (".".to_owned(), 0)
+        );
     }
 
     #[test]
     fn names_that_are_cut_off_compressed_or_too_long_are_none() {
-        for bytes in [b"".as_slice(), b"\x03we", b"\x03web", b"\xC0\x0C", b"\x01a\xC0\x00", b"\x40a", b"\x80\x00"] {
+        for bytes in [
+            b"".as_slice(),
+            b"\x03we",
+            b"\x03web",
+            b"\xC0\x0C",
+            b"\x01a\xC0\x00",
+            b"\x40a",
+            b"\x80\x00",
+        ] {
             assert!(Name::read(bytes).is_none(), "{bytes:?}");
         }
-        let longest: Vec<u8> = [[&[63][..], &[b'x'; 63]].concat().repeat(3), [&[61][..], &[b'x'; 61]].concat(), vec![0]].concat();
-        assert_eq!(Name::read(&longest).map(|name| name.as_bytes().len()), Some(255));
-        let longer: Vec<u8> = [[&[63][..], &[b'x'; 63]].concat().repeat(3), [&[62][..], &[b'x'; 62]].concat(), vec![0]].concat();
+        let longest: Vec<u8> = [
+            [&[63][..], &[b'x'; 63]].concat().repeat(3),
+            [&[61][..], &[b'x'; 61]].concat(),
+            vec![0],
+        ]
+        .concat();
+        assert_eq!(
+            Name::read(&longest).map(|name| name.as_bytes().len()),
+            Some(255)
+        );
+        let longer: Vec<u8> = [
+            [&[63][..], &[b'x'; 63]].concat().repeat(3),
+            [&[62][..], &[b'x'; 62]].concat(),
+            vec![0],
+        ]
+        .concat();
         assert!(Name::read(&longer).is_none());
     }
 
@@ -203,23 +238,50 @@ mod tests {
     fn a_domain_is_found_whatever_its_case_but_only_between_labels() {
         let domain = name("consul");
         let at = |text: &str| name(text).as_name().offset_of(domain.as_name());
-        assert_eq!((at("web.CONSUL."), at("consul"), at("consul.web"), at("xconsul")), (Some(4), Some(0), None, None));
+        assert_eq!(
+            (
+                at("web.CONSUL."),
+                at("consul"),
+                at("consul.web"),
+                at("xconsul")
+            ),
+            (Some(4), Some(0), None, None)
+        );
         // One label that ends with the bytes of the domain.
-        assert_eq!(Name::read(b"\x08a\x06consul\x00").unwrap().offset_of(domain.as_name()), None);
+        assert_eq!(
+            Name::read(b"\x08a\x06consul\x00")
+                .unwrap()
+                .offset_of(domain.as_name()),
+            None
+        );
     }
 
     #[test]
     fn text_that_is_no_name_is_refused() {
         assert!(
-            ["", ".", "a..b", ".a", &"x".repeat(64), &"a.".repeat(127), &"x.".repeat(200)]
-                .iter()
-                .all(|text| OwnedName::parse(text).is_none() || *text == "a.".repeat(127))
+            [
+                "",
+                ".",
+                "a..b",
+                ".a",
+                &"x".repeat(64),
+                &"a.".repeat(127),
+                &"x.".repeat(200)
+            ]
+            .iter()
+            .all(|text| OwnedName::parse(text).is_none() || *text == "a.".repeat(127))
         );
-        assert_eq!(OwnedName::parse(&"a.".repeat(127)).map(|name| name.as_name().as_bytes().len()), Some(255));
+        assert_eq!(
+            OwnedName::parse(&"a.".repeat(127)).map(|name| name.as_name().as_bytes().len()),
+            Some(255)
+        );
     }
 
     #[test]
     fn what_is_not_printable_is_escaped() {
-        assert_eq!(Name::read(b"\x04a.\\ \x01\xff\x00").unwrap().to_string(), "a\\.\\\\\\032.\\255.");
+        assert_eq!(
+            Name::read(b"\x04a.\\ \x01\xff\x00").unwrap().to_string(),
+            "a\\.\\\\\\032.\\255."
+        );
     }
 }

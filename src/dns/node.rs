@@ -22,7 +22,9 @@ pub(super) fn answer(response: &mut ResponseBuilder<'_, '_>, node: &Node) {
     }
     let section = match kind {
         RecordType::Txt | RecordType::Any => Some(MessageSection::Answer),
-        RecordType::A | RecordType::Aaaa if response.query.settings.node_meta_txt => Some(MessageSection::Additional),
+        RecordType::A | RecordType::Aaaa if response.query.settings.node_meta_txt => {
+            Some(MessageSection::Additional)
+        }
         RecordType::A
         | RecordType::Aaaa
         | RecordType::Ns
@@ -37,7 +39,12 @@ pub(super) fn answer(response: &mut ResponseBuilder<'_, '_>, node: &Node) {
     for (key, value) in node.spec.meta.user_pairs().filter(|_| section.is_some()) {
         let written = match section {
             Some(MessageSection::Answer) => response.answer(ttl, RecordContent::Pair(key, value)),
-            Some(section) => response.writer.record(section, NameTarget::Question, ttl, RecordContent::Pair(key, value)),
+            Some(section) => response.writer.record(
+                section,
+                NameTarget::Question,
+                ttl,
+                RecordContent::Pair(key, value),
+            ),
             None => break,
         };
         if written.is_err() {

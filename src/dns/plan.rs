@@ -102,7 +102,12 @@ pub fn found_nothing(rows: &Rows) -> bool {
 impl QuestionPlan {
     /// The remote datacenter that the name refers to, if one of that name exists.
     pub fn other_datacenter(&self) -> Option<Datacenter> {
-        let QuestionPlan::Settled(KnownAnswer::NoName(NoSuchName::Datacenter(name) | NoSuchName::Label(name))) = self else { return None };
+        let QuestionPlan::Settled(KnownAnswer::NoName(
+            NoSuchName::Datacenter(name) | NoSuchName::Label(name),
+        )) = self
+        else {
+            return None;
+        };
         Datacenter::parse(name).ok()
     }
 
@@ -123,7 +128,9 @@ impl QuestionPlan {
             NameMeaning::Address(address) => QuestionPlan::Settled(KnownAnswer::Address(address)),
             NameMeaning::Domains => QuestionPlan::Settled(KnownAnswer::Domains),
             NameMeaning::Between => QuestionPlan::Settled(KnownAnswer::Between),
-            NameMeaning::Apex if !matches!(kind, RecordType::Soa | RecordType::Ns | RecordType::Any) => {
+            NameMeaning::Apex
+                if !matches!(kind, RecordType::Soa | RecordType::Ns | RecordType::Any) =>
+            {
                 QuestionPlan::Settled(KnownAnswer::Apex)
             }
             NameMeaning::PreparedQuery(name) => QuestionPlan::PreparedQuery { name },
@@ -146,13 +153,21 @@ impl CatalogLookup {
     fn of(subject: NameMeaning) -> CatalogLookup {
         let service = |name: &str, tag: Option<&String>| Query::HealthService {
             service: name.to_owned(),
-            choice: RowFilter { tags: tag.into_iter().cloned().collect(), ..RowFilter::default() },
+            choice: RowFilter {
+                tags: tag.into_iter().cloned().collect(),
+                ..RowFilter::default()
+            },
         };
         let query = match &subject {
             NameMeaning::Service { name, tag } => service(name, tag.as_ref()),
             NameMeaning::Instance { name, tag, .. } => service(name, tag.as_ref()),
-            NameMeaning::Node(node) => Query::CatalogNode { node: node.clone(), choice: RowFilter::default() },
-            NameMeaning::ServiceList => Query::CatalogServices { choice: RowFilter::default() },
+            NameMeaning::Node(node) => Query::CatalogNode {
+                node: node.clone(),
+                choice: RowFilter::default(),
+            },
+            NameMeaning::ServiceList => Query::CatalogServices {
+                choice: RowFilter::default(),
+            },
             NameMeaning::Reverse(address) => Query::AtAddress { address: *address },
             NameMeaning::Apex
             | NameMeaning::Between

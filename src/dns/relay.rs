@@ -48,10 +48,14 @@ fn question_end(message: &[u8]) -> Option<usize> {
 fn take_opt(message: &mut Vec<u8>) {
     let number = |at: usize| u32::from(u16::from_be_bytes([message[at], message[at + 1]]));
     let (before, additional) = (number(6) + number(8), number(10));
-    let Some(mut rest) = question_end(message).and_then(|end| message.get(end..)) else { return };
+    let Some(mut rest) = question_end(message).and_then(|end| message.get(end..)) else {
+        return;
+    };
     for at in 0..before + additional {
         let begun = message.len() - rest.len();
-        let Some((record, behind)) = QuestionRecord::read(rest) else { return };
+        let Some((record, behind)) = QuestionRecord::read(rest) else {
+            return;
+        };
         if at >= before && record.kind == OPT {
             message.truncate(begun);
             count(message, 10, at as i32 - (before + additional) as i32);
@@ -79,37 +83,54 @@ mod tests {
     /// A response with these section counts, and an ID that differs from the client's.
     fn reply(answers: u8, additional: u8, records: &[&[u8]]) -> Vec<u8> {
         let mut reply = [QUERY, &records.concat()].concat();
-        (reply[0], reply[1], reply[2], reply[3], reply[7], reply[11]) = (0x12, 0x34, 0x81, 0x20, answers, additional);
+        (reply[0], reply[1], reply[2], reply[3], reply[7], reply[11]) =
+            (0x12, 0x34, 0x81, 0x20, answers, additional);
         reply
     }
 
     fn relayed(query: &[u8], mut reply: Vec<u8>) -> Vec<u8> {
-        relay(&mut reply, &DnsRequest::read(query, Transport::Udp).unwrap());
+        relay(
+            &mut reply,
+            &DnsRequest::read(query, Transport::Udp).unwrap(),
+        );
         reply
     }
 
     #[test]
     fn what_is_passed_on_is_the_askers() {
         let passed = relayed(QUERY, reply(1, 0, &[ADDRESS]));
-        assert_eq!((&passed[..4], &passed[QUERY.len()..]), (&[0xab, 0xcd, 0x81, 0x80][..], ADDRESS));
+        assert_eq!(
+            (&passed[..4], &passed[QUERY.len()..]),
+            (&[0xab, 0xcd, 0x81, 0x80][..], ADDRESS)
+        );
     }
 
     #[test]
     fn the_recursors_opt_record_stays_here_and_the_asker_gets_ours_if_it_sent_one() {
         let cookie = b"\0\0\x29\x04\xd0\0\0\0\0\0\x0c\0\x0a\0\x08RECURSOR";
         let passed = relayed(QUERY, reply(1, 3, &[ADDRESS, ADDRESS, cookie, ADDRESS]));
-        assert_eq!((passed[11], &passed[QUERY.len()..]), (1, &[ADDRESS, ADDRESS].concat()[..]), "nor what may point behind it");
+        assert_eq!(
+            (passed[11], &passed[QUERY.len()..]),
+            (1, &[ADDRESS, ADDRESS].concat()[..]),
+            "nor what may point behind it"
+        );
         let mut asked = [QUERY, OPT].concat();
         asked[11] = 1;
         let passed = relayed(&asked, reply(1, 1, &[ADDRESS, cookie]));
-        assert_eq!((passed[11], &passed[QUERY.len()..]), (1, &[ADDRESS, OPT].concat()[..]));
+        assert_eq!(
+            (passed[11], &passed[QUERY.len()..]),
+            (1, &[ADDRESS, OPT].concat()[..])
+        );
     }
 
     #[test]
     fn an_answer_that_is_too_long_is_cut_short_for_who_takes_less() {
         let long = || reply(32, 0, &[&ADDRESS.repeat(32)]);
         let plain = relayed(QUERY, long());
-        assert_eq!((plain.len(), plain[2] & 2, &plain[4..12]), (QUERY.len(), 2, &[0, 1, 0, 0, 0, 0, 0, 0][..]));
+        assert_eq!(
+            (plain.len(), plain[2] & 2, &plain[4..12]),
+            (QUERY.len(), 2, &[0, 1, 0, 0, 0, 0, 0, 0][..])
+        );
         let mut asked = [QUERY, OPT].concat();
         asked[11] = 1;
         assert_eq!(relayed(&asked, long()).len(), long().len() + OPT.len());
@@ -117,7 +138,10 @@ mod tests {
 
     #[test]
     fn what_has_no_question_is_cut_to_its_header() {
-        for mut odd in [reply(0, 0, &[])[..20].to_vec(), [&QUERY[..5], &[0], &QUERY[6..]].concat()] {
+        for mut odd in [
+            reply(0, 0, &[])[..20].to_vec(),
+            [&QUERY[..5], &[0], &QUERY[6..]].concat(),
+        ] {
             cut_short(&mut odd);
             assert_eq!((odd.len(), odd[2] & 2, odd[5]), (12, 2, 0));
         }

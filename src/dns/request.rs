@@ -93,7 +93,10 @@ impl RefusalReason {
         match self {
             RefusalReason::Short | RefusalReason::Answer => None,
             RefusalReason::Operation | RefusalReason::Transfer => Some(Rcode::NotImp),
-            RefusalReason::Questions | RefusalReason::Name | RefusalReason::Records | RefusalReason::Edns => Some(Rcode::FormErr),
+            RefusalReason::Questions
+            | RefusalReason::Name
+            | RefusalReason::Records
+            | RefusalReason::Edns => Some(Rcode::FormErr),
             RefusalReason::Class => Some(Rcode::Refused),
             RefusalReason::Version => Some(Rcode::BadVers),
         }
@@ -116,7 +119,10 @@ impl<'a> DnsRequest<'a> {
     /// The message is not a valid query.
     pub fn read(message: &'a [u8], transport: Transport) -> Result<DnsRequest<'a>, Refused> {
         let Some((header, body)) = message.split_first_chunk::<HEADER>() else {
-            return Err(Refused { reason: RefusalReason::Short, reply: None });
+            return Err(Refused {
+                reason: RefusalReason::Short,
+                reply: None,
+            });
         };
         let refused = |reason, question: &[u8]| Refused::of(reason, header, question);
         let count = |at: usize| u16::from_be_bytes([header[at], header[at + 1]]);
@@ -129,7 +135,8 @@ impl<'a> DnsRequest<'a> {
         if count(4) != 1 {
             return Err(refused(RefusalReason::Questions, &[]));
         }
-        let (name, [t0, t1, c0, c1]) = read_question(body).ok_or_else(|| refused(RefusalReason::Name, &[]))?;
+        let (name, [t0, t1, c0, c1]) =
+            read_question(body).ok_or_else(|| refused(RefusalReason::Name, &[]))?;
         let (question, rest) = body.split_at(name.as_bytes().len() + 4);
         let kind = RecordType::of(u16::from_be_bytes([t0, t1]));
         // Consul treats the classes CHAOS and HESIOD as IN.
@@ -140,10 +147,21 @@ impl<'a> DnsRequest<'a> {
             return Err(refused(RefusalReason::Transfer, question));
         }
         let records = u32::from(count(6)) + u32::from(count(8));
-        let edns = read_records(rest, records, count(10)).map_err(|reason| refused(reason, question))?;
+        let edns =
+            read_records(rest, records, count(10)).map_err(|reason| refused(reason, question))?;
         let recursion_desired = header[2] & 1 != 0;
         let checking_disabled = header[3] & 0x10 != 0;
-        Ok(DnsRequest { id: count(0), name, kind, edns, transport, recursion_desired, checking_disabled, cookie: None, question })
+        Ok(DnsRequest {
+            id: count(0),
+            name,
+            kind,
+            edns,
+            transport,
+            recursion_desired,
+            checking_disabled,
+            cookie: None,
+            question,
+        })
     }
 
     /// The maximum size of the response, in bytes.
@@ -151,7 +169,9 @@ impl<'a> DnsRequest<'a> {
         match (self.transport, &self.edns) {
             (Transport::Tcp, _) => MAX_TCP_BYTES,
             (Transport::Udp, None) => PLAIN_UDP,
-            (Transport::Udp, Some(edns)) => usize::from(edns.udp_size).clamp(PLAIN_UDP, MAX_UDP_BYTES),
+            (Transport::Udp, Some(edns)) => {
+                usize::from(edns.udp_size).clamp(PLAIN_UDP, MAX_UDP_BYTES)
+            }
         }
     }
 }
@@ -163,7 +183,11 @@ fn read_question(body: &[u8]) -> Option<(Name<'_>, [u8; 4])> {
 }
 
 /// Skips `records` records and looks for OPT in `additional` more, which must end the message.
-fn read_records(mut rest: &[u8], records: u32, additional: u16) -> Result<Option<Edns<'_>>, RefusalReason> {
+fn read_records(
+    mut rest: &[u8],
+    records: u32,
+    additional: u16,
+) -> Result<Option<Edns<'_>>, RefusalReason> {
     let mut edns = None;
     for _ in 0..records {
         (_, rest) = QuestionRecord::read(rest).ok_or(RefusalReason::Records)?;
@@ -181,9 +205,16 @@ fn read_records(mut rest: &[u8], records: u32, additional: u16) -> Result<Option
             return Err(RefusalReason::Version);
         }
         let read = Edns::read(record.class, record.content).map_err(|_| RefusalReason::Edns)?;
-        edns = Some(Edns { dnssec_ok: record.flags & 0x80 != 0, ..read });
+        edns = Some(Edns {
+            dnssec_ok: record.flags & 0x80 != 0,
+            ..read
+        });
     }
-    if rest.is_empty() { Ok(edns) } else { Err(RefusalReason::Records) }
+    if rest.is_empty() {
+        Ok(edns)
+    } else {
+        Err(RefusalReason::Records)
+    }
 }
 
 /// The type number of OPT.
@@ -213,10 +244,21 @@ impl<'a> QuestionRecord<'a> {
             }
         }
         let (head, behind) = bytes.get(at..)?.split_first_chunk::<10>()?;
-        let (content, rest) = behind.split_at_checked(usize::from(u16::from_be_bytes([head[8], head[9]])))?;
+        let (content, rest) =
+            behind.split_at_checked(usize::from(u16::from_be_bytes([head[8], head[9]])))?;
         let number = |at: usize| u16::from_be_bytes([head[at], head[at + 1]]);
         let of_root = bytes[0] == 0;
-        Some((QuestionRecord { of_root, kind: number(0), class: number(2), version: head[5], flags: head[6], content }, rest))
+        Some((
+            QuestionRecord {
+                of_root,
+                kind: number(0),
+                class: number(2),
+                version: head[5],
+                flags: head[6],
+                content,
+            },
+            rest,
+        ))
     }
 }
 
@@ -225,9 +267,23 @@ impl Refused {
         let reply = reason.rcode().map(|rcode| {
             let mut reply = Vec::with_capacity(HEADER + question.len() + 11);
             // QR, the opcode and RD copied; AA, TC, RA, Z, AD and CD cleared.
-            reply.extend_from_slice(&[header[0], header[1], 0x80 | header[2] & 0x79, (rcode.number() & 0xF) as u8]);
+            reply.extend_from_slice(&[
+                header[0],
+                header[1],
+                0x80 | header[2] & 0x79,
+                (rcode.number() & 0xF) as u8,
+            ]);
             let is_versioned = rcode.number() > 0xF;
-            reply.extend_from_slice(&[0, u8::from(!question.is_empty()), 0, 0, 0, 0, 0, u8::from(is_versioned)]);
+            reply.extend_from_slice(&[
+                0,
+                u8::from(!question.is_empty()),
+                0,
+                0,
+                0,
+                0,
+                0,
+                u8::from(is_versioned),
+            ]);
             reply.extend_from_slice(question);
             if is_versioned {
                 Opt {

@@ -32,12 +32,19 @@ pub(super) fn is_wanted(address: IpAddr, kind: RecordType) -> bool {
 
 /// Whether a CNAME answers this query type.
 pub(super) fn takes_alias(kind: RecordType) -> bool {
-    matches!(kind, RecordType::A | RecordType::Aaaa | RecordType::Any | RecordType::Cname)
+    matches!(
+        kind,
+        RecordType::A | RecordType::Aaaa | RecordType::Any | RecordType::Cname
+    )
 }
 
 /// The DNS-SD label of an instance: `id@node`, made unique by the node name.
 pub(super) fn label_of(instance: &Instance) -> String {
-    format!("{}@{}", instance.service.id(), instance.node.spec.name.as_str())
+    format!(
+        "{}@{}",
+        instance.service.id(),
+        instance.node.spec.name.as_str()
+    )
 }
 
 /// Whether the instance has this DNS-SD label, given in lower case.
@@ -51,11 +58,15 @@ pub(super) fn answer(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
         return response.negative(Rcode::NxDomain);
     }
     match response.kind() {
-        RecordType::A | RecordType::Aaaa | RecordType::Any | RecordType::Cname => addresses(response, ttl),
+        RecordType::A | RecordType::Aaaa | RecordType::Any | RecordType::Cname => {
+            addresses(response, ttl)
+        }
         RecordType::Srv => places(response, ttl),
         RecordType::Svcb | RecordType::Https => {
             let instances = response.query.instances();
-            response.picks.retain(|pick| svcb::alpn_of(&instances[pick.row]).is_some());
+            response
+                .picks
+                .retain(|pick| svcb::alpn_of(&instances[pick.row]).is_some());
             places(response, ttl);
         }
         RecordType::Ptr => instances(response, ttl),
@@ -72,7 +83,11 @@ fn addresses(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
         Locality::At(_) | Locality::Named => None,
     };
     if !response.picks.iter().any(|pick| wanted(pick).is_some()) {
-        let named = response.picks.iter().find(|pick| pick.place == Locality::Named).map(|pick| pick.row);
+        let named = response
+            .picks
+            .iter()
+            .find(|pick| pick.place == Locality::Named)
+            .map(|pick| pick.row);
         if let Some(row) = named {
             let instances = response.query.instances();
             response.alias(ttl, address_of(&instances[row]));
@@ -89,8 +104,13 @@ fn addresses(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
         if at == response.query.max_answers() {
             return response.omit();
         }
-        let Some(address) = wanted(&response.picks[at]) else { continue };
-        if response.answer(ttl, RecordContent::Address(address)).is_err() {
+        let Some(address) = wanted(&response.picks[at]) else {
+            continue;
+        };
+        if response
+            .answer(ttl, RecordContent::Address(address))
+            .is_err()
+        {
             return;
         }
     }
@@ -129,9 +149,19 @@ fn places(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
     let leads = |pick: &ChosenInstance| SrvTarget::of(&instances[pick.row], pick.place);
     let port = |pick: &ChosenInstance| instances[pick.row].service.port();
     let node = |pick: &ChosenInstance| instances[pick.row].node.spec.name.as_str();
-    response.picks.retain(|pick| port_of(&instances[pick.row]).is_some());
-    distinct(response.picks, |one, other| leads(one).cmp(&leads(other)).then_with(|| port(one).cmp(&port(other))));
-    lead(response.picks, |one, other| leads(one).cmp(&leads(other)), |pick, leads| pick.leads_target = leads);
+    response
+        .picks
+        .retain(|pick| port_of(&instances[pick.row]).is_some());
+    distinct(response.picks, |one, other| {
+        leads(one)
+            .cmp(&leads(other))
+            .then_with(|| port(one).cmp(&port(other)))
+    });
+    lead(
+        response.picks,
+        |one, other| leads(one).cmp(&leads(other)),
+        |pick, leads| pick.leads_target = leads,
+    );
     lead(
         response.picks,
         |one: &ChosenInstance, other: &ChosenInstance| -> Ordering { node(one).cmp(node(other)) },
@@ -146,7 +176,8 @@ fn places(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl) {
         let outcome = match place(response, ttl, &pick, AdditionalRecords::All) {
             // Include the first record even if only it fits.
             Err(RecordTooLong::Full) if written == 0 => {
-                place(response, ttl, &pick, AdditionalRecords::Addresses).or_else(|_| place(response, ttl, &pick, AdditionalRecords::None))
+                place(response, ttl, &pick, AdditionalRecords::Addresses)
+                    .or_else(|_| place(response, ttl, &pick, AdditionalRecords::None))
             }
             outcome => outcome,
         };
@@ -210,26 +241,43 @@ fn place_behind(
         Some(content) => content,
         None => return Err(RecordTooLong::NoName),
     };
-    response.writer.record(MessageSection::Answer, NameTarget::Question, ttl, content)?;
+    response
+        .writer
+        .record(MessageSection::Answer, NameTarget::Question, ttl, content)?;
     let own_name = match target {
         NameTarget::Whole(name) => Some(name),
         _ => None,
     };
-    let target = response.writer.name_in(record, skipped).map_or(target, NameTarget::Written);
+    let target = response
+        .writer
+        .name_in(record, skipped)
+        .map_or(target, NameTarget::Written);
     if extras != AdditionalRecords::None && pick.leads_target {
         match (pick.place, own_name) {
-            (Locality::At(address), _) => {
-                response.writer.record(MessageSection::Additional, target, ttl, RecordContent::Address(address))?
-            }
+            (Locality::At(address), _) => response.writer.record(
+                MessageSection::Additional,
+                target,
+                ttl,
+                RecordContent::Address(address),
+            )?,
             (Locality::Named, Some(name)) => response.target_addresses(name)?,
             (Locality::Named, None) => named(response, ttl, target, &instance.node.spec.address)?,
         }
     }
     if extras == AdditionalRecords::All && query.settings.node_meta_txt && pick.leads_node {
         let node = &instance.node.spec;
-        let owner = if instance.service.address().is_empty() { target } else { NameTarget::Node(node.name.as_str()) };
+        let owner = if instance.service.address().is_empty() {
+            target
+        } else {
+            NameTarget::Node(node.name.as_str())
+        };
         for (key, value) in node.meta.user_pairs() {
-            match response.writer.record(MessageSection::Additional, owner, ttl, RecordContent::Pair(key, value)) {
+            match response.writer.record(
+                MessageSection::Additional,
+                owner,
+                ttl,
+                RecordContent::Pair(key, value),
+            ) {
                 // A node that has no name in DNS has no records either.
                 Ok(()) | Err(RecordTooLong::NoName) => {}
                 Err(RecordTooLong::Full) => return Err(RecordTooLong::Full),
@@ -240,10 +288,19 @@ fn place_behind(
 }
 
 /// Writes a CNAME for a node whose address is a host name, and its target's records, if they can be encoded.
-fn named(response: &mut ResponseBuilder<'_, '_>, ttl: DnsTtl, owner: NameTarget<'_>, address: &str) -> Result<(), RecordTooLong> {
-    let Some(name) = response.query.name_at(address) else { return Ok(()) };
+fn named(
+    response: &mut ResponseBuilder<'_, '_>,
+    ttl: DnsTtl,
+    owner: NameTarget<'_>,
+    address: &str,
+) -> Result<(), RecordTooLong> {
+    let Some(name) = response.query.name_at(address) else {
+        return Ok(());
+    };
     let alias = RecordContent::Cname(NameTarget::Whole(name.as_name()));
-    response.writer.record(MessageSection::Additional, owner, ttl, alias)?;
+    response
+        .writer
+        .record(MessageSection::Additional, owner, ttl, alias)?;
     response.target_addresses(name.as_name())
 }
 
@@ -257,13 +314,29 @@ fn content_of<'a>(
     let port = port_of(instance)?;
     let kind = query.request.kind;
     if kind == RecordType::Srv {
-        return Some((RecordContent::Srv { weight: weight_of(query, instance), port, target }, 6));
+        return Some((
+            RecordContent::Srv {
+                weight: weight_of(query, instance),
+                port,
+                target,
+            },
+            6,
+        ));
     }
     let hint = match pick.place {
         Locality::At(address) => Some(address),
         Locality::Named => None,
     };
-    Some((RecordContent::Service { kind, target, alpn: svcb::alpn_of(instance)?, port, hint }, 2))
+    Some((
+        RecordContent::Service {
+            kind,
+            target,
+            alpn: svcb::alpn_of(instance)?,
+            port,
+            hint,
+        },
+        2,
+    ))
 }
 
 /// The instance's weight for its current health status.
@@ -275,7 +348,10 @@ fn weight_of(query: &QuestionContext<'_>, instance: &Instance) -> u16 {
         CheckStatus::Critical => 0,
     };
     let factor = i64::from(query.settings.weight_factor);
-    weight.clamp(0, i64::from(u16::MAX)).saturating_mul(factor).min(i64::from(u16::MAX)) as u16
+    weight
+        .clamp(0, i64::from(u16::MAX))
+        .saturating_mul(factor)
+        .min(i64::from(u16::MAX)) as u16
 }
 
 /// Lists the instances for DNS-SD (RFC 6763 section 4).

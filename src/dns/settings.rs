@@ -87,7 +87,12 @@ pub struct Soa {
 
 impl Default for Soa {
     fn default() -> Soa {
-        Soa { refresh: 3600, retry: 600, expire: 86_400, min_ttl: DnsTtl::ZERO }
+        Soa {
+            refresh: 3600,
+            retry: 600,
+            expire: 86_400,
+            min_ttl: DnsTtl::ZERO,
+        }
     }
 }
 
@@ -97,7 +102,9 @@ pub struct Domain(OwnedName);
 
 /// An invalid domain.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("domain {value:?} must be a DNS name of labels of 1 to 63 bytes, short enough for names below it (180 bytes)")]
+#[error(
+    "domain {value:?} must be a DNS name of labels of 1 to 63 bytes, short enough for names below it (180 bytes)"
+)]
 pub struct DomainError {
     value: String,
 }
@@ -111,9 +118,14 @@ impl Domain {
     /// # Errors
     /// It is invalid, the root, or too long to have names below it.
     pub fn parse(text: &str) -> Result<Domain, DomainError> {
-        let refused = || DomainError { value: text.to_owned() };
+        let refused = || DomainError {
+            value: text.to_owned(),
+        };
         let bare = text.trim_matches('.');
-        OwnedName::parse(bare).filter(|_| bare.len() <= MAX_DOMAIN_LEN).map(|name| Domain(name.to_folded())).ok_or_else(refused)
+        OwnedName::parse(bare)
+            .filter(|_| bare.len() <= MAX_DOMAIN_LEN)
+            .map(|name| Domain(name.to_folded()))
+            .ok_or_else(refused)
     }
 
     /// Its name, in lower case.
@@ -136,8 +148,13 @@ impl ServiceTtls {
         if let Some(ttl) = self.exact.get(service) {
             return *ttl;
         }
-        let fitting = self.beginnings.iter().filter(|(beginning, _)| service.starts_with(beginning.as_str()));
-        fitting.max_by_key(|(beginning, _)| beginning.len()).map_or(DnsTtl::ZERO, |(_, ttl)| *ttl)
+        let fitting = self
+            .beginnings
+            .iter()
+            .filter(|(beginning, _)| service.starts_with(beginning.as_str()));
+        fitting
+            .max_by_key(|(beginning, _)| beginning.len())
+            .map_or(DnsTtl::ZERO, |(_, ttl)| *ttl)
     }
 }
 
@@ -147,7 +164,9 @@ impl FromIterator<(String, Duration)> for ServiceTtls {
         for (rule, ttl) in rules {
             let rule = rule.to_lowercase();
             match rule.strip_suffix('*') {
-                Some(beginning) => ttls.beginnings.insert(beginning.to_owned(), DnsTtl::of(ttl)),
+                Some(beginning) => ttls
+                    .beginnings
+                    .insert(beginning.to_owned(), DnsTtl::of(ttl)),
                 None => ttls.exact.insert(rule, DnsTtl::of(ttl)),
             };
         }
@@ -179,7 +198,11 @@ impl DnsSettings {
     /// The served domain that contains `name`, and its byte offset in the name. The longer domain wins.
     pub fn zone_of(&self, name: Name<'_>) -> Option<(&Domain, usize)> {
         let zones = [Some(&self.domain), self.alt_domain.as_ref()];
-        zones.into_iter().flatten().filter_map(|zone| Some((zone, name.offset_of(zone.name())?))).min_by_key(|(_, offset)| *offset)
+        zones
+            .into_iter()
+            .flatten()
+            .filter_map(|zone| Some((zone, name.offset_of(zone.name())?)))
+            .min_by_key(|(_, offset)| *offset)
     }
 }
 
@@ -191,10 +214,28 @@ mod tests {
 
     #[test]
     fn an_exact_ttl_comes_first_then_the_longest_beginning() {
-        let rules = [("*", 5), ("web*", 20), ("web-b*", 25), ("Web-Exact", 30), ("db", 0)];
-        let ttls: ServiceTtls = rules.map(|(rule, secs)| (rule.to_owned(), Duration::from_secs(secs))).into_iter().collect();
+        let rules = [
+            ("*", 5),
+            ("web*", 20),
+            ("web-b*", 25),
+            ("Web-Exact", 30),
+            ("db", 0),
+        ];
+        let ttls: ServiceTtls = rules
+            .map(|(rule, secs)| (rule.to_owned(), Duration::from_secs(secs)))
+            .into_iter()
+            .collect();
         let of = |service| ttls.of(service).as_secs();
-        assert_eq!((of("other"), of("web"), of("web-b1"), of("web-exact"), of("db")), (5, 20, 25, 30, 0));
+        assert_eq!(
+            (
+                of("other"),
+                of("web"),
+                of("web-b1"),
+                of("web-exact"),
+                of("db")
+            ),
+            (5, 20, 25, 30, 0)
+        );
         assert_eq!(ServiceTtls::default().of("web"), DnsTtl::ZERO);
     }
 
@@ -208,19 +249,34 @@ mod tests {
     fn a_domain_is_a_name_with_room_below_it() {
         assert_eq!(Domain::parse(".Corp.").unwrap().name().to_string(), "corp.");
         for bad in ["", ".", "a..b", &"abcdefgh.".repeat(21)] {
-            assert!(Domain::parse(bad).unwrap_err().to_string().contains("must be a DNS name"), "{bad}");
+            assert!(
+                Domain::parse(bad)
+                    .unwrap_err()
+                    .to_string()
+                    .contains("must be a DNS name"),
+                "{bad}"
+            );
         }
     }
 
     #[test]
     fn of_two_domains_the_inner_one_holds_a_name() {
         let domains = ["test", "alt.test"].map(|text| Domain::parse(text).unwrap());
-        let settings = DnsSettings::new(domains[0].clone(), Some(domains[1].clone()), Datacenter::parse("dc1").unwrap());
+        let settings = DnsSettings::new(
+            domains[0].clone(),
+            Some(domains[1].clone()),
+            Datacenter::parse("dc1").unwrap(),
+        );
         let zone = |text| {
             let name = OwnedName::parse(text).unwrap();
-            settings.zone_of(name.as_name()).map(|(zone, offset)| (zone.name().to_string(), offset))
+            settings
+                .zone_of(name.as_name())
+                .map(|(zone, offset)| (zone.name().to_string(), offset))
         };
         assert_eq!(zone("web.ALT.test"), Some(("alt.test.".to_owned(), 4)));
-        assert_eq!((zone("web.test"), zone("web.consul")), (Some(("test.".to_owned(), 4)), None));
+        assert_eq!(
+            (zone("web.test"), zone("web.consul")),
+            (Some(("test.".to_owned(), 4)), None)
+        );
     }
 }

@@ -17,7 +17,8 @@ const MAX_ALPN_BYTES: usize = 1024;
 /// the list is too long.
 pub(super) fn alpn_of(instance: &Instance) -> Option<&str> {
     let alpn = instance.service.meta().get(ALPN)?;
-    let sound = alpn.len() <= MAX_ALPN_BYTES && protocols(alpn).all(|protocol| (1..=255).contains(&protocol.len()));
+    let sound = alpn.len() <= MAX_ALPN_BYTES
+        && protocols(alpn).all(|protocol| (1..=255).contains(&protocol.len()));
     sound.then_some(alpn)
 }
 
@@ -35,8 +36,12 @@ pub(super) fn push_params(to: &mut Vec<u8>, alpn: &str, port: u16, hint: Option<
     });
     param(to, KEY_PORT, |to| to.extend_from_slice(&port.to_be_bytes()));
     match hint {
-        Some(IpAddr::V4(address)) => param(to, KEY_IPV4_HINT, |to| to.extend_from_slice(&address.octets())),
-        Some(IpAddr::V6(address)) => param(to, KEY_IPV6_HINT, |to| to.extend_from_slice(&address.octets())),
+        Some(IpAddr::V4(address)) => param(to, KEY_IPV4_HINT, |to| {
+            to.extend_from_slice(&address.octets())
+        }),
+        Some(IpAddr::V6(address)) => param(to, KEY_IPV6_HINT, |to| {
+            to.extend_from_slice(&address.octets())
+        }),
         None => {}
     }
 }

@@ -8,38 +8,71 @@ use crate::logic::explain::DnsTarget;
 use crate::logic::query::Instance;
 
 pub(crate) fn target_of(name: Name<'_>, settings: &DnsSettings) -> DnsTarget {
-    let domain = settings.domain.name().to_string().trim_end_matches('.').to_owned();
-    let labels: Vec<_> = name.labels().map(|label| String::from_utf8_lossy(label).to_lowercase()).collect();
+    let domain = settings
+        .domain
+        .name()
+        .to_string()
+        .trim_end_matches('.')
+        .to_owned();
+    let labels: Vec<_> = name
+        .labels()
+        .map(|label| String::from_utf8_lossy(label).to_lowercase())
+        .collect();
     let keyword = |at: usize| Some((at, nearest(&labels[at], ["service", "node", "query"])?));
-    let (at, keyword) = (1..labels.len())
-        .rev()
-        .find_map(keyword)
-        .unwrap_or((labels.len().saturating_sub(settings.domain.name().labels().count()).max(labels.len().min(1)), "service"));
-    let hint = format!("Did you mean {}.{keyword}.{domain}?", labels[..at].join("."));
-    let fails = |code, why: &str| DnsTarget::Settled(Severity::Critical, code, format!("does not resolve: {why}. {hint}"));
+    let (at, keyword) = (1..labels.len()).rev().find_map(keyword).unwrap_or((
+        labels
+            .len()
+            .saturating_sub(settings.domain.name().labels().count())
+            .max(labels.len().min(1)),
+        "service",
+    ));
+    let hint = format!(
+        "Did you mean {}.{keyword}.{domain}?",
+        labels[..at].join(".")
+    );
+    let fails = |code, why: &str| {
+        DnsTarget::Settled(
+            Severity::Critical,
+            code,
+            format!("does not resolve: {why}. {hint}"),
+        )
+    };
     let exists = |text: &str| DnsTarget::Settled(Severity::Ok, "resolves", text.to_owned());
     match QuestionPlan::of(name, RecordType::Any, settings) {
         QuestionPlan::PreparedQuery { name } => DnsTarget::PreparedQuery(name),
-        QuestionPlan::Recurse => {
-            DnsTarget::Settled(Severity::Unknown, "recursed", format!("is outside the domain {domain}, so the recursors decide."))
+        QuestionPlan::Recurse => DnsTarget::Settled(
+            Severity::Unknown,
+            "recursed",
+            format!("is outside the domain {domain}, so the recursors decide."),
+        ),
+        QuestionPlan::Settled(KnownAnswer::NotOurs) => fails(
+            "outside-domain",
+            &format!("it is outside the domain {domain}, and there are no recursors"),
+        ),
+        QuestionPlan::Settled(KnownAnswer::NoName(NoSuchName::Datacenter(name))) => {
+            DnsTarget::Datacenter(name)
         }
-        QuestionPlan::Settled(KnownAnswer::NotOurs) => {
-            fails("outside-domain", &format!("it is outside the domain {domain}, and there are no recursors"))
+        QuestionPlan::Settled(KnownAnswer::NoName(NoSuchName::Mesh)) => {
+            fails("bad-name", "there is no service mesh")
         }
-        QuestionPlan::Settled(KnownAnswer::NoName(NoSuchName::Datacenter(name))) => DnsTarget::Datacenter(name),
-        QuestionPlan::Settled(KnownAnswer::NoName(NoSuchName::Mesh)) => fails("bad-name", "there is no service mesh"),
         QuestionPlan::Settled(KnownAnswer::NoName(NoSuchName::Form | NoSuchName::Label(_))) => {
             fails("bad-name", "no address has a name of this form")
         }
-        QuestionPlan::Settled(KnownAnswer::Address(address)) => exists(&format!("resolves to {address}, which it encodes.")),
+        QuestionPlan::Settled(KnownAnswer::Address(address)) => {
+            exists(&format!("resolves to {address}, which it encodes."))
+        }
         QuestionPlan::Ask(lookup) => match lookup.subject {
             NameMeaning::Service { name, tag } => DnsTarget::Service(name, tag, None),
-            NameMeaning::Instance { name, tag, label } => DnsTarget::Service(name, tag, Some(label)),
+            NameMeaning::Instance { name, tag, label } => {
+                DnsTarget::Service(name, tag, Some(label))
+            }
             NameMeaning::Node(node) => DnsTarget::Node(node),
             NameMeaning::Reverse(address) => DnsTarget::Reverse(address),
             _ => exists("exists, but has no address."),
         },
-        QuestionPlan::Settled(KnownAnswer::Apex | KnownAnswer::Between | KnownAnswer::Domains) => exists("exists, but has no address."),
+        QuestionPlan::Settled(KnownAnswer::Apex | KnownAnswer::Between | KnownAnswer::Domains) => {
+            exists("exists, but has no address.")
+        }
     }
 }
 

@@ -50,13 +50,23 @@ pub fn upstream_question(request: &DnsRequest<'_>, name: Name<'_>, kind: RecordT
     message[3] |= if request.checking_disabled { 0x10 } else { 0 };
     message[11] = 1;
     let dnssec_ok = request.edns.is_some_and(|edns| edns.dnssec_ok);
-    Opt { udp_size: TAKEN, rcode: 0, dnssec_ok, subnet: None, cookie: None, explained: None }.write(&mut message);
+    Opt {
+        udp_size: TAKEN,
+        rcode: 0,
+        dnssec_ok,
+        subnet: None,
+        cookie: None,
+        explained: None,
+    }
+    .write(&mut message);
     message
 }
 
 /// The same query for a recursor without EDNS support (RFC 6891 section 7). `None` if it has no OPT record.
 pub fn without_opt(asked: &[u8]) -> Option<Vec<u8>> {
-    let bare = asked.get(..asked.len().checked_sub(BARE_OPT)?).filter(|bare| bare.len() > HEADER && asked[11] == 1)?;
+    let bare = asked
+        .get(..asked.len().checked_sub(BARE_OPT)?)
+        .filter(|bare| bare.len() > HEADER && asked[11] == 1)?;
     let mut bare = bare.to_vec();
     bare[11] = 0;
     Some(bare)
@@ -72,7 +82,9 @@ pub fn with_id(message: &mut [u8], id: u16) {
 
 /// Classifies `reply` against the query `asked`. ID and question must match (RFC 5452 section 9).
 pub fn judge(asked: &[u8], reply: &[u8]) -> RecursorReply {
-    let (Some(asked_header), Some(header)) = (asked.first_chunk::<HEADER>(), reply.first_chunk::<HEADER>()) else {
+    let (Some(asked_header), Some(header)) =
+        (asked.first_chunk::<HEADER>(), reply.first_chunk::<HEADER>())
+    else {
         return RecursorReply::Foreign;
     };
     if header[..2] != asked_header[..2] || header[2] & 0x80 == 0 {
@@ -98,17 +110,26 @@ fn section(message: &[u8]) -> Option<(Name<'_>, [u8; 4])> {
         return None;
     }
     let name = Name::read(&message[HEADER..])?;
-    Some((name, *message[HEADER + name.as_bytes().len()..].first_chunk()?))
+    Some((
+        name,
+        *message[HEADER + name.as_bytes().len()..].first_chunk()?,
+    ))
 }
 
 /// Extracts the addresses of `name`, and the CNAME chain to them, from a recursor's response. Malformed and unrelated
 /// records are ignored. Truncation before the first address is reported.
 pub fn read_records(reply: &[u8], name: Name<'_>) -> Vec<LookedUpRecord> {
-    let Ok(message) = Message::from_vec(reply) else { return Vec::new() };
+    let Ok(message) = Message::from_vec(reply) else {
+        return Vec::new();
+    };
     let mut records: Vec<LookedUpRecord> = Vec::new();
     let mut looked_for = name.to_owned();
     for answer in message.answers.iter().take(MAX_RECORDS) {
-        let Some(owner) = owned(&answer.name).filter(|owner| owner.as_name() == looked_for.as_name()) else { continue };
+        let Some(owner) =
+            owned(&answer.name).filter(|owner| owner.as_name() == looked_for.as_name())
+        else {
+            continue;
+        };
         let content = match &answer.data {
             RData::A(address) => FollowedTarget::Address(address.0.into()),
             RData::AAAA(address) => FollowedTarget::Address(address.0.into()),
@@ -121,20 +142,33 @@ pub fn read_records(reply: &[u8], name: Name<'_>) -> Vec<LookedUpRecord> {
             },
             _ => continue,
         };
-        records.push(LookedUpRecord { owner, ttl: DnsTtl::of_secs(answer.ttl.into()), content });
+        records.push(LookedUpRecord {
+            owner,
+            ttl: DnsTtl::of_secs(answer.ttl.into()),
+            content,
+        });
     }
     if message.metadata.response_code == ResponseCode::NXDomain {
-        records.push(LookedUpRecord { owner: looked_for, ttl: DnsTtl::ZERO, content: FollowedTarget::Nonexistent });
+        records.push(LookedUpRecord {
+            owner: looked_for,
+            ttl: DnsTtl::ZERO,
+            content: FollowedTarget::Nonexistent,
+        });
         return records;
     }
     if records.is_empty() && message.metadata.truncation {
-        records.push(LookedUpRecord { owner: looked_for, ttl: DnsTtl::ZERO, content: FollowedTarget::CutShort });
+        records.push(LookedUpRecord {
+            owner: looked_for,
+            ttl: DnsTtl::ZERO,
+            content: FollowedTarget::CutShort,
+        });
     }
     records
 }
 
 fn owned(name: &ReadName) -> Option<OwnedName> {
     let mut labels = Vec::with_capacity(name.len() + 1);
-    name.iter().try_for_each(|label| super::name::push_label(&mut labels, label))?;
+    name.iter()
+        .try_for_each(|label| super::name::push_label(&mut labels, label))?;
     OwnedName::from_labels(labels)
 }

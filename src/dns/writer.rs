@@ -69,14 +69,29 @@ impl<'w> MessageWriter<'w> {
         message.resize(HEADER, 0);
         message.extend_from_slice(question.1);
         // The offset of the zone in the question, if it is spelled as we write it.
-        let zone_at = naming.zone_offset.filter(|offset| question.0.as_bytes()[*offset..] == *naming.zone.name().as_bytes());
+        let zone_at = naming
+            .zone_offset
+            .filter(|offset| question.0.as_bytes()[*offset..] == *naming.zone.name().as_bytes());
         let known = WrittenNames::at(zone_at.map(|offset| HEADER + offset));
-        MessageWriter { message, extras, counts: [0; 3], limit, naming, question: question.0, known }
+        MessageWriter {
+            message,
+            extras,
+            counts: [0; 3],
+            limit,
+            naming,
+            question: question.0,
+            known,
+        }
     }
 
     /// The current position.
     pub(super) fn mark(&self) -> WriterMark {
-        WriterMark { message: self.message.len(), extras: self.extras.len(), counts: self.counts, known: self.known }
+        WriterMark {
+            message: self.message.len(),
+            extras: self.extras.len(),
+            counts: self.counts,
+            known: self.known,
+        }
     }
 
     /// Rolls back to `mark`.
@@ -100,7 +115,9 @@ impl<'w> MessageWriter<'w> {
         let mark = self.mark();
         let written = self.write(section, owner, ttl, content);
         let written = match written {
-            Some(()) if self.message.len() + self.extras.len() > self.limit => Err(RecordTooLong::Full),
+            Some(()) if self.message.len() + self.extras.len() > self.limit => {
+                Err(RecordTooLong::Full)
+            }
             Some(()) => Ok(()),
             None => Err(RecordTooLong::NoName),
         };
@@ -120,7 +137,11 @@ impl<'w> MessageWriter<'w> {
     /// The offset of the name that lies `skipped` bytes into the data of the record at `record`, whose owner is the
     /// queried name. `None` if a pointer cannot reach it.
     pub(super) fn name_in(&self, record: usize, skipped: usize) -> Option<usize> {
-        let owner = if self.message[record] >= 0xC0 { 2 } else { self.question.as_bytes().len() };
+        let owner = if self.message[record] >= 0xC0 {
+            2
+        } else {
+            self.question.as_bytes().len()
+        };
         let at = record + owner + 10 + skipped;
         (at <= MAX_POINTER && self.naming.compression == Compression::On).then_some(at)
     }
@@ -137,7 +158,13 @@ impl<'w> MessageWriter<'w> {
         }
     }
 
-    fn write(&mut self, section: MessageSection, owner: NameTarget<'_>, ttl: DnsTtl, content: RecordContent<'_>) -> Option<()> {
+    fn write(
+        &mut self,
+        section: MessageSection,
+        owner: NameTarget<'_>,
+        ttl: DnsTtl,
+        content: RecordContent<'_>,
+    ) -> Option<()> {
         self.name(section, owner, self.naming.compression)?;
         let to = self.buffer(section);
         to.extend_from_slice(&content.kind().number().to_be_bytes());

@@ -15,8 +15,16 @@ const MAX_SERVERS: usize = 3;
 /// Writes SOA and NS. The zone exists even if no server is known.
 pub(super) fn apex(response: &mut ResponseBuilder<'_, '_>) {
     let instances = response.query.instances();
-    response.picks.retain(|pick| instances[pick.row].node.spec.name.is_dns_safe());
-    distinct(response.picks, |one, other| instances[one.row].node.spec.name.cmp(&instances[other.row].node.spec.name));
+    response
+        .picks
+        .retain(|pick| instances[pick.row].node.spec.name.is_dns_safe());
+    distinct(response.picks, |one, other| {
+        instances[one.row]
+            .node
+            .spec
+            .name
+            .cmp(&instances[other.row].node.spec.name)
+    });
     response.picks.truncate(MAX_SERVERS);
     let section = match response.kind() {
         RecordType::Ns => MessageSection::Answer,
@@ -43,19 +51,32 @@ pub(super) fn apex(response: &mut ResponseBuilder<'_, '_>) {
         let node = &instances[response.picks[at].row].node.spec;
         let record = response.writer.len();
         let name = NameTarget::Node(node.name.as_str());
-        let named = response.writer.record(section, NameTarget::Question, ttl, RecordContent::Ns(name)).and_then(|()| {
-            let owner = response.writer.name_in(record, 0).map_or(name, NameTarget::Written);
-            match Locality::of(&node.address) {
-                Locality::At(address) => response.writer.record(MessageSection::Additional, owner, ttl, RecordContent::Address(address)),
-                Locality::Named => Ok(()),
-            }
-        });
+        let named = response
+            .writer
+            .record(section, NameTarget::Question, ttl, RecordContent::Ns(name))
+            .and_then(|()| {
+                let owner = response
+                    .writer
+                    .name_in(record, 0)
+                    .map_or(name, NameTarget::Written);
+                match Locality::of(&node.address) {
+                    Locality::At(address) => response.writer.record(
+                        MessageSection::Additional,
+                        owner,
+                        ttl,
+                        RecordContent::Address(address),
+                    ),
+                    Locality::Named => Ok(()),
+                }
+            });
         match named {
             Ok(()) => {}
             Err(RecordTooLong::Full | RecordTooLong::NoName) => response.writer.reset(mark),
         }
     }
-    if section == MessageSection::Answer && response.writer.counts[MessageSection::Answer as usize] == 0 {
+    if section == MessageSection::Answer
+        && response.writer.counts[MessageSection::Answer as usize] == 0
+    {
         response.fail();
     }
 }
@@ -68,7 +89,12 @@ pub(super) fn address(response: &mut ResponseBuilder<'_, '_>, address: IpAddr) {
         // The first record always fits.
         let _ = response.answer(ttl, RecordContent::Address(address));
     } else if matches!(response.kind(), RecordType::A | RecordType::Aaaa) {
-        let _ = response.writer.record(MessageSection::Additional, NameTarget::Question, ttl, RecordContent::Address(address));
+        let _ = response.writer.record(
+            MessageSection::Additional,
+            NameTarget::Question,
+            ttl,
+            RecordContent::Address(address),
+        );
     }
     response.settle();
 }
@@ -91,11 +117,16 @@ pub(super) fn domains(response: &mut ResponseBuilder<'_, '_>) {
 }
 
 /// Lists the services (RFC 6763 section 9) whose names can be encoded.
-pub(super) fn services(response: &mut ResponseBuilder<'_, '_>, names: &[(Arc<str>, Vec<Arc<str>>)]) {
+pub(super) fn services(
+    response: &mut ResponseBuilder<'_, '_>,
+    names: &[(Arc<str>, Vec<Arc<str>>)],
+) {
     if matches!(response.kind(), RecordType::Ptr | RecordType::Any) {
         let ttl = response.query.settings.service_ttl.of("");
         for (name, _) in names {
-            if response.answer(ttl, RecordContent::Ptr(NameTarget::Browsed(name))) == Err(RecordTooLong::Full) {
+            if response.answer(ttl, RecordContent::Ptr(NameTarget::Browsed(name)))
+                == Err(RecordTooLong::Full)
+            {
                 break;
             }
         }

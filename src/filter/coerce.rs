@@ -72,7 +72,10 @@ pub(super) fn boolean(text: &str) -> Result<bool, String> {
     match text {
         "1" | "t" | "T" | "TRUE" | "true" | "True" => Ok(true),
         "0" | "f" | "F" | "FALSE" | "false" | "False" => Ok(false),
-        _ => Err(format!("strconv.ParseBool: parsing {}: invalid syntax", quote(text))),
+        _ => Err(format!(
+            "strconv.ParseBool: parsing {}: invalid syntax",
+            quote(text)
+        )),
     }
 }
 
@@ -94,7 +97,10 @@ pub(super) fn integer(text: &str) -> Result<i64, String> {
         _ => (10, lower.as_str()),
     };
     let bare = digits.replace('_', "");
-    if bare.is_empty() || !bare.chars().all(|c| c.is_digit(radix)) || !underscores_are_between(&lower) {
+    if bare.is_empty()
+        || !bare.chars().all(|c| c.is_digit(radix))
+        || !underscores_are_between(&lower)
+    {
         return Err(refused("invalid syntax"));
     }
     let size = i128::from_str_radix(&bare, radix).map_err(|_| refused("value out of range"))?;
@@ -117,23 +123,51 @@ mod tests {
 
     #[test]
     fn escapes_are_gos() {
-        assert_eq!(unquote(r#""a\tb\x41\101\u00e9\U0001F600\\""#).as_deref(), Some("a\tbAA\u{e9}\u{1f600}\\"));
+        assert_eq!(
+            unquote(r#""a\tb\x41\101\u00e9\U0001F600\\""#).as_deref(),
+            Some("a\tbAA\u{e9}\u{1f600}\\")
+        );
         assert_eq!(unquote(r#""\xff""#).as_deref(), Some("\u{fffd}"));
         assert_eq!(unquote("`a\\n\r\nb`").as_deref(), Some("a\\n\nb"));
-        for wrong in [r#""\q""#, r#""\'""#, r#""\x4""#, r#""\x+4""#, r#""\400""#, r#""\ud800""#, "\"a\nb\"", r#""\""#] {
+        for wrong in [
+            r#""\q""#,
+            r#""\'""#,
+            r#""\x4""#,
+            r#""\x+4""#,
+            r#""\400""#,
+            r#""\ud800""#,
+            "\"a\nb\"",
+            r#""\""#,
+        ] {
             assert_eq!(unquote(wrong), None, "{wrong}");
         }
     }
 
     #[test]
     fn numbers_have_gos_prefixes_and_bounds() {
-        for (text, number) in [("80", 80), ("-0x1F", -31), ("0b11", 3), ("0o17", 15), ("017", 15), ("0x_f_f", 255), ("+0", 0)] {
+        for (text, number) in [
+            ("80", 80),
+            ("-0x1F", -31),
+            ("0b11", 3),
+            ("0o17", 15),
+            ("017", 15),
+            ("0x_f_f", 255),
+            ("+0", 0),
+        ] {
             assert_eq!(integer(text), Ok(number), "{text}");
         }
         assert_eq!(integer("-9223372036854775808"), Ok(i64::MIN));
-        assert_eq!(integer("9223372036854775808").unwrap_err(), "strconv.ParseInt: parsing \"9223372036854775808\": value out of range");
-        for text in ["abc", "", "-", "0x", "08", "1.5", "--1", "1__2", "_1", "1_", "1_000", "0x1_"] {
-            assert_eq!(integer(text).unwrap_err(), format!("strconv.ParseInt: parsing \"{text}\": invalid syntax"));
+        assert_eq!(
+            integer("9223372036854775808").unwrap_err(),
+            "strconv.ParseInt: parsing \"9223372036854775808\": value out of range"
+        );
+        for text in [
+            "abc", "", "-", "0x", "08", "1.5", "--1", "1__2", "_1", "1_", "1_000", "0x1_",
+        ] {
+            assert_eq!(
+                integer(text).unwrap_err(),
+                format!("strconv.ParseInt: parsing \"{text}\": invalid syntax")
+            );
         }
         let long = "9".repeat(100);
         assert!(integer(&long).unwrap_err().ends_with("value out of range"));
@@ -142,6 +176,9 @@ mod tests {
     #[test]
     fn truth_has_gos_spellings() {
         assert_eq!((boolean("T"), boolean("False")), (Ok(true), Ok(false)));
-        assert_eq!(boolean("yes").unwrap_err(), "strconv.ParseBool: parsing \"yes\": invalid syntax");
+        assert_eq!(
+            boolean("yes").unwrap_err(),
+            "strconv.ParseBool: parsing \"yes\": invalid syntax"
+        );
     }
 }

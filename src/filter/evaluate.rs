@@ -2,7 +2,9 @@
 
 use super::coerce::{boolean, integer};
 use super::fields::{self, Field, FieldType, SelectorStep};
-use super::{Expression, FieldValue, FilterError, Filterable, MAX_REGEX_BYTES, Match, Operator, TextList};
+use super::{
+    Expression, FieldValue, FilterError, Filterable, MAX_REGEX_BYTES, Match, Operator, TextList,
+};
 use regex::{Regex, RegexBuilder};
 
 /// How deeply groups of a regular expression may be nested.
@@ -47,23 +49,38 @@ enum Negation {
 }
 
 impl BoundExpression {
-    pub(super) fn compile(expression: &Expression, fields: &'static [Field]) -> Result<BoundExpression, FilterError> {
+    pub(super) fn compile(
+        expression: &Expression,
+        fields: &'static [Field],
+    ) -> Result<BoundExpression, FilterError> {
         let all = |parts: &[Expression]| {
-            parts.iter().map(|part| BoundExpression::compile(part, fields)).collect::<Result<Vec<BoundExpression>, _>>()
+            parts
+                .iter()
+                .map(|part| BoundExpression::compile(part, fields))
+                .collect::<Result<Vec<BoundExpression>, _>>()
         };
         Ok(match expression {
             Expression::Or(parts) => BoundExpression::Any(all(parts)?),
             Expression::And(parts) => BoundExpression::All(all(parts)?),
-            Expression::Not(inner) => BoundExpression::Not(Box::new(BoundExpression::compile(inner, fields)?)),
+            Expression::Not(inner) => {
+                BoundExpression::Not(Box::new(BoundExpression::compile(inner, fields)?))
+            }
             Expression::Match(one) => BoundExpression::Test(FieldTest::compile(one, fields)?),
         })
     }
 
     pub(super) fn make_strict(&mut self) {
         match self {
-            BoundExpression::Any(parts) | BoundExpression::All(parts) => parts.iter_mut().for_each(BoundExpression::make_strict),
+            BoundExpression::Any(parts) | BoundExpression::All(parts) => {
+                parts.iter_mut().for_each(BoundExpression::make_strict)
+            }
             BoundExpression::Not(inner) => inner.make_strict(),
-            BoundExpression::Test(test) => test.absent &= !matches!((&test.asked, test.sense), (FieldPredicate::Regex(_), Negation::Plain)),
+            BoundExpression::Test(test) => {
+                test.absent &= !matches!(
+                    (&test.asked, test.sense),
+                    (FieldPredicate::Regex(_), Negation::Plain)
+                )
+            }
         }
     }
 
@@ -82,12 +99,24 @@ impl FieldTest {
         let (steps, kind) = fields::resolve(&one.selector, fields)?;
         fields::check(&one.selector, kind, one.operator)?;
         let sense = match one.operator {
-            Operator::Equal | Operator::In | Operator::IsEmpty | Operator::Matches => Negation::Plain,
-            Operator::NotEqual | Operator::NotIn | Operator::IsNotEmpty | Operator::NotMatches => Negation::Negated,
+            Operator::Equal | Operator::In | Operator::IsEmpty | Operator::Matches => {
+                Negation::Plain
+            }
+            Operator::NotEqual | Operator::NotIn | Operator::IsNotEmpty | Operator::NotMatches => {
+                Negation::Negated
+            }
         };
         // `matches` is also true for a missing value: go-bexpr omits it from the operators that are false there.
-        let absent = !matches!(one.operator, Operator::Equal | Operator::In | Operator::IsNotEmpty);
-        Ok(FieldTest { steps, asked: FieldPredicate::compile(one, kind)?, sense, absent })
+        let absent = !matches!(
+            one.operator,
+            Operator::Equal | Operator::In | Operator::IsNotEmpty
+        );
+        Ok(FieldTest {
+            steps,
+            asked: FieldPredicate::compile(one, kind)?,
+            sense,
+            absent,
+        })
     }
 
     fn holds(&self, value: FieldValue<'_>, steps: &[SelectorStep]) -> bool {
@@ -99,18 +128,24 @@ impl FieldTest {
             (FieldValue::Records(records), Some((SelectorStep::Field(_), _))) => {
                 records.any(&mut |record| self.holds(FieldValue::Record(record), steps))
             }
-            (FieldValue::TextMap(map), Some((SelectorStep::Key(key), rest))) => match map.get(key) {
-                Some(text) => self.holds(FieldValue::Text(text), rest),
-                None => self.absent,
-            },
-            (FieldValue::TextsMap(map), Some((SelectorStep::Key(key), rest))) => match map.get(&**key) {
-                Some(texts) => self.holds(FieldValue::Texts(TextList::Owned(texts)), rest),
-                None => self.absent,
-            },
-            (FieldValue::RecordMap(map), Some((SelectorStep::Key(key), rest))) => match map.get(key) {
-                Some(record) => self.holds(FieldValue::Record(record), rest),
-                None => self.absent,
-            },
+            (FieldValue::TextMap(map), Some((SelectorStep::Key(key), rest))) => {
+                match map.get(key) {
+                    Some(text) => self.holds(FieldValue::Text(text), rest),
+                    None => self.absent,
+                }
+            }
+            (FieldValue::TextsMap(map), Some((SelectorStep::Key(key), rest))) => {
+                match map.get(&**key) {
+                    Some(texts) => self.holds(FieldValue::Texts(TextList::Owned(texts)), rest),
+                    None => self.absent,
+                }
+            }
+            (FieldValue::RecordMap(map), Some((SelectorStep::Key(key), rest))) => {
+                match map.get(key) {
+                    Some(record) => self.holds(FieldValue::Record(record), rest),
+                    None => self.absent,
+                }
+            }
             // The record is not of the type that the expression was bound to.
             (_, Some(_)) => false,
         }
@@ -142,14 +177,22 @@ impl FieldTest {
 impl FieldPredicate {
     fn compile(one: &Match, kind: FieldType) -> Result<FieldPredicate, FilterError> {
         let value = || one.value.clone();
-        let refused = |why| FilterError::Value { value: value(), selector: one.selector.join("."), why };
+        let refused = |why| FilterError::Value {
+            value: value(),
+            selector: one.selector.join("."),
+            why,
+        };
         Ok(match one.operator {
             Operator::IsEmpty | Operator::IsNotEmpty => FieldPredicate::Empty,
             Operator::In | Operator::NotIn => FieldPredicate::Has(value()),
             Operator::Matches | Operator::NotMatches => FieldPredicate::Regex(regex(&one.value)?),
             Operator::Equal | Operator::NotEqual => match kind {
-                FieldType::Integer => FieldPredicate::Integer(integer(&one.value).map_err(refused)?),
-                FieldType::Boolean => FieldPredicate::Boolean(boolean(&one.value).map_err(refused)?),
+                FieldType::Integer => {
+                    FieldPredicate::Integer(integer(&one.value).map_err(refused)?)
+                }
+                FieldType::Boolean => {
+                    FieldPredicate::Boolean(boolean(&one.value).map_err(refused)?)
+                }
                 // `fields::check` rules out comparisons of other types.
                 FieldType::Text
                 | FieldType::Texts
@@ -165,13 +208,25 @@ impl FieldPredicate {
 
 /// A regular expression of RE2's language, matched in linear time.
 fn regex(expression: &str) -> Result<Regex, FilterError> {
-    let built = RegexBuilder::new(expression).size_limit(MAX_REGEX_BYTES).nest_limit(DEEPEST_REGEX).build();
+    let built = RegexBuilder::new(expression)
+        .size_limit(MAX_REGEX_BYTES)
+        .nest_limit(DEEPEST_REGEX)
+        .build();
     built.map_err(|error| {
         let why = match &error {
             regex::Error::CompiledTooBig(_) => "expression too large".to_owned(),
             // The last line has the message; the earlier ones point at the location.
-            error => error.to_string().lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned(),
+            error => error
+                .to_string()
+                .lines()
+                .last()
+                .unwrap_or_default()
+                .trim_start_matches("error: ")
+                .to_owned(),
         };
-        FilterError::Regex { expression: expression.to_owned(), why }
+        FilterError::Regex {
+            expression: expression.to_owned(),
+            why,
+        }
     })
 }

@@ -77,9 +77,14 @@ impl Expression {
     /// How many regular expressions are in it.
     pub(super) fn regexes(&self) -> usize {
         match self {
-            Expression::Or(parts) | Expression::And(parts) => parts.iter().map(Expression::regexes).sum(),
+            Expression::Or(parts) | Expression::And(parts) => {
+                parts.iter().map(Expression::regexes).sum()
+            }
             Expression::Not(inner) => inner.regexes(),
-            Expression::Match(one) => usize::from(matches!(one.operator, Operator::Matches | Operator::NotMatches)),
+            Expression::Match(one) => usize::from(matches!(
+                one.operator,
+                Operator::Matches | Operator::NotMatches
+            )),
         }
     }
 }
@@ -113,7 +118,9 @@ impl Display for Grouped<'_> {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self.0 {
             Expression::Match(one) => one.fmt(f),
-            Expression::Not(_) | Expression::And(_) | Expression::Or(_) => write!(f, "({})", self.0),
+            Expression::Not(_) | Expression::And(_) | Expression::Or(_) => {
+                write!(f, "({})", self.0)
+            }
         }
     }
 }

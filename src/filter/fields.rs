@@ -45,12 +45,27 @@ impl FieldType {
     fn can(self, operator: Operator) -> bool {
         match operator {
             _ if self == FieldType::TextsMap => FieldType::TextMap.can(operator),
-            Operator::Equal | Operator::NotEqual => matches!(self, FieldType::Text | FieldType::Integer | FieldType::Boolean),
+            Operator::Equal | Operator::NotEqual => matches!(
+                self,
+                FieldType::Text | FieldType::Integer | FieldType::Boolean
+            ),
             Operator::In | Operator::NotIn => {
-                matches!(self, FieldType::Text | FieldType::Texts | FieldType::TextMap | FieldType::RecordMap(_))
+                matches!(
+                    self,
+                    FieldType::Text
+                        | FieldType::Texts
+                        | FieldType::TextMap
+                        | FieldType::RecordMap(_)
+                )
             }
             Operator::IsEmpty | Operator::IsNotEmpty => {
-                matches!(self, FieldType::Texts | FieldType::TextMap | FieldType::Records(_) | FieldType::RecordMap(_))
+                matches!(
+                    self,
+                    FieldType::Texts
+                        | FieldType::TextMap
+                        | FieldType::Records(_)
+                        | FieldType::RecordMap(_)
+                )
             }
             Operator::Matches | Operator::NotMatches => matches!(self, FieldType::Text),
         }
@@ -67,35 +82,54 @@ pub(super) enum SelectorStep {
 }
 
 /// Resolves a selector to its steps and its final type.
-pub(super) fn resolve(selector: &[String], fields: &'static [Field]) -> Result<(Vec<SelectorStep>, FieldType), FilterError> {
+pub(super) fn resolve(
+    selector: &[String],
+    fields: &'static [Field],
+) -> Result<(Vec<SelectorStep>, FieldType), FilterError> {
     let mut kind = FieldType::Record(fields);
     let mut steps = Vec::with_capacity(selector.len());
     for (at, name) in selector.iter().enumerate() {
         let unknown = || FilterError::Selector(selector[..=at].join("."));
         kind = match kind {
             FieldType::Record(fields) | FieldType::Records(fields) => {
-                let field = fields.iter().find(|field| field.name == name).ok_or_else(unknown)?;
+                let field = fields
+                    .iter()
+                    .find(|field| field.name == name)
+                    .ok_or_else(unknown)?;
                 steps.push(SelectorStep::Field(field.name));
                 field.kind
             }
             FieldType::TextMap | FieldType::TextsMap => {
                 steps.push(SelectorStep::Key(name.as_str().into()));
-                if kind == FieldType::TextMap { FieldType::Text } else { FieldType::Texts }
+                if kind == FieldType::TextMap {
+                    FieldType::Text
+                } else {
+                    FieldType::Texts
+                }
             }
             FieldType::RecordMap(fields) => {
                 steps.push(SelectorStep::Key(name.as_str().into()));
                 FieldType::Record(fields)
             }
-            FieldType::Text | FieldType::Integer | FieldType::Boolean | FieldType::Texts => return Err(unknown()),
+            FieldType::Text | FieldType::Integer | FieldType::Boolean | FieldType::Texts => {
+                return Err(unknown());
+            }
         };
     }
     Ok((steps, kind))
 }
 
 /// Checks that the operator applies to the selected field's type.
-pub(super) fn check(selector: &[String], kind: FieldType, operator: Operator) -> Result<(), FilterError> {
+pub(super) fn check(
+    selector: &[String],
+    kind: FieldType,
+    operator: Operator,
+) -> Result<(), FilterError> {
     if kind.can(operator) {
         return Ok(());
     }
-    Err(FilterError::Operator { operator: operator.as_str().to_owned(), selector: selector.join(".") })
+    Err(FilterError::Operator {
+        operator: operator.as_str().to_owned(),
+        selector: selector.join("."),
+    })
 }

@@ -13,7 +13,11 @@ pub(super) fn parse(text: &str) -> Result<Expression, FilterError> {
     if text.len() > MAX_EXPRESSION_BYTES {
         return Err(FilterError::TooLong(text.len()));
     }
-    let mut parser = FilterParser { cursor: Cursor::new(text), depth: 0, too_deep: false };
+    let mut parser = FilterParser {
+        cursor: Cursor::new(text),
+        depth: 0,
+        too_deep: false,
+    };
     let parsed = parser.whole();
     match parsed {
         _ if parser.too_deep => Err(FilterError::TooDeep),
@@ -89,7 +93,11 @@ impl<'t> FilterParser<'t> {
         while let Some(next) = self.attempt(|p| p.word(word).then(|| part(p)).flatten()) {
             parts.push(next);
         }
-        if parts.len() == 1 { parts.pop() } else { Some(joined(parts)) }
+        if parts.len() == 1 {
+            parts.pop()
+        } else {
+            Some(joined(parts))
+        }
     }
 
     fn not(&mut self) -> Option<Expression> {
@@ -130,13 +138,21 @@ impl<'t> FilterParser<'t> {
             .attempt(|p| {
                 let selector = p.selector()?;
                 let operator = p.comparison()?;
-                Some(Match { selector, operator, value: p.value()? })
+                Some(Match {
+                    selector,
+                    operator,
+                    value: p.value()?,
+                })
             })
             .or_else(|| {
                 self.attempt(|p| {
                     let selector = p.selector()?;
                     let operator = p.emptiness()?;
-                    Some(Match { selector, operator, value: String::new() })
+                    Some(Match {
+                        selector,
+                        operator,
+                        value: String::new(),
+                    })
                 })
             })
             .or_else(|| {
@@ -148,7 +164,11 @@ impl<'t> FilterParser<'t> {
                     if selector.is_none() {
                         p.cursor.fault(at, "match", "Invalid selector");
                     }
-                    Some(Match { selector: selector?, operator, value })
+                    Some(Match {
+                        selector: selector?,
+                        operator,
+                        value,
+                    })
                 })
             });
         found.map(Expression::Match)
@@ -170,22 +190,31 @@ impl<'t> FilterParser<'t> {
     }
 
     fn emptiness(&mut self) -> Option<Operator> {
-        self.attempt(|p| (p.word("is") && p.cursor.text("empty")).then_some(Operator::IsEmpty)).or_else(|| {
-            self.attempt(|p| {
-                (p.word("is") && p.cursor.text("not") && p.cursor.many(BLANK) && p.cursor.text("empty")).then_some(Operator::IsNotEmpty)
+        self.attempt(|p| (p.word("is") && p.cursor.text("empty")).then_some(Operator::IsEmpty))
+            .or_else(|| {
+                self.attempt(|p| {
+                    (p.word("is")
+                        && p.cursor.text("not")
+                        && p.cursor.many(BLANK)
+                        && p.cursor.text("empty"))
+                    .then_some(Operator::IsNotEmpty)
+                })
             })
-        })
     }
 
     fn membership(&mut self) -> Option<Operator> {
-        self.words(&["in"], Operator::In).or_else(|| self.words(&["not", "in"], Operator::NotIn))
+        self.words(&["in"], Operator::In)
+            .or_else(|| self.words(&["not", "in"], Operator::NotIn))
     }
 
     /// Keywords with whitespace before, between and after them.
     fn words(&mut self, words: &[&'static str], operator: Operator) -> Option<Operator> {
         self.attempt(|p| {
             p.cursor.many(BLANK).then_some(())?;
-            words.iter().all(|word| p.cursor.text(word) && p.cursor.many(BLANK)).then_some(operator)
+            words
+                .iter()
+                .all(|word| p.cursor.text(word) && p.cursor.many(BLANK))
+                .then_some(operator)
         })
     }
 
@@ -200,7 +229,10 @@ impl<'t> FilterParser<'t> {
 
     fn selector(&mut self) -> Option<Vec<String>> {
         let mut names = vec![self.identifier()?];
-        while let Some(name) = self.attempt(|p| p.cursor.text(".").then(|| p.identifier()).flatten()).or_else(|| self.index()) {
+        while let Some(name) = self
+            .attempt(|p| p.cursor.text(".").then(|| p.identifier()).flatten())
+            .or_else(|| self.index())
+        {
             names.push(name);
         }
         Some(names)
@@ -225,7 +257,8 @@ impl<'t> FilterParser<'t> {
             };
             p.blanks();
             if !p.cursor.text("]") {
-                p.cursor.fault(p.cursor.at(), "index", "Unclosed index expression");
+                p.cursor
+                    .fault(p.cursor.at(), "index", "Unclosed index expression");
                 return None;
             }
             Some(name)
@@ -233,7 +266,9 @@ impl<'t> FilterParser<'t> {
     }
 
     fn value(&mut self) -> Option<String> {
-        self.attempt(|p| p.selector().map(|names| names.join("."))).or_else(|| self.attempt(FilterParser::number)).or_else(|| self.string())
+        self.attempt(|p| p.selector().map(|names| names.join(".")))
+            .or_else(|| self.attempt(FilterParser::number))
+            .or_else(|| self.string())
     }
 
     fn number(&mut self) -> Option<String> {
@@ -257,10 +292,13 @@ impl<'t> FilterParser<'t> {
     /// Text in quotes or backticks.
     fn string(&mut self) -> Option<String> {
         let from = self.cursor.at();
-        let mark = ["`", "\""].into_iter().find(|mark| self.cursor.text(mark))?;
+        let mark = ["`", "\""]
+            .into_iter()
+            .find(|mark| self.cursor.text(mark))?;
         self.cursor.until(mark);
         if !self.cursor.text(mark) {
-            self.cursor.fault(self.cursor.at(), "string", "Unterminated string literal");
+            self.cursor
+                .fault(self.cursor.at(), "string", "Unterminated string literal");
             self.cursor.back(from);
             return None;
         }

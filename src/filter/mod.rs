@@ -49,7 +49,9 @@ impl Filter {
         if regexes > MAX_REGEXES {
             return Err(FilterError::TooManyRegexes(regexes));
         }
-        Ok(Filter { root: BoundExpression::compile(&expression, fields)? })
+        Ok(Filter {
+            root: BoundExpression::compile(&expression, fields)?,
+        })
     }
 
     /// Makes `matches` false for a key that a map lacks, as an expression that grants access needs.

@@ -36,11 +36,26 @@ pub(super) struct CharacterClass {
     has: fn(u8) -> bool,
 }
 
-pub(super) const BLANK: CharacterClass = CharacterClass { name: r"[ \t\r\n]", has: |byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n') };
-pub(super) const LETTER: CharacterClass = CharacterClass { name: "[a-zA-Z]", has: |byte| byte.is_ascii_alphabetic() };
-pub(super) const WORD: CharacterClass = CharacterClass { name: "[a-zA-Z0-9_]", has: |byte| byte.is_ascii_alphanumeric() || byte == b'_' };
-pub(super) const DIGIT: CharacterClass = CharacterClass { name: "[0-9]", has: |byte| byte.is_ascii_digit() };
-pub(super) const FROM_ONE: CharacterClass = CharacterClass { name: "[1-9]", has: |byte| matches!(byte, b'1'..=b'9') };
+pub(super) const BLANK: CharacterClass = CharacterClass {
+    name: r"[ \t\r\n]",
+    has: |byte| matches!(byte, b' ' | b'\t' | b'\r' | b'\n'),
+};
+pub(super) const LETTER: CharacterClass = CharacterClass {
+    name: "[a-zA-Z]",
+    has: |byte| byte.is_ascii_alphabetic(),
+};
+pub(super) const WORD: CharacterClass = CharacterClass {
+    name: "[a-zA-Z0-9_]",
+    has: |byte| byte.is_ascii_alphanumeric() || byte == b'_',
+};
+pub(super) const DIGIT: CharacterClass = CharacterClass {
+    name: "[0-9]",
+    has: |byte| byte.is_ascii_digit(),
+};
+pub(super) const FROM_ONE: CharacterClass = CharacterClass {
+    name: "[1-9]",
+    has: |byte| matches!(byte, b'1'..=b'9'),
+};
 
 /// A position in the input.
 #[derive(Debug)]
@@ -54,7 +69,13 @@ pub(super) struct Cursor<'t> {
 
 impl<'t> Cursor<'t> {
     pub(super) fn new(text: &'t str) -> Cursor<'t> {
-        Cursor { text, at: 0, furthest: 0, wanted: BTreeSet::new(), faults: Vec::new() }
+        Cursor {
+            text,
+            at: 0,
+            furthest: 0,
+            wanted: BTreeSet::new(),
+            faults: Vec::new(),
+        }
     }
 
     pub(super) fn at(&self) -> usize {
@@ -89,7 +110,12 @@ impl<'t> Cursor<'t> {
     /// Consumes one character of a class if it is next.
     pub(super) fn one(&mut self, class: CharacterClass) -> bool {
         // All classes are of ASCII characters, so one byte is one character.
-        if self.text.as_bytes().get(self.at).is_some_and(|byte| (class.has)(*byte)) {
+        if self
+            .text
+            .as_bytes()
+            .get(self.at)
+            .is_some_and(|byte| (class.has)(*byte))
+        {
             self.at += 1;
             return true;
         }
@@ -115,7 +141,9 @@ impl<'t> Cursor<'t> {
 
     /// Consumes everything before this text, or to the end.
     pub(super) fn until(&mut self, text: &'static str) {
-        self.at = self.text[self.at..].find(text).map_or(self.text.len(), |length| self.at + length);
+        self.at = self.text[self.at..]
+            .find(text)
+            .map_or(self.text.len(), |length| self.at + length);
         if self.at < self.text.len() {
             self.want(self.at, ScanTarget::NotText(text));
         }
@@ -139,15 +167,27 @@ impl<'t> Cursor<'t> {
         if self.has_faults() {
             return self.faults.join("\n");
         }
-        let mut shown: Vec<String> = self.wanted.iter().filter(|wanted| **wanted != ScanTarget::End).map(|wanted| wanted.shown()).collect();
+        let mut shown: Vec<String> = self
+            .wanted
+            .iter()
+            .filter(|wanted| **wanted != ScanTarget::End)
+            .map(|wanted| wanted.shown())
+            .collect();
         shown.sort();
-        shown.extend(self.wanted.contains(&ScanTarget::End).then(|| ScanTarget::End.shown()));
+        shown.extend(
+            self.wanted
+                .contains(&ScanTarget::End)
+                .then(|| ScanTarget::End.shown()),
+        );
         let list = match shown.split_last() {
             Some((last, [])) => last.clone(),
             Some((last, rest)) => format!("{} or {last}", rest.join(", ")),
             None => String::new(),
         };
-        format!("{}: no match found, expected: {list}", self.place(self.furthest))
+        format!(
+            "{}: no match found, expected: {list}",
+            self.place(self.furthest)
+        )
     }
 
     fn want(&mut self, at: usize, wanted: ScanTarget) {

@@ -2,11 +2,15 @@ mod grammar;
 mod reference;
 mod sample;
 
-use super::{FieldValue, Filter, FilterError, Filterable, MAX_DEPTH, MAX_EXPRESSION_BYTES, MAX_REGEXES};
+use super::{
+    FieldValue, Filter, FilterError, Filterable, MAX_DEPTH, MAX_EXPRESSION_BYTES, MAX_REGEXES,
+};
 use sample::{FIELDS, sample};
 
 fn takes(expression: &str) -> bool {
-    Filter::parse(expression, FIELDS).unwrap_or_else(|error| panic!("{expression}: {error}")).takes(&sample())
+    Filter::parse(expression, FIELDS)
+        .unwrap_or_else(|error| panic!("{expression}: {error}"))
+        .takes(&sample())
 }
 
 fn refusal(expression: &str) -> String {
@@ -76,17 +80,32 @@ fn a_list_of_records_holds_if_any_of_them_does_however_it_is_said() {
     ] {
         assert!(takes(holds), "{holds}");
     }
-    for fails in ["not Checks.Status == passing", "Checks.Status == warning", "Nodes.Status != passing", "Nodes.Status == passing"] {
+    for fails in [
+        "not Checks.Status == passing",
+        "Checks.Status == warning",
+        "Nodes.Status != passing",
+        "Nodes.Status == passing",
+    ] {
         assert!(!takes(fails), "{fails}");
     }
 }
 
 #[test]
 fn a_key_that_is_not_there_equals_nothing_and_matches_everything() {
-    for holds in ["Meta.nope != a", "a not in Meta.nope", "Meta.nope not matches a", "Meta.nope matches a", "Addresses.nope.Port != 1"] {
+    for holds in [
+        "Meta.nope != a",
+        "a not in Meta.nope",
+        "Meta.nope not matches a",
+        "Meta.nope matches a",
+        "Addresses.nope.Port != 1",
+    ] {
         assert!(takes(holds), "{holds}");
     }
-    for fails in ["Meta.nope == a", "a in Meta.nope", "Addresses.nope.Port == 1"] {
+    for fails in [
+        "Meta.nope == a",
+        "a in Meta.nope",
+        "Addresses.nope.Port == 1",
+    ] {
         assert!(!takes(fails), "{fails}");
     }
 }
@@ -104,17 +123,47 @@ fn not_binds_before_and_before_or() {
 fn what_a_field_cannot_tell_is_refused_by_name() {
     for (expression, why) in [
         ("Bogus == 1", "Selector \"Bogus\" is not valid"),
-        ("Checks.Bogus == 1", "Selector \"Checks.Bogus\" is not valid"),
+        (
+            "Checks.Bogus == 1",
+            "Selector \"Checks.Bogus\" is not valid",
+        ),
         ("Name.x.y == 1", "Selector \"Name.x\" is not valid"),
-        ("Name is empty", "Invalid match operator \"Is Empty\" for selector \"Name\""),
-        ("Tags == a", "Invalid match operator \"Equal\" for selector \"Tags\""),
-        ("Checks != a", "Invalid match operator \"Not Equal\" for selector \"Checks\""),
-        ("8 in Port", "Invalid match operator \"In\" for selector \"Port\""),
-        ("Address is not empty", "Invalid match operator \"Is Not Empty\" for selector \"Address\""),
-        ("Tags matches a", "Invalid match operator \"Matches\" for selector \"Tags\""),
-        ("Port == abc", "Failed to coerce value \"abc\" for selector \"Port\": strconv.ParseInt: parsing \"abc\": invalid syntax"),
-        ("Override == yes", "Failed to coerce value \"yes\" for selector \"Override\": strconv.ParseBool: parsing \"yes\": invalid syntax"),
-        ("Name matches \"a(\"", "Failed to compile regular expression \"a(\": error parsing regexp: unclosed group"),
+        (
+            "Name is empty",
+            "Invalid match operator \"Is Empty\" for selector \"Name\"",
+        ),
+        (
+            "Tags == a",
+            "Invalid match operator \"Equal\" for selector \"Tags\"",
+        ),
+        (
+            "Checks != a",
+            "Invalid match operator \"Not Equal\" for selector \"Checks\"",
+        ),
+        (
+            "8 in Port",
+            "Invalid match operator \"In\" for selector \"Port\"",
+        ),
+        (
+            "Address is not empty",
+            "Invalid match operator \"Is Not Empty\" for selector \"Address\"",
+        ),
+        (
+            "Tags matches a",
+            "Invalid match operator \"Matches\" for selector \"Tags\"",
+        ),
+        (
+            "Port == abc",
+            "Failed to coerce value \"abc\" for selector \"Port\": strconv.ParseInt: parsing \"abc\": invalid syntax",
+        ),
+        (
+            "Override == yes",
+            "Failed to coerce value \"yes\" for selector \"Override\": strconv.ParseBool: parsing \"yes\": invalid syntax",
+        ),
+        (
+            "Name matches \"a(\"",
+            "Failed to compile regular expression \"a(\": error parsing regexp: unclosed group",
+        ),
     ] {
         assert_eq!(refusal(expression), why, "{expression}");
     }
@@ -124,16 +173,38 @@ fn what_a_field_cannot_tell_is_refused_by_name() {
 fn expressions_are_bounded_in_length_depth_and_the_memory_of_their_regular_expressions() {
     let padded = |length: usize| format!("Port == 80{}", " ".repeat(length - 10));
     assert!(takes(&padded(MAX_EXPRESSION_BYTES)));
-    assert_eq!(Filter::parse(&padded(MAX_EXPRESSION_BYTES + 1), FIELDS).unwrap_err(), FilterError::TooLong(MAX_EXPRESSION_BYTES + 1));
+    assert_eq!(
+        Filter::parse(&padded(MAX_EXPRESSION_BYTES + 1), FIELDS).unwrap_err(),
+        FilterError::TooLong(MAX_EXPRESSION_BYTES + 1)
+    );
     let nested = |depth: usize| format!("{}Port == 80{}", "(".repeat(depth), ")".repeat(depth));
     assert!(takes(&nested(MAX_DEPTH)));
-    assert_eq!(Filter::parse(&nested(MAX_DEPTH + 1), FIELDS).unwrap_err(), FilterError::TooDeep);
-    assert_eq!(Filter::parse(&"(".repeat(MAX_EXPRESSION_BYTES), FIELDS).unwrap_err(), FilterError::TooDeep);
-    assert_eq!(Filter::parse(&format!("{}Port == 80", "not ".repeat(MAX_DEPTH + 1)), FIELDS).unwrap_err(), FilterError::TooDeep);
-    assert!(refusal("Name matches \"(a{1000}){1000}\"").ends_with("error parsing regexp: expression too large"));
+    assert_eq!(
+        Filter::parse(&nested(MAX_DEPTH + 1), FIELDS).unwrap_err(),
+        FilterError::TooDeep
+    );
+    assert_eq!(
+        Filter::parse(&"(".repeat(MAX_EXPRESSION_BYTES), FIELDS).unwrap_err(),
+        FilterError::TooDeep
+    );
+    assert_eq!(
+        Filter::parse(
+            &format!("{}Port == 80", "not ".repeat(MAX_DEPTH + 1)),
+            FIELDS
+        )
+        .unwrap_err(),
+        FilterError::TooDeep
+    );
+    assert!(
+        refusal("Name matches \"(a{1000}){1000}\"")
+            .ends_with("error parsing regexp: expression too large")
+    );
     let matched = |times: usize| vec!["Name matches web"; times].join(" or ");
     assert!(takes(&matched(MAX_REGEXES)));
-    assert_eq!(Filter::parse(&matched(MAX_REGEXES + 1), FIELDS).unwrap_err(), FilterError::TooManyRegexes(MAX_REGEXES + 1));
+    assert_eq!(
+        Filter::parse(&matched(MAX_REGEXES + 1), FIELDS).unwrap_err(),
+        FilterError::TooManyRegexes(MAX_REGEXES + 1)
+    );
     let many = vec!["Port == 80"; 540].join(" and ");
     assert!(takes(&many));
 }
@@ -146,7 +217,16 @@ fn a_record_without_the_field_makes_no_statement_about_it_true() {
             judge(FieldValue::Nothing)
         }
     }
-    for expression in ["Name == web", "Name != web", "Tags is empty", "Meta.a != b", "Checks.Status != a"] {
-        assert!(!Filter::parse(expression, FIELDS).unwrap().takes(&Other), "{expression}");
+    for expression in [
+        "Name == web",
+        "Name != web",
+        "Tags is empty",
+        "Meta.a != b",
+        "Checks.Status != a",
+    ] {
+        assert!(
+            !Filter::parse(expression, FIELDS).unwrap().takes(&Other),
+            "{expression}"
+        );
     }
 }

@@ -22,7 +22,10 @@ impl Awareness {
 
     /// Records a sign of local trouble: a failed probe, missing nacks, a refutation or a stall.
     pub fn worsen(&mut self, by: u32) {
-        self.score = self.score.saturating_add(by).min(self.max.saturating_sub(1));
+        self.score = self
+            .score
+            .saturating_add(by)
+            .min(self.max.saturating_sub(1));
     }
 
     /// Records a successful probe.
@@ -44,11 +47,20 @@ mod tests {
     #[test]
     fn timeouts_stretch_with_the_score_and_both_are_bounded() {
         let mut awareness = Awareness::new(8);
-        assert_eq!(awareness.stretch(Duration::from_secs(1)), Duration::from_secs(1));
+        assert_eq!(
+            awareness.stretch(Duration::from_secs(1)),
+            Duration::from_secs(1)
+        );
         awareness.worsen(3);
-        assert_eq!(awareness.stretch(Duration::from_secs(1)), Duration::from_secs(4));
+        assert_eq!(
+            awareness.stretch(Duration::from_secs(1)),
+            Duration::from_secs(4)
+        );
         awareness.worsen(u32::MAX);
-        assert_eq!(awareness.stretch(Duration::from_secs(1)), Duration::from_secs(8));
+        assert_eq!(
+            awareness.stretch(Duration::from_secs(1)),
+            Duration::from_secs(8)
+        );
         (0..9).for_each(|_| awareness.recover());
         assert_eq!(awareness.score(), 0);
     }

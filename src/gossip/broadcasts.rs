@@ -49,7 +49,13 @@ pub(super) enum Queued {
 
 impl Broadcasts {
     fn new(turn: SendOrder, bound: usize) -> Broadcasts {
-        Broadcasts { turn, bound, queue: BTreeMap::new(), by_member: BTreeMap::new(), born: 0 }
+        Broadcasts {
+            turn,
+            bound,
+            queue: BTreeMap::new(),
+            by_member: BTreeMap::new(),
+            born: 0,
+        }
     }
 
     /// A queue for membership updates, newest first.
@@ -100,7 +106,10 @@ impl Broadcasts {
 
     /// Evicts the oldest of the most transmitted broadcasts.
     fn drop_one(&mut self) {
-        let most = self.queue.last_key_value().map_or(0, |((sent, _), _)| *sent);
+        let most = self
+            .queue
+            .last_key_value()
+            .map_or(0, |((sent, _), _)| *sent);
         let oldest = match self.turn {
             SendOrder::NewestFirst => self.queue.pop_last(),
             SendOrder::OldestFirst => {
@@ -115,7 +124,13 @@ impl Broadcasts {
 
     /// Fills `packet` up to `budget` bytes, skipping the member `reported`, which the packet already covers. A
     /// broadcast is retired after `limit` transmissions. If nothing fits an empty packet, the first is sent alone.
-    pub fn fill(&mut self, packet: &mut PacketBuilder, budget: usize, limit: u32, reported: Option<u64>) {
+    pub fn fill(
+        &mut self,
+        packet: &mut PacketBuilder,
+        budget: usize,
+        limit: u32,
+        reported: Option<u64>,
+    ) {
         let mut chosen = Vec::new();
         let mut length = packet.len();
         for (rank, broadcast) in self.queue.iter().take(MAX_RUMORS + LOOK_AHEAD) {
@@ -146,10 +161,18 @@ impl Broadcasts {
     }
 
     pub fn check_invariants(&self) {
-        assert_eq!(self.queue.len(), self.by_member.len(), "one broadcast a member");
+        assert_eq!(
+            self.queue.len(),
+            self.by_member.len(),
+            "one broadcast a member"
+        );
         assert!(self.queue.len() <= self.bound, "the queue is bounded");
         for (about, rank) in &self.by_member {
-            assert_eq!(self.queue.get(rank).map(|b| b.about), Some(*about), "the index points at its broadcast");
+            assert_eq!(
+                self.queue.get(rank).map(|b| b.about),
+                Some(*about),
+                "the index points at its broadcast"
+            );
         }
     }
 }
@@ -161,7 +184,9 @@ pub(super) fn retransmit_limit(mult: u32, members: usize) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use super::{Broadcasts, MAX_BROADCASTS, MAX_EVENT_BROADCASTS, PacketBuilder, Queued, retransmit_limit};
+    use super::{
+        Broadcasts, MAX_BROADCASTS, MAX_EVENT_BROADCASTS, PacketBuilder, Queued, retransmit_limit,
+    };
 
     fn rumor(byte: u8, length: usize) -> std::sync::Arc<[u8]> {
         vec![byte; length].into()
@@ -178,7 +203,12 @@ mod tests {
     fn a_broadcast_is_sent_as_often_as_the_limit_says() {
         let mut broadcasts = Broadcasts::of_members();
         broadcasts.push(1, rumor(1, 10));
-        assert_eq!((0..5).map(|_| fill(&mut broadcasts, 1400, 3)).collect::<Vec<_>>(), [1, 1, 1, 0, 0]);
+        assert_eq!(
+            (0..5)
+                .map(|_| fill(&mut broadcasts, 1400, 3))
+                .collect::<Vec<_>>(),
+            [1, 1, 1, 0, 0]
+        );
     }
 
     #[test]
@@ -199,7 +229,11 @@ mod tests {
         broadcasts.push(3, rumor(3, 300));
         let mut packet = PacketBuilder::new(1, None);
         broadcasts.fill(&mut packet, 1400, 9, None);
-        assert_eq!(packet.rumors(), 2, "the two that were never sent, not the one that was");
+        assert_eq!(
+            packet.rumors(),
+            2,
+            "the two that were never sent, not the one that was"
+        );
         assert!(packet.len() <= 1400);
     }
 
@@ -219,7 +253,10 @@ mod tests {
         for about in 1..MAX_BROADCASTS as u64 {
             assert_eq!(broadcasts.push(about, rumor(1, 10)), Queued::Fits);
         }
-        assert_eq!(broadcasts.push(u64::MAX, rumor(2, 10)), Queued::DroppedAnother);
+        assert_eq!(
+            broadcasts.push(u64::MAX, rumor(2, 10)),
+            Queued::DroppedAnother
+        );
         assert!(!broadcasts.holds(0) && broadcasts.holds(u64::MAX));
         broadcasts.check_invariants();
     }
@@ -231,7 +268,10 @@ mod tests {
             assert_eq!(events.push(about, rumor(about as u8, 600)), Queued::Fits);
         }
         assert_eq!(fill(&mut events, 700, 1), 1);
-        assert_eq!((1..=3).map(|about| events.holds(about)).collect::<Vec<_>>(), [false, true, true]);
+        assert_eq!(
+            (1..=3).map(|about| events.holds(about)).collect::<Vec<_>>(),
+            [false, true, true]
+        );
     }
 
     #[test]
@@ -245,13 +285,22 @@ mod tests {
         }
         assert_eq!(events.push(u64::MAX, rumor(4, 10)), Queued::DroppedAnother);
         assert!(!events.holds(1) && events.holds(2), "the one that was sent");
-        assert_eq!(events.push(u64::MAX - 1, rumor(4, 10)), Queued::DroppedAnother);
-        assert!(!events.holds(2) && events.holds(3) && events.holds(u64::MAX), "then the oldest");
+        assert_eq!(
+            events.push(u64::MAX - 1, rumor(4, 10)),
+            Queued::DroppedAnother
+        );
+        assert!(
+            !events.holds(2) && events.holds(3) && events.holds(u64::MAX),
+            "then the oldest"
+        );
         events.check_invariants();
     }
 
     #[test]
     fn the_retransmit_limit_grows_with_the_logarithm() {
-        assert_eq!([1, 9, 10, 30, 1000].map(|n| retransmit_limit(4, n)), [4, 4, 8, 8, 16]);
+        assert_eq!(
+            [1, 9, 10, 30, 1000].map(|n| retransmit_limit(4, n)),
+            [4, 4, 8, 8, 16]
+        );
     }
 }

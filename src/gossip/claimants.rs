@@ -65,18 +65,28 @@ impl Claimants {
 
     fn of(&mut self, name: &NodeName) -> impl Iterator<Item = &mut Claimant> {
         let name = name.clone();
-        self.0.iter_mut().filter(move |((claimed, _), _)| *claimed == name).map(|(_, claimant)| claimant)
+        self.0
+            .iter_mut()
+            .filter(move |((claimed, _), _)| *claimed == name)
+            .map(|(_, claimant)| claimant)
     }
 
     /// Whether the host at `holder` has refused a connection after `since`.
     pub fn outlived(&self, claimant: &Profile, holder: SocketAddr, since: Instant) -> bool {
-        let claimant = self.0.get(&(claimant.name.clone(), claimant.addr)).filter(|claimant| claimant.holder == holder);
-        claimant.is_some_and(|claimant| matches!(claimant.holder_status, HolderStatus::Gone(at) if at >= since))
+        let claimant = self
+            .0
+            .get(&(claimant.name.clone(), claimant.addr))
+            .filter(|claimant| claimant.holder == holder);
+        claimant.is_some_and(
+            |claimant| matches!(claimant.holder_status, HolderStatus::Gone(at) if at >= since),
+        )
     }
 
     /// Drops claims that were granted or have expired.
     fn forget(&mut self, now: Instant, holders: impl Fn(&NodeName) -> Option<SocketAddr>) {
-        self.0.retain(|(name, addr), claimant| now.since(claimant.heard) < REMEMBERED && holders(name) != Some(*addr));
+        self.0.retain(|(name, addr), claimant| {
+            now.since(claimant.heard) < REMEMBERED && holders(name) != Some(*addr)
+        });
     }
 
     pub fn check_invariants(&self) {
@@ -91,14 +101,24 @@ impl Gossip {
         let key = (alive.profile.name.clone(), alive.profile.addr);
         let backoff = self.setup.tuning.probe_interval * ASK_AGAIN_PROBES;
         let table = &self.table;
-        self.claimants.forget(now, |name| table.find(name).map(|id| table[id].profile.addr));
+        self.claimants.forget(now, |name| {
+            table.find(name).map(|id| table[id].profile.addr)
+        });
         if self.claimants.0.len() >= MAX_CLAIMANTS && !self.claimants.0.contains_key(&key) {
             return;
         }
-        let fresh = Claimant { alive: alive.clone(), heard: now, holder, holder_status: HolderStatus::Unknown, asked: None, due: None };
+        let fresh = Claimant {
+            alive: alive.clone(),
+            heard: now,
+            holder,
+            holder_status: HolderStatus::Unknown,
+            asked: None,
+            due: None,
+        };
         let claimant = self.claimants.0.entry(key).or_insert(fresh);
         if claimant.holder != holder {
-            (claimant.holder, claimant.holder_status, claimant.asked) = (holder, HolderStatus::Unknown, None);
+            (claimant.holder, claimant.holder_status, claimant.asked) =
+                (holder, HolderStatus::Unknown, None);
         }
         (claimant.alive, claimant.heard) = (alive, now);
         let next = claimant.asked.map_or(now, |at| (at + backoff).max(now));
@@ -111,8 +131,14 @@ impl Gossip {
             return;
         }
         let table = &self.table;
-        self.claimants.forget(now, |name| table.find(name).map(|id| table[id].profile.addr));
-        let due = self.claimants.0.iter().filter(|(_, claimant)| claimant.due.is_some_and(|at| at <= now));
+        self.claimants.forget(now, |name| {
+            table.find(name).map(|id| table[id].profile.addr)
+        });
+        let due = self
+            .claimants
+            .0
+            .iter()
+            .filter(|(_, claimant)| claimant.due.is_some_and(|at| at <= now));
         let due: Vec<(NodeName, SocketAddr)> = due.map(|(key, _)| key.clone()).collect();
         for key in due {
             self.check_claim(now, &key);
@@ -120,25 +146,38 @@ impl Gossip {
     }
 
     fn check_claim(&mut self, now: Instant, key: &(NodeName, SocketAddr)) {
-        let Some(claimant) = self.claimants.0.get_mut(key) else { return };
+        let Some(claimant) = self.claimants.0.get_mut(key) else {
+            return;
+        };
         let alive = claimant.alive.clone();
         let backoff = self.setup.tuning.probe_interval * ASK_AGAIN_PROBES;
         let holder = self.table.find(&key.0);
         let dead = holder.is_none_or(|id| self.table[id].life == Liveness::Dead);
         // While the holder is alive, it is enough to recheck on the claimant's next message or the holder's death.
         claimant.due = dead.then_some(now + backoff);
-        let Some(id) = holder.filter(|id| !self.may_take_over(now, *id, &alive)) else { return self.call_back(now, &alive) };
+        let Some(id) = holder.filter(|id| !self.may_take_over(now, *id, &alive)) else {
+            return self.call_back(now, &alive);
+        };
         let profile = self.table[id].profile.clone();
         if let Some(claimant) = self.claimants.0.get_mut(key) {
             claimant.asked = Some(now);
         }
         // Two live processes cannot share an address: if another member is alive there, the holder is gone.
-        let followed =
-            self.table.iter().any(|slot| slot.life == Liveness::Alive && slot.profile.addr == profile.addr && slot.profile.name != key.0);
+        let followed = self.table.iter().any(|slot| {
+            slot.life == Liveness::Alive
+                && slot.profile.addr == profile.addr
+                && slot.profile.name != key.0
+        });
         if followed {
             return self.holder_is_gone(now, &key.0, profile.addr);
         }
-        self.dial(profile.addr, StreamPurpose::AskHolder { name: key.0.clone(), addr: profile.addr });
+        self.dial(
+            profile.addr,
+            StreamPurpose::AskHolder {
+                name: key.0.clone(),
+                addr: profile.addr,
+            },
+        );
     }
 
     /// Notifies a rejected claimant that the name is free: syncs with it and sends the claim that it has to refute.
@@ -149,10 +188,17 @@ impl Gossip {
 
     /// Handles a refused connection to `addr`, the address of the member `name`.
     pub(super) fn holder_is_gone(&mut self, now: Instant, name: &NodeName, addr: SocketAddr) {
-        let Some(id) = self.table.find(name).filter(|id| self.table[*id].profile.addr == addr) else { return };
+        let Some(id) = self
+            .table
+            .find(name)
+            .filter(|id| self.table[*id].profile.addr == addr)
+        else {
+            return;
+        };
         let mut claimed = false;
-        for claimant in self.claimants.of(name).filter(|claimant| claimant.holder == addr && claimant.holder_status != HolderStatus::Lives)
-        {
+        for claimant in self.claimants.of(name).filter(|claimant| {
+            claimant.holder == addr && claimant.holder_status != HolderStatus::Lives
+        }) {
             claimant.holder_status = HolderStatus::Gone(now);
             claimed = true;
         }
@@ -171,14 +217,31 @@ impl Gossip {
     /// Handles a response from the holder at `addr`. Holder and claimants are notified of each other, since only an
     /// operator can resolve the conflict.
     pub(super) fn holder_lives(&mut self, now: Instant, name: &NodeName, addr: SocketAddr) {
-        let Some(id) = self.table.find(name).filter(|id| self.table[*id].profile.addr == addr) else { return };
-        let holder = Rumor::Alive(Alive { profile: self.table[id].profile.clone(), incarnation: self.table[id].incarnation });
+        let Some(id) = self
+            .table
+            .find(name)
+            .filter(|id| self.table[*id].profile.addr == addr)
+        else {
+            return;
+        };
+        let holder = Rumor::Alive(Alive {
+            profile: self.table[id].profile.clone(),
+            incarnation: self.table[id].incarnation,
+        });
         let mut claims = Vec::new();
-        for claimant in self.claimants.of(name).filter(|claimant| claimant.holder == addr) {
+        for claimant in self
+            .claimants
+            .of(name)
+            .filter(|claimant| claimant.holder == addr)
+        {
             claimant.holder_status = HolderStatus::Lives;
             claims.push(claimant.alive.clone());
         }
-        for alive in claims.into_iter().filter(|_| self.reply_limit.allows(now)).collect::<Vec<_>>() {
+        for alive in claims
+            .into_iter()
+            .filter(|_| self.reply_limit.allows(now))
+            .collect::<Vec<_>>()
+        {
             let claimant = alive.profile.addr;
             self.transmit(addr, None, Some(&Rumor::Alive(alive)));
             self.transmit(claimant, None, Some(&holder));

@@ -26,7 +26,11 @@ pub(super) struct TableDifference {
 
 impl TableDifference {
     /// Both inputs must be sorted by name fingerprint.
-    pub fn walk(&mut self, ours: impl Iterator<Item = Digest>, theirs: impl Iterator<Item = Digest>) {
+    pub fn walk(
+        &mut self,
+        ours: impl Iterator<Item = Digest>,
+        theirs: impl Iterator<Item = Digest>,
+    ) {
         let (mut ours, mut theirs) = (ours.peekable(), theirs.peekable());
         while let Some(side) = next_side(&mut ours, &mut theirs) {
             match side {
@@ -38,7 +42,9 @@ impl TableDifference {
     }
 
     fn pair(&mut self, ours: Option<Digest>, theirs: Option<Digest>) {
-        let (Some(ours), Some(theirs)) = (ours, theirs) else { return };
+        let (Some(ours), Some(theirs)) = (ours, theirs) else {
+            return;
+        };
         if ours == theirs {
             return;
         }
@@ -55,7 +61,10 @@ impl TableDifference {
 }
 
 /// Which of two ordered lists has the next name; `None` at the end of both.
-fn next_side(ours: &mut Peekable<impl Iterator<Item = Digest>>, theirs: &mut Peekable<impl Iterator<Item = Digest>>) -> Option<Ordering> {
+fn next_side(
+    ours: &mut Peekable<impl Iterator<Item = Digest>>,
+    theirs: &mut Peekable<impl Iterator<Item = Digest>>,
+) -> Option<Ordering> {
     // Once one list ends, the rest of the other is unknown to that side.
     match (ours.peek(), theirs.peek()) {
         (None, None) => None,

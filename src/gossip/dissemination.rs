@@ -48,13 +48,22 @@ impl Gossip {
             self.stats.broadcasts_dropped += 1;
         }
         // Gossip immediately if the last round is old enough: waiting for a tick would delay every hop.
-        self.timers.spread.get_or_insert(self.timers.spread_again.max(now));
+        self.timers
+            .spread
+            .get_or_insert(self.timers.spread_again.max(now));
     }
 
     pub(super) fn broadcast_alive(&mut self, now: Instant, id: SlotId) {
         let (profile, incarnation) = (self.table[id].profile.clone(), self.table[id].incarnation);
         let name = profile.name.clone();
-        self.broadcast(now, &name, &Rumor::Alive(Alive { profile, incarnation }));
+        self.broadcast(
+            now,
+            &name,
+            &Rumor::Alive(Alive {
+                profile,
+                incarnation,
+            }),
+        );
     }
 
     pub(super) fn broadcast_claim(&mut self, now: Instant, claim: Claim) {
@@ -76,7 +85,12 @@ impl Gossip {
             }
             let addr = self.table[target].profile.addr;
             // A member that has left may have been revoked, and a query can carry the next gossip key.
-            self.transmit_with(addr, None, None, self.table[target].mark() != LastingCondition::Left);
+            self.transmit_with(
+                addr,
+                None,
+                None,
+                self.table[target].mark() != LastingCondition::Left,
+            );
         }
         if self.table.live().is_empty() && self.recent.is_empty() {
             // No peers. Later members catch up by push/pull.
@@ -88,11 +102,22 @@ impl Gossip {
     }
 
     /// Sends one datagram: `head`, then `first`, then as many broadcasts as fit.
-    pub(super) fn transmit(&mut self, to: SocketAddr, head: Option<&ProbeMessage>, first: Option<&Rumor>) {
+    pub(super) fn transmit(
+        &mut self,
+        to: SocketAddr,
+        head: Option<&ProbeMessage>,
+        first: Option<&Rumor>,
+    ) {
         self.transmit_with(to, head, first, true);
     }
 
-    fn transmit_with(&mut self, to: SocketAddr, head: Option<&ProbeMessage>, first: Option<&Rumor>, has_events: bool) {
+    fn transmit_with(
+        &mut self,
+        to: SocketAddr,
+        head: Option<&ProbeMessage>,
+        first: Option<&Rumor>,
+        has_events: bool,
+    ) {
         let version = super::Versions::OURS.min;
         let mut packet = PacketBuilder::new(version, head);
         if let Some(rumor) = first {
@@ -100,7 +125,11 @@ impl Gossip {
         }
         let limit = retransmit_limit(self.setup.tuning.retransmit_mult, self.table.alive_count());
         let reported = first.and_then(Rumor::about).map(name_hash);
-        let budget = self.setup.tuning.udp_buffer.saturating_sub(ENCRYPTION_OVERHEAD + CHECKSUM_BYTES);
+        let budget = self
+            .setup
+            .tuning
+            .udp_buffer
+            .saturating_sub(ENCRYPTION_OVERHEAD + CHECKSUM_BYTES);
         self.broadcasts.fill(&mut packet, budget, limit, reported);
         // Events use the space that membership updates leave.
         if has_events {
@@ -118,7 +147,10 @@ impl Gossip {
         }
         self.stats.datagrams_sent += 1;
         self.stats.datagram_bytes_sent += bytes.len() as u64;
-        self.output(GossipOutput::Send { to, bytes: bytes.into() });
+        self.output(GossipOutput::Send {
+            to,
+            bytes: bytes.into(),
+        });
     }
 
     /// Our current claim against a member, if any. It is sent to that member first, so that it can refute.
@@ -130,25 +162,44 @@ impl Gossip {
             (LastingCondition::Here | LastingCondition::Leaving, Some(_)) => ClaimKind::Suspect,
             (LastingCondition::Here | LastingCondition::Leaving, None) => return None,
         };
-        let by = slot.suspicion.as_ref().and_then(|s| s.accusers().first()).unwrap_or(&self.setup.name).clone();
-        Some(Rumor::Claim(Claim { kind, about: name.clone(), incarnation: slot.incarnation, by }))
+        let by = slot
+            .suspicion
+            .as_ref()
+            .and_then(|s| s.accusers().first())
+            .unwrap_or(&self.setup.name)
+            .clone();
+        Some(Rumor::Claim(Claim {
+            kind,
+            about: name.clone(),
+            incarnation: slot.incarnation,
+            by,
+        }))
     }
 
     /// Up to `count` different live members other than `except`.
     pub(super) fn random_live(&mut self, count: usize, except: Option<SlotId>) -> Vec<SlotId> {
         let live = self.table.live();
-        draw(&mut self.rng, count, live.len(), |n| Some(live[n]).filter(|id| Some(*id) != except))
+        draw(&mut self.rng, count, live.len(), |n| {
+            Some(live[n]).filter(|id| Some(*id) != except)
+        })
     }
 
     /// Up to `count` distinct members that are live, or failed recently and may only be partitioned.
     fn gossip_targets(&mut self, count: usize) -> Vec<SlotId> {
         let (live, recent) = (self.table.live(), &self.recent);
-        draw(&mut self.rng, count, live.len() + recent.len(), |n| Some(live.get(n).copied().unwrap_or_else(|| recent[n - live.len()].1)))
+        draw(&mut self.rng, count, live.len() + recent.len(), |n| {
+            Some(
+                live.get(n)
+                    .copied()
+                    .unwrap_or_else(|| recent[n - live.len()].1),
+            )
+        })
     }
 
     /// Keeps gossiping to a newly dead member for a while, and checks whether it really is dead.
     pub(super) fn keep_gossiping_to(&mut self, now: Instant, id: SlotId) {
-        self.recent.push((now + self.setup.tuning.gossip_to_the_dead, id));
+        self.recent
+            .push((now + self.setup.tuning.gossip_to_the_dead, id));
         let first = now + self.ask_delay();
         self.timers.ask_the_dead.get_or_insert(first);
     }
@@ -158,7 +209,8 @@ impl Gossip {
     pub(super) fn ask_the_dead(&mut self, now: Instant) {
         self.recent.retain(|(until, _)| *until > now);
         let next = now + self.ask_delay();
-        self.timers.ask_the_dead = (!self.recent.is_empty() && self.departure.takes_part()).then_some(next);
+        self.timers.ask_the_dead =
+            (!self.recent.is_empty() && self.departure.takes_part()).then_some(next);
         if self.timers.ask_the_dead.is_none() {
             return;
         }
@@ -171,14 +223,18 @@ impl Gossip {
     }
 
     fn ask_delay(&mut self) -> Duration {
-        (self.setup.tuning.probe_interval * ASK_THE_DEAD_PROBES).mul_f64(self.rng.random_range(0.5..1.0))
+        (self.setup.tuning.probe_interval * ASK_THE_DEAD_PROBES)
+            .mul_f64(self.rng.random_range(0.5..1.0))
     }
 
     /// Sends the current state of `id` to a peer that reported it failed at an outdated incarnation.
     pub(super) fn correct(&mut self, now: Instant, id: SlotId, to: SocketAddr) {
         if self.reply_limit.allows(now) {
             let slot = &self.table[id];
-            let alive = Rumor::Alive(Alive { profile: slot.profile.clone(), incarnation: slot.incarnation });
+            let alive = Rumor::Alive(Alive {
+                profile: slot.profile.clone(),
+                incarnation: slot.incarnation,
+            });
             self.transmit(to, None, Some(&alive));
         }
     }
@@ -188,11 +244,20 @@ impl Gossip {
 const SHUFFLED: usize = 16;
 
 /// Up to `count` different picks of `0..of`.
-fn draw(rng: &mut impl rand::Rng, count: usize, of: usize, pick: impl Fn(usize) -> Option<SlotId>) -> Vec<SlotId> {
+fn draw(
+    rng: &mut impl rand::Rng,
+    count: usize,
+    of: usize,
+    pick: impl Fn(usize) -> Option<SlotId>,
+) -> Vec<SlotId> {
     if of <= SHUFFLED {
         let mut places: [usize; SHUFFLED] = std::array::from_fn(|n| n);
         places[..of].shuffle(rng);
-        return places[..of].iter().filter_map(|n| pick(*n)).take(count).collect();
+        return places[..of]
+            .iter()
+            .filter_map(|n| pick(*n))
+            .take(count)
+            .collect();
     }
     let mut picked: Vec<SlotId> = Vec::with_capacity(count);
     for _ in 0..count * 4 {

@@ -37,14 +37,25 @@ pub enum EnvelopeError {
 /// Prefixes the output of [`wrap`] with a checksum. UDP's checksum is weak and optional, and a corrupted address would
 /// be accepted and gossiped on.
 pub(super) fn add_checksum(wrapped: &[u8]) -> Vec<u8> {
-    [&[CHECKED][..], &crc32fast::hash(wrapped).to_le_bytes(), wrapped].concat()
+    [
+        &[CHECKED][..],
+        &crc32fast::hash(wrapped).to_le_bytes(),
+        wrapped,
+    ]
+    .concat()
 }
 
 /// Verifies and strips the checksum. Returns all of `datagram` if it has none.
 pub(super) fn verify_checksum(datagram: &[u8]) -> Result<&[u8], EnvelopeError> {
-    let Some(checked) = datagram.strip_prefix(&[CHECKED]) else { return Ok(datagram) };
+    let Some(checked) = datagram.strip_prefix(&[CHECKED]) else {
+        return Ok(datagram);
+    };
     let (sum, wrapped) = checked.split_first_chunk().ok_or(EnvelopeError::Unknown)?;
-    if crc32fast::hash(wrapped) == u32::from_le_bytes(*sum) { Ok(wrapped) } else { Err(EnvelopeError::Checksum) }
+    if crc32fast::hash(wrapped) == u32::from_le_bytes(*sum) {
+        Ok(wrapped)
+    } else {
+        Err(EnvelopeError::Checksum)
+    }
 }
 
 /// Wraps `content`, compressed if that is shorter.
@@ -66,20 +77,34 @@ pub(super) fn wrap(content: &[u8]) -> Vec<u8> {
 }
 
 /// Decodes `bytes` to at most `limit` bytes and passes them to `read`.
-pub(super) fn unwrap<T>(bytes: &[u8], limit: usize, read: impl FnOnce(&[u8]) -> T) -> Result<T, EnvelopeError> {
+pub(super) fn unwrap<T>(
+    bytes: &[u8],
+    limit: usize,
+    read: impl FnOnce(&[u8]) -> T,
+) -> Result<T, EnvelopeError> {
     let (&mark, rest) = bytes.split_first().ok_or(EnvelopeError::Unknown)?;
     match mark {
-        PLAIN if rest.len() > limit => Err(EnvelopeError::TooLong { claimed: rest.len(), limit }),
+        PLAIN if rest.len() > limit => Err(EnvelopeError::TooLong {
+            claimed: rest.len(),
+            limit,
+        }),
         PLAIN => Ok(read(rest)),
         LZ4 => {
-            let (length, packed) = rest.split_first_chunk::<4>().ok_or(EnvelopeError::Unknown)?;
+            let (length, packed) = rest
+                .split_first_chunk::<4>()
+                .ok_or(EnvelopeError::Unknown)?;
             let claimed = u32::from_le_bytes(*length) as usize;
             if claimed > limit {
                 return Err(EnvelopeError::TooLong { claimed, limit });
             }
             let mut content = vec![0; claimed];
-            let written = lz4_flex::block::decompress_into(packed, &mut content).map_err(|_| EnvelopeError::Corrupt)?;
-            if written == claimed { Ok(read(&content)) } else { Err(EnvelopeError::Corrupt) }
+            let written = lz4_flex::block::decompress_into(packed, &mut content)
+                .map_err(|_| EnvelopeError::Corrupt)?;
+            if written == claimed {
+                Ok(read(&content))
+            } else {
+                Err(EnvelopeError::Corrupt)
+            }
         }
         _unknown_mark => Err(EnvelopeError::Unknown),
     }
@@ -91,8 +116,16 @@ mod tests {
 
     #[test]
     fn what_was_wrapped_is_unwrapped() {
-        for content in [&b""[..], b"short", &[7; 1000], &(0..=255).cycle().take(900).collect::<Vec<u8>>()] {
-            assert_eq!(unwrap(&wrap(content), 1000, <[u8]>::to_vec).unwrap(), content);
+        for content in [
+            &b""[..],
+            b"short",
+            &[7; 1000],
+            &(0..=255).cycle().take(900).collect::<Vec<u8>>(),
+        ] {
+            assert_eq!(
+                unwrap(&wrap(content), 1000, <[u8]>::to_vec).unwrap(),
+                content
+            );
         }
     }
 
@@ -104,11 +137,23 @@ mod tests {
     #[test]
     fn a_small_packet_cannot_claim_a_large_content() {
         let bomb = wrap(&[0; 100_000]);
-        assert_eq!(unwrap(&bomb, 1400, <[u8]>::len), Err(EnvelopeError::TooLong { claimed: 100_000, limit: 1400 }));
+        assert_eq!(
+            unwrap(&bomb, 1400, <[u8]>::len),
+            Err(EnvelopeError::TooLong {
+                claimed: 100_000,
+                limit: 1400
+            })
+        );
         let mut liar = wrap(&[0; 1000]);
         liar[1..5].copy_from_slice(&1399u32.to_le_bytes());
-        assert_eq!(unwrap(&liar, 1400, <[u8]>::len), Err(EnvelopeError::Corrupt));
+        assert_eq!(
+            unwrap(&liar, 1400, <[u8]>::len),
+            Err(EnvelopeError::Corrupt)
+        );
         assert_eq!(unwrap(&[], 10, <[u8]>::len), Err(EnvelopeError::Unknown));
-        assert_eq!(unwrap(&[9, 1], 10, <[u8]>::len), Err(EnvelopeError::Unknown));
+        assert_eq!(
+            unwrap(&[9, 1], 10, <[u8]>::len),
+            Err(EnvelopeError::Unknown)
+        );
     }
 }

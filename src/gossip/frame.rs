@@ -152,13 +152,16 @@ pub struct MemberRow {
 
 /// Reads one frame. Never panics; bounded by [`MAX_FRAME`].
 pub fn decode(bytes: &[u8]) -> Result<SyncFrame, DecodeError> {
-    let frame = envelope::unwrap(bytes, MAX_FRAME, |content| read::<SyncFrame>("gossip frame", content))??;
+    let frame = envelope::unwrap(bytes, MAX_FRAME, |content| {
+        read::<SyncFrame>("gossip frame", content)
+    })??;
     let rows = match &frame {
         SyncFrame::Open(open) => open.own.as_slice(),
         SyncFrame::Rows { rows, .. } => rows,
         SyncFrame::Digests { buckets } => {
             let all = buckets.iter().flat_map(|bucket| &bucket.digests);
-            all.map(|digest| digest.incarnation).try_for_each(check_incarnation)?;
+            all.map(|digest| digest.incarnation)
+                .try_for_each(check_incarnation)?;
             &[]
         }
         SyncFrame::Ping { .. }
@@ -168,7 +171,9 @@ pub fn decode(bytes: &[u8]) -> Result<SyncFrame, DecodeError> {
         | SyncFrame::Buckets { .. }
         | SyncFrame::Told(_) => &[],
     };
-    rows.iter().map(|row| row.incarnation).try_for_each(check_incarnation)?;
+    rows.iter()
+        .map(|row| row.incarnation)
+        .try_for_each(check_incarnation)?;
     Ok(frame)
 }
 
@@ -176,6 +181,9 @@ pub fn decode(bytes: &[u8]) -> Result<SyncFrame, DecodeError> {
 pub fn encode(frame: &SyncFrame) -> Vec<u8> {
     let mut content = Vec::new();
     codec::encode_compact_into(&mut content, Versions::OURS.min, frame);
-    assert!(content.len() <= MAX_FRAME, "frames are split before they grow this long");
+    assert!(
+        content.len() <= MAX_FRAME,
+        "frames are split before they grow this long"
+    );
     envelope::wrap(&content)
 }

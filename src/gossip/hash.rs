@@ -2,7 +2,9 @@
 
 /// Fingerprint of `bytes`.
 pub(super) fn fingerprint(bytes: &[u8]) -> u64 {
-    let fnv = bytes.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3));
+    let fnv = bytes.iter().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+    });
     mix(fnv)
 }
 
@@ -19,7 +21,9 @@ mod tests {
 
     #[test]
     fn names_that_differ_in_their_end_differ_in_the_top_bits() {
-        let tops: std::collections::BTreeSet<u64> = (0..64).map(|n| fingerprint(format!("node-{n}").as_bytes()) >> 58).collect();
+        let tops: std::collections::BTreeSet<u64> = (0..64)
+            .map(|n| fingerprint(format!("node-{n}").as_bytes()) >> 58)
+            .collect();
         assert!(tops.len() > 30, "only {} of 64 buckets hit", tops.len());
         assert_ne!(mix(1), mix(2));
     }

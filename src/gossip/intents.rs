@@ -33,13 +33,30 @@ pub(super) struct Intents {
 }
 
 impl Intents {
-    pub fn remember(&mut self, now: Instant, name: &NodeName, incarnation: u64, heard: RecentIntent) {
+    pub fn remember(
+        &mut self,
+        now: Instant,
+        name: &NodeName,
+        incarnation: u64,
+        heard: RecentIntent,
+    ) {
         self.by_name.retain(|_, intent| intent.until > now);
         if self.by_name.len() >= MAX_INTENTS && !self.by_name.contains_key(name) {
-            let oldest = self.by_name.iter().min_by_key(|(_, intent)| intent.until).map(|(name, _)| name.clone());
+            let oldest = self
+                .by_name
+                .iter()
+                .min_by_key(|(_, intent)| intent.until)
+                .map(|(name, _)| name.clone());
             self.by_name.remove(&oldest.expect("it is full"));
         }
-        let intent = self.by_name.entry(name.clone()).or_insert(RememberedIntent { incarnation, heard, until: now });
+        let intent = self
+            .by_name
+            .entry(name.clone())
+            .or_insert(RememberedIntent {
+                incarnation,
+                heard,
+                until: now,
+            });
         intent.incarnation = intent.incarnation.max(incarnation);
         intent.heard = intent.heard.max(heard);
         intent.until = now + MEMORY;
@@ -87,11 +104,19 @@ mod tests {
     fn at_the_bound_the_oldest_is_dropped() {
         let mut intents = Intents::default();
         for n in 0..=MAX_INTENTS {
-            intents.remember(Instant::ZERO + Duration::from_millis(n as u64), &name(n), 1, RecentIntent::Leaves);
+            intents.remember(
+                Instant::ZERO + Duration::from_millis(n as u64),
+                &name(n),
+                1,
+                RecentIntent::Leaves,
+            );
         }
         intents.check_invariants();
         let now = Instant::ZERO + Duration::from_secs(2);
         assert_eq!(intents.recall(now, &name(0), 1), None);
-        assert_eq!(intents.recall(now, &name(MAX_INTENTS), 1), Some(RecentIntent::Leaves));
+        assert_eq!(
+            intents.recall(now, &name(MAX_INTENTS), 1),
+            Some(RecentIntent::Leaves)
+        );
     }
 }

@@ -97,16 +97,23 @@ impl Cipher {
             Cipher::Aes192(cipher) => cipher.encrypt_inout_detached(&nonce, &mark, content.into()),
             Cipher::Aes256(cipher) => cipher.encrypt_inout_detached(&nonce, &mark, content.into()),
         };
-        tag.expect("messages are shorter than the 64 GiB that AES-GCM takes").into()
+        tag.expect("messages are shorter than the 64 GiB that AES-GCM takes")
+            .into()
     }
 
     /// Decrypts `content` in place if the tag verifies.
     fn decrypt(&self, nonce: &SealNonce, content: &mut [u8], tag: &[u8; TAG]) -> bool {
         let (nonce, mark, tag) = (Nonce::from(*nonce), [SEALED], (*tag).into());
         match self {
-            Cipher::Aes128(cipher) => cipher.decrypt_inout_detached(&nonce, &mark, content.into(), &tag),
-            Cipher::Aes192(cipher) => cipher.decrypt_inout_detached(&nonce, &mark, content.into(), &tag),
-            Cipher::Aes256(cipher) => cipher.decrypt_inout_detached(&nonce, &mark, content.into(), &tag),
+            Cipher::Aes128(cipher) => {
+                cipher.decrypt_inout_detached(&nonce, &mark, content.into(), &tag)
+            }
+            Cipher::Aes192(cipher) => {
+                cipher.decrypt_inout_detached(&nonce, &mark, content.into(), &tag)
+            }
+            Cipher::Aes256(cipher) => {
+                cipher.decrypt_inout_detached(&nonce, &mark, content.into(), &tag)
+            }
         }
         .is_ok()
     }
@@ -121,7 +128,10 @@ struct InstalledKey {
 
 impl InstalledKey {
     fn new(key: GossipKey) -> InstalledKey {
-        InstalledKey { cipher: Cipher::of(&key), key }
+        InstalledKey {
+            cipher: Cipher::of(&key),
+            key,
+        }
     }
 }
 
@@ -140,7 +150,9 @@ pub struct Keyring {
 impl Keyring {
     /// A ring of one key.
     pub fn new(primary: GossipKey) -> Keyring {
-        Keyring { installed: vec![InstalledKey::new(primary)] }
+        Keyring {
+            installed: vec![InstalledKey::new(primary)],
+        }
     }
 
     /// The key used for encryption.
@@ -176,7 +188,10 @@ impl Keyring {
 
     /// Encrypts with `key` from now on.
     pub fn make_primary(&mut self, key: &GossipKey) -> Result<(), KeyringError> {
-        let place = self.keys().position(|known| known == key).ok_or(KeyringError::Unknown)?;
+        let place = self
+            .keys()
+            .position(|known| known == key)
+            .ok_or(KeyringError::Unknown)?;
         self.installed[..=place].rotate_right(1);
         Ok(())
     }
@@ -196,7 +211,9 @@ impl Keyring {
         sealed.push(SEALED);
         sealed.extend_from_slice(nonce);
         sealed.extend_from_slice(content);
-        let tag = self.installed[0].cipher.encrypt(nonce, &mut sealed[1 + NONCE..]);
+        let tag = self.installed[0]
+            .cipher
+            .encrypt(nonce, &mut sealed[1 + NONCE..]);
         sealed.extend_from_slice(&tag);
         sealed
     }
@@ -206,12 +223,18 @@ impl Keyring {
         if !is_sealed(sealed) {
             return Err(UnopenedError::Clear);
         }
-        let (nonce, rest) = sealed[1..].split_first_chunk::<NONCE>().ok_or(UnopenedError::NoKey)?;
+        let (nonce, rest) = sealed[1..]
+            .split_first_chunk::<NONCE>()
+            .ok_or(UnopenedError::NoKey)?;
         let (ciphertext, tag) = rest.split_last_chunk::<TAG>().ok_or(UnopenedError::NoKey)?;
         let mut content = ciphertext.to_vec();
         // A wrong key fails the tag check before anything is decrypted.
         let opens = |installed: &InstalledKey| installed.cipher.decrypt(nonce, &mut content, tag);
-        if self.installed.iter().any(opens) { Ok(content) } else { Err(UnopenedError::NoKey) }
+        if self.installed.iter().any(opens) {
+            Ok(content)
+        } else {
+            Err(UnopenedError::NoKey)
+        }
     }
 }
 
@@ -235,7 +258,10 @@ mod tests {
         // McGrew and Viega's test case 14: AES-256, a key and a nonce of zeros, 16 zero bytes. There is no associated
         // data in it, so only the ciphertext can be compared.
         let sealed = Keyring::new(key(0, 32)).seal(&[0; 12], &[0; 16]);
-        let expected = [0xce, 0xa7, 0x40, 0x3d, 0x4d, 0x60, 0x6b, 0x6e, 0x07, 0x4e, 0xc5, 0xd3, 0xba, 0xf3, 0x9d, 0x18];
+        let expected = [
+            0xce, 0xa7, 0x40, 0x3d, 0x4d, 0x60, 0x6b, 0x6e, 0x07, 0x4e, 0xc5, 0xd3, 0xba, 0xf3,
+            0x9d, 0x18,
+        ];
         assert_eq!(sealed[13..29], expected);
     }
 
@@ -245,11 +271,17 @@ mod tests {
         let (mut one, mut other) = (Keyring::new(old.clone()), Keyring::new(old.clone()));
         let meet = |one: &Keyring, other: &Keyring| {
             for (speaker, listener) in [(one, other), (other, one)] {
-                assert_eq!(listener.open(&speaker.seal(&[9; 12], b"hello")).unwrap(), b"hello");
+                assert_eq!(
+                    listener.open(&speaker.seal(&[9; 12], b"hello")).unwrap(),
+                    b"hello"
+                );
             }
         };
-        let steps: [fn(&mut Keyring, &GossipKey, &GossipKey) -> Result<(), KeyringError>; 3] =
-            [|ring, _, new| ring.install(new.clone()), |ring, _, new| ring.make_primary(new), |ring, old, _| ring.remove(old)];
+        let steps: [fn(&mut Keyring, &GossipKey, &GossipKey) -> Result<(), KeyringError>; 3] = [
+            |ring, _, new| ring.install(new.clone()),
+            |ring, _, new| ring.make_primary(new),
+            |ring, old, _| ring.remove(old),
+        ];
         for step in steps {
             step(&mut one, &old, &new).unwrap();
             meet(&one, &other);
@@ -264,13 +296,21 @@ mod tests {
         let mut ring = Keyring::new(key(1, 16));
         assert_eq!(ring.remove(&key(1, 16)), Err(KeyringError::Primary));
         assert_eq!(ring.make_primary(&key(2, 16)), Err(KeyringError::Unknown));
-        assert_eq!((ring.remove(&key(3, 16)), ring.install(key(1, 16))), (Ok(()), Ok(())), "nothing changes, and nothing is wrong");
+        assert_eq!(
+            (ring.remove(&key(3, 16)), ring.install(key(1, 16))),
+            (Ok(()), Ok(())),
+            "nothing changes, and nothing is wrong"
+        );
         for n in 2..=MAX_KEYS {
             ring.install(key(n as u8, 16)).unwrap();
         }
         assert_eq!(ring.install(key(200, 16)), Err(KeyringError::Full));
         ring.make_primary(&key(5, 16)).unwrap();
-        assert_eq!(ring.keys().take(3).collect::<Vec<_>>(), [&key(5, 16), &key(1, 16), &key(2, 16)], "the order of the others stays");
+        assert_eq!(
+            ring.keys().take(3).collect::<Vec<_>>(),
+            [&key(5, 16), &key(1, 16), &key(2, 16)],
+            "the order of the others stays"
+        );
     }
 
     #[test]
@@ -278,8 +318,14 @@ mod tests {
         let ring = Keyring::new(key(1, 24));
         assert_eq!(ring.open(b"\0clear"), Err(UnopenedError::Clear));
         assert_eq!(ring.open(b""), Err(UnopenedError::Clear));
-        assert_eq!(ring.open(&Keyring::new(key(2, 24)).seal(&[0; 12], b"x")), Err(UnopenedError::NoKey));
-        assert_eq!(format!("{ring:?}"), "Keyring { installed: [GossipKey(hidden)] }");
+        assert_eq!(
+            ring.open(&Keyring::new(key(2, 24)).seal(&[0; 12], b"x")),
+            Err(UnopenedError::NoKey)
+        );
+        assert_eq!(
+            format!("{ring:?}"),
+            "Keyring { installed: [GossipKey(hidden)] }"
+        );
     }
 
     proptest! {

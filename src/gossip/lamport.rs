@@ -12,7 +12,9 @@ pub(super) struct Lamport {
 impl Lamport {
     /// Resumes from `last`.
     pub fn of(last: u64) -> Lamport {
-        Lamport { last: last.min(MAX_LAMPORT) }
+        Lamport {
+            last: last.min(MAX_LAMPORT),
+        }
     }
 
     /// The latest time issued or witnessed.

@@ -35,14 +35,18 @@ impl LeaveProgress {
     pub fn deadline(self) -> Option<Instant> {
         match self {
             LeaveProgress::Member | LeaveProgress::Gone => None,
-            LeaveProgress::Announcing { until } | LeaveProgress::Going { until } | LeaveProgress::Settling { until } => Some(until),
+            LeaveProgress::Announcing { until }
+            | LeaveProgress::Going { until }
+            | LeaveProgress::Settling { until } => Some(until),
         }
     }
 
     pub fn postpone(&mut self, stall: Duration) {
         match self {
             LeaveProgress::Member | LeaveProgress::Gone => {}
-            LeaveProgress::Announcing { until } | LeaveProgress::Going { until } | LeaveProgress::Settling { until } => *until += stall,
+            LeaveProgress::Announcing { until }
+            | LeaveProgress::Going { until }
+            | LeaveProgress::Settling { until } => *until += stall,
         }
     }
 }
@@ -51,20 +55,33 @@ impl Gossip {
     pub(super) fn leave(&mut self, now: Instant) {
         match self.departure {
             LeaveProgress::Member => {}
-            LeaveProgress::Announcing { .. } | LeaveProgress::Going { .. } | LeaveProgress::Settling { .. } => return,
+            LeaveProgress::Announcing { .. }
+            | LeaveProgress::Going { .. }
+            | LeaveProgress::Settling { .. } => return,
             LeaveProgress::Gone => return self.output(GossipOutput::Departed),
         }
         self.abandon_probe(now);
-        self.table.change(SlotId::SELF, |n| n, |slot| slot.intent = LeaveIntent::Leave);
+        self.table
+            .change(SlotId::SELF, |n| n, |slot| slot.intent = LeaveIntent::Leave);
         self.event(SlotId::SELF, EventKind::Leaving, Vec::new());
-        self.departure = LeaveProgress::Announcing { until: now + BROADCAST_TIMEOUT };
+        self.departure = LeaveProgress::Announcing {
+            until: now + BROADCAST_TIMEOUT,
+        };
         self.announce(now, ClaimKind::Leaving);
     }
 
     fn announce(&mut self, now: Instant, kind: ClaimKind) {
         let own = self.table.own();
         let (about, incarnation) = (own.profile.name.clone(), own.incarnation);
-        self.broadcast_claim(now, Claim { kind, by: about.clone(), about, incarnation });
+        self.broadcast_claim(
+            now,
+            Claim {
+                kind,
+                by: about.clone(),
+                about,
+                incarnation,
+            },
+        );
     }
 
     /// Advances to the next stage once the broadcast has finished or timed out.
@@ -77,14 +94,21 @@ impl Gossip {
         let alone = self.table.live().is_empty();
         match self.departure {
             LeaveProgress::Announcing { until } if reported || alone || until <= now => {
-                self.departure = LeaveProgress::Going { until: now + BROADCAST_TIMEOUT };
-                self.table.change(SlotId::SELF, |n| n, |slot| slot.life = Liveness::Dead);
+                self.departure = LeaveProgress::Going {
+                    until: now + BROADCAST_TIMEOUT,
+                };
+                self.table
+                    .change(SlotId::SELF, |n| n, |slot| slot.life = Liveness::Dead);
                 self.event(SlotId::SELF, EventKind::Left, Vec::new());
                 self.announce(now, ClaimKind::Left);
             }
-            LeaveProgress::Going { .. } if alone => self.departure = LeaveProgress::Settling { until: now },
+            LeaveProgress::Going { .. } if alone => {
+                self.departure = LeaveProgress::Settling { until: now }
+            }
             LeaveProgress::Going { until } if reported || until <= now => {
-                self.departure = LeaveProgress::Settling { until: now + self.setup.leave_propagation };
+                self.departure = LeaveProgress::Settling {
+                    until: now + self.setup.leave_propagation,
+                };
             }
             LeaveProgress::Settling { until } if until <= now => {
                 self.departure = LeaveProgress::Gone;

@@ -6,7 +6,9 @@ use super::claimants::Claimants;
 use super::dissemination::ReplyLimit;
 use super::frame::LastingCondition;
 use super::intents::Intents;
-pub use super::interface::{Clocks, GossipInput, GossipOutput, GossipSetup, Prune, RejoinKind, StreamEvent, StreamId};
+pub use super::interface::{
+    Clocks, GossipInput, GossipOutput, GossipSetup, Prune, RejoinKind, StreamEvent, StreamId,
+};
 use super::lamport::Lamport;
 use super::leave::LeaveProgress;
 use super::member::{Member, Profile, Versions};
@@ -103,9 +105,16 @@ impl Gossip {
             RejoinKind::Back => setup.clocks,
             RejoinKind::New => Clocks::default(),
         };
-        let own = Profile { name: setup.name.clone(), addr: setup.addr, tags: setup.tags.clone(), versions: Versions::OURS };
+        let own = Profile {
+            name: setup.name.clone(),
+            addr: setup.addr,
+            tags: setup.tags.clone(),
+            versions: Versions::OURS,
+        };
         let mut rng = ChaCha8Rng::seed_from_u64(setup.seed);
-        let stagger = |rng: &mut ChaCha8Rng, interval: Duration| now + interval.mul_f64(rng.random_range(0.0..1.0));
+        let stagger = |rng: &mut ChaCha8Rng, interval: Duration| {
+            now + interval.mul_f64(rng.random_range(0.0..1.0))
+        };
         let timers = GossipTimers {
             probe: stagger(&mut rng, setup.tuning.probe_interval),
             spread: None,
@@ -153,10 +162,19 @@ impl Gossip {
 
     /// Adds live members without sending anything, so that simulations and benchmarks can start from a formed pool.
     /// Skips members that are already known or would be rejected.
-    pub fn acquaint(&mut self, now: Instant, members: impl IntoIterator<Item = (Arc<Profile>, u64)>) {
+    pub fn acquaint(
+        &mut self,
+        now: Instant,
+        members: impl IntoIterator<Item = (Arc<Profile>, u64)>,
+    ) {
         for (profile, incarnation) in members {
             if self.table.find(&profile.name).is_none() && self.vet(&profile).is_ok() {
-                self.place(profile, incarnation, LastingCondition::Here, (now, Instant::from_nanos(u64::MAX)));
+                self.place(
+                    profile,
+                    incarnation,
+                    LastingCondition::Here,
+                    (now, Instant::from_nanos(u64::MAX)),
+                );
             }
         }
         self.timers.probe = self.timers.probe.max(now);
@@ -202,7 +220,10 @@ impl Gossip {
     }
 
     pub(super) fn memory(&self) -> Retention {
-        Retention { failed: self.setup.reconnect_timeout, left: self.setup.tombstone_timeout }
+        Retention {
+            failed: self.setup.reconnect_timeout,
+            left: self.setup.tombstone_timeout,
+        }
     }
 
     pub(super) fn output(&mut self, output: GossipOutput) {
@@ -247,7 +268,9 @@ impl Gossip {
     /// Detects a local stall (stopped, starved or frozen process) from a very late wake-up. Peers could not be heard
     /// during it, so deadlines that passed meanwhile must not count against them.
     fn notice_stall(&mut self, now: Instant) {
-        let Some(due) = self.poll_timeout() else { return };
+        let Some(due) = self.poll_timeout() else {
+            return;
+        };
         let stall = now.since(due.at.max(self.timers.stall_noticed));
         if stall <= self.setup.tuning.probe_timeout {
             return;
@@ -260,11 +283,16 @@ impl Gossip {
         self.abandon_probe(now);
         self.relays.clear();
         let timers = &mut self.timers;
-        for timer in [&mut timers.probe, &mut timers.sync, &mut timers.reconnect, &mut timers.reap]
-            .into_iter()
-            .chain(&mut timers.spread)
-            .chain(&mut timers.ask_the_dead)
-            .chain(&mut self.rejoin.next_first_dials)
+        for timer in [
+            &mut timers.probe,
+            &mut timers.sync,
+            &mut timers.reconnect,
+            &mut timers.reap,
+        ]
+        .into_iter()
+        .chain(&mut timers.spread)
+        .chain(&mut timers.ask_the_dead)
+        .chain(&mut self.rejoin.next_first_dials)
         {
             *timer = (*timer).max(now);
         }
@@ -317,7 +345,10 @@ impl Machine for Gossip {
     type Output = GossipOutput;
 
     fn handle(&mut self, now: Instant, input: GossipInput) {
-        assert!(self.outputs.is_empty(), "the driver drains outputs after every call");
+        assert!(
+            self.outputs.is_empty(),
+            "the driver drains outputs after every call"
+        );
         self.notice_stall(now);
         match input {
             GossipInput::Datagram { from, bytes } => self.receive(now, from, &bytes),
@@ -340,7 +371,10 @@ impl Machine for Gossip {
     }
 
     fn handle_timeout(&mut self, now: Instant) {
-        assert!(self.outputs.is_empty(), "the driver drains outputs after every call");
+        assert!(
+            self.outputs.is_empty(),
+            "the driver drains outputs after every call"
+        );
         self.notice_stall(now);
         self.run_timers(now);
     }
@@ -368,7 +402,11 @@ impl Machine for Gossip {
             self.rejoin.next_first_dials.map(|at| (at, "first dials")),
             Some((timers.reap, "reap")),
         ];
-        candidates.into_iter().flatten().min_by_key(|(at, _)| *at).map(|(at, reason)| Deadline { at, reason })
+        candidates
+            .into_iter()
+            .flatten()
+            .min_by_key(|(at, _)| *at)
+            .map(|(at, reason)| Deadline { at, reason })
     }
 
     fn check_invariants(&self) {
@@ -386,11 +424,30 @@ impl Machine for Gossip {
         self.check_order();
         self.check_positions();
         for (deadline, id) in &self.suspicions {
-            let suspicion = self.table[*id].suspicion.as_ref().expect("a filed suspicion runs");
-            assert_eq!(suspicion.deadline(), *deadline, "a suspicion is filed under its deadline");
+            let suspicion = self.table[*id]
+                .suspicion
+                .as_ref()
+                .expect("a filed suspicion runs");
+            assert_eq!(
+                suspicion.deadline(),
+                *deadline,
+                "a suspicion is filed under its deadline"
+            );
         }
-        let running = self.table.iter().filter(|slot| slot.suspicion.is_some()).count();
-        assert_eq!(running, self.suspicions.len(), "a running suspicion is filed");
-        assert_eq!(self.has_broadcasts(), self.timers.spread.is_some(), "queued broadcasts have a gossip timer");
+        let running = self
+            .table
+            .iter()
+            .filter(|slot| slot.suspicion.is_some())
+            .count();
+        assert_eq!(
+            running,
+            self.suspicions.len(),
+            "a running suspicion is filed"
+        );
+        assert_eq!(
+            self.has_broadcasts(),
+            self.timers.spread.is_some(),
+            "queued broadcasts have a gossip timer"
+        );
     }
 }

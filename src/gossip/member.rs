@@ -12,7 +12,10 @@ pub const MAX_TAG_BYTES: usize = 640;
 
 /// Key/value pairs of a member (`role`, `dc`, `id`, `port`, ...), gossiped with it. At most [`MAX_TAG_BYTES`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "BTreeMap<String, String>", into = "BTreeMap<String, String>")]
+#[serde(
+    try_from = "BTreeMap<String, String>",
+    into = "BTreeMap<String, String>"
+)]
 pub struct Tags(BTreeMap<String, String>);
 
 /// The tags exceed [`MAX_TAG_BYTES`].
@@ -26,8 +29,15 @@ pub struct TagsError {
 impl Tags {
     /// Validates the total size of `pairs`.
     pub fn parse(pairs: BTreeMap<String, String>) -> Result<Tags, TagsError> {
-        let bytes = pairs.iter().map(|(key, value)| key.len() + value.len()).sum();
-        if bytes > MAX_TAG_BYTES { Err(TagsError { bytes }) } else { Ok(Tags(pairs)) }
+        let bytes = pairs
+            .iter()
+            .map(|(key, value)| key.len() + value.len())
+            .sum();
+        if bytes > MAX_TAG_BYTES {
+            Err(TagsError { bytes })
+        } else {
+            Ok(Tags(pairs))
+        }
     }
 
     /// The value of a tag, if set.
@@ -285,7 +295,9 @@ pub enum JoinRefusal {
         wan_port: String,
     },
     /// A member of a LAN pool contacted a WAN port.
-    #[error("Member '{name}' called a WAN port to join its LAN pool: use the LAN port, or join with -wan")]
+    #[error(
+        "Member '{name}' called a WAN port to join its LAN pool: use the LAN port, or join with -wan"
+    )]
     WanPort {
         /// The caller.
         name: NodeName,
@@ -317,7 +329,9 @@ pub enum JoinRefusal {
         addr: SocketAddr,
     },
     /// The address is outside the allowed networks.
-    #[error("Member '{name}' at {addr} is outside serf_lan_allowed_cidrs, or serf_wan_allowed_cidrs in the WAN pool")]
+    #[error(
+        "Member '{name}' at {addr} is outside serf_lan_allowed_cidrs, or serf_wan_allowed_cidrs in the WAN pool"
+    )]
     NotAllowed {
         /// The rejected member.
         name: NodeName,
@@ -338,9 +352,21 @@ mod tests {
     fn a_name_that_is_taken_is_told_from_other_refusals() {
         let name = |text: &str| NodeName::parse(text).unwrap();
         let (holder, claimant) = (([10, 0, 0, 1], 8301).into(), ([10, 0, 0, 2], 8301).into());
-        assert!(IdentityConflict::is_of_a_name(&IdentityConflict::Name { name: name("a"), holder, claimant }.to_string()));
+        assert!(IdentityConflict::is_of_a_name(
+            &IdentityConflict::Name {
+                name: name("a"),
+                holder,
+                claimant
+            }
+            .to_string()
+        ));
         assert!(!IdentityConflict::is_of_a_name(
-            &IdentityConflict::Id { id: NodeId::default(), holder: name("a"), claimant: name("b") }.to_string()
+            &IdentityConflict::Id {
+                id: NodeId::default(),
+                holder: name("a"),
+                claimant: name("b")
+            }
+            .to_string()
         ));
     }
 
@@ -354,7 +380,13 @@ mod tests {
 
     #[test]
     fn statuses_have_consuls_numbers() {
-        let all = [MemberStatus::None, MemberStatus::Alive, MemberStatus::Leaving, MemberStatus::Left, MemberStatus::Failed];
+        let all = [
+            MemberStatus::None,
+            MemberStatus::Alive,
+            MemberStatus::Leaving,
+            MemberStatus::Left,
+            MemberStatus::Failed,
+        ];
         assert_eq!(all.map(MemberStatus::code), [0, 1, 2, 3, 4]);
     }
 }

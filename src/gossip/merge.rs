@@ -47,7 +47,12 @@ impl Gossip {
     }
 
     /// Handles an alive message. Fails if the member is rejected.
-    pub(super) fn handle_alive(&mut self, now: Instant, alive: Alive, from: Option<SocketAddr>) -> Result<(), JoinRefusal> {
+    pub(super) fn handle_alive(
+        &mut self,
+        now: Instant,
+        alive: Alive,
+        from: Option<SocketAddr>,
+    ) -> Result<(), JoinRefusal> {
         match self.table.find(&alive.profile.name) {
             // An echo of our own message, or another node using our name.
             Some(SlotId::SELF) => self.handle_own_alive(now, alive, from),
@@ -69,19 +74,43 @@ impl Gossip {
         if let Some(ours) = &self.setup.datacenter {
             let theirs = profile.tags.get("dc").unwrap_or("");
             if theirs != ours.as_str() {
-                return Err(JoinRefusal::Datacenter { name: name(), datacenter: theirs.to_owned() });
+                return Err(JoinRefusal::Datacenter {
+                    name: name(),
+                    datacenter: theirs.to_owned(),
+                });
             }
         }
         if Versions::OURS.newest_shared(profile.versions).is_none() {
-            return Err(JoinRefusal::Versions { name: name(), min: profile.versions.min, max: profile.versions.max });
+            return Err(JoinRefusal::Versions {
+                name: name(),
+                min: profile.versions.min,
+                max: profile.versions.max,
+            });
         }
-        if profile.addr.port() == 0 || profile.addr.ip().is_unspecified() || profile.addr.ip().is_multicast() {
-            return Err(JoinRefusal::Address { name: name(), addr: profile.addr });
+        if profile.addr.port() == 0
+            || profile.addr.ip().is_unspecified()
+            || profile.addr.ip().is_multicast()
+        {
+            return Err(JoinRefusal::Address {
+                name: name(),
+                addr: profile.addr,
+            });
         }
         // A node ID is unique among live members. A dead holder loses it: the node may have been renamed.
-        match profile.id().and_then(|id| self.table.find_id(id).map(|holder| (id, &self.table[holder]))) {
-            Some((id, holder)) if holder.profile.name != profile.name && holder.life != Liveness::Dead => {
-                Err(IdentityConflict::Id { id, holder: holder.profile.name.clone(), claimant: name() }.into())
+        match profile.id().and_then(|id| {
+            self.table
+                .find_id(id)
+                .map(|holder| (id, &self.table[holder]))
+        }) {
+            Some((id, holder))
+                if holder.profile.name != profile.name && holder.life != Liveness::Dead =>
+            {
+                Err(IdentityConflict::Id {
+                    id,
+                    holder: holder.profile.name.clone(),
+                    claimant: name(),
+                }
+                .into())
             }
             Some(_) | None => Ok(()),
         }
@@ -96,13 +125,25 @@ impl Gossip {
             Some(RecentIntent::Pruned) => {
                 // One that was only cut off has not heard of it, and is admitted once it has refuted.
                 if self.reply_limit.allows(now) {
-                    let claim = Claim { kind: ClaimKind::Pruned, about: name, incarnation: alive.incarnation, by: self.setup.name.clone() };
+                    let claim = Claim {
+                        kind: ClaimKind::Pruned,
+                        about: name,
+                        incarnation: alive.incarnation,
+                        by: self.setup.name.clone(),
+                    };
                     self.transmit(alive.profile.addr, None, Some(&Rumor::Claim(claim)));
                 }
                 return Ok(());
             }
         };
-        let Some(id) = self.place(alive.profile, alive.incarnation, mark, (now, Instant::from_nanos(u64::MAX))) else { return Ok(()) };
+        let Some(id) = self.place(
+            alive.profile,
+            alive.incarnation,
+            mark,
+            (now, Instant::from_nanos(u64::MAX)),
+        ) else {
+            return Ok(());
+        };
         self.wake_prober(now);
         self.event(id, EventKind::Joined, Vec::new());
         if mark == LastingCondition::Leaving {
@@ -121,7 +162,9 @@ impl Gossip {
         times: (Instant, Instant),
     ) -> Option<SlotId> {
         let rng = &mut self.rng;
-        let placed = self.table.insert(profile, incarnation, mark, times, |n| rng.random_range(0..n));
+        let placed = self.table.insert(profile, incarnation, mark, times, |n| {
+            rng.random_range(0..n)
+        });
         self.stats.refused += u64::from(placed.is_err());
         placed.ok()
     }
@@ -130,9 +173,18 @@ impl Gossip {
         let slot = &self.table[id];
         let dead = slot.life == Liveness::Dead;
         if !slot.profile.same_place(&alive.profile) && !self.may_take_over(now, id, &alive) {
-            let (name, holder, claimant) = (alive.profile.name.clone(), slot.profile.addr, alive.profile.addr);
+            let (name, holder, claimant) = (
+                alive.profile.name.clone(),
+                slot.profile.addr,
+                alive.profile.addr,
+            );
             self.contest(now, id, alive);
-            return Err(IdentityConflict::Name { name, holder, claimant }.into());
+            return Err(IdentityConflict::Name {
+                name,
+                holder,
+                claimant,
+            }
+            .into());
         }
         // Stale. But a member that we consider dead may be alive and unaware: notify it, so that it refutes.
         if alive.incarnation <= slot.incarnation {
@@ -144,10 +196,16 @@ impl Gossip {
         let old = slot.mark();
         // Keep an equal profile: the table, events and broadcasts share one allocation.
         let changed = *slot.profile != *alive.profile;
-        let profile = if changed { alive.profile } else { slot.profile.clone() };
+        let profile = if changed {
+            alive.profile
+        } else {
+            slot.profile.clone()
+        };
         self.revive(now, id, alive.incarnation, profile);
         match old {
-            LastingCondition::Failed | LastingCondition::Left => self.event(id, EventKind::Joined, Vec::new()),
+            LastingCondition::Failed | LastingCondition::Left => {
+                self.event(id, EventKind::Joined, Vec::new())
+            }
             LastingCondition::Leaving => self.event(id, EventKind::Updated, Vec::new()),
             LastingCondition::Here if changed => self.event(id, EventKind::Updated, Vec::new()),
             LastingCondition::Here => {}
@@ -161,14 +219,23 @@ impl Gossip {
     /// failed long enough, or is the same node ID at a new address with a higher incarnation.
     pub(super) fn may_take_over(&self, now: Instant, id: SlotId, alive: &Alive) -> bool {
         let slot = &self.table[id];
-        let same_node = alive.profile.id().is_some_and(|node| slot.profile.id() == Some(node));
+        let same_node = alive
+            .profile
+            .id()
+            .is_some_and(|node| slot.profile.id() == Some(node));
         match slot.mark() {
             LastingCondition::Left => true,
             LastingCondition::Failed => {
-                let known_dead = self.claimants.outlived(&alive.profile, slot.profile.addr, slot.since);
-                same_node || known_dead || now.since(slot.since) >= self.setup.tuning.dead_node_reclaim
+                let known_dead =
+                    self.claimants
+                        .outlived(&alive.profile, slot.profile.addr, slot.since);
+                same_node
+                    || known_dead
+                    || now.since(slot.since) >= self.setup.tuning.dead_node_reclaim
             }
-            LastingCondition::Here | LastingCondition::Leaving => same_node && alive.incarnation > slot.incarnation,
+            LastingCondition::Here | LastingCondition::Leaving => {
+                same_node && alive.incarnation > slot.incarnation
+            }
         }
     }
 
@@ -209,23 +276,44 @@ impl Gossip {
             Some(id) => {
                 let slot = &self.table[id];
                 // The sender missed the refutation of this failure, so send that to it directly.
-                let outlived = claim.kind == ClaimKind::Failed && claim.incarnation < slot.incarnation && slot.life == Liveness::Alive;
+                let outlived = claim.kind == ClaimKind::Failed
+                    && claim.incarnation < slot.incarnation
+                    && slot.life == Liveness::Alive;
                 match from {
                     Some(from) if outlived => self.correct(now, id, from),
-                    Some(_) | None => self.apply_claim(now, id, claim.kind, claim.incarnation, &claim.by),
+                    Some(_) | None => {
+                        self.apply_claim(now, id, claim.kind, claim.incarnation, &claim.by)
+                    }
                 }
             }
             None => match claim.kind {
                 // Unknown member. Only intents are remembered, since its first alive message may still be in flight.
                 ClaimKind::Suspect | ClaimKind::Failed => {}
-                ClaimKind::Leaving | ClaimKind::Left => self.intents.remember(now, &claim.about, claim.incarnation, RecentIntent::Leaves),
-                ClaimKind::Pruned => self.intents.remember(now, &claim.about, claim.incarnation, RecentIntent::Pruned),
+                ClaimKind::Leaving | ClaimKind::Left => self.intents.remember(
+                    now,
+                    &claim.about,
+                    claim.incarnation,
+                    RecentIntent::Leaves,
+                ),
+                ClaimKind::Pruned => self.intents.remember(
+                    now,
+                    &claim.about,
+                    claim.incarnation,
+                    RecentIntent::Pruned,
+                ),
             },
         }
     }
 
     /// Applies a claim about a known remote member.
-    pub(super) fn apply_claim(&mut self, now: Instant, id: SlotId, kind: ClaimKind, incarnation: u64, by: &NodeName) {
+    pub(super) fn apply_claim(
+        &mut self,
+        now: Instant,
+        id: SlotId,
+        kind: ClaimKind,
+        incarnation: u64,
+        by: &NodeName,
+    ) {
         let slot = &self.table[id];
         if incarnation < slot.incarnation {
             return;
@@ -237,22 +325,34 @@ impl Gossip {
                 // A suspicion implies that the member was alive at that incarnation: we missed its return. Marking it
                 // dead there would spread a false failure. Its refutation, or the next sync, revives it.
                 ClaimKind::Suspect if !is_planted("missed-return") => return,
-                ClaimKind::Suspect | ClaimKind::Failed | ClaimKind::Left | ClaimKind::Pruned => self.raise(now, id, incarnation, by),
+                ClaimKind::Suspect | ClaimKind::Failed | ClaimKind::Left | ClaimKind::Pruned => {
+                    self.raise(now, id, incarnation, by)
+                }
                 // `intend` adopts the incarnation.
                 ClaimKind::Leaving => {}
             }
         }
         // Rule 2. A member already at or past the claimed state is unchanged.
         match (kind, self.table[id].life) {
-            (ClaimKind::Suspect, Liveness::Alive | Liveness::Suspect) => self.suspect(now, id, incarnation, by),
+            (ClaimKind::Suspect, Liveness::Alive | Liveness::Suspect) => {
+                self.suspect(now, id, incarnation, by)
+            }
             (ClaimKind::Suspect | ClaimKind::Failed, Liveness::Dead) => {}
-            (ClaimKind::Failed, Liveness::Alive | Liveness::Suspect) => {
-                self.mark_dead(now, id, incarnation, self.table[id].intent, vec![by.clone()])
-            }
+            (ClaimKind::Failed, Liveness::Alive | Liveness::Suspect) => self.mark_dead(
+                now,
+                id,
+                incarnation,
+                self.table[id].intent,
+                vec![by.clone()],
+            ),
             (ClaimKind::Leaving, _) => self.intend(now, id, incarnation, by),
-            (ClaimKind::Left, Liveness::Alive | Liveness::Suspect) => {
-                self.mark_dead(now, id, incarnation, LeaveIntent::Leave, self.witness(id, by))
-            }
+            (ClaimKind::Left, Liveness::Alive | Liveness::Suspect) => self.mark_dead(
+                now,
+                id,
+                incarnation,
+                LeaveIntent::Leave,
+                self.witness(id, by),
+            ),
             (ClaimKind::Left, Liveness::Dead) => self.intend(now, id, incarnation, by),
             (ClaimKind::Pruned, _) => {
                 self.intend(now, id, incarnation, by);
@@ -264,19 +364,39 @@ impl Gossip {
     /// Downgrades a failure claim to a suspicion if the accuser is itself suspected or dead: it may just be isolated.
     fn credible(&self, kind: ClaimKind, by: &NodeName) -> ClaimKind {
         if_planted!("trusted-suspect" => return kind);
-        let doubted = self.table.find(by).is_some_and(|accuser| self.table[accuser].life != Liveness::Alive);
+        let doubted = self
+            .table
+            .find(by)
+            .is_some_and(|accuser| self.table[accuser].life != Liveness::Alive);
         match kind {
             ClaimKind::Failed if doubted => ClaimKind::Suspect,
-            ClaimKind::Failed | ClaimKind::Suspect | ClaimKind::Leaving | ClaimKind::Left | ClaimKind::Pruned => kind,
+            ClaimKind::Failed
+            | ClaimKind::Suspect
+            | ClaimKind::Leaving
+            | ClaimKind::Left
+            | ClaimKind::Pruned => kind,
         }
     }
 
     /// Records a death at a later incarnation. Only an even later alive message revives the member.
     fn raise(&mut self, now: Instant, id: SlotId, incarnation: u64, by: &NodeName) {
-        self.table.change(id, |n| n, |slot| slot.incarnation = incarnation);
-        let kind = if self.table[id].intent == LeaveIntent::Leave { ClaimKind::Left } else { ClaimKind::Failed };
+        self.table
+            .change(id, |n| n, |slot| slot.incarnation = incarnation);
+        let kind = if self.table[id].intent == LeaveIntent::Leave {
+            ClaimKind::Left
+        } else {
+            ClaimKind::Failed
+        };
         let about = self.table[id].profile.name.clone();
-        self.broadcast_claim(now, Claim { kind, about, incarnation, by: by.clone() });
+        self.broadcast_claim(
+            now,
+            Claim {
+                kind,
+                about,
+                incarnation,
+                by: by.clone(),
+            },
+        );
     }
 
     fn suspect(&mut self, now: Instant, id: SlotId, incarnation: u64, by: &NodeName) {
@@ -313,7 +433,15 @@ impl Gossip {
             },
         );
         let about = self.table[id].profile.name.clone();
-        self.broadcast_claim(now, Claim { kind: ClaimKind::Suspect, about, incarnation, by: by.clone() });
+        self.broadcast_claim(
+            now,
+            Claim {
+                kind: ClaimKind::Suspect,
+                about,
+                incarnation,
+                by: by.clone(),
+            },
+        );
     }
 
     fn new_suspicion(&self, now: Instant, by: &NodeName) -> Suspicion {
@@ -327,7 +455,14 @@ impl Gossip {
     }
 
     /// Marks a member as failed, or as left if it announced a leave.
-    pub(super) fn mark_dead(&mut self, now: Instant, id: SlotId, incarnation: u64, intent: LeaveIntent, by: Vec<NodeName>) {
+    pub(super) fn mark_dead(
+        &mut self,
+        now: Instant,
+        id: SlotId,
+        incarnation: u64,
+        intent: LeaveIntent,
+        by: Vec<NodeName>,
+    ) {
         self.unfile(id);
         let memory = self.memory();
         self.table.change(
@@ -353,7 +488,15 @@ impl Gossip {
         };
         let speaker = by.first().unwrap_or(&about).clone();
         self.event(id, event, by);
-        self.broadcast_claim(now, Claim { kind, about, incarnation, by: speaker });
+        self.broadcast_claim(
+            now,
+            Claim {
+                kind,
+                about,
+                incarnation,
+                by: speaker,
+            },
+        );
     }
 
     /// Applies a leave intent: a live member becomes leaving, a dead one left.
@@ -376,16 +519,40 @@ impl Gossip {
             },
         );
         let about = self.table[id].profile.name.clone();
-        let event = if self.table[id].life == Liveness::Dead { EventKind::Left } else { EventKind::Leaving };
+        let event = if self.table[id].life == Liveness::Dead {
+            EventKind::Left
+        } else {
+            EventKind::Leaving
+        };
         self.event(id, event, self.witness(id, by));
-        self.broadcast_claim(now, Claim { kind: ClaimKind::Leaving, about, incarnation, by: by.clone() });
+        self.broadcast_claim(
+            now,
+            Claim {
+                kind: ClaimKind::Leaving,
+                about,
+                incarnation,
+                by: by.clone(),
+            },
+        );
     }
 
     fn prune(&mut self, now: Instant, id: SlotId, by: &NodeName) {
-        let (about, incarnation) = (self.table[id].profile.name.clone(), self.table[id].incarnation);
+        let (about, incarnation) = (
+            self.table[id].profile.name.clone(),
+            self.table[id].incarnation,
+        );
         // Otherwise the next sync with a member that missed the prune would bring the row back.
-        self.intents.remember(now, &about, incarnation, RecentIntent::Pruned);
-        self.broadcast_claim(now, Claim { kind: ClaimKind::Pruned, about, incarnation, by: by.clone() });
+        self.intents
+            .remember(now, &about, incarnation, RecentIntent::Pruned);
+        self.broadcast_claim(
+            now,
+            Claim {
+                kind: ClaimKind::Pruned,
+                about,
+                incarnation,
+                by: by.clone(),
+            },
+        );
         if self.table[id].life == Liveness::Dead {
             self.forget(now, id, vec![by.clone()]);
         }
@@ -398,7 +565,11 @@ impl Gossip {
         self.forget_position(id);
         let member = self.table[id].member();
         self.table.remove(id);
-        self.output(GossipOutput::Event(MemberEvent { kind: EventKind::Reaped, member, by }));
+        self.output(GossipOutput::Event(MemberEvent {
+            kind: EventKind::Reaped,
+            member,
+            by,
+        }));
     }
 
     pub(super) fn suspicions_due(&mut self, now: Instant) {
@@ -406,7 +577,10 @@ impl Gossip {
             && deadline <= now
         {
             let slot = &self.table[id];
-            let accusers = slot.suspicion.as_ref().map_or_else(Vec::new, |suspicion| suspicion.accusers().to_vec());
+            let accusers = slot
+                .suspicion
+                .as_ref()
+                .map_or_else(Vec::new, |suspicion| suspicion.accusers().to_vec());
             let (incarnation, intent) = (slot.incarnation, slot.intent);
             self.stats.declared_failed += 1;
             self.mark_dead(now, id, incarnation, intent, accusers);
@@ -436,7 +610,11 @@ impl Gossip {
                 }
             };
             self.table.change(id, |n| n, postpone);
-            let deadline = self.table[id].suspicion.as_ref().expect("a filed suspicion runs").deadline();
+            let deadline = self.table[id]
+                .suspicion
+                .as_ref()
+                .expect("a filed suspicion runs")
+                .deadline();
             self.suspicions.insert((deadline, id));
         }
     }
@@ -449,7 +627,11 @@ impl Gossip {
 
     /// The originator of a claim, unless that is the member itself.
     fn witness(&self, id: SlotId, by: &NodeName) -> Vec<NodeName> {
-        if self.table[id].profile.name == *by { Vec::new() } else { vec![by.clone()] }
+        if self.table[id].profile.name == *by {
+            Vec::new()
+        } else {
+            vec![by.clone()]
+        }
     }
 
     fn wake_prober(&mut self, now: Instant) {

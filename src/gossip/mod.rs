@@ -41,10 +41,16 @@ mod vivaldi;
 mod wan;
 
 pub use envelope::EnvelopeError;
-pub use keyring::{Keyring, KeyringChange, KeyringError, MAX_KEYS, SealNonce, UnopenedError, is_sealed};
-pub use machine::{Clocks, Gossip, GossipInput, GossipOutput, GossipSetup, Prune, RejoinKind, StreamEvent, StreamId};
+pub use keyring::{
+    Keyring, KeyringChange, KeyringError, MAX_KEYS, SealNonce, UnopenedError, is_sealed,
+};
+pub use machine::{
+    Clocks, Gossip, GossipInput, GossipOutput, GossipSetup, Prune, RejoinKind, StreamEvent,
+    StreamId,
+};
 pub use member::{
-    Doubt, EventKind, IdentityConflict, JoinRefusal, MAX_TAG_BYTES, Member, MemberEvent, MemberStatus, Profile, Tags, TagsError, Versions,
+    Doubt, EventKind, IdentityConflict, JoinRefusal, MAX_TAG_BYTES, Member, MemberEvent,
+    MemberStatus, Profile, Tags, TagsError, Versions,
 };
 pub use order::{EventMark, MAX_AFTER};
 pub use position::CompactCoordinate;

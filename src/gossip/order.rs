@@ -54,7 +54,11 @@ pub(super) struct CausalOrder {
 impl CausalOrder {
     /// The dependencies for a new event at Lamport time `at`.
     pub fn before(&self, at: u64) -> Vec<EventMark> {
-        self.heads.iter().copied().filter(|head| head.0 < at).collect()
+        self.heads
+            .iter()
+            .copied()
+            .filter(|head| head.0 < at)
+            .collect()
     }
 
     /// Records a locally fired event.
@@ -63,7 +67,11 @@ impl CausalOrder {
     }
 
     pub fn deadline(&self) -> Option<Instant> {
-        self.waiting.values().map(|one| one.until).chain(self.ask_at).min()
+        self.waiting
+            .values()
+            .map(|one| one.until)
+            .chain(self.ask_at)
+            .min()
     }
 
     /// Extends the deadlines after a local stall, so that queued input is read before any event times out.
@@ -73,7 +81,9 @@ impl CausalOrder {
     }
 
     fn is_waiting(&self, brief: EventMark) -> bool {
-        self.waiting.range((brief.0, 0)..=(brief.0, u128::MAX)).any(|(_, one)| one.event.brief() == brief)
+        self.waiting
+            .range((brief.0, 0)..=(brief.0, u128::MAX))
+            .any(|(_, one)| one.event.brief() == brief)
     }
 
     fn told(&mut self, event: &UserEvent) {
@@ -82,7 +92,11 @@ impl CausalOrder {
         }
         self.heads.insert(event.brief());
         if self.heads.len() > MAX_AFTER {
-            let earliest = self.heads.iter().find(|head| self.own != Some(**head)).copied();
+            let earliest = self
+                .heads
+                .iter()
+                .find(|head| self.own != Some(**head))
+                .copied();
             earliest.map(|head| self.heads.remove(&head));
         }
     }
@@ -97,12 +111,28 @@ pub(super) enum OverdueEvent {
 
 impl Gossip {
     /// Queues an accepted event for delivery.
-    pub(super) fn enqueue_event(&mut self, now: Instant, event: Arc<UserEvent>, sender_addr: Option<SocketAddr>) {
+    pub(super) fn enqueue_event(
+        &mut self,
+        now: Instant,
+        event: Arc<UserEvent>,
+        sender_addr: Option<SocketAddr>,
+    ) {
         let until = now + self.setup.tuning.gossip_interval * TIMEOUT_INTERVALS;
-        self.order.waiting.insert(event.place(), WaitingEvent { event, until, sender_addr });
+        self.order.waiting.insert(
+            event.place(),
+            WaitingEvent {
+                event,
+                until,
+                sender_addr,
+            },
+        );
         self.deliver_ready(now, OverdueEvent::Waits);
         if self.order.waiting.len() > MAX_WAITING
-            && let Some(first) = self.order.waiting.first_key_value().map(|(place, _)| *place)
+            && let Some(first) = self
+                .order
+                .waiting
+                .first_key_value()
+                .map(|(place, _)| *place)
         {
             self.deliver_early(first);
             self.deliver_ready(now, OverdueEvent::Waits);
@@ -111,7 +141,11 @@ impl Gossip {
 
     /// Delivers all unblocked events. Lamport order ensures that dependencies go first.
     pub(super) fn deliver_ready(&mut self, now: Instant, overdue: OverdueEvent) {
-        let mut next = self.order.waiting.first_key_value().map(|(place, _)| *place);
+        let mut next = self
+            .order
+            .waiting
+            .first_key_value()
+            .map(|(place, _)| *place);
         while let Some(place) = next {
             let one = &self.order.waiting[&place];
             let over = overdue == OverdueEvent::Deliver && one.until <= now;
@@ -121,10 +155,19 @@ impl Gossip {
                 true => {}
             }
             let later = (Bound::Excluded(place), Bound::Unbounded);
-            next = self.order.waiting.range(later).next().map(|(place, _)| *place);
+            next = self
+                .order
+                .waiting
+                .range(later)
+                .next()
+                .map(|(place, _)| *place);
         }
         let interval = self.setup.tuning.gossip_interval;
-        self.order.ask_at = if self.order.waiting.is_empty() { None } else { Some(self.order.ask_at.unwrap_or(now + interval)) };
+        self.order.ask_at = if self.order.waiting.is_empty() {
+            None
+        } else {
+            Some(self.order.ask_at.unwrap_or(now + interval))
+        };
     }
 
     pub(super) fn order_due(&mut self, now: Instant) {
@@ -140,12 +183,19 @@ impl Gossip {
 
     /// Whether a dependency is still waiting or has not arrived.
     fn comes_too_soon(&self, event: &UserEvent) -> bool {
-        event.after.iter().any(|before| self.order.is_waiting(*before) || self.misses(*before))
+        event
+            .after
+            .iter()
+            .any(|before| self.order.is_waiting(*before) || self.misses(*before))
     }
 
     /// Whether an event has not been received and would still be accepted.
     pub(super) fn misses(&self, brief: EventMark) -> bool {
-        brief.0 > self.events.floor() && !self.events.of_time(brief.0).any(|(_, received)| received.event().brief() == brief)
+        brief.0 > self.events.floor()
+            && !self
+                .events
+                .of_time(brief.0)
+                .any(|(_, received)| received.event().brief() == brief)
     }
 
     fn deliver(&mut self, place: EventTime) {
@@ -162,13 +212,26 @@ impl Gossip {
 
     /// Syncs with the sender of the first waiting event, which probably has its dependencies; later with other members.
     fn ask_for_missing(&mut self) {
-        let sender_addr = self.order.waiting.values_mut().next().and_then(|one| one.sender_addr.take());
+        let sender_addr = self
+            .order
+            .waiting
+            .values_mut()
+            .next()
+            .and_then(|one| one.sender_addr.take());
         if !self.departure.takes_part() {
             return;
         }
         // A datagram's source can be forged, so only dial members.
-        let known = |addr: SocketAddr| self.table.live().iter().copied().find(|id| self.table[*id].profile.addr == addr);
-        let peer: Option<SlotId> = sender_addr.and_then(known).or_else(|| self.random_live(1, None).first().copied());
+        let known = |addr: SocketAddr| {
+            self.table
+                .live()
+                .iter()
+                .copied()
+                .find(|id| self.table[*id].profile.addr == addr)
+        };
+        let peer: Option<SlotId> = sender_addr
+            .and_then(known)
+            .or_else(|| self.random_live(1, None).first().copied());
         if let Some(peer) = peer {
             self.stats.events_sought += 1;
             self.dial(self.table[peer].profile.addr, StreamPurpose::Sync);
@@ -177,9 +240,25 @@ impl Gossip {
 
     pub(super) fn check_order(&self) {
         let order = &self.order;
-        assert!(order.waiting.len() <= MAX_WAITING, "events that wait are bounded");
-        assert!(order.heads.len() <= MAX_AFTER, "what an event comes after is bounded");
-        assert_eq!(order.ask_at.is_some(), !order.waiting.is_empty(), "what is missing is asked for");
-        assert!(order.waiting.values().all(|one| self.comes_too_soon(&one.event)), "a deliverable event does not wait");
+        assert!(
+            order.waiting.len() <= MAX_WAITING,
+            "events that wait are bounded"
+        );
+        assert!(
+            order.heads.len() <= MAX_AFTER,
+            "what an event comes after is bounded"
+        );
+        assert_eq!(
+            order.ask_at.is_some(),
+            !order.waiting.is_empty(),
+            "what is missing is asked for"
+        );
+        assert!(
+            order
+                .waiting
+                .values()
+                .all(|one| self.comes_too_soon(&one.event)),
+            "a deliverable event does not wait"
+        );
     }
 }

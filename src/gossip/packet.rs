@@ -172,7 +172,9 @@ pub enum DecodeError {
 /// content.
 pub fn decode(datagram: &[u8]) -> Result<Packet, DecodeError> {
     let wrapped = envelope::verify_checksum(datagram)?;
-    let packet = envelope::unwrap(wrapped, MAX_CONTENT, |content| read::<Packet>("gossip packet", content))??;
+    let packet = envelope::unwrap(wrapped, MAX_CONTENT, |content| {
+        read::<Packet>("gossip packet", content)
+    })??;
     for rumor in &packet.rumors {
         check_incarnation(match rumor {
             Rumor::Alive(alive) => alive.incarnation,
@@ -184,7 +186,10 @@ pub fn decode(datagram: &[u8]) -> Result<Packet, DecodeError> {
 }
 
 /// Decodes a packet or frame, rejecting unsupported versions.
-pub(super) fn read<T: DeserializeOwned>(what: &'static str, content: &[u8]) -> Result<T, DecodeError> {
+pub(super) fn read<T: DeserializeOwned>(
+    what: &'static str,
+    content: &[u8],
+) -> Result<T, DecodeError> {
     match content.first() {
         Some(&found) if found < Versions::OURS.min => Err(DecodeError::Retired { found }),
         Some(_) | None => Ok(codec::decode_compact(what, Versions::OURS.max, content)?),
@@ -192,7 +197,11 @@ pub(super) fn read<T: DeserializeOwned>(what: &'static str, content: &[u8]) -> R
 }
 
 pub(super) fn check_incarnation(incarnation: u64) -> Result<(), DecodeError> {
-    if incarnation > MAX_INCARNATION { Err(DecodeError::Incarnation(incarnation)) } else { Ok(()) }
+    if incarnation > MAX_INCARNATION {
+        Err(DecodeError::Incarnation(incarnation))
+    } else {
+        Ok(())
+    }
 }
 
 /// Encodes a rumor once, for reuse in every retransmission.
@@ -222,8 +231,16 @@ impl PacketBuilder {
         codec::encode_compact_into(&mut content, version, &head);
         let count_at = content.len();
         content.push(0);
-        let headless = if head.is_none() { Headless::Yes } else { Headless::No };
-        PacketBuilder { content, count_at, headless }
+        let headless = if head.is_none() {
+            Headless::Yes
+        } else {
+            Headless::No
+        };
+        PacketBuilder {
+            content,
+            count_at,
+            headless,
+        }
     }
 
     /// Bytes so far, envelope included.

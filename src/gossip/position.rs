@@ -23,7 +23,12 @@ impl Eq for CompactCoordinate {}
 impl From<&Coordinate> for CompactCoordinate {
     fn from(from: &Coordinate) -> CompactCoordinate {
         let rest = [from.error, from.adjustment, from.height];
-        CompactCoordinate(std::array::from_fn(|n| from.vec.get(n).copied().unwrap_or_else(|| rest[n - DIMENSIONS]) as f32))
+        CompactCoordinate(std::array::from_fn(|n| {
+            from.vec
+                .get(n)
+                .copied()
+                .unwrap_or_else(|| rest[n - DIMENSIONS]) as f32
+        }))
     }
 }
 
@@ -31,13 +36,23 @@ impl From<&CompactCoordinate> for Coordinate {
     fn from(from: &CompactCoordinate) -> Coordinate {
         let number = |n: usize| f64::from(from.0[n]);
         let vec = std::array::from_fn(number);
-        Coordinate { vec, error: number(DIMENSIONS), adjustment: number(DIMENSIONS + 1), height: number(DIMENSIONS + 2) }
+        Coordinate {
+            vec,
+            error: number(DIMENSIONS),
+            adjustment: number(DIMENSIONS + 1),
+            height: number(DIMENSIONS + 2),
+        }
     }
 }
 
 impl Gossip {
     /// Updates the local coordinate from a direct ack that took `rtt`.
-    pub(super) fn learn_position(&mut self, of: SlotId, position: &CompactCoordinate, rtt: Duration) {
+    pub(super) fn learn_position(
+        &mut self,
+        of: SlotId,
+        position: &CompactCoordinate,
+        rtt: Duration,
+    ) {
         let coordinate = Coordinate::from(position);
         let name = self.table[of].name_hash;
         if self.vivaldi.measure(name, &coordinate, rtt) {
@@ -61,15 +76,27 @@ impl Gossip {
 
     /// The last known coordinates of the local node and of the members that it has probed.
     pub fn coordinates(&self) -> BTreeMap<NodeName, Coordinate> {
-        let of = |slot: &super::table::MemberSlot| Some((slot.profile.name.clone(), *self.positions.get(&slot.name_hash)?));
+        let of = |slot: &super::table::MemberSlot| {
+            Some((
+                slot.profile.name.clone(),
+                *self.positions.get(&slot.name_hash)?,
+            ))
+        };
         let own = (self.setup.name.clone(), self.vivaldi.own());
         self.table.iter().filter_map(of).chain([own]).collect()
     }
 
     pub(super) fn check_positions(&self) {
         let known = |hash: &u64| self.table.find_hash(*hash).is_some();
-        assert!(self.positions.keys().all(known), "only members lie anywhere");
-        assert_eq!(self.table.own().name_hash, name_hash(&self.setup.name), "we are who we are");
+        assert!(
+            self.positions.keys().all(known),
+            "only members lie anywhere"
+        );
+        assert_eq!(
+            self.table.own().name_hash,
+            name_hash(&self.setup.name),
+            "we are who we are"
+        );
     }
 }
 
@@ -81,7 +108,12 @@ mod tests {
     #[test]
     fn a_coordinate_survives_the_wire_to_a_nanosecond() {
         let vec = [0.0123456789, -0.02, 0.03, 0.0, 0.0, 0.0, 0.0, 0.0099];
-        let coordinate = Coordinate { vec, error: 0.25, adjustment: -0.00003, height: 0.00001 };
+        let coordinate = Coordinate {
+            vec,
+            error: 0.25,
+            adjustment: -0.00003,
+            height: 0.00001,
+        };
         let there = Coordinate::from(&CompactCoordinate::from(&coordinate));
         assert!((there.seconds(&coordinate) - coordinate.seconds(&coordinate)).abs() < 5e-9);
         assert_eq!(there.error, 0.25);

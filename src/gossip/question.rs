@@ -50,7 +50,8 @@ pub struct Question {
 
 impl Question {
     fn is_fit(&self) -> bool {
-        (1..=MAX_LAMPORT).contains(&self.at) && self.name.len() + self.payload.len() + self.scope.len() <= MAX_SAID
+        (1..=MAX_LAMPORT).contains(&self.at)
+            && self.name.len() + self.payload.len() + self.scope.len() <= MAX_SAID
     }
 }
 
@@ -138,20 +139,37 @@ impl OwnQueries {
     }
 
     pub fn check_invariants(&self) {
-        assert!(self.waiting.len() <= MAX_ASKED, "pending queries are bounded");
+        assert!(
+            self.waiting.len() <= MAX_ASKED,
+            "pending queries are bounded"
+        );
     }
 }
 
 impl Gossip {
     /// Broadcasts a query. Emits [`GossipOutput::Said`] for each response and [`GossipOutput::Finished`] at the end.
     pub(super) fn start_query(&mut self, now: Instant, ticket: u64, id: u128, ask: QuestionSpec) {
-        let members: BTreeSet<NodeName> = self.table.live().iter().map(|id| self.table[*id].profile.name.clone()).collect();
-        let members: BTreeSet<NodeName> = members.into_iter().chain([self.setup.name.clone()]).collect();
+        let members: BTreeSet<NodeName> = self
+            .table
+            .live()
+            .iter()
+            .map(|id| self.table[*id].profile.name.clone())
+            .collect();
+        let members: BTreeSet<NodeName> = members
+            .into_iter()
+            .chain([self.setup.name.clone()])
+            .collect();
         if self.asked.waiting.len() >= MAX_ASKED {
-            let tally = QuestionResult { members: members.len(), silent: members.into_iter().collect() };
+            let tally = QuestionResult {
+                members: members.len(),
+                silent: members.into_iter().collect(),
+            };
             return self.output(GossipOutput::Finished { ticket, tally });
         }
-        let patience = ask.patience.unwrap_or_else(|| self.default_query_timeout()).min(MAX_TIMEOUT);
+        let patience = ask
+            .patience
+            .unwrap_or_else(|| self.default_query_timeout())
+            .min(MAX_TIMEOUT);
         let question = Question {
             id,
             at: self.query_clock.tick(),
@@ -163,7 +181,10 @@ impl Gossip {
             relays: ask.relays.min(MAX_RELAYS),
             patience: u32::try_from(patience.as_millis()).unwrap_or(u32::MAX),
         };
-        assert!(question.is_fit(), "a query longer than {MAX_SAID} bytes was let in");
+        assert!(
+            question.is_fit(),
+            "a query longer than {MAX_SAID} bytes was let in"
+        );
         let waiting = PendingQuery {
             ticket,
             ends_at: now + patience,
@@ -199,15 +220,25 @@ impl Gossip {
     /// Sends a response to the originator, directly and through the requested number of relays.
     pub(super) fn say(&mut self, question: &Question, word: QuestionReply) {
         if let QuestionReply::Answer(bytes) = &word {
-            assert!(bytes.len() <= MAX_SAID, "an answer longer than {MAX_SAID} bytes was let in");
+            assert!(
+                bytes.len() <= MAX_SAID,
+                "an answer longer than {MAX_SAID} bytes was let in"
+            );
         }
-        let saying = RelayedReply { question: question.id, by: self.setup.name.clone(), word };
+        let saying = RelayedReply {
+            question: question.id,
+            by: self.setup.name.clone(),
+            word,
+        };
         if question.asker == self.setup.name {
             return self.handle_query_reply(saying);
         }
         let asker = self.table.find(&question.asker);
         for helper in self.random_live(usize::from(question.relays), asker) {
-            let pass = ProbeMessage::Pass { to: question.asker.clone(), saying: saying.clone() };
+            let pass = ProbeMessage::Pass {
+                to: question.asker.clone(),
+                saying: saying.clone(),
+            };
             self.transmit(self.table[helper].profile.addr, Some(&pass), None);
         }
         self.transmit(question.reply_to, Some(&ProbeMessage::Say(saying)), None);
@@ -218,7 +249,11 @@ impl Gossip {
         match self.table.find(to) {
             Some(id) if id != super::table::SlotId::SELF => {
                 self.stats.relayed += 1;
-                self.transmit(self.table[id].profile.addr, Some(&ProbeMessage::Say(saying)), None);
+                self.transmit(
+                    self.table[id].profile.addr,
+                    Some(&ProbeMessage::Say(saying)),
+                    None,
+                );
             }
             Some(_) | None => self.stats.refused += 1,
         }
@@ -231,7 +266,9 @@ impl Gossip {
             self.stats.refused += 1;
             return;
         }
-        let Some(waiting) = self.asked.waiting.get_mut(&question) else { return };
+        let Some(waiting) = self.asked.waiting.get_mut(&question) else {
+            return;
+        };
         let update = if word.is_last() {
             waiting.silent.remove(&by);
             waiting.finished.insert(by.clone())
@@ -246,11 +283,22 @@ impl Gossip {
 
     /// Finishes the queries that have enough responses or have timed out.
     pub(super) fn finish_queries(&mut self, now: Instant) {
-        let enough = |one: &PendingQuery| (one.members - one.silent.len()) * 100 >= one.members * usize::from(one.until);
-        let done = self.asked.waiting.extract_if(.., |_, one| one.ends_at <= now || enough(one));
+        let enough = |one: &PendingQuery| {
+            (one.members - one.silent.len()) * 100 >= one.members * usize::from(one.until)
+        };
+        let done = self
+            .asked
+            .waiting
+            .extract_if(.., |_, one| one.ends_at <= now || enough(one));
         for (_, one) in done.collect::<Vec<_>>() {
-            let tally = QuestionResult { members: one.members, silent: one.silent.into_iter().collect() };
-            self.output(GossipOutput::Finished { ticket: one.ticket, tally });
+            let tally = QuestionResult {
+                members: one.members,
+                silent: one.silent.into_iter().collect(),
+            };
+            self.output(GossipOutput::Finished {
+                ticket: one.ticket,
+                tally,
+            });
         }
     }
 }

@@ -19,7 +19,10 @@ pub(super) struct RecentEvents<T> {
 impl<T> RecentEvents<T> {
     /// An empty buffer that rejects times up to and including `floor`.
     pub fn above(floor: u64) -> RecentEvents<T> {
-        RecentEvents { held: BTreeMap::new(), floor: floor.min(MAX_LAMPORT) }
+        RecentEvents {
+            held: BTreeMap::new(),
+            floor: floor.min(MAX_LAMPORT),
+        }
     }
 
     /// Times up to and including this one are rejected.
@@ -62,7 +65,10 @@ impl<T> RecentEvents<T> {
     }
 
     pub fn check_invariants(&self) {
-        assert!(self.held.len() <= MAX_RECENT, "what is remembered is bounded");
+        assert!(
+            self.held.len() <= MAX_RECENT,
+            "what is remembered is bounded"
+        );
         assert!(self.floor <= MAX_LAMPORT, "the floor is a time");
     }
 }
@@ -77,7 +83,10 @@ mod tests {
     fn what_is_older_than_all_that_is_remembered_is_not_taken() {
         let mut recent = RecentEvents::above(0);
         assert!((1..=MAX_RECENT as u64).all(|at| recent.take((at + 10, 0), ())));
-        assert!(recent.take((5, 0), ()), "there is no floor yet, but it is the first to go");
+        assert!(
+            recent.take((5, 0), ()),
+            "there is no floor yet, but it is the first to go"
+        );
         assert!(!recent.take((5, 1), ()) && !recent.take((5, 0), ()));
         assert!(recent.take((6, 0), ()));
     }

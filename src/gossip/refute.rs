@@ -13,7 +13,12 @@ use std::sync::Arc;
 impl Gossip {
     /// Refutes a claim about the local node, unless it is leaving. The sender gets a direct reply, even if the claim is
     /// stale.
-    pub(super) fn handle_own_claim(&mut self, now: Instant, claim: &Claim, from: Option<SocketAddr>) {
+    pub(super) fn handle_own_claim(
+        &mut self,
+        now: Instant,
+        claim: &Claim,
+        from: Option<SocketAddr>,
+    ) {
         if !self.departure.takes_part() {
             return;
         }
@@ -30,20 +35,37 @@ impl Gossip {
     }
 
     /// Handles an alive message with our name: an echo, a message from before a restart, or a name conflict.
-    pub(super) fn handle_own_alive(&mut self, now: Instant, alive: Alive, from: Option<SocketAddr>) -> Result<(), JoinRefusal> {
+    pub(super) fn handle_own_alive(
+        &mut self,
+        now: Instant,
+        alive: Alive,
+        from: Option<SocketAddr>,
+    ) -> Result<(), JoinRefusal> {
         let slot = self.table.own();
         let (profile, own) = (slot.profile.clone(), slot.incarnation);
         if !self.departure.takes_part() {
             return Ok(());
         }
         if !profile.same_place(&alive.profile) {
-            let same_node = profile.id().is_some_and(|id| alive.profile.id() == Some(id));
+            let same_node = profile
+                .id()
+                .is_some_and(|id| alive.profile.id() == Some(id));
             let (name, holder, claimant) = (profile.name.clone(), profile.addr, alive.profile.addr);
             // Refute our own old address once. A live duplicate with our ID must not start an endless incarnation race.
-            if same_node && alive.incarnation >= own && self.rejoin.may_outdo(now, self.setup.tuning.dead_node_reclaim) {
+            if same_node
+                && alive.incarnation >= own
+                && self
+                    .rejoin
+                    .may_outdo(now, self.setup.tuning.dead_node_reclaim)
+            {
                 self.refute(now, alive.incarnation);
             }
-            return Err(IdentityConflict::Name { name, holder, claimant }.into());
+            return Err(IdentityConflict::Name {
+                name,
+                holder,
+                claimant,
+            }
+            .into());
         }
         if alive.incarnation > own || (alive.incarnation == own && *profile != *alive.profile) {
             self.refute(now, alive.incarnation);
@@ -77,14 +99,22 @@ impl Gossip {
         if own.profile.tags == tags || own.mark() != LastingCondition::Here {
             return;
         }
-        let (incarnation, profile) = (own.incarnation, Profile { tags, ..Profile::clone(&own.profile) });
+        let (incarnation, profile) = (
+            own.incarnation,
+            Profile {
+                tags,
+                ..Profile::clone(&own.profile)
+            },
+        );
         self.speak(now, incarnation, profile.into());
         self.event(SlotId::SELF, EventKind::Updated, Vec::new());
     }
 
     /// Marks a member as left at an operator's request. If it is alive, it refutes.
     pub(super) fn force_leave(&mut self, now: Instant, name: &NodeName, prune: Prune) {
-        let Some(id) = self.table.find(name).filter(|id| *id != SlotId::SELF) else { return };
+        let Some(id) = self.table.find(name).filter(|id| *id != SlotId::SELF) else {
+            return;
+        };
         let kind = match prune {
             Prune::Keep => ClaimKind::Leaving,
             Prune::Forget => ClaimKind::Pruned,
@@ -99,9 +129,11 @@ impl Gossip {
     /// Words a rejection from the joiner's point of view, in which this member is the one in the wrong datacenter.
     pub(super) fn reason_for_joiner(&self, refusal: JoinRefusal) -> String {
         match (refusal, &self.setup.datacenter) {
-            (JoinRefusal::Datacenter { .. }, Some(ours)) => {
-                JoinRefusal::Datacenter { name: self.setup.name.clone(), datacenter: ours.to_string() }.to_string()
+            (JoinRefusal::Datacenter { .. }, Some(ours)) => JoinRefusal::Datacenter {
+                name: self.setup.name.clone(),
+                datacenter: ours.to_string(),
             }
+            .to_string(),
             (refusal, _) => refusal.to_string(),
         }
     }

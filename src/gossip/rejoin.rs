@@ -62,8 +62,15 @@ impl Rejoin {
 impl Rejoin {
     pub fn check_invariants(&self) {
         assert!(self.joins.len() <= MAX_JOINS, "joins are bounded");
-        assert!(self.remembered.len() <= MAX_REMEMBERED, "remembered addresses are bounded");
-        assert_eq!(self.untried.is_empty(), self.next_first_dials.is_none(), "untried addresses are dialled by a timer");
+        assert!(
+            self.remembered.len() <= MAX_REMEMBERED,
+            "remembered addresses are bounded"
+        );
+        assert_eq!(
+            self.untried.is_empty(),
+            self.next_first_dials.is_none(),
+            "untried addresses are dialled by a timer"
+        );
     }
 }
 
@@ -71,7 +78,8 @@ impl Gossip {
     pub(super) fn join(&mut self, ticket: u64, addrs: Vec<SocketAddr>) {
         let mut join = Join::default();
         let own = self.setup.addr;
-        let wanted: BTreeSet<SocketAddr> = addrs.iter().copied().filter(|addr| *addr != own).collect();
+        let wanted: BTreeSet<SocketAddr> =
+            addrs.iter().copied().filter(|addr| *addr != own).collect();
         for (n, addr) in wanted.iter().enumerate() {
             let refused = if !self.departure.takes_part() {
                 "this agent is leaving".to_owned()
@@ -86,7 +94,11 @@ impl Gossip {
             join.failures.push((*addr, refused));
         }
         // A join that names only the local node succeeds.
-        join.contacted = if wanted.is_empty() { addrs.len().min(1) } else { 0 };
+        join.contacted = if wanted.is_empty() {
+            addrs.len().min(1)
+        } else {
+            0
+        };
         let pending = join.pending.clone();
         self.rejoin.joins.insert(ticket, join);
         for addr in pending {
@@ -96,8 +108,15 @@ impl Gossip {
     }
 
     /// Records the outcome for one address of a join.
-    pub(super) fn join_outcome(&mut self, ticket: u64, addr: SocketAddr, outcome: Result<(), String>) {
-        let Some(join) = self.rejoin.joins.get_mut(&ticket) else { return };
+    pub(super) fn join_outcome(
+        &mut self,
+        ticket: u64,
+        addr: SocketAddr,
+        outcome: Result<(), String>,
+    ) {
+        let Some(join) = self.rejoin.joins.get_mut(&ticket) else {
+            return;
+        };
         if join.pending.remove(&addr) {
             match outcome {
                 Ok(()) => join.contacted += 1,
@@ -108,12 +127,20 @@ impl Gossip {
     }
 
     fn settle_join(&mut self, ticket: u64) {
-        if self.rejoin.joins.get(&ticket).is_some_and(|join| join.pending.is_empty())
+        if self
+            .rejoin
+            .joins
+            .get(&ticket)
+            .is_some_and(|join| join.pending.is_empty())
             && let Some(join) = self.rejoin.joins.remove(&ticket)
         {
             let mut failures = join.failures;
             failures.sort_by_key(|(addr, _)| *addr);
-            self.output(GossipOutput::Joined { ticket, contacted: join.contacted, failures });
+            self.output(GossipOutput::Joined {
+                ticket,
+                contacted: join.contacted,
+                failures,
+            });
         }
     }
 
@@ -121,7 +148,9 @@ impl Gossip {
         let until = now + self.setup.reconnect_timeout;
         let own = self.setup.addr;
         let strangers = addrs.iter().filter(|addr| **addr != own);
-        self.rejoin.remembered.extend(strangers.take(MAX_REMEMBERED).map(|addr| (*addr, until)));
+        self.rejoin
+            .remembered
+            .extend(strangers.take(MAX_REMEMBERED).map(|addr| (*addr, until)));
         while self.rejoin.remembered.len() > MAX_REMEMBERED {
             self.rejoin.remembered.pop_last();
         }
@@ -136,7 +165,11 @@ impl Gossip {
         self.forget_remembered(now);
         let mut takes_part = self.departure.takes_part();
         if_planted!("unsought-members" => takes_part = false);
-        let Rejoin { untried, remembered, .. } = &mut self.rejoin;
+        let Rejoin {
+            untried,
+            remembered,
+            ..
+        } = &mut self.rejoin;
         untried.retain(|addr| takes_part && remembered.contains_key(addr));
         for _ in 0..FIRST_DIALS.min(self.rejoin.untried.len()) {
             // At random, or a pool that restarts as a whole would all dial the same three.
@@ -164,7 +197,10 @@ impl Gossip {
         }
         let alive = self.table.live().len();
         let dials = if alive == 0 { ISOLATED_DIALS } else { 1 };
-        if self.rng.random_ratio(missing as u32, (missing + alive) as u32) {
+        if self
+            .rng
+            .random_ratio(missing as u32, (missing + alive) as u32)
+        {
             for _ in 0..dials {
                 let addr = self.random_missing();
                 if let Some(addr) = addr {
@@ -180,7 +216,9 @@ impl Gossip {
             return;
         }
         let met: BTreeSet<SocketAddr> = self.table.iter().map(|slot| slot.profile.addr).collect();
-        self.rejoin.remembered.retain(|addr, until| *until > now && !met.contains(addr));
+        self.rejoin
+            .remembered
+            .retain(|addr, until| *until > now && !met.contains(addr));
     }
 
     fn random_missing(&mut self) -> Option<SocketAddr> {
@@ -193,13 +231,22 @@ impl Gossip {
             return self.rejoin.remembered.keys().nth(pick).copied();
         }
         let is_failed = |id: &&SlotId| self.table[**id].mark() == LastingCondition::Failed;
-        let failed = self.table.gone().iter().filter(is_failed).nth(pick - remembered)?;
+        let failed = self
+            .table
+            .gone()
+            .iter()
+            .filter(is_failed)
+            .nth(pick - remembered)?;
         Some(self.table[*failed].profile.addr)
     }
 
     /// Reaps expired dead members, and those that were pruned before they were declared dead.
     pub(super) fn reap(&mut self, now: Instant) {
-        let was_pruned = |slot: &MemberSlot| self.intents.recall(now, &slot.profile.name, slot.incarnation) == Some(RecentIntent::Pruned);
+        let was_pruned = |slot: &MemberSlot| {
+            self.intents
+                .recall(now, &slot.profile.name, slot.incarnation)
+                == Some(RecentIntent::Pruned)
+        };
         let is_over = |id: &SlotId| self.table[*id].expires <= now || was_pruned(&self.table[*id]);
         let expired: Vec<SlotId> = self.table.gone().iter().copied().filter(is_over).collect();
         for id in expired {

@@ -38,7 +38,14 @@ impl Relays {
 }
 
 impl Gossip {
-    pub(super) fn relay_ping(&mut self, now: Instant, asker: SocketAddr, asker_seq: u32, to: NodeName, addr: SocketAddr) {
+    pub(super) fn relay_ping(
+        &mut self,
+        now: Instant,
+        asker: SocketAddr,
+        asker_seq: u32,
+        to: NodeName,
+        addr: SocketAddr,
+    ) {
         if self.relays.by_seq.len() >= MAX_RELAYS {
             self.stats.relays_refused += 1;
             return;
@@ -47,23 +54,49 @@ impl Gossip {
         let seq = self.prober.next_seq();
         // Lifeguard section IV-A: early enough that the nack is back before the requester times out.
         let nack_at = now + self.setup.tuning.probe_timeout * 4 / 5;
-        self.relays.by_seq.insert(seq, RelayedPing { asker, asker_seq, nack_at });
+        self.relays.by_seq.insert(
+            seq,
+            RelayedPing {
+                asker,
+                asker_seq,
+                nack_at,
+            },
+        );
         let doubt = self.opinion(&to);
-        let ping = ProbeMessage::Ping { seq, to, from: self.setup.name.clone() };
+        let ping = ProbeMessage::Ping {
+            seq,
+            to,
+            from: self.setup.name.clone(),
+        };
         self.transmit(addr, Some(&ping), doubt.as_ref());
     }
 
     /// Forwards the ack, if it belongs to a relayed ping.
     pub(super) fn relay_ack(&mut self, seq: u32) {
         if let Some(relay) = self.relays.by_seq.remove(&seq) {
-            self.transmit(relay.asker, Some(&ProbeMessage::Ack { seq: relay.asker_seq }), None);
+            self.transmit(
+                relay.asker,
+                Some(&ProbeMessage::Ack {
+                    seq: relay.asker_seq,
+                }),
+                None,
+            );
         }
     }
 
     pub(super) fn relays_due(&mut self, now: Instant) {
-        let silent = self.relays.by_seq.extract_if(.., |_, relay| relay.nack_at <= now);
+        let silent = self
+            .relays
+            .by_seq
+            .extract_if(.., |_, relay| relay.nack_at <= now);
         for (_, relay) in silent.collect::<Vec<_>>() {
-            self.transmit(relay.asker, Some(&ProbeMessage::Nack { seq: relay.asker_seq }), None);
+            self.transmit(
+                relay.asker,
+                Some(&ProbeMessage::Nack {
+                    seq: relay.asker_seq,
+                }),
+                None,
+            );
         }
     }
 }

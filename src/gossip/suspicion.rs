@@ -29,10 +29,27 @@ pub(super) enum Confirmation {
 impl Suspicion {
     /// `members` is the pool size. With fewer than `expected` + 2 there cannot be enough confirmations, so `min`
     /// applies.
-    pub fn new(now: Instant, accuser: NodeName, min: Duration, max: Duration, expected: usize, members: usize) -> Suspicion {
-        assert!(min <= max, "the shortest suspicion is not longer than the longest");
+    pub fn new(
+        now: Instant,
+        accuser: NodeName,
+        min: Duration,
+        max: Duration,
+        expected: usize,
+        members: usize,
+    ) -> Suspicion {
+        assert!(
+            min <= max,
+            "the shortest suspicion is not longer than the longest"
+        );
         let expected = if members < expected + 2 { 0 } else { expected };
-        let mut suspicion = Suspicion { started: now, min, max, expected, accusers: vec![accuser], deadline: now };
+        let mut suspicion = Suspicion {
+            started: now,
+            min,
+            max,
+            expected,
+            accusers: vec![accuser],
+            deadline: now,
+        };
         suspicion.deadline = suspicion.due().max(now);
         suspicion
     }
@@ -95,27 +112,53 @@ mod tests {
     }
 
     fn fresh(members: usize) -> Suspicion {
-        Suspicion::new(Instant::ZERO, name(0), Duration::from_secs(4), Duration::from_secs(24), 2, members)
+        Suspicion::new(
+            Instant::ZERO,
+            name(0),
+            Duration::from_secs(4),
+            Duration::from_secs(24),
+            2,
+            members,
+        )
     }
 
     #[test]
     fn each_accuser_shrinks_the_deadline_until_the_minimum() {
         let mut suspicion = fresh(30);
         assert_eq!(suspicion.deadline().as_nanos(), 24_000_000_000);
-        assert_eq!(suspicion.confirm(Instant::ZERO, &name(1)), Confirmation::Fresh);
+        assert_eq!(
+            suspicion.confirm(Instant::ZERO, &name(1)),
+            Confirmation::Fresh
+        );
         let once = suspicion.deadline();
-        assert!(once > Instant::from_nanos(11_000_000_000) && once < Instant::from_nanos(12_000_000_000), "{once:?}");
-        assert_eq!(suspicion.confirm(Instant::ZERO, &name(2)), Confirmation::Fresh);
+        assert!(
+            once > Instant::from_nanos(11_000_000_000)
+                && once < Instant::from_nanos(12_000_000_000),
+            "{once:?}"
+        );
+        assert_eq!(
+            suspicion.confirm(Instant::ZERO, &name(2)),
+            Confirmation::Fresh
+        );
         assert_eq!(suspicion.deadline().as_nanos(), 4_000_000_000);
-        assert_eq!(suspicion.confirm(Instant::ZERO, &name(3)), Confirmation::Known);
+        assert_eq!(
+            suspicion.confirm(Instant::ZERO, &name(3)),
+            Confirmation::Known
+        );
     }
 
     #[test]
     fn one_accuser_counts_once() {
         let mut suspicion = fresh(30);
-        assert_eq!(suspicion.confirm(Instant::ZERO, &name(0)), Confirmation::Known);
+        assert_eq!(
+            suspicion.confirm(Instant::ZERO, &name(0)),
+            Confirmation::Known
+        );
         suspicion.confirm(Instant::ZERO, &name(1));
-        assert_eq!(suspicion.confirm(Instant::ZERO, &name(1)), Confirmation::Known);
+        assert_eq!(
+            suspicion.confirm(Instant::ZERO, &name(1)),
+            Confirmation::Known
+        );
     }
 
     #[test]

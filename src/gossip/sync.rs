@@ -52,8 +52,14 @@ const ROWS_FRAME: usize = 192 * 1024;
 /// Upper bound on an encoded row: names have at most 512 bytes, and a tag takes at least two.
 const MAX_ROW_BYTES: usize = MAX_TAG_BYTES * 4 + 512 + 64;
 
-const _: () = assert!(ROWS_FRAME + MAX_ROW_BYTES < frame::MAX_FRAME, "a frame takes one more row after it counts as full");
-const _: () = assert!(MAX_ANSWERED < MAX_ACCEPTED, "some streams can wait for a place");
+const _: () = assert!(
+    ROWS_FRAME + MAX_ROW_BYTES < frame::MAX_FRAME,
+    "a frame takes one more row after it counts as full"
+);
+const _: () = assert!(
+    MAX_ANSWERED < MAX_ACCEPTED,
+    "some streams can wait for a place"
+);
 
 /// Maximum frames sent in one burst: one for events, plus the rows of a full table.
 pub const MAX_FRAMES_AT_ONCE: usize = 1 + MAX_MEMBERS.div_ceil(ROWS_FRAME / MAX_ROW_BYTES);
@@ -114,7 +120,11 @@ impl SyncStage {
     fn is_answered(&self) -> bool {
         match self {
             SyncStage::Offered { .. } | SyncStage::Owed { .. } => true,
-            SyncStage::Dialing | SyncStage::Asked { .. } | SyncStage::Compared { .. } | SyncStage::Accepted | SyncStage::Waiting => false,
+            SyncStage::Dialing
+            | SyncStage::Asked { .. }
+            | SyncStage::Compared { .. }
+            | SyncStage::Accepted
+            | SyncStage::Waiting => false,
         }
     }
 }
@@ -139,12 +149,38 @@ impl Syncs {
     }
 
     pub fn check_invariants(&self) {
-        assert_eq!(self.accepted, self.sessions.values().filter(|s| s.purpose.is_none()).count(), "accepted streams are counted");
-        assert!(self.accepted <= MAX_ACCEPTED, "accepted streams are bounded");
-        let in_stage = |is: fn(&SyncStage) -> bool| self.sessions.values().filter(|session| is(&session.stage)).count();
-        assert_eq!(self.answered, in_stage(SyncStage::is_answered), "answered syncs are counted");
-        assert_eq!(self.waiting.len(), in_stage(|stage| *stage == SyncStage::Waiting), "who waits is in the queue");
-        assert!(self.waiting.is_empty() || self.answered >= MAX_ANSWERED, "nobody waits while there is room");
+        assert_eq!(
+            self.accepted,
+            self.sessions
+                .values()
+                .filter(|s| s.purpose.is_none())
+                .count(),
+            "accepted streams are counted"
+        );
+        assert!(
+            self.accepted <= MAX_ACCEPTED,
+            "accepted streams are bounded"
+        );
+        let in_stage = |is: fn(&SyncStage) -> bool| {
+            self.sessions
+                .values()
+                .filter(|session| is(&session.stage))
+                .count()
+        };
+        assert_eq!(
+            self.answered,
+            in_stage(SyncStage::is_answered),
+            "answered syncs are counted"
+        );
+        assert_eq!(
+            self.waiting.len(),
+            in_stage(|stage| *stage == SyncStage::Waiting),
+            "who waits is in the queue"
+        );
+        assert!(
+            self.waiting.is_empty() || self.answered >= MAX_ANSWERED,
+            "nobody waits while there is room"
+        );
     }
 }
 
@@ -154,7 +190,11 @@ impl Gossip {
         let members = self.table.alive_count();
         // Every interval up to 32 members, every 2nd at 64, every 3rd at 128, to limit the pool's total sync rate.
         let doublings = (members as f64 / SYNC_UNSCALED as f64).log2().ceil() as u32;
-        if members > SYNC_UNSCALED { interval * (doublings + 1) } else { interval }
+        if members > SYNC_UNSCALED {
+            interval * (doublings + 1)
+        } else {
+            interval
+        }
     }
 
     /// Schedules a sync for when a change should have propagated. Broadcasts occasionally miss a member, and periodic
@@ -165,8 +205,16 @@ impl Gossip {
         }
         self.compared = self.table.lasting();
         if self.timers.compare.is_none() && !self.table.live().is_empty() {
-            let share = if self.table.own().profile.is_of_wan() { WAN_COMPARE_AFTER } else { COMPARE_AFTER };
-            let backoff = self.setup.tuning.push_pull_interval.mul_f64(self.rng.random_range(share));
+            let share = if self.table.own().profile.is_of_wan() {
+                WAN_COMPARE_AFTER
+            } else {
+                COMPARE_AFTER
+            };
+            let backoff = self
+                .setup
+                .tuning
+                .push_pull_interval
+                .mul_f64(self.rng.random_range(share));
             self.timers.compare = Some(now + backoff);
         }
     }
@@ -175,14 +223,24 @@ impl Gossip {
         if !self.departure.takes_part() {
             return;
         }
-        for peer in self.random_live(if self.table.own().profile.is_of_wan() { WAN_SYNC_PEERS } else { 1 }, None) {
+        for peer in self.random_live(
+            if self.table.own().profile.is_of_wan() {
+                WAN_SYNC_PEERS
+            } else {
+                1
+            },
+            None,
+        ) {
             self.dial(self.table[peer].profile.addr, StreamPurpose::Sync);
         }
     }
 
     /// Syncs with a member that has something we lack.
     pub(super) fn fetch_from(&mut self, peer: &NodeName) {
-        let found = self.table.find(peer).filter(|id| self.table.live().contains(id));
+        let found = self
+            .table
+            .find(peer)
+            .filter(|id| self.table.live().contains(id));
         if let Some(id) = found.filter(|_| self.departure.takes_part()) {
             self.dial(self.table[id].profile.addr, StreamPurpose::Sync);
         }
@@ -191,14 +249,29 @@ impl Gossip {
     pub(super) fn dial(&mut self, to: SocketAddr, purpose: StreamPurpose) -> StreamId {
         self.syncs.dialed += 1;
         let id = StreamId::Dialed(self.syncs.dialed);
-        self.stats.syncs += u64::from(!matches!(purpose, StreamPurpose::FallbackPing { .. } | StreamPurpose::AskHolder { .. }));
-        self.syncs.sessions.insert(id, SyncSession { purpose: Some(purpose), stage: SyncStage::Dialing });
+        self.stats.syncs += u64::from(!matches!(
+            purpose,
+            StreamPurpose::FallbackPing { .. } | StreamPurpose::AskHolder { .. }
+        ));
+        self.syncs.sessions.insert(
+            id,
+            SyncSession {
+                purpose: Some(purpose),
+                stage: SyncStage::Dialing,
+            },
+        );
         self.output(GossipOutput::Dial { id, to });
         id
     }
 
     pub(super) fn dial_fallback_ping(&mut self, seq: u32, target: &Profile) -> StreamId {
-        self.dial(target.addr, StreamPurpose::FallbackPing { seq, to: target.name.clone() })
+        self.dial(
+            target.addr,
+            StreamPurpose::FallbackPing {
+                seq,
+                to: target.name.clone(),
+            },
+        )
     }
 
     pub(super) fn stream_opened(&mut self, now: Instant, id: StreamId) {
@@ -208,7 +281,13 @@ impl Gossip {
                 self.output(GossipOutput::StreamClose { id });
             }
             StreamId::Accepted(_) => {
-                let twice = self.syncs.sessions.insert(id, SyncSession { purpose: None, stage: SyncStage::Accepted });
+                let twice = self.syncs.sessions.insert(
+                    id,
+                    SyncSession {
+                        purpose: None,
+                        stage: SyncStage::Accepted,
+                    },
+                );
                 assert!(twice.is_none(), "the driver numbers streams");
                 self.syncs.accepted += 1;
             }
@@ -218,9 +297,12 @@ impl Gossip {
 
     /// Sends the first frame on an outbound stream.
     fn ask(&mut self, now: Instant, id: StreamId) {
-        let Some(session) = self.syncs.sessions.get(&id) else { return };
+        let Some(session) = self.syncs.sessions.get(&id) else {
+            return;
+        };
         // A node that joins with no live peers also counts as new, as in Serf.
-        let joins_alone = matches!(session.purpose, Some(StreamPurpose::Join { .. })) && self.table.live().is_empty();
+        let joins_alone = matches!(session.purpose, Some(StreamPurpose::Join { .. }))
+            && self.table.live().is_empty();
         let newcomer = self.is_newcomer() || (joins_alone && !self.comes_back());
         let open = |own| SyncOpening {
             from: self.setup.name.clone(),
@@ -230,7 +312,9 @@ impl Gossip {
             lore: self.lore(now),
         };
         let frame = match &session.purpose {
-            Some(StreamPurpose::FallbackPing { to, .. } | StreamPurpose::AskHolder { name: to, .. }) => SyncFrame::Ping { to: to.clone() },
+            Some(
+                StreamPurpose::FallbackPing { to, .. } | StreamPurpose::AskHolder { name: to, .. },
+            ) => SyncFrame::Ping { to: to.clone() },
             // A joining node includes its own row: the peer may have reaped it or marked it dead.
             Some(StreamPurpose::Join { .. } | StreamPurpose::Rejoin) => {
                 SyncFrame::Open(open(Some(self.table.own().row(now, self.memory()))))
@@ -243,7 +327,11 @@ impl Gossip {
 
     /// Handles a refused connection.
     pub(super) fn stream_refused(&mut self, now: Instant, id: StreamId, reason: &str) {
-        let purpose = self.syncs.sessions.get(&id).and_then(|session| session.purpose.clone());
+        let purpose = self
+            .syncs
+            .sessions
+            .get(&id)
+            .and_then(|session| session.purpose.clone());
         self.stream_closed(id, reason);
         // A refused connection proves that the process is gone, so its name may be reassigned. A timeout could be a
         // partition.
@@ -289,11 +377,16 @@ impl Gossip {
         let bytes = frame::encode(frame);
         self.stats.frames_sent += 1;
         self.stats.frame_bytes_sent += bytes.len() as u64;
-        self.output(GossipOutput::StreamSend { id, frame: bytes.into() });
+        self.output(GossipOutput::StreamSend {
+            id,
+            frame: bytes.into(),
+        });
     }
 
     pub(super) fn stream_frame(&mut self, now: Instant, id: StreamId, frame: SyncFrame) {
-        let Some(session) = self.syncs.sessions.get(&id) else { return };
+        let Some(session) = self.syncs.sessions.get(&id) else {
+            return;
+        };
         let (stage, purpose) = (session.stage.clone(), session.purpose.clone());
         // Follows the table in the module documentation. Any other frame is a protocol error and ends the stream.
         match (stage, frame) {
@@ -312,24 +405,39 @@ impl Gossip {
                     self.finish(id);
                     self.holder_lives(now, &name, addr);
                 }
-                Some(StreamPurpose::Sync | StreamPurpose::Rejoin | StreamPurpose::Join { .. }) | None => {}
+                Some(StreamPurpose::Sync | StreamPurpose::Rejoin | StreamPurpose::Join { .. })
+                | None => {}
             },
             (SyncStage::Accepted, SyncFrame::Open(open)) => {
                 // Queued for `answer_waiting`, so that a mass join does not copy the table for every joiner at once.
                 self.syncs.advance(id, SyncStage::Waiting);
                 self.syncs.waiting.push_back((id, open));
             }
-            (SyncStage::Asked { newcomer }, SyncFrame::Told(reported)) => self.handle_missing_events(now, reported, newcomer),
+            (SyncStage::Asked { newcomer }, SyncFrame::Told(reported)) => {
+                self.handle_missing_events(now, reported, newcomer)
+            }
             (SyncStage::Asked { .. }, SyncFrame::Same) => {
                 self.stats.syncs_same += 1;
                 self.finish(id);
             }
-            (SyncStage::Asked { .. }, SyncFrame::Refused { reason }) => self.abandon_stream(id, &reason),
-            (SyncStage::Asked { .. }, SyncFrame::Buckets { from, sums }) if sums.len() == BUCKETS => self.compare_buckets(id, from, &sums),
-            (SyncStage::Offered { peer }, SyncFrame::Digests { buckets }) => self.compare_digests(now, id, peer, &buckets),
+            (SyncStage::Asked { .. }, SyncFrame::Refused { reason }) => {
+                self.abandon_stream(id, &reason)
+            }
+            (SyncStage::Asked { .. }, SyncFrame::Buckets { from, sums })
+                if sums.len() == BUCKETS =>
+            {
+                self.compare_buckets(id, from, &sums)
+            }
+            (SyncStage::Offered { peer }, SyncFrame::Digests { buckets }) => {
+                self.compare_digests(now, id, peer, &buckets)
+            }
             (SyncStage::Compared { peer, spoken }, SyncFrame::Rows { rows, wanted, more }) => {
                 // The listener may accept us even though we reject it.
-                if let Some(Err(refusal)) = rows.iter().find(|row| row.profile.name == peer).map(|row| self.vet_pool(&row.profile)) {
+                if let Some(Err(refusal)) = rows
+                    .iter()
+                    .find(|row| row.profile.name == peer)
+                    .map(|row| self.vet_pool(&row.profile))
+                {
                     return self.abandon_stream(id, &refusal.to_string());
                 }
                 self.handle_rows(now, rows, &peer);
@@ -338,7 +446,14 @@ impl Gossip {
                     self.send_wanted_rows(now, id, &wanted, spoken);
                 }
             }
-            (SyncStage::Owed { peer }, SyncFrame::Rows { rows, wanted: _, more }) => {
+            (
+                SyncStage::Owed { peer },
+                SyncFrame::Rows {
+                    rows,
+                    wanted: _,
+                    more,
+                },
+            ) => {
                 self.handle_rows(now, rows, &peer);
                 if more == 0 {
                     self.finish(id);
@@ -367,13 +482,20 @@ impl Gossip {
         let refusal = match (&open.own, Versions::OURS.newest_shared(open.versions)) {
             (_, None) => Some("the gossip protocol versions do not meet".to_owned()),
             _ if !self.departure.takes_part() => Some("this agent is leaving".to_owned()),
-            (Some(own), _) if own.profile.name == self.setup.name && !own.profile.same_place(&self.table.own().profile) => {
+            (Some(own), _)
+                if own.profile.name == self.setup.name
+                    && !own.profile.same_place(&self.table.own().profile) =>
+            {
                 Some(format!("node name {} is this agent's own", self.setup.name))
             }
-            (Some(own), Some(_)) => self.handle_row(now, own.clone(), &open.from).err().map(|refusal| {
-                self.report(now, &refusal);
-                self.reason_for_joiner(refusal)
-            }),
+            (Some(own), Some(_)) => {
+                self.handle_row(now, own.clone(), &open.from)
+                    .err()
+                    .map(|refusal| {
+                        self.report(now, &refusal);
+                        self.reason_for_joiner(refusal)
+                    })
+            }
             (None, Some(_)) => None,
         };
         if let Some(reason) = refusal {
@@ -386,32 +508,54 @@ impl Gossip {
             self.send_frame(id, &SyncFrame::Same);
             return self.finish(id);
         }
-        self.syncs.advance(id, SyncStage::Offered { peer: open.from });
+        self.syncs
+            .advance(id, SyncStage::Offered { peer: open.from });
         let (from, sums) = (self.setup.name.clone(), self.table.sums().to_vec());
         self.send_frame(id, &SyncFrame::Buckets { from, sums });
     }
 
     fn compare_buckets(&mut self, id: StreamId, peer: NodeName, sums: &[u64]) {
         let differing = (0..BUCKETS).filter(|bucket| self.table.sums()[*bucket] != sums[*bucket]);
-        let digests = |bucket: usize| self.table.bucket(bucket).map(|slot| slot.digest()).collect();
-        let buckets = differing.map(|bucket| BucketDigests { bucket: bucket as u8, digests: digests(bucket) }).collect();
+        let digests = |bucket: usize| {
+            self.table
+                .bucket(bucket)
+                .map(|slot| slot.digest())
+                .collect()
+        };
+        let buckets = differing
+            .map(|bucket| BucketDigests {
+                bucket: bucket as u8,
+                digests: digests(bucket),
+            })
+            .collect();
         // If this sync makes us refute, `send_wanted_rows` adds our new row.
         let spoken = self.table.own().incarnation;
         self.syncs.advance(id, SyncStage::Compared { peer, spoken });
         self.send_frame(id, &SyncFrame::Digests { buckets });
     }
 
-    fn compare_digests(&mut self, now: Instant, id: StreamId, peer: NodeName, buckets: &[BucketDigests]) {
+    fn compare_digests(
+        &mut self,
+        now: Instant,
+        id: StreamId,
+        peer: NodeName,
+        buckets: &[BucketDigests],
+    ) {
         let mut difference = TableDifference::default();
         // `TableDifference::walk` relies on the order, and a peer may send anything.
         let ordered = buckets.is_sorted_by(|a, b| a.bucket < b.bucket)
-            && buckets.iter().all(|b| usize::from(b.bucket) < BUCKETS && b.digests.is_sorted_by(|a, b| a.name < b.name));
+            && buckets.iter().all(|b| {
+                usize::from(b.bucket) < BUCKETS && b.digests.is_sorted_by(|a, b| a.name < b.name)
+            });
         if !ordered {
             self.stats.malformed += 1;
             return self.abandon_stream(id, "digests out of order");
         }
         for theirs in buckets {
-            let ours = self.table.bucket(usize::from(theirs.bucket)).map(|slot| slot.digest());
+            let ours = self
+                .table
+                .bucket(usize::from(theirs.bucket))
+                .map(|slot| slot.digest());
             difference.walk(ours, theirs.digests.iter().copied());
         }
         self.handle_own_digest(now, buckets);
@@ -422,7 +566,11 @@ impl Gossip {
     /// Refutes a wrong digest of the local node before rows are sent, so that they carry the refutation.
     fn handle_own_digest(&mut self, now: Instant, buckets: &[BucketDigests]) {
         let own = self.table.own().digest();
-        let theirs = buckets.iter().flat_map(|b| &b.digests).find(|digest| digest.name == own.name).copied();
+        let theirs = buckets
+            .iter()
+            .flat_map(|b| &b.digests)
+            .find(|digest| digest.name == own.name)
+            .copied();
         if let Some(theirs) = theirs
             && theirs.incarnation >= own.incarnation
             && theirs != own
@@ -461,14 +609,21 @@ impl Gossip {
                 length = 0;
             }
             length += size;
-            frames.last_mut().expect("starts with one").push(slot.row(now, memory));
+            frames
+                .last_mut()
+                .expect("starts with one")
+                .push(slot.row(now, memory));
         }
         let count = frames.len() as u32;
         let mut wanted = Some(wanted);
         for (n, rows) in frames.into_iter().enumerate() {
             let more = count - 1 - n as u32;
             self.stats.rows_sent += rows.len() as u64;
-            let wanted = if more == 0 { wanted.take().unwrap_or_default() } else { Vec::new() };
+            let wanted = if more == 0 {
+                wanted.take().unwrap_or_default()
+            } else {
+                Vec::new()
+            };
             self.send_frame(id, &SyncFrame::Rows { rows, wanted, more });
         }
     }
@@ -484,6 +639,11 @@ impl Gossip {
 
 /// Upper bound on the encoded size of a row.
 fn row_size(profile: &Profile) -> usize {
-    let tags: usize = profile.tags.as_map().iter().map(|(key, value)| key.len() + value.len() + 6).sum();
+    let tags: usize = profile
+        .tags
+        .as_map()
+        .iter()
+        .map(|(key, value)| key.len() + value.len() + 6)
+        .sum();
     tags + profile.name.as_str().len() + 64
 }

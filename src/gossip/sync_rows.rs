@@ -11,7 +11,12 @@ use std::time::Duration;
 
 impl Gossip {
     /// Merges one row received from `peer`.
-    pub(super) fn handle_row(&mut self, now: Instant, row: MemberRow, peer: &NodeName) -> Result<(), JoinRefusal> {
+    pub(super) fn handle_row(
+        &mut self,
+        now: Instant,
+        row: MemberRow,
+        peer: &NodeName,
+    ) -> Result<(), JoinRefusal> {
         match self.table.find(&row.profile.name) {
             None => self.learn(now, row, peer),
             Some(SlotId::SELF) if self.is_predecessor(&row) => {
@@ -22,7 +27,10 @@ impl Gossip {
                 Ok(())
             }
             Some(SlotId::SELF) => {
-                let alive = Alive { profile: row.profile.clone(), incarnation: row.incarnation };
+                let alive = Alive {
+                    profile: row.profile.clone(),
+                    incarnation: row.incarnation,
+                };
                 self.handle_own_alive(now, alive, None)?;
                 if let Some(claim) = claim_of(&row, peer) {
                     self.handle_own_claim(now, &claim, None);
@@ -41,17 +49,35 @@ impl Gossip {
             && own.id() != row.profile.id()
     }
 
-    fn merge_row(&mut self, now: Instant, id: SlotId, row: MemberRow, peer: &NodeName) -> Result<(), JoinRefusal> {
+    fn merge_row(
+        &mut self,
+        now: Instant,
+        id: SlotId,
+        row: MemberRow,
+        peer: &NodeName,
+    ) -> Result<(), JoinRefusal> {
         let slot = &self.table[id];
-        let both_dead = slot.life == Liveness::Dead && matches!(row.mark, LastingCondition::Failed | LastingCondition::Left);
+        let both_dead = slot.life == Liveness::Dead
+            && matches!(row.mark, LastingCondition::Failed | LastingCondition::Left);
         // A peer that itself uses a taken name must be notified, whatever its incarnation.
         let own_word = row.profile.name == *peer;
         if (row.incarnation >= slot.incarnation || own_word) && !both_dead {
-            self.handle_alive(now, Alive { profile: row.profile.clone(), incarnation: row.incarnation }, None)?;
+            self.handle_alive(
+                now,
+                Alive {
+                    profile: row.profile.clone(),
+                    incarnation: row.incarnation,
+                },
+                None,
+            )?;
         }
         if let Some(claim) = claim_of(&row, peer) {
             // A peer's report is enough for a member that is already dead. For a live one it is only a suspicion.
-            let kind = if claim.kind == ClaimKind::Failed && !both_dead { ClaimKind::Suspect } else { claim.kind };
+            let kind = if claim.kind == ClaimKind::Failed && !both_dead {
+                ClaimKind::Suspect
+            } else {
+                claim.kind
+            };
             self.apply_claim(now, id, kind, claim.incarnation, peer);
         }
         Ok(())
@@ -63,7 +89,14 @@ impl Gossip {
         let kind = match row.mark {
             LastingCondition::Here | LastingCondition::Leaving => {
                 let claim = claim_of(&row, peer);
-                self.handle_alive(now, Alive { profile: row.profile, incarnation: row.incarnation }, None)?;
+                self.handle_alive(
+                    now,
+                    Alive {
+                        profile: row.profile,
+                        incarnation: row.incarnation,
+                    },
+                    None,
+                )?;
                 if let Some(claim) = claim {
                     self.handle_claim(now, claim, None);
                 }
@@ -77,10 +110,18 @@ impl Gossip {
         let age = Duration::from_secs(u64::from(row.age));
         // Near expiry we may have just reaped it, and adding it again would report its death twice.
         let too_old = age >= memory.mul_f64(0.9);
-        if too_old || self.intents.recall(now, &name, row.incarnation) == Some(super::intents::RecentIntent::Pruned) {
+        if too_old
+            || self.intents.recall(now, &name, row.incarnation)
+                == Some(super::intents::RecentIntent::Pruned)
+        {
             return Ok(());
         }
-        if let Some(id) = self.place(row.profile, row.incarnation, row.mark, (now, now + (memory - age))) {
+        if let Some(id) = self.place(
+            row.profile,
+            row.incarnation,
+            row.mark,
+            (now, now + (memory - age)),
+        ) {
             self.event(id, kind, vec![peer.clone()]);
         }
         Ok(())
@@ -94,5 +135,10 @@ fn claim_of(row: &MemberRow, peer: &NodeName) -> Option<Claim> {
         LastingCondition::Failed => ClaimKind::Failed,
         LastingCondition::Left => ClaimKind::Left,
     };
-    Some(Claim { kind, about: row.profile.name.clone(), incarnation: row.incarnation, by: peer.clone() })
+    Some(Claim {
+        kind,
+        about: row.profile.name.clone(),
+        incarnation: row.incarnation,
+        by: peer.clone(),
+    })
 }

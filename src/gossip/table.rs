@@ -91,14 +91,31 @@ impl MemberSlot {
     }
 
     pub fn digest(&self) -> Digest {
-        Digest { name: self.name_hash, incarnation: self.incarnation, mark: self.mark(), profile: self.profile_hash }
+        Digest {
+            name: self.name_hash,
+            incarnation: self.incarnation,
+            mark: self.mark(),
+            profile: self.profile_hash,
+        }
     }
 
     pub fn row(&self, now: Instant, memory: Retention) -> MemberRow {
         let mark = self.mark();
-        let age = memory.of(mark).saturating_sub(self.expires.since(now)).as_secs();
-        let age = if self.life == Liveness::Dead { u32::try_from(age).unwrap_or(u32::MAX) } else { 0 };
-        MemberRow { profile: self.profile.clone(), incarnation: self.incarnation, mark, age }
+        let age = memory
+            .of(mark)
+            .saturating_sub(self.expires.since(now))
+            .as_secs();
+        let age = if self.life == Liveness::Dead {
+            u32::try_from(age).unwrap_or(u32::MAX)
+        } else {
+            0
+        };
+        MemberRow {
+            profile: self.profile.clone(),
+            incarnation: self.incarnation,
+            mark,
+            age,
+        }
     }
 
     pub fn member(&self) -> Member {
@@ -108,8 +125,17 @@ impl MemberSlot {
             LastingCondition::Failed => MemberStatus::Failed,
             LastingCondition::Left => MemberStatus::Left,
         };
-        let doubt = if self.life == Liveness::Suspect { Doubt::Suspected } else { Doubt::Trusted };
-        Member { profile: self.profile.clone(), status, doubt, incarnation: self.incarnation }
+        let doubt = if self.life == Liveness::Suspect {
+            Doubt::Suspected
+        } else {
+            Doubt::Trusted
+        };
+        Member {
+            profile: self.profile.clone(),
+            status,
+            doubt,
+            incarnation: self.incarnation,
+        }
     }
 
     /// Whether the member may still be running and does not support checksummed datagrams.
@@ -119,7 +145,9 @@ impl MemberSlot {
 
     fn sum(&self) -> u64 {
         let mark = self.mark() as u64;
-        mix(self.name_hash ^ mix(self.incarnation.wrapping_mul(4).wrapping_add(mark)) ^ mix(u64::from(self.profile_hash)))
+        mix(self.name_hash
+            ^ mix(self.incarnation.wrapping_mul(4).wrapping_add(mark))
+            ^ mix(u64::from(self.profile_hash)))
     }
 }
 
@@ -185,10 +213,28 @@ impl MemberTable {
         };
         let mut sums = [0; BUCKETS];
         sums[bucket_of(slot.name_hash)] = slot.sum();
-        let by_id = slot.profile.id().map(|id| (id, SlotId::SELF)).into_iter().collect();
+        let by_id = slot
+            .profile
+            .id()
+            .map(|id| (id, SlotId::SELF))
+            .into_iter()
+            .collect();
         let by_name = BTreeMap::from([(slot.name_hash, SlotId::SELF)]);
         let (slots, free, live, gone) = (vec![Some(slot)], Vec::new(), Vec::new(), Vec::new());
-        MemberTable { slots, free, by_name, by_id, live, cursor: 0, gone, failed: 0, older: 0, sums, revision: 0, lasting: 0 }
+        MemberTable {
+            slots,
+            free,
+            by_name,
+            by_id,
+            live,
+            cursor: 0,
+            gone,
+            failed: 0,
+            older: 0,
+            sums,
+            revision: 0,
+            lasting: 0,
+        }
     }
 
     pub fn own(&self) -> &MemberSlot {
@@ -254,12 +300,16 @@ impl MemberTable {
 
     /// Fingerprint of everything in the digests.
     pub fn root(&self) -> u64 {
-        self.sums.iter().fold(self.len() as u64, |root, sum| mix(root ^ *sum).wrapping_add(1))
+        self.sums.iter().fold(self.len() as u64, |root, sum| {
+            mix(root ^ *sum).wrapping_add(1)
+        })
     }
 
     /// The members of one bucket, by name fingerprint.
     pub fn bucket(&self, bucket: usize) -> impl Iterator<Item = &MemberSlot> {
-        self.by_name.range(bucket_range(bucket)).map(|(_, id)| &self[*id])
+        self.by_name
+            .range(bucket_range(bucket))
+            .map(|(_, id)| &self[*id])
     }
 
     /// Adds a new member. `at` picks its position in the probe round, so that rounds stay random. `times` are
@@ -282,7 +332,18 @@ impl MemberTable {
         let (life, intent) = split(mark);
         let profile_hash = profile_hash(&profile);
         let (since, expires) = times;
-        let slot = MemberSlot { profile, name_hash, profile_hash, incarnation, life, intent, since, expires, suspicion: None, place: 0 };
+        let slot = MemberSlot {
+            profile,
+            name_hash,
+            profile_hash,
+            incarnation,
+            life,
+            intent,
+            since,
+            expires,
+            suspicion: None,
+            place: 0,
+        };
         let id = self.free.pop().unwrap_or(SlotId(self.slots.len() as u32));
         if id.at() == self.slots.len() {
             self.slots.push(None);
@@ -300,9 +361,14 @@ impl MemberTable {
 
     /// Removes a dead member.
     pub fn remove(&mut self, id: SlotId) -> MemberSlot {
-        assert!(id != SlotId::SELF && self[id].life == Liveness::Dead, "only the dead are forgotten");
+        assert!(
+            id != SlotId::SELF && self[id].life == Liveness::Dead,
+            "only the dead are forgotten"
+        );
         self.delist(id);
-        let slot = self.slots[id.at()].take().expect("ids in use point at members");
+        let slot = self.slots[id.at()]
+            .take()
+            .expect("ids in use point at members");
         let sum = &mut self.sums[bucket_of(slot.name_hash)];
         *sum = sum.wrapping_sub(slot.sum());
         self.older -= usize::from(slot.is_older());
@@ -316,8 +382,15 @@ impl MemberTable {
 
     /// Modifies a member and updates fingerprints, lists and indexes. `at` is as in [`MemberTable::insert`], and is
     /// used if the member revives.
-    pub fn change(&mut self, id: SlotId, at: impl FnOnce(usize) -> usize, change: impl FnOnce(&mut MemberSlot)) {
-        let slot = self.slots[id.at()].as_mut().expect("ids in use point at members");
+    pub fn change(
+        &mut self,
+        id: SlotId,
+        at: impl FnOnce(usize) -> usize,
+        change: impl FnOnce(&mut MemberSlot),
+    ) {
+        let slot = self.slots[id.at()]
+            .as_mut()
+            .expect("ids in use point at members");
         let (sum, mark, profile) = (slot.sum(), slot.mark(), slot.profile.clone());
         self.older -= usize::from(slot.is_older());
         change(slot);
@@ -338,11 +411,20 @@ impl MemberTable {
         self.lasting += u64::from(sum != new_sum);
     }
 
-    fn relist(&mut self, id: SlotId, old: LastingCondition, new: LastingCondition, at: impl FnOnce(usize) -> usize) {
+    fn relist(
+        &mut self,
+        id: SlotId,
+        old: LastingCondition,
+        new: LastingCondition,
+        at: impl FnOnce(usize) -> usize,
+    ) {
         if id == SlotId::SELF || old == new {
             return;
         }
-        match (split(old).0 == Liveness::Dead, split(new).0 == Liveness::Dead) {
+        match (
+            split(old).0 == Liveness::Dead,
+            split(new).0 == Liveness::Dead,
+        ) {
             (false, false) => {}
             (true, true) => {
                 self.failed -= usize::from(old == LastingCondition::Failed);
@@ -424,13 +506,19 @@ impl MemberTable {
     }
 
     fn set_place(&mut self, id: SlotId, place: usize) {
-        self.slots[id.at()].as_mut().expect("ids in use point at members").place = place as u32;
+        self.slots[id.at()]
+            .as_mut()
+            .expect("ids in use point at members")
+            .place = place as u32;
     }
 
     /// Indexes a node ID. A live member takes precedence; otherwise the first one keeps it.
     fn claim_id(&mut self, profile: &Profile, id: SlotId) {
         let Some(node_id) = profile.id() else { return };
-        let holder = self.by_id.get(&node_id).and_then(|held| self.slots[held.at()].as_ref());
+        let holder = self
+            .by_id
+            .get(&node_id)
+            .and_then(|held| self.slots[held.at()].as_ref());
         if holder.is_none_or(|slot| slot.life == Liveness::Dead) {
             self.by_id.insert(node_id, id);
         }
@@ -445,19 +533,39 @@ impl MemberTable {
     }
 
     pub fn check_invariants(&self) {
-        assert_eq!(self.by_name.len(), 1 + self.live.len() + self.gone.len(), "everybody but ourselves stands in one list");
+        assert_eq!(
+            self.by_name.len(),
+            1 + self.live.len() + self.gone.len(),
+            "everybody but ourselves stands in one list"
+        );
         assert!(self.cursor <= self.live.len() && self.len() <= MAX_MEMBERS);
-        let lists = [(&self.live, [Liveness::Alive, Liveness::Suspect]), (&self.gone, [Liveness::Dead, Liveness::Dead])];
+        let lists = [
+            (&self.live, [Liveness::Alive, Liveness::Suspect]),
+            (&self.gone, [Liveness::Dead, Liveness::Dead]),
+        ];
         for (list, lives) in lists {
             for (place, id) in list.iter().enumerate() {
-                assert!(self[*id].place as usize == place && lives.contains(&self[*id].life), "members know their place");
+                assert!(
+                    self[*id].place as usize == place && lives.contains(&self[*id].life),
+                    "members know their place"
+                );
             }
         }
-        let failed = self.gone.iter().filter(|id| self[**id].mark() == LastingCondition::Failed).count();
+        let failed = self
+            .gone
+            .iter()
+            .filter(|id| self[**id].mark() == LastingCondition::Failed)
+            .count();
         assert_eq!(failed, self.failed, "the failed are counted");
-        assert_eq!(self.iter().filter(|slot| slot.is_older()).count(), self.older, "members of an older release are counted");
+        assert_eq!(
+            self.iter().filter(|slot| slot.is_older()).count(),
+            self.older,
+            "members of an older release are counted"
+        );
         for bucket in 0..BUCKETS {
-            let sum = self.bucket(bucket).fold(0u64, |sum, slot| sum.wrapping_add(slot.sum()));
+            let sum = self
+                .bucket(bucket)
+                .fold(0u64, |sum, slot| sum.wrapping_add(slot.sum()));
             assert_eq!(sum, self.sums[bucket], "bucket {bucket} is summed up");
         }
         for slot in self.iter() {
@@ -474,7 +582,9 @@ impl MemberTable {
 impl std::ops::Index<SlotId> for MemberTable {
     type Output = MemberSlot;
     fn index(&self, id: SlotId) -> &MemberSlot {
-        self.slots[id.at()].as_ref().expect("ids in use point at members")
+        self.slots[id.at()]
+            .as_ref()
+            .expect("ids in use point at members")
     }
 }
 

@@ -42,12 +42,23 @@ impl Scope {
     /// Adds member tag filters. Each must be a single non-empty line.
     #[must_use]
     pub fn with_member_tags(self, filters: &[&str]) -> Scope {
-        if filters.is_empty() { self } else { Scope { node: format!("{MEMBER_TAGS}{}\n\n{}", filters.join("\n"), self.node), ..self } }
+        if filters.is_empty() {
+            self
+        } else {
+            Scope {
+                node: format!("{MEMBER_TAGS}{}\n\n{}", filters.join("\n"), self.node),
+                ..self
+            }
+        }
     }
 
     /// Splits the node filter into the name expression and the member tag filters.
     pub fn node_and_member_tags(&self) -> (&str, Vec<&str>) {
-        match self.node.strip_prefix(MEMBER_TAGS).and_then(|rest| rest.split_once("\n\n")) {
+        match self
+            .node
+            .strip_prefix(MEMBER_TAGS)
+            .and_then(|rest| rest.split_once("\n\n"))
+        {
             Some((filters, node)) => (node, filters.split('\n').collect()),
             None => (&self.node, Vec::new()),
         }
@@ -87,8 +98,11 @@ impl UserEvent {
     }
 
     fn is_fit(&self) -> bool {
-        let ordered = self.after.len() <= MAX_AFTER && self.after.iter().all(|before| before.0 < self.at);
-        ordered && (1..=MAX_LAMPORT).contains(&self.at) && self.name.len() + self.payload.len() + self.scope.len() <= MAX_SAID
+        let ordered =
+            self.after.len() <= MAX_AFTER && self.after.iter().all(|before| before.0 < self.at);
+        ordered
+            && (1..=MAX_LAMPORT).contains(&self.at)
+            && self.name.len() + self.payload.len() + self.scope.len() <= MAX_SAID
     }
 }
 
@@ -118,19 +132,33 @@ impl Gossip {
     pub(super) fn fire(&mut self, now: Instant, mut event: UserEvent) {
         event.at = self.event_clock.tick();
         event.after = self.order.before(event.at);
-        assert!(event.is_fit(), "an event longer than {MAX_SAID} bytes was let in");
+        assert!(
+            event.is_fit(),
+            "an event longer than {MAX_SAID} bytes was let in"
+        );
         self.order.fired(event.brief());
         self.handle_event(now, Arc::new(event), None);
     }
 
     /// Handles an event. `sender_addr` is the member that sent it, if known.
-    pub(super) fn handle_event(&mut self, now: Instant, event: Arc<UserEvent>, sender_addr: Option<SocketAddr>) {
+    pub(super) fn handle_event(
+        &mut self,
+        now: Instant,
+        event: Arc<UserEvent>,
+        sender_addr: Option<SocketAddr>,
+    ) {
         if !event.is_fit() {
             self.stats.refused += 1;
             return;
         }
         self.event_clock.witness(event.at);
-        if !self.events.take(event.place(), ReceivedEvent { event: event.clone(), when: now }) {
+        if !self.events.take(
+            event.place(),
+            ReceivedEvent {
+                event: event.clone(),
+                when: now,
+            },
+        ) {
             return;
         }
         self.stats.events += 1;
@@ -140,10 +168,16 @@ impl Gossip {
 
     /// Queues an event or query, at lower priority than membership updates.
     pub(super) fn broadcast_event(&mut self, now: Instant, id: u128, rumor: &Rumor) {
-        if self.event_broadcasts.push(queue_key(id), encode_rumor(rumor)) == Queued::DroppedAnother {
+        if self
+            .event_broadcasts
+            .push(queue_key(id), encode_rumor(rumor))
+            == Queued::DroppedAnother
+        {
             self.stats.shouts_dropped += 1;
         }
-        self.timers.spread.get_or_insert(self.timers.spread_again.max(now));
+        self.timers
+            .spread
+            .get_or_insert(self.timers.spread_again.max(now));
     }
 
     /// Whether we are new to the pool, and so should ignore its earlier events.
@@ -159,15 +193,30 @@ impl Gossip {
     /// Summarizes the events seen locally.
     pub(super) fn lore(&self, now: Instant) -> EventSummary {
         let held = self.offered(now).map(|event| event.brief()).collect();
-        EventSummary { events: self.event_clock.last(), questions: self.query_clock.last(), floor: self.events.floor(), held }
+        EventSummary {
+            events: self.event_clock.last(),
+            questions: self.query_clock.last(),
+            floor: self.events.floor(),
+            held,
+        }
     }
 
     fn offered(&self, now: Instant) -> impl Iterator<Item = &Arc<UserEvent>> {
-        self.events.iter().filter(move |(_, received)| now.since(received.when) <= OFFERED_FOR).map(|(_, received)| &received.event)
+        self.events
+            .iter()
+            .filter(move |(_, received)| now.since(received.when) <= OFFERED_FOR)
+            .map(|(_, received)| &received.event)
     }
 
     /// Handles the event summary that opens a sync: sends what the peer lacks, and starts a sync for what we lack.
-    pub(super) fn handle_event_summary(&mut self, now: Instant, id: StreamId, from: &NodeName, lore: &EventSummary, newcomer: bool) {
+    pub(super) fn handle_event_summary(
+        &mut self,
+        now: Instant,
+        id: StreamId,
+        from: &NodeName,
+        lore: &EventSummary,
+        newcomer: bool,
+    ) {
         let (clock, questions) = (self.event_clock.last(), self.query_clock.last());
         self.event_clock.witness(lore.events);
         self.query_clock.witness(lore.questions);
@@ -175,19 +224,36 @@ impl Gossip {
             self.begin_at(now, lore.events);
         }
         let theirs: BTreeSet<EventMark> = lore.held.iter().copied().collect();
-        let missed = self.offered(now).filter(|event| event.at > lore.floor && !theirs.contains(&event.brief()));
+        let missed = self
+            .offered(now)
+            .filter(|event| event.at > lore.floor && !theirs.contains(&event.brief()));
         let events: Vec<Arc<UserEvent>> = missed.cloned().collect();
         if !events.is_empty() || clock > lore.events || questions > lore.questions {
-            self.send_frame(id, &SyncFrame::Told(MissingEvents { clock, questions, events }));
+            self.send_frame(
+                id,
+                &SyncFrame::Told(MissingEvents {
+                    clock,
+                    questions,
+                    events,
+                }),
+            );
         }
-        let lacking = lore.held.iter().any(|brief| brief.0 <= MAX_LAMPORT && self.misses(*brief));
+        let lacking = lore
+            .held
+            .iter()
+            .any(|brief| brief.0 <= MAX_LAMPORT && self.misses(*brief));
         if lacking && self.reply_limit.allows(now) {
             self.fetch_from(from);
         }
     }
 
     /// Handles the response to our summary. A newcomer adopts the Lamport time but skips earlier events.
-    pub(super) fn handle_missing_events(&mut self, now: Instant, reported: MissingEvents, newcomer: bool) {
+    pub(super) fn handle_missing_events(
+        &mut self,
+        now: Instant,
+        reported: MissingEvents,
+        newcomer: bool,
+    ) {
         self.event_clock.witness(reported.clock);
         self.query_clock.witness(reported.questions);
         if newcomer {

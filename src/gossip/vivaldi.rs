@@ -99,7 +99,9 @@ impl Vivaldi {
         let rtt = rtt.max(ZERO);
         let wrongness = (distance - rtt).abs() / rtt;
         let weight = self.own.error / (self.own.error + at.error).max(ZERO);
-        self.own.error = (ERROR_WEIGHT * weight * wrongness + self.own.error * (1.0 - ERROR_WEIGHT * weight)).clamp(0.0, ERROR_MAX);
+        self.own.error = (ERROR_WEIGHT * weight * wrongness
+            + self.own.error * (1.0 - ERROR_WEIGHT * weight))
+            .clamp(0.0, ERROR_MAX);
         self.push(MOVE_WEIGHT * weight * (rtt - distance), at);
     }
 
@@ -109,7 +111,8 @@ impl Vivaldi {
             self.adjustments.pop_front();
         }
         self.adjustments.push_back(rtt - self.own.raw_seconds(at));
-        self.own.adjustment = self.adjustments.iter().sum::<f64>() / (2.0 * ADJUSTMENT_WINDOW as f64);
+        self.own.adjustment =
+            self.adjustments.iter().sum::<f64>() / (2.0 * ADJUSTMENT_WINDOW as f64);
     }
 
     /// Applies gravity, which keeps the coordinates from drifting.
@@ -140,7 +143,11 @@ impl Vivaldi {
         }
         let any: [f64; DIMENSIONS] = std::array::from_fn(|_| self.rng.random_range(-0.5..0.5));
         let size = magnitude(&any);
-        if size > ZERO { (any.map(|part| part / size), 0.0) } else { (std::array::from_fn(|n| if n == 0 { 1.0 } else { 0.0 }), 0.0) }
+        if size > ZERO {
+            (any.map(|part| part / size), 0.0)
+        } else {
+            (std::array::from_fn(|n| if n == 0 { 1.0 } else { 0.0 }), 0.0)
+        }
     }
 }
 
@@ -150,7 +157,12 @@ fn magnitude(vec: &[f64; DIMENSIONS]) -> f64 {
 
 /// The initial coordinate.
 fn origin() -> Coordinate {
-    Coordinate { vec: [0.0; DIMENSIONS], error: ERROR_MAX, adjustment: 0.0, height: HEIGHT_MIN }
+    Coordinate {
+        vec: [0.0; DIMENSIONS],
+        error: ERROR_MAX,
+        adjustment: 0.0,
+        height: HEIGHT_MIN,
+    }
 }
 
 #[cfg(test)]
@@ -185,7 +197,10 @@ mod tests {
         let pairs = (0..PEERS).flat_map(|a| (0..a).map(move |b| (a, b)));
         let mut errors: Vec<f64> = pairs
             .map(|(a, b)| {
-                let (expected, real) = (nodes[a].own().seconds(&nodes[b].own()), rtt(a, b).as_secs_f64());
+                let (expected, real) = (
+                    nodes[a].own().seconds(&nodes[b].own()),
+                    rtt(a, b).as_secs_f64(),
+                );
                 (expected - real).abs() / real
             })
             .collect();
@@ -206,7 +221,15 @@ mod tests {
         let mut steady = Vivaldi::new(1);
         for n in 0..30 {
             let ordinary = Duration::from_millis(20);
-            node.measure(7, &origin(), if n == 20 { Duration::from_secs(5) } else { ordinary });
+            node.measure(
+                7,
+                &origin(),
+                if n == 20 {
+                    Duration::from_secs(5)
+                } else {
+                    ordinary
+                },
+            );
             steady.measure(7, &origin(), ordinary);
         }
         assert_eq!(node.own(), steady.own());
@@ -216,7 +239,10 @@ mod tests {
     fn what_is_no_measurement_does_not_count() {
         let mut node = Vivaldi::new(1);
         let before = node.own();
-        let nowhere = Coordinate { height: f64::NAN, ..origin() };
+        let nowhere = Coordinate {
+            height: f64::NAN,
+            ..origin()
+        };
         assert!(!node.measure(1, &nowhere, Duration::from_millis(1)));
         assert!(!node.measure(1, &origin(), Duration::from_secs(11)));
         assert_eq!(node.own(), before);

@@ -15,13 +15,19 @@ pub type ClustersByServer = BTreeMap<NodeName, String>;
 
 /// The datacenter part of a WAN member name.
 fn datacenter_in(name: &NodeName) -> Option<&str> {
-    name.as_str().rsplit_once('.').map(|(_, datacenter)| datacenter)
+    name.as_str()
+        .rsplit_once('.')
+        .map(|(_, datacenter)| datacenter)
 }
 
 impl Profile {
     /// Whether this is a server's profile in the WAN pool, and not in its LAN pool.
     pub(super) fn is_of_wan(&self) -> bool {
-        let has_port = self.tags.get("wan_join_port").and_then(|port| port.parse().ok()) == Some(self.addr.port());
+        let has_port = self
+            .tags
+            .get("wan_join_port")
+            .and_then(|port| port.parse().ok())
+            == Some(self.addr.port());
         has_port && datacenter_in(&self.name) == self.tags.get("dc")
     }
 }
@@ -30,19 +36,33 @@ impl Gossip {
     pub(super) fn vet_pool(&self, profile: &Profile) -> Result<(), JoinRefusal> {
         let (name, own) = (|| profile.name.clone(), &self.table.own().profile);
         if !Network::any_allows(&self.setup.tuning.allowed_cidrs, profile.addr.ip()) {
-            return Err(JoinRefusal::NotAllowed { name: name(), addr: profile.addr });
+            return Err(JoinRefusal::NotAllowed {
+                name: name(),
+                addr: profile.addr,
+            });
         }
         match (self.setup.datacenter.is_some(), profile.tags.get("role")) {
             (true, _) if !profile.is_of_wan() => Ok(()),
             (true, _) => Err(match own.tags.get("wan_join_port") {
-                Some(port) => JoinRefusal::LanPort { name: own.name.clone(), wan_port: port.to_owned() },
-                None => JoinRefusal::NoServer { name: own.name.clone() },
+                Some(port) => JoinRefusal::LanPort {
+                    name: own.name.clone(),
+                    wan_port: port.to_owned(),
+                },
+                None => JoinRefusal::NoServer {
+                    name: own.name.clone(),
+                },
             }),
             (false, Some("node")) => Err(JoinRefusal::NoServer { name: name() }),
-            (false, Some(_)) if own.is_of_wan() && !profile.is_of_wan() => Err(JoinRefusal::WanPort { name: name() }),
-            (false, _) => {
-                self.rival_of(profile).map_or(Ok(()), |holder| Err(IdentityConflict::Datacenter { claimant: name(), holder }.into()))
+            (false, Some(_)) if own.is_of_wan() && !profile.is_of_wan() => {
+                Err(JoinRefusal::WanPort { name: name() })
             }
+            (false, _) => self.rival_of(profile).map_or(Ok(()), |holder| {
+                Err(IdentityConflict::Datacenter {
+                    claimant: name(),
+                    holder,
+                }
+                .into())
+            }),
         }
     }
 
@@ -50,11 +70,21 @@ impl Gossip {
     /// since they may only be partitioned. An equal node name proves nothing: many clusters have a `server-1`.
     fn rival_of(&self, profile: &Profile) -> Option<NodeName> {
         let cluster = profile.tags.get(CLUSTER_TAG)?;
-        let staying = self.table.iter().filter(|slot| slot.mark() != LastingCondition::Left).map(|slot| &slot.profile);
+        let staying = self
+            .table
+            .iter()
+            .filter(|slot| slot.mark() != LastingCondition::Left)
+            .map(|slot| &slot.profile);
         let listed = staying.filter_map(|other| Some((&other.name, other.tags.get(CLUSTER_TAG)?)));
-        let known = listed.chain(self.known_clusters.iter().map(|(name, cluster)| (name, cluster.as_str())));
+        let known = listed.chain(
+            self.known_clusters
+                .iter()
+                .map(|(name, cluster)| (name, cluster.as_str())),
+        );
         let mut rival = None;
-        for (name, theirs) in known.filter(|(name, _)| datacenter_in(name) == datacenter_in(&profile.name)) {
+        for (name, theirs) in
+            known.filter(|(name, _)| datacenter_in(name) == datacenter_in(&profile.name))
+        {
             if theirs == cluster {
                 return None;
             }

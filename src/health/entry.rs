@@ -64,13 +64,17 @@ impl CheckEntry {
             CheckKind::Runs(runs) => runs.leaves.as_slice(),
             CheckKind::Ttl(_) | CheckKind::Told => &[],
         };
-        let runs = leaves.iter().enumerate().filter_map(|(number, leaf)| Some((leaf.due()?, TimerKind::Run(number))));
+        let runs = leaves
+            .iter()
+            .enumerate()
+            .filter_map(|(number, leaf)| Some((leaf.due()?, TimerKind::Run(number))));
         let look = match &self.kind {
             CheckKind::Ttl(ttl) => ttl.look,
             CheckKind::Runs(_) | CheckKind::Told => None,
         };
         let give_up = self.critical.and_then(|critical| critical.look);
-        runs.chain(look.map(|at| (at, TimerKind::Expiry))).chain(give_up.map(|at| (at, TimerKind::GiveUp)))
+        runs.chain(look.map(|at| (at, TimerKind::Expiry)))
+            .chain(give_up.map(|at| (at, TimerKind::GiveUp)))
     }
 
     /// The runs in progress.
@@ -84,13 +88,19 @@ impl CheckEntry {
 
     /// How long the service may stay critical, if that is limited.
     pub fn deregister_after(&self) -> Option<Duration> {
-        let after = self.definition.deregister_after.filter(|after| !after.is_zero() && !self.definition.service_id.is_empty())?;
+        let after = self
+            .definition
+            .deregister_after
+            .filter(|after| !after.is_zero() && !self.definition.service_id.is_empty())?;
         Some(after.max(MIN_DEREGISTER_AFTER))
     }
 
     /// The check's result once its TTL has expired.
     pub fn expired_result(&self) -> CheckResult {
-        CheckResult { status: CheckStatus::Critical, output: expired(&self.verdict.output) }
+        CheckResult {
+            status: CheckStatus::Critical,
+            output: expired(&self.verdict.output),
+        }
     }
 }
 
@@ -105,7 +115,10 @@ impl CheckRuns {
         let mut checks = Vec::new();
         let (shape, tree) = match check.probe.source() {
             VerdictSource::Parts(tree) => (TreeShape::of(tree, &mut checks), Some(check)),
-            VerdictSource::News { .. } | VerdictSource::Others | VerdictSource::Program | VerdictSource::Network => {
+            VerdictSource::News { .. }
+            | VerdictSource::Others
+            | VerdictSource::Program
+            | VerdictSource::Network => {
                 checks.push(check);
                 (TreeShape::Leaf(0), None)
             }
@@ -114,19 +127,29 @@ impl CheckRuns {
             let plan = RunSpec::of(leaf, tree, setup);
             let first_run = first_run(&plan);
             let before = match tree {
-                Some(_) => CheckResult { status: verdict.status, output: NOT_RUN.to_owned() },
+                Some(_) => CheckResult {
+                    status: verdict.status,
+                    output: NOT_RUN.to_owned(),
+                },
                 None => verdict.clone(),
             };
             Leaf::new(plan, before, first_run)
         };
-        CheckRuns { shape, leaves: checks.into_iter().map(leaf).collect() }
+        CheckRuns {
+            shape,
+            leaves: checks.into_iter().map(leaf).collect(),
+        }
     }
 
     /// Whether both run the same probes with the same settings.
     pub fn is_like(&self, other: &CheckRuns) -> bool {
         self.shape == other.shape
             && self.leaves.len() == other.leaves.len()
-            && self.leaves.iter().zip(&other.leaves).all(|(a, b)| a.plan == b.plan)
+            && self
+                .leaves
+                .iter()
+                .zip(&other.leaves)
+                .all(|(a, b)| a.plan == b.plan)
     }
 
     /// The leaf whose run this is.
@@ -136,7 +159,9 @@ impl CheckRuns {
 
     /// The status derived from the leaves; `None` if there are none.
     pub fn verdict(&self) -> Option<CheckResult> {
-        let decider = self.shape.decider(&|leaf| self.leaves[leaf].verdict.status)?;
+        let decider = self
+            .shape
+            .decider(&|leaf| self.leaves[leaf].verdict.status)?;
         let leaf = &self.leaves[decider];
         Some(match self.shape {
             TreeShape::Leaf(_) => leaf.verdict.clone(),

@@ -52,7 +52,10 @@ impl FirstRun {
     pub fn shared(self, interval: Duration, checks: usize) -> FirstRun {
         let second = self.second.max(apart(interval, checks));
         let second = shared_moment(self.due + second, interval, checks);
-        FirstRun { second: second.since(self.due), ..self }
+        FirstRun {
+            second: second.since(self.due),
+            ..self
+        }
     }
 }
 
@@ -61,7 +64,10 @@ impl FirstRun {
     /// starting.
     pub fn within(now: Instant, interval: Duration, rng: &mut ChaCha8Rng) -> FirstRun {
         let longest = interval.min(FIRST_RUN);
-        FirstRun { due: now + longest.mul_f64(rng.random_range(0.0..1.0)), second: interval }
+        FirstRun {
+            due: now + longest.mul_f64(rng.random_range(0.0..1.0)),
+            second: interval,
+        }
     }
 }
 
@@ -75,7 +81,11 @@ impl FirstRuns {
         }
         self.free = due + FIRST_RUN_GAP;
         // Checks registered together would stay in lockstep, so randomize the second run.
-        let second = if due == now { interval } else { interval.mul_f64(rng.random_range(0.0..1.0)) };
+        let second = if due == now {
+            interval
+        } else {
+            interval.mul_f64(rng.random_range(0.0..1.0))
+        };
         FirstRun { due, second }
     }
 }

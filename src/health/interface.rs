@@ -34,7 +34,11 @@ pub struct HealthSetup {
 impl HealthSetup {
     /// Consul's defaults.
     pub const fn consul(seed: u64) -> HealthSetup {
-        HealthSetup { shortest_interval: Duration::from_secs(1), output_limit: 4096, seed }
+        HealthSetup {
+            shortest_interval: Duration::from_secs(1),
+            output_limit: 4096,
+            seed,
+        }
     }
 
     /// The output limit of a check that requests `own`. The smaller limit wins, as in Consul.

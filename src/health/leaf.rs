@@ -31,7 +31,11 @@ pub(super) struct RunSpec {
 
 impl RunSpec {
     /// The run settings of a check. A leaf of `tree` inherits those that it does not set.
-    pub fn of(check: &CheckDefinition, tree: Option<&CheckDefinition>, setup: &HealthSetup) -> RunSpec {
+    pub fn of(
+        check: &CheckDefinition,
+        tree: Option<&CheckDefinition>,
+        setup: &HealthSetup,
+    ) -> RunSpec {
         let interval = match tree {
             Some(tree) if check.interval.is_zero() => tree.interval,
             Some(_) | None => check.interval,
@@ -40,13 +44,24 @@ impl RunSpec {
             Some(tree) if check.thresholds == Thresholds::default() => tree.thresholds,
             Some(_) | None => check.thresholds,
         };
-        let timeout = check.timeout.or(tree.and_then(|tree| tree.timeout)).filter(|timeout| !timeout.is_zero());
+        let timeout = check
+            .timeout
+            .or(tree.and_then(|tree| tree.timeout))
+            .filter(|timeout| !timeout.is_zero());
         RunSpec {
-            name: if check.name.is_empty() { check.id.clone() } else { check.name.clone() },
+            name: if check.name.is_empty() {
+                check.id.clone()
+            } else {
+                check.name.clone()
+            },
             probe: Arc::new(check.probe.clone()),
-            interval: interval.max(setup.shortest_interval).max(Duration::from_nanos(1)),
+            interval: interval
+                .max(setup.shortest_interval)
+                .max(Duration::from_nanos(1)),
             timeout: timeout.unwrap_or_else(|| default_timeout(&check.probe)),
-            output_limit: check.output_limit.or(tree.and_then(|tree| tree.output_limit)),
+            output_limit: check
+                .output_limit
+                .or(tree.and_then(|tree| tree.output_limit)),
             thresholds,
         }
     }
@@ -117,7 +132,14 @@ pub(super) struct Leaf {
 impl Leaf {
     pub fn new(plan: RunSpec, verdict: CheckResult, first: FirstRun) -> Leaf {
         let phase = LeafPhase::Waiting { due: first.due };
-        Leaf { plan, phase, verdict, streak: Streak::default(), doubt: FailureBelief::None, pause: Some(first.second) }
+        Leaf {
+            plan,
+            phase,
+            verdict,
+            streak: Streak::default(),
+            doubt: FailureBelief::None,
+            pause: Some(first.second),
+        }
     }
 
     /// The run in progress.
@@ -147,13 +169,21 @@ impl Leaf {
     /// Begins the run that was due at `due`.
     pub fn start(&mut self, now: Instant, due: Instant, run: RunNumber) {
         let pause = self.pause.take().unwrap_or(self.plan.interval);
-        self.phase = LeafPhase::Running { run, started: now, next: due + pause };
+        self.phase = LeafPhase::Running {
+            run,
+            started: now,
+            next: due + pause,
+        };
     }
 
     /// Handles the current run's result. The schedule is fixed-rate, so run durations do not accumulate as drift.
     pub fn finish(&mut self, now: Instant, verdict: CheckResult) -> ResultEffect {
-        let LeafPhase::Running { started, next, .. } = self.phase else { return ResultEffect::Held };
-        self.phase = LeafPhase::Waiting { due: on_beat(next, self.plan.interval, now) };
+        let LeafPhase::Running { started, next, .. } = self.phase else {
+            return ResultEffect::Held;
+        };
+        self.phase = LeafPhase::Waiting {
+            due: on_beat(next, self.plan.interval, now),
+        };
         let late = now.since(started) > self.plan.timeout + STALL;
         if late && verdict.status == CheckStatus::Critical && self.doubt == FailureBelief::None {
             self.doubt = FailureBelief::LastFailure;
@@ -174,7 +204,10 @@ impl Leaf {
             }
             None => return ResultEffect::Held,
         };
-        self.verdict = CheckResult { status, output: verdict.output };
+        self.verdict = CheckResult {
+            status,
+            output: verdict.output,
+        };
         ResultEffect::Stands
     }
 
@@ -186,7 +219,9 @@ impl Leaf {
 /// Describes the threshold that a result has not reached yet.
 fn awaited(found: CheckStatus) -> &'static str {
     match found {
-        CheckStatus::Passing | CheckStatus::Warning => "not yet success_before_passing times in a row",
+        CheckStatus::Passing | CheckStatus::Warning => {
+            "not yet success_before_passing times in a row"
+        }
         CheckStatus::Critical => "not yet failures_before_critical times in a row",
     }
 }
@@ -198,5 +233,8 @@ fn on_beat(at: Instant, interval: Duration, now: Instant) -> Instant {
     }
     let interval = u64::try_from(interval.as_nanos()).unwrap_or(u64::MAX);
     let missed = now.as_nanos().saturating_sub(at.as_nanos()) / interval;
-    Instant::from_nanos(at.as_nanos().saturating_add(interval.saturating_mul(missed + 1)))
+    Instant::from_nanos(
+        at.as_nanos()
+            .saturating_add(interval.saturating_mul(missed + 1)),
+    )
 }

@@ -6,7 +6,9 @@ use super::interface::{CheckId, CheckResult, HealthInput, HealthOutput, HealthSe
 use super::leaf::{Leaf, LeafPhase, ResultEffect, RunSpec};
 use super::output::capped;
 use super::timers::{CheckNumber, CheckTimers, TimerKind};
-use crate::model::{CheckDefinition, CheckStatus, Deadline, Instant, Machine, Probe, VerdictSource};
+use crate::model::{
+    CheckDefinition, CheckStatus, Deadline, Instant, Machine, Probe, VerdictSource,
+};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -93,11 +95,21 @@ impl Checks {
             None => (None, None),
         };
         let kind = self.kind(now, &definition, &verdict, before);
-        let mut entry = CheckEntry { id: id.clone(), definition, verdict, kind, critical: None };
+        let mut entry = CheckEntry {
+            id: id.clone(),
+            definition,
+            verdict,
+            kind,
+            critical: None,
+        };
         if entry.verdict.status == CheckStatus::Critical {
             let since = since.unwrap_or(now);
-            entry.critical =
-                Some(CriticalSince { since, look: entry.deregister_after().map(|deregister_after| (since + deregister_after).max(now)) });
+            entry.critical = Some(CriticalSince {
+                since,
+                look: entry
+                    .deregister_after()
+                    .map(|deregister_after| (since + deregister_after).max(now)),
+            });
         }
         for (at, part) in entry.timers() {
             self.timers.add(at, ordinal, part);
@@ -106,7 +118,13 @@ impl Checks {
         self.entries.insert(ordinal, entry);
     }
 
-    fn kind(&mut self, now: Instant, check: &CheckDefinition, verdict: &CheckResult, before: Option<CheckKind>) -> CheckKind {
+    fn kind(
+        &mut self,
+        now: Instant,
+        check: &CheckDefinition,
+        verdict: &CheckResult,
+        before: Option<CheckKind>,
+    ) -> CheckKind {
         let before = match before {
             Some(CheckKind::Runs(runs)) => Some(runs),
             Some(CheckKind::Ttl(_) | CheckKind::Told) | None => None,
@@ -115,7 +133,11 @@ impl Checks {
             VerdictSource::News { ttl } => {
                 self.cancel(before);
                 let expires = now + ttl;
-                CheckKind::Ttl(TtlDeadline { ttl, expires: Some(expires), look: Some(expires) })
+                CheckKind::Ttl(TtlDeadline {
+                    ttl,
+                    expires: Some(expires),
+                    look: Some(expires),
+                })
             }
             VerdictSource::Others => {
                 self.cancel(before);
@@ -127,25 +149,46 @@ impl Checks {
         }
     }
 
-    fn runs(&mut self, now: Instant, check: &CheckDefinition, verdict: &CheckResult, before: Option<CheckRuns>) -> CheckRuns {
+    fn runs(
+        &mut self,
+        now: Instant,
+        check: &CheckDefinition,
+        verdict: &CheckResult,
+        before: Option<CheckRuns>,
+    ) -> CheckRuns {
         // A check that is re-registered repeatedly must still get to run.
-        let latest = before.as_ref().and_then(|before| before.leaves.iter().map(Leaf::next).min());
+        let latest = before
+            .as_ref()
+            .and_then(|before| before.leaves.iter().map(Leaf::next).min());
         let (queue, checks) = (self.first_runs, self.entries.len());
-        let is_vouched_for = check.initial.as_ref().is_some_and(|status| *status != CheckStatus::Critical);
+        let is_vouched_for = check
+            .initial
+            .as_ref()
+            .is_some_and(|status| *status != CheckStatus::Critical);
         let first_run = |plan: &RunSpec| {
             let first = match is_vouched_for {
                 true => FirstRun::within(now, plan.interval, &mut self.rng),
                 false => self.first_runs.place(now, plan.interval, &mut self.rng),
             };
-            FirstRun { due: latest.map_or(first.due, |latest| first.due.min(latest.max(now))), ..first }.shared(plan.interval, checks)
+            FirstRun {
+                due: latest.map_or(first.due, |latest| first.due.min(latest.max(now))),
+                ..first
+            }
+            .shared(plan.interval, checks)
         };
         let mut runs = CheckRuns::new(check, &self.setup, verdict, first_run);
         match before {
             Some(mut before) if before.is_like(&runs) => {
                 // It is not new, so it needs no slot in the queue.
                 self.first_runs = queue;
-                if before.verdict().is_some_and(|made| made.status != verdict.status) {
-                    before.leaves.iter_mut().for_each(|leaf| leaf.verdict.status = verdict.status);
+                if before
+                    .verdict()
+                    .is_some_and(|made| made.status != verdict.status)
+                {
+                    before
+                        .leaves
+                        .iter_mut()
+                        .for_each(|leaf| leaf.verdict.status = verdict.status);
                 }
                 before
             }
@@ -162,13 +205,21 @@ impl Checks {
     }
 
     fn cancel(&mut self, runs: Option<CheckRuns>) {
-        let under_way = runs.iter().flat_map(|runs| &runs.leaves).filter_map(Leaf::run);
+        let under_way = runs
+            .iter()
+            .flat_map(|runs| &runs.leaves)
+            .filter_map(Leaf::run);
         self.outputs.extend(under_way.map(HealthOutput::Cancel));
     }
 
     fn forget(&mut self, id: &CheckId) {
-        let Some(ordinal) = self.names.remove(id) else { return };
-        let entry = self.entries.remove(&ordinal).expect("every name has a check");
+        let Some(ordinal) = self.names.remove(id) else {
+            return;
+        };
+        let entry = self
+            .entries
+            .remove(&ordinal)
+            .expect("every name has a check");
         for (at, part) in entry.timers() {
             self.timers.remove(at, ordinal, part);
         }
@@ -176,13 +227,23 @@ impl Checks {
     }
 
     fn done(&mut self, now: Instant, id: &CheckId, run: RunNumber, found: CheckResult) {
-        let Some(&ordinal) = self.names.get(id) else { return };
-        let entry = self.entries.get_mut(&ordinal).expect("every name has a check");
-        let CheckKind::Runs(runs) = &mut entry.kind else { return };
-        let Some(number) = runs.leaf_of(run) else { return };
+        let Some(&ordinal) = self.names.get(id) else {
+            return;
+        };
+        let entry = self
+            .entries
+            .get_mut(&ordinal)
+            .expect("every name has a check");
+        let CheckKind::Runs(runs) = &mut entry.kind else {
+            return;
+        };
+        let Some(number) = runs.leaf_of(run) else {
+            return;
+        };
         let leaf = &mut runs.leaves[number];
         let outcome = leaf.finish(now, found);
-        self.timers.add(leaf.next(), ordinal, TimerKind::Run(number));
+        self.timers
+            .add(leaf.next(), ordinal, TimerKind::Run(number));
         if outcome == ResultEffect::Stands
             && let Some(verdict) = runs.verdict()
         {
@@ -191,9 +252,16 @@ impl Checks {
     }
 
     fn heartbeat(&mut self, now: Instant, id: &CheckId, verdict: CheckResult) {
-        let Some(&ordinal) = self.names.get(id) else { return };
-        let entry = self.entries.get_mut(&ordinal).expect("every name has a check");
-        let CheckKind::Ttl(ttl) = &mut entry.kind else { return };
+        let Some(&ordinal) = self.names.get(id) else {
+            return;
+        };
+        let entry = self
+            .entries
+            .get_mut(&ordinal)
+            .expect("every name has a check");
+        let CheckKind::Ttl(ttl) = &mut entry.kind else {
+            return;
+        };
         let expires = now + ttl.ttl;
         ttl.expires = Some(expires);
         if ttl.look.is_none() {
@@ -201,11 +269,20 @@ impl Checks {
             self.timers.add(expires, ordinal, TimerKind::Expiry);
         }
         let limit = self.setup.output_limit_of(entry.definition.output_limit);
-        self.settle(now, ordinal, CheckResult { output: capped(verdict.output, limit), ..verdict });
+        self.settle(
+            now,
+            ordinal,
+            CheckResult {
+                output: capped(verdict.output, limit),
+                ..verdict
+            },
+        );
     }
 
     fn target(&mut self, now: Instant, id: &CheckId, verdict: CheckResult) {
-        let Some(&ordinal) = self.names.get(id) else { return };
+        let Some(&ordinal) = self.names.get(id) else {
+            return;
+        };
         if matches!(self.entries[&ordinal].definition.probe, Probe::Alias { .. }) {
             self.settle(now, ordinal, verdict);
         }
@@ -213,13 +290,18 @@ impl Checks {
 
     /// Sets a check's result.
     fn settle(&mut self, now: Instant, ordinal: CheckNumber, verdict: CheckResult) {
-        let entry = self.entries.get_mut(&ordinal).expect("a check that is looked after");
+        let entry = self
+            .entries
+            .get_mut(&ordinal)
+            .expect("a check that is looked after");
         if entry.verdict == verdict {
             return;
         }
         match (entry.critical, verdict.status) {
             (None, CheckStatus::Critical) => {
-                let look = entry.deregister_after().map(|deregister_after| now + deregister_after);
+                let look = entry
+                    .deregister_after()
+                    .map(|deregister_after| now + deregister_after);
                 entry.critical = Some(CriticalSince { since: now, look });
                 if let Some(look) = look {
                     self.timers.add(look, ordinal, TimerKind::GiveUp);
@@ -231,24 +313,32 @@ impl Checks {
                     self.timers.remove(look, ordinal, TimerKind::GiveUp);
                 }
             }
-            (Some(_), CheckStatus::Critical) | (None, CheckStatus::Passing | CheckStatus::Warning) => {}
+            (Some(_), CheckStatus::Critical)
+            | (None, CheckStatus::Passing | CheckStatus::Warning) => {}
         }
         entry.verdict = verdict.clone();
         let check = entry.id.clone();
-        self.outputs.push_back(HealthOutput::Changed { check, verdict });
+        self.outputs
+            .push_back(HealthOutput::Changed { check, verdict });
     }
 
     fn run_is_due(&mut self, now: Instant, ordinal: CheckNumber, number: usize) {
         let checks = self.entries.len();
-        let entry = self.entries.get_mut(&ordinal).expect("what is due belongs to a check");
-        let CheckKind::Runs(runs) = &mut entry.kind else { unreachable!("only what is run has runs due") };
+        let entry = self
+            .entries
+            .get_mut(&ordinal)
+            .expect("what is due belongs to a check");
+        let CheckKind::Runs(runs) = &mut entry.kind else {
+            unreachable!("only what is run has runs due")
+        };
         let leaf = &mut runs.leaves[number];
         let due = leaf.next();
         let late = now.since(due);
         if late > STALL {
             let spread = late.min(leaf.plan.interval);
             let due = now + spread.mul_f64(self.rng.random_range(0.0..1.0));
-            let due = shared_moment(due, leaf.plan.interval, checks).max(now + Duration::from_nanos(1));
+            let due =
+                shared_moment(due, leaf.plan.interval, checks).max(now + Duration::from_nanos(1));
             leaf.phase = LeafPhase::Waiting { due };
             self.timers.add(due, ordinal, TimerKind::Run(number));
             return;
@@ -267,8 +357,13 @@ impl Checks {
     }
 
     fn look_at_ttl(&mut self, now: Instant, ordinal: CheckNumber) {
-        let entry = self.entries.get_mut(&ordinal).expect("what is due belongs to a check");
-        let CheckKind::Ttl(ttl) = &mut entry.kind else { unreachable!("only a TTL runs out") };
+        let entry = self
+            .entries
+            .get_mut(&ordinal)
+            .expect("what is due belongs to a check");
+        let CheckKind::Ttl(ttl) = &mut entry.kind else {
+            unreachable!("only a TTL runs out")
+        };
         let expires = ttl.expires.expect("what is looked at has not run out");
         let again = match now.since(expires) {
             _ if expires > now => Some(expires),
@@ -286,9 +381,17 @@ impl Checks {
     }
 
     fn look_at_critical(&mut self, now: Instant, ordinal: CheckNumber) {
-        let entry = self.entries.get_mut(&ordinal).expect("what is due belongs to a check");
-        let deregister_after = entry.deregister_after().expect("only a service that may be given up is looked at");
-        let critical = entry.critical.as_mut().expect("only what is critical is looked at");
+        let entry = self
+            .entries
+            .get_mut(&ordinal)
+            .expect("what is due belongs to a check");
+        let deregister_after = entry
+            .deregister_after()
+            .expect("only a service that may be given up is looked at");
+        let critical = entry
+            .critical
+            .as_mut()
+            .expect("only what is critical is looked at");
         let late = now.since(critical.look.expect("a look was due"));
         if late > STALL {
             critical.since = now;
@@ -299,7 +402,10 @@ impl Checks {
         self.timers.add(again, ordinal, TimerKind::GiveUp);
         if ripe <= now {
             let service = entry.definition.service_id.as_str().into();
-            self.outputs.push_back(HealthOutput::GiveUp { check: entry.id.clone(), service });
+            self.outputs.push_back(HealthOutput::GiveUp {
+                check: entry.id.clone(),
+                service,
+            });
         }
     }
 }
@@ -311,9 +417,16 @@ impl Machine for Checks {
     fn handle(&mut self, now: Instant, input: HealthInput) {
         assert!(self.outputs.is_empty(), "outputs were not drained");
         match input {
-            HealthInput::Watch { definition, verdict } => self.watch(now, definition, verdict),
+            HealthInput::Watch {
+                definition,
+                verdict,
+            } => self.watch(now, definition, verdict),
             HealthInput::Forget(id) => self.forget(&id),
-            HealthInput::Done { check, run, verdict } => self.done(now, &check, run, verdict),
+            HealthInput::Done {
+                check,
+                run,
+                verdict,
+            } => self.done(now, &check, run, verdict),
             HealthInput::Heartbeat { check, verdict } => self.heartbeat(now, &check, verdict),
             HealthInput::OutputLimit(limit) => self.setup.output_limit = limit,
             HealthInput::Target { check, verdict } => self.target(now, &check, verdict),
@@ -335,21 +448,41 @@ impl Machine for Checks {
     }
 
     fn poll_timeout(&self) -> Option<Deadline> {
-        self.timers.first().map(|(at, reason)| Deadline { at, reason })
+        self.timers
+            .first()
+            .map(|(at, reason)| Deadline { at, reason })
     }
 
     fn check_invariants(&self) {
-        assert_eq!(self.names.len(), self.entries.len(), "every name has a check, every check a name");
+        assert_eq!(
+            self.names.len(),
+            self.entries.len(),
+            "every name has a check, every check a name"
+        );
         let mut due = BTreeSet::new();
         let mut runs = BTreeSet::new();
         for (ordinal, entry) in &self.entries {
-            assert_eq!(self.names.get(&entry.id), Some(ordinal), "a check is found by its name");
-            assert_eq!(entry.critical.is_some(), entry.verdict.status == CheckStatus::Critical, "what is critical is known to be");
+            assert_eq!(
+                self.names.get(&entry.id),
+                Some(ordinal),
+                "a check is found by its name"
+            );
+            assert_eq!(
+                entry.critical.is_some(),
+                entry.verdict.status == CheckStatus::Critical,
+                "what is critical is known to be"
+            );
             due.extend(entry.timers().map(|(at, part)| (at, *ordinal, part)));
             for run in entry.runs() {
-                assert!(run.0 <= self.next_run && runs.insert(run), "a run is under way once");
+                assert!(
+                    run.0 <= self.next_run && runs.insert(run),
+                    "a run is under way once"
+                );
             }
         }
-        assert!(due.iter().eq(self.timers.iter()), "what checks wait for is what falls due");
+        assert!(
+            due.iter().eq(self.timers.iter()),
+            "what checks wait for is what falls due"
+        );
     }
 }

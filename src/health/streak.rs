@@ -27,7 +27,9 @@ impl Streak {
             }
             CheckStatus::Critical => {
                 let failures = self.bad();
-                let warning = thresholds.failures_before_warning.unwrap_or(thresholds.failures_before_critical);
+                let warning = thresholds
+                    .failures_before_warning
+                    .unwrap_or(thresholds.failures_before_critical);
                 match failures {
                     n if n >= thresholds.failures_before_critical => Some(CheckStatus::Critical),
                     n if n >= warning => Some(CheckStatus::Warning),
@@ -64,14 +66,27 @@ mod tests {
 
     fn reported(found: &[CheckStatus], thresholds: Thresholds) -> Vec<Option<CheckStatus>> {
         let mut streak = Streak::default();
-        found.iter().map(|status| streak.count(*status, &thresholds)).collect()
+        found
+            .iter()
+            .map(|status| streak.count(*status, &thresholds))
+            .collect()
     }
 
     #[test]
     fn thresholds_hold_for_the_first_results_too() {
-        let slow = Thresholds { success_before_passing: 3, failures_before_warning: None, failures_before_critical: 2 };
-        assert_eq!(reported(&[Passing, Passing, Passing], slow), [None, None, Some(Passing)]);
-        assert_eq!(reported(&[Critical, Critical], slow), [None, Some(Critical)]);
+        let slow = Thresholds {
+            success_before_passing: 3,
+            failures_before_warning: None,
+            failures_before_critical: 2,
+        };
+        assert_eq!(
+            reported(&[Passing, Passing, Passing], slow),
+            [None, None, Some(Passing)]
+        );
+        assert_eq!(
+            reported(&[Critical, Critical], slow),
+            [None, Some(Critical)]
+        );
     }
 
     #[test]
@@ -82,22 +97,51 @@ mod tests {
 
     #[test]
     fn failures_warn_first_and_are_critical_later() {
-        let thresholds = Thresholds { success_before_passing: 2, failures_before_warning: Some(2), failures_before_critical: 4 };
-        let found = [Passing, Critical, Critical, Critical, Critical, Critical, Warning, Passing];
-        let expected = [None, None, Some(Warning), Some(Warning), Some(Critical), Some(Critical), None, Some(Passing)];
+        let thresholds = Thresholds {
+            success_before_passing: 2,
+            failures_before_warning: Some(2),
+            failures_before_critical: 4,
+        };
+        let found = [
+            Passing, Critical, Critical, Critical, Critical, Critical, Warning, Passing,
+        ];
+        let expected = [
+            None,
+            None,
+            Some(Warning),
+            Some(Warning),
+            Some(Critical),
+            Some(Critical),
+            None,
+            Some(Passing),
+        ];
         assert_eq!(reported(&found, thresholds), expected);
     }
 
     #[test]
     fn a_success_in_between_begins_the_count_of_failures_again() {
-        let thresholds = Thresholds { success_before_passing: 0, failures_before_warning: None, failures_before_critical: 2 };
+        let thresholds = Thresholds {
+            success_before_passing: 0,
+            failures_before_warning: None,
+            failures_before_critical: 2,
+        };
         let found = [Passing, Critical, Warning, Critical, Critical];
-        assert_eq!(reported(&found, thresholds), [Some(Passing), None, Some(Warning), None, Some(Critical)]);
+        assert_eq!(
+            reported(&found, thresholds),
+            [Some(Passing), None, Some(Warning), None, Some(Critical)]
+        );
     }
 
     #[test]
     fn a_warning_counts_as_a_success() {
-        let thresholds = Thresholds { success_before_passing: 2, failures_before_warning: None, failures_before_critical: 0 };
-        assert_eq!(reported(&[Critical, Warning, Passing], thresholds), [Some(Critical), None, Some(Passing)]);
+        let thresholds = Thresholds {
+            success_before_passing: 2,
+            failures_before_warning: None,
+            failures_before_critical: 0,
+        };
+        assert_eq!(
+            reported(&[Critical, Warning, Passing], thresholds),
+            [Some(Critical), None, Some(Passing)]
+        );
     }
 }

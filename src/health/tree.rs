@@ -29,7 +29,11 @@ pub enum TreeFault {
 /// Validates a tree. The state machine requires this of every [`Probe::Tree`].
 pub fn examine(tree: &ProbeTree) -> Result<(), TreeFault> {
     let leaves = leaves_of(tree, 0)?;
-    if leaves > MAX_TREE_LEAVES { Err(TreeFault::TooWide) } else { Ok(()) }
+    if leaves > MAX_TREE_LEAVES {
+        Err(TreeFault::TooWide)
+    } else {
+        Ok(())
+    }
 }
 
 fn leaves_of(tree: &ProbeTree, depth: usize) -> Result<usize, TreeFault> {
@@ -37,7 +41,9 @@ fn leaves_of(tree: &ProbeTree, depth: usize) -> Result<usize, TreeFault> {
         _ if depth > MAX_TREE_DEPTH => Err(TreeFault::TooDeep),
         ProbeTree::All(parts) | ProbeTree::Any(parts) if parts.is_empty() => Err(TreeFault::Empty),
         ProbeTree::All(parts) | ProbeTree::Any(parts) => {
-            parts.iter().try_fold(0, |sum: usize, part| Ok(sum.saturating_add(leaves_of(part, depth + 1)?)))
+            parts.iter().try_fold(0, |sum: usize, part| {
+                Ok(sum.saturating_add(leaves_of(part, depth + 1)?))
+            })
         }
         ProbeTree::Leaf(leaf) if is_run(&leaf.probe) => Ok(1),
         ProbeTree::Leaf(leaf) => Err(TreeFault::NotRun(leaf.name.clone())),
@@ -67,8 +73,18 @@ impl TreeShape {
     /// The shape of a tree; its leaves are added to `leaves` in order. What cannot be run is left out.
     pub fn of<'a>(tree: &'a ProbeTree, leaves: &mut Vec<&'a CheckDefinition>) -> TreeShape {
         match tree {
-            ProbeTree::All(parts) => TreeShape::All(parts.iter().map(|part| TreeShape::of(part, leaves)).collect()),
-            ProbeTree::Any(parts) => TreeShape::Any(parts.iter().map(|part| TreeShape::of(part, leaves)).collect()),
+            ProbeTree::All(parts) => TreeShape::All(
+                parts
+                    .iter()
+                    .map(|part| TreeShape::of(part, leaves))
+                    .collect(),
+            ),
+            ProbeTree::Any(parts) => TreeShape::Any(
+                parts
+                    .iter()
+                    .map(|part| TreeShape::of(part, leaves))
+                    .collect(),
+            ),
             ProbeTree::Leaf(leaf) if is_run(&leaf.probe) => {
                 leaves.push(leaf);
                 TreeShape::Leaf(leaves.len() - 1)
@@ -79,18 +95,30 @@ impl TreeShape {
 
     /// The leaf that determines the status: the first of the worst, or of the best. `None` if there are none.
     pub fn decider(&self, status: &impl Fn(usize) -> CheckStatus) -> Option<usize> {
-        let deciders = |parts: &[TreeShape]| parts.iter().filter_map(|part| part.decider(status)).collect::<Vec<_>>();
+        let deciders = |parts: &[TreeShape]| {
+            parts
+                .iter()
+                .filter_map(|part| part.decider(status))
+                .collect::<Vec<_>>()
+        };
         match self {
             TreeShape::Leaf(leaf) => Some(*leaf),
-            TreeShape::All(parts) => deciders(parts).into_iter().reduce(|a, b| if status(b) > status(a) { b } else { a }),
-            TreeShape::Any(parts) => deciders(parts).into_iter().reduce(|a, b| if status(b) < status(a) { b } else { a }),
+            TreeShape::All(parts) => deciders(parts)
+                .into_iter()
+                .reduce(|a, b| if status(b) > status(a) { b } else { a }),
+            TreeShape::Any(parts) => deciders(parts)
+                .into_iter()
+                .reduce(|a, b| if status(b) < status(a) { b } else { a }),
         }
     }
 }
 
 /// A tree's result: the deciding leaf's name and output.
 pub(super) fn spoken(leaf: &str, verdict: &CheckResult) -> CheckResult {
-    CheckResult { status: verdict.status, output: format!("{leaf}: {}", verdict.output) }
+    CheckResult {
+        status: verdict.status,
+        output: format!("{leaf}: {}", verdict.output),
+    }
 }
 
 #[cfg(test)]
@@ -112,25 +140,54 @@ mod tests {
     #[test]
     fn all_is_as_bad_as_the_worst_and_any_as_good_as_the_best() {
         let leaves = || vec![TreeShape::Leaf(0), TreeShape::Leaf(1), TreeShape::Leaf(2)];
-        assert_eq!(decided(&TreeShape::All(leaves()), &[Passing, Critical, Critical]), Some(1));
-        assert_eq!(decided(&TreeShape::All(leaves()), &[Passing, Passing, Passing]), Some(0));
-        assert_eq!(decided(&TreeShape::Any(leaves()), &[Critical, Warning, Passing]), Some(2));
-        assert_eq!(decided(&TreeShape::Any(leaves()), &[Critical, Critical, Critical]), Some(0));
-        let nested = TreeShape::All(vec![TreeShape::Leaf(0), TreeShape::Any(vec![TreeShape::Leaf(1), TreeShape::Leaf(2)])]);
+        assert_eq!(
+            decided(&TreeShape::All(leaves()), &[Passing, Critical, Critical]),
+            Some(1)
+        );
+        assert_eq!(
+            decided(&TreeShape::All(leaves()), &[Passing, Passing, Passing]),
+            Some(0)
+        );
+        assert_eq!(
+            decided(&TreeShape::Any(leaves()), &[Critical, Warning, Passing]),
+            Some(2)
+        );
+        assert_eq!(
+            decided(&TreeShape::Any(leaves()), &[Critical, Critical, Critical]),
+            Some(0)
+        );
+        let nested = TreeShape::All(vec![
+            TreeShape::Leaf(0),
+            TreeShape::Any(vec![TreeShape::Leaf(1), TreeShape::Leaf(2)]),
+        ]);
         assert_eq!(decided(&nested, &[Passing, Critical, Warning]), Some(2));
     }
 
     #[test]
     fn a_tree_has_leaves_that_are_run_and_not_too_many() {
-        assert_eq!(examine(&ProbeTree::All(vec![leaf(), ProbeTree::Any(vec![leaf()])])), Ok(()));
+        assert_eq!(
+            examine(&ProbeTree::All(vec![leaf(), ProbeTree::Any(vec![leaf()])])),
+            Ok(())
+        );
         assert_eq!(examine(&ProbeTree::Any(Vec::new())), Err(TreeFault::Empty));
-        assert_eq!(examine(&ProbeTree::All(vec![leaf(); MAX_TREE_LEAVES])), Ok(()));
-        assert_eq!(examine(&ProbeTree::All(vec![leaf(); MAX_TREE_LEAVES + 1])), Err(TreeFault::TooWide));
+        assert_eq!(
+            examine(&ProbeTree::All(vec![leaf(); MAX_TREE_LEAVES])),
+            Ok(())
+        );
+        assert_eq!(
+            examine(&ProbeTree::All(vec![leaf(); MAX_TREE_LEAVES + 1])),
+            Err(TreeFault::TooWide)
+        );
         let deep = |depth| (0..depth).fold(leaf(), |tree, _| ProbeTree::All(vec![tree]));
         assert_eq!(examine(&deep(MAX_TREE_DEPTH)), Ok(()));
         assert_eq!(examine(&deep(MAX_TREE_DEPTH + 1)), Err(TreeFault::TooDeep));
         let mut reported = tcp("told");
-        reported.probe = Probe::Ttl { ttl: Duration::from_secs(1) };
-        assert_eq!(examine(&ProbeTree::Leaf(Box::new(reported))), Err(TreeFault::NotRun("told".to_owned())));
+        reported.probe = Probe::Ttl {
+            ttl: Duration::from_secs(1),
+        };
+        assert_eq!(
+            examine(&ProbeTree::Leaf(Box::new(reported))),
+            Err(TreeFault::NotRun("told".to_owned()))
+        );
     }
 }

@@ -16,7 +16,11 @@ pub struct RateLimit {
 impl RateLimit {
     /// A zero `interval` disables the limit.
     pub fn new(interval: Duration, burst: u32) -> RateLimit {
-        RateLimit { interval, ahead: interval.saturating_mul(burst.saturating_sub(1)), due: Instant::ZERO }
+        RateLimit {
+            interval,
+            ahead: interval.saturating_mul(burst.saturating_sub(1)),
+            due: Instant::ZERO,
+        }
     }
 
     /// The earliest time for the next event; `now` if it is allowed immediately.
@@ -66,7 +70,8 @@ mod tests {
     #[test]
     fn what_is_refused_costs_nothing() {
         let mut limit = RateLimit::new(Duration::from_secs(1), 2);
-        let admitted = [0, 0, 0, 999, 1_000, 1_000].map(|millis| limit.admits(Instant::ZERO + Duration::from_millis(millis)));
+        let admitted = [0, 0, 0, 999, 1_000, 1_000]
+            .map(|millis| limit.admits(Instant::ZERO + Duration::from_millis(millis)));
         assert_eq!(admitted, [true, true, false, false, true, false]);
     }
 }

@@ -60,7 +60,15 @@ impl Reconciler {
     /// Creates the state for a leader elected at `now`. `death_doubt` is [`DeathDoubt::Kept`] unless a fault is
     /// planted.
     pub fn new(own: LeaderNode, now: Instant, death_doubt: DeathDoubt) -> Reconciler {
-        Reconciler { own, began: now, death_doubt, majority: MajoritySince::None, pool: 0, withheld: false, absent: BTreeMap::new() }
+        Reconciler {
+            own,
+            began: now,
+            death_doubt,
+            majority: MajoritySince::None,
+            pool: 0,
+            withheld: false,
+            absent: BTreeMap::new(),
+        }
     }
 
     fn look(&mut self, now: Instant, members: usize, pool_view: PoolView) {
@@ -76,7 +84,11 @@ impl Reconciler {
     /// Whether to trust a failure reported by these accusers.
     fn believes(&self, now: Instant, by: &[NodeName]) -> bool {
         let witnessed = by.iter().any(|name| *name != self.own.name);
-        let needed = if witnessed { WITNESSED } else { settling(self.pool) };
+        let needed = if witnessed {
+            WITNESSED
+        } else {
+            settling(self.pool)
+        };
         match self.death_doubt {
             DeathDoubt::Kept => self.majority.lasts(needed).is_some_and(|at| at <= now),
             DeathDoubt::Dropped => true,
@@ -94,12 +106,17 @@ impl Reconciler {
         state: &State,
     ) -> Vec<Command> {
         self.look(now, pool.len(), pool_view);
-        let ids: BTreeSet<NodeId> = pool.iter().filter_map(|member| member.profile.id()).collect();
+        let ids: BTreeSet<NodeId> = pool
+            .iter()
+            .filter_map(|member| member.profile.id())
+            .collect();
         let mut commands = Vec::new();
         for event in events {
             // A node that replaces a dead one must not wait for the next pass: it cannot register anything until the
             // name is free.
-            commands.extend(replaced(&event.member, &ids, state).filter(|_| pool_view != PoolView::CutOff));
+            commands.extend(
+                replaced(&event.member, &ids, state).filter(|_| pool_view != PoolView::CutOff),
+            );
             commands.extend(self.event(now, event, state));
         }
         commands
@@ -116,23 +133,38 @@ impl Reconciler {
     }
 
     /// The commands of a full pass over all members and nodes, in name order.
-    pub fn pass(&mut self, now: Instant, members: &[Member], pool_view: PoolView, state: &State) -> Vec<Command> {
+    pub fn pass(
+        &mut self,
+        now: Instant,
+        members: &[Member],
+        pool_view: PoolView,
+        state: &State,
+    ) -> Vec<Command> {
         self.look(now, members.len(), pool_view);
         self.withheld = false;
-        let ids: BTreeSet<NodeId> = members.iter().filter_map(|member| member.profile.id()).collect();
+        let ids: BTreeSet<NodeId> = members
+            .iter()
+            .filter_map(|member| member.profile.id())
+            .collect();
         let mut commands = Vec::new();
         for member in members {
-            commands.extend(replaced(member, &ids, state).filter(|_| pool_view != PoolView::CutOff));
+            commands
+                .extend(replaced(member, &ids, state).filter(|_| pool_view != PoolView::CutOff));
             commands.extend(self.member(now, member, &[], state));
         }
         if pool_view == PoolView::CutOff {
             self.absent.clear();
             return commands;
         }
-        let known: BTreeSet<Arc<str>> = members.iter().map(|member| fold(member.name().as_str())).collect();
+        let known: BTreeSet<Arc<str>> = members
+            .iter()
+            .map(|member| fold(member.name().as_str()))
+            .collect();
         let missing = |node: &&Arc<Node>| {
             let name = node.spec.name.as_str();
-            !known.contains(&fold(name)) && node.spec.id != Some(self.own.id) && state.checks().get(name, SERF_HEALTH).is_some()
+            !known.contains(&fold(name))
+                && node.spec.id != Some(self.own.id)
+                && state.checks().get(name, SERF_HEALTH).is_some()
         };
         let before = std::mem::take(&mut self.absent);
         for node in state.nodes().iter().filter(missing) {
@@ -149,10 +181,19 @@ impl Reconciler {
     pub fn next_pass(&self, now: Instant) -> Instant {
         let expiries = self.absent.values().map(|since| *since + ABSENCE);
         let believed = self.settles().filter(|_| self.withheld);
-        expiries.chain(believed).filter(|at| *at > now).fold(now + PASS_INTERVAL, Instant::min)
+        expiries
+            .chain(believed)
+            .filter(|at| *at > now)
+            .fold(now + PASS_INTERVAL, Instant::min)
     }
 
-    fn member(&mut self, now: Instant, member: &Member, by: &[NodeName], state: &State) -> Option<Command> {
+    fn member(
+        &mut self,
+        now: Instant,
+        member: &Member,
+        by: &[NodeName],
+        state: &State,
+    ) -> Option<Command> {
         match member.status {
             MemberStatus::Alive => self.alive(member, state),
             MemberStatus::Failed => self.failed(now, member, by, state),
@@ -164,29 +205,60 @@ impl Reconciler {
     /// An alive member has a row with its id, name and address, a passing check and, if it is a server, its instance.
     fn alive(&self, member: &Member, state: &State) -> Option<Command> {
         let id = member.profile.id()?;
-        let row = state.nodes().with_id(id).or_else(|| state.nodes().get(member.name().as_str()));
+        let row = state
+            .nodes()
+            .with_id(id)
+            .or_else(|| state.nodes().get(member.name().as_str()));
         let spec = row::node(member, id, row.map(|row| &row.spec));
-        let update = if row.is_some_and(|row| row.spec == spec) { NodeUpdate::Skip } else { NodeUpdate::Apply };
+        let update = if row.is_some_and(|row| row.spec == spec) {
+            NodeUpdate::Skip
+        } else {
+            NodeUpdate::Apply
+        };
         let check = CheckSpec::serf_alive();
-        let is_current = state.checks().get(member.name().as_str(), SERF_HEALTH).is_some_and(|row| row.is_as(&check));
+        let is_current = state
+            .checks()
+            .get(member.name().as_str(), SERF_HEALTH)
+            .is_some_and(|row| row.is_as(&check));
         // Rows of another node with this name do not count.
         let own = row.filter(|row| row.spec.id.is_none_or(|known| known == id));
         let listed = own.and_then(|_| state.services().at(&fold(member.name().as_str()), SERVERS));
         let due = row::service(member, &self.own.datacenter);
-        let retired = due.is_none() && listed.is_some_and(|row| row.meta().get(row::OWN_MARK).is_some());
+        let retired =
+            due.is_none() && listed.is_some_and(|row| row.meta().get(row::OWN_MARK).is_some());
         let service = due.filter(|service| !listed.is_some_and(|row| row.is_as(service)));
         if update == NodeUpdate::Apply || !is_current || service.is_some() {
-            return Some(Command::Catalog(CatalogCommand::Register { node: spec, update, service, checks: vec![check] }));
+            return Some(Command::Catalog(CatalogCommand::Register {
+                node: spec,
+                update,
+                service,
+                checks: vec![check],
+            }));
         }
         // It is no longer a server.
-        retired.then(|| Command::Catalog(CatalogCommand::DeregisterService { node: spec.name, service: SERVERS.to_owned() }))
+        retired.then(|| {
+            Command::Catalog(CatalogCommand::DeregisterService {
+                node: spec.name,
+                service: SERVERS.to_owned(),
+            })
+        })
     }
 
     /// Marks a failed member's check critical. Does nothing if its node is not in the catalog or has been replaced.
-    fn failed(&mut self, now: Instant, member: &Member, by: &[NodeName], state: &State) -> Option<Command> {
+    fn failed(
+        &mut self,
+        now: Instant,
+        member: &Member,
+        by: &[NodeName],
+        state: &State,
+    ) -> Option<Command> {
         let node = self.row_of(member, state)?;
         let check = CheckSpec::serf_failed();
-        if state.checks().get(node.spec.name.as_str(), SERF_HEALTH).is_some_and(|row| row.is_as(&check)) {
+        if state
+            .checks()
+            .get(node.spec.name.as_str(), SERF_HEALTH)
+            .is_some_and(|row| row.is_as(&check))
+        {
             return None;
         }
         if !self.believes(now, by) {
@@ -194,7 +266,12 @@ impl Reconciler {
             return None;
         }
         let (node, update) = (node.spec.clone(), NodeUpdate::Skip);
-        Some(Command::Catalog(CatalogCommand::Register { node, update, service: None, checks: vec![check] }))
+        Some(Command::Catalog(CatalogCommand::Register {
+            node,
+            update,
+            service: None,
+            checks: vec![check],
+        }))
     }
 
     fn departed(&self, member: &Member, state: &State) -> Option<Command> {
@@ -224,16 +301,28 @@ impl Reconciler {
 /// node was replaced or came from another cluster's snapshot. The state would never release a name whose holder appears
 /// healthy.
 fn replaced(member: &Member, ids: &BTreeSet<NodeId>, state: &State) -> Option<Command> {
-    let id = member.profile.id().filter(|_| member.status == MemberStatus::Alive)?;
+    let id = member
+        .profile
+        .id()
+        .filter(|_| member.status == MemberStatus::Alive)?;
     let holder = state.nodes().get(member.name().as_str())?;
-    let holder_id = holder.spec.id.filter(|holder_id| *holder_id != id && !ids.contains(holder_id))?;
+    let holder_id = holder
+        .spec
+        .id
+        .filter(|holder_id| *holder_id != id && !ids.contains(holder_id))?;
     // Without that check it is an external node.
     state.checks().get(member.name().as_str(), SERF_HEALTH)?;
-    Some(Command::Catalog(CatalogCommand::DeregisterNode { node: holder.spec.name.clone(), only_id: Some(holder_id) }))
+    Some(Command::Catalog(CatalogCommand::DeregisterNode {
+        node: holder.spec.name.clone(),
+        only_id: Some(holder_id),
+    }))
 }
 
 fn deregister(node: &NodeSpec) -> Command {
-    Command::Catalog(CatalogCommand::DeregisterNode { node: node.name.clone(), only_id: node.id })
+    Command::Catalog(CatalogCommand::DeregisterNode {
+        node: node.name.clone(),
+        only_id: node.id,
+    })
 }
 
 #[cfg(test)]

@@ -25,7 +25,10 @@ impl ServerTags {
         }
         let expect = match member.tag("bootstrap") {
             Some("1") => 1,
-            _ => member.tag("expect").and_then(|count| count.parse().ok()).unwrap_or(0),
+            _ => member
+                .tag("expect")
+                .and_then(|count| count.parse().ok())
+                .unwrap_or(0),
         };
         Some(ServerTags {
             port: member.tag("port")?.parse().ok().filter(|port| *port != 0)?,
@@ -62,8 +65,18 @@ mod tests {
 
     fn member(tags: BTreeMap<String, String>) -> Member {
         let addr = "10.0.0.1:8301".parse().unwrap();
-        let profile = Profile { name: NodeName::parse("n1").unwrap(), addr, tags: Tags::parse(tags).unwrap(), versions: Versions::OURS };
-        Member { profile: profile.into(), status: MemberStatus::Alive, doubt: Doubt::Trusted, incarnation: 0 }
+        let profile = Profile {
+            name: NodeName::parse("n1").unwrap(),
+            addr,
+            tags: Tags::parse(tags).unwrap(),
+            versions: Versions::OURS,
+        };
+        Member {
+            profile: profile.into(),
+            status: MemberStatus::Alive,
+            doubt: Doubt::Trusted,
+            incarnation: 0,
+        }
     }
 
     #[test]
@@ -71,13 +84,25 @@ mod tests {
         let dc1 = Datacenter::parse("dc1").unwrap();
         for expect in [0, 1, 3] {
             for read_replica in [false, true] {
-                let written = ServerTags { port: 8300, expect, read_replica, format: FormatLevel::new(7) };
+                let written = ServerTags {
+                    port: 8300,
+                    expect,
+                    read_replica,
+                    format: FormatLevel::new(7),
+                };
                 let mut tags = BTreeMap::from([("dc".to_owned(), "dc1".to_owned())]);
                 written.write(&mut tags);
                 assert_eq!(ServerTags::of(&member(tags.clone()), &dc1), Some(written));
-                assert_eq!(ServerTags::of(&member(tags.clone()), &Datacenter::parse("dc2").unwrap()), None);
+                assert_eq!(
+                    ServerTags::of(&member(tags.clone()), &Datacenter::parse("dc2").unwrap()),
+                    None
+                );
                 tags.insert("port".to_owned(), "0".to_owned());
-                assert_eq!(ServerTags::of(&member(tags), &dc1), None, "nobody listens on port 0");
+                assert_eq!(
+                    ServerTags::of(&member(tags), &dc1),
+                    None,
+                    "nobody listens on port 0"
+                );
             }
         }
     }

@@ -16,7 +16,9 @@ pub enum CodecError {
         what: &'static str,
     },
     /// Written by a newer release than this one.
-    #[error("{what}: version {found} is newer than {known}, the newest this release reads: run the release that wrote it, or a later one")]
+    #[error(
+        "{what}: version {found} is newer than {known}, the newest this release reads: run the release that wrote it, or a later one"
+    )]
     NewerVersion {
         /// What was being read.
         what: &'static str,
@@ -45,7 +47,9 @@ fn options() -> impl Options {
 /// If `value` cannot be serialized: our own types always can, so that is a bug.
 pub fn encode_into<T: Serialize + ?Sized>(out: &mut Vec<u8>, version: u8, value: &T) {
     out.push(version);
-    options().serialize_into(out, value).expect("our own types serialize");
+    options()
+        .serialize_into(out, value)
+        .expect("our own types serialize");
 }
 
 /// `version` and `value` as bytes.
@@ -61,29 +65,47 @@ pub fn encode<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
 /// If `value` cannot be serialized: our own types always can, so that is a bug.
 pub fn encode_compact_into<T: Serialize + ?Sized>(out: &mut Vec<u8>, version: u8, value: &T) {
     out.push(version);
-    bincode::DefaultOptions::new().serialize_into(out, value).expect("our own types serialize");
+    bincode::DefaultOptions::new()
+        .serialize_into(out, value)
+        .expect("our own types serialize");
 }
 
 /// Reads what [`encode_compact_into`] wrote, under the rules of [`decode`].
-pub fn decode_compact<T: DeserializeOwned>(what: &'static str, known: u8, bytes: &[u8]) -> Result<T, CodecError> {
+pub fn decode_compact<T: DeserializeOwned>(
+    what: &'static str,
+    known: u8,
+    bytes: &[u8],
+) -> Result<T, CodecError> {
     decode_with(bincode::DefaultOptions::new(), what, known, bytes)
 }
 
 /// Reads what [`encode`] wrote: all of `bytes`, of a version up to `known`.
 ///
 /// `what` names the value in errors. The input bounds the memory used: a length that exceeds it is rejected.
-pub fn decode<T: DeserializeOwned>(what: &'static str, known: u8, bytes: &[u8]) -> Result<T, CodecError> {
+pub fn decode<T: DeserializeOwned>(
+    what: &'static str,
+    known: u8,
+    bytes: &[u8],
+) -> Result<T, CodecError> {
     decode_with(options(), what, known, bytes)
 }
 
-fn decode_with<T: DeserializeOwned>(options: impl Options, what: &'static str, known: u8, bytes: &[u8]) -> Result<T, CodecError> {
+fn decode_with<T: DeserializeOwned>(
+    options: impl Options,
+    what: &'static str,
+    known: u8,
+    bytes: &[u8],
+) -> Result<T, CodecError> {
     let (&found, body) = bytes.split_first().ok_or(CodecError::Empty { what })?;
     if found > known {
         return Err(CodecError::NewerVersion { what, found, known });
     }
     let limit = body.len() as u64;
     let read = options.with_limit(limit).deserialize(body);
-    read.map_err(|e| CodecError::Malformed { what, reason: e.to_string() })
+    read.map_err(|e| CodecError::Malformed {
+        what,
+        reason: e.to_string(),
+    })
 }
 
 #[cfg(test)]
@@ -96,7 +118,10 @@ mod tests {
     #[test]
     fn what_was_encoded_is_decoded() {
         let bytes = encode(1, &("key", 7u64));
-        assert_eq!(decode::<(String, u64)>("pair", 1, &bytes).unwrap(), ("key".to_owned(), 7));
+        assert_eq!(
+            decode::<(String, u64)>("pair", 1, &bytes).unwrap(),
+            ("key".to_owned(), 7)
+        );
     }
 
     #[test]
@@ -104,7 +129,10 @@ mod tests {
         let mut bytes = Vec::new();
         encode_compact_into(&mut bytes, 1, &("key", 7u64));
         assert_eq!(bytes.len(), 1 + 1 + 3 + 1);
-        assert_eq!(decode_compact::<(String, u64)>("pair", 1, &bytes).unwrap(), ("key".to_owned(), 7));
+        assert_eq!(
+            decode_compact::<(String, u64)>("pair", 1, &bytes).unwrap(),
+            ("key".to_owned(), 7)
+        );
         assert!(decode_compact::<(String, u64)>("pair", 1, &bytes[..5]).is_err());
     }
 
@@ -112,14 +140,24 @@ mod tests {
     fn a_newer_version_is_refused_by_name() {
         let bytes = encode(2, &7u64);
         let error = decode::<u64>("vote", 1, &bytes).unwrap_err();
-        assert_eq!(error, CodecError::NewerVersion { what: "vote", found: 2, known: 1 });
+        assert_eq!(
+            error,
+            CodecError::NewerVersion {
+                what: "vote",
+                found: 2,
+                known: 1
+            }
+        );
     }
 
     #[test]
     fn a_length_beyond_the_input_is_refused_without_allocating_it() {
         let mut bytes = encode(1, &vec![1u8, 2, 3]);
         bytes[1..9].copy_from_slice(&u64::MAX.to_le_bytes());
-        assert!(matches!(decode::<Vec<u8>>("bytes", 1, &bytes), Err(CodecError::Malformed { .. })));
+        assert!(matches!(
+            decode::<Vec<u8>>("bytes", 1, &bytes),
+            Err(CodecError::Malformed { .. })
+        ));
     }
 
     #[test]

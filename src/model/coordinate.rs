@@ -33,7 +33,9 @@ pub enum CoordinateError {
         found: usize,
     },
     /// NaN, infinite or too large.
-    #[error("invalid coordinate: {field} is {value}, which must be a number of at most {MAX_MAGNITUDE} in size")]
+    #[error(
+        "invalid coordinate: {field} is {value}, which must be a number of at most {MAX_MAGNITUDE} in size"
+    )]
     Number {
         /// The field that holds the number.
         field: &'static str,
@@ -47,9 +49,21 @@ impl Coordinate {
     ///
     /// # Errors
     /// The wrong number of dimensions, or an invalid number.
-    pub fn parse(vec: &[f64], error: f64, adjustment: f64, height: f64) -> Result<Coordinate, CoordinateError> {
-        let vec = vec.try_into().map_err(|_| CoordinateError::Dimensions { found: vec.len() })?;
-        let coordinate = Coordinate { vec, error, adjustment, height };
+    pub fn parse(
+        vec: &[f64],
+        error: f64,
+        adjustment: f64,
+        height: f64,
+    ) -> Result<Coordinate, CoordinateError> {
+        let vec = vec
+            .try_into()
+            .map_err(|_| CoordinateError::Dimensions { found: vec.len() })?;
+        let coordinate = Coordinate {
+            vec,
+            error,
+            adjustment,
+            height,
+        };
         coordinate.check()?;
         Ok(coordinate)
     }
@@ -60,9 +74,17 @@ impl Coordinate {
     /// The first invalid number.
     pub fn check(&self) -> Result<(), CoordinateError> {
         let parts = self.vec.iter().map(|value| ("Vec", *value));
-        let rest = [("Error", self.error), ("Adjustment", self.adjustment), ("Height", self.height)];
-        let bad = parts.chain(rest).find(|(_, value)| !value.is_finite() || value.abs() > MAX_MAGNITUDE);
-        bad.map_or(Ok(()), |(field, value)| Err(CoordinateError::Number { field, value }))
+        let rest = [
+            ("Error", self.error),
+            ("Adjustment", self.adjustment),
+            ("Height", self.height),
+        ];
+        let bad = parts
+            .chain(rest)
+            .find(|(_, value)| !value.is_finite() || value.abs() > MAX_MAGNITUDE);
+        bad.map_or(Ok(()), |(field, value)| {
+            Err(CoordinateError::Number { field, value })
+        })
     }
 
     /// The estimated round-trip time. Adjustments apply only if the result stays positive.
@@ -79,7 +101,12 @@ impl Coordinate {
 
     /// The distance in seconds, without adjustments.
     pub fn raw_seconds(&self, other: &Coordinate) -> f64 {
-        let squares: f64 = self.vec.iter().zip(&other.vec).map(|(a, b)| (a - b) * (a - b)).sum();
+        let squares: f64 = self
+            .vec
+            .iter()
+            .zip(&other.vec)
+            .map(|(a, b)| (a - b) * (a - b))
+            .sum();
         squares.sqrt() + self.height + other.height
     }
 }
@@ -90,29 +117,58 @@ mod tests {
     use std::time::Duration;
 
     fn at(x: f64, height: f64, adjustment: f64) -> Coordinate {
-        Coordinate::parse(&[x, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0], 1.5, adjustment, height).unwrap()
+        Coordinate::parse(
+            &[x, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0],
+            1.5,
+            adjustment,
+            height,
+        )
+        .unwrap()
     }
 
     #[test]
     fn the_distance_is_the_way_and_both_heights_and_both_adjustments() {
-        assert_eq!(at(0.1, 0.01, 0.0).distance(&at(0.4, 0.02, 0.0)), Duration::from_millis(330));
-        assert_eq!(at(0.1, 0.01, 0.005).distance(&at(0.4, 0.02, 0.005)), Duration::from_millis(340));
+        assert_eq!(
+            at(0.1, 0.01, 0.0).distance(&at(0.4, 0.02, 0.0)),
+            Duration::from_millis(330)
+        );
+        assert_eq!(
+            at(0.1, 0.01, 0.005).distance(&at(0.4, 0.02, 0.005)),
+            Duration::from_millis(340)
+        );
         let fast = at(0.1, 0.01, -1.0);
-        assert_eq!(fast.distance(&at(0.4, 0.02, 0.0)), Duration::from_millis(330), "adjustments that leave nothing do not count");
+        assert_eq!(
+            fast.distance(&at(0.4, 0.02, 0.0)),
+            Duration::from_millis(330),
+            "adjustments that leave nothing do not count"
+        );
     }
 
     #[test]
     fn what_is_no_place_is_refused_by_name() {
-        assert_eq!(Coordinate::parse(&[0.1], 1.5, 0.0, 0.0), Err(CoordinateError::Dimensions { found: 1 }));
+        assert_eq!(
+            Coordinate::parse(&[0.1], 1.5, 0.0, 0.0),
+            Err(CoordinateError::Dimensions { found: 1 })
+        );
         let broken = |at: usize, value: f64| {
             let mut numbers = [0.0; 11];
             numbers[at] = value;
             Coordinate::parse(&numbers[..8], numbers[8], numbers[9], numbers[10])
         };
-        for value in [f64::NAN, f64::INFINITY, f64::NEG_INFINITY, MAX_MAGNITUDE * 2.0, -MAX_MAGNITUDE * 2.0] {
+        for value in [
+            f64::NAN,
+            f64::INFINITY,
+            f64::NEG_INFINITY,
+            MAX_MAGNITUDE * 2.0,
+            -MAX_MAGNITUDE * 2.0,
+        ] {
             for at in 0..11 {
                 let error = broken(at, value).unwrap_err();
-                let field = ["Vec"; 8].into_iter().chain(["Error", "Adjustment", "Height"]).nth(at).unwrap();
+                let field = ["Vec"; 8]
+                    .into_iter()
+                    .chain(["Error", "Adjustment", "Height"])
+                    .nth(at)
+                    .unwrap();
                 assert!(error.to_string().contains(field), "{error}");
             }
         }

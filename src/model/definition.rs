@@ -146,9 +146,12 @@ impl Probe {
             Probe::Ttl { ttl } => VerdictSource::News { ttl: *ttl },
             Probe::Alias { .. } | Probe::Maintenance => VerdictSource::Others,
             Probe::Script { .. } | Probe::Docker { .. } => VerdictSource::Program,
-            Probe::Http(_) | Probe::Tcp { .. } | Probe::Udp { .. } | Probe::Grpc { .. } | Probe::H2Ping { .. } | Probe::Native(_) => {
-                VerdictSource::Network
-            }
+            Probe::Http(_)
+            | Probe::Tcp { .. }
+            | Probe::Udp { .. }
+            | Probe::Grpc { .. }
+            | Probe::H2Ping { .. }
+            | Probe::Native(_) => VerdictSource::Network,
             Probe::Tree(tree) => VerdictSource::Parts(tree),
         }
     }
@@ -157,7 +160,10 @@ impl Probe {
     pub const fn ttl(&self) -> Option<Duration> {
         match self.source() {
             VerdictSource::News { ttl } => Some(ttl),
-            VerdictSource::Others | VerdictSource::Program | VerdictSource::Network | VerdictSource::Parts(_) => None,
+            VerdictSource::Others
+            | VerdictSource::Program
+            | VerdictSource::Network
+            | VerdictSource::Parts(_) => None,
         }
     }
 }

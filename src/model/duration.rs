@@ -51,7 +51,10 @@ pub fn parse(text: &str) -> Result<Duration, DurationError> {
     let mut rest = body;
     while !rest.is_empty() {
         let (nanos, behind) = parse_part(rest, text)?;
-        total = total.checked_add(nanos).filter(|total| *total <= MAX_NANOS).ok_or_else(|| DurationError::Invalid(quoted()))?;
+        total = total
+            .checked_add(nanos)
+            .filter(|total| *total <= MAX_NANOS)
+            .ok_or_else(|| DurationError::Invalid(quoted()))?;
         rest = behind;
     }
     if negative && total > 0 {
@@ -72,7 +75,9 @@ fn parse_part<'a>(rest: &'a str, text: &str) -> Result<(u64, &'a str), DurationE
     if whole.is_empty() && fraction.is_empty() {
         return Err(invalid());
     }
-    let unit_length = behind.find(|c: char| c == '.' || c.is_ascii_digit()).unwrap_or(behind.len());
+    let unit_length = behind
+        .find(|c: char| c == '.' || c.is_ascii_digit())
+        .unwrap_or(behind.len());
     let (unit, behind) = behind.split_at(unit_length);
     let scale = match unit {
         "" => return Err(DurationError::NoUnit(quoted())),
@@ -82,15 +87,30 @@ fn parse_part<'a>(rest: &'a str, text: &str) -> Result<(u64, &'a str), DurationE
         "s" => SECOND,
         "m" => MINUTE,
         "h" => HOUR,
-        unit => return Err(DurationError::UnknownUnit { unit: super::quote(unit), text: quoted() }),
+        unit => {
+            return Err(DurationError::UnknownUnit {
+                unit: super::quote(unit),
+                text: quoted(),
+            });
+        }
     };
-    let whole = if whole.is_empty() { 0 } else { whole.parse::<u64>().map_err(|_| invalid())? };
+    let whole = if whole.is_empty() {
+        0
+    } else {
+        whole.parse::<u64>().map_err(|_| invalid())?
+    };
     let whole = whole.checked_mul(scale).ok_or_else(invalid)?;
-    whole.checked_add(part_of(fraction, scale)).map(|nanos| (nanos, behind)).ok_or_else(invalid)
+    whole
+        .checked_add(part_of(fraction, scale))
+        .map(|nanos| (nanos, behind))
+        .ok_or_else(invalid)
 }
 
 fn split_digits(text: &str) -> (&str, &str) {
-    text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()))
+    text.split_at(
+        text.find(|c: char| !c.is_ascii_digit())
+            .unwrap_or(text.len()),
+    )
 }
 
 /// `0.fraction` times `scale`, rounded down. Digits beyond the nanosecond of an hour change nothing.
@@ -105,7 +125,9 @@ fn part_of(fraction: &str, scale: u64) -> u64 {
 
 /// Writes a duration as Go prints it: `1h0m0s`, `1.5s`, `200ms`, `0s`.
 pub fn format(duration: Duration) -> String {
-    let nanos = u64::try_from(duration.as_nanos()).unwrap_or(MAX_NANOS).min(MAX_NANOS);
+    let nanos = u64::try_from(duration.as_nanos())
+        .unwrap_or(MAX_NANOS)
+        .min(MAX_NANOS);
     match nanos {
         0 => "0s".to_owned(),
         nanos if nanos < MICRO => format!("{nanos}ns"),
@@ -113,7 +135,12 @@ pub fn format(duration: Duration) -> String {
         nanos if nanos < SECOND => format!("{}ms", decimal(nanos, MILLI)),
         nanos if nanos < MINUTE => format!("{}s", decimal(nanos, SECOND)),
         nanos if nanos < HOUR => format!("{}m{}s", nanos / MINUTE, decimal(nanos % MINUTE, SECOND)),
-        nanos => format!("{}h{}m{}s", nanos / HOUR, nanos % HOUR / MINUTE, decimal(nanos % MINUTE, SECOND)),
+        nanos => format!(
+            "{}h{}m{}s",
+            nanos / HOUR,
+            nanos % HOUR / MINUTE,
+            decimal(nanos % MINUTE, SECOND)
+        ),
     }
 }
 
@@ -124,7 +151,9 @@ fn decimal(nanos: u64, scale: u64) -> String {
         return whole.to_string();
     }
     let digits = scale.ilog10() as usize;
-    format!("{whole}.{part:0digits$}").trim_end_matches('0').to_owned()
+    format!("{whole}.{part:0digits$}")
+        .trim_end_matches('0')
+        .to_owned()
 }
 
 #[cfg(test)]
@@ -156,10 +185,29 @@ mod tests {
 
     #[test]
     fn what_is_no_duration_is_refused_in_gos_words() {
-        assert_eq!(parse("10").unwrap_err().to_string(), "time: missing unit in duration \"10\"");
-        assert_eq!(parse("zz").unwrap_err().to_string(), "time: invalid duration \"zz\"");
-        assert_eq!(parse("1d").unwrap_err().to_string(), "time: unknown unit \"d\" in duration \"1d\"");
-        for text in ["", "-", ".", "s", "1s2", "1..5s", "99999999999h", "9223372036854775808ns", "1 s"] {
+        assert_eq!(
+            parse("10").unwrap_err().to_string(),
+            "time: missing unit in duration \"10\""
+        );
+        assert_eq!(
+            parse("zz").unwrap_err().to_string(),
+            "time: invalid duration \"zz\""
+        );
+        assert_eq!(
+            parse("1d").unwrap_err().to_string(),
+            "time: unknown unit \"d\" in duration \"1d\""
+        );
+        for text in [
+            "",
+            "-",
+            ".",
+            "s",
+            "1s2",
+            "1..5s",
+            "99999999999h",
+            "9223372036854775808ns",
+            "1 s",
+        ] {
             assert!(parse(text).is_err(), "{text}");
         }
         assert!(matches!(parse("-1s"), Err(DurationError::Negative(_))));

@@ -85,6 +85,9 @@ mod tests {
     #[test]
     fn what_every_release_reads_has_the_version_byte_it_always_had() {
         assert_eq!(FormatLevel::FIRST.version(), 1);
-        assert_eq!(FormatLevel::of_version(FormatLevel::new(7).version()), FormatLevel::new(7));
+        assert_eq!(
+            FormatLevel::of_version(FormatLevel::new(7).version()),
+            FormatLevel::new(7)
+        );
     }
 }

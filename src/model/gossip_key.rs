@@ -23,7 +23,9 @@ pub enum GossipKeyError {
 impl GossipKey {
     /// Reads a key in base64, as `muster keygen` prints it.
     pub fn parse(text: &str) -> Result<GossipKey, GossipKeyError> {
-        let bytes = BASE64_STANDARD.decode(text.trim()).map_err(|error| GossipKeyError::Base64(error.to_string()))?;
+        let bytes = BASE64_STANDARD
+            .decode(text.trim())
+            .map_err(|error| GossipKeyError::Base64(error.to_string()))?;
         GossipKey::of(&bytes)
     }
 
@@ -60,11 +62,20 @@ mod tests {
     fn a_key_has_one_of_three_lengths_and_hides() {
         for length in [16, 24, 32] {
             let key = GossipKey::of(&vec![7; length]).unwrap();
-            assert_eq!(GossipKey::parse(&format!("{}\n", key.reveal())).unwrap(), key);
+            assert_eq!(
+                GossipKey::parse(&format!("{}\n", key.reveal())).unwrap(),
+                key
+            );
             assert_eq!(format!("{key:?}"), "GossipKey(hidden)");
         }
         assert_eq!(GossipKey::parse("c2hvcnQ="), Err(GossipKeyError::Length(5)));
-        assert_eq!(GossipKey::parse("c2hvcnQ=").unwrap_err().to_string(), "key size must be 16, 24 or 32 bytes; this key has 5");
-        assert!(matches!(GossipKey::parse("no*base64"), Err(GossipKeyError::Base64(_))));
+        assert_eq!(
+            GossipKey::parse("c2hvcnQ=").unwrap_err().to_string(),
+            "key size must be 16, 24 or 32 bytes; this key has 5"
+        );
+        assert!(matches!(
+            GossipKey::parse("no*base64"),
+            Err(GossipKeyError::Base64(_))
+        ));
     }
 }

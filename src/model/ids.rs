@@ -76,7 +76,10 @@ name_type!(
 /// Whether a string is a DNS label that every client can query: 1 to 63 letters, digits, dashes and underscores. DNS
 /// itself allows any bytes (RFC 2181 section 11), but many clients do not.
 pub fn is_dns_label(text: &str) -> bool {
-    (1..=63).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'))
+    (1..=63).contains(&text.len())
+        && text
+            .bytes()
+            .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'))
 }
 
 impl NodeName {
@@ -195,7 +198,10 @@ mod tests {
     #[test]
     fn a_refused_name_says_the_field_the_value_and_the_rule() {
         let error = Datacenter::parse("DC one").unwrap_err().to_string();
-        assert_eq!(error, "datacenter \"DC one\" must be alphanumeric with underscores and hyphens only");
+        assert_eq!(
+            error,
+            "datacenter \"DC one\" must be alphanumeric with underscores and hyphens only"
+        );
         assert!(NodeName::parse("").is_err());
         assert!(NodeName::parse("web\n1").is_err());
     }
@@ -214,14 +220,30 @@ mod tests {
         let text = id.to_string();
         assert!((2..=36).all(|length| within(&text[..length]) == Some(true)));
         assert_eq!(NodeId::beginning(&text), Some(id..=id));
-        assert_eq!((within("ADF"), within("ae"), within("adf5")), (Some(true), Some(false), Some(false)));
-        assert_eq!((within("a"), within("web"), within("adf4238a8"), within("db-1"), within("")), (None, None, None, None, None));
+        assert_eq!(
+            (within("ADF"), within("ae"), within("adf5")),
+            (Some(true), Some(false), Some(false))
+        );
+        assert_eq!(
+            (
+                within("a"),
+                within("web"),
+                within("adf4238a8"),
+                within("db-1"),
+                within("")
+            ),
+            (None, None, None, None, None)
+        );
     }
 
     #[test]
     fn a_dns_safe_name_has_letters_digits_and_hyphens() {
         assert!(NodeName::parse("web-1").unwrap().is_dns_safe());
         assert!(NodeName::parse("web_1.example").unwrap().is_dns_safe());
-        assert!(["web 1", "web.", "a..b", "b\u{e4}r"].iter().all(|name| !NodeName::parse(name).unwrap().is_dns_safe()));
+        assert!(
+            ["web 1", "web.", "a..b", "b\u{e4}r"]
+                .iter()
+                .all(|name| !NodeName::parse(name).unwrap().is_dns_safe())
+        );
     }
 }

@@ -22,13 +22,20 @@ pub struct JoinToken {
 impl JoinToken {
     /// Parses a token. The error is the broken rule, and never quotes the text.
     pub fn parse(text: &str) -> Result<JoinToken, &'static str> {
-        let encoded = text.trim().strip_prefix(PREFIX).ok_or("must begin with mjt1_, as 'muster join-token create' prints it")?;
+        let encoded = text
+            .trim()
+            .strip_prefix(PREFIX)
+            .ok_or("must begin with mjt1_, as 'muster join-token create' prints it")?;
         let decode = || {
             let bytes = URL_SAFE_NO_PAD.decode(encoded).ok()?;
             let (content, checksum) = bytes.split_last_chunk()?;
             let (pin, rest) = content.split_first_chunk()?;
             let (secret, port) = rest.split_first_chunk()?;
-            let token = JoinToken { pin: *pin, secret: *secret, port: u16::from_be_bytes(port.try_into().ok()?) };
+            let token = JoinToken {
+                pin: *pin,
+                secret: *secret,
+                port: u16::from_be_bytes(port.try_into().ok()?),
+            };
             (crc32fast::hash(content).to_be_bytes() == *checksum).then_some(token)
         };
         decode().ok_or("is truncated or mistyped: copy it again")
@@ -59,12 +66,19 @@ mod tests {
 
     #[test]
     fn a_token_reads_back_unless_it_is_truncated_or_mistyped() {
-        let token = JoinToken { pin: [1; 32], secret: [2; 16], port: 8300 };
+        let token = JoinToken {
+            pin: [1; 32],
+            secret: [2; 16],
+            port: 8300,
+        };
         let text = token.text().reveal().to_owned();
         assert_eq!(JoinToken::parse(&format!(" {text}\r\n")), Ok(token));
         for at in 0..text.len() {
             let typo = if &text[at..=at] == "x" { "y" } else { "x" };
-            assert!(JoinToken::parse(&text[..at]).is_err() && JoinToken::parse(&[&text[..at], typo, &text[at + 1..]].concat()).is_err());
+            assert!(
+                JoinToken::parse(&text[..at]).is_err()
+                    && JoinToken::parse(&[&text[..at], typo, &text[at + 1..]].concat()).is_err()
+            );
         }
     }
 }

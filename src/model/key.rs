@@ -52,7 +52,8 @@ impl Serialize for Key {
 
 impl<'de> Deserialize<'de> for Key {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Key, D::Error> {
-        from.deserialize_byte_buf(BytesVisitor).map(|bytes| Key(bytes.into()))
+        from.deserialize_byte_buf(BytesVisitor)
+            .map(|bytes| Key(bytes.into()))
     }
 }
 
@@ -101,7 +102,10 @@ mod tests {
     fn a_key_travels_as_a_length_and_its_bytes() {
         let bytes = encode(1, &Key::new(&[0, 255]));
         assert_eq!(bytes, [1, 2, 0, 0, 0, 0, 0, 0, 0, 0, 255]);
-        assert_eq!(decode::<Key>("key", 1, &bytes).unwrap(), Key::new(&[0, 255]));
+        assert_eq!(
+            decode::<Key>("key", 1, &bytes).unwrap(),
+            Key::new(&[0, 255])
+        );
     }
 
     #[test]
@@ -112,6 +116,9 @@ mod tests {
 
     #[test]
     fn an_unprintable_key_is_shown_escaped() {
-        assert_eq!(format!("{:?}", Key::new(b"a\"\x00\xff")), r#""a\"\x00\xff""#);
+        assert_eq!(
+            format!("{:?}", Key::new(b"a\"\x00\xff")),
+            r#""a\"\x00\xff""#
+        );
     }
 }

@@ -36,29 +36,46 @@ impl MemberTags {
             MemberTags::check_name(name)?;
             // Handlers read tags as one line with commas between them.
             if value.contains(|c: char| c == ',' || c.is_control()) {
-                return Err(format!("value {value:?} of tag {name:?} must have no commas or control characters"));
+                return Err(format!(
+                    "value {value:?} of tag {name:?} must have no commas or control characters"
+                ));
             }
         }
         if pairs.len() > MAX_TAGS {
-            return Err(format!("{} tags are too many; the limit is {MAX_TAGS}", pairs.len()));
+            return Err(format!(
+                "{} tags are too many; the limit is {MAX_TAGS}",
+                pairs.len()
+            ));
         }
-        let sizes = pairs.iter().map(|(name, value)| (name.len() + value.len(), name));
+        let sizes = pairs
+            .iter()
+            .map(|(name, value)| (name.len() + value.len(), name));
         let total: usize = sizes.clone().map(|(size, _)| size).sum();
         if let Some((size, name)) = sizes.max().filter(|_| total > MAX_BYTES) {
-            return Err(format!("tags take {total} bytes, {size} of them in {name:?}; the limit is {MAX_BYTES} for all names and values"));
+            return Err(format!(
+                "tags take {total} bytes, {size} of them in {name:?}; the limit is {MAX_BYTES} for all names and values"
+            ));
         }
         Ok(MemberTags(pairs))
     }
 
     /// Rejects invalid and reserved names.
     pub fn check_name(name: &str) -> Result<(), String> {
-        if name.is_empty() || !name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
-            return Err(format!("tag name {name:?} must consist of letters, digits, '-', '_' and '.'"));
+        if name.is_empty()
+            || !name
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
+        {
+            return Err(format!(
+                "tag name {name:?} must consist of letters, digits, '-', '_' and '.'"
+            ));
         }
         // Compared as the variables of handlers spell them.
         let spelled = name.to_ascii_lowercase().replace(['-', '.'], "_");
         if RESERVED.split(' ').any(|reserved| reserved == spelled) {
-            return Err(format!("tag name {name:?} is reserved for the agent itself"));
+            return Err(format!(
+                "tag name {name:?} is reserved for the agent itself"
+            ));
         }
         Ok(())
     }
@@ -76,18 +93,27 @@ impl MemberTags {
 
     /// The tags with their gossip prefix.
     pub fn gossiped(&self) -> impl Iterator<Item = (String, String)> {
-        self.0.iter().map(|(name, value)| (format!("{PREFIX}{name}"), value.clone()))
+        self.0
+            .iter()
+            .map(|(name, value)| (format!("{PREFIX}{name}"), value.clone()))
     }
 
     /// Extracts the operator's tags from a member's gossiped tags.
     pub fn among(gossiped: &BTreeMap<String, String>) -> BTreeMap<&str, &str> {
-        gossiped.iter().filter_map(|(name, value)| Some((name.strip_prefix(PREFIX)?, value.as_str()))).collect()
+        gossiped
+            .iter()
+            .filter_map(|(name, value)| Some((name.strip_prefix(PREFIX)?, value.as_str())))
+            .collect()
     }
 
     /// All of a member's tags, with the operator's overriding the agent's own.
     pub fn overlaid(gossiped: &BTreeMap<String, String>) -> BTreeMap<&str, &str> {
-        let own = gossiped.iter().filter(|(name, _)| !name.starts_with(PREFIX));
-        let mut all: BTreeMap<&str, &str> = own.map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        let own = gossiped
+            .iter()
+            .filter(|(name, _)| !name.starts_with(PREFIX));
+        let mut all: BTreeMap<&str, &str> = own
+            .map(|(name, value)| (name.as_str(), value.as_str()))
+            .collect();
         all.extend(MemberTags::among(gossiped));
         all
     }
@@ -105,12 +131,22 @@ impl TagSelector {
             if parsed.len() == MAX_TAGS {
                 return Err(format!("too many tag filters; the limit is {MAX_TAGS}"));
             }
-            let pair = filter.split_once('=').filter(|(name, _)| !name.is_empty() && !filter.contains('\n'));
-            let (name, text) = pair.ok_or_else(|| format!("tag filter {filter:?} must be name=expression, in one line"))?;
-            let built = RegexBuilder::new(&format!("^(?:{text})$")).size_limit(MAX_EXPRESSION_BYTES).build();
+            let pair = filter
+                .split_once('=')
+                .filter(|(name, _)| !name.is_empty() && !filter.contains('\n'));
+            let (name, text) = pair.ok_or_else(|| {
+                format!("tag filter {filter:?} must be name=expression, in one line")
+            })?;
+            let built = RegexBuilder::new(&format!("^(?:{text})$"))
+                .size_limit(MAX_EXPRESSION_BYTES)
+                .build();
             let expression = built.map_err(|error| {
                 let error = error.to_string();
-                let why = error.lines().last().unwrap_or_default().trim_start_matches("error: ");
+                let why = error
+                    .lines()
+                    .last()
+                    .unwrap_or_default()
+                    .trim_start_matches("error: ");
                 format!("tag filter {filter:?} must have a regular expression: {why}")
             })?;
             parsed.push((name.to_owned(), expression));
@@ -125,7 +161,10 @@ impl TagSelector {
 
     /// Whether every filtered tag is present and matches.
     pub fn matches(&self, tags: &BTreeMap<&str, &str>) -> bool {
-        self.0.iter().all(|(name, expression)| tags.get(name.as_str()).is_some_and(|value| expression.is_match(value)))
+        self.0.iter().all(|(name, expression)| {
+            tags.get(name.as_str())
+                .is_some_and(|value| expression.is_match(value))
+        })
     }
 }
 
@@ -136,18 +175,38 @@ mod tests {
     #[test]
     fn a_refusal_names_the_rule() {
         let long = "x".repeat(240);
-        for (name, value, rule) in
-            [("Vsn-Max", "", "reserved"), ("a b", "", "letters"), ("a", "b,c", "commas"), ("a", &long, "limit is 240")]
-        {
-            assert!(MemberTags::parse([(name.to_owned(), value.to_owned())].into()).unwrap_err().contains(rule), "{rule}");
+        for (name, value, rule) in [
+            ("Vsn-Max", "", "reserved"),
+            ("a b", "", "letters"),
+            ("a", "b,c", "commas"),
+            ("a", &long, "limit is 240"),
+        ] {
+            assert!(
+                MemberTags::parse([(name.to_owned(), value.to_owned())].into())
+                    .unwrap_err()
+                    .contains(rule),
+                "{rule}"
+            );
         }
-        assert!(MemberTags::parse((0..17).map(|n| (n.to_string(), String::new())).collect()).unwrap_err().contains("limit is 16"));
-        assert!(["role", "=a", "a=(", "a=b\nc"].into_iter().all(|filter| TagSelector::parse([filter]).is_err()));
+        assert!(
+            MemberTags::parse((0..17).map(|n| (n.to_string(), String::new())).collect())
+                .unwrap_err()
+                .contains("limit is 16")
+        );
+        assert!(
+            ["role", "=a", "a=(", "a=b\nc"]
+                .into_iter()
+                .all(|filter| TagSelector::parse([filter]).is_err())
+        );
     }
 
     #[test]
     fn every_filter_must_match_a_whole_value() {
-        let matches = |filters: &str| TagSelector::parse(filters.split(' ')).unwrap().matches(&[("role", "web"), ("zone", "a")].into());
+        let matches = |filters: &str| {
+            TagSelector::parse(filters.split(' '))
+                .unwrap()
+                .matches(&[("role", "web"), ("zone", "a")].into())
+        };
         assert!(matches("role=db|web zone=."));
         assert!(!matches("role=we|eb") && !matches("role=web zone=b") && !matches("rack=.*"));
     }

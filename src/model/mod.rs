@@ -27,8 +27,8 @@ mod voter_sets;
 
 pub use coordinate::{Coordinate, CoordinateError, DIMENSIONS};
 pub use definition::{
-    CertificateTrust, CheckDefinition, HttpExpectation, HttpProbe, NativeProbe, Probe, ProbeTree, Protocol, Redirects, ServiceDefinition,
-    Thresholds, TlsProbe, VerdictSource,
+    CertificateTrust, CheckDefinition, HttpExpectation, HttpProbe, NativeProbe, Probe, ProbeTree,
+    Protocol, Redirects, ServiceDefinition, Thresholds, TlsProbe, VerdictSource,
 };
 pub use format::FormatLevel;
 pub use gossip_key::{GossipKey, GossipKeyError};

@@ -34,19 +34,27 @@ impl Pairs {
 
     /// The same pairs as a map of their own.
     pub fn to_map(&self) -> BTreeMap<String, String> {
-        self.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+        self.iter()
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .collect()
     }
 }
 
 impl From<&BTreeMap<String, String>> for Pairs {
     fn from(map: &BTreeMap<String, String>) -> Pairs {
-        Pairs(map.iter().map(|(key, value)| (key.as_str().into(), value.as_str().into())).collect())
+        Pairs(
+            map.iter()
+                .map(|(key, value)| (key.as_str().into(), value.as_str().into()))
+                .collect(),
+        )
     }
 }
 
 impl PartialEq<BTreeMap<String, String>> for Pairs {
     fn eq(&self, other: &BTreeMap<String, String>) -> bool {
-        self.iter().eq(other.iter().map(|(key, value)| (key.as_str(), value.as_str())))
+        self.iter().eq(other
+            .iter()
+            .map(|(key, value)| (key.as_str(), value.as_str())))
     }
 }
 
@@ -88,12 +96,28 @@ mod tests {
 
     #[test]
     fn pairs_are_found_by_key_and_travel_as_a_map() {
-        let map: BTreeMap<String, String> = [("rack", "7"), ("az", "b")].map(|(k, v)| (k.to_owned(), v.to_owned())).into();
+        let map: BTreeMap<String, String> = [("rack", "7"), ("az", "b")]
+            .map(|(k, v)| (k.to_owned(), v.to_owned()))
+            .into();
         let pairs = Pairs::from(&map);
-        assert_eq!((pairs.get("rack"), pairs.get("none"), pairs.len()), (Some("7"), None, 2));
-        assert_eq!(serde_json::to_string(&pairs).unwrap(), r#"{"az":"b","rack":"7"}"#);
-        assert_eq!(decode::<Pairs>("pairs", 1, &encode(1, &pairs)).unwrap(), pairs);
-        assert_eq!(decode::<Pairs>("pairs", 1, &encode(1, &map)).unwrap().to_map(), map);
+        assert_eq!(
+            (pairs.get("rack"), pairs.get("none"), pairs.len()),
+            (Some("7"), None, 2)
+        );
+        assert_eq!(
+            serde_json::to_string(&pairs).unwrap(),
+            r#"{"az":"b","rack":"7"}"#
+        );
+        assert_eq!(
+            decode::<Pairs>("pairs", 1, &encode(1, &pairs)).unwrap(),
+            pairs
+        );
+        assert_eq!(
+            decode::<Pairs>("pairs", 1, &encode(1, &map))
+                .unwrap()
+                .to_map(),
+            map
+        );
         assert!(pairs == map && !pairs.is_empty());
     }
 }

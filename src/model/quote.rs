@@ -30,7 +30,8 @@ pub fn visible(text: &str) -> Cow<'_, str> {
 /// Whether a character affects how others are displayed, including line separators and bidirectional controls (Unicode
 /// Standard Annex #9).
 fn is_unseen(c: char) -> bool {
-    c.is_control() || matches!(c, '\u{2028}' | '\u{2029}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    c.is_control()
+        || matches!(c, '\u{2028}' | '\u{2029}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 
 fn push_visible(out: &mut String, c: char) {
@@ -51,7 +52,10 @@ mod tests {
     #[test]
     fn what_controls_a_terminal_is_shown_and_not_done() {
         assert_eq!(visible("web\\1 \"é\""), "web\\1 \"é\"");
-        assert_eq!(visible("a\n\x1b[31mb\u{9b}c\u{202e}d"), "a\\n\\x1b[31mb\\u009bc\\u202ed");
+        assert_eq!(
+            visible("a\n\x1b[31mb\u{9b}c\u{202e}d"),
+            "a\\n\\x1b[31mb\\u009bc\\u202ed"
+        );
         assert_eq!(quote("a\"\\\x7f"), "\"a\\\"\\\\\\x7f\"");
     }
 }

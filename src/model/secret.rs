@@ -48,7 +48,10 @@ impl Secret {
 /// Redacts an address for messages: removes the password of `user:password@host` or `password=`, and the credentials
 /// after `provider=aws`.
 pub fn without_credentials(address: &str) -> String {
-    if let Some(provider) = address.split([' ', '"']).find(|word| word.starts_with("provider=")) {
+    if let Some(provider) = address
+        .split([' ', '"'])
+        .find(|word| word.starts_with("provider="))
+    {
         let quote = if address.starts_with('"') { "\"" } else { "" };
         return format!("{quote}{provider} ...{quote}");
     }
@@ -57,7 +60,11 @@ pub fn without_credentials(address: &str) -> String {
     }
     let user = address.find("://").map_or(0, |scheme| scheme + 3);
     match (address[user..].find(':'), address[user..].rfind('@')) {
-        (Some(password), Some(host)) if password < host => format!("{}:***{}", &address[..user + password], &address[user + host..]),
+        (Some(password), Some(host)) if password < host => format!(
+            "{}:***{}",
+            &address[..user + password],
+            &address[user + host..]
+        ),
         _ => address.to_owned(),
     }
 }

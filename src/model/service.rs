@@ -69,7 +69,10 @@ pub struct Weights {
 
 impl Default for Weights {
     fn default() -> Weights {
-        Weights { passing: 1, warning: 1 }
+        Weights {
+            passing: 1,
+            warning: 1,
+        }
     }
 }
 
@@ -79,8 +82,12 @@ impl Weights {
         const MAX_WEIGHT: i64 = 65_535;
         match self {
             Weights { passing, .. } if passing < 1 => Some("Passing must be greater than 0"),
-            Weights { warning, .. } if warning < 0 => Some("Warning must be greater or equal than 0"),
-            Weights { passing, warning } if passing > MAX_WEIGHT || warning > MAX_WEIGHT => Some("DNS Weight must be between 0 and 65535"),
+            Weights { warning, .. } if warning < 0 => {
+                Some("Warning must be greater or equal than 0")
+            }
+            Weights { passing, warning } if passing > MAX_WEIGHT || warning > MAX_WEIGHT => {
+                Some("DNS Weight must be between 0 and 65535")
+            }
             Weights { .. } => None,
         }
     }

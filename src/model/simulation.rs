@@ -83,7 +83,11 @@ pub fn is_planted_every(name: &'static str, every: u64) -> bool {
 /// A limit: `usual`, or `small` in runs that aim to hit it.
 #[inline]
 pub fn bound<T>(name: &'static str, usual: T, small: T) -> T {
-    if switches(|run| run.rare.contains(name)) { small } else { usual }
+    if switches(|run| run.rare.contains(name)) {
+        small
+    } else {
+        usual
+    }
 }
 
 /// Whether `count` has reached its [`bound`].
@@ -95,7 +99,10 @@ pub fn is_at_bound(name: &'static str, count: usize, usual: usize, small: usize)
 /// True once in `every` calls, in runs that enable this buggify point. The path taken must still be correct.
 #[inline]
 pub fn takes_rare_turn(name: &'static str, every: u64) -> bool {
-    reached(name, switches(|run| run.rare.contains(name) && run.is_turn_of(name, every)))
+    reached(
+        name,
+        switches(|run| run.rare.contains(name) && run.is_turn_of(name, every)),
+    )
 }
 
 /// Counts a coverage point as reached if `is_so`, and returns that.
@@ -118,7 +125,11 @@ pub fn audit(machine: &'static str, check: impl FnOnce()) {
 /// Adds a query to [`RunSwitches::queries`].
 #[inline]
 pub fn evaluated(query: &impl serde::Serialize) {
-    switches(|run| run.queries.as_mut().map(|queries| queries.insert(super::codec::encode(1, query))));
+    switches(|run| {
+        run.queries
+            .as_mut()
+            .map(|queries| queries.insert(super::codec::encode(1, query)))
+    });
 }
 
 #[cfg(test)]
@@ -131,7 +142,10 @@ mod tests {
         assert!(!is_at_bound(name, 2, 100, 2) && !takes_rare_turn(name, 1) && !is_planted(name));
         switches(|run| run.rare.insert(name));
         assert!(is_at_bound(name, 2, 100, 2) && !is_at_bound(name, 1, 100, 2) && !is_planted(name));
-        assert_eq!([(); 4].map(|()| takes_rare_turn(name, 2)), [false, true, false, true]);
+        assert_eq!(
+            [(); 4].map(|()| takes_rare_turn(name, 2)),
+            [false, true, false, true]
+        );
         assert_eq!(switches(|run| run.reached[name]), 3);
     }
 }

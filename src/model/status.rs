@@ -27,7 +27,13 @@ impl CheckStatus {
 
     /// Parses a status name.
     pub fn parse(word: &str) -> Option<CheckStatus> {
-        [CheckStatus::Passing, CheckStatus::Warning, CheckStatus::Critical].into_iter().find(|status| status.as_str() == word)
+        [
+            CheckStatus::Passing,
+            CheckStatus::Warning,
+            CheckStatus::Critical,
+        ]
+        .into_iter()
+        .find(|status| status.as_str() == word)
     }
 }
 
@@ -101,6 +107,9 @@ mod tests {
 
     #[test]
     fn the_worse_of_two_is_the_greater() {
-        assert!(CheckStatus::Critical > CheckStatus::Warning && CheckStatus::Warning > CheckStatus::Passing);
+        assert!(
+            CheckStatus::Critical > CheckStatus::Warning
+                && CheckStatus::Warning > CheckStatus::Passing
+        );
     }
 }

@@ -39,8 +39,15 @@ pub struct RegionAndZone<'a> {
 impl RegionAndZone<'_> {
     /// The metadata pairs that store it.
     pub fn pairs(self) -> BTreeMap<String, String> {
-        let given = [(field_key::REGION, self.region), (field_key::ZONE, self.zone)].into_iter().filter(|(_, value)| !value.is_empty());
-        given.map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+        let given = [
+            (field_key::REGION, self.region),
+            (field_key::ZONE, self.zone),
+        ]
+        .into_iter()
+        .filter(|(_, value)| !value.is_empty());
+        given
+            .map(|(key, value)| (key.to_owned(), value.to_owned()))
+            .collect()
     }
 }
 
@@ -77,7 +84,10 @@ pub trait StoredMeta {
     /// The `Locality`, if there is one.
     fn locality(&self) -> Option<RegionAndZone<'_>> {
         let [region, zone] = [field_key::REGION, field_key::ZONE].map(|key| self.stored_value(key));
-        region.or(zone).map(|_| RegionAndZone { region: region.unwrap_or_default(), zone: zone.unwrap_or_default() })
+        region.or(zone).map(|_| RegionAndZone {
+            region: region.unwrap_or_default(),
+            zone: zone.unwrap_or_default(),
+        })
     }
 
     /// The `Ports`, if there are any.
@@ -88,7 +98,8 @@ pub trait StoredMeta {
 
 impl StoredMeta for BTreeMap<String, String> {
     fn stored(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.iter().map(|(key, value)| (key.as_str(), value.as_str()))
+        self.iter()
+            .map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
     fn stored_value(&self, key: &str) -> Option<&str> {

@@ -37,12 +37,20 @@ pub fn decode_text(bytes: Vec<u8>) -> Result<String, TextError> {
 
 /// Describes a JSON syntax error, with a hint for common causes.
 pub fn json_fault(text: &str, error: &serde_json::Error) -> String {
-    let line = text.lines().nth(error.line().saturating_sub(1)).unwrap_or_default().trim_start();
+    let line = text
+        .lines()
+        .nth(error.line().saturating_sub(1))
+        .unwrap_or_default()
+        .trim_start();
     let has_comment = |line: &str| ["#", "//", "/*"].iter().any(|mark| line.starts_with(mark));
     let cause = match line {
         line if has_comment(line) => "; JSON has no comments",
-        line if line.starts_with("```") => "; the fence of a Markdown page is not part of the JSON in it",
-        line if line.contains(['\u{201c}', '\u{201d}', '\u{201e}']) => "; JSON takes straight quotes only",
+        line if line.starts_with("```") => {
+            "; the fence of a Markdown page is not part of the JSON in it"
+        }
+        line if line.contains(['\u{201c}', '\u{201d}', '\u{201e}']) => {
+            "; JSON takes straight quotes only"
+        }
         _ => "",
     };
     format!("{error}{cause}")
@@ -51,15 +59,23 @@ pub fn json_fault(text: &str, error: &serde_json::Error) -> String {
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, TextError> {
     let (units, rest) = bytes.as_chunks::<2>();
     let text: Result<String, _> = char::decode_utf16(units.iter().map(|two| unit(*two))).collect();
-    text.ok().filter(|_| rest.is_empty()).ok_or(TextError::Utf16)
+    text.ok()
+        .filter(|_| rest.is_empty())
+        .ok_or(TextError::Utf16)
 }
 
 fn utf8(bytes: Vec<u8>) -> Result<String, TextError> {
     let text = String::from_utf8(bytes).map_err(|error| {
         let (at, bytes) = (error.utf8_error().valid_up_to(), error.as_bytes());
-        TextError::CodePage { line: 1 + bytes[..at].iter().filter(|byte| **byte == b'\n').count(), byte: bytes[at] }
+        TextError::CodePage {
+            line: 1 + bytes[..at].iter().filter(|byte| **byte == b'\n').count(),
+            byte: bytes[at],
+        }
     })?;
-    Ok(text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text))
+    Ok(text
+        .strip_prefix('\u{feff}')
+        .map(str::to_owned)
+        .unwrap_or(text))
 }
 
 #[cfg(test)]
@@ -69,7 +85,8 @@ mod tests {
     #[test]
     fn what_windows_saves_is_the_same_text() {
         let text = "{\"é\": \"\u{1f980}\"}\r\n";
-        let wide = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect::<Vec<u8>>();
+        let wide =
+            |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect::<Vec<u8>>();
         let marked = |mark: &[u8], rest: Vec<u8>| [mark, &rest].concat();
         for bytes in [
             text.as_bytes().to_vec(),
@@ -86,8 +103,16 @@ mod tests {
 
     #[test]
     fn a_fault_in_json_is_told_with_what_people_mean() {
-        let fault = |text: &str| json_fault(text, &serde_json::from_str::<serde::de::IgnoredAny>(text).unwrap_err());
-        assert_eq!(fault("{\n  // the port\n  \"a\": 1}"), "key must be a string at line 2 column 3; JSON has no comments");
+        let fault = |text: &str| {
+            json_fault(
+                text,
+                &serde_json::from_str::<serde::de::IgnoredAny>(text).unwrap_err(),
+            )
+        };
+        assert_eq!(
+            fault("{\n  // the port\n  \"a\": 1}"),
+            "key must be a string at line 2 column 3; JSON has no comments"
+        );
         assert!(fault("# by me\n{}").ends_with("; JSON has no comments"));
         assert!(fault("```json\n{}\n```").contains("Markdown"));
         assert!(fault("{\u{201c}a\u{201d}: 1}").ends_with("straight quotes only"));
@@ -96,8 +121,17 @@ mod tests {
 
     #[test]
     fn what_is_no_text_is_told_with_its_cause() {
-        assert_eq!(decode_text(b"a\nb\n\xe9t\xe9".to_vec()), Err(TextError::CodePage { line: 3, byte: 0xe9 }));
+        assert_eq!(
+            decode_text(b"a\nb\n\xe9t\xe9".to_vec()),
+            Err(TextError::CodePage {
+                line: 3,
+                byte: 0xe9
+            })
+        );
         assert_eq!(decode_text(b"\xff\xfe{\0}".to_vec()), Err(TextError::Utf16));
-        assert_eq!(decode_text(b"\xff\xfe\0\0{\0\0\0".to_vec()), Err(TextError::Utf32));
+        assert_eq!(
+            decode_text(b"\xff\xfe\0\0{\0\0\0".to_vec()),
+            Err(TextError::Utf32)
+        );
     }
 }

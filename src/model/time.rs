@@ -61,21 +61,33 @@ impl Sub<Duration> for Instant {
 }
 
 /// Wall-clock time, in nanoseconds since 1970-01-01T00:00:00Z. May jump either way; never used to measure.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub struct Timestamp(u64);
 
 impl Timestamp {
     /// Parses RFC 3339. Times before 1970 clamp to the epoch, and those after 2262 to the maximum.
     pub fn parse_rfc3339(text: &str) -> Option<Timestamp> {
         let time = chrono::DateTime::parse_from_rfc3339(text).ok()?;
-        Some(Timestamp(if time.timestamp() < 0 { 0 } else { time.timestamp_nanos_opt().unwrap_or(i64::MAX).unsigned_abs() }))
+        Some(Timestamp(if time.timestamp() < 0 {
+            0
+        } else {
+            time.timestamp_nanos_opt()
+                .unwrap_or(i64::MAX)
+                .unsigned_abs()
+        }))
     }
 
     /// The time as Go writes it in JSON: `2026-12-18T02:06:08.24759Z`.
     pub fn rfc3339(self) -> String {
-        let time = chrono::DateTime::from_timestamp_nanos(i64::try_from(self.0).unwrap_or(i64::MAX));
+        let time =
+            chrono::DateTime::from_timestamp_nanos(i64::try_from(self.0).unwrap_or(i64::MAX));
         let whole = time.to_rfc3339_opts(chrono::SecondsFormat::Nanos, true);
-        format!("{}Z", whole.trim_end_matches(['Z', '0']).trim_end_matches('.'))
+        format!(
+            "{}Z",
+            whole.trim_end_matches(['Z', '0']).trim_end_matches('.')
+        )
     }
 
     /// The time `nanos` nanoseconds after the epoch.
@@ -86,7 +98,10 @@ impl Timestamp {
     /// The time `span` later.
     #[must_use]
     pub fn after(self, span: Duration) -> Timestamp {
-        Timestamp(self.0.saturating_add(span.as_nanos().try_into().unwrap_or(u64::MAX)))
+        Timestamp(
+            self.0
+                .saturating_add(span.as_nanos().try_into().unwrap_or(u64::MAX)),
+        )
     }
 
     /// Nanoseconds since the epoch.

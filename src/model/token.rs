@@ -34,17 +34,35 @@ impl LockToken {
         };
         let number = |part: Option<&str>| part?.parse::<u64>().ok();
         let mut parts = value.splitn(4, '.');
-        let session = parts.next().and_then(|part| SessionId::parse(part).ok()).ok_or_else(refused)?;
+        let session = parts
+            .next()
+            .and_then(|part| SessionId::parse(part).ok())
+            .ok_or_else(refused)?;
         let create_index = number(parts.next()).ok_or_else(refused)?;
         let lock_index = number(parts.next()).ok_or_else(refused)?;
-        let key = parts.next().and_then(|part| URL_SAFE_NO_PAD.decode(part).ok()).ok_or_else(refused)?;
-        Ok(LockToken { session, key: Key::new(&key), create_index, lock_index })
+        let key = parts
+            .next()
+            .and_then(|part| URL_SAFE_NO_PAD.decode(part).ok())
+            .ok_or_else(refused)?;
+        Ok(LockToken {
+            session,
+            key: Key::new(&key),
+            create_index,
+            lock_index,
+        })
     }
 }
 
 impl fmt::Display for LockToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}.{}.{}", self.session, self.create_index, self.lock_index, URL_SAFE_NO_PAD.encode(&*self.key))
+        write!(
+            f,
+            "{}.{}.{}.{}",
+            self.session,
+            self.create_index,
+            self.lock_index,
+            URL_SAFE_NO_PAD.encode(&*self.key)
+        )
     }
 }
 
@@ -56,8 +74,16 @@ mod tests {
 
     #[test]
     fn a_token_is_text_that_needs_no_escaping() {
-        let token = LockToken { session: SessionId::from_u128(7), key: Key::new(b"a/\xff?"), create_index: 12, lock_index: 3 };
-        assert_eq!(token.to_string(), "00000000-0000-0000-0000-000000000007.12.3.YS__Pw");
+        let token = LockToken {
+            session: SessionId::from_u128(7),
+            key: Key::new(b"a/\xff?"),
+            create_index: 12,
+            lock_index: 3,
+        };
+        assert_eq!(
+            token.to_string(),
+            "00000000-0000-0000-0000-000000000007.12.3.YS__Pw"
+        );
     }
 
     #[test]
@@ -72,7 +98,13 @@ mod tests {
             &format!("{session}.-1.1.YQ"),
             &format!("{session}.1.1.Y="),
         ] {
-            assert!(LockToken::parse(text).unwrap_err().to_string().contains("lock token"), "{text}");
+            assert!(
+                LockToken::parse(text)
+                    .unwrap_err()
+                    .to_string()
+                    .contains("lock token"),
+                "{text}"
+            );
         }
     }
 

@@ -27,7 +27,11 @@ pub enum Topic {
 impl Topic {
     /// The topics that signal a change in a token's permissions.
     pub const fn of_rights(accessor: AclId) -> [Topic; 3] {
-        [Topic::Token(accessor), Topic::Table(Table::AclPolicies), Topic::Table(Table::AclRoles)]
+        [
+            Topic::Token(accessor),
+            Topic::Table(Table::AclPolicies),
+            Topic::Table(Table::AclRoles),
+        ]
     }
 }
 

@@ -17,13 +17,20 @@ pub enum NodeRole {
 
 impl fmt::Display for NodeRole {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if *self == NodeRole::Server { "server" } else { "client" })
+        f.write_str(if *self == NodeRole::Server {
+            "server"
+        } else {
+            "client"
+        })
     }
 }
 
 /// The SHA-256 of `bytes`.
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {
-    ring::digest::digest(&ring::digest::SHA256, bytes).as_ref().try_into().expect("SHA-256 has 32 bytes")
+    ring::digest::digest(&ring::digest::SHA256, bytes)
+        .as_ref()
+        .try_into()
+        .expect("SHA-256 has 32 bytes")
 }
 
 /// The first 12 hexadecimal digits of a hash, by which operators name a root or a join token.
@@ -81,16 +88,21 @@ impl TrustBundle {
 
     /// The roots whose certificates are accepted.
     pub fn trusted(&self) -> impl Iterator<Item = &CaRoot> {
-        self.roots().take(1 + usize::from(self.rotating_since.is_some()))
+        self.roots()
+            .take(1 + usize::from(self.rotating_since.is_some()))
     }
 
     /// Whether a certificate that `node` got at `version` is revoked.
     pub fn revokes(&self, node: &NodeName, version: u64) -> bool {
-        self.revoked.get(&node.as_str().to_lowercase()).is_some_and(|since| version < *since)
+        self.revoked
+            .get(&node.as_str().to_lowercase())
+            .is_some_and(|since| version < *since)
     }
 
     /// Whether it replaces `known`: it is newer, or belongs to a rebuilt cluster.
     pub fn supersedes(&self, known: Option<&TrustBundle>) -> bool {
-        known.is_none_or(|known| self.version > known.version || self.trust_domain != known.trust_domain)
+        known.is_none_or(|known| {
+            self.version > known.version || self.trust_domain != known.trust_domain
+        })
     }
 }

@@ -59,7 +59,12 @@ impl VoterSets {
     /// The failure tolerance: how many of the servers for which `counts` holds can fail without losing quorum. `None`
     /// if they are not a quorum.
     pub fn spare(&self, counts: impl Fn(NodeId) -> bool) -> Option<usize> {
-        let spares = self.0.iter().map(|set| set.iter().filter(|id| counts(**id)).count().checked_sub(majority(set.len())));
+        let spares = self.0.iter().map(|set| {
+            set.iter()
+                .filter(|id| counts(**id))
+                .count()
+                .checked_sub(majority(set.len()))
+        });
         // `None` is less than any number.
         spares.min().flatten()
     }
@@ -75,7 +80,11 @@ mod tests {
     use super::{NodeId, VoterSets};
 
     fn sets(sets: &[&[u64]]) -> VoterSets {
-        VoterSets::new(sets.iter().map(|set| set.iter().copied().map(NodeId::from).collect()).collect())
+        VoterSets::new(
+            sets.iter()
+                .map(|set| set.iter().copied().map(NodeId::from).collect())
+                .collect(),
+        )
     }
 
     fn spare(voters: &VoterSets, living: &[u64]) -> Option<usize> {
@@ -86,7 +95,8 @@ mod tests {
     fn one_set_bears_the_loss_of_a_minority() {
         let voters = sets(&[&[1, 2, 3, 4, 5]]);
         assert_eq!(
-            [&[1, 2, 3, 4, 5][..], &[1, 2, 3, 4], &[1, 2, 3], &[1, 2]].map(|living| spare(&voters, living)),
+            [&[1, 2, 3, 4, 5][..], &[1, 2, 3, 4], &[1, 2, 3], &[1, 2]]
+                .map(|living| spare(&voters, living)),
             [Some(2), Some(1), Some(0), None]
         );
         assert!(!voters.is_joint());
@@ -95,8 +105,15 @@ mod tests {
     #[test]
     fn of_two_sets_the_weaker_decides() {
         let voters = sets(&[&[1, 2, 3], &[1, 2]]);
-        assert_eq!(spare(&voters, &[1, 2, 3]), Some(0), "all three live, and the death of 1 or 2 stops everything");
-        assert_eq!((spare(&voters, &[1, 2]), spare(&voters, &[1, 3])), (Some(0), None));
+        assert_eq!(
+            spare(&voters, &[1, 2, 3]),
+            Some(0),
+            "all three live, and the death of 1 or 2 stops everything"
+        );
+        assert_eq!(
+            (spare(&voters, &[1, 2]), spare(&voters, &[1, 3])),
+            (Some(0), None)
+        );
         assert!(voters.is_joint() && voters.has_majority(|id| id != NodeId::from(3)));
         assert_eq!((voters.everyone().len(), voters.newest().len()), (3, 2));
     }

@@ -97,7 +97,11 @@ enum SleepStage<R: Runtime> {
 
 impl<R: Runtime> Pause<R> {
     fn of(duration: Duration) -> Pause<R> {
-        Pause(if duration < LINGER { SleepStage::Near } else { SleepStage::Far(Box::pin(sleep::<R>(duration))) })
+        Pause(if duration < LINGER {
+            SleepStage::Near
+        } else {
+            SleepStage::Far(Box::pin(sleep::<R>(duration)))
+        })
     }
 }
 
@@ -164,12 +168,24 @@ impl<R: Runtime> AsyncRuntime for RaftRuntime<R> {
         Pause::of(deadline.left())
     }
 
-    fn timeout<O, F: Future<Output = O> + OptionalSend>(duration: Duration, future: F) -> Timeout<R, F> {
-        Timeout { future: Box::pin(future), clock: Box::pin(sleep::<R>(duration)) }
+    fn timeout<O, F: Future<Output = O> + OptionalSend>(
+        duration: Duration,
+        future: F,
+    ) -> Timeout<R, F> {
+        Timeout {
+            future: Box::pin(future),
+            clock: Box::pin(sleep::<R>(duration)),
+        }
     }
 
-    fn timeout_at<O, F: Future<Output = O> + OptionalSend>(deadline: RaftInstant<R>, future: F) -> Timeout<R, F> {
-        Timeout { future: Box::pin(future), clock: Box::pin(sleep::<R>(deadline.left())) }
+    fn timeout_at<O, F: Future<Output = O> + OptionalSend>(
+        deadline: RaftInstant<R>,
+        future: F,
+    ) -> Timeout<R, F> {
+        Timeout {
+            future: Box::pin(future),
+            clock: Box::pin(sleep::<R>(deadline.left())),
+        }
     }
 
     fn is_panic(_: &R::JoinError) -> bool {
@@ -239,7 +255,9 @@ impl<T: OptionalSend + OptionalSync> WatchSender<RaftWatch, T> for watch::Sender
 
 impl<T: OptionalSend + OptionalSync> WatchReceiver<RaftWatch, T> for watch::Receiver<T> {
     async fn changed(&mut self) -> Result<(), RecvError> {
-        watch::Receiver::changed(self).await.map_err(|Closed| RecvError(()))
+        watch::Receiver::changed(self)
+            .await
+            .map_err(|Closed| RecvError(()))
     }
 
     fn borrow_watched(&self) -> watch::Ref<'_, T> {
@@ -266,15 +284,25 @@ mod tests {
 
     #[tokio::test]
     async fn a_task_that_wakes_itself_keeps_its_thread() {
-        assert!(Tokio::spawn(own_wakes_let_others_run()).await.unwrap(), "a plain task gives it up");
-        assert!(!RaftRuntime::<Tokio>::spawn(own_wakes_let_others_run()).await.unwrap());
+        assert!(
+            Tokio::spawn(own_wakes_let_others_run()).await.unwrap(),
+            "a plain task gives it up"
+        );
+        assert!(
+            !RaftRuntime::<Tokio>::spawn(own_wakes_let_others_run())
+                .await
+                .unwrap()
+        );
     }
 
     #[test]
     fn a_pause_of_a_microsecond_takes_no_timers_millisecond() {
         Tokio::block_on(async {
             let mut backoff = std::pin::pin!(RaftRuntime::<Tokio>::sleep(Duration::from_micros(1)));
-            assert!(futures_util::poll!(&mut backoff).is_pending(), "others run once");
+            assert!(
+                futures_util::poll!(&mut backoff).is_pending(),
+                "others run once"
+            );
             assert!(futures_util::poll!(&mut backoff).is_ready());
         });
     }

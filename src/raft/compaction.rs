@@ -34,15 +34,22 @@ const HEAD_START: u64 = 16 << 20;
 /// The space that the log can lend to a snapshot: one segment.
 const RESERVE: u64 = SEGMENT_BYTES;
 
-const _: () =
-    assert!(HEAD_START >= 2 * SEGMENT_BYTES, "the log can grow by a segment, and the snapshot with it, before the log has to stop");
+const _: () = assert!(
+    HEAD_START >= 2 * SEGMENT_BYTES,
+    "the log can grow by a segment, and the snapshot with it, before the log has to stop"
+);
 
 /// The poll interval while the disk is full.
 const SHORT_PAUSE: Duration = Duration::from_secs(1);
 
 /// Takes snapshots when they are due, and purges the log that they cover.
 pub(super) async fn keep_log_short<R: Runtime>(raft: Weak<RaftInner<R>>) {
-    let Some((mut interval, grown)) = raft.upgrade().map(|inner| (inner.tuning.snapshot_interval, inner.space.grown())) else { return };
+    let Some((mut interval, grown)) = raft
+        .upgrade()
+        .map(|inner| (inner.tuning.snapshot_interval, inner.space.grown()))
+    else {
+        return;
+    };
     // Reserves space for a snapshot from the start.
     let _ = raft.upgrade().map(|inner| CompactionState::of(&inner));
     let mut count_at = spread::<R>(interval);
@@ -55,7 +62,8 @@ pub(super) async fn keep_log_short<R: Runtime>(raft: Weak<RaftInner<R>>) {
         }
         let Some(inner) = raft.upgrade() else { return };
         let counts = R::now() >= count_at;
-        let interval_before = std::mem::replace(&mut interval, inner.compaction.load().snapshot_interval);
+        let interval_before =
+            std::mem::replace(&mut interval, inner.compaction.load().snapshot_interval);
         if counts || interval != interval_before {
             count_at = spread::<R>(interval);
         }
@@ -97,14 +105,24 @@ impl CompactionState {
         let (applied, snapshot) = {
             let metrics = inner.core.data_metrics();
             let metrics = metrics.borrow_watched();
-            (index::<R>(&metrics.last_applied), index::<R>(&metrics.snapshot))
+            (
+                index::<R>(&metrics.last_applied),
+                index::<R>(&metrics.snapshot),
+            )
         };
         let snapshot_bytes = inner.snapshots.current().map_or(0, |(_, file)| file.bytes);
         let log_bytes = inner.space.bytes_after(snapshot);
         // If the free space is unknown, carry on: a write will report a full disk.
         let free = inner.snapshots.disk().free_bytes().unwrap_or(u64::MAX);
         inner.space.keep_room_for_snapshot(snapshot, snapshot_bytes);
-        CompactionState { applied, snapshot, snapshot_bytes, log_bytes, free, under_way: inner.under_way.load(Ordering::Acquire) }
+        CompactionState {
+            applied,
+            snapshot,
+            snapshot_bytes,
+            log_bytes,
+            free,
+            under_way: inner.under_way.load(Ordering::Acquire),
+        }
     }
 
     /// The number of entries applied since the newest snapshot.
@@ -128,7 +146,11 @@ impl CompactionState {
 
     /// Bytes of log to keep before the snapshot's index, for followers.
     fn trailing_bytes(&self) -> u64 {
-        if self.is_tight() { 0 } else { MIN_LOG_BYTES.max(self.snapshot_bytes).min(self.free / 4) }
+        if self.is_tight() {
+            0
+        } else {
+            MIN_LOG_BYTES.max(self.snapshot_bytes).min(self.free / 4)
+        }
     }
 
     fn is_due(&self, threshold: Option<u64>, space: DiskSpace) -> bool {
@@ -136,8 +158,9 @@ impl CompactionState {
         let by_entries = threshold.is_some_and(|threshold| entries >= threshold);
         let by_bytes = self.log_bytes >= MIN_LOG_BYTES.max(self.snapshot_bytes);
         // A large state on a nearly full disk is not rewritten for every segment.
-        let by_space =
-            space == DiskSpace::Short || (self.is_tight() && self.log_bytes >= HEAD_START.min(self.free / 4).max(self.snapshot_bytes / 4));
+        let by_space = space == DiskSpace::Short
+            || (self.is_tight()
+                && self.log_bytes >= HEAD_START.min(self.free / 4).max(self.snapshot_bytes / 4));
         entries > 0 && (by_entries || by_bytes || by_space)
     }
 }
@@ -153,17 +176,32 @@ async fn look<R: Runtime>(inner: &Arc<RaftInner<R>>, counts: bool) -> Result<(),
     let mut is_due = standing.is_due(threshold, inner.space.space());
     if_planted!("entries-only" => is_due = threshold.is_some_and(|threshold| standing.entries() >= threshold));
     let is_made = is_due && fits(inner, standing).await;
-    inner.stays_short.store(!is_made && inner.space.space() == DiskSpace::Short, Ordering::Release);
-    if is_made { compact(inner, standing.snapshot).await } else { Ok(()) }
+    inner.stays_short.store(
+        !is_made && inner.space.space() == DiskSpace::Short,
+        Ordering::Release,
+    );
+    if is_made {
+        compact(inner, standing.snapshot).await
+    } else {
+        Ok(())
+    }
 }
 
 /// Takes a snapshot beyond entry `before`, and purges the log except for what followers may need.
-pub(super) async fn compact<R: Runtime>(inner: &Arc<RaftInner<R>>, before: Index) -> Result<(), Fatal<Types<R>>> {
+pub(super) async fn compact<R: Runtime>(
+    inner: &Arc<RaftInner<R>>,
+    before: Index,
+) -> Result<(), Fatal<Types<R>>> {
     inner.core.trigger().snapshot().await?;
     let mut metrics = inner.core.data_metrics();
     // The log keeps growing meanwhile and may run out of space. A quota may also stop the snapshot although the disk
     // has space.
-    while let Err(Elapsed) = timeout::<R, _>(SHORT_PAUSE, metrics.wait_until(|now| index::<R>(&now.snapshot) > before)).await {
+    while let Err(Elapsed) = timeout::<R, _>(
+        SHORT_PAUSE,
+        metrics.wait_until(|now| index::<R>(&now.snapshot) > before),
+    )
+    .await
+    {
         if inner.closing.load(Ordering::Acquire) {
             return Ok(());
         }
@@ -182,7 +220,10 @@ pub(super) async fn compact<R: Runtime>(inner: &Arc<RaftInner<R>>, before: Index
 }
 
 /// Frees the trailing log kept for followers, and the previous snapshot.
-async fn make_room<R: Runtime>(inner: &RaftInner<R>, standing: CompactionState) -> Result<(), Fatal<Types<R>>> {
+async fn make_room<R: Runtime>(
+    inner: &RaftInner<R>,
+    standing: CompactionState,
+) -> Result<(), Fatal<Types<R>>> {
     if let Err(error) = inner.snapshots.drop_older() {
         tracing::warn!(%error, "an old snapshot cannot be removed to make room");
     }
@@ -191,9 +232,15 @@ async fn make_room<R: Runtime>(inner: &RaftInner<R>, standing: CompactionState) 
 
 /// Purges the log up to the newest snapshot. It keeps the last `trailing` bytes or `raft_trailing_logs` entries,
 /// whichever is less.
-async fn purge<R: Runtime>(inner: &RaftInner<R>, standing: CompactionState, trailing: u64) -> Result<(), Fatal<Types<R>>> {
+async fn purge<R: Runtime>(
+    inner: &RaftInner<R>,
+    standing: CompactionState,
+    trailing: u64,
+) -> Result<(), Fatal<Types<R>>> {
     let by_bytes = inner.space.last_to_purge(standing.snapshot, trailing);
-    let by_entries = standing.snapshot.checked_sub(inner.compaction.load().trailing_logs);
+    let by_entries = standing
+        .snapshot
+        .checked_sub(inner.compaction.load().trailing_logs);
     match by_bytes.max(by_entries) {
         Some(last) => inner.core.trigger().purge_log(last).await,
         None => Ok(()),
@@ -207,13 +254,16 @@ async fn fits<R: Runtime>(inner: &RaftInner<R>, standing: CompactionState) -> bo
         return true;
     }
     let state = inner.published.view().state.clone();
-    let Ok(needed) = R::spawn_blocking(move || snapshot::length_of(&state)).await else { return true };
+    let Ok(needed) = R::spawn_blocking(move || snapshot::length_of(&state)).await else {
+        return true;
+    };
     let free = || inner.snapshots.disk().free_bytes().unwrap_or(u64::MAX);
     if needed <= free() {
         return true;
     }
     // While writes are accepted, the log may need the reserve itself.
-    let would_help = inner.space.space() == DiskSpace::Short && needed <= free().saturating_add(RESERVE);
+    let would_help =
+        inner.space.space() == DiskSpace::Short && needed <= free().saturating_add(RESERVE);
     if would_help && lend_reserve(inner) {
         if needed <= free() {
             return true;
@@ -261,9 +311,14 @@ mod tests {
 
     #[test]
     fn a_snapshot_is_due_once_the_log_is_as_long_as_the_state_however_few_its_entries() {
-        let due = |snapshot, log| standing(snapshot, log, 100_000).is_due(Some(16_384), DiskSpace::Enough);
+        let due = |snapshot, log| {
+            standing(snapshot, log, 100_000).is_due(Some(16_384), DiskSpace::Enough)
+        };
         assert!(!due(0, 31) && due(0, 32), "{MIN_LOG_BYTES}");
-        assert!(!due(1000, 999) && due(1000, 1000), "a large state is not written for little");
+        assert!(
+            !due(1000, 999) && due(1000, 1000),
+            "a large state is not written for little"
+        );
         assert!(standing(0, 0, 100_000).is_due(Some(400), DiskSpace::Enough));
         assert!(!standing(0, 0, 100_000).is_due(None, DiskSpace::Enough));
     }
@@ -272,8 +327,14 @@ mod tests {
     fn on_a_small_disk_it_is_due_while_there_is_room_for_it() {
         assert!(!standing(0, 16, 70).is_due(None, DiskSpace::Enough));
         assert!(standing(0, 27, 49).is_due(None, DiskSpace::Enough));
-        assert!(standing(0, 27, 49).kept_free() < 45 * MIB, "the log has not stopped yet");
-        assert!(!standing(400, 90, 100).is_due(None, DiskSpace::Enough) && standing(400, 100, 100).is_due(None, DiskSpace::Enough));
+        assert!(
+            standing(0, 27, 49).kept_free() < 45 * MIB,
+            "the log has not stopped yet"
+        );
+        assert!(
+            !standing(400, 90, 100).is_due(None, DiskSpace::Enough)
+                && standing(400, 100, 100).is_due(None, DiskSpace::Enough)
+        );
         assert!(standing(400, 1, 1).is_due(None, DiskSpace::Short));
     }
 

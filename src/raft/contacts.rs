@@ -62,9 +62,16 @@ impl Contacts {
     pub(super) fn of(&self, term: u64, now: Instant) -> MutexGuard<'_, TermContacts> {
         let mut contacts = self.term.lock().expect("no panic while held");
         if term > contacts.term {
-            let election_took =
-                contacts.campaigned.filter(|(of, _)| *of == term).map_or(contacts.election_took, |(_, began)| now.since(began));
-            *contacts = TermContacts { term, since: now, election_took, ..TermContacts::default() };
+            let election_took = contacts
+                .campaigned
+                .filter(|(of, _)| *of == term)
+                .map_or(contacts.election_took, |(_, began)| now.since(began));
+            *contacts = TermContacts {
+                term,
+                since: now,
+                election_took,
+                ..TermContacts::default()
+            };
         }
         contacts
     }
@@ -89,16 +96,40 @@ impl Contacts {
         let mut contacts = self.of(term, now);
         if contacts.term == term {
             let (at, round_trip) = (now.min(sent + MAX_REPLY_AGE), now.since(sent));
-            let known = contacts.followers.entry(follower).or_insert(Contact { at, min_round_trip: None, round_trip, lost_batches: 0 });
-            let min_round_trip = Some(known.min_round_trip.map_or(round_trip, |min| min.min(round_trip)));
-            *known = Contact { at: at.max(known.at), min_round_trip, round_trip, ..*known };
+            let known = contacts.followers.entry(follower).or_insert(Contact {
+                at,
+                min_round_trip: None,
+                round_trip,
+                lost_batches: 0,
+            });
+            let min_round_trip = Some(
+                known
+                    .min_round_trip
+                    .map_or(round_trip, |min| min.min(round_trip)),
+            );
+            *known = Contact {
+                at: at.max(known.at),
+                min_round_trip,
+                round_trip,
+                ..*known
+            };
         }
     }
 
     /// Records a batch without a reply. It counts only if heartbeats get through.
     pub(super) fn lost_batch(&self, follower: NodeId, now: Instant) {
-        if let Some(contact) = self.term.lock().expect("no panic while held").followers.get_mut(&follower) {
-            contact.lost_batches = if now.since(contact.at) < RECENT_REPLY { contact.lost_batches + 1 } else { 0 };
+        if let Some(contact) = self
+            .term
+            .lock()
+            .expect("no panic while held")
+            .followers
+            .get_mut(&follower)
+        {
+            contact.lost_batches = if now.since(contact.at) < RECENT_REPLY {
+                contact.lost_batches + 1
+            } else {
+                0
+            };
         }
     }
 }
@@ -106,19 +137,42 @@ impl Contacts {
 impl TermContacts {
     /// Called after a commit, which proves that entries get through.
     pub(super) fn forget_lost_batches(&mut self) {
-        self.followers.values_mut().for_each(|contact| contact.lost_batches = 0);
+        self.followers
+            .values_mut()
+            .for_each(|contact| contact.lost_batches = 0);
     }
 
     /// Whether every quorum includes a follower that gets heartbeats but no entries, as with an MTU black hole.
     pub(super) fn cannot_replicate(&self, voters: &VoterSets) -> bool {
-        !voters.has_majority(|id| self.followers.get(&id).is_none_or(|contact| contact.lost_batches < MAX_LOST_BATCHES))
+        !voters.has_majority(|id| {
+            self.followers
+                .get(&id)
+                .is_none_or(|contact| contact.lost_batches < MAX_LOST_BATCHES)
+        })
     }
 
     /// The latest time since which a quorum has responded. The leader itself counts as of `now`.
-    pub(super) fn of_quorum(&self, leader: NodeId, voters: &VoterSets, now: Instant) -> Option<Instant> {
-        let has_answered = |id, since| id == leader || self.followers.get(&id).is_some_and(|contact| contact.at >= since);
-        let times = self.followers.values().map(|contact| contact.at).chain([now]);
-        times.filter(|since| voters.has_majority(|id| has_answered(id, *since))).max()
+    pub(super) fn of_quorum(
+        &self,
+        leader: NodeId,
+        voters: &VoterSets,
+        now: Instant,
+    ) -> Option<Instant> {
+        let has_answered = |id, since| {
+            id == leader
+                || self
+                    .followers
+                    .get(&id)
+                    .is_some_and(|contact| contact.at >= since)
+        };
+        let times = self
+            .followers
+            .values()
+            .map(|contact| contact.at)
+            .chain([now]);
+        times
+            .filter(|since| voters.has_majority(|id| has_answered(id, *since)))
+            .max()
     }
 }
 
@@ -128,15 +182,26 @@ mod tests {
 
     #[test]
     fn a_quorum_was_heard_when_its_slowest_member_answered_in_this_term() {
-        let (contacts, at) = (Contacts::default(), |millis: u64| Instant::from_nanos(millis * 1_000_000));
+        let (contacts, at) = (Contacts::default(), |millis: u64| {
+            Instant::from_nanos(millis * 1_000_000)
+        });
         let quorum = |term, servers| {
             let voters = VoterSets::uniform((1..=servers).map(NodeId::from).collect());
-            contacts.of(term, at(9_000)).of_quorum(NodeId::from(1), &voters, at(9_000))
+            contacts
+                .of(term, at(9_000))
+                .of_quorum(NodeId::from(1), &voters, at(9_000))
         };
         contacts.answered(1, NodeId::from(2), (at(100), at(600)));
-        assert_eq!([1, 3, 5].map(|servers| quorum(1, servers)), [Some(at(9_000)), Some(at(600)), None]);
+        assert_eq!(
+            [1, 3, 5].map(|servers| quorum(1, servers)),
+            [Some(at(9_000)), Some(at(600)), None]
+        );
         contacts.answered(1, NodeId::from(3), (at(100), at(8_000)));
-        assert_eq!([3, 5].map(|servers| quorum(1, servers)), [Some(at(2_100)), Some(at(600))], "a very late reply is old news");
+        assert_eq!(
+            [3, 5].map(|servers| quorum(1, servers)),
+            [Some(at(2_100)), Some(at(600))],
+            "a very late reply is old news"
+        );
         assert_eq!(quorum(2, 3), None);
         contacts.answered(1, NodeId::from(2), (at(8_500), at(8_600)));
         assert_eq!(quorum(2, 3), None, "a reply to an earlier term");

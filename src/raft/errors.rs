@@ -37,7 +37,9 @@ pub enum ProposeError {
     #[error("this leader does not hear a quorum of its servers, or is handing over")]
     Unsettled,
     /// The disk is full. Not proposed.
-    #[error("no space left on the disk that holds the log: free some; reads go on, writes resume by themselves")]
+    #[error(
+        "no space left on the disk that holds the log: free some; reads go on, writes resume by themselves"
+    )]
     NoSpace,
     /// Too many proposals are in flight. Not proposed.
     #[error("{limit} proposals are under way, the most this server takes")]
@@ -215,7 +217,9 @@ pub enum OpenError {
         source: std::io::Error,
     },
     /// `peers.json` is invalid, for this reason.
-    #[error("data_dir: raft/peers.json: {0}. Nothing was changed: correct or remove the file, and start again")]
+    #[error(
+        "data_dir: raft/peers.json: {0}. Nothing was changed: correct or remove the file, and start again"
+    )]
     PeersFile(String),
     /// openraft rejected the stored state or its configuration.
     #[error("{0}")]

@@ -17,7 +17,10 @@ pub struct TouchedNumbers {
 
 impl TouchedNumbers {
     pub(super) fn add(&self, number: u64) {
-        self.numbers.lock().expect("no panic while held").insert(number);
+        self.numbers
+            .lock()
+            .expect("no panic while held")
+            .insert(number);
         self.added.notify_one();
     }
 
@@ -38,21 +41,36 @@ pub struct TopicFeed {
 
 impl TopicFeed {
     pub(super) fn new(published: Arc<PublishedViews>, touched: Arc<TouchedNumbers>) -> TopicFeed {
-        TopicFeed { published, touched, tickets: BTreeMap::new() }
+        TopicFeed {
+            published,
+            touched,
+            tickets: BTreeMap::new(),
+        }
     }
 
     /// Reports `number` whenever an entry after `after` touches one of `topics`, which replace its previous ones. Empty
     /// `topics` unregister it.
     pub fn follow(&mut self, number: u64, topics: Vec<Topic>, after: Index) {
         let mut followers = self.published.followers();
-        if self.tickets.get(&number).is_some_and(|ticket| followers.waits_for(*ticket, &topics)) {
+        if self
+            .tickets
+            .get(&number)
+            .is_some_and(|ticket| followers.waits_for(*ticket, &topics))
+        {
             return;
         }
-        self.tickets.remove(&number).map(|ticket| followers.cancel(ticket));
+        self.tickets
+            .remove(&number)
+            .map(|ticket| followers.cancel(ticket));
         if topics.is_empty() {
             return;
         }
-        self.tickets.extend(followers.register(topics, (self.touched.clone(), number)).ok().map(|ticket| (number, ticket)));
+        self.tickets.extend(
+            followers
+                .register(topics, (self.touched.clone(), number))
+                .ok()
+                .map(|ticket| (number, ticket)),
+        );
         if self.published.view().index > after {
             self.touched.add(number);
         }
@@ -61,13 +79,18 @@ impl TopicFeed {
     /// The newest view, and all numbers that were touched up to it since the last call.
     pub fn take(&self) -> (Arc<View>, BTreeSet<u64>) {
         let _no_view_is_published = self.published.followers();
-        (self.published.view(), std::mem::take(&mut self.touched.numbers.lock().expect("no panic while held")))
+        (
+            self.published.view(),
+            std::mem::take(&mut self.touched.numbers.lock().expect("no panic while held")),
+        )
     }
 }
 
 impl Drop for TopicFeed {
     fn drop(&mut self) {
-        self.tickets.values().for_each(|ticket| drop(self.published.followers().cancel(*ticket)));
+        self.tickets
+            .values()
+            .for_each(|ticket| drop(self.published.followers().cancel(*ticket)));
     }
 }
 
@@ -83,7 +106,13 @@ mod tests {
         let write = |name: &str| {
             let mut touched = Touched::default();
             touched.add(key(name));
-            published.publish(View { index: published.view().index + 1, ..View::default() }, &touched);
+            published.publish(
+                View {
+                    index: published.view().index + 1,
+                    ..View::default()
+                },
+                &touched,
+            );
         };
         let mut feed = TopicFeed::new(published.clone(), Arc::default());
         feed.follow(1, vec![key("a")], 0);
@@ -95,7 +124,11 @@ mod tests {
         feed.follow(1, Vec::new(), 2);
         write("a");
         feed.follow(3, vec![key("a")], 2);
-        assert_eq!(feed.take().1, [3].into(), "a change between the look and the registration counts");
+        assert_eq!(
+            feed.take().1,
+            [3].into(),
+            "a change between the look and the registration counts"
+        );
         drop(feed);
         assert!(published.followers().is_empty());
     }

@@ -19,11 +19,19 @@ pub(super) struct VoteFence<R> {
 
 impl<R: Runtime> VoteFence<R> {
     pub(super) fn until(until: Instant) -> VoteFence<R> {
-        VoteFence { until, lifted: AtomicBool::new(false), runtime: PhantomData }
+        VoteFence {
+            until,
+            lifted: AtomicBool::new(false),
+            runtime: PhantomData,
+        }
     }
 
     pub(super) fn none() -> VoteFence<R> {
-        VoteFence { until: Instant::ZERO, lifted: AtomicBool::new(true), runtime: PhantomData }
+        VoteFence {
+            until: Instant::ZERO,
+            lifted: AtomicBool::new(true),
+            runtime: PhantomData,
+        }
     }
 
     /// Whether the server must stay out of elections now.

@@ -20,7 +20,9 @@ impl LogCurrency {
     /// Records a message with the commit index `committed`, while this server holds the leader's log up to `held`.
     pub(super) fn note(&self, now: Instant, held: Index, committed: Option<Index>) {
         let mut awaited = self.awaited.lock().expect("no panic while held");
-        let mut reached = awaited.take_if(|(_, index)| *index <= held).map(|(at, _)| at);
+        let mut reached = awaited
+            .take_if(|(_, index)| *index <= held)
+            .map(|(at, _)| at);
         match committed {
             Some(committed) if committed <= held => (reached, *awaited) = (Some(now), None),
             Some(committed) => _ = awaited.get_or_insert((now, committed)),
@@ -41,7 +43,14 @@ mod tests {
             freshness.note(Instant::from_nanos(now), held, committed);
             freshness.as_of.load(Ordering::Relaxed)
         };
-        let received = [(1, 0, None), (2, 5, Some(5)), (3, 5, Some(8)), (4, 5, Some(9)), (5, 8, Some(12)), (6, 12, Some(12))];
+        let received = [
+            (1, 0, None),
+            (2, 5, Some(5)),
+            (3, 5, Some(8)),
+            (4, 5, Some(9)),
+            (5, 8, Some(12)),
+            (6, 12, Some(12)),
+        ];
         assert_eq!(received.map(note), [0, 2, 2, 2, 3, 6]);
     }
 }

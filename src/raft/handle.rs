@@ -101,7 +101,13 @@ impl<R: Runtime> Raft<R> {
 
     /// Applies reloaded compaction settings. Election timing does not change.
     pub fn tune_compaction(&self, tuning: &RaftTuning) {
-        if self.0.compaction.swap(Arc::new(tuning.clone())).snapshot_interval != tuning.snapshot_interval {
+        if self
+            .0
+            .compaction
+            .swap(Arc::new(tuning.clone()))
+            .snapshot_interval
+            != tuning.snapshot_interval
+        {
             // Wakes the compaction task, which sleeps for the old interval.
             self.0.space.grown().notify_one();
         }
@@ -121,7 +127,10 @@ impl<R: Runtime> Raft<R> {
 
     /// Registers for `topics` now, and yields the next view that touches one. Read [`Raft::view`] after this call, or
     /// an earlier change is missed.
-    pub fn next_change(&self, topics: Vec<Topic>) -> Result<impl Future<Output = Arc<View>>, TooManyWaiters> {
+    pub fn next_change(
+        &self,
+        topics: Vec<Topic>,
+    ) -> Result<impl Future<Output = Arc<View>>, TooManyWaiters> {
         self.0.published.next_change(topics)
     }
 
@@ -144,7 +153,8 @@ impl<R: Runtime> Raft<R> {
 
     /// Waits for a view that includes the change at `index`.
     pub async fn caught_up(&self, index: Index) -> Result<Arc<View>, ReadError> {
-        self.view_when(|view| view.state.last_change() >= index).await
+        self.view_when(|view| view.state.last_change() >= index)
+            .await
     }
 
     /// Waits until the state's index reaches `index`. Unlike in [`applied`](Raft::applied) this is not a log position:
@@ -178,12 +188,21 @@ impl<R: Runtime> Raft<R> {
                 reached("reused-proof", recent.is_some());
                 match recent {
                     Some(index) => index,
-                    None => self.0.default_reads.join(|| self.prove_by_lease().boxed()).await?,
+                    None => {
+                        self.0
+                            .default_reads
+                            .join(|| self.prove_by_lease().boxed())
+                            .await?
+                    }
                 }
             }
             Consistency::Consistent => {
                 let began = R::now();
-                let index = self.0.consistent_reads.join(|| prove(self.0.core.clone(), Duration::ZERO).boxed()).await?;
+                let index = self
+                    .0
+                    .consistent_reads
+                    .join(|| prove(self.0.core.clone(), Duration::ZERO).boxed())
+                    .await?;
                 self.0.meters.consistent_reads.since::<R>(began);
                 index
             }
@@ -197,7 +216,11 @@ impl<R: Runtime> Raft<R> {
     }
 
     /// [`read_view`](Raft::read_view) with a [`commit_timeout`](Raft::commit_timeout). Most reads need no timer.
-    pub async fn read_view_within(&self, time: Duration, consistency: Consistency) -> Result<Result<Arc<View>, ReadError>, Elapsed> {
+    pub async fn read_view_within(
+        &self,
+        time: Duration,
+        consistency: Consistency,
+    ) -> Result<Result<Arc<View>, ReadError>, Elapsed> {
         let mut view = std::pin::pin!(self.read_view(consistency));
         match view.as_mut().now_or_never() {
             Some(view) => Ok(view),
@@ -206,7 +229,11 @@ impl<R: Runtime> Raft<R> {
     }
 
     fn prove_by_lease(&self) -> impl Future<Output = ReadProof> + use<R> {
-        let (core, recent, reuse) = (self.0.core.clone(), self.0.recent_proof.clone(), config::proof_reuse());
+        let (core, recent, reuse) = (
+            self.0.core.clone(),
+            self.0.recent_proof.clone(),
+            config::proof_reuse(),
+        );
         let age = config::read_lease(&self.0.tuning) - reuse;
         async move {
             let (ticket, began) = (recent.ticket(), R::boot_time());
@@ -225,7 +252,13 @@ impl<R: Runtime> Raft<R> {
     #[cfg(test)]
     pub(super) async fn compact(&self) {
         use openraft::rt::watch::WatchReceiver as _;
-        let before = self.0.core.data_metrics().borrow_watched().snapshot.map_or(0, |id| id.index());
+        let before = self
+            .0
+            .core
+            .data_metrics()
+            .borrow_watched()
+            .snapshot
+            .map_or(0, |id| id.index());
         super::compaction::compact(&self.0, before).await.unwrap();
     }
 
@@ -241,13 +274,26 @@ impl<R: Runtime> Raft<R> {
 
 /// Gets the read index from openraft, which alone knows when a quorum last responded.
 async fn prove<R: Runtime>(core: OpenRaft<R>, age: Duration) -> ReadProof {
-    match core.get_read_linearizer(LinearizerOption::new(Some(age), true).with_wait_timeout(config::PROOF_TIMEOUT)).await {
+    match core
+        .get_read_linearizer(
+            LinearizerOption::new(Some(age), true).with_wait_timeout(config::PROOF_TIMEOUT),
+        )
+        .await
+    {
         Ok(linearizer) => Ok(linearizer.read_log_id().index()),
-        Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(ReadError::Unsettled),
-        Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => Err(match forward.reason {
-            ForwardReason::NotLeader => ReadError::NotLeader { leader: hint(&forward) },
-            ForwardReason::LeadershipTransfer | ForwardReason::LeaseExpired => ReadError::Unsettled,
-        }),
+        Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
+            Err(ReadError::Unsettled)
+        }
+        Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
+            Err(match forward.reason {
+                ForwardReason::NotLeader => ReadError::NotLeader {
+                    leader: hint(&forward),
+                },
+                ForwardReason::LeadershipTransfer | ForwardReason::LeaseExpired => {
+                    ReadError::Unsettled
+                }
+            })
+        }
         Err(RaftError::Fatal(fatal)) => Err(ReadError::Stopped(fatal.to_string())),
     }
 }
@@ -255,5 +301,8 @@ async fn prove<R: Runtime>(core: OpenRaft<R>, age: Duration) -> ReadProof {
 /// The leader that openraft names, if its address is known.
 pub(super) fn hint<R: Runtime>(forward: &ForwardToLeader<Types<R>>) -> Option<LeaderHint> {
     let (id, server) = (forward.leader_id?, forward.leader_node.as_ref()?);
-    Some(LeaderHint { id, addr: server.addr })
+    Some(LeaderHint {
+        id,
+        addr: server.addr,
+    })
 }

@@ -40,23 +40,46 @@ struct TermCounts {
 
 /// Runs until Raft stops.
 pub(super) async fn keep_in_contact<R: Runtime>(inner: Weak<RaftInner<R>>) -> Option<()> {
-    let (mut leadership, mut metrics) = inner.upgrade().map(|inner| (inner.leadership.clone(), inner.core.server_metrics()))?;
+    let (mut leadership, mut metrics) = inner
+        .upgrade()
+        .map(|inner| (inner.leadership.clone(), inner.core.server_metrics()))?;
     let mut counts = TermCounts::default();
     loop {
         let (raft, now) = (Raft(inner.upgrade()?), *leadership.borrow_and_update());
         let is_idle = now.is_us() && is_leader_of_nobody::<R>(&metrics.borrow_and_update());
-        let is_longer = |silence: Option<Duration>, limit| silence.is_none_or(|silence| silence > limit);
-        let is_cut_off = is_longer(raft.leader_silence(), CUT_OFF_AFTER) || is_longer(raft.last_contact(), STALLED_AFTER);
-        raft.0.cut_off.send_if_modified(|was| std::mem::replace(was, is_cut_off) != is_cut_off);
-        let is_lagging = is_cut_off || is_longer(raft.last_contact(), raft.leader_silence().unwrap_or_default() + LAGGING_AFTER);
-        raft.0.lagging.send_if_modified(|was| std::mem::replace(was, is_lagging) != is_lagging);
+        let is_longer =
+            |silence: Option<Duration>, limit| silence.is_none_or(|silence| silence > limit);
+        let is_cut_off = is_longer(raft.leader_silence(), CUT_OFF_AFTER)
+            || is_longer(raft.last_contact(), STALLED_AFTER);
+        raft.0
+            .cut_off
+            .send_if_modified(|was| std::mem::replace(was, is_cut_off) != is_cut_off);
+        let is_lagging = is_cut_off
+            || is_longer(
+                raft.last_contact(),
+                raft.leader_silence().unwrap_or_default() + LAGGING_AFTER,
+            );
+        raft.0
+            .lagging
+            .send_if_modified(|was| std::mem::replace(was, is_lagging) != is_lagging);
         if now.role == RaftRole::Stopped {
             return None;
         } else if now.is_us() && !is_idle {
-            counts = if counts.term == now.term { counts } else { TermCounts { term: now.term, ..TermCounts::default() } };
+            counts = if counts.term == now.term {
+                counts
+            } else {
+                TermCounts {
+                    term: now.term,
+                    ..TermCounts::default()
+                }
+            };
             raft.lead(now, &mut counts).await?;
         }
-        let interval = if now.is_us() || is_cut_off { raft.0.tuning.heartbeat() } else { FOLLOWER_INTERVAL };
+        let interval = if now.is_us() || is_cut_off {
+            raft.0.tuning.heartbeat()
+        } else {
+            FOLLOWER_INTERVAL
+        };
         drop(raft);
         tokio::select! {
             biased;
@@ -76,29 +99,56 @@ impl<R: Runtime> Raft<R> {
         self.step_down_if_removed(&mut counts.while_removed).await?;
         let now = R::boot_time();
         // Recorded for stale reads after this server has lost leadership.
-        self.quorum_contact(leadership.term, now).inspect(|at| _ = self.0.freshness.as_of.fetch_max(at.as_nanos(), Ordering::Relaxed));
+        self.quorum_contact(leadership.term, now).inspect(|at| {
+            _ = self
+                .0
+                .freshness
+                .as_of
+                .fetch_max(at.as_nanos(), Ordering::Relaxed)
+        });
         // A follower syncs a new leader's vote and first entry before it answers.
         let is_starting = {
             let contacts = self.0.contacts.of(leadership.term, now);
             now.since(contacts.since) < contacts.election_took * 2
         };
-        counts.unanswered = if is_starting || self.hears_quorum() { 0 } else { counts.unanswered + 1 };
-        if let Some(other) = self.successor(None).filter(|_| counts.unanswered >= MAX_UNANSWERED) {
-            tracing::warn!(term = leadership.term, "no quorum answers this leader's heartbeats: stepping down");
+        counts.unanswered = if is_starting || self.hears_quorum() {
+            0
+        } else {
+            counts.unanswered + 1
+        };
+        if let Some(other) = self
+            .successor(None)
+            .filter(|_| counts.unanswered >= MAX_UNANSWERED)
+        {
+            tracing::warn!(
+                term = leadership.term,
+                "no quorum answers this leader's heartbeats: stepping down"
+            );
             self.step_down(leadership, other).await.ok()?;
         }
-        self.step_down_if_stuck(leadership, &mut counts.committed).await
+        self.step_down_if_stuck(leadership, &mut counts.committed)
+            .await
     }
 
     /// Without this, a leader whose heartbeats get through but whose entries do not would never be replaced.
-    async fn step_down_if_stuck(&self, leadership: Leadership, known: &mut Option<Index>) -> Option<()> {
+    async fn step_down_if_stuck(
+        &self,
+        leadership: Leadership,
+        known: &mut Option<Index>,
+    ) -> Option<()> {
         let (committed, last) = {
             let metrics = self.0.core.data_metrics();
             let metrics = metrics.borrow_watched();
-            (metrics.local_committed.map(|id| id.index()), metrics.last_log.map(|id| id.index()))
+            (
+                metrics.local_committed.map(|id| id.index()),
+                metrics.last_log.map(|id| id.index()),
+            )
         };
         let is_stuck = {
-            let (voters, mut contacts) = (self.configuration().voter_sets, self.0.contacts.of(leadership.term, R::boot_time()));
+            let (voters, mut contacts) = (
+                self.configuration().voter_sets,
+                self.0.contacts.of(leadership.term, R::boot_time()),
+            );
             if std::mem::replace(known, committed) != committed || committed == last {
                 contacts.forget_lost_batches();
             }
@@ -109,7 +159,11 @@ impl<R: Runtime> Raft<R> {
                 term = leadership.term,
                 "heartbeats reach a quorum but entries do not: stepping down. Check the MTU of this server's links"
             );
-            self.0.election.lock().await.abstain(R::boot_time() + ABSTENTION);
+            self.0
+                .election
+                .lock()
+                .await
+                .abstain(R::boot_time() + ABSTENTION);
             self.step_down(leadership, other).await.ok()?;
         }
         Some(())
@@ -122,9 +176,21 @@ impl<R: Runtime> Raft<R> {
             let metrics = metrics.borrow_watched();
             (metrics.vote, metrics.committed_membership_config.clone())
         };
-        *while_removed = if committed.membership().get_node(&self.0.id).is_none() { *while_removed + 1 } else { 0 };
-        if let Some(log_id) = committed.log_id().filter(|_| *while_removed > MAX_WHILE_REMOVED) {
-            self.0.core.trigger().refresh_server_state(Some(vote), Some(log_id)).await.ok()?;
+        *while_removed = if committed.membership().get_node(&self.0.id).is_none() {
+            *while_removed + 1
+        } else {
+            0
+        };
+        if let Some(log_id) = committed
+            .log_id()
+            .filter(|_| *while_removed > MAX_WHILE_REMOVED)
+        {
+            self.0
+                .core
+                .trigger()
+                .refresh_server_state(Some(vote), Some(log_id))
+                .await
+                .ok()?;
         }
         Some(())
     }
@@ -136,7 +202,11 @@ impl<R: Runtime> Raft<R> {
         }
         *due = Some(now + ROUND_TRIP_INTERVAL);
         for (id, contact) in &mut self.0.contacts.of(term, now).followers {
-            if let Some(advice) = contact.min_round_trip.take().and_then(|round_trip| self.0.tuning.advice_for(round_trip)) {
+            if let Some(advice) = contact
+                .min_round_trip
+                .take()
+                .and_then(|round_trip| self.0.tuning.advice_for(round_trip))
+            {
                 tracing::warn!(server = %id, "a follower is too far away: {advice}");
             }
         }

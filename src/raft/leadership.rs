@@ -43,7 +43,11 @@ pub struct Leadership {
 
 impl Leadership {
     /// Before anything is known.
-    pub(super) const UNKNOWN: Leadership = Leadership { term: 0, leader: None, role: RaftRole::NonVoter };
+    pub(super) const UNKNOWN: Leadership = Leadership {
+        term: 0,
+        leader: None,
+        role: RaftRole::NonVoter,
+    };
 
     /// Whether this server believes that it is the leader.
     pub fn is_us(&self) -> bool {
@@ -52,7 +56,12 @@ impl Leadership {
 
     pub(super) fn of<R: Runtime>(metrics: &RaftServerMetrics<Types<R>>) -> Leadership {
         let membership = metrics.membership_config.membership();
-        let known = |id: NodeId| membership.get_node(&id).map(|server| LeaderHint { id, addr: server.addr });
+        let known = |id: NodeId| {
+            membership.get_node(&id).map(|server| LeaderHint {
+                id,
+                addr: server.addr,
+            })
+        };
         let role = match metrics.state {
             ServerState::Leader => RaftRole::Leader,
             ServerState::Candidate => RaftRole::Candidate,
@@ -60,7 +69,11 @@ impl Leadership {
             ServerState::Learner => RaftRole::NonVoter,
             ServerState::Shutdown => RaftRole::Stopped,
         };
-        Leadership { term: metrics.vote.leader_id.term(), leader: metrics.current_leader.and_then(known), role }
+        Leadership {
+            term: metrics.vote.leader_id.term(),
+            leader: metrics.current_leader.and_then(known),
+            role,
+        }
     }
 }
 
@@ -72,7 +85,9 @@ impl<R: Runtime> Raft<R> {
 
     /// When this server became the leader, if it is.
     pub(crate) fn leader_since(&self) -> Option<Timestamp> {
-        self.leadership().is_us().then(|| Timestamp::from_unix_nanos(self.0.meters.elected_at.load(Ordering::Relaxed)))
+        self.leadership()
+            .is_us()
+            .then(|| Timestamp::from_unix_nanos(self.0.meters.elected_at.load(Ordering::Relaxed)))
     }
 
     /// Watches the term, leader and role.
@@ -109,15 +124,23 @@ impl<R: Runtime> Raft<R> {
     fn silence(&self, received: &AtomicU64) -> Option<Duration> {
         let (leadership, now) = (self.leadership(), R::boot_time());
         if !leadership.is_us() {
-            return Some(received.load(Ordering::Relaxed)).filter(|at| *at > 0).map(|at| now.since(Instant::from_nanos(at)));
+            return Some(received.load(Ordering::Relaxed))
+                .filter(|at| *at > 0)
+                .map(|at| now.since(Instant::from_nanos(at)));
         }
         if self.hears_quorum() {
             return Some(Duration::ZERO);
         }
-        let silence =
-            now.since(self.quorum_contact(leadership.term, now).unwrap_or_else(|| self.0.contacts.of(leadership.term, now).since));
+        let silence = now.since(
+            self.quorum_contact(leadership.term, now)
+                .unwrap_or_else(|| self.0.contacts.of(leadership.term, now).since),
+        );
         // Silence for up to twice the lease is normal.
-        Some(if silence > config::lease(&self.0.tuning) * 2 { silence } else { Duration::ZERO })
+        Some(if silence > config::lease(&self.0.tuning) * 2 {
+            silence
+        } else {
+            Duration::ZERO
+        })
     }
 
     /// Whether this server is the leader and a quorum has responded recently. Otherwise it refuses writes, so that they
@@ -125,27 +148,40 @@ impl<R: Runtime> Raft<R> {
     pub(super) fn hears_quorum(&self) -> bool {
         let (leadership, now) = (self.leadership(), R::boot_time());
         if leadership.is_us() && now.as_nanos() >= self.0.has_quorum_until.load(Ordering::Relaxed) {
-            let until = self.quorum_contact(leadership.term, now).map(|at| at + config::lease(&self.0.tuning));
-            self.0.has_quorum_until.store(until.unwrap_or_default().as_nanos(), Ordering::Relaxed);
+            let until = self
+                .quorum_contact(leadership.term, now)
+                .map(|at| at + config::lease(&self.0.tuning));
+            self.0
+                .has_quorum_until
+                .store(until.unwrap_or_default().as_nanos(), Ordering::Relaxed);
         }
         leadership.is_us() && now.as_nanos() < self.0.has_quorum_until.load(Ordering::Relaxed)
     }
 
     pub(super) fn quorum_contact(&self, term: u64, now: Instant) -> Option<Instant> {
         let voters = self.configuration().voter_sets;
-        self.0.contacts.of(term, now).of_quorum(self.0.id, &voters, now)
+        self.0
+            .contacts
+            .of(term, now)
+            .of_quorum(self.0.id, &voters, now)
     }
 }
 
 /// Publishes leadership changes to `out` until openraft stops, and returns the reason.
-pub(super) async fn follow<R: Runtime>(core: super::handle::OpenRaft<R>, out: watch::Sender<Leadership>, meters: &RaftMeters) -> String {
+pub(super) async fn follow<R: Runtime>(
+    core: super::handle::OpenRaft<R>,
+    out: watch::Sender<Leadership>,
+    meters: &RaftMeters,
+) -> String {
     let mut metrics = core.server_metrics();
     loop {
         let now = Leadership::of::<R>(&metrics.borrow_and_update());
         out.send_if_modified(|last| {
             meters.role_changed(*last, now);
             if now.is_us() && (!last.is_us() || last.term != now.term) {
-                meters.elected_at.store(R::wall().as_unix_nanos(), Ordering::Relaxed);
+                meters
+                    .elected_at
+                    .store(R::wall().as_unix_nanos(), Ordering::Relaxed);
             }
             std::mem::replace(last, now) != now
         });
@@ -154,17 +190,32 @@ pub(super) async fn follow<R: Runtime>(core: super::handle::OpenRaft<R>, out: wa
         }
     }
     out.send_if_modified(|last| {
-        *last = Leadership { leader: None, role: RaftRole::Stopped, ..*last };
+        *last = Leadership {
+            leader: None,
+            role: RaftRole::Stopped,
+            ..*last
+        };
         true
     });
     let why = core.metrics().borrow_watched().running_state.clone();
-    why.err().map_or_else(|| "its task ended without a reason".to_owned(), |fatal| fatal.to_string())
+    why.err().map_or_else(
+        || "its task ended without a reason".to_owned(),
+        |fatal| fatal.to_string(),
+    )
 }
 
 /// Whether this leader is the only server. It then needs no timer, which is most of an idle server's CPU time.
 pub(super) fn is_leader_of_nobody<R: Runtime>(metrics: &RaftServerMetrics<Types<R>>) -> bool {
-    let alone = |membership: &Arc<StoredMembership<R>>| membership.membership().nodes().map(|(id, _)| *id).eq([metrics.id]);
-    metrics.state == ServerState::Leader && alone(&metrics.membership_config) && alone(&metrics.committed_membership_config)
+    let alone = |membership: &Arc<StoredMembership<R>>| {
+        membership
+            .membership()
+            .nodes()
+            .map(|(id, _)| *id)
+            .eq([metrics.id])
+    };
+    metrics.state == ServerState::Leader
+        && alone(&metrics.membership_config)
+        && alone(&metrics.committed_membership_config)
 }
 
 #[cfg(test)]
@@ -183,7 +234,10 @@ mod tests {
         let ids = |upto| (1..=upto).map(NodeId::from);
         let nodes: BTreeMap<_, _> = ids(count).map(|id| (id, Server::default())).collect();
         let members = Membership::new(vec![ids(voters).collect::<BTreeSet<_>>()], nodes).unwrap();
-        Arc::new(StoredMembership::<Tokio>::new(Some(LogId::<Tokio>::new_term_index(1, 1)), members))
+        Arc::new(StoredMembership::<Tokio>::new(
+            Some(LogId::<Tokio>::new_term_index(1, 1)),
+            members,
+        ))
     }
 
     fn is_idle(state: ServerState, effective: (u64, u64), committed: (u64, u64)) -> bool {
@@ -200,11 +254,25 @@ mod tests {
     #[test]
     fn only_a_leader_who_has_nobody_beside_it_does_without_ticks() {
         assert!(is_idle(ServerState::Leader, (1, 1), (1, 1)));
-        for state in [ServerState::Learner, ServerState::Follower, ServerState::Candidate, ServerState::Shutdown] {
+        for state in [
+            ServerState::Learner,
+            ServerState::Follower,
+            ServerState::Candidate,
+            ServerState::Shutdown,
+        ] {
             assert!(!is_idle(state, (1, 1), (1, 1)), "{state:?}");
         }
-        assert!(!is_idle(ServerState::Leader, (2, 1), (1, 1)), "one that does not vote is told, too");
-        assert!(!is_idle(ServerState::Leader, (2, 2), (1, 1)), "one is on its way in");
-        assert!(!is_idle(ServerState::Leader, (1, 1), (2, 2)), "one is on its way out");
+        assert!(
+            !is_idle(ServerState::Leader, (2, 1), (1, 1)),
+            "one that does not vote is told, too"
+        );
+        assert!(
+            !is_idle(ServerState::Leader, (2, 2), (1, 1)),
+            "one is on its way in"
+        );
+        assert!(
+            !is_idle(ServerState::Leader, (1, 1), (2, 2)),
+            "one is on its way out"
+        );
     }
 }

@@ -13,13 +13,16 @@ use crate::model::simulation::is_planted;
 use crate::model::{Index, NodeId, VoterSets};
 use crate::runtime::{Runtime, timeout, watch};
 use openraft::ChangeMembers;
-use openraft::errors::{ChangeMembershipError, ClientWriteError, ForwardReason, InitializeError, RaftError};
+use openraft::errors::{
+    ChangeMembershipError, ClientWriteError, ForwardReason, InitializeError, RaftError,
+};
 use openraft::metrics::RaftServerMetrics;
 use openraft::raft::ClientWriteResponse;
 use openraft::rt::watch::WatchReceiver as _;
 use std::collections::{BTreeMap, BTreeSet};
 
-type ClientWriteResult<R> = Result<ClientWriteResponse<Types<R>>, RaftError<Types<R>, ClientWriteError<Types<R>>>>;
+type ClientWriteResult<R> =
+    Result<ClientWriteResponse<Types<R>>, RaftError<Types<R>, ClientWriteError<Types<R>>>>;
 
 impl<R: Runtime> Raft<R> {
     /// Bootstraps a cluster with `servers` as voters, which must include this one. All of them may call it with the
@@ -27,18 +30,27 @@ impl<R: Runtime> Raft<R> {
     pub async fn bootstrap(&self, servers: BTreeMap<NodeId, Server>) -> Result<(), BootstrapError> {
         match self.0.core.initialize(servers).await {
             Ok(()) => {}
-            Err(RaftError::APIError(InitializeError::NotAllowed(_))) => return Err(BootstrapError::AlreadyMember),
-            Err(RaftError::APIError(InitializeError::NotInMembers(_))) => return Err(BootstrapError::NotIncluded { id: self.0.id }),
+            Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {
+                return Err(BootstrapError::AlreadyMember);
+            }
+            Err(RaftError::APIError(InitializeError::NotInMembers(_))) => {
+                return Err(BootstrapError::NotIncluded { id: self.0.id });
+            }
             Err(RaftError::Fatal(fatal)) => return Err(BootstrapError::Stopped(fatal.to_string())),
         }
-        self.free_if_alone().await.map(drop).map_err(|fatal| BootstrapError::Stopped(fatal.to_string()))
+        self.free_if_alone()
+            .await
+            .map(drop)
+            .map_err(|fatal| BootstrapError::Stopped(fatal.to_string()))
     }
 
     /// Whether this server belongs to a cluster: it has voted, or holds entries.
     pub async fn is_bootstrapped(&self) -> Result<bool, BootstrapError> {
-        self.inspect_core(|state| state.log_ids.last().is_some() || state.vote_ref().leader_id.term > 0)
-            .await
-            .map_err(|fatal| BootstrapError::Stopped(fatal.to_string()))
+        self.inspect_core(|state| {
+            state.log_ids.last().is_some() || state.vote_ref().leader_id.term > 0
+        })
+        .await
+        .map_err(|fatal| BootstrapError::Stopped(fatal.to_string()))
     }
 
     /// Adds `server` as a non-voter, or updates its name and address. Returns the index of the configuration that has
@@ -47,23 +59,43 @@ impl<R: Runtime> Raft<R> {
         let known = self.known(id);
         match known {
             KnownServer::As(have) if have == server => Ok(self.configuration().index),
-            KnownServer::As(_) => self.change(ChangeMembers::SetNodes(BTreeMap::from([(id, server)])), Outvoted::Stay).await,
-            KnownServer::Not => self.change(ChangeMembers::AddNodes(BTreeMap::from([(id, server)])), Outvoted::Stay).await,
+            KnownServer::As(_) => {
+                self.change(
+                    ChangeMembers::SetNodes(BTreeMap::from([(id, server)])),
+                    Outvoted::Stay,
+                )
+                .await
+            }
+            KnownServer::Not => {
+                self.change(
+                    ChangeMembers::AddNodes(BTreeMap::from([(id, server)])),
+                    Outvoted::Stay,
+                )
+                .await
+            }
         }
     }
 
     /// Promotes a non-voter to a voter.
     pub async fn promote(&self, id: NodeId) -> Result<Index, ChangeError> {
         self.must_know(id)?;
-        self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id])), Outvoted::Stay).await
+        self.change(
+            ChangeMembers::AddVoterIds(BTreeSet::from([id])),
+            Outvoted::Stay,
+        )
+        .await
     }
 
     /// Promotes `id` and removes `gone` in one change, so that the quorum is never larger in between.
     pub async fn replace_voter(&self, gone: NodeId, id: NodeId) -> Result<Index, ChangeError> {
         self.must_know(id)?;
         self.must_know(gone)?;
-        let both = vec![ChangeMembers::AddVoterIds(BTreeSet::from([id])), ChangeMembers::RemoveVoters(BTreeSet::from([gone]))];
-        self.change(ChangeMembers::Batch(both), Outvoted::Leave).await
+        let both = vec![
+            ChangeMembers::AddVoterIds(BTreeSet::from([id])),
+            ChangeMembers::RemoveVoters(BTreeSet::from([gone])),
+        ];
+        self.change(ChangeMembers::Batch(both), Outvoted::Leave)
+            .await
     }
 
     /// Leaves an unfinished joint configuration, if there is one. A server that loses its vote stays as a non-voter,
@@ -74,14 +106,23 @@ impl<R: Runtime> Raft<R> {
             return Ok(configuration.index);
         }
         // A leader without a vote would keep leading, whereas a removed one steps down.
-        let outvoted = if configuration.voter_sets.newest().contains(&self.0.id) { Outvoted::Stay } else { Outvoted::Leave };
-        self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), outvoted).await
+        let outvoted = if configuration.voter_sets.newest().contains(&self.0.id) {
+            Outvoted::Stay
+        } else {
+            Outvoted::Leave
+        };
+        self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), outvoted)
+            .await
     }
 
     /// Demotes a voter to a non-voter.
     pub async fn demote(&self, id: NodeId) -> Result<Index, ChangeError> {
         self.must_know(id)?;
-        self.change(ChangeMembers::RemoveVoters(BTreeSet::from([id])), Outvoted::Stay).await
+        self.change(
+            ChangeMembers::RemoveVoters(BTreeSet::from([id])),
+            Outvoted::Stay,
+        )
+        .await
     }
 
     /// Removes a voter or non-voter. A leader that removes itself steps down once that is committed.
@@ -92,7 +133,11 @@ impl<R: Runtime> Raft<R> {
         self.must_know(id)?;
         let voter = self.voters().contains(&id);
         let ids = BTreeSet::from([id]);
-        let removal = if voter { ChangeMembers::RemoveVoters(ids) } else { ChangeMembers::RemoveNodes(ids) };
+        let removal = if voter {
+            ChangeMembers::RemoveVoters(ids)
+        } else {
+            ChangeMembers::RemoveNodes(ids)
+        };
         self.change(removal, Outvoted::Leave).await
     }
 
@@ -101,36 +146,57 @@ impl<R: Runtime> Raft<R> {
     pub fn can_lose(&self, id: NodeId) -> bool {
         let (mut rest, peers) = (self.configuration().voter_sets.newest(), self.peers());
         let lately = config::lease(&self.0.tuning) * 2;
-        let answers = |peer: &PeerProgress| peer.last_contact.is_some_and(|contact| contact <= lately);
+        let answers =
+            |peer: &PeerProgress| peer.last_contact.is_some_and(|contact| contact <= lately);
         // openraft itself refuses to remove the last voter.
         !rest.remove(&id)
             || rest.is_empty()
-            || VoterSets::uniform(rest).has_majority(|id| id == self.0.id || peers.get(&id).is_some_and(answers))
+            || VoterSets::uniform(rest)
+                .has_majority(|id| id == self.0.id || peers.get(&id).is_some_and(answers))
     }
 
     pub(super) fn voters(&self) -> BTreeSet<NodeId> {
         self.configuration().voter_sets.everyone()
     }
 
-    async fn change(&self, change: ChangeMembers<NodeId, Server>, outvoted: Outvoted) -> Result<Index, ChangeError> {
+    async fn change(
+        &self,
+        change: ChangeMembers<NodeId, Server>,
+        outvoted: Outvoted,
+    ) -> Result<Index, ChangeError> {
         let index = self.configuration().index;
-        let Ok(turn) = self.0.changing.clone().try_lock_owned() else { return Err(ChangeError::InProgress { index }) };
+        let Ok(turn) = self.0.changing.clone().try_lock_owned() else {
+            return Err(ChangeError::InProgress { index });
+        };
         let raft = self.clone();
         let changing = R::spawn(async move {
             let _turn = turn;
             // A new leader must first commit the configuration that it inherited. Until then openraft would refuse, and
             // log an error.
             let committed = told::<R>(raft.0.core.server_metrics(), index);
-            if timeout::<R, _>(config::lease(&raft.0.tuning) + raft.slowness(), committed).await.is_err() {
+            if timeout::<R, _>(config::lease(&raft.0.tuning) + raft.slowness(), committed)
+                .await
+                .is_err()
+            {
                 return Err(ChangeError::InProgress { index });
             }
             // A leader that has removed itself keeps leading briefly, and openraft must get no change then.
-            if matches!(raft.known(raft.0.id), KnownServer::Not) && !is_planted("removed-leader-changes") {
+            if matches!(raft.known(raft.0.id), KnownServer::Not)
+                && !is_planted("removed-leader-changes")
+            {
                 return Err(ChangeError::NotLeader { leader: None });
             }
-            raft.made(raft.0.core.change_membership(change, outvoted == Outvoted::Stay).await).await
+            raft.made(
+                raft.0
+                    .core
+                    .change_membership(change, outvoted == Outvoted::Stay)
+                    .await,
+            )
+            .await
         });
-        changing.await.unwrap_or_else(|e| Err(ChangeError::Stopped(e.to_string())))
+        changing
+            .await
+            .unwrap_or_else(|e| Err(ChangeError::Stopped(e.to_string())))
     }
 
     /// The result of a change. On success it waits until [`Raft::configuration`] shows it, which may be after the
@@ -143,7 +209,12 @@ impl<R: Runtime> Raft<R> {
 
     fn known(&self, id: NodeId) -> KnownServer {
         let metrics = self.0.core.server_metrics();
-        let known = metrics.borrow_watched().membership_config.membership().get_node(&id).cloned();
+        let known = metrics
+            .borrow_watched()
+            .membership_config
+            .membership()
+            .get_node(&id)
+            .cloned();
         known.map_or(KnownServer::Not, KnownServer::As)
     }
 
@@ -171,7 +242,13 @@ enum KnownServer {
 
 /// Waits until `metrics` show the configuration at `index` or a later one as committed, or until Raft stops.
 async fn told<R: Runtime>(mut metrics: watch::Receiver<RaftServerMetrics<Types<R>>>, index: Index) {
-    while metrics.borrow_and_update().committed_membership_config.log_id().as_ref().is_none_or(|id| id.index() < index) {
+    while metrics
+        .borrow_and_update()
+        .committed_membership_config
+        .log_id()
+        .as_ref()
+        .is_none_or(|id| id.index() < index)
+    {
         if metrics.changed().await.is_err() {
             return;
         }
@@ -186,16 +263,24 @@ fn settle<R: Runtime>(written: ClientWriteResult<R>) -> Result<Index, ChangeErro
     };
     Err(match refused {
         ClientWriteError::ForwardToLeader(forward) => match forward.reason {
-            ForwardReason::NotLeader => ChangeError::NotLeader { leader: hint(&forward) },
-            ForwardReason::LeadershipTransfer | ForwardReason::LeaseExpired => ChangeError::Unsettled,
+            ForwardReason::NotLeader => ChangeError::NotLeader {
+                leader: hint(&forward),
+            },
+            ForwardReason::LeadershipTransfer | ForwardReason::LeaseExpired => {
+                ChangeError::Unsettled
+            }
         },
         ClientWriteError::LogEntryDiscarded(_) => ChangeError::Unknown,
         ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(other)) => {
-            ChangeError::InProgress { index: other.membership_log_id.map_or(0, |id| id.index()) }
+            ChangeError::InProgress {
+                index: other.membership_log_id.map_or(0, |id| id.index()),
+            }
         }
-        ClientWriteError::ChangeMembershipError(ChangeMembershipError::LearnerNotFound(missing)) => {
-            ChangeError::NoSuchServer { id: missing.node_id }
-        }
+        ClientWriteError::ChangeMembershipError(ChangeMembershipError::LearnerNotFound(
+            missing,
+        )) => ChangeError::NoSuchServer {
+            id: missing.node_id,
+        },
         ClientWriteError::ChangeMembershipError(other) => ChangeError::Refused(other.to_string()),
         ClientWriteError::PreconditionFailed(other) => ChangeError::Refused(other.to_string()),
     })
@@ -216,7 +301,10 @@ mod tests {
 
     /// The metrics of a server whose newest configuration is at `index`.
     fn metrics(index: Option<Index>) -> RaftServerMetrics<Types<Tokio>> {
-        let stored = StoredMembership::<Tokio>::new(index.map(|index| LogId::<Tokio>::new_term_index(1, index)), Membership::default());
+        let stored = StoredMembership::<Tokio>::new(
+            index.map(|index| LogId::<Tokio>::new_term_index(1, index)),
+            Membership::default(),
+        );
         RaftServerMetrics {
             id: NodeId::from(1),
             vote: Vote::<Tokio>::new(1, NodeId::from(1)),

@@ -76,10 +76,18 @@ impl MeteredCommand {
     pub(super) fn of(command: &Command) -> Option<MeteredCommand> {
         Some(match command {
             Command::Kv(KvCommand::ReapTombstones) => MeteredCommand::ReapTombstones,
-            Command::Kv(_) | Command::Fenced { .. } | Command::Sequence { .. } => MeteredCommand::Kv,
+            Command::Kv(_) | Command::Fenced { .. } | Command::Sequence { .. } => {
+                MeteredCommand::Kv
+            }
             Command::Txn(_) => MeteredCommand::Txn,
             Command::Session(_) => MeteredCommand::Session,
-            Command::Expire(ended) if ended.iter().any(|one| matches!(one.timer, Timer::Session(_))) => MeteredCommand::SessionExpiry,
+            Command::Expire(ended)
+                if ended
+                    .iter()
+                    .any(|one| matches!(one.timer, Timer::Session(_))) =>
+            {
+                MeteredCommand::SessionExpiry
+            }
             Command::Catalog(command) | Command::Ordered { command, .. } => match command {
                 CatalogCommand::Register { .. } => MeteredCommand::Register,
                 _ => MeteredCommand::Deregister,
@@ -117,15 +125,27 @@ impl RaftMeters {
     pub(super) fn role_changed(&self, before: Leadership, now: Leadership) {
         let stands = |seen: Leadership| matches!(seen.role, RaftRole::Candidate | RaftRole::Leader);
         let is_new_term = now.term != before.term;
-        self.candidacies.fetch_add(u64::from(stands(now) && (is_new_term || !stands(before))), Ordering::Relaxed);
-        self.terms_led.fetch_add(u64::from(now.is_us() && (is_new_term || !before.is_us())), Ordering::Relaxed);
+        self.candidacies.fetch_add(
+            u64::from(stands(now) && (is_new_term || !stands(before))),
+            Ordering::Relaxed,
+        );
+        self.terms_led.fetch_add(
+            u64::from(now.is_us() && (is_new_term || !before.is_us())),
+            Ordering::Relaxed,
+        );
     }
 }
 
 impl<R: Runtime> Raft<R> {
     /// For how long the log's current `fsync` has been running.
     pub(crate) fn pending_fsync(&self) -> Option<Duration> {
-        self.0.space.syncs()?.1.lock().unwrap_or_else(PoisonError::into_inner).map(|since| R::now().since(since))
+        self.0
+            .space
+            .syncs()?
+            .1
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .map(|since| R::now().since(since))
     }
 
     /// This server's Raft metrics.
@@ -139,19 +159,41 @@ impl<R: Runtime> Raft<R> {
             Metric::gauge("raft.term", stats.term as f64),
             Metric::gauge("raft.peers", stats.configuration.voters() as f64),
             Metric::gauge("server.isLeader", f64::from(stats.role == RaftRole::Leader)),
-            Metric::gauge("rpc.queries_blocking", self.0.published.waiters().saturating_sub(own_waits) as f64),
+            Metric::gauge(
+                "rpc.queries_blocking",
+                self.0.published.waiters().saturating_sub(own_waits) as f64,
+            ),
             Metric::total("raft.apply", meters.commits.count()),
-            Metric::total("raft.state.candidate", meters.candidacies.load(Ordering::Relaxed)),
-            Metric::total("raft.state.leader", meters.terms_led.load(Ordering::Relaxed)),
+            Metric::total(
+                "raft.state.candidate",
+                meters.candidacies.load(Ordering::Relaxed),
+            ),
+            Metric::total(
+                "raft.state.leader",
+                meters.terms_led.load(Ordering::Relaxed),
+            ),
             meters.commits.metric("raft.commitTime", now),
             meters.batches.metric("raft.fsm.apply", now),
             meters.snapshots.metric("raft.snapshot.persist", now),
             meters.consistent_reads.metric("rpc.consistentRead", now),
         ];
-        metrics.extend(self.0.space.syncs().map(|syncs| syncs.metric("raft.wal.sync", now)));
-        metrics.extend(meters.commands.iter().zip(COMMAND_METRICS).map(|(meter, name)| meter.metric(name, now)));
+        metrics.extend(
+            self.0
+                .space
+                .syncs()
+                .map(|syncs| syncs.metric("raft.wal.sync", now)),
+        );
+        metrics.extend(
+            meters
+                .commands
+                .iter()
+                .zip(COMMAND_METRICS)
+                .map(|(meter, name)| meter.metric(name, now)),
+        );
         metrics.extend(stats.peers.iter().filter_map(|(id, progress)| {
-            let lag = stats.last_log_index.saturating_sub(progress.matched.unwrap_or(0));
+            let lag = stats
+                .last_log_index
+                .saturating_sub(progress.matched.unwrap_or(0));
             let peer = stats.configuration.servers.get(id)?.server.name.as_str();
             Some(Metric::gauge("raft.replication.lag", lag as f64).labelled("peer", peer))
         }));
@@ -169,9 +211,25 @@ mod tests {
     #[test]
     fn an_election_counts_once_whichever_of_its_steps_were_seen() {
         let meters = RaftMeters::default();
-        let seen = [(0, Follower), (1, Candidate), (2, Candidate), (2, Leader), (2, Leader), (3, Follower), (4, Leader)];
-        let seen = seen.map(|(term, role)| Leadership { term, role, leader: None });
-        seen.windows(2).for_each(|pair| meters.role_changed(pair[0], pair[1]));
-        assert_eq!([&meters.candidacies, &meters.terms_led].map(|count| count.load(Ordering::Relaxed)), [3, 2]);
+        let seen = [
+            (0, Follower),
+            (1, Candidate),
+            (2, Candidate),
+            (2, Leader),
+            (2, Leader),
+            (3, Follower),
+            (4, Leader),
+        ];
+        let seen = seen.map(|(term, role)| Leadership {
+            term,
+            role,
+            leader: None,
+        });
+        seen.windows(2)
+            .for_each(|pair| meters.role_changed(pair[0], pair[1]));
+        assert_eq!(
+            [&meters.candidacies, &meters.terms_led].map(|count| count.load(Ordering::Relaxed)),
+            [3, 2]
+        );
     }
 }

@@ -37,7 +37,10 @@ pub mod wal;
 mod wire;
 
 pub use async_runtime::{RaftInstant, RaftRuntime, RaftWatch, Timeout};
-pub use errors::{BootstrapError, ChangeError, LeaderHint, OpenError, ProposeError, ReadError, Retry, TransferError};
+pub use errors::{
+    BootstrapError, ChangeError, LeaderHint, OpenError, ProposeError, ReadError, Retry,
+    TransferError,
+};
 pub use feed::{TopicFeed, TouchedNumbers};
 pub use handle::{Consistency, Raft};
 pub use leadership::{Leadership, RaftRole};
@@ -49,5 +52,8 @@ pub use setup::{LogSetup, OnFatal, PROPOSALS, WAITERS};
 pub use snapshot::SnapshotFile;
 pub use state_machine::StateMachine;
 pub use stats::{Configuration, ConfiguredServer, PeerProgress, RaftStats};
-pub use types::{LogEntry, LogId, Membership, Payload, ProposalResponder, Server, SnapshotMeta, StoredMembership, Types, Vote};
+pub use types::{
+    LogEntry, LogId, Membership, Payload, ProposalResponder, Server, SnapshotMeta,
+    StoredMembership, Types, Vote,
+};
 pub use view::{TooManyWaiters, View};

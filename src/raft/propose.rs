@@ -31,7 +31,9 @@ impl<R: Runtime> Raft<R> {
     /// If the future is dropped, the command may still take effect.
     pub async fn propose(&self, command: Command) -> Result<(Index, Reply), ProposeError> {
         // Deletes are accepted as long as any space is left, because that is how an operator frees some.
-        if self.space() == DiskSpace::Short && (self.0.space.is_exhausted() || !only_deletes(&command)) {
+        if self.space() == DiskSpace::Short
+            && (self.0.space.is_exhausted() || !only_deletes(&command))
+        {
             self.offer_place();
             return Err(ProposeError::NoSpace);
         }
@@ -39,17 +41,37 @@ impl<R: Runtime> Raft<R> {
         if !matches!(command, Command::RaiseFormat(_)) {
             self.is_read_by_all(command.needs())?;
         }
-        if takes_rare_turn("unsettled-leader", 16) || self.leadership().is_us() && !self.hears_quorum() {
+        if takes_rare_turn("unsettled-leader", 16)
+            || self.leadership().is_us() && !self.hears_quorum()
+        {
             return Err(ProposeError::Unsettled);
         }
-        let answers_early =
-            is_planted("early-acknowledgement") && matches!(command, Command::Kv(KvCommand::Put { condition: Condition::Always, .. }));
-        let place = self.0.proposals.clone().try_acquire_owned().map_err(|_| ProposeError::Busy { limit: PROPOSALS })?;
+        let answers_early = is_planted("early-acknowledgement")
+            && matches!(
+                command,
+                Command::Kv(KvCommand::Put {
+                    condition: Condition::Always,
+                    ..
+                })
+            );
+        let place = self
+            .0
+            .proposals
+            .clone()
+            .try_acquire_owned()
+            .map_err(|_| ProposeError::Busy { limit: PROPOSALS })?;
         let _under_way = ProposalInFlight::begin(&self.0.under_way, &command);
         let (kind, began) = (MeteredCommand::of(&command), R::now());
-        let stamped = Stamped { at: R::wall(), command };
+        let stamped = Stamped {
+            at: R::wall(),
+            command,
+        };
         let (answer, outcome) = oneshot::channel();
-        let sent = self.0.core.client_write_ff(stamped, Some(ProposalResponder::new(answer, place))).await;
+        let sent = self
+            .0
+            .core
+            .client_write_ff(stamped, Some(ProposalResponder::new(answer, place)))
+            .await;
         sent.map_err(|fatal| ProposeError::Stopped(fatal.to_string()))?;
         if answers_early {
             return Ok((self.view().index, Reply::Took(true)));
@@ -61,14 +83,20 @@ impl<R: Runtime> Raft<R> {
                 // A restore in between can only have raised the index.
                 Ok((self.view().state.index_of(log), reply))
             }
-            Ok(Err(_)) => Err(ProposeError::Stopped("it stopped before the outcome was known".to_owned())),
+            Ok(Err(_)) => Err(ProposeError::Stopped(
+                "it stopped before the outcome was known".to_owned(),
+            )),
             Err(Elapsed) => Err(ProposeError::Unknown),
         }
     }
 
     /// Waits `time` for `proposal`, and longer while this leader has a quorum and the log may still be advancing. On a
     /// narrow link the entry may be queued behind large ones. So may a read, which needs a new leader's first entry.
-    pub async fn commit_timeout<F: Future>(&self, time: Duration, proposal: F) -> Result<F::Output, Elapsed> {
+    pub async fn commit_timeout<F: Future>(
+        &self,
+        time: Duration,
+        proposal: F,
+    ) -> Result<F::Output, Elapsed> {
         let (mut proposal, mut wait, mut bytes) = (pin!(proposal), time, 0);
         let mut progress = (*self.0.published.applied().borrow(), R::now());
         loop {
@@ -76,8 +104,14 @@ impl<R: Runtime> Raft<R> {
                 return Ok(outcome);
             }
             let (applied, now) = (*self.0.published.applied().borrow(), R::now());
-            progress = if applied > progress.0 { (applied, now) } else { progress };
-            bytes = (self.0.under_way.load(Ordering::Acquire) as usize).max(self.0.contacts.bytes_in_transit()).clamp(bytes, FRAME_BYTES);
+            progress = if applied > progress.0 {
+                (applied, now)
+            } else {
+                progress
+            };
+            bytes = (self.0.under_way.load(Ordering::Acquire) as usize)
+                .max(self.0.contacts.bytes_in_transit())
+                .clamp(bytes, FRAME_BYTES);
             let has_quorum = self.leadership().is_us() && !*self.0.cut_off.borrow();
             if !has_quorum || now.since(progress.1) >= MAX_STALL + transfer_time(bytes) {
                 return Err(Elapsed);
@@ -92,7 +126,11 @@ impl<R: Runtime> Raft<R> {
             return Ok(());
         }
         let in_force = self.view().state.format();
-        if needed <= in_force { Ok(()) } else { Err(ProposeError::TooNew { needed, in_force }) }
+        if needed <= in_force {
+            Ok(())
+        } else {
+            Err(ProposeError::TooNew { needed, in_force })
+        }
     }
 }
 
@@ -106,7 +144,16 @@ impl ProposalInFlight<'_> {
     fn begin<'a>(all: &'a AtomicU64, command: &Command) -> ProposalInFlight<'a> {
         let bytes = match command {
             Command::Kv(change) | Command::Fenced { then: change, .. } => value_bytes(change),
-            Command::Txn(ops) => ops.iter().map(|op| if let TxnOp::Kv(change) = op { value_bytes(change) } else { 0 }).sum(),
+            Command::Txn(ops) => ops
+                .iter()
+                .map(|op| {
+                    if let TxnOp::Kv(change) = op {
+                        value_bytes(change)
+                    } else {
+                        0
+                    }
+                })
+                .sum(),
             // Negligible beside the minimum free space.
             _ => 0,
         };
@@ -122,22 +169,38 @@ impl Drop for ProposalInFlight<'_> {
 }
 
 fn value_bytes(change: &KvCommand) -> u64 {
-    if let KvCommand::Put { value, .. } = change { value.len() as u64 } else { 0 }
+    if let KvCommand::Put { value, .. } = change {
+        value.len() as u64
+    } else {
+        0
+    }
 }
 
 fn only_deletes(command: &Command) -> bool {
-    matches!(command, Command::Kv(KvCommand::Delete { .. } | KvCommand::DeleteTree { .. }) | Command::Acl(AclCommand::DeleteToken(_)))
+    matches!(
+        command,
+        Command::Kv(KvCommand::Delete { .. } | KvCommand::DeleteTree { .. })
+            | Command::Acl(AclCommand::DeleteToken(_))
+    )
 }
 
-fn settle<R: Runtime>(outcome: ClientWriteResult<Types<R>>) -> Result<(Index, Reply), ProposeError> {
+fn settle<R: Runtime>(
+    outcome: ClientWriteResult<Types<R>>,
+) -> Result<(Index, Reply), ProposeError> {
     match outcome {
         Ok(done) => Ok((done.log_id.index(), done.data)),
         Err(ClientWriteError::ForwardToLeader(forward)) => Err(match forward.reason {
-            ForwardReason::NotLeader => ProposeError::NotLeader { leader: hint(&forward) },
-            ForwardReason::LeadershipTransfer | ForwardReason::LeaseExpired => ProposeError::Unsettled,
+            ForwardReason::NotLeader => ProposeError::NotLeader {
+                leader: hint(&forward),
+            },
+            ForwardReason::LeadershipTransfer | ForwardReason::LeaseExpired => {
+                ProposeError::Unsettled
+            }
         }),
         Err(ClientWriteError::LogEntryDiscarded(_)) => Err(ProposeError::Unknown),
         // Only a membership change fails this way.
-        Err(ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_)) => Err(ProposeError::Unknown),
+        Err(
+            ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_),
+        ) => Err(ProposeError::Unknown),
     }
 }

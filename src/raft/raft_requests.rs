@@ -11,7 +11,9 @@ use crate::rpc::Method;
 use crate::runtime::{Runtime, is_no_room};
 use bytes::Bytes;
 use openraft::alias::SnapshotOf;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
+};
 use openraft::rt::watch::WatchReceiver as _;
 use openraft::storage::Snapshot;
 use serde::Serialize;
@@ -37,12 +39,28 @@ impl<R: Runtime> Raft<R> {
             return Err("this server's log has stopped".to_owned());
         }
         match method {
-            method::APPEND => encode(self.append(wire::open_request(me, "append", &body).map_err(text)?, body.len()).await),
-            method::VOTE => encode(self.vote(wire::open_request(me, "vote", &body).map_err(text)?).await),
-            method::PRE_VOTE => encode(self.pre_vote(wire::open_request(me, "pre-vote", &body).map_err(text)?).await),
-            method::SNAPSHOT => encode(self.take_part(wire::open_request(me, "snapshot", &body).map_err(text)?).await),
+            method::APPEND => encode(
+                self.append(
+                    wire::open_request(me, "append", &body).map_err(text)?,
+                    body.len(),
+                )
+                .await,
+            ),
+            method::VOTE => encode(
+                self.vote(wire::open_request(me, "vote", &body).map_err(text)?)
+                    .await,
+            ),
+            method::PRE_VOTE => encode(
+                self.pre_vote(wire::open_request(me, "pre-vote", &body).map_err(text)?)
+                    .await,
+            ),
+            method::SNAPSHOT => encode(
+                self.take_part(wire::open_request(me, "snapshot", &body).map_err(text)?)
+                    .await,
+            ),
             method::TRANSFER => {
-                let ask: TransferLeaderRequest<Types<R>> = wire::open_request(me, "transfer", &body).map_err(text)?;
+                let ask: TransferLeaderRequest<Types<R>> =
+                    wire::open_request(me, "transfer", &body).map_err(text)?;
                 self.0.election.lock().await.forget_leader();
                 encode(self.0.core.handle_transfer_leader(ask).await.map_err(text))
             }
@@ -53,11 +71,16 @@ impl<R: Runtime> Raft<R> {
     /// Whether entries of this size must wait: until the next snapshot has freed the log's space or, if it cannot, as
     /// long as they could stop openraft. A small append, such as a new leader's first entry, is always accepted.
     fn has_no_room_for(&self, bytes: usize) -> bool {
-        let is_short = || self.space() == DiskSpace::Short && !self.0.stays_short.load(Atomic::Acquire);
+        let is_short =
+            || self.space() == DiskSpace::Short && !self.0.stays_short.load(Atomic::Acquire);
         self.0.space.is_exhausted() || (bytes > FEW_BYTES && is_short())
     }
 
-    async fn append(&self, append: AppendEntriesRequest<Types<R>>, bytes: usize) -> Result<AppendEntriesResponse<Types<R>>, String> {
+    async fn append(
+        &self,
+        append: AppendEntriesRequest<Types<R>>,
+        bytes: usize,
+    ) -> Result<AppendEntriesResponse<Types<R>>, String> {
         self.is_of_a_leader(&append.vote)?;
         are_in_a_row::<R>(&append)?;
         if !append.entries.is_empty() && self.has_no_room_for(bytes) {
@@ -70,7 +93,9 @@ impl<R: Runtime> Raft<R> {
     fn is_of_a_leader(&self, vote: &Vote<R>) -> Result<(), String> {
         match vote.committed && vote.leader_id.voted_for != self.0.id {
             true => Ok(()),
-            false => Err(format!("vote {vote} is not that of another server that was elected")),
+            false => Err(format!(
+                "vote {vote} is not that of another server that was elected"
+            )),
         }
     }
 
@@ -109,7 +134,12 @@ impl<R: Runtime> Raft<R> {
         self.promise(&part.vote).await;
         // One snapshot at a time. A retry of its last chunk waits here for the install's result.
         let mut slot = self.0.incoming.clone().lock_owned().await;
-        if self.0.snapshots.current().is_some_and(|(meta, _)| meta.last_log_id >= part.offer.last) {
+        if self
+            .0
+            .snapshots
+            .current()
+            .is_some_and(|(meta, _)| meta.last_log_id >= part.offer.last)
+        {
             return self.follow(part.vote).await.map(PartReply::Settled);
         }
         let gathered = slot.take().filter(|incoming| incoming.is(&part.offer));
@@ -145,9 +175,16 @@ impl<R: Runtime> Raft<R> {
     /// A leader treats the reply to a snapshot as a promise not to vote, like the reply to an append. So this handles
     /// an empty append first.
     async fn follow(&self, vote: Vote<R>) -> Result<Vote<R>, String> {
-        let nothing = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+        let nothing = AppendEntriesRequest {
+            vote,
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        };
         match self.follow_append(nothing).await.map_err(text)? {
-            AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) | AppendEntriesResponse::Conflict => Ok(vote),
+            AppendEntriesResponse::Success
+            | AppendEntriesResponse::PartialSuccess(_)
+            | AppendEntriesResponse::Conflict => Ok(vote),
             AppendEntriesResponse::HigherVote(newer) => Ok(newer),
         }
     }
@@ -158,11 +195,19 @@ impl<R: Runtime> Raft<R> {
         vote: Vote<R>,
         slot: OwnedMutexGuard<Option<IncomingSnapshot<R>>>,
     ) -> Result<PartReply<R>, String> {
-        let checked = incoming.check(self.0.snapshots.disk()).await.map_err(text)?;
+        let checked = incoming
+            .check(self.0.snapshots.disk())
+            .await
+            .map_err(text)?;
         let (meta, snapshot) = checked.map_err(text)?;
         let snapshot: SnapshotOf<Types<R>, _> = Snapshot { meta, snapshot };
         self.promise(&vote).await;
-        let reply = self.0.core.install_full_snapshot(vote, snapshot).await.map_err(text)?;
+        let reply = self
+            .0
+            .core
+            .install_full_snapshot(vote, snapshot)
+            .await
+            .map_err(text)?;
         drop(slot);
         Ok(PartReply::Settled(reply.vote))
     }
@@ -174,7 +219,10 @@ fn are_in_a_row<R: Runtime>(append: &AppendEntriesRequest<Types<R>>) -> Result<(
     for entry in &append.entries {
         let (id, next) = (entry.log_id, before.map_or(0, |id| id.index() + 1));
         if id.index() != next || before.is_some_and(|before| id < before) {
-            return Err(format!("entry {id} does not follow {}", before.map_or_else(|| "nothing".to_owned(), |id| id.to_string())));
+            return Err(format!(
+                "entry {id} does not follow {}",
+                before.map_or_else(|| "nothing".to_owned(), |id| id.to_string())
+            ));
         }
         before = Some(id);
     }
@@ -184,9 +232,9 @@ fn are_in_a_row<R: Runtime>(append: &AppendEntriesRequest<Types<R>>) -> Result<(
 /// Rejects a last entry from a later term than the leader's own.
 fn is_in_its_log<R: Runtime>(leader: &Vote<R>, last: Option<LogId<R>>) -> Result<(), String> {
     match last {
-        Some(id) if id.committed_leader_id().term > leader.leader_id.term => {
-            Err(format!("the leader of vote {leader} cannot hold entry {id}"))
-        }
+        Some(id) if id.committed_leader_id().term > leader.leader_id.term => Err(format!(
+            "the leader of vote {leader} cannot hold entry {id}"
+        )),
         Some(_) | None => Ok(()),
     }
 }
@@ -194,7 +242,10 @@ fn is_in_its_log<R: Runtime>(leader: &Vote<R>, last: Option<LogId<R>>) -> Result
 /// Rejects a vote request that is already marked as committed.
 fn is_of_a_candidate<R: Runtime>(ask: &VoteRequest<Types<R>>) -> Result<(), String> {
     match ask.vote.committed {
-        true => Err(format!("vote {} is asked for and claims to have been won", ask.vote)),
+        true => Err(format!(
+            "vote {} is asked for and claims to have been won",
+            ask.vote
+        )),
         false => Ok(()),
     }
 }

@@ -31,12 +31,18 @@ impl Rounds {
     ///
     /// Waiters drive the round, and the one before it if needed, so a round is not lost when its first reader is
     /// dropped.
-    pub(super) fn join(self: &Arc<Self>, ask: impl FnOnce() -> BoxFuture<'static, ReadProof>) -> ProofRound {
+    pub(super) fn join(
+        self: &Arc<Self>,
+        ask: impl FnOnce() -> BoxFuture<'static, ReadProof>,
+    ) -> ProofRound {
         let mut rounds = self.rounds.lock().expect("no panic while held");
         if let Some(next) = &rounds.next {
             return next.clone();
         }
-        let running = rounds.running.take().filter(|running| running.peek().is_none());
+        let running = rounds
+            .running
+            .take()
+            .filter(|running| running.peek().is_none());
         let Some(running) = running else {
             let round = ask().shared();
             rounds.running = Some(round.clone());

@@ -27,14 +27,16 @@ pub(super) struct ProofTicket(u64);
 impl RecentProof {
     /// The read index, if the proof is still valid.
     pub(super) fn at(&self, now: Instant) -> Option<Index> {
-        (now.as_nanos() < self.until.load(Ordering::Acquire)).then(|| self.index.load(Ordering::Acquire))
+        (now.as_nanos() < self.until.load(Ordering::Acquire))
+            .then(|| self.index.load(Ordering::Acquire))
     }
 
     /// Records a commit index before it is sent. A follower may apply it first and show it to a client, so from now on
     /// this server's reads must include it too.
     pub(super) fn announce(&self, committed: Option<Index>) {
         if_planted!("leader-behind-follower" => return);
-        self.announced.fetch_max(committed.unwrap_or(0), Ordering::Release);
+        self.announced
+            .fetch_max(committed.unwrap_or(0), Ordering::Release);
     }
 
     /// The highest commit index that this server has sent to another.

@@ -65,7 +65,10 @@ impl<R: Runtime> Raft<R> {
     }
 
     /// [`open`](Raft::open), with an observer.
-    pub async fn open_observed<L, P>(mut setup: LogSetup<R, L, P>, observer: Option<Arc<dyn Observer>>) -> Result<Raft<R>, OpenError>
+    pub async fn open_observed<L, P>(
+        mut setup: LogSetup<R, L, P>,
+        observer: Option<Arc<dyn Observer>>,
+    ) -> Result<Raft<R>, OpenError>
     where
         L: RaftLogStorage<Types<R>>,
         P: PeerCalls,
@@ -77,7 +80,10 @@ impl<R: Runtime> Raft<R> {
         let meters = machine.meters();
         let refused = |e: &dyn std::fmt::Display| OpenError::Refused(e.to_string());
         let openraft = config::openraft_config().map_err(|e| refused(&e))?;
-        let (recent_proof, contacts) = (Arc::new(RecentProof::default()), Arc::new(Contacts::default()));
+        let (recent_proof, contacts) = (
+            Arc::new(RecentProof::default()),
+            Arc::new(Contacts::default()),
+        );
         let (leading, leadership) = watch::channel(Leadership::UNKNOWN);
         let urgent = setup.peers.urgent();
         let network = PeerNetwork::<R, P>(Arc::new(SharedByPeers {
@@ -90,7 +96,9 @@ impl<R: Runtime> Raft<R> {
             heartbeat_interval: setup.tuning.heartbeat(),
             shared_entries: Default::default(),
         }));
-        let core = OpenRaft::<R>::new(setup.id, Arc::new(openraft), network, setup.log, machine).await.map_err(|e| refused(&e))?;
+        let core = OpenRaft::<R>::new(setup.id, Arc::new(openraft), network, setup.log, machine)
+            .await
+            .map_err(|e| refused(&e))?;
         let mut fence = VoteFence::until(R::now() + config::lease(&setup.tuning));
         if_planted!("no-vote-fence" => fence = VoteFence::none());
         let raft = Raft(Arc::new(RaftInner {
@@ -123,13 +131,17 @@ impl<R: Runtime> Raft<R> {
             meters,
             observer,
         }));
-        upkeep::start(&raft, (urgent, setup.peers), leading, setup.on_fatal).await.map_err(|e| refused(&e))?;
+        upkeep::start(&raft, (urgent, setup.peers), leading, setup.on_fatal)
+            .await
+            .map_err(|e| refused(&e))?;
         Ok(raft)
     }
 }
 
 /// Reads the newest snapshot, and reconciles the log with it and with `peers.json`.
-async fn recover<R, L, P>(setup: &mut LogSetup<R, L, P>) -> Result<(SnapshotStore<R>, Option<(SnapshotMeta<R>, State)>), OpenError>
+async fn recover<R, L, P>(
+    setup: &mut LogSetup<R, L, P>,
+) -> Result<(SnapshotStore<R>, Option<(SnapshotMeta<R>, State)>), OpenError>
 where
     R: Runtime,
     L: RaftLogStorage<Types<R>>,
@@ -138,14 +150,25 @@ where
         let what = what.to_owned();
         move |source| OpenError::Disk { what, source }
     };
-    let (snapshots, recovery) = SnapshotStore::<R>::open(setup.disk.clone()).await.map_err(disk_failed("reading the snapshots"))?;
-    let log = setup.log.get_log_state().await.map_err(disk_failed("reading the log"))?;
+    let (snapshots, recovery) = SnapshotStore::<R>::open(setup.disk.clone())
+        .await
+        .map_err(disk_failed("reading the snapshots"))?;
+    let log = setup
+        .log
+        .get_log_state()
+        .await
+        .map_err(disk_failed("reading the log"))?;
     let purged = log.last_purged_log_id.map_or(0, |id| id.index());
     reaches(purged, &recovery)?;
-    let mut snapshot = recovery.newest.as_ref().and_then(|(meta, _)| meta.last_log_id);
+    let mut snapshot = recovery
+        .newest
+        .as_ref()
+        .and_then(|(meta, _)| meta.last_log_id);
     if_planted!("replaced-log" => snapshot = None);
     if let Some(snapshot) = snapshot {
-        drop_replaced_entries::<R, L>(&mut setup.log, snapshot).await.map_err(disk_failed("bringing the log in line with the snapshot"))?;
+        drop_replaced_entries::<R, L>(&mut setup.log, snapshot)
+            .await
+            .map_err(disk_failed("bringing the log in line with the snapshot"))?;
     }
     let newest = peers_file::obey(setup.id, &mut setup.log, &snapshots, recovery.newest).await?;
     Ok((snapshots, newest))
@@ -163,11 +186,18 @@ where
     R: Runtime,
     L: RaftLogStorage<Types<R>>,
 {
-    let LogState { last_purged_log_id: purged, last_log_id: last } = log.get_log_state().await?;
+    let LogState {
+        last_purged_log_id: purged,
+        last_log_id: last,
+    } = log.get_log_state().await?;
     if purged.is_some_and(|purged| purged.index() >= snapshot.index()) {
         return Ok(());
     }
-    let found = log.get_log_reader().await.try_get_log_entries(snapshot.index()..=snapshot.index()).await?;
+    let found = log
+        .get_log_reader()
+        .await
+        .try_get_log_entries(snapshot.index()..=snapshot.index())
+        .await?;
     if found.first().is_some_and(|entry| entry.log_id == snapshot) {
         return Ok(());
     }
@@ -180,14 +210,31 @@ where
 
 /// Checks that there is no gap between snapshot and log. Unreadable snapshots are reported either way.
 fn reaches<R: Runtime>(purged: u64, recovery: &SnapshotRecovery<R>) -> Result<(), OpenError> {
-    let snapshot = recovery.newest.as_ref().and_then(|(meta, _)| meta.last_log_id.as_ref()).map_or(0, |id| id.index());
+    let snapshot = recovery
+        .newest
+        .as_ref()
+        .and_then(|(meta, _)| meta.last_log_id.as_ref())
+        .map_or(0, |id| id.index());
     for (name, damage) in &recovery.broken {
         tracing::warn!(file = name, error = %damage, "set a snapshot aside that cannot be read");
     }
     if snapshot >= purged {
         return Ok(());
     }
-    let named: Vec<String> = recovery.broken.iter().map(|(name, damage)| format!("{name}: {damage}")).collect();
-    let broken = if named.is_empty() { "there is no other".to_owned() } else { named.join("; ") };
-    Err(OpenError::SnapshotMissing { dir: "snapshots".to_owned(), purged, snapshot, broken })
+    let named: Vec<String> = recovery
+        .broken
+        .iter()
+        .map(|(name, damage)| format!("{name}: {damage}"))
+        .collect();
+    let broken = if named.is_empty() {
+        "there is no other".to_owned()
+    } else {
+        named.join("; ")
+    };
+    Err(OpenError::SnapshotMissing {
+        dir: "snapshots".to_owned(),
+        purged,
+        snapshot,
+        broken,
+    })
 }

@@ -40,13 +40,27 @@ impl<R: Runtime> StateMachine<R> {
         waiters: usize,
     ) -> (StateMachine<R>, Arc<PublishedViews>) {
         let (meta, state) = newest.unwrap_or_else(|| {
-            (SnapshotMeta::<R> { last_log_id: None, last_membership: StoredMembership::<R>::default() }, State::default())
+            (
+                SnapshotMeta::<R> {
+                    last_log_id: None,
+                    last_membership: StoredMembership::<R>::default(),
+                },
+                State::default(),
+            )
         });
         let view = view_of::<R>(&meta.last_log_id, &state);
         let published = Arc::new(PublishedViews::new(view, waiters));
         let (last, membership) = (meta.last_log_id, meta.last_membership);
         (
-            StateMachine { state, last, membership, published: published.clone(), snapshots, meters: Arc::default(), observer: None },
+            StateMachine {
+                state,
+                last,
+                membership,
+                published: published.clone(),
+                snapshots,
+                meters: Arc::default(),
+                observer: None,
+            },
             published,
         )
     }
@@ -64,7 +78,10 @@ impl<R: Runtime> StateMachine<R> {
 
     fn apply_entry(&mut self, entry: LogEntry<R>, touched: &mut Touched) -> Reply {
         let index = entry.log_id.index();
-        assert!(self.last.as_ref().is_none_or(|last| last.index() < index), "entry {index} applied out of turn");
+        assert!(
+            self.last.as_ref().is_none_or(|last| last.index() < index),
+            "entry {index} applied out of turn"
+        );
         self.last = Some(entry.log_id);
         let term = entry.log_id.committed_leader_id().term;
         match entry.payload {
@@ -86,7 +103,13 @@ impl<R: Runtime> StateMachine<R> {
 
     fn observed(&self, term: u64, index: Index, command: Option<&Stamped>, reply: Reply) -> Reply {
         if let Some(observer) = &self.observer {
-            observer.applied(AppliedEntry { term, index, command, reply: &reply, state: &self.state });
+            observer.applied(AppliedEntry {
+                term,
+                index,
+                command,
+                reply: &reply,
+                state: &self.state,
+            });
         }
         reply
     }
@@ -103,19 +126,29 @@ impl<R: Runtime> StateMachine<R> {
 
     fn observe_snapshot(&self) {
         if let Some(observer) = &self.observer {
-            observer.snapshotting(index_of::<R>(&self.last), index_of::<R>(self.membership.log_id()));
+            observer.snapshotting(
+                index_of::<R>(&self.last),
+                index_of::<R>(self.membership.log_id()),
+            );
         }
     }
 
     fn meta(&self) -> SnapshotMeta<R> {
-        SnapshotMeta::<R> { last_log_id: self.last, last_membership: self.membership.clone() }
+        SnapshotMeta::<R> {
+            last_log_id: self.last,
+            last_membership: self.membership.clone(),
+        }
     }
 }
 
 fn view_of<R: Runtime>(last: &Option<LogId<R>>, state: &State) -> View {
     let log = index_of::<R>(last);
     // With nothing applied the index is 0, whatever offset a restored state has.
-    View { index: if log == 0 { 0 } else { state.index_of(log) }, log, state: state.clone() }
+    View {
+        index: if log == 0 { 0 } else { state.index_of(log) },
+        log,
+        state: state.clone(),
+    }
 }
 
 fn index_of<R: Runtime>(id: &Option<LogId<R>>) -> Index {
@@ -131,7 +164,11 @@ struct ReplyBatch<R: Runtime> {
 
 impl<R: Runtime> ReplyBatch<R> {
     fn new() -> ReplyBatch<R> {
-        ReplyBatch { touched: Touched::default(), replies: Vec::new(), entries: 0 }
+        ReplyBatch {
+            touched: Touched::default(),
+            replies: Vec::new(),
+            entries: 0,
+        }
     }
 
     fn finish(self, view: View, published: &PublishedViews) {
@@ -160,10 +197,13 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
         let (mut batch, began) = (ReplyBatch::<R>::new(), R::now());
         while let Some((entry, responder)) = entries.try_next().await? {
             let reply = self.apply_entry(entry, &mut batch.touched);
-            batch.replies.extend(responder.map(|responder| (responder, reply)));
+            batch
+                .replies
+                .extend(responder.map(|responder| (responder, reply)));
             batch.entries += 1;
             if is_at_bound("apply-batch", batch.entries, BATCH, 2) {
-                std::mem::replace(&mut batch, ReplyBatch::new()).finish(self.view(), &self.published);
+                std::mem::replace(&mut batch, ReplyBatch::new())
+                    .finish(self.view(), &self.published);
             }
         }
         if batch.entries > 0 {
@@ -175,18 +215,41 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder<R> {
         self.observe_snapshot();
-        SnapshotBuilder { meta: self.meta(), state: self.state.clone(), snapshots: self.snapshots.clone(), meters: self.meters() }
+        SnapshotBuilder {
+            meta: self.meta(),
+            state: self.state.clone(),
+            snapshots: self.snapshots.clone(),
+            meters: self.meters(),
+        }
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta<R>, snapshot: SnapshotFile) -> io::Result<()> {
-        let SnapshotFile { name, bytes, sum, state } = snapshot;
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta<R>,
+        snapshot: SnapshotFile,
+    ) -> io::Result<()> {
+        let SnapshotFile {
+            name,
+            bytes,
+            sum,
+            state,
+        } = snapshot;
         let state = match state {
             Some(state) => *state,
             None => self.snapshots.read(&name).await?,
         };
         let file = self.snapshots.disk().open(&name)?;
-        let kept = SnapshotFile { name: final_name::<R>(meta), bytes, sum, state: None };
-        while let Err(e) = self.snapshots.adopt(&name, &file, meta.clone(), kept.clone()).await {
+        let kept = SnapshotFile {
+            name: final_name::<R>(meta),
+            bytes,
+            sum,
+            state: None,
+        };
+        while let Err(e) = self
+            .snapshots
+            .adopt(&name, &file, meta.clone(), kept.clone())
+            .await
+        {
             if !is_no_room(&e) {
                 return Err(e);
             }
@@ -204,7 +267,10 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<StoredSnapshot<R>>> {
-        Ok(self.snapshots.current().map(|(meta, snapshot)| Snapshot { meta, snapshot }))
+        Ok(self
+            .snapshots
+            .current()
+            .map(|(meta, snapshot)| Snapshot { meta, snapshot }))
     }
 }
 
@@ -225,13 +291,20 @@ impl<R: Runtime> RaftSnapshotBuilder<Types<R>> for SnapshotBuilder<R> {
     async fn build_snapshot(&mut self) -> io::Result<StoredSnapshot<R>> {
         loop {
             let began = R::now();
-            match self.snapshots.save(self.meta.clone(), self.state.clone()).await {
+            match self
+                .snapshots
+                .save(self.meta.clone(), self.state.clone())
+                .await
+            {
                 Ok(snapshot) => {
                     self.meters.snapshots.since::<R>(began);
                     // This may be the last reference to a million rows that were deleted meanwhile.
                     let state = std::mem::take(&mut self.state);
                     R::spawn_blocking(move || drop(state)).await?;
-                    return Ok(Snapshot { meta: self.meta.clone(), snapshot });
+                    return Ok(Snapshot {
+                        meta: self.meta.clone(),
+                        snapshot,
+                    });
                 }
                 Err(e) if is_no_room(&e) => {
                     tracing::warn!(error = %e, "no space for a snapshot of the state, trying again in {NO_SPACE_BACKOFF:?}");

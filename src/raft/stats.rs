@@ -84,7 +84,8 @@ fn term<R: Runtime>(id: &Option<LogId<R>>) -> u64 {
 /// A follower's last contact, less an allowance for its round trip: replies from a distant follower arrive in bursts,
 /// up to two heartbeats apart, which is healthy.
 fn silence(contact: &Contact, now: Instant, heartbeat: Duration) -> Duration {
-    now.since(contact.at).saturating_sub(contact.round_trip.min(heartbeat * 2))
+    now.since(contact.at)
+        .saturating_sub(contact.round_trip.min(heartbeat * 2))
 }
 
 impl<R: Runtime> Raft<R> {
@@ -95,19 +96,64 @@ impl<R: Runtime> Raft<R> {
         let membership = stored.membership();
         let voter_sets = VoterSets::new(membership.get_joint_config().clone());
         let voters = voter_sets.everyone();
-        let suffrage = |id| if voters.contains(id) { Suffrage::Voter } else { Suffrage::NonVoter };
-        let servers = membership.nodes().map(|(id, server)| (*id, ConfiguredServer { server: server.clone(), suffrage: suffrage(id) }));
-        Configuration { index: index::<R>(stored.log_id()), servers: servers.collect(), voter_sets }
+        let suffrage = |id| {
+            if voters.contains(id) {
+                Suffrage::Voter
+            } else {
+                Suffrage::NonVoter
+            }
+        };
+        let servers = membership.nodes().map(|(id, server)| {
+            (
+                *id,
+                ConfiguredServer {
+                    server: server.clone(),
+                    suffrage: suffrage(id),
+                },
+            )
+        });
+        Configuration {
+            index: index::<R>(stored.log_id()),
+            servers: servers.collect(),
+            voter_sets,
+        }
     }
 
     /// The followers' progress; empty unless this server is the leader.
     pub fn peers(&self) -> BTreeMap<NodeId, PeerProgress> {
-        let Some(replication) = self.0.core.data_metrics().borrow_watched().replication.clone() else { return BTreeMap::new() };
+        let Some(replication) = self
+            .0
+            .core
+            .data_metrics()
+            .borrow_watched()
+            .replication
+            .clone()
+        else {
+            return BTreeMap::new();
+        };
         let (leadership, now) = (self.leadership(), R::boot_time());
-        let contacts = leadership.is_us().then(|| self.0.contacts.of(leadership.term, now));
-        let contact = |id: &NodeId| contacts.as_ref()?.followers.get(id).map(|contact| silence(contact, now, self.0.tuning.heartbeat()));
+        let contacts = leadership
+            .is_us()
+            .then(|| self.0.contacts.of(leadership.term, now));
+        let contact = |id: &NodeId| {
+            contacts
+                .as_ref()?
+                .followers
+                .get(id)
+                .map(|contact| silence(contact, now, self.0.tuning.heartbeat()))
+        };
         let others = replication.iter().filter(|(id, _)| **id != self.0.id);
-        others.map(|(id, at)| (*id, PeerProgress { matched: at.as_ref().map(|at| at.index()), last_contact: contact(id) })).collect()
+        others
+            .map(|(id, at)| {
+                (
+                    *id,
+                    PeerProgress {
+                        matched: at.as_ref().map(|at| at.index()),
+                        last_contact: contact(id),
+                    },
+                )
+            })
+            .collect()
     }
 
     /// A snapshot of this server's Raft statistics.
@@ -138,14 +184,22 @@ mod tests {
 
     #[test]
     fn last_contact_allows_for_the_round_trip_up_to_two_heartbeats() {
-        let (follower, at) = (NodeId::from(2), |millis: u64| Instant::from_nanos(millis * 1_000_000));
+        let (follower, at) = (NodeId::from(2), |millis: u64| {
+            Instant::from_nanos(millis * 1_000_000)
+        });
         let last_contact = |round_trip: u64, since_reply: u64| {
             let (contacts, now) = (Contacts::default(), at(1_000 + since_reply));
             contacts.answered(1, follower, (at(1_000 - round_trip), at(1_000)));
             let contact = contacts.of(1, now).followers[&follower];
             silence(&contact, now, Duration::from_millis(75)).as_millis()
         };
-        assert_eq!([0, 1, 100, 150, 500].map(|round_trip| last_contact(round_trip, 300)), [300, 299, 200, 150, 150]);
-        assert_eq!([0, 150, 5_000].map(|since_reply| last_contact(500, since_reply)), [0, 0, 4_850]);
+        assert_eq!(
+            [0, 1, 100, 150, 500].map(|round_trip| last_contact(round_trip, 300)),
+            [300, 299, 200, 150, 150]
+        );
+        assert_eq!(
+            [0, 150, 5_000].map(|since_reply| last_contact(500, since_reply)),
+            [0, 0, 4_850]
+        );
     }
 }

@@ -23,31 +23,53 @@ impl<R: Runtime> Raft<R> {
     /// This server refuses proposals from then on. openraft never cancels a failed transfer, so after twice the longest
     /// election timeout (more with slow links or disks) this server steps down, and all voters hold an election. That
     /// happens even if the caller has given up.
-    pub async fn transfer_leadership(&self, target: Option<NodeId>) -> Result<NodeId, TransferError> {
+    pub async fn transfer_leadership(
+        &self,
+        target: Option<NodeId>,
+    ) -> Result<NodeId, TransferError> {
         let raft = self.clone();
         let handing_over = R::spawn(async move { raft.hand_over(target).await });
-        handing_over.await.unwrap_or_else(|e| Err(TransferError::Stopped(e.to_string())))
+        handing_over
+            .await
+            .unwrap_or_else(|e| Err(TransferError::Stopped(e.to_string())))
     }
 
     async fn hand_over(&self, target: Option<NodeId>) -> Result<NodeId, TransferError> {
         let before = self.leadership();
         if !before.is_us() {
-            return Err(TransferError::NotLeader { leader: before.leader });
+            return Err(TransferError::NotLeader {
+                leader: before.leader,
+            });
         }
         let target = self.successor(target).ok_or(TransferError::NoCandidate)?;
         let stopped = |e: &dyn std::fmt::Display| TransferError::Stopped(e.to_string());
         let time = config::lease(&self.0.tuning) * 2 + self.slowness();
-        self.0.core.trigger().transfer_leader(target).await.map_err(|e| stopped(&e))?;
+        self.0
+            .core
+            .trigger()
+            .transfer_leader(target)
+            .await
+            .map_err(|e| stopped(&e))?;
         let moved = |now: &Leadership| now.term > before.term && now.leader.is_some();
         let mut leadership = self.watch_leadership();
         match timeout::<R, _>(time, leadership.wait_for(moved)).await {
-            Ok(Ok(Leadership { leader: Some(leader), .. })) if leader.id == target => Ok(target),
-            Ok(Ok(Leadership { leader: Some(leader), .. })) if leader.id != self.0.id => Ok(leader.id),
+            Ok(Ok(Leadership {
+                leader: Some(leader),
+                ..
+            })) if leader.id == target => Ok(target),
+            Ok(Ok(Leadership {
+                leader: Some(leader),
+                ..
+            })) if leader.id != self.0.id => Ok(leader.id),
             Ok(Ok(_)) => Err(TransferError::TimedOut { target }),
-            Ok(Err(_)) => Err(TransferError::Stopped("it stopped while handing over".to_owned())),
+            Ok(Err(_)) => Err(TransferError::Stopped(
+                "it stopped while handing over".to_owned(),
+            )),
             Err(Elapsed) => {
                 tracing::warn!(term = before.term, %target, "leadership transfer timed out; stepping down");
-                self.step_down(before, target).await.map_err(|e| stopped(&e))?;
+                self.step_down(before, target)
+                    .await
+                    .map_err(|e| stopped(&e))?;
                 Err(TransferError::TimedOut { target })
             }
         }
@@ -56,22 +78,37 @@ impl<R: Runtime> Raft<R> {
     /// How much longer than on a LAN an election round or a commit may take, by this leader's measurements.
     pub(super) fn slowness(&self) -> Duration {
         let contacts = self.0.contacts.of(self.leadership().term, R::boot_time());
-        let round_trip = contacts.followers.values().map(|contact| contact.round_trip).max().unwrap_or_default();
-        (round_trip * 4).max(contacts.election_took * 3).min(MAX_SLOWNESS)
+        let round_trip = contacts
+            .followers
+            .values()
+            .map(|contact| contact.round_trip)
+            .max()
+            .unwrap_or_default();
+        (round_trip * 4)
+            .max(contacts.election_took * 3)
+            .min(MAX_SLOWNESS)
     }
 
     /// Steps down from the term `before`.
     ///
     /// openraft has no API for that, so this server grants `target` its vote in the next term, as it would on request.
     /// Since `target` did not ask, nobody counts the vote, and that term has no leader or `target` as its leader.
-    pub(super) async fn step_down(&self, before: Leadership, target: NodeId) -> Result<(), openraft::errors::RaftError<Types<R>>> {
+    pub(super) async fn step_down(
+        &self,
+        before: Leadership,
+        target: NodeId,
+    ) -> Result<(), openraft::errors::RaftError<Types<R>>> {
         let now = self.leadership();
         if !now.is_us() || now.term != before.term {
             return Ok(());
         }
         let last_log_id = self.0.core.data_metrics().borrow_watched().last_log;
         let vote = Vote::<R>::new(before.term + 1, target);
-        let ask = VoteRequest::<Types<R>> { vote, last_log_id, leadership_transfer: true };
+        let ask = VoteRequest::<Types<R>> {
+            vote,
+            last_log_id,
+            leadership_transfer: true,
+        };
         self.0.recent_proof.revoke();
         self.0.core.vote(ask).await.map(|_| ())
     }
@@ -86,7 +123,12 @@ impl<R: Runtime> Raft<R> {
         }
         let metrics = self.0.core.data_metrics();
         let metrics = metrics.borrow_watched();
-        let matched = |id: &NodeId| metrics.replication.as_ref().and_then(|all| all.get(id)?.as_ref().map(|at| at.index()));
+        let matched = |id: &NodeId| {
+            metrics
+                .replication
+                .as_ref()
+                .and_then(|all| all.get(id)?.as_ref().map(|at| at.index()))
+        };
         // On a tie, the first.
         others.into_iter().rev().max_by_key(matched)
     }
@@ -99,12 +141,21 @@ impl<R: Runtime> Raft<R> {
         if too_soon || !self.leadership().is_us() {
             return;
         }
-        if self.0.offered.compare_exchange(last, now.as_nanos(), Ordering::Relaxed, Ordering::Relaxed).is_ok() {
+        if self
+            .0
+            .offered
+            .compare_exchange(last, now.as_nanos(), Ordering::Relaxed, Ordering::Relaxed)
+            .is_ok()
+        {
             let raft = self.clone();
             drop(R::spawn(async move {
                 match raft.transfer_leadership(None).await {
-                    Ok(to) => tracing::warn!(%to, "transferred leadership because the disk is full"),
-                    Err(e) => tracing::warn!(error = %e, "no space left for the log, and no server to transfer leadership to"),
+                    Ok(to) => {
+                        tracing::warn!(%to, "transferred leadership because the disk is full")
+                    }
+                    Err(e) => {
+                        tracing::warn!(error = %e, "no space left for the log, and no server to transfer leadership to")
+                    }
                 }
             }));
         }

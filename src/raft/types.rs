@@ -40,7 +40,10 @@ impl<R: crate::runtime::Runtime> openraft::RaftTypeConfig for Types<R> {
     type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, NodeId>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
     type Payload = openraft::EntryPayload<Stamped, NodeId, Server>;
-    type Entry = openraft::impls::Entry<<Self::LeaderId as openraft::vote::RaftLeaderId>::Committed, Self::Payload>;
+    type Entry = openraft::impls::Entry<
+        <Self::LeaderId as openraft::vote::RaftLeaderId>::Committed,
+        Self::Payload,
+    >;
     type AsyncRuntime = RaftRuntime<R>;
     type Responder<T>
         = ProposalResponder<T>
@@ -60,12 +63,20 @@ pub struct ProposalResponder<T> {
 }
 
 impl<T> ProposalResponder<T> {
-    pub(super) fn new(outcome: oneshot::Sender<T>, place: OwnedSemaphorePermit) -> ProposalResponder<T> {
-        ProposalResponder { outcome, _place: place }
+    pub(super) fn new(
+        outcome: oneshot::Sender<T>,
+        place: OwnedSemaphorePermit,
+    ) -> ProposalResponder<T> {
+        ProposalResponder {
+            outcome,
+            _place: place,
+        }
     }
 }
 
-impl<R: crate::runtime::Runtime, T: Send + 'static> Responder<Types<R>, T> for ProposalResponder<T> {
+impl<R: crate::runtime::Runtime, T: Send + 'static> Responder<Types<R>, T>
+    for ProposalResponder<T>
+{
     fn on_complete(self, outcome: T) {
         let _ = self.outcome.send(outcome);
     }

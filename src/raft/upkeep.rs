@@ -21,17 +21,30 @@ pub(super) async fn start<R: Runtime, P: PeerCalls>(
     if raft.free_if_alone().await? {
         raft.0.election.lock().await.expire(R::boot_time());
     }
-    let (core, meters, inner) = (raft.0.core.clone(), raft.0.meters.clone(), Arc::downgrade(&raft.0));
+    let (core, meters, inner) = (
+        raft.0.core.clone(),
+        raft.0.meters.clone(),
+        Arc::downgrade(&raft.0),
+    );
     drop(R::spawn(async move {
         let why = leadership::follow::<R>(core, leading, &meters).await;
-        let asked = inner.upgrade().is_none_or(|inner| inner.closing.load(Ordering::Acquire));
+        let asked = inner
+            .upgrade()
+            .is_none_or(|inner| inner.closing.load(Ordering::Acquire));
         if !asked {
             on_fatal(&why);
         }
     }));
-    drop(R::spawn(election::campaign_when_due(Arc::downgrade(&raft.0), peers)));
-    drop(R::spawn(heartbeats::keep_in_contact(Arc::downgrade(&raft.0))));
-    drop(R::spawn(compaction::keep_log_short(Arc::downgrade(&raft.0))));
+    drop(R::spawn(election::campaign_when_due(
+        Arc::downgrade(&raft.0),
+        peers,
+    )));
+    drop(R::spawn(heartbeats::keep_in_contact(Arc::downgrade(
+        &raft.0,
+    ))));
+    drop(R::spawn(compaction::keep_log_short(Arc::downgrade(
+        &raft.0,
+    ))));
     Ok(())
 }
 
@@ -43,14 +56,19 @@ impl<R: Runtime> Raft<R> {
         look: impl FnOnce(&openraft::RaftState<Types<R>>) -> T + Send + 'static,
     ) -> Result<T, Fatal<Types<R>>> {
         let (tell, reported) = tokio::sync::oneshot::channel();
-        self.0.core.external_request(move |state| drop(tell.send(look(state)))).await?;
+        self.0
+            .core
+            .external_request(move |state| drop(tell.send(look(state))))
+            .await?;
         reported.await.map_err(|_| Fatal::Stopped)
     }
 
     /// Lifts the vote fence if this server is the only voter. Returns whether it is.
     pub(super) async fn free_if_alone(&self) -> Result<bool, Fatal<Types<R>>> {
         let id = self.0.id;
-        let alone = move |state: &openraft::RaftState<Types<R>>| state.membership_state.effective().voter_ids().eq([id]);
+        let alone = move |state: &openraft::RaftState<Types<R>>| {
+            state.membership_state.effective().voter_ids().eq([id])
+        };
         let is_alone = self.inspect_core(alone).await?;
         if is_alone {
             self.0.fence.lift();

@@ -66,10 +66,16 @@ impl PublishedViews {
         }
         let (view, followers) = (Arc::new(view), self.followers());
         let before = self.view.swap(view.clone());
-        followers.concerned(touched).for_each(|(numbers, number)| numbers.add(*number));
+        followers
+            .concerned(touched)
+            .for_each(|(numbers, number)| numbers.add(*number));
         drop((followers, before));
         // After the swap, so that a waiter that registers too late for this sees the new view.
-        let woken = if touched.is_everything() { self.waiting().wake_all() } else { self.waiting().wake(touched) };
+        let woken = if touched.is_everything() {
+            self.waiting().wake_all()
+        } else {
+            self.waiting().wake(touched)
+        };
         for waiter in woken {
             let _ = waiter.send(view.clone());
         }
@@ -84,10 +90,19 @@ impl PublishedViews {
     }
 
     /// Registers now. The future yields the next view that touches one of `topics`.
-    pub(super) fn next_change(&self, topics: Vec<Topic>) -> Result<impl Future<Output = Arc<View>>, TooManyWaiters> {
+    pub(super) fn next_change(
+        &self,
+        topics: Vec<Topic>,
+    ) -> Result<impl Future<Output = Arc<View>>, TooManyWaiters> {
         let (waiter, woken) = oneshot::channel();
-        let ticket = self.waiting().register(topics, waiter).map_err(|TooManyWatchers { limit, .. }| TooManyWaiters { limit })?;
-        let place = WaiterSlot { published: self, ticket };
+        let ticket = self
+            .waiting()
+            .register(topics, waiter)
+            .map_err(|TooManyWatchers { limit, .. }| TooManyWaiters { limit })?;
+        let place = WaiterSlot {
+            published: self,
+            ticket,
+        };
         Ok(async move {
             let _place = place;
             woken.await.unwrap_or_else(|_| self.view())
@@ -100,7 +115,11 @@ impl PublishedViews {
 
     /// Waits until an entry after `after`, the index of the caller's view, touches one of `topics`. It returns at once
     /// if anything was applied since, and the caller checks again.
-    pub(super) async fn changed(&self, topics: Vec<Topic>, after: Index) -> Result<(), TooManyWaiters> {
+    pub(super) async fn changed(
+        &self,
+        topics: Vec<Topic>,
+        after: Index,
+    ) -> Result<(), TooManyWaiters> {
         let change = self.next_change(topics)?;
         if self.view.load().index <= after {
             change.await;
@@ -139,7 +158,11 @@ mod tests {
     use std::task::{Context, Poll, Waker};
 
     fn view(index: u64) -> View {
-        View { index, log: index, state: State::default() }
+        View {
+            index,
+            log: index,
+            state: State::default(),
+        }
     }
 
     fn poll<F: Future>(future: std::pin::Pin<&mut F>) -> Poll<F::Output> {
@@ -188,7 +211,9 @@ mod tests {
         {
             let mut first = pin!(published.changed(topics(), 1));
             assert!(poll(first.as_mut()).is_pending());
-            assert!(matches!(poll(pin!(published.changed(topics(), 1))), Poll::Ready(Err(e)) if e.limit == 1));
+            assert!(
+                matches!(poll(pin!(published.changed(topics(), 1))), Poll::Ready(Err(e)) if e.limit == 1)
+            );
         }
         assert!(poll(pin!(published.changed(topics(), 1))).is_pending());
     }

@@ -53,9 +53,17 @@ pub(super) enum BodyError {
 }
 
 /// Decodes the output of [`request`].
-pub(super) fn open_request<T: DeserializeOwned>(me: NodeId, what: &'static str, body: &[u8]) -> Result<T, BodyError> {
+pub(super) fn open_request<T: DeserializeOwned>(
+    me: NodeId,
+    what: &'static str,
+    body: &[u8],
+) -> Result<T, BodyError> {
     let Addressed { server, request } = codec::decode::<Addressed<T>>(what, REQUEST_VERSION, body)?;
-    if server == me { Ok(request) } else { Err(BodyError::NotMe { me, meant: server }) }
+    if server == me {
+        Ok(request)
+    } else {
+        Err(BodyError::NotMe { me, meant: server })
+    }
 }
 
 pub(super) fn reply<T: Serialize>(reply: &T) -> Bytes {
@@ -63,20 +71,34 @@ pub(super) fn reply<T: Serialize>(reply: &T) -> Bytes {
 }
 
 /// Decodes the output of [`reply`].
-pub(super) fn open_reply<T: DeserializeOwned>(what: &'static str, body: &[u8]) -> Result<T, CodecError> {
+pub(super) fn open_reply<T: DeserializeOwned>(
+    what: &'static str,
+    body: &[u8],
+) -> Result<T, CodecError> {
     codec::decode(what, VERSION, body)
 }
 
 /// Encodes an append, truncated to the entries that fit in `limit` bytes.
-pub(super) fn append<R: Runtime>(server: NodeId, append: &mut AppendEntriesRequest<Types<R>>, limit: usize) -> Bytes {
+pub(super) fn append<R: Runtime>(
+    server: NodeId,
+    append: &mut AppendEntriesRequest<Types<R>>,
+    limit: usize,
+) -> Bytes {
     loop {
-        let needed = append.entries.iter().map(|entry| needs::<R>(&entry.payload)).max().unwrap_or_default();
+        let needed = append
+            .entries
+            .iter()
+            .map(|entry| needs::<R>(&entry.payload))
+            .max()
+            .unwrap_or_default();
         let body = request_at(needed, server, append);
         if body.len() <= limit || append.entries.len() <= 1 {
             return body;
         }
         let fit = append.entries.len() * limit / body.len();
-        append.entries.truncate(fit.clamp(1, append.entries.len() - 1));
+        append
+            .entries
+            .truncate(fit.clamp(1, append.entries.len() - 1));
     }
 }
 
@@ -108,7 +130,11 @@ pub(super) enum PartReply<R: Runtime> {
 
 /// An append's last entry, or its previous entry if it is empty.
 pub(super) fn last_of<R: Runtime>(append: &AppendEntriesRequest<Types<R>>) -> Option<LogId<R>> {
-    append.entries.last().map(|entry: &LogEntry<R>| entry.log_id).or(append.prev_log_id)
+    append
+        .entries
+        .last()
+        .map(|entry: &LogEntry<R>| entry.log_id)
+        .or(append.prev_log_id)
 }
 
 #[cfg(test)]
@@ -120,7 +146,8 @@ mod tests {
     use crate::state::{Command, Condition, KvCommand, Stamped};
     use bytes::Bytes;
     use openraft::raft::{
-        AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, TransferLeaderResponse,
+        VoteRequest, VoteResponse,
     };
     use proptest::prelude::{ProptestConfig, any, prop_assert, prop_assert_eq, proptest};
 
@@ -128,14 +155,34 @@ mod tests {
 
     fn entry(index: u64, bytes: usize) -> LogEntry<Tokio> {
         let value = Bytes::from(vec![7; bytes]);
-        let command = Command::Kv(KvCommand::Put { key: Key::new(b"k"), value, flags: 0, condition: Condition::Always });
-        let payload = Payload::<Tokio>::Normal(Stamped { at: Timestamp::from_unix_nanos(1), command });
-        LogEntry::<Tokio> { log_id: LogId::<Tokio>::new_term_index(1, index), payload }
+        let command = Command::Kv(KvCommand::Put {
+            key: Key::new(b"k"),
+            value,
+            flags: 0,
+            condition: Condition::Always,
+        });
+        let payload = Payload::<Tokio>::Normal(Stamped {
+            at: Timestamp::from_unix_nanos(1),
+            command,
+        });
+        LogEntry::<Tokio> {
+            log_id: LogId::<Tokio>::new_term_index(1, index),
+            payload,
+        }
     }
 
     fn request_of(sizes: &[usize]) -> Append {
-        let entries = sizes.iter().zip(1..).map(|(bytes, index)| entry(index, *bytes)).collect();
-        AppendEntriesRequest { vote: Vote::<Tokio>::new_committed(1, NodeId::from(1)), prev_log_id: None, entries, leader_commit: None }
+        let entries = sizes
+            .iter()
+            .zip(1..)
+            .map(|(bytes, index)| entry(index, *bytes))
+            .collect();
+        AppendEntriesRequest {
+            vote: Vote::<Tokio>::new_committed(1, NodeId::from(1)),
+            prev_log_id: None,
+            entries,
+            leader_commit: None,
+        }
     }
 
     proptest! {

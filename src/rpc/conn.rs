@@ -79,18 +79,29 @@ pub(super) async fn run<R: Runtime>(queue: Arc<Queue>, side: Arc<PoolSide>, peer
 }
 
 /// Connects, with TLS if it is configured, and exchanges hellos.
-async fn open<R: Runtime>(side: &PoolSide, peer: SocketAddr) -> Result<FrameStream<MaybeTls<R::TcpStream>>, Cause> {
+async fn open<R: Runtime>(
+    side: &PoolSide,
+    peer: SocketAddr,
+) -> Result<FrameStream<MaybeTls<R::TcpStream>>, Cause> {
     let began = R::now();
-    let stream = R::tcp_connect(peer).await.map_err(|e| Cause::Dial(e.to_string()))?;
+    let stream = R::tcp_connect(peer)
+        .await
+        .map_err(|e| Cause::Dial(e.to_string()))?;
     side.note_round_trip(peer, R::now().since(began));
-    let stream = side.tls.call(stream, peer.ip(), side.hello.datacenter.as_str()).await.map_err(Cause::Tls)?;
+    let stream = side
+        .tls
+        .call(stream, peer.ip(), side.hello.datacenter.as_str())
+        .await
+        .map_err(Cause::Tls)?;
     let mut wire = FrameStream::new(stream, hello::MAX_HELLO_BYTES);
     // A server that rejects our certificate says so only after the handshake.
     let lost = |e: std::io::Error| match is_of_tls(&e) {
         true => Cause::Tls(handshake_text(&e)),
         false => Cause::Dial(e.to_string()),
     };
-    wire.send(&Frame::plain(FrameKind::Hello, 0, side.hello.encode())).await.map_err(lost)?;
+    wire.send(&Frame::plain(FrameKind::Hello, 0, side.hello.encode()))
+        .await
+        .map_err(lost)?;
     let answer = wire.receive().await.map_err(lost)?;
     wire.set_limit(side.limits.reply);
     match answer.kind {
@@ -98,10 +109,15 @@ async fn open<R: Runtime>(side: &PoolSide, peer: SocketAddr) -> Result<FrameStre
             if Hello::names_newest_protocol(&answer.body) {
                 wire.upgrade(R::now);
             }
-            side.hello.meet(&answer.body).map(|_| wire).map_err(Cause::Hello)
+            side.hello
+                .meet(&answer.body)
+                .map(|_| wire)
+                .map_err(Cause::Hello)
         }
         FrameKind::Refusal => Err(Cause::Hello(text(&answer.body))),
-        other => Err(Cause::Dial(format!("the peer began with a frame of kind {other:?}"))),
+        other => Err(Cause::Dial(format!(
+            "the peer began with a frame of kind {other:?}"
+        ))),
     }
 }
 
@@ -154,7 +170,10 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Cause> {
         loop {
             if let Poll::Ready(Err(e)) = self.wire.poll_write(cx) {
-                return Poll::Ready(self.last_words(cx).unwrap_or_else(|| Cause::Lost(os_text(&e))));
+                return Poll::Ready(
+                    self.last_words(cx)
+                        .unwrap_or_else(|| Cause::Lost(os_text(&e))),
+                );
             }
             match self.take_calls(cx) {
                 Ok(true) => continue,
@@ -186,7 +205,9 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
 
     /// Moves queued calls to the stream while it has space. Returns whether there were any.
     fn take_calls(&mut self, cx: &mut Context<'_>) -> Result<bool, Cause> {
-        let is_full = |wire: &FrameStream<S>| is_at_bound("call-buffer", wire.unwritten(), AHEAD, 64) || wire.is_backlogged();
+        let is_full = |wire: &FrameStream<S>| {
+            is_at_bound("call-buffer", wire.unwritten(), AHEAD, 64) || wire.is_backlogged()
+        };
         let now = R::now();
         if is_full(&self.wire) || self.is_probing {
             return Ok(false);
@@ -196,7 +217,8 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
             && self.queue.has_unsent_patient_call()
         {
             // A ping: every release answers a cancel with a keepalive, and no call has ID 0.
-            self.wire.push(&Frame::plain(FrameKind::Cancel, 0, Bytes::new()));
+            self.wire
+                .push(&Frame::plain(FrameKind::Cancel, 0, Bytes::new()));
             self.is_probing = true;
             self.owed_since.get_or_insert(now);
             return Ok(true);
@@ -211,8 +233,13 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
         });
         match taken {
             TakenCall::Frames { requests } => {
-                self.side.counters.requests.fetch_add(requests as u64, std::sync::atomic::Ordering::Relaxed);
-                if self.owed_since.is_none() && now.since(self.used) >= self.side.limits.unresponsive / 3 {
+                self.side
+                    .counters
+                    .requests
+                    .fetch_add(requests as u64, std::sync::atomic::Ordering::Relaxed);
+                if self.owed_since.is_none()
+                    && now.since(self.used) >= self.side.limits.unresponsive / 3
+                {
                     self.pinged = Some(now);
                 }
                 self.used = now;
@@ -242,8 +269,11 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
                 Err(e) => return Err(self.malformed(e.to_string())),
             }
         }
-        let is_transferring = self.wire.is_receiving() || self.wire.large_out().waits_since().is_some();
-        let is_owed = self.queue.note(|peer| peer.is_transferring = is_transferring);
+        let is_transferring =
+            self.wire.is_receiving() || self.wire.large_out().waits_since().is_some();
+        let is_owed = self
+            .queue
+            .note(|peer| peer.is_transferring = is_transferring);
         (self.owed_since, self.has_given_up) = (is_owed.then_some(self.used), false);
         self.wire.check_rate(self.used).map_err(Cause::Lost)
     }
@@ -251,20 +281,38 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
     fn receive_frame(&mut self, frame: Frame) -> Result<(), Cause> {
         match frame.kind {
             FrameKind::Reply => self.queue.answer(frame.id, Ok(frame.body)),
-            FrameKind::Refusal => self.queue.answer(frame.id, Err(CallError::Refused(text(&frame.body)))),
-            FrameKind::Busy => self.queue.answer(frame.id, Err(CallError::NotSent(Cause::Busy))),
+            FrameKind::Refusal => self
+                .queue
+                .answer(frame.id, Err(CallError::Refused(text(&frame.body)))),
+            FrameKind::Busy => self
+                .queue
+                .answer(frame.id, Err(CallError::NotSent(Cause::Busy))),
             FrameKind::Alive => {}
             FrameKind::CutOff | FrameKind::Serving => {
-                self.queue.note(|peer| peer.is_cut_off = frame.kind == FrameKind::CutOff);
+                self.queue
+                    .note(|peer| peer.is_cut_off = frame.kind == FrameKind::CutOff);
                 self.side.statuses.send(());
             }
             FrameKind::GoAway => {
-                let begun: BTreeSet<u64> = frame.body.as_chunks().0.iter().map(|id| u64::from_le_bytes(*id)).collect();
+                let begun: BTreeSet<u64> = frame
+                    .body
+                    .as_chunks()
+                    .0
+                    .iter()
+                    .map(|id| u64::from_le_bytes(*id))
+                    .collect();
                 self.queue.keep_sent(|id| begun.contains(&id));
                 return Err(Cause::Closed);
             }
-            FrameKind::Hello | FrameKind::Request | FrameKind::Cancel | FrameKind::Part | FrameKind::PartRead => {
-                return Err(self.malformed(format!("a peer that answers sent a frame of kind {:?}", frame.kind)));
+            FrameKind::Hello
+            | FrameKind::Request
+            | FrameKind::Cancel
+            | FrameKind::Part
+            | FrameKind::PartRead => {
+                return Err(self.malformed(format!(
+                    "a peer that answers sent a frame of kind {:?}",
+                    frame.kind
+                )));
             }
         }
         Ok(())
@@ -280,9 +328,17 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
         let limits = &self.side.limits;
         loop {
             // Restarting a large transfer elsewhere would cost more than waiting.
-            let is_patient = self.has_given_up || self.wire.is_receiving() || limits.silence <= limits.unresponsive;
-            let allowed = if is_patient { limits.silence } else { limits.unresponsive };
-            let end = self.owed_since.map_or(self.used + limits.idle, |since| since + allowed);
+            let is_patient = self.has_given_up
+                || self.wire.is_receiving()
+                || limits.silence <= limits.unresponsive;
+            let allowed = if is_patient {
+                limits.silence
+            } else {
+                limits.unresponsive
+            };
+            let end = self
+                .owed_since
+                .map_or(self.used + limits.idle, |since| since + allowed);
             if self.armed > end {
                 self.arm(end);
             }

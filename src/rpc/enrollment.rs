@@ -34,22 +34,49 @@ pub async fn enroll<R: Runtime>(
     body: Bytes,
 ) -> Result<Bytes, String> {
     if body.len() > MAX_REQUEST_BYTES {
-        return Err(format!("the request has {} bytes, and the limit is {MAX_REQUEST_BYTES}", body.len()));
+        return Err(format!(
+            "the request has {} bytes, and the limit is {MAX_REQUEST_BYTES}",
+            body.len()
+        ));
     }
-    let dial = async { tls.enroll(R::tcp_connect(to).await.map_err(|error| os_text(&error))?, to.ip(), key, trust).await };
-    let mut wire = FrameStream::new(timeout::<R, _>(DIAL_TIMEOUT, dial).await.map_err(|late| late.to_string())??, MAX_REPLY_BYTES);
+    let dial = async {
+        tls.enroll(
+            R::tcp_connect(to).await.map_err(|error| os_text(&error))?,
+            to.ip(),
+            key,
+            trust,
+        )
+        .await
+    };
+    let mut wire = FrameStream::new(
+        timeout::<R, _>(DIAL_TIMEOUT, dial)
+            .await
+            .map_err(|late| late.to_string())??,
+        MAX_REPLY_BYTES,
+    );
     let exchange = async {
         wire.send(&Frame::plain(FrameKind::Hello, 0, body)).await?;
         // A server that has lost power closes no connection, so only a reply that has begun gets the whole timeout.
-        match timeout::<R, _>(REPLY_DELAY + transfer_time(MAX_REQUEST_BYTES), wire.receive()).await {
+        match timeout::<R, _>(
+            REPLY_DELAY + transfer_time(MAX_REQUEST_BYTES),
+            wire.receive(),
+        )
+        .await
+        {
             Ok(reply) => reply,
             Err(_) if wire.is_receiving() => wire.receive().await,
             Err(_) => Err(std::io::ErrorKind::TimedOut.into()),
         }
     };
-    let reply =
-        timeout::<R, _>(reply_timeout(), exchange).await.map_err(|late| late.to_string())?.map_err(|error| handshake_text(&error))?;
-    if reply.kind == FrameKind::Hello { Ok(reply.body) } else { Err(String::from_utf8_lossy(&reply.body).into_owned()) }
+    let reply = timeout::<R, _>(reply_timeout(), exchange)
+        .await
+        .map_err(|late| late.to_string())?
+        .map_err(|error| handshake_text(&error))?;
+    if reply.kind == FrameKind::Hello {
+        Ok(reply.body)
+    } else {
+        Err(String::from_utf8_lossy(&reply.body).into_owned())
+    }
 }
 
 /// A connection whose request has arrived.
@@ -61,9 +88,16 @@ pub(super) struct PendingEnrollment<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> PendingEnrollment<S> {
     pub(super) async fn receive(stream: MaybeTls<S>) -> Result<PendingEnrollment<S>, String> {
-        let key = stream.peer_certificate().and_then(|own| PublicPoint::in_certificate(own)).ok_or("enrollment needs a P-256 key")?;
+        let key = stream
+            .peer_certificate()
+            .and_then(|own| PublicPoint::in_certificate(own))
+            .ok_or("enrollment needs a P-256 key")?;
         let mut wire = FrameStream::new(stream, MAX_REQUEST_BYTES);
-        let body = wire.receive().await.map_err(|error| error.to_string())?.body;
+        let body = wire
+            .receive()
+            .await
+            .map_err(|error| error.to_string())?
+            .body;
         Ok(PendingEnrollment { wire, key, body })
     }
 

@@ -52,7 +52,9 @@ impl fmt::Display for Cause {
             Cause::Dial(why) => write!(f, "cannot connect: {why}"),
             Cause::Hello(text) => write!(f, "the peer refused the connection: {text}"),
             Cause::Tls(why) => write!(f, "no connection in TLS: {why}"),
-            Cause::TooLong { length, limit } => write!(f, "a body of {length} bytes is longer than {limit}"),
+            Cause::TooLong { length, limit } => {
+                write!(f, "a body of {length} bytes is longer than {limit}")
+            }
             Cause::QueueFull => f.write_str("too much waits to be sent to this peer"),
             Cause::Busy => f.write_str("the peer holds as many waiting calls as it allows"),
             Cause::Patience => f.write_str("no reply in time"),

@@ -56,8 +56,14 @@ pub enum FrameKind {
 
 impl FrameKind {
     const ALL: [FrameKind; 12] = {
-        use FrameKind::{Alive, Busy, Cancel, CutOff, GoAway, Hello, Part, PartRead, Refusal, Reply, Request, Serving};
-        [Hello, Request, Reply, Refusal, Cancel, Alive, Busy, Part, PartRead, CutOff, Serving, GoAway]
+        use FrameKind::{
+            Alive, Busy, Cancel, CutOff, GoAway, Hello, Part, PartRead, Refusal, Reply, Request,
+            Serving,
+        };
+        [
+            Hello, Request, Reply, Refusal, Cancel, Alive, Busy, Part, PartRead, CutOff, Serving,
+            GoAway,
+        ]
     };
 
     fn from_byte(byte: u8) -> Option<FrameKind> {
@@ -105,7 +111,13 @@ pub enum FrameError {
 impl Frame {
     /// A frame for call `id` without a method or timeout.
     pub(super) fn plain(kind: FrameKind, id: u64, body: Bytes) -> Frame {
-        Frame { kind, method: Method(0), id, patience: 0, body }
+        Frame {
+            kind,
+            method: Method(0),
+            id,
+            patience: 0,
+            body,
+        }
     }
 
     /// The header that precedes the body on the wire.
@@ -131,8 +143,12 @@ pub(super) fn millis(patience: Duration) -> u32 {
 ///
 /// The body shares `input`'s memory. A length field causes no allocation before its bytes have arrived.
 pub fn read_frame(input: &mut BytesMut, limit: usize) -> Result<Option<Frame>, FrameError> {
-    let Some(length) = claimed_length(input, limit)? else { return Ok(None) };
-    let Some(&[protocol, kind]) = input.get(4..6) else { return Ok(None) };
+    let Some(length) = claimed_length(input, limit)? else {
+        return Ok(None);
+    };
+    let Some(&[protocol, kind]) = input.get(4..6) else {
+        return Ok(None);
+    };
     if protocol != PROTOCOL {
         return Err(FrameError::Protocol(protocol));
     }
@@ -145,7 +161,13 @@ pub fn read_frame(input: &mut BytesMut, limit: usize) -> Result<Option<Frame>, F
     let method = Method(frame.get_u16_le());
     let id = frame.get_u64_le();
     let patience = frame.get_u32_le();
-    Ok(Some(Frame { kind, method, id, patience, body: frame.freeze() }))
+    Ok(Some(Frame {
+        kind,
+        method,
+        id,
+        patience,
+        body: frame.freeze(),
+    }))
 }
 
 /// Bytes still missing from the frame at the front of `input`; zero if its length is not known yet.
@@ -157,13 +179,18 @@ pub(super) fn missing(input: &[u8], limit: usize) -> usize {
 }
 
 fn claimed_length(input: &[u8], limit: usize) -> Result<Option<usize>, FrameError> {
-    let Some(bytes) = input.first_chunk::<LENGTH>() else { return Ok(None) };
+    let Some(bytes) = input.first_chunk::<LENGTH>() else {
+        return Ok(None);
+    };
     let length = u32::from_le_bytes(*bytes);
     let body = (length as usize).checked_sub(HEADER - LENGTH);
     match body {
         Some(body) if body <= limit => Ok(Some(length as usize)),
         Some(_) | None if bytes.starts_with(&[0x16, 0x03]) => Err(FrameError::Tls),
-        Some(_) | None => Err(FrameError::Length { length, limit: limit.saturating_add(HEADER - LENGTH) }),
+        Some(_) | None => Err(FrameError::Length {
+            length,
+            limit: limit.saturating_add(HEADER - LENGTH),
+        }),
     }
 }
 
@@ -188,14 +215,23 @@ mod tests {
     }
 
     fn request(body: &'static [u8]) -> Frame {
-        Frame { kind: FrameKind::Request, method: Method(515), id: 7, patience: 250, body: Bytes::from_static(body) }
+        Frame {
+            kind: FrameKind::Request,
+            method: Method(515),
+            id: 7,
+            patience: 250,
+            body: Bytes::from_static(body),
+        }
     }
 
     #[test]
     fn the_header_is_what_bincode_makes_of_its_fields() {
         use bincode::Options;
         let fields = (16u32 + 5, 1u8, 1u8, 515u16, 7u64, 250u32);
-        let bytes = bincode::DefaultOptions::new().with_fixint_encoding().serialize(&fields).unwrap();
+        let bytes = bincode::DefaultOptions::new()
+            .with_fixint_encoding()
+            .serialize(&fields)
+            .unwrap();
         assert_eq!(request(b"hello").header().to_vec(), bytes);
         assert_eq!(bytes.len(), HEADER);
     }
@@ -207,7 +243,11 @@ mod tests {
             let mut input = BytesMut::from(&whole[..cut]);
             assert_eq!(read_frame(&mut input, 100), Ok(None), "cut at {cut}");
             input.extend_from_slice(&whole[cut..]);
-            assert_eq!(read_frame(&mut input, 100), Ok(Some(request(b"hello"))), "cut at {cut}");
+            assert_eq!(
+                read_frame(&mut input, 100),
+                Ok(Some(request(b"hello"))),
+                "cut at {cut}"
+            );
             assert!(input.is_empty());
         }
     }
@@ -215,15 +255,27 @@ mod tests {
     #[test]
     fn a_body_at_the_limit_passes_and_one_beyond_does_not() {
         let mut input = wire(&request(b"hello"));
-        assert_eq!(read_frame(&mut input.clone(), 5), Ok(Some(request(b"hello"))));
-        assert_eq!(read_frame(&mut input, 4), Err(FrameError::Length { length: 21, limit: 20 }));
+        assert_eq!(
+            read_frame(&mut input.clone(), 5),
+            Ok(Some(request(b"hello")))
+        );
+        assert_eq!(
+            read_frame(&mut input, 4),
+            Err(FrameError::Length {
+                length: 21,
+                limit: 20
+            })
+        );
     }
 
     #[test]
     fn another_protocol_and_an_unknown_kind_are_refused() {
         let mut input = wire(&request(b""));
         input[4] = 9;
-        assert_eq!(read_frame(&mut input.clone(), 9), Err(FrameError::Protocol(9)));
+        assert_eq!(
+            read_frame(&mut input.clone(), 9),
+            Err(FrameError::Protocol(9))
+        );
         (input[4], input[5]) = (1, 200);
         assert_eq!(read_frame(&mut input, 9), Err(FrameError::Kind(200)));
     }

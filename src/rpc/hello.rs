@@ -44,26 +44,59 @@ struct HelloBody {
 impl Hello {
     /// The hello as a frame's body.
     pub(super) fn encode(&self) -> Bytes {
-        let Hello { role, datacenter, node } = self.clone();
-        codec::encode(HELLO_VERSION, &HelloBody { oldest: PROTOCOL, newest: NEWEST_PROTOCOL, role, datacenter, node }).into()
+        let Hello {
+            role,
+            datacenter,
+            node,
+        } = self.clone();
+        codec::encode(
+            HELLO_VERSION,
+            &HelloBody {
+                oldest: PROTOCOL,
+                newest: NEWEST_PROTOCOL,
+                role,
+                datacenter,
+                node,
+            },
+        )
+        .into()
     }
 
     /// Decodes the peer's hello and checks that it is acceptable. The error is the message to reject it with.
     pub(super) fn meet(&self, body: &[u8]) -> Result<Hello, String> {
-        let HelloBody { oldest, newest, role, datacenter, node } =
-            codec::decode("rpc hello", HELLO_VERSION, body).map_err(|e| format!("node {}: {e}", self.node))?;
+        let HelloBody {
+            oldest,
+            newest,
+            role,
+            datacenter,
+            node,
+        } = codec::decode("rpc hello", HELLO_VERSION, body)
+            .map_err(|e| format!("node {}: {e}", self.node))?;
         if oldest > PROTOCOL || newest < PROTOCOL {
-            return Err(format!("node {} speaks rpc protocol {PROTOCOL}, not {oldest} to {newest} as {node} does", self.node));
+            return Err(format!(
+                "node {} speaks rpc protocol {PROTOCOL}, not {oldest} to {newest} as {node} does",
+                self.node
+            ));
         }
         if datacenter != self.datacenter {
-            return Err(format!("node {} is in datacenter {:?}, not {:?}", self.node, self.datacenter.as_str(), datacenter.as_str()));
+            return Err(format!(
+                "node {} is in datacenter {:?}, not {:?}",
+                self.node,
+                self.datacenter.as_str(),
+                datacenter.as_str()
+            ));
         }
-        Ok(Hello { role, datacenter, node })
+        Ok(Hello {
+            role,
+            datacenter,
+            node,
+        })
     }
 
     /// Whether the sender of this hello speaks protocol 2.
     pub(super) fn names_newest_protocol(body: &[u8]) -> bool {
-        codec::decode::<HelloBody>("rpc hello", HELLO_VERSION, body).is_ok_and(|hello| hello.newest >= NEWEST_PROTOCOL)
+        codec::decode::<HelloBody>("rpc hello", HELLO_VERSION, body)
+            .is_ok_and(|hello| hello.newest >= NEWEST_PROTOCOL)
     }
 }
 
@@ -73,32 +106,63 @@ mod tests {
     use crate::model::{Datacenter, NodeName, codec};
 
     fn hello(datacenter: &str, node: &str) -> Hello {
-        Hello { role: PeerRole::Server, datacenter: Datacenter::parse(datacenter).unwrap(), node: NodeName::parse(node).unwrap() }
+        Hello {
+            role: PeerRole::Server,
+            datacenter: Datacenter::parse(datacenter).unwrap(),
+            node: NodeName::parse(node).unwrap(),
+        }
     }
 
     #[test]
     fn agents_of_one_datacenter_meet() {
-        assert_eq!(hello("dc1", "a").meet(&hello("dc1", "b").encode()), Ok(hello("dc1", "b")));
+        assert_eq!(
+            hello("dc1", "a").meet(&hello("dc1", "b").encode()),
+            Ok(hello("dc1", "b"))
+        );
     }
 
     #[test]
     fn another_datacenter_is_refused_by_name() {
-        let text = hello("dc1", "a").meet(&hello("dc2", "b").encode()).unwrap_err();
+        let text = hello("dc1", "a")
+            .meet(&hello("dc2", "b").encode())
+            .unwrap_err();
         assert_eq!(text, "node a is in datacenter \"dc1\", not \"dc2\"");
     }
 
     #[test]
     fn a_protocol_we_do_not_speak_is_refused_by_number() {
-        let Hello { role, datacenter, node } = hello("dc1", "b");
-        let body = codec::encode(1, &HelloBody { oldest: 9, newest: 12, role, datacenter, node });
+        let Hello {
+            role,
+            datacenter,
+            node,
+        } = hello("dc1", "b");
+        let body = codec::encode(
+            1,
+            &HelloBody {
+                oldest: 9,
+                newest: 12,
+                role,
+                datacenter,
+                node,
+            },
+        );
         let text = hello("dc1", "a").meet(&body).unwrap_err();
         assert_eq!(text, "node a speaks rpc protocol 1, not 9 to 12 as b does");
     }
 
     #[test]
     fn a_newer_hello_and_an_invalid_name_are_refused() {
-        assert!(hello("dc1", "a").meet(&codec::encode(2, &7u8)).unwrap_err().contains("version 2 is newer than 1"));
-        assert!(hello("dc1", "a").meet(&codec::encode(1, &(1u8, 1u8, 0u32, "DC 1", "b"))).is_err());
+        assert!(
+            hello("dc1", "a")
+                .meet(&codec::encode(2, &7u8))
+                .unwrap_err()
+                .contains("version 2 is newer than 1")
+        );
+        assert!(
+            hello("dc1", "a")
+                .meet(&codec::encode(1, &(1u8, 1u8, 0u32, "DC 1", "b")))
+                .is_err()
+        );
         assert!(hello("dc1", "a").meet(b"").is_err());
     }
 

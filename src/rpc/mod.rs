@@ -72,10 +72,20 @@ pub trait Handler: Clone + Send + Sync + 'static {
     /// The connection's task drives the future between its reads and writes. Computing for more than about 1 ms between
     /// awaits delays that peer's other calls, so spawn such work. The future is dropped on cancellation, timeout or
     /// connection loss, so also spawn work that must complete.
-    fn handle(&self, caller: Caller, method: Method, body: Bytes) -> impl Future<Output = Result<Bytes, String>> + Send;
+    fn handle(
+        &self,
+        caller: Caller,
+        method: Method,
+        body: Bytes,
+    ) -> impl Future<Output = Result<Bytes, String>> + Send;
 
     /// Handles the request of an agent that has proved only that it holds `key`. Default: refuses it.
-    fn enroll(&self, peer: SocketAddr, key: PublicPoint, body: Bytes) -> impl Future<Output = Result<Bytes, String>> + Send {
+    fn enroll(
+        &self,
+        peer: SocketAddr,
+        key: PublicPoint,
+        body: Bytes,
+    ) -> impl Future<Output = Result<Bytes, String>> + Send {
         drop((peer, key, body));
         std::future::ready(Err("this server issues no certificates".to_owned()))
     }

@@ -28,7 +28,10 @@ pub(super) fn is_large(frame: &Frame) -> bool {
 }
 
 fn ends_parts(kind: FrameKind) -> bool {
-    matches!(kind, FrameKind::Request | FrameKind::Reply | FrameKind::Refusal)
+    matches!(
+        kind,
+        FrameKind::Request | FrameKind::Reply | FrameKind::Refusal
+    )
 }
 
 /// Sends large frames one at a time. The last chunk of each has the frame's own kind.
@@ -49,7 +52,16 @@ pub(super) struct PartSender {
 impl PartSender {
     pub(super) fn new() -> PartSender {
         let (frames, unacknowledged, last) = Default::default();
-        PartSender { frames, has_begun: false, bytes: 0, unacknowledged, in_flight: 0, window: MIN_WINDOW, min_delay: Duration::MAX, last }
+        PartSender {
+            frames,
+            has_begun: false,
+            bytes: 0,
+            unacknowledged,
+            in_flight: 0,
+            window: MIN_WINDOW,
+            min_delay: Duration::MAX,
+            last,
+        }
     }
 
     pub(super) fn push(&mut self, frame: Frame) {
@@ -76,7 +88,8 @@ impl PartSender {
     pub(super) fn withdraw(&mut self, id: u64) -> Option<Frame> {
         let at = self.frames.iter().position(|frame| frame.id == id)?;
         self.bytes -= self.frames.remove(at)?.body.len();
-        (at == 0 && std::mem::take(&mut self.has_begun)).then(|| Frame::plain(FrameKind::Part, id, Bytes::new()))
+        (at == 0 && std::mem::take(&mut self.has_begun))
+            .then(|| Frame::plain(FrameKind::Part, id, Bytes::new()))
     }
 
     /// The next chunk, if the window allows it or `is_paced` is false.
@@ -93,12 +106,17 @@ impl PartSender {
         // The receiver acknowledges a last chunk only if it has seen earlier ones.
         self.has_begun = first.body.len() > length || !self.has_begun;
         let part = match self.has_begun {
-            true => Frame::plain(FrameKind::Part, first.id, first.body.split_to(length.min(first.body.len() - 1))),
+            true => Frame::plain(
+                FrameKind::Part,
+                first.id,
+                first.body.split_to(length.min(first.body.len() - 1)),
+            ),
             false => self.frames.pop_front()?,
         };
         self.bytes -= part.body.len();
         self.in_flight += part.body.len();
-        self.unacknowledged.push_back((now, part.body.len(), self.in_flight));
+        self.unacknowledged
+            .push_back((now, part.body.len(), self.in_flight));
         Some(part)
     }
 
@@ -108,13 +126,17 @@ impl PartSender {
         if now.since(at) > RESTART_AFTER {
             (self.window, self.min_delay) = (MIN_WINDOW, Duration::MAX);
         } else if delay > MAX_BURST {
-            self.window = ((self.window as u128 * MAX_BURST.as_micros() / delay.as_micros()) as usize).max(MIN_WINDOW);
+            self.window = ((self.window as u128 * MAX_BURST.as_micros() / delay.as_micros())
+                as usize)
+                .max(MIN_WINDOW);
         }
     }
 
     /// Handles the acknowledgement of the oldest chunk.
     pub(super) fn acknowledged(&mut self, now: Instant) {
-        let Some((sent, length, in_flight)) = self.unacknowledged.pop_front() else { return };
+        let Some((sent, length, in_flight)) = self.unacknowledged.pop_front() else {
+            return;
+        };
         let delay = now.since(sent);
         (self.min_delay, self.last) = (self.min_delay.min(delay), (now, delay));
         let max_delay = self.min_delay * 2 + TARGET_DELAY;
@@ -152,24 +174,48 @@ impl PartReceiver {
 
     /// Handles any frame. A reassembled body may have up to `limit` bytes.
     pub(super) fn take(&mut self, frame: Frame, limit: usize) -> Result<Received, FrameError> {
-        let is_last = ends_parts(frame.kind) && self.begun.as_ref().is_some_and(|(id, _)| *id == frame.id);
+        let is_last =
+            ends_parts(frame.kind) && self.begun.as_ref().is_some_and(|(id, _)| *id == frame.id);
         if frame.kind != FrameKind::Part && !is_last {
-            return Ok(Received { whole: Some(frame), is_part: false });
+            return Ok(Received {
+                whole: Some(frame),
+                is_part: false,
+            });
         }
-        let mut body = self.begun.take().filter(|(id, _)| *id == frame.id).map(|(_, body)| body).unwrap_or_default();
+        let mut body = self
+            .begun
+            .take()
+            .filter(|(id, _)| *id == frame.id)
+            .map(|(_, body)| body)
+            .unwrap_or_default();
         if frame.body.is_empty() && !is_last {
-            return Ok(Received { whole: None, is_part: false });
+            return Ok(Received {
+                whole: None,
+                is_part: false,
+            });
         }
         let length = body.len() + frame.body.len();
         if length > limit {
-            return Err(FrameError::Length { length: u32::try_from(length).unwrap_or(u32::MAX), limit });
+            return Err(FrameError::Length {
+                length: u32::try_from(length).unwrap_or(u32::MAX),
+                limit,
+            });
         }
         body.extend_from_slice(&frame.body);
         if is_last {
-            return Ok(Received { whole: Some(Frame { body: body.freeze(), ..frame }), is_part: true });
+            return Ok(Received {
+                whole: Some(Frame {
+                    body: body.freeze(),
+                    ..frame
+                }),
+                is_part: true,
+            });
         }
         self.begun = Some((frame.id, body));
-        Ok(Received { whole: None, is_part: true })
+        Ok(Received {
+            whole: None,
+            is_part: true,
+        })
     }
 }
 
@@ -181,7 +227,11 @@ mod tests {
     use std::time::Duration;
 
     fn reply(id: u64, bytes: usize) -> Frame {
-        Frame::plain(FrameKind::Reply, id, (0..bytes).map(|n| (n % 251) as u8).collect())
+        Frame::plain(
+            FrameKind::Reply,
+            id,
+            (0..bytes).map(|n| (n % 251) as u8).collect(),
+        )
     }
 
     /// Simulates sending `bytes` over a link. Returns the duration, and the queueing delay behind each chunk.
@@ -192,11 +242,14 @@ mod tests {
         sender.push(reply(1, bytes));
         loop {
             while let Some(part) = sender.next(|| now, true) {
-                free = free.max(now) + Duration::from_nanos(part.body.len() as u64 * 1_000_000_000 / bandwidth);
+                free = free.max(now)
+                    + Duration::from_nanos(part.body.len() as u64 * 1_000_000_000 / bandwidth);
                 queues.push(free.since(now));
                 acknowledgements.push_back(free + round_trip);
             }
-            let Some(next) = acknowledgements.pop_front() else { return (now.since(start), queues) };
+            let Some(next) = acknowledgements.pop_front() else {
+                return (now.since(start), queues);
+            };
             now = next;
             sender.acknowledged(now);
         }
@@ -205,8 +258,16 @@ mod tests {
     #[test]
     fn a_narrow_link_is_kept_busy_and_its_queue_short() {
         let (took, queues) = transfer(2_000_000, 125_000, Duration::from_millis(20));
-        assert!(took < Duration::from_millis(16_500), "{took:?} for 16 s of the link's time");
-        assert!(queues.iter().all(|queue| *queue < Duration::from_millis(600)), "{queues:?}");
+        assert!(
+            took < Duration::from_millis(16_500),
+            "{took:?} for 16 s of the link's time"
+        );
+        assert!(
+            queues
+                .iter()
+                .all(|queue| *queue < Duration::from_millis(600)),
+            "{queues:?}"
+        );
     }
 
     #[test]
@@ -221,9 +282,20 @@ mod tests {
         sender.push(reply(1, 100_000));
         let part = sender.next(Instant::default, false).unwrap();
         assert_eq!(receiver.take(part.clone(), 20_000).unwrap().whole, None);
-        assert_eq!(receiver.take(part.clone(), 20_000), Err(FrameError::Length { length: 32_768, limit: 20_000 }));
+        assert_eq!(
+            receiver.take(part.clone(), 20_000),
+            Err(FrameError::Length {
+                length: 32_768,
+                limit: 20_000
+            })
+        );
         receiver.take(part, 20_000).unwrap();
-        assert!(!receiver.take(sender.withdraw(1).unwrap(), 20_000).unwrap().is_part);
+        assert!(
+            !receiver
+                .take(sender.withdraw(1).unwrap(), 20_000)
+                .unwrap()
+                .is_part
+        );
         assert!(!receiver.has_begun() && sender.next(Instant::default, false).is_none());
     }
 

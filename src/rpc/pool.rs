@@ -53,7 +53,10 @@ impl Drop for SharedPool {
 
 impl<R> Clone for RpcPool<R> {
     fn clone(&self) -> RpcPool<R> {
-        RpcPool { shared: self.shared.clone(), runtime: PhantomData }
+        RpcPool {
+            shared: self.shared.clone(),
+            runtime: PhantomData,
+        }
     }
 }
 
@@ -61,11 +64,24 @@ impl<R: Runtime> RpcPool<R> {
     /// An empty pool that identifies itself as `hello` and uses `tls`.
     pub fn new(hello: Hello, limits: RpcLimits, tls: Arc<AgentTls>) -> RpcPool<R> {
         let (counters, round_trips) = Default::default();
-        RpcPool::on(Arc::new(PoolSide { hello, limits, tls, counters, round_trips, statuses: watch::channel(()).0 }))
+        RpcPool::on(Arc::new(PoolSide {
+            hello,
+            limits,
+            tls,
+            counters,
+            round_trips,
+            statuses: watch::channel(()).0,
+        }))
     }
 
     fn on(side: Arc<PoolSide>) -> RpcPool<R> {
-        RpcPool { shared: Arc::new(SharedPool { side, connections: Mutex::default() }), runtime: PhantomData }
+        RpcPool {
+            shared: Arc::new(SharedPool {
+                side,
+                connections: Mutex::default(),
+            }),
+            runtime: PhantomData,
+        }
     }
 
     /// A pool with separate connections, whose calls never queue behind this one's. They share their counters.
@@ -76,7 +92,15 @@ impl<R: Runtime> RpcPool<R> {
     /// A pool for another datacenter's servers, to which this agent acts as a client agent.
     pub fn to_datacenter(&self, datacenter: Datacenter, limits: RpcLimits) -> RpcPool<R> {
         let side = &self.shared.side;
-        RpcPool::new(Hello { role: PeerRole::Client, datacenter, node: side.hello.node.clone() }, limits, side.tls.clone())
+        RpcPool::new(
+            Hello {
+                role: PeerRole::Client,
+                datacenter,
+                node: side.hello.node.clone(),
+            },
+            limits,
+            side.tls.clone(),
+        )
     }
 
     /// Calls `method` at `to` and waits up to `time_limit` for the reply, including the time to connect.
@@ -87,16 +111,34 @@ impl<R: Runtime> RpcPool<R> {
     /// # Errors
     /// [`CallError::NotSent`] is safe to retry, [`CallError::Unknown`] is not, and [`CallError::Refused`] is the
     /// handler's error.
-    pub async fn call(&self, to: SocketAddr, method: Method, body: Bytes, time_limit: Duration) -> Result<Bytes, CallError> {
-        self.call_with(to, method, body, CallTimeout::Fixed(time_limit)).await
+    pub async fn call(
+        &self,
+        to: SocketAddr,
+        method: Method,
+        body: Bytes,
+        time_limit: Duration,
+    ) -> Result<Bytes, CallError> {
+        self.call_with(to, method, body, CallTimeout::Fixed(time_limit))
+            .await
     }
 
     /// [`call`](RpcPool::call) with any kind of timeout.
-    pub async fn call_with(&self, to: SocketAddr, method: Method, body: Bytes, limit: CallTimeout) -> Result<Bytes, CallError> {
-        let (CallTimeout::Fixed(time_limit) | CallTimeout::WhileAlive(time_limit) | CallTimeout::WhileResponsive(time_limit)) = limit;
+    pub async fn call_with(
+        &self,
+        to: SocketAddr,
+        method: Method,
+        body: Bytes,
+        limit: CallTimeout,
+    ) -> Result<Bytes, CallError> {
+        let (CallTimeout::Fixed(time_limit)
+        | CallTimeout::WhileAlive(time_limit)
+        | CallTimeout::WhileResponsive(time_limit)) = limit;
         let limits = &self.shared.side.limits;
         if body.len() > limits.frame {
-            return Err(CallError::NotSent(Cause::TooLong { length: body.len(), limit: limits.frame }));
+            return Err(CallError::NotSent(Cause::TooLong {
+                length: body.len(),
+                limit: limits.frame,
+            }));
         }
         let until = R::now() + time_limit;
         let mut call = loop {
@@ -104,7 +146,11 @@ impl<R: Runtime> RpcPool<R> {
             let begun = queue.begin(limits, method, body.clone(), (limit, until));
             // Only after queueing: a dial that fails before that would be retried without limit.
             if is_new {
-                drop(R::spawn(conn::run::<R>(queue, self.shared.side.clone(), to)));
+                drop(R::spawn(conn::run::<R>(
+                    queue,
+                    self.shared.side.clone(),
+                    to,
+                )));
             }
             // A connection may close between lookup and use. The next iteration opens a new one.
             if let Some(call) = begun? {
@@ -117,7 +163,9 @@ impl<R: Runtime> RpcPool<R> {
             if let Ok(reply) = timeout::<R, _>(time, call.reply()).await {
                 return reply;
             }
-            wait = self.extension(&call, &mut overtime).filter(|_| limit != CallTimeout::Fixed(time_limit));
+            wait = self
+                .extension(&call, &mut overtime)
+                .filter(|_| limit != CallTimeout::Fixed(time_limit));
         }
         count(&self.shared.side.counters.abandoned);
         Err(call.expire())
@@ -126,19 +174,35 @@ impl<R: Runtime> RpcPool<R> {
     /// Dials `to` unless there is a connection, so that a later call need not wait for that.
     pub fn connect(&self, to: SocketAddr) {
         if let (queue, true) = self.connection(to) {
-            drop(R::spawn(conn::run::<R>(queue, self.shared.side.clone(), to)));
+            drop(R::spawn(conn::run::<R>(
+                queue,
+                self.shared.side.clone(),
+                to,
+            )));
         }
     }
 
     /// Fails the calls that wait for the dial to `to`, as not sent.
     pub fn abandon_dial(&self, to: SocketAddr) {
-        let queue = self.shared.connections.lock().expect("no panic while held").get(&to).map(|(_, queue)| queue.clone());
-        queue.inspect(|queue| queue.fail_unless_connected(&Cause::Dial("no reply in time".to_owned())));
+        let queue = self
+            .shared
+            .connections
+            .lock()
+            .expect("no panic while held")
+            .get(&to)
+            .map(|(_, queue)| queue.clone());
+        queue.inspect(|queue| {
+            queue.fail_unless_connected(&Cause::Dial("no reply in time".to_owned()))
+        });
     }
 
     fn extension(&self, call: &Call, overtime: &mut Option<Duration>) -> Option<Duration> {
         let peer = call.peer();
-        if peer.is_transferring { Some(self.shared.side.limits.silence) } else { overtime.take().filter(|_| peer.is_upgraded) }
+        if peer.is_transferring {
+            Some(self.shared.side.limits.silence)
+        } else {
+            overtime.take().filter(|_| peer.is_upgraded)
+        }
     }
 
     /// Whether a call to `peer` would need no dial.
@@ -163,16 +227,32 @@ impl<R: Runtime> RpcPool<R> {
 
     /// The last round trip measured to `peer`, if it was above 100 ms.
     pub fn long_round_trip(&self, peer: SocketAddr) -> Option<Duration> {
-        self.shared.side.round_trips.lock().expect("no panic while held").get(&peer).copied()
+        self.shared
+            .side
+            .round_trips
+            .lock()
+            .expect("no panic while held")
+            .get(&peer)
+            .copied()
     }
 
     /// The limit behind [`Cause::Busy`] from `peer`.
     pub fn max_waiting(&self, peer: SocketAddr) -> usize {
-        if self.condition(peer).is_upgraded { self.shared.side.limits.waiting } else { MAX_WAITING_OF_PROTOCOL_1 }
+        if self.condition(peer).is_upgraded {
+            self.shared.side.limits.waiting
+        } else {
+            MAX_WAITING_OF_PROTOCOL_1
+        }
     }
 
     fn condition(&self, peer: SocketAddr) -> PeerCondition {
-        self.shared.connections.lock().expect("no panic while held").get(&peer).map(|(_, queue)| queue.peer()).unwrap_or_default()
+        self.shared
+            .connections
+            .lock()
+            .expect("no panic while held")
+            .get(&peer)
+            .map(|(_, queue)| queue.peer())
+            .unwrap_or_default()
     }
 
     /// The pool's limits and timeouts.
@@ -190,7 +270,9 @@ impl<R: Runtime> RpcPool<R> {
         let mut connections = self.shared.connections.lock().expect("no panic while held");
         let generation = self.shared.side.tls.generation();
         match connections.get(&to) {
-            Some((secured, queue)) if !queue.has_ended() && *secured == generation => (queue.clone(), false),
+            Some((secured, queue)) if !queue.has_ended() && *secured == generation => {
+                (queue.clone(), false)
+            }
             // A connection with the old TLS settings finishes its calls, and closes when it is idle.
             Some(_) | None => {
                 connections.retain(|_, (_, queue)| !queue.has_ended());

@@ -104,22 +104,48 @@ impl Queue {
         }
         calls.last_id += 1;
         let id = calls.last_id;
-        calls.waiting.insert(id, Waiter { reply, sent: false, timeout });
+        calls.waiting.insert(
+            id,
+            Waiter {
+                reply,
+                sent: false,
+                timeout,
+            },
+        );
         calls.unsent_bytes += body.len();
-        calls.unsent.push_back(Unsent { id, method, body, until });
+        calls.unsent.push_back(Unsent {
+            id,
+            method,
+            body,
+            until,
+        });
         let task = calls.task.take();
         drop(calls);
         task.inspect(Waker::wake_by_ref);
-        Ok(Some(Call { queue: self.clone(), id, answer, over: false }))
+        Ok(Some(Call {
+            queue: self.clone(),
+            id,
+            answer,
+            over: false,
+        }))
     }
 
     /// Passes frames to `send`, which returns whether it has space for more.
-    pub(super) fn take(&self, cx: &mut Context<'_>, now: Instant, mut send: impl FnMut(&Frame) -> bool) -> TakenCall {
+    pub(super) fn take(
+        &self,
+        cx: &mut Context<'_>,
+        now: Instant,
+        mut send: impl FnMut(&Frame) -> bool,
+    ) -> TakenCall {
         let mut calls = self.calls();
         if let Some(cause) = &calls.ended {
             return TakenCall::End(cause.clone());
         }
-        if !calls.task.as_ref().is_some_and(|task| task.will_wake(cx.waker())) {
+        if !calls
+            .task
+            .as_ref()
+            .is_some_and(|task| task.will_wake(cx.waker()))
+        {
             calls.task = Some(cx.waker().clone());
         }
         if calls.waits_to_gather() {
@@ -132,15 +158,32 @@ impl Queue {
         for &id in &cancelled {
             room = send(&Frame::plain(FrameKind::Cancel, id, Bytes::new()));
         }
-        while room && let Some(Unsent { id, method, body, until }) = calls.unsent.pop_front() {
+        while room
+            && let Some(Unsent {
+                id,
+                method,
+                body,
+                until,
+            }) = calls.unsent.pop_front()
+        {
             calls.unsent_bytes -= body.len();
             if let Some(waiter) = calls.waiting.get_mut(&id) {
                 waiter.sent = true;
                 requests += 1;
-                room = send(&Frame { kind: FrameKind::Request, method, id, patience: millis(until.since(now)), body });
+                room = send(&Frame {
+                    kind: FrameKind::Request,
+                    method,
+                    id,
+                    patience: millis(until.since(now)),
+                    body,
+                });
             }
         }
-        if requests + cancelled.len() == 0 { TakenCall::Nothing } else { TakenCall::Frames { requests } }
+        if requests + cancelled.len() == 0 {
+            TakenCall::Nothing
+        } else {
+            TakenCall::Frames { requests }
+        }
     }
 
     /// Delivers a reply to its caller. The reply to a cancelled call is dropped.
@@ -154,7 +197,11 @@ impl Queue {
     /// The peer's condition. It is reset once the connection has closed.
     pub(super) fn peer(&self) -> PeerCondition {
         let calls = self.calls();
-        if calls.ended.is_none() { calls.peer } else { PeerCondition::default() }
+        if calls.ended.is_none() {
+            calls.peer
+        } else {
+            PeerCondition::default()
+        }
     }
 
     /// Updates the peer's condition. Returns whether any call awaits a reply.
@@ -178,23 +225,40 @@ impl Queue {
     pub(super) fn give_up_on_peer(&self) {
         let mut calls = self.calls();
         calls.peer.is_unresponsive = true;
-        let ended: Vec<_> = calls.waiting.extract_if(.., |_, waiter| waiter.can_go_elsewhere()).collect();
-        calls.given_up.extend(ended.iter().filter(|(_, waiter)| waiter.sent).map(|(id, _)| *id));
+        let ended: Vec<_> = calls
+            .waiting
+            .extract_if(.., |_, waiter| waiter.can_go_elsewhere())
+            .collect();
+        calls.given_up.extend(
+            ended
+                .iter()
+                .filter(|(_, waiter)| waiter.sent)
+                .map(|(id, _)| *id),
+        );
         drop(calls);
-        ended.into_iter().for_each(|(_, waiter)| waiter.fail(&Cause::Silent));
+        ended
+            .into_iter()
+            .for_each(|(_, waiter)| waiter.fail(&Cause::Silent));
     }
 
     /// Fails the calls if the peer is still being dialed. The dial continues.
     pub(super) fn fail_unless_connected(&self, cause: &Cause) {
         let mut calls = self.calls();
-        let waiting = if calls.peer.is_connected { BTreeMap::new() } else { std::mem::take(&mut calls.waiting) };
+        let waiting = if calls.peer.is_connected {
+            BTreeMap::new()
+        } else {
+            std::mem::take(&mut calls.waiting)
+        };
         drop(calls);
         waiting.into_values().for_each(|waiter| waiter.fail(cause));
     }
 
     /// Marks as unsent the calls that the peer cannot have started. The connection must close afterwards.
     pub(super) fn keep_sent(&self, may_be_begun: impl Fn(u64) -> bool) {
-        self.calls().waiting.iter_mut().for_each(|(id, waiter)| waiter.sent &= may_be_begun(*id));
+        self.calls()
+            .waiting
+            .iter_mut()
+            .for_each(|(id, waiter)| waiter.sent &= may_be_begun(*id));
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -249,7 +313,11 @@ impl Waiter {
     }
 
     fn fail(self, cause: &Cause) {
-        let error = if self.sent { CallError::Unknown(cause.clone()) } else { CallError::NotSent(cause.clone()) };
+        let error = if self.sent {
+            CallError::Unknown(cause.clone())
+        } else {
+            CallError::NotSent(cause.clone())
+        };
         let _ = self.reply.send(Err(error));
     }
 }
@@ -257,7 +325,8 @@ impl Waiter {
 impl PendingCalls {
     /// True every other time, while many calls are in flight and one is unsent.
     fn waits_to_gather(&mut self) -> bool {
-        self.gathering = !self.gathering && !self.unsent.is_empty() && self.waiting.len() >= GATHER_FROM;
+        self.gathering =
+            !self.gathering && !self.unsent.is_empty() && self.waiting.len() >= GATHER_FROM;
         self.gathering
     }
 }

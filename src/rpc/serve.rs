@@ -7,7 +7,9 @@ use super::hello::{self, Hello};
 use super::serving::Serving;
 use super::wire::FrameStream;
 use super::{Caller, Handler, ListenerLimits, PeerRole, ServerStatus};
-use crate::runtime::{OpenFiles, Runtime, TcpListener, TcpStream, absorb_own_wakes, sleep, timeout};
+use crate::runtime::{
+    OpenFiles, Runtime, TcpListener, TcpStream, absorb_own_wakes, sleep, timeout,
+};
 use crate::tls::{AgentTls, MaybeTls, PeekedStream, PeerAdmission};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
@@ -46,7 +48,10 @@ struct KeptPlaces {
 impl KeptPlaces {
     fn new(files: OpenFiles) -> KeptPlaces {
         let places = || Arc::new(Semaphore::new(files.at_most(MAX_KEPT_PLACES, 16)));
-        KeptPlaces { unknown: places(), client_agents: places() }
+        KeptPlaces {
+            unknown: places(),
+            client_agents: places(),
+        }
     }
 }
 
@@ -60,7 +65,15 @@ pub async fn serve<R: Runtime, H: Handler>(
     counters: Arc<Counters>,
 ) {
     let kept = KeptPlaces::new(R::open_files());
-    let side = Arc::new(ListenerSide { hello, handler, limits: limits.into(), tls, counters, addresses: Mutex::default(), kept });
+    let side = Arc::new(ListenerSide {
+        hello,
+        handler,
+        limits: limits.into(),
+        tls,
+        counters,
+        addresses: Mutex::default(),
+        kept,
+    });
     let mut tasks = Tasks::<R>(FuturesUnordered::new());
     let mut status = side.handler.status();
     tokio::select! {
@@ -68,10 +81,17 @@ pub async fn serve<R: Runtime, H: Handler>(
         Ok(_) = status.wait_for(|status| *status == ServerStatus::Closing) => {}
         () = accept_all::<R, H>(listener, &side, &mut tasks) => {}
     }
-    let _ = timeout::<R, _>(side.limits.current().silence, async { while tasks.0.next().await.is_some() {} }).await;
+    let _ = timeout::<R, _>(side.limits.current().silence, async {
+        while tasks.0.next().await.is_some() {}
+    })
+    .await;
 }
 
-async fn accept_all<R: Runtime, H: Handler>(listener: R::TcpListener, side: &Arc<ListenerSide<H>>, tasks: &mut Tasks<R>) {
+async fn accept_all<R: Runtime, H: Handler>(
+    listener: R::TcpListener,
+    side: &Arc<ListenerSide<H>>,
+    tasks: &mut Tasks<R>,
+) {
     // Kept across iterations, so that a finishing task does not cancel it.
     let mut accept = pin!(listener.accept());
     loop {
@@ -101,12 +121,20 @@ impl<R: Runtime> Drop for Tasks<R> {
     }
 }
 
-fn admit<R: Runtime, H: Handler>(side: &Arc<ListenerSide<H>>, stream: R::TcpStream, peer: SocketAddr, tasks: &mut Tasks<R>) {
+fn admit<R: Runtime, H: Handler>(
+    side: &Arc<ListenerSide<H>>,
+    stream: R::TcpStream,
+    peer: SocketAddr,
+    tasks: &mut Tasks<R>,
+) {
     let Some(place) = ConnectionSlot::take(side, peer.ip()) else {
         count(&side.counters.over_limit);
         return turn_away(
             stream,
-            format!("too many connections from one address (limit {})", side.limits.current().connections_per_address),
+            format!(
+                "too many connections from one address (limit {})",
+                side.limits.current().connections_per_address
+            ),
         );
     };
     let kept = match R::open_files().has_room_for_client(stream.descriptor()) {
@@ -119,14 +147,17 @@ fn admit<R: Runtime, H: Handler>(side: &Arc<ListenerSide<H>>, stream: R::TcpStre
             }
         },
     };
-    tasks.0.push(R::spawn(converse::<R, H, _>(place, stream, peer, kept)));
+    tasks
+        .0
+        .push(R::spawn(converse::<R, H, _>(place, stream, peer, kept)));
 }
 
 /// The error for an agent that connects in plaintext.
 const PLAINTEXT: &str = "Non-TLS connection attempted with VerifyIncoming set: this server takes agents with certificates only";
 
 /// The error for an agent that claims to be a server without a server's certificate.
-const NOT_A_SERVERS_CERTIFICATE: &str = "its certificate is not that of a server, which verify_server_hostname asks for";
+const NOT_A_SERVERS_CERTIFICATE: &str =
+    "its certificate is not that of a server, which verify_server_hostname asks for";
 
 /// The error for a client agent that should switch to another server.
 const NO_FILES_LEFT: &str = "this server has as many connections as its limit of open files allows";
@@ -145,14 +176,19 @@ impl<H> ConnectionSlot<H> {
             return None;
         }
         *taken += 1;
-        Some(ConnectionSlot { side: side.clone(), address })
+        Some(ConnectionSlot {
+            side: side.clone(),
+            address,
+        })
     }
 }
 
 impl<H> Drop for ConnectionSlot<H> {
     fn drop(&mut self) {
         let mut addresses = self.side.addresses.lock().expect("no panic while held");
-        let taken = addresses.get_mut(&self.address).expect("a place is counted while it is taken");
+        let taken = addresses
+            .get_mut(&self.address)
+            .expect("a place is counted while it is taken");
         *taken -= 1;
         if *taken == 0 {
             addresses.remove(&self.address);
@@ -176,24 +212,30 @@ async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
 ) {
     let side = &*place.side;
     let limits = side.limits.current();
-    let (mut wire, them, _place_of_client_agent) = match timeout::<R, _>(limits.handshake, meet::<R, H, S>(side, stream, kept)).await {
-        Ok(Ok(AcceptedPeer::Enrolling(request, _place))) => return Box::pin(request.answer::<R>(&side.handler, peer)).await,
-        Ok(Ok(AcceptedPeer::Agent(wire, them, place))) => {
-            tracing::debug!(%peer, node = %them.node, role = ?them.role, "rpc: connected");
-            (wire, them, place)
-        }
-        Ok(Err(why)) => {
-            count(&side.counters.refused);
-            return tracing::warn!(%peer, %why, "rpc: connection refused");
-        }
-        Err(_) => {
-            count(&side.counters.refused);
-            return tracing::debug!(%peer, "rpc: handshake timed out");
-        }
-    };
+    let (mut wire, them, _place_of_client_agent) =
+        match timeout::<R, _>(limits.handshake, meet::<R, H, S>(side, stream, kept)).await {
+            Ok(Ok(AcceptedPeer::Enrolling(request, _place))) => {
+                return Box::pin(request.answer::<R>(&side.handler, peer)).await;
+            }
+            Ok(Ok(AcceptedPeer::Agent(wire, them, place))) => {
+                tracing::debug!(%peer, node = %them.node, role = ?them.role, "rpc: connected");
+                (wire, them, place)
+            }
+            Ok(Err(why)) => {
+                count(&side.counters.refused);
+                return tracing::warn!(%peer, %why, "rpc: connection refused");
+            }
+            Err(_) => {
+                count(&side.counters.refused);
+                return tracing::debug!(%peer, "rpc: handshake timed out");
+            }
+        };
     count(&side.counters.connected);
     wire.set_limit(limits.frame);
-    let caller = Caller { address: peer, role: them.role };
+    let caller = Caller {
+        address: peer,
+        role: them.role,
+    };
     let start = |id, method, body| {
         let handler = side.handler.clone();
         async move { (id, handler.handle(caller, method, body).await) }
@@ -216,7 +258,10 @@ type AgentFrames<S> = FrameStream<MaybeTls<PeekedStream<S>>>;
 /// A connection after its handshakes, with its reserved slot if it needed one.
 enum AcceptedPeer<S> {
     Agent(AgentFrames<S>, Hello, Option<OwnedSemaphorePermit>),
-    Enrolling(PendingEnrollment<PeekedStream<S>>, Option<OwnedSemaphorePermit>),
+    Enrolling(
+        PendingEnrollment<PeekedStream<S>>,
+        Option<OwnedSemaphorePermit>,
+    ),
 }
 
 /// Performs the TLS and hello handshakes. A plaintext peer is told why it is rejected.
@@ -225,9 +270,16 @@ async fn meet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
     kept: Option<OwnedSemaphorePermit>,
 ) -> Result<AcceptedPeer<S>, String> {
-    let (stream, admission) = side.tls.accept_agent(stream).await.map_err(|refused| refused.to_string())?;
+    let (stream, admission) = side
+        .tls
+        .accept_agent(stream)
+        .await
+        .map_err(|refused| refused.to_string())?;
     if admission == PeerAdmission::Enrollment {
-        return Ok(AcceptedPeer::Enrolling(PendingEnrollment::receive(stream).await?, kept));
+        return Ok(AcceptedPeer::Enrolling(
+            PendingEnrollment::receive(stream).await?,
+            kept,
+        ));
     }
     let mut wire = FrameStream::new(stream, hello::MAX_HELLO_BYTES);
     let (them, place) = greet::<R, H, _>(side, &mut wire, kept, admission).await?;
@@ -250,14 +302,20 @@ async fn greet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
     })?;
     let met = match first.kind {
         FrameKind::Hello if admission == PeerAdmission::Nobody => Err(PLAINTEXT.to_owned()),
-        FrameKind::Hello if admission == PeerAdmission::Revoked => Err("the certificate of this node is revoked".to_owned()),
-        FrameKind::Hello if kept.is_some() => side.hello.meet(&first.body).and_then(|them| match them.role {
-            PeerRole::Server => Ok((them, None)),
-            PeerRole::Client => match side.kept.client_agents.clone().try_acquire_owned() {
-                Ok(place) => Ok((them, Some(place))),
-                Err(_) => Err(NO_FILES_LEFT.to_owned()),
-            },
-        }),
+        FrameKind::Hello if admission == PeerAdmission::Revoked => {
+            Err("the certificate of this node is revoked".to_owned())
+        }
+        FrameKind::Hello if kept.is_some() => {
+            side.hello
+                .meet(&first.body)
+                .and_then(|them| match them.role {
+                    PeerRole::Server => Ok((them, None)),
+                    PeerRole::Client => match side.kept.client_agents.clone().try_acquire_owned() {
+                        Ok(place) => Ok((them, Some(place))),
+                        Err(_) => Err(NO_FILES_LEFT.to_owned()),
+                    },
+                })
+        }
         FrameKind::Hello => side.hello.meet(&first.body).map(|them| (them, None)),
         other => {
             count(&side.counters.malformed);
@@ -265,7 +323,9 @@ async fn greet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
         }
     };
     let met = match met {
-        Ok((them, _)) if admission == PeerAdmission::ClientAgents && them.role == PeerRole::Server => {
+        Ok((them, _))
+            if admission == PeerAdmission::ClientAgents && them.role == PeerRole::Server =>
+        {
             Err(NOT_A_SERVERS_CERTIFICATE.to_owned())
         }
         met => met,

@@ -80,7 +80,12 @@ where
     B: Fn(u64, Method, Bytes) -> F,
     F: Future<Output = ServedOutcome>,
 {
-    pub(super) fn new(wire: FrameStream<S>, begin: B, limits: &'a RpcLimits, counters: &'a Counters) -> Self {
+    pub(super) fn new(
+        wire: FrameStream<S>,
+        begin: B,
+        limits: &'a RpcLimits,
+        counters: &'a Counters,
+    ) -> Self {
         let now = R::now();
         let armed = now + limits.idle * 2;
         Serving {
@@ -118,7 +123,12 @@ where
             let kind = match reported {
                 ServerStatus::Serving => FrameKind::Serving,
                 ServerStatus::CutOff => FrameKind::CutOff,
-                ServerStatus::Closing => return self.go_away().await.map_or_else(|e| e.to_string(), |()| "graceful shutdown".to_owned()),
+                ServerStatus::Closing => {
+                    return self
+                        .go_away()
+                        .await
+                        .map_or_else(|e| e.to_string(), |()| "graceful shutdown".to_owned());
+                }
             };
             if self.wire.is_upgraded() {
                 self.push(&Frame::plain(kind, 0, Bytes::new()));
@@ -132,7 +142,16 @@ where
         self.wire.set_reading(false);
         self.wire.flush().await?;
         if self.wire.is_upgraded() {
-            self.wire.send(&Frame::plain(FrameKind::GoAway, 0, self.in_flight.keys().flat_map(|id| id.to_le_bytes()).collect())).await?;
+            self.wire
+                .send(&Frame::plain(
+                    FrameKind::GoAway,
+                    0,
+                    self.in_flight
+                        .keys()
+                        .flat_map(|id| id.to_le_bytes())
+                        .collect(),
+                ))
+                .await?;
         }
         self.wire.shutdown().await;
         self.wire.linger().await;
@@ -195,7 +214,11 @@ where
         }
         let frame = match outcome {
             Ok(body) if body.len() > self.limits.reply => {
-                let text = format!("the reply of {} bytes is longer than {}", body.len(), self.limits.reply);
+                let text = format!(
+                    "the reply of {} bytes is longer than {}",
+                    body.len(),
+                    self.limits.reply
+                );
                 Frame::plain(FrameKind::Refusal, id, text.into())
             }
             Ok(body) => Frame::plain(FrameKind::Reply, id, body),
@@ -226,7 +249,10 @@ where
         let done = self.wire.poll_write(cx);
         self.blocked = match self.wire.unwritten() {
             0 => None,
-            left => self.blocked.filter(|_| left == before).or_else(|| Some(R::now())),
+            left => self
+                .blocked
+                .filter(|_| left == before)
+                .or_else(|| Some(R::now())),
         };
         match done {
             Poll::Ready(Err(e)) => Err(e.to_string()),
@@ -253,7 +279,9 @@ where
 
     /// The limit is soft by one body: a single request of any legal size is always accepted.
     fn has_room(&self) -> bool {
-        self.in_flight.len() - self.waits < self.limits.in_flight && self.bytes < self.limits.in_flight_bytes && !self.is_stuck()
+        self.in_flight.len() - self.waits < self.limits.in_flight
+            && self.bytes < self.limits.in_flight_bytes
+            && !self.is_stuck()
     }
 
     fn begin_requests(&mut self) -> Result<(), String> {
@@ -278,29 +306,58 @@ where
                 }
                 Ok(())
             }
-            other => Err(self.malformed(format!("a peer that asks sent a frame of kind {other:?}"))),
+            other => {
+                Err(self.malformed(format!("a peer that asks sent a frame of kind {other:?}")))
+            }
         }
     }
 
     fn receive_request(&mut self, frame: Frame) -> Result<(), String> {
-        let Frame { id, method, patience: timeout, body, .. } = frame;
+        let Frame {
+            id,
+            method,
+            patience: timeout,
+            body,
+            ..
+        } = frame;
         if self.in_flight.contains_key(&id) {
             return Err(self.malformed(format!("request id {id} is in use")));
         }
         count(&self.counters.requests);
         let timeout = Duration::from_millis(timeout.into());
-        let weight = if timeout > self.limits.long_wait { RequestWeight::Wait } else { RequestWeight::Short };
+        let weight = if timeout > self.limits.long_wait {
+            RequestWeight::Wait
+        } else {
+            RequestWeight::Short
+        };
         if weight == RequestWeight::Wait && self.waits >= self.limits.waiting {
             self.push(&Frame::plain(FrameKind::Busy, id, Bytes::new()));
             return Ok(());
         }
         let (abort, registration) = AbortHandle::new_pair();
-        let bytes = if weight == RequestWeight::Wait { body.len().saturating_sub(FREE_WAIT_BYTES) } else { body.len() };
-        let overtime = if self.wire.is_upgraded() { self.limits.overtime } else { Duration::ZERO };
+        let bytes = if weight == RequestWeight::Wait {
+            body.len().saturating_sub(FREE_WAIT_BYTES)
+        } else {
+            body.len()
+        };
+        let overtime = if self.wire.is_upgraded() {
+            self.limits.overtime
+        } else {
+            Duration::ZERO
+        };
         self.waits += usize::from(weight == RequestWeight::Wait);
         self.bytes += bytes;
-        self.in_flight.insert(id, RequestInProgress { until: self.heard + timeout + overtime, bytes, weight, abort });
-        self.running.push(Abortable::new((self.begin)(id, method, body), registration));
+        self.in_flight.insert(
+            id,
+            RequestInProgress {
+                until: self.heard + timeout + overtime,
+                bytes,
+                weight,
+                abort,
+            },
+        );
+        self.running
+            .push(Abortable::new((self.begin)(id, method, body), registration));
         Ok(())
     }
 
@@ -339,8 +396,14 @@ where
     }
 
     fn fall_due(&mut self, now: Instant) -> Result<(), String> {
-        let unacknowledged = self.wire.large_out().waits_since().filter(|_| self.has_room());
-        if self.blocked.is_some() || unacknowledged.is_some_and(|since| now.since(since) >= self.limits.stalled) {
+        let unacknowledged = self
+            .wire
+            .large_out()
+            .waits_since()
+            .filter(|_| self.has_room());
+        if self.blocked.is_some()
+            || unacknowledged.is_some_and(|since| now.since(since) >= self.limits.stalled)
+        {
             return Err("the peer reads nothing".to_owned());
         }
         if !self.is_at_work() {
@@ -356,13 +419,18 @@ where
 
     /// Whether the client is waiting for this side. A request that is still arriving counts.
     fn is_at_work(&self) -> bool {
-        !self.in_flight.is_empty() || self.wire.is_receiving() || self.wire.large_out().unfinished().next().is_some()
+        !self.in_flight.is_empty()
+            || self.wire.is_receiving()
+            || self.wire.large_out().unfinished().next().is_some()
     }
 
     fn due(&self) -> Instant {
         match self.blocked {
             Some(since) => since + self.limits.stalled,
-            None if self.is_at_work() => self.spoke + MAX_SIGN_INTERVAL.min(self.limits.unresponsive.min(self.limits.silence) / 3),
+            None if self.is_at_work() => {
+                self.spoke
+                    + MAX_SIGN_INTERVAL.min(self.limits.unresponsive.min(self.limits.silence) / 3)
+            }
             None => self.heard.max(self.spoke) + self.limits.idle * 2,
         }
     }
@@ -373,7 +441,12 @@ where
             return;
         }
         self.swept = now;
-        let expired: Vec<u64> = self.in_flight.iter().filter(|(_, request)| request.until <= now).map(|(&id, _)| id).collect();
+        let expired: Vec<u64> = self
+            .in_flight
+            .iter()
+            .filter(|(_, request)| request.until <= now)
+            .map(|(&id, _)| id)
+            .collect();
         for id in expired {
             count(&self.counters.abandoned);
             self.forget(id);

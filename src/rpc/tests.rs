@@ -2,7 +2,9 @@
 
 use super::frame::{Frame, FrameKind};
 use super::wire::FrameStream;
-use super::{CallError, Caller, Counters, Handler, Hello, Method, PeerRole, RpcLimits, RpcPool, serve, suite};
+use super::{
+    CallError, Caller, Counters, Handler, Hello, Method, PeerRole, RpcLimits, RpcPool, serve, suite,
+};
 use crate::model::{Datacenter, NodeName};
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{Runtime, TcpListener, own_wakes_let_others_run};
@@ -55,7 +57,11 @@ laws! {
 }
 
 fn hello() -> Hello {
-    Hello { role: PeerRole::Server, datacenter: Datacenter::parse("dc1").unwrap(), node: NodeName::parse("n1").unwrap() }
+    Hello {
+        role: PeerRole::Server,
+        datacenter: Datacenter::parse("dc1").unwrap(),
+        node: NodeName::parse("n1").unwrap(),
+    }
 }
 
 /// Replies with 256 KiB and counts how many it made.
@@ -74,35 +80,71 @@ async fn a_peer_that_reads_nothing_costs_a_bounded_amount_of_replies_and_then_it
     let listener = Tokio::tcp_listen(SocketAddr::new(HOST, 0)).await.unwrap();
     let addr = TcpListener::local_addr(&listener).unwrap();
     let handler = Generous::default();
-    let limits = RpcLimits { stalled: Duration::from_millis(200), ..RpcLimits::default() };
-    let _server = Tokio::spawn(serve::<Tokio, _>(listener, hello(), handler.clone(), (limits, Arc::default()), Arc::default()));
+    let limits = RpcLimits {
+        stalled: Duration::from_millis(200),
+        ..RpcLimits::default()
+    };
+    let _server = Tokio::spawn(serve::<Tokio, _>(
+        listener,
+        hello(),
+        handler.clone(),
+        (limits, Arc::default()),
+        Arc::default(),
+    ));
     let mut wire = FrameStream::new(Tokio::tcp_connect(addr).await.unwrap(), 1 << 20);
-    wire.send(&Frame::plain(FrameKind::Hello, 0, hello().encode())).await.unwrap();
+    wire.send(&Frame::plain(FrameKind::Hello, 0, hello().encode()))
+        .await
+        .unwrap();
     for id in 1..=1000 {
-        wire.push(&Frame { kind: FrameKind::Request, method: Method(1), id, patience: 9000, body: Bytes::new() });
+        wire.push(&Frame {
+            kind: FrameKind::Request,
+            method: Method(1),
+            id,
+            patience: 9000,
+            body: Bytes::new(),
+        });
     }
     let pushed = std::future::poll_fn(|cx| wire.poll_write(cx)).await;
     assert!(pushed.is_ok());
     // The server closes after `stalled` without a read. Only then does a write fail.
-    let refused = async { while wire.send(&Frame::plain(FrameKind::Cancel, 1, Bytes::new())).await.is_ok() {} };
-    crate::runtime::timeout::<Tokio, _>(Duration::from_secs(9), refused).await.expect("the server closes");
+    let refused = async {
+        while wire
+            .send(&Frame::plain(FrameKind::Cancel, 1, Bytes::new()))
+            .await
+            .is_ok()
+        {}
+    };
+    crate::runtime::timeout::<Tokio, _>(Duration::from_secs(9), refused)
+        .await
+        .expect("the server closes");
     let made = handler.0.load(Ordering::Relaxed);
     assert!((4..200).contains(&made), "{made} of 1000 replies were made");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_outcome_of_a_peer_that_dies_under_load_is_told() {
-    let (pool, counters) = (RpcPool::<Tokio>::new(hello(), RpcLimits::default(), Arc::default()), Arc::new(Counters::default()));
+    let (pool, counters) = (
+        RpcPool::<Tokio>::new(hello(), RpcLimits::default(), Arc::default()),
+        Arc::new(Counters::default()),
+    );
     for _ in 0..5 {
         let listener = Tokio::tcp_listen(SocketAddr::new(HOST, 0)).await.unwrap();
         let addr = TcpListener::local_addr(&listener).unwrap();
         let handler = Generous::default();
-        let server =
-            Tokio::spawn(serve::<Tokio, _>(listener, hello(), handler.clone(), (RpcLimits::default(), Arc::default()), counters.clone()));
+        let server = Tokio::spawn(serve::<Tokio, _>(
+            listener,
+            hello(),
+            handler.clone(),
+            (RpcLimits::default(), Arc::default()),
+            counters.clone(),
+        ));
         let calls: Vec<_> = (0..200)
             .map(|_| {
                 let pool = pool.clone();
-                Tokio::spawn(async move { pool.call(addr, Method(1), Bytes::new(), Duration::from_secs(9)).await })
+                Tokio::spawn(async move {
+                    pool.call(addr, Method(1), Bytes::new(), Duration::from_secs(9))
+                        .await
+                })
             })
             .collect();
         while handler.0.load(Ordering::Relaxed) < 20 {
@@ -136,7 +178,18 @@ impl Handler for SelfWaking {
 async fn a_handler_that_wakes_itself_keeps_its_thread() {
     let listener = Tokio::tcp_listen(SocketAddr::new(HOST, 0)).await.unwrap();
     let addr = TcpListener::local_addr(&listener).unwrap();
-    let _server = Tokio::spawn(serve::<Tokio, _>(listener, hello(), SelfWaking, (RpcLimits::default(), Arc::default()), Arc::default()));
+    let _server = Tokio::spawn(serve::<Tokio, _>(
+        listener,
+        hello(),
+        SelfWaking,
+        (RpcLimits::default(), Arc::default()),
+        Arc::default(),
+    ));
     let pool = RpcPool::<Tokio>::new(hello(), RpcLimits::default(), Arc::default());
-    assert_eq!(pool.call(addr, Method(1), Bytes::new(), Duration::from_secs(9)).await.unwrap(), "false");
+    assert_eq!(
+        pool.call(addr, Method(1), Bytes::new(), Duration::from_secs(9))
+            .await
+            .unwrap(),
+        "false"
+    );
 }

@@ -46,7 +46,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
     pub(super) fn new(stream: S, limit: usize) -> FrameStream<S> {
         let (input, output, large_in) = Default::default();
         let large_out = PartSender::new();
-        FrameStream { stream, limit, input, output, unflushed: false, clock: None, large_out, large_in, is_paced: true, receiving: None }
+        FrameStream {
+            stream,
+            limit,
+            input,
+            output,
+            unflushed: false,
+            clock: None,
+            large_out,
+            large_in,
+            is_paced: true,
+            receiving: None,
+        }
     }
 
     pub(super) fn stream(&self) -> &S {
@@ -84,7 +95,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
 
     /// Stops sending the large frame of call `id`, if there is one.
     pub(super) fn withdraw(&mut self, id: u64) {
-        self.large_out.withdraw(id).inspect(|notice| self.output.push(notice));
+        self.large_out
+            .withdraw(id)
+            .inspect(|notice| self.output.push(notice));
     }
 
     /// The sender of large frames.
@@ -104,18 +117,26 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
 
     /// Fails if a frame arrives below the minimum rate. Call it after taking all complete frames.
     pub(super) fn check_rate(&mut self, now: Instant) -> Result<(), String> {
-        self.receiving = self.is_receiving().then(|| self.receiving.unwrap_or((now, 0)));
-        match self.receiving.take_if(|(since, _)| now.since(*since) >= RATE_PERIOD) {
-            Some((_, bytes)) if bytes < MIN_RATE * RATE_PERIOD.as_secs() as usize => {
-                Err(format!("a message arrives at less than {MIN_RATE} bytes a second"))
-            }
+        self.receiving = self
+            .is_receiving()
+            .then(|| self.receiving.unwrap_or((now, 0)));
+        match self
+            .receiving
+            .take_if(|(since, _)| now.since(*since) >= RATE_PERIOD)
+        {
+            Some((_, bytes)) if bytes < MIN_RATE * RATE_PERIOD.as_secs() as usize => Err(format!(
+                "a message arrives at less than {MIN_RATE} bytes a second"
+            )),
             Some(_) | None => Ok(()),
         }
     }
 
     /// Moves the next chunk to the output once that is empty, so that a small frame never waits behind more than one.
     fn take_part(&mut self) -> bool {
-        self.clock.and_then(|clock| self.large_out.next(clock, self.is_paced)).inspect(|part| self.output.push(part)).is_some()
+        self.clock
+            .and_then(|clock| self.large_out.next(clock, self.is_paced))
+            .inspect(|part| self.output.push(part))
+            .is_some()
     }
 
     /// Bytes queued but not yet written, without the large frames that are still waiting.
@@ -143,11 +164,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
     pub(super) fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let missing = frame::missing(&self.input, self.limit);
         // The buffer grows only as fast as bytes arrive, whatever length the header claims.
-        self.input.reserve(missing.clamp(READ, READ.max(self.input.len())));
+        self.input
+            .reserve(missing.clamp(READ, READ.max(self.input.len())));
         match ready!(pin!(self.stream.read_buf(&mut self.input)).poll(cx))? {
             0 => Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
             read => {
-                self.receiving.iter_mut().for_each(|(_, bytes)| *bytes += read);
+                self.receiving
+                    .iter_mut()
+                    .for_each(|(_, bytes)| *bytes += read);
                 Poll::Ready(Ok(()))
             }
         }
@@ -162,7 +186,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
             }
             let received = self.large_in.take(frame, self.limit)?;
             if received.is_part {
-                self.output.push(&Frame::plain(FrameKind::PartRead, 0, Bytes::new()));
+                self.output
+                    .push(&Frame::plain(FrameKind::PartRead, 0, Bytes::new()));
             }
             if received.whole.is_some() {
                 return Ok(received.whole);
@@ -234,17 +259,30 @@ impl Buf for OutgoingBytes {
     }
 
     fn chunk(&self) -> &[u8] {
-        self.whole.front().map_or(&self.tail[..], |front| &front[..])
+        self.whole
+            .front()
+            .map_or(&self.tail[..], |front| &front[..])
     }
 
     fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
-        let chunks = self.whole.iter().map(|chunk| &chunk[..]).chain([&self.tail[..]]);
-        let filled = slices.iter_mut().zip(chunks.filter(|chunk| !chunk.is_empty()));
-        filled.map(|(slice, chunk)| *slice = IoSlice::new(chunk)).count()
+        let chunks = self
+            .whole
+            .iter()
+            .map(|chunk| &chunk[..])
+            .chain([&self.tail[..]]);
+        let filled = slices
+            .iter_mut()
+            .zip(chunks.filter(|chunk| !chunk.is_empty()));
+        filled
+            .map(|(slice, chunk)| *slice = IoSlice::new(chunk))
+            .count()
     }
 
     fn advance(&mut self, count: usize) {
-        assert!(count <= self.remaining, "a stream wrote more than it was given");
+        assert!(
+            count <= self.remaining,
+            "a stream wrote more than it was given"
+        );
         self.remaining -= count;
         let mut left = count;
         while let Some(front) = self.whole.front_mut() {

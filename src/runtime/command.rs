@@ -22,8 +22,16 @@ pub struct ProgramSpec {
 /// The shell for command lines: `SHELL` as in Consul, or else `/bin/sh`. Service accounts often have a no-login shell
 /// there, which runs nothing.
 pub fn shell(variable: Option<String>) -> String {
-    let lets_in = |shell: &String| !shell.is_empty() && !matches!(shell.rsplit('/').next(), Some("nologin" | "false" | "true" | "sync"));
-    variable.filter(lets_in).unwrap_or_else(|| "/bin/sh".to_owned())
+    let lets_in = |shell: &String| {
+        !shell.is_empty()
+            && !matches!(
+                shell.rsplit('/').next(),
+                Some("nologin" | "false" | "true" | "sync")
+            )
+    };
+    variable
+        .filter(lets_in)
+        .unwrap_or_else(|| "/bin/sh".to_owned())
 }
 
 /// The result of a command that started.
@@ -53,7 +61,10 @@ mod tests {
     #[test]
     fn lines_are_read_by_the_shell_of_the_environment_if_it_runs_any() {
         let of = |variable: &str| shell(Some(variable.to_owned()));
-        assert_eq!((of("/bin/bash").as_str(), of("zsh").as_str()), ("/bin/bash", "zsh"));
+        assert_eq!(
+            (of("/bin/bash").as_str(), of("zsh").as_str()),
+            ("/bin/bash", "zsh")
+        );
         for none in ["", "/usr/sbin/nologin", "/bin/false"] {
             assert_eq!(of(none), "/bin/sh");
         }

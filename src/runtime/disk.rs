@@ -72,7 +72,10 @@ pub trait DiskFile: Send + Sync + 'static {
 /// Whether an error is a full disk (ENOSPC) or an exhausted quota (EDQUOT). It is transient, and nothing is corrupt.
 /// Any write or sync may return it.
 pub fn is_no_room(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
 }
 
 /// Replaces `name` atomically and durably: writes a temporary file, syncs it, renames it and syncs the directory.

@@ -46,11 +46,16 @@ use std::path::Path;
 use std::time::Duration;
 
 /// An implementation of the agent's environment, as a zero-sized type. The module lists what may be used beside it.
-pub trait Runtime: Debug + Default + Copy + Ord + Send + Sync + Unpin + UnwindSafe + RefUnwindSafe + 'static {
+pub trait Runtime:
+    Debug + Default + Copy + Ord + Send + Sync + Unpin + UnwindSafe + RefUnwindSafe + 'static
+{
     /// Why a task has no result: it panicked or was aborted.
     type JoinError: Debug + Display + Send;
     /// A spawned task. Dropping the handle detaches it.
-    type JoinHandle<T: Send + 'static>: Future<Output = Result<T, Self::JoinError>> + Send + Sync + Unpin;
+    type JoinHandle<T: Send + 'static>: Future<Output = Result<T, Self::JoinError>>
+        + Send
+        + Sync
+        + Unpin;
     /// Completes at its deadline.
     type Sleep: Future<Output = ()> + Send + Sync + 'static;
     /// A bound UDP socket.
@@ -87,7 +92,9 @@ pub trait Runtime: Debug + Default + Copy + Ord + Send + Sync + Unpin + UnwindSa
         T: Send + 'static;
     /// Runs `work` to completion even if the caller is dropped. The default runs it inline and so does not, because an
     /// extra task would change the order of every recorded simulation.
-    fn run_to_end<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> impl Future<Output = io::Result<T>> + Send {
+    fn run_to_end<T: Send + 'static>(
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> impl Future<Output = io::Result<T>> + Send {
         async move { Ok(work.await) }
     }
     /// Cancels a task at its next await.
@@ -108,9 +115,15 @@ pub trait Runtime: Debug + Default + Copy + Ord + Send + Sync + Unpin + UnwindSa
     }
 
     /// Samples this process's CPU time for `length`, or until `enough` completes. Only one profile can run at a time.
-    fn sample_cpu(length: Duration, enough: impl Future<Output = ()> + Send) -> impl Future<Output = io::Result<CpuSamples>> + Send {
+    fn sample_cpu(
+        length: Duration,
+        enough: impl Future<Output = ()> + Send,
+    ) -> impl Future<Output = io::Result<CpuSamples>> + Send {
         drop((length, enough));
-        std::future::ready(Err(io::Error::new(io::ErrorKind::Unsupported, "this runtime has no profiler")))
+        std::future::ready(Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            "this runtime has no profiler",
+        )))
     }
 
     /// Binds a UDP socket; port 0 picks a free one.
@@ -118,7 +131,10 @@ pub trait Runtime: Debug + Default + Copy + Ord + Send + Sync + Unpin + UnwindSa
     /// Binds up to `max` UDP sockets to one address, with the senders spread over them, so that tasks need not share a
     /// socket. It returns at least one. The address must be unused, which holds if the caller listens on its TCP port.
     /// On a wildcard address, a reply from the receiving socket has the address that the request was sent to.
-    fn udp_bind_shared(addr: SocketAddr, max: usize) -> impl Future<Output = io::Result<Vec<Self::UdpSocket>>> + Send {
+    fn udp_bind_shared(
+        addr: SocketAddr,
+        max: usize,
+    ) -> impl Future<Output = io::Result<Vec<Self::UdpSocket>>> + Send {
         let _ = max;
         async move { Ok(vec![Self::udp_bind(addr).await?]) }
     }
@@ -127,10 +143,15 @@ pub trait Runtime: Debug + Default + Copy + Ord + Send + Sync + Unpin + UnwindSa
     /// Connects. An unreachable host fails only when the SYN retries end, so callers add a [`timeout`].
     fn tcp_connect(addr: SocketAddr) -> impl Future<Output = io::Result<Self::TcpStream>> + Send;
     /// Listens on a Unix socket until the stream of its connections is dropped. Each comes with its file descriptor.
-    fn unix_listen(path: &Path) -> impl Future<Output = io::Result<UnixConnections<Self::UnixStream>>> + Send;
+    fn unix_listen(
+        path: &Path,
+    ) -> impl Future<Output = io::Result<UnixConnections<Self::UnixStream>>> + Send;
     /// The same, with the socket's owner and mode set before it accepts connections. The default ignores them, for
     /// runtimes without users.
-    fn unix_listen_with(path: &Path, access: &SocketAccess) -> impl Future<Output = io::Result<UnixConnections<Self::UnixStream>>> + Send {
+    fn unix_listen_with(
+        path: &Path,
+        access: &SocketAccess,
+    ) -> impl Future<Output = io::Result<UnixConnections<Self::UnixStream>>> + Send {
         let _ = access;
         Self::unix_listen(path)
     }
@@ -139,15 +160,24 @@ pub trait Runtime: Debug + Default + Copy + Ord + Send + Sync + Unpin + UnwindSa
     /// Resolves a host name, in the resolver's order. An IP address resolves to itself.
     fn resolve(host: &str) -> impl Future<Output = io::Result<Vec<IpAddr>>> + Send {
         let parsed = host.parse::<IpAddr>().map(|ip| vec![ip]);
-        let unknown = |_| io::Error::new(io::ErrorKind::NotFound, format!("host {host:?}: this runtime has no resolver"));
+        let unknown = |_| {
+            io::Error::new(
+                io::ErrorKind::NotFound,
+                format!("host {host:?}: this runtime has no resolver"),
+            )
+        };
         std::future::ready(parsed.map_err(unknown))
     }
     /// Runs a command to its end. It fails only if the command cannot start (`NotFound`, `PermissionDenied`, ..).
     /// Dropping the future kills its process group.
-    fn run_command(command: ProgramSpec) -> impl Future<Output = io::Result<ProgramOutcome>> + Send;
+    fn run_command(command: ProgramSpec)
+    -> impl Future<Output = io::Result<ProgramOutcome>> + Send;
     /// The same, and streams the command's output to `output` with backpressure. The default sends the tail from
     /// [`run_command`](Runtime::run_command) at the end.
-    fn stream_command(command: ProgramSpec, output: mpsc::Sender<Vec<u8>>) -> impl Future<Output = io::Result<ProgramEnd>> + Send {
+    fn stream_command(
+        command: ProgramSpec,
+        output: mpsc::Sender<Vec<u8>>,
+    ) -> impl Future<Output = io::Result<ProgramEnd>> + Send {
         async move {
             let outcome = Self::run_command(command).await?;
             // The receiver may be gone.
@@ -157,7 +187,9 @@ pub trait Runtime: Debug + Default + Copy + Ord + Send + Sync + Unpin + UnwindSa
     }
     /// Like [`run_command`](Runtime::run_command), but returns the tail of stderr apart. The default keeps both streams
     /// in the outcome.
-    fn capture_command(command: ProgramSpec) -> impl Future<Output = io::Result<(ProgramOutcome, OutputTail)>> + Send {
+    fn capture_command(
+        command: ProgramSpec,
+    ) -> impl Future<Output = io::Result<(ProgramOutcome, OutputTail)>> + Send {
         async move { Ok((Self::run_command(command).await?, OutputTail::new(0))) }
     }
     /// An environment variable, unless it is unset or empty. The default has none.

@@ -31,7 +31,10 @@ pub trait UdpSocket: Send + Sync + 'static {
     /// Sends one datagram. Success does not mean delivery, and an unreachable host is no error.
     fn send_to(&self, bytes: &[u8], to: SocketAddr) -> impl Future<Output = io::Result<()>> + Send;
     /// Receives one datagram into `buf`, truncating it to fit. Not cancel safe: call it in a loop in its own task.
-    fn recv_from(&self, buf: &mut [u8]) -> impl Future<Output = io::Result<(usize, SocketAddr)>> + Send;
+    fn recv_from(
+        &self,
+        buf: &mut [u8],
+    ) -> impl Future<Output = io::Result<(usize, SocketAddr)>> + Send;
     /// The file descriptor's number, for [`OpenFiles`](super::OpenFiles).
     fn descriptor(&self) -> usize {
         0

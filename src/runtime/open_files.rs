@@ -25,7 +25,9 @@ impl OpenFiles {
 
     /// How many are reserved for the process itself: a quarter of the limit, clamped, and never more than half.
     fn kept(self) -> usize {
-        (self.limit / 4).clamp(MIN_KEPT, MAX_KEPT).min(self.limit / 2)
+        (self.limit / 4)
+            .clamp(MIN_KEPT, MAX_KEPT)
+            .min(self.limit / 2)
     }
 
     /// Whether a client's socket may keep this descriptor.
@@ -45,7 +47,13 @@ mod tests {
 
     #[test]
     fn clients_never_get_the_last_numbers() {
-        for (limit, for_clients) in [(64, 32), (256, 128), (1_024, 768), (4_096, 3_072), (65_536, 61_440)] {
+        for (limit, for_clients) in [
+            (64, 32),
+            (256, 128),
+            (1_024, 768),
+            (4_096, 3_072),
+            (65_536, 61_440),
+        ] {
             let files = OpenFiles::limited_to(limit);
             assert!(files.has_room_for_client(for_clients - 1), "{limit}");
             assert!(!files.has_room_for_client(for_clients), "{limit}");
@@ -56,7 +64,15 @@ mod tests {
     #[test]
     fn what_the_process_does_at_once_fits_into_what_is_kept() {
         let programs = |limit| OpenFiles::limited_to(limit).at_most(128, 32);
-        assert_eq!((programs(16), programs(256), programs(1_024), programs(65_536)), (1, 4, 8, 128));
+        assert_eq!(
+            (
+                programs(16),
+                programs(256),
+                programs(1_024),
+                programs(65_536)
+            ),
+            (1, 4, 8, 128)
+        );
         assert_eq!(OpenFiles::UNLIMITED.at_most(128, 32), 128);
     }
 }

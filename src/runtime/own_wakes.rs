@@ -22,9 +22,17 @@ const RUNNING: u8 = 1;
 const WOKEN: u8 = 2;
 
 /// Runs `future`, and yields after a few consecutive polls or as soon as it `wants_to_yield`.
-pub fn absorb_own_wakes<F: Future>(wants_to_yield: impl Fn() -> bool, future: F) -> impl Future<Output = F::Output> {
+pub fn absorb_own_wakes<F: Future>(
+    wants_to_yield: impl Fn() -> bool,
+    future: F,
+) -> impl Future<Output = F::Output> {
     let relay = Arc::<WakeRelay>::default();
-    Repolled { future, waker: relay.clone().into(), relay, wants_to_yield }
+    Repolled {
+        future,
+        waker: relay.clone().into(),
+        relay,
+        wants_to_yield,
+    }
 }
 
 /// Forwards a wake-up to the task, unless the future is about to be polled anyway.
@@ -65,8 +73,17 @@ impl<F: Future, Y: Fn() -> bool> Future for Repolled<F, Y> {
         for _ in 0..ROUNDS {
             // A swap, not a store, so that the poll sees the writes made before the wake-up.
             this.relay.state.swap(RUNNING, Ordering::AcqRel);
-            let polled = this.future.as_mut().poll(&mut Context::from_waker(this.waker));
-            if polled.is_ready() || this.relay.state.compare_exchange(RUNNING, IDLE, Ordering::AcqRel, Ordering::Acquire).is_ok() {
+            let polled = this
+                .future
+                .as_mut()
+                .poll(&mut Context::from_waker(this.waker));
+            if polled.is_ready()
+                || this
+                    .relay
+                    .state
+                    .compare_exchange(RUNNING, IDLE, Ordering::AcqRel, Ordering::Acquire)
+                    .is_ok()
+            {
                 return polled;
             }
             if (this.wants_to_yield)() {
@@ -119,28 +136,45 @@ mod tests {
     /// woken.
     fn poll_restless(mut times: u8, wants_to_yield: bool) -> (bool, usize) {
         let restless = poll_fn(|cx| {
-            let Some(left) = times.checked_sub(1) else { return Poll::Ready(()) };
+            let Some(left) = times.checked_sub(1) else {
+                return Poll::Ready(());
+            };
             times = left;
             cx.waker().wake_by_ref();
             Poll::Pending
         });
         let task = Arc::<CountedWakes>::default();
-        let polled = pin!(absorb_own_wakes(|| wants_to_yield, restless)).poll(&mut Context::from_waker(&Waker::from(task.clone())));
+        let polled = pin!(absorb_own_wakes(|| wants_to_yield, restless))
+            .poll(&mut Context::from_waker(&Waker::from(task.clone())));
         (polled.is_ready(), task.0.load(Ordering::Relaxed))
     }
 
     #[test]
     fn a_future_that_wakes_itself_yields_only_after_its_rounds_or_if_it_wants_to() {
-        assert_eq!([poll_restless(3, false), poll_restless(4, false), poll_restless(1, true)], [(true, 0), (false, 1), (false, 1)]);
+        assert_eq!(
+            [
+                poll_restless(3, false),
+                poll_restless(4, false),
+                poll_restless(1, true)
+            ],
+            [(true, 0), (false, 1), (false, 1)]
+        );
     }
 
     #[test]
     fn a_wake_up_from_outside_reaches_the_task_each_time() {
         let (send, mut receive) = tokio::sync::mpsc::unbounded_channel();
-        let mut future = pin!(absorb_own_wakes(|| false, async { while receive.recv().await.is_some() {} }));
+        let mut future = pin!(absorb_own_wakes(|| false, async {
+            while receive.recv().await.is_some() {}
+        }));
         let task = Arc::<CountedWakes>::default();
         for sent in 1..=3 {
-            assert!(future.as_mut().poll(&mut Context::from_waker(&Waker::from(task.clone()))).is_pending());
+            assert!(
+                future
+                    .as_mut()
+                    .poll(&mut Context::from_waker(&Waker::from(task.clone())))
+                    .is_pending()
+            );
             send.send(()).unwrap();
             assert_eq!(task.0.load(Ordering::Relaxed), sent);
         }

@@ -5,7 +5,10 @@
 
 #![allow(missing_docs, reason = "the names of the cases say it")]
 
-use super::{Disk, DiskFile, ProgramEnd, ProgramSpec, Runtime, TcpListener, TcpStream, UdpSocket, replace_file, sleep, timeout};
+use super::{
+    Disk, DiskFile, ProgramEnd, ProgramSpec, Runtime, TcpListener, TcpStream, UdpSocket,
+    replace_file, sleep, timeout,
+};
 use bytes::Bytes;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
@@ -97,7 +100,8 @@ pub async fn sleep_waits_at_least_its_time_on_a_clock_that_never_goes_back<R: Ru
 pub async fn sleeps_end_in_the_order_of_their_deadlines<R: Runtime>(_: Place) {
     // A second apart, because tasks that are due together after a host stall run in any order.
     let start = R::now();
-    let wake = |nth: u32| async move { (R::sleep_until(start + MOMENT * 50 * nth).await, R::now()).1 };
+    let wake =
+        |nth: u32| async move { (R::sleep_until(start + MOMENT * 50 * nth).await, R::now()).1 };
     let [third, first, second] = [3, 1, 2].map(|nth| R::spawn(wake(nth)));
     let ends = [first.await, second.await, third.await].map(|end| end.expect("it did not panic"));
     assert!(ends[0] < ends[1] && ends[1] < ends[2], "{ends:?}");
@@ -106,17 +110,37 @@ pub async fn sleeps_end_in_the_order_of_their_deadlines<R: Runtime>(_: Place) {
 pub async fn the_wall_clock_shows_this_century<R: Runtime>(_: Place) {
     // The clocks are not read atomically, so each wall clock reading is bracketed by two monotonic ones.
     let (outer, before, inner) = (R::now(), R::wall(), R::now());
-    assert!(before.as_unix_nanos() > 1_577_836_800_000_000_000, "after 2020");
+    assert!(
+        before.as_unix_nanos() > 1_577_836_800_000_000_000,
+        "after 2020"
+    );
     sleep::<R>(MOMENT).await;
-    let (least, wall, max) = (R::now().since(inner), R::wall().since(before), R::now().since(outer));
+    let (least, wall, max) = (
+        R::now().since(inner),
+        R::wall().since(before),
+        R::now().since(outer),
+    );
     let drift = Duration::from_secs(1);
-    assert!(least < wall + drift && wall < max + drift, "{wall:?} is not within {least:?} and {max:?}");
+    assert!(
+        least < wall + drift && wall < max + drift,
+        "{wall:?} is not within {least:?} and {max:?}"
+    );
 }
 
 pub async fn a_timeout_ends_what_takes_too_long_and_nothing_else<R: Runtime>(_: Place) {
-    assert!(timeout::<R, _>(MOMENT, std::future::pending::<()>()).await.is_err());
-    assert_eq!(timeout::<R, _>(MOMENT * 500, sleep::<R>(MOMENT)).await, Ok(()));
-    assert_eq!(timeout::<R, _>(Duration::ZERO, std::future::ready(7)).await, Ok(7));
+    assert!(
+        timeout::<R, _>(MOMENT, std::future::pending::<()>())
+            .await
+            .is_err()
+    );
+    assert_eq!(
+        timeout::<R, _>(MOMENT * 500, sleep::<R>(MOMENT)).await,
+        Ok(())
+    );
+    assert_eq!(
+        timeout::<R, _>(Duration::ZERO, std::future::ready(7)).await,
+        Ok(7)
+    );
 }
 
 pub async fn an_aborted_task_stops_and_its_handle_says_so<R: Runtime>(_: Place) {
@@ -157,23 +181,42 @@ pub async fn random_bits_do_not_repeat<R: Runtime>(_: Place) {
     assert_eq!(drawn.len(), 100);
 }
 
-pub async fn a_datagram_arrives_with_its_senders_address_and_is_cut_at_the_buffers_end<R: Runtime>(place: Place) {
+pub async fn a_datagram_arrives_with_its_senders_address_and_is_cut_at_the_buffers_end<
+    R: Runtime,
+>(
+    place: Place,
+) {
     let a = R::udp_bind(place.any_port()).await.expect("binds");
     let b = R::udp_bind(place.any_port()).await.expect("binds");
-    let (from, to) = (a.local_addr().expect("bound"), b.local_addr().expect("bound"));
+    let (from, to) = (
+        a.local_addr().expect("bound"),
+        b.local_addr().expect("bound"),
+    );
     assert_ne!(from.port(), 0);
     a.send_to(b"hello", to).await.expect("sends");
     let mut buf = [0; 64];
     assert_eq!(b.recv_from(&mut buf).await.expect("receives"), (5, from));
     assert_eq!(&buf[..5], b"hello");
     a.send_to(b"hello", to).await.expect("sends");
-    assert_eq!(b.recv_from(&mut buf[..2]).await.expect("receives"), (2, from));
+    assert_eq!(
+        b.recv_from(&mut buf[..2]).await.expect("receives"),
+        (2, from)
+    );
 }
 
-pub async fn a_connected_socket_hears_its_peer_alone_and_that_nobody_listens<R: Runtime>(place: Place) {
-    let sockets = [R::udp_bind(place.any_port()).await, R::udp_bind(place.any_port()).await, R::udp_bind(place.any_port()).await];
+pub async fn a_connected_socket_hears_its_peer_alone_and_that_nobody_listens<R: Runtime>(
+    place: Place,
+) {
+    let sockets = [
+        R::udp_bind(place.any_port()).await,
+        R::udp_bind(place.any_port()).await,
+        R::udp_bind(place.any_port()).await,
+    ];
     let [a, b, stranger] = sockets.map(|socket| socket.expect("binds"));
-    let (a_at, b_at) = (a.local_addr().expect("bound"), b.local_addr().expect("bound"));
+    let (a_at, b_at) = (
+        a.local_addr().expect("bound"),
+        b.local_addr().expect("bound"),
+    );
     a.connect(b_at).await.expect("connects");
     stranger.send_to(b"stranger", a_at).await.expect("sends");
     sleep::<R>(MOMENT * 5).await;
@@ -196,12 +239,23 @@ pub async fn a_connected_socket_hears_its_peer_alone_and_that_nobody_listens<R: 
     }
 }
 
-pub async fn sockets_that_share_an_address_hear_every_sender_between_them<R: Runtime>(place: Place) {
-    let sockets = R::udp_bind_shared(place.any_port(), 3).await.expect("binds");
+pub async fn sockets_that_share_an_address_hear_every_sender_between_them<R: Runtime>(
+    place: Place,
+) {
+    let sockets = R::udp_bind_shared(place.any_port(), 3)
+        .await
+        .expect("binds");
     assert!((1..=3).contains(&sockets.len()));
     let at = sockets[0].local_addr().expect("bound");
-    assert!(sockets.iter().all(|socket| socket.local_addr().expect("bound") == at));
-    assert_eq!(R::udp_bind_shared(at, 2).await.err().map(|e| e.kind()), Some(ErrorKind::AddrInUse));
+    assert!(
+        sockets
+            .iter()
+            .all(|socket| socket.local_addr().expect("bound") == at)
+    );
+    assert_eq!(
+        R::udp_bind_shared(at, 2).await.err().map(|e| e.kind()),
+        Some(ErrorKind::AddrInUse)
+    );
     for socket in sockets {
         drop(R::spawn(async move {
             let mut buf = [0; 8];
@@ -214,7 +268,10 @@ pub async fn sockets_that_share_an_address_hear_every_sender_between_them<R: Run
         let caller = R::udp_bind(place.any_port()).await.expect("binds");
         caller.send_to(&[round], at).await.expect("sent");
         let mut buf = [0; 8];
-        let heard = timeout::<R, _>(Duration::from_secs(10), caller.recv_from(&mut buf)).await.expect("an answer").expect("received");
+        let heard = timeout::<R, _>(Duration::from_secs(10), caller.recv_from(&mut buf))
+            .await
+            .expect("an answer")
+            .expect("received");
         assert_eq!((heard, buf[0]), ((1, at), round));
     }
 }
@@ -222,9 +279,18 @@ pub async fn sockets_that_share_an_address_hear_every_sender_between_them<R: Run
 pub async fn an_address_in_use_is_refused_until_its_socket_is_dropped<R: Runtime>(place: Place) {
     let udp = R::udp_bind(place.any_port()).await.expect("binds");
     let tcp = R::tcp_listen(place.any_port()).await.expect("listens");
-    let (udp_at, tcp_at) = (udp.local_addr().expect("bound"), tcp.local_addr().expect("bound"));
-    assert_eq!(R::udp_bind(udp_at).await.err().map(|e| e.kind()), Some(ErrorKind::AddrInUse));
-    assert_eq!(R::tcp_listen(tcp_at).await.err().map(|e| e.kind()), Some(ErrorKind::AddrInUse));
+    let (udp_at, tcp_at) = (
+        udp.local_addr().expect("bound"),
+        tcp.local_addr().expect("bound"),
+    );
+    assert_eq!(
+        R::udp_bind(udp_at).await.err().map(|e| e.kind()),
+        Some(ErrorKind::AddrInUse)
+    );
+    assert_eq!(
+        R::tcp_listen(tcp_at).await.err().map(|e| e.kind()),
+        Some(ErrorKind::AddrInUse)
+    );
     drop((udp, tcp));
     // A process that another test forks holds a copy of the sockets until its `exec`.
     let in_time = R::now() + Duration::from_secs(10);
@@ -237,7 +303,10 @@ pub async fn an_address_in_use_is_refused_until_its_socket_is_dropped<R: Runtime
 pub async fn connecting_where_nobody_listens_is_refused<R: Runtime>(place: Place) {
     let mut addr = place.any_port();
     addr.set_port(1);
-    assert_eq!(R::tcp_connect(addr).await.err().map(|e| e.kind()), Some(ErrorKind::ConnectionRefused));
+    assert_eq!(
+        R::tcp_connect(addr).await.err().map(|e| e.kind()),
+        Some(ErrorKind::ConnectionRefused)
+    );
 }
 
 async fn pair<R: Runtime>(place: &Place) -> (R::TcpStream, R::TcpStream) {
@@ -252,8 +321,14 @@ async fn pair<R: Runtime>(place: &Place) -> (R::TcpStream, R::TcpStream) {
 
 pub async fn both_ends_of_a_stream_know_each_other<R: Runtime>(place: Place) {
     let (a, b) = pair::<R>(&place).await;
-    assert_eq!(a.local_addr().expect("connected"), b.peer_addr().expect("connected"));
-    assert_eq!(a.peer_addr().expect("connected"), b.local_addr().expect("connected"));
+    assert_eq!(
+        a.local_addr().expect("connected"),
+        b.peer_addr().expect("connected")
+    );
+    assert_eq!(
+        a.peer_addr().expect("connected"),
+        b.local_addr().expect("connected")
+    );
     assert_eq!(a.peer_addr().expect("connected").ip(), place.ip);
 }
 
@@ -261,11 +336,16 @@ pub async fn a_half_closed_stream_still_answers<R: Runtime>(place: Place) {
     let (mut a, mut b) = pair::<R>(&place).await;
     a.write_all(b"question").await.expect("writes");
     a.shutdown().await.expect("shuts down");
-    assert_eq!(a.write_all(b"more").await.map_err(|e| e.kind()), Err(ErrorKind::BrokenPipe));
+    assert_eq!(
+        a.write_all(b"more").await.map_err(|e| e.kind()),
+        Err(ErrorKind::BrokenPipe)
+    );
     let mut text = Vec::new();
     b.read_to_end(&mut text).await.expect("reads to the end");
     assert_eq!(text, b"question");
-    b.write_all(b"answer").await.expect("the other direction is open");
+    b.write_all(b"answer")
+        .await
+        .expect("the other direction is open");
     drop(b);
     text.clear();
     a.read_to_end(&mut text).await.expect("reads to the end");
@@ -289,8 +369,13 @@ pub async fn writing_to_a_side_that_was_dropped_fails_in_the_end<R: Runtime>(pla
             sleep::<R>(Duration::from_millis(1)).await;
         }
     };
-    let kind = timeout::<R, _>(Duration::from_secs(10), writing).await.expect("fails in time");
-    assert!(matches!(kind, ErrorKind::ConnectionReset | ErrorKind::BrokenPipe), "{kind:?}");
+    let kind = timeout::<R, _>(Duration::from_secs(10), writing)
+        .await
+        .expect("fails in time");
+    assert!(
+        matches!(kind, ErrorKind::ConnectionReset | ErrorKind::BrokenPipe),
+        "{kind:?}"
+    );
 }
 
 pub async fn a_large_transfer_arrives_in_order_at_a_slow_reader<R: Runtime>(place: Place) {
@@ -319,7 +404,11 @@ pub async fn a_large_transfer_arrives_in_order_at_a_slow_reader<R: Runtime>(plac
 pub async fn a_writer_waits_when_nobody_reads<R: Runtime>(place: Place) {
     let (mut a, b) = pair::<R>(&place).await;
     let flood = vec![0; 64 << 20];
-    assert!(timeout::<R, _>(Duration::from_millis(500), a.write_all(&flood)).await.is_err());
+    assert!(
+        timeout::<R, _>(Duration::from_millis(500), a.write_all(&flood))
+            .await
+            .is_err()
+    );
     drop(b);
 }
 
@@ -340,7 +429,10 @@ pub async fn what_was_written_is_read_and_gaps_are_zeros<R: Runtime>(place: Plac
     assert_eq!(file.size().expect("has a size"), 6);
     assert_eq!(content::<R>(&disk, "a"), b"\0b\0def");
     let mut middle = [0; 2];
-    disk.open("a").expect("opens").read_at(3, &mut middle).expect("reads");
+    disk.open("a")
+        .expect("opens")
+        .read_at(3, &mut middle)
+        .expect("reads");
     assert_eq!(&middle, b"de");
 }
 
@@ -348,29 +440,56 @@ pub async fn reading_past_the_end_is_an_error<R: Runtime>(place: Place) {
     let disk = folder::<R>(&place);
     let file = disk.create("a").expect("creates");
     file.write_at(0, b"abc").expect("writes");
-    assert_eq!(file.read_at(1, &mut [0; 3]).map_err(|e| e.kind()), Err(ErrorKind::UnexpectedEof));
+    assert_eq!(
+        file.read_at(1, &mut [0; 3]).map_err(|e| e.kind()),
+        Err(ErrorKind::UnexpectedEof)
+    );
 }
 
 pub async fn creating_empties_and_opening_needs_a_file<R: Runtime>(place: Place) {
     let disk = folder::<R>(&place);
-    assert_eq!(disk.open("a").err().map(|e| e.kind()), Some(ErrorKind::NotFound));
-    assert_eq!(disk.read("a").err().map(|e| e.kind()), Some(ErrorKind::NotFound));
-    assert_eq!(disk.create("missing/a").err().map(|e| e.kind()), Some(ErrorKind::NotFound));
-    disk.create("a").expect("creates").write_at(0, b"old").expect("writes");
+    assert_eq!(
+        disk.open("a").err().map(|e| e.kind()),
+        Some(ErrorKind::NotFound)
+    );
+    assert_eq!(
+        disk.read("a").err().map(|e| e.kind()),
+        Some(ErrorKind::NotFound)
+    );
+    assert_eq!(
+        disk.create("missing/a").err().map(|e| e.kind()),
+        Some(ErrorKind::NotFound)
+    );
+    disk.create("a")
+        .expect("creates")
+        .write_at(0, b"old")
+        .expect("writes");
     disk.create("a").expect("empties");
     assert_eq!(content::<R>(&disk, "a"), b"");
 }
 
 pub async fn a_rename_replaces_and_a_removed_name_is_gone<R: Runtime>(place: Place) {
     let disk = folder::<R>(&place);
-    disk.create("old").expect("creates").write_at(0, b"old").expect("writes");
-    disk.create("new").expect("creates").write_at(0, b"new").expect("writes");
+    disk.create("old")
+        .expect("creates")
+        .write_at(0, b"old")
+        .expect("writes");
+    disk.create("new")
+        .expect("creates")
+        .write_at(0, b"new")
+        .expect("writes");
     disk.rename("new", "old").expect("renames");
     disk.sync_dir("").await.expect("syncs");
     assert_eq!(content::<R>(&disk, "old"), b"new");
-    assert_eq!(disk.rename("new", "x").map_err(|e| e.kind()), Err(ErrorKind::NotFound));
+    assert_eq!(
+        disk.rename("new", "x").map_err(|e| e.kind()),
+        Err(ErrorKind::NotFound)
+    );
     disk.remove("old").expect("removes");
-    assert_eq!(disk.remove("old").map_err(|e| e.kind()), Err(ErrorKind::NotFound));
+    assert_eq!(
+        disk.remove("old").map_err(|e| e.kind()),
+        Err(ErrorKind::NotFound)
+    );
 }
 
 pub async fn a_list_is_sorted_and_shows_one_folder<R: Runtime>(place: Place) {
@@ -388,8 +507,12 @@ pub async fn a_list_is_sorted_and_shows_one_folder<R: Runtime>(place: Place) {
 pub async fn a_replaced_file_is_whole<R: Runtime>(place: Place) {
     let disk = folder::<R>(&place);
     disk.create_dir("sub").expect("creates");
-    replace_file(&disk, "sub/a", b"longer content").await.expect("replaces");
-    replace_file(&disk, "sub/a", b"short").await.expect("replaces");
+    replace_file(&disk, "sub/a", b"longer content")
+        .await
+        .expect("replaces");
+    replace_file(&disk, "sub/a", b"short")
+        .await
+        .expect("replaces");
     assert_eq!(content::<R>(&disk, "sub/a"), b"short");
     assert_eq!(disk.list("sub").expect("lists"), ["a"]);
 }
@@ -398,10 +521,19 @@ pub async fn a_locked_folder_is_refused_until_its_holder_goes<R: Runtime>(place:
     let (one, other) = (folder::<R>(&place), folder::<R>(&place));
     one.lock().expect("is free");
     let clone = one.clone();
-    assert_eq!(other.lock().map_err(|e| e.kind()), Err(ErrorKind::AddrInUse));
-    assert!(other.list("").expect("lists").is_empty(), "the lock is not listed");
+    assert_eq!(
+        other.lock().map_err(|e| e.kind()),
+        Err(ErrorKind::AddrInUse)
+    );
+    assert!(
+        other.list("").expect("lists").is_empty(),
+        "the lock is not listed"
+    );
     drop(one);
-    assert_eq!(other.lock().map_err(|e| e.kind()), Err(ErrorKind::AddrInUse));
+    assert_eq!(
+        other.lock().map_err(|e| e.kind()),
+        Err(ErrorKind::AddrInUse)
+    );
     drop(clone);
     other.lock().expect("is free");
 }
@@ -436,46 +568,97 @@ pub type Program = (&'static [&'static str], Duration, i32, &'static [u8]);
 
 /// The commands that the cases run. The simulator installs them on its hosts.
 pub const PROGRAMS: [Program; 3] = [
-    (&["sh", "-c", "echo out; echo err >&2; exit 3"], Duration::ZERO, 3, b"out\nerr\n"),
-    (&["sh", "-c", "printf begun; sleep 30 & wait"], Duration::from_secs(30), 0, b"begun"),
-    (&["printf", "%s", "0123456789abcdefghij"], Duration::ZERO, 0, b"0123456789abcdefghij"),
+    (
+        &["sh", "-c", "echo out; echo err >&2; exit 3"],
+        Duration::ZERO,
+        3,
+        b"out\nerr\n",
+    ),
+    (
+        &["sh", "-c", "printf begun; sleep 30 & wait"],
+        Duration::from_secs(30),
+        0,
+        b"begun",
+    ),
+    (
+        &["printf", "%s", "0123456789abcdefghij"],
+        Duration::ZERO,
+        0,
+        b"0123456789abcdefghij",
+    ),
 ];
 
 fn command(args: &[&str], timeout: Duration, output_limit: usize) -> ProgramSpec {
-    ProgramSpec { args: args.iter().map(|arg| (*arg).to_owned()).collect(), env: Vec::new(), input: Bytes::new(), timeout, output_limit }
+    ProgramSpec {
+        args: args.iter().map(|arg| (*arg).to_owned()).collect(),
+        env: Vec::new(),
+        input: Bytes::new(),
+        timeout,
+        output_limit,
+    }
 }
 
 pub async fn a_program_ends_with_its_code_and_both_outputs_together<R: Runtime>(_: Place) {
     let (args, _, code, output) = PROGRAMS[0];
-    let ran = R::run_command(command(args, Duration::from_secs(20), 4096)).await.expect("starts");
-    assert_eq!((ran.ended, ran.output.bytes()), (ProgramEnd::Exited(code), output));
+    let ran = R::run_command(command(args, Duration::from_secs(20), 4096))
+        .await
+        .expect("starts");
+    assert_eq!(
+        (ran.ended, ran.output.bytes()),
+        (ProgramEnd::Exited(code), output)
+    );
 }
 
 pub async fn a_program_that_is_not_there_is_not_found<R: Runtime>(_: Place) {
     for args in [&["/no/such/program"][..], &["no-such-program"], &[]] {
-        let refused = R::run_command(command(args, MOMENT, 4096)).await.err().map(|e| e.kind());
-        assert!(matches!(refused, Some(ErrorKind::NotFound | ErrorKind::InvalidInput)), "{args:?} {refused:?}");
+        let refused = R::run_command(command(args, MOMENT, 4096))
+            .await
+            .err()
+            .map(|e| e.kind());
+        assert!(
+            matches!(refused, Some(ErrorKind::NotFound | ErrorKind::InvalidInput)),
+            "{args:?} {refused:?}"
+        );
     }
 }
 
 pub async fn a_program_is_killed_at_its_timeout_and_what_it_said_is_kept<R: Runtime>(_: Place) {
     let (args, takes, _, output) = PROGRAMS[1];
     let start = R::now();
-    let ran = R::run_command(command(args, Duration::from_secs(3), 4096)).await.expect("starts");
-    assert_eq!((ran.ended, ran.output.bytes()), (ProgramEnd::TimedOut, output));
+    let ran = R::run_command(command(args, Duration::from_secs(3), 4096))
+        .await
+        .expect("starts");
+    assert_eq!(
+        (ran.ended, ran.output.bytes()),
+        (ProgramEnd::TimedOut, output)
+    );
     let took = R::now().since(start);
     assert!(took >= Duration::from_secs(3) && took < takes, "{took:?}");
 }
 
 pub async fn the_end_of_a_long_output_is_kept_and_all_of_it_counted<R: Runtime>(_: Place) {
     let (args, _, _, output) = PROGRAMS[2];
-    let ran = R::run_command(command(args, Duration::from_secs(20), 6)).await.expect("starts");
-    assert_eq!((ran.output.bytes(), ran.output.written()), (&output[14..], 20));
+    let ran = R::run_command(command(args, Duration::from_secs(20), 6))
+        .await
+        .expect("starts");
+    assert_eq!(
+        (ran.output.bytes(), ran.output.written()),
+        (&output[14..], 20)
+    );
 }
 
 pub async fn nobody_listens_at_a_unix_socket_that_is_not_there<R: Runtime>(place: Place) {
-    let refused = R::unix_connect(&place.root.join("socket")).await.err().map(|e| e.kind());
-    assert!(matches!(refused, Some(ErrorKind::NotFound | ErrorKind::ConnectionRefused)), "{refused:?}");
+    let refused = R::unix_connect(&place.root.join("socket"))
+        .await
+        .err()
+        .map(|e| e.kind());
+    assert!(
+        matches!(
+            refused,
+            Some(ErrorKind::NotFound | ErrorKind::ConnectionRefused)
+        ),
+        "{refused:?}"
+    );
 }
 
 #[cfg(test)]
@@ -488,9 +671,16 @@ mod on_tokio {
 
     fn play(case: impl FnOnce(Place) -> Pin<Box<dyn Future<Output = ()>>>) {
         static PLACES: AtomicU32 = AtomicU32::new(0);
-        let name = format!("muster-runtime-{}-{}", std::process::id(), PLACES.fetch_add(1, Ordering::Relaxed));
+        let name = format!(
+            "muster-runtime-{}-{}",
+            std::process::id(),
+            PLACES.fetch_add(1, Ordering::Relaxed)
+        );
         let root = std::env::temp_dir().join(name);
-        Tokio::block_on(case(Place { ip: [127, 0, 0, 1].into(), root: root.clone() }));
+        Tokio::block_on(case(Place {
+            ip: [127, 0, 0, 1].into(),
+            root: root.clone(),
+        }));
         std::fs::remove_dir_all(root).ok();
     }
 

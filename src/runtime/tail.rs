@@ -11,7 +11,11 @@ pub struct OutputTail {
 impl OutputTail {
     /// Keeps up to `limit` bytes. It allocates on the first write, and never more than twice the limit.
     pub fn new(limit: usize) -> OutputTail {
-        OutputTail { limit, kept: Vec::new(), written: 0 }
+        OutputTail {
+            limit,
+            kept: Vec::new(),
+            written: 0,
+        }
     }
 
     /// The most bytes kept.

@@ -25,8 +25,15 @@ pub fn sleep<R: Runtime>(duration: Duration) -> R::Sleep {
 }
 
 /// Runs `future` for at most `duration`, then drops it. If both are ready, the future wins.
-pub fn timeout<R: Runtime, F: Future>(duration: Duration, future: F) -> impl Future<Output = Result<F::Output, Elapsed>> {
-    TimeLimited::<R, F> { future, clock: None, duration }
+pub fn timeout<R: Runtime, F: Future>(
+    duration: Duration,
+    future: F,
+) -> impl Future<Output = Result<F::Output, Elapsed>> {
+    TimeLimited::<R, F> {
+        future,
+        clock: None,
+        duration,
+    }
 }
 
 pin_project_lite::pin_project! {
@@ -51,6 +58,8 @@ impl<R: Runtime, F: Future> Future for TimeLimited<R, F> {
         if this.clock.is_none() {
             this.clock.set(Some(sleep::<R>(*this.duration)));
         }
-        this.clock.as_pin_mut().map_or(Poll::Pending, |clock| clock.poll(cx).map(|()| Err(Elapsed)))
+        this.clock
+            .as_pin_mut()
+            .map_or(Poll::Pending, |clock| clock.poll(cx).map(|()| Err(Elapsed)))
     }
 }

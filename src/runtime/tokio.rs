@@ -9,8 +9,8 @@ mod udp;
 mod unix;
 
 use super::{
-    CpuSamples, Disk, DiskFile, FileSyncer, OpenFiles, ProgramEnd, ProgramOutcome, ProgramSpec, Runtime, TcpListener, TcpStream,
-    UnixConnections,
+    CpuSamples, Disk, DiskFile, FileSyncer, OpenFiles, ProgramEnd, ProgramOutcome, ProgramSpec,
+    Runtime, TcpListener, TcpStream, UnixConnections,
 };
 use crate::config::SocketAccess;
 use crate::model::{Instant, Timestamp};
@@ -30,7 +30,10 @@ use std::time::Duration;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Tokio;
 
-#[expect(clippy::disallowed_methods, reason = "this is the door to the operating system's clocks")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "this is the door to the operating system's clocks"
+)]
 mod clock {
     use super::{Instant, OnceLock, Timestamp};
     use rustix::time::{ClockId, clock_gettime};
@@ -40,7 +43,8 @@ mod clock {
         static START: OnceLock<std::time::Instant> = OnceLock::new();
         *START.get_or_init(|| {
             let now = std::time::Instant::now();
-            now.checked_sub(std::time::Duration::from_secs(1)).unwrap_or(now)
+            now.checked_sub(std::time::Duration::from_secs(1))
+                .unwrap_or(now)
         })
     }
 
@@ -51,7 +55,10 @@ mod clock {
     /// Counted from the host's boot, so it is the same in all its processes.
     pub fn boot_time() -> Instant {
         let time = clock_gettime(ClockId::Boottime);
-        let (seconds, nanos) = (u64::try_from(time.tv_sec).unwrap_or(0), u64::try_from(time.tv_nsec).unwrap_or(0));
+        let (seconds, nanos) = (
+            u64::try_from(time.tv_sec).unwrap_or(0),
+            u64::try_from(time.tv_nsec).unwrap_or(0),
+        );
         Instant::from_nanos(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
     }
 
@@ -67,7 +74,10 @@ mod clock {
 
 /// The CPU time of all threads of this process since its start.
 pub fn cpu_time() -> Duration {
-    Duration::try_from(rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime)).unwrap_or_default()
+    Duration::try_from(rustix::time::clock_gettime(
+        rustix::time::ClockId::ProcessCPUTime,
+    ))
+    .unwrap_or_default()
 }
 
 impl Runtime for Tokio {
@@ -117,7 +127,9 @@ impl Runtime for Tokio {
         async move { task.await.map_err(io::Error::other) }
     }
 
-    async fn run_to_end<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> io::Result<T> {
+    async fn run_to_end<T: Send + 'static>(
+        work: impl Future<Output = T> + Send + 'static,
+    ) -> io::Result<T> {
         Tokio::spawn(work).await.map_err(io::Error::other)
     }
 
@@ -131,8 +143,12 @@ impl Runtime for Tokio {
     }
 
     fn block_on<F: Future>(task: F) -> F::Output {
-        let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-        runtime.expect("the operating system gives threads").block_on(Box::pin(task) as LocalBoxFuture<'_, F::Output>)
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .enable_all()
+            .build();
+        runtime
+            .expect("the operating system gives threads")
+            .block_on(Box::pin(task) as LocalBoxFuture<'_, F::Output>)
     }
 
     fn cores() -> usize {
@@ -143,7 +159,10 @@ impl Runtime for Tokio {
         descriptors::open_files()
     }
 
-    async fn sample_cpu(length: Duration, enough: impl Future<Output = ()> + Send) -> io::Result<CpuSamples> {
+    async fn sample_cpu(
+        length: Duration,
+        enough: impl Future<Output = ()> + Send,
+    ) -> io::Result<CpuSamples> {
         profile::sample(length, enough).await
     }
 
@@ -151,7 +170,10 @@ impl Runtime for Tokio {
         tokio::net::UdpSocket::bind(addr).await
     }
 
-    async fn udp_bind_shared(addr: SocketAddr, max: usize) -> io::Result<Vec<tokio::net::UdpSocket>> {
+    async fn udp_bind_shared(
+        addr: SocketAddr,
+        max: usize,
+    ) -> io::Result<Vec<tokio::net::UdpSocket>> {
         udp::bind_shared(addr, max)
     }
 
@@ -174,7 +196,10 @@ impl Runtime for Tokio {
         unix::listen(path, &SocketAccess::default()).await
     }
 
-    async fn unix_listen_with(path: &Path, access: &SocketAccess) -> io::Result<UnixConnections<tokio::net::UnixStream>> {
+    async fn unix_listen_with(
+        path: &Path,
+        access: &SocketAccess,
+    ) -> io::Result<UnixConnections<tokio::net::UnixStream>> {
         unix::listen(path, access).await
     }
 
@@ -186,11 +211,16 @@ impl Runtime for Tokio {
         command::run(command).await
     }
 
-    async fn stream_command(command: ProgramSpec, output: tokio::sync::mpsc::Sender<Vec<u8>>) -> io::Result<ProgramEnd> {
+    async fn stream_command(
+        command: ProgramSpec,
+        output: tokio::sync::mpsc::Sender<Vec<u8>>,
+    ) -> io::Result<ProgramEnd> {
         command::stream(command, output).await
     }
 
-    async fn capture_command(command: ProgramSpec) -> io::Result<(ProgramOutcome, super::OutputTail)> {
+    async fn capture_command(
+        command: ProgramSpec,
+    ) -> io::Result<(ProgramOutcome, super::OutputTail)> {
         command::capture(command).await
     }
 
@@ -200,26 +230,47 @@ impl Runtime for Tokio {
 
     async fn read_file(path: &Path, max: usize) -> io::Result<Vec<u8>> {
         let (file, mut bytes) = (tokio::fs::File::open(path).await?, Vec::new());
-        tokio::io::AsyncReadExt::read_to_end(&mut tokio::io::AsyncReadExt::take(file, max as u64 + 1), &mut bytes).await?;
-        if bytes.len() > max { Err(io::Error::new(io::ErrorKind::FileTooLarge, format!("longer than {max} bytes"))) } else { Ok(bytes) }
+        tokio::io::AsyncReadExt::read_to_end(
+            &mut tokio::io::AsyncReadExt::take(file, max as u64 + 1),
+            &mut bytes,
+        )
+        .await?;
+        if bytes.len() > max {
+            Err(io::Error::new(
+                io::ErrorKind::FileTooLarge,
+                format!("longer than {max} bytes"),
+            ))
+        } else {
+            Ok(bytes)
+        }
     }
 
     async fn trusted_authorities() -> Vec<Vec<u8>> {
         let found = Tokio::spawn_blocking(rustls_native_certs::load_native_certs).await;
         // An unreadable file's CAs are skipped. Certificates that they signed are then rejected with a clear error.
-        found.map(|found| found.certs.iter().map(|der| der.to_vec()).collect()).unwrap_or_default()
+        found
+            .map(|found| found.certs.iter().map(|der| der.to_vec()).collect())
+            .unwrap_or_default()
     }
 
     fn disk(root: &Path) -> io::Result<TokioDisk> {
-        let missing: Vec<&Path> =
-            root.ancestors().take_while(|directory| !directory.as_os_str().is_empty() && !directory.exists()).collect();
+        let missing: Vec<&Path> = root
+            .ancestors()
+            .take_while(|directory| !directory.as_os_str().is_empty() && !directory.exists())
+            .collect();
         std::fs::create_dir_all(root)?;
         // Files synced in a directory are lost if its own entry is not durable, so that is synced first.
         for directory in missing {
-            let parent = directory.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+            let parent = directory
+                .parent()
+                .filter(|parent| !parent.as_os_str().is_empty())
+                .unwrap_or(Path::new("."));
             File::open(parent)?.sync_all()?;
         }
-        Ok(TokioDisk { root: root.into(), lock: Arc::default() })
+        Ok(TokioDisk {
+            root: root.into(),
+            lock: Arc::default(),
+        })
     }
 }
 
@@ -269,13 +320,24 @@ impl Disk for TokioDisk {
     type File = Arc<File>;
 
     fn open(&self, name: &str) -> io::Result<Arc<File>> {
-        opened(|| OpenOptions::new().read(true).write(true).open(self.root.join(name)).map(Arc::new))
+        opened(|| {
+            OpenOptions::new()
+                .read(true)
+                .write(true)
+                .open(self.root.join(name))
+                .map(Arc::new)
+        })
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<File>> {
         let mut options = OpenOptions::new();
         // These files hold keys and user data, so only their owner may read them.
-        options.read(true).write(true).create(true).truncate(true).mode(0o600);
+        options
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600);
         opened(|| options.open(self.root.join(name)).map(Arc::new))
     }
 
@@ -318,7 +380,11 @@ impl Disk for TokioDisk {
     }
 
     fn lock(&self) -> io::Result<()> {
-        let file = OpenOptions::new().write(true).create(true).truncate(false).open(self.root.join(LOCK_FILE))?;
+        let file = OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(self.root.join(LOCK_FILE))?;
         match rustix::fs::flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {
                 *self.lock.lock().expect("no panic while held") = Some(DirectoryLock(file));
@@ -365,7 +431,9 @@ impl DiskFile for Arc<File> {
     }
 
     fn allocate(&self, size: u64) -> io::Result<()> {
-        match rustix::io::retry_on_intr(|| rustix::fs::fallocate(&**self, FallocateFlags::empty(), 0, size)) {
+        match rustix::io::retry_on_intr(|| {
+            rustix::fs::fallocate(&**self, FallocateFlags::empty(), 0, size)
+        }) {
             // Some network and overlay file systems lack `fallocate`, so only writing reserves space.
             Err(rustix::io::Errno::OPNOTSUPP) => fill_with_zeros(self, size),
             done => Ok(done?),
@@ -400,10 +468,19 @@ mod tests {
 
     #[test]
     fn a_directory_is_unlocked_although_a_child_still_has_its_descriptor() {
-        let directory = std::env::temp_dir().join(format!("muster-folder-lock-{}", std::process::id()));
+        let directory =
+            std::env::temp_dir().join(format!("muster-folder-lock-{}", std::process::id()));
         let holder = Tokio::disk(&directory).unwrap();
         holder.lock().unwrap();
-        let _inherited = holder.lock.lock().unwrap().as_ref().unwrap().0.try_clone().unwrap();
+        let _inherited = holder
+            .lock
+            .lock()
+            .unwrap()
+            .as_ref()
+            .unwrap()
+            .0
+            .try_clone()
+            .unwrap();
         drop(holder);
         let locked = Tokio::disk(&directory).unwrap().lock();
         std::fs::remove_dir_all(&directory).unwrap();

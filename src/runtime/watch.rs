@@ -37,7 +37,10 @@ pub fn channel<T>(value: T) -> (Sender<T>, Receiver<T>) {
     let cell = Arc::new(Cell {
         value: RwLock::new(value),
         version: AtomicU64::new(0),
-        waiting: Mutex::new(WatchWaiters { next: 0, wakers: BTreeMap::new() }),
+        waiting: Mutex::new(WatchWaiters {
+            next: 0,
+            wakers: BTreeMap::new(),
+        }),
         senders: AtomicUsize::new(1),
         receivers: AtomicUsize::new(1),
     });
@@ -86,7 +89,10 @@ impl<T> Sender<T> {
     pub fn subscribe(&self) -> Receiver<T> {
         self.0.receivers.fetch_add(1, Ordering::Relaxed);
         let seen = self.0.version.load(Ordering::Acquire);
-        Receiver { cell: self.0.clone(), seen }
+        Receiver {
+            cell: self.0.clone(),
+            seen,
+        }
     }
 
     /// How many receivers there are.
@@ -110,7 +116,10 @@ impl<T> Receiver<T> {
 
     /// Waits for an unseen value and marks it as seen. Fails with [`Closed`] once all senders are gone. Cancel safe.
     pub fn changed(&mut self) -> Changed<'_, T> {
-        Changed { receiver: self, ticket: None }
+        Changed {
+            receiver: self,
+            ticket: None,
+        }
     }
 
     /// Waits until `wanted` is true of the value, and returns a clone. Fails with [`Closed`] once all senders are gone.
@@ -235,7 +244,10 @@ impl<T> Drop for Sender<T> {
 impl<T> Clone for Receiver<T> {
     fn clone(&self) -> Receiver<T> {
         self.cell.receivers.fetch_add(1, Ordering::Relaxed);
-        Receiver { cell: self.cell.clone(), seen: self.seen }
+        Receiver {
+            cell: self.cell.clone(),
+            seen: self.seen,
+        }
     }
 }
 
@@ -283,8 +295,13 @@ mod tests {
         let (tx, rx) = channel(0);
         let woken = Arc::new(Mutex::new(Vec::new()));
         let mut receivers: Vec<Receiver<i32>> = (0..9).map(|_| rx.clone()).collect();
-        let wakers: Vec<Waker> = (0..9).map(|n| Arc::new(Bell(n, woken.clone())).into()).collect();
-        let mut waits: Vec<_> = receivers.iter_mut().map(|r| Box::pin(r.changed())).collect();
+        let wakers: Vec<Waker> = (0..9)
+            .map(|n| Arc::new(Bell(n, woken.clone())).into())
+            .collect();
+        let mut waits: Vec<_> = receivers
+            .iter_mut()
+            .map(|r| Box::pin(r.changed()))
+            .collect();
         for n in [4, 1, 8, 0, 2] {
             assert!(poll(waits[n].as_mut(), &wakers[n]).is_pending());
         }
@@ -306,7 +323,11 @@ mod tests {
         tx.send(1);
         assert!(woken.lock().unwrap().is_empty());
         assert!(rx.cell.waiting().wakers.is_empty());
-        assert_eq!(poll(pin!(rx.changed()), &waker), Poll::Ready(Ok(())), "the change itself is not lost");
+        assert_eq!(
+            poll(pin!(rx.changed()), &waker),
+            Poll::Ready(Ok(())),
+            "the change itself is not lost"
+        );
     }
 
     #[test]
@@ -344,13 +365,20 @@ mod tests {
         second.send(1);
         drop(second);
         assert_eq!(*woken.lock().unwrap(), [7]);
-        assert_eq!(poll(pin!(rx.changed()), &waker), Poll::Ready(Ok(())), "the change comes first");
+        assert_eq!(
+            poll(pin!(rx.changed()), &waker),
+            Poll::Ready(Ok(())),
+            "the change comes first"
+        );
         assert_eq!(poll(pin!(rx.changed()), &waker), Poll::Ready(Err(Closed)));
     }
 
     #[test]
     fn wait_for_returns_at_once_if_it_holds_already() {
         let (_tx, mut rx) = channel(5);
-        assert_eq!(poll(pin!(rx.wait_for(|v| *v == 5)), Waker::noop()), Poll::Ready(Ok(5)));
+        assert_eq!(
+            poll(pin!(rx.wait_for(|v| *v == 5)), Waker::noop()),
+            Poll::Ready(Ok(5))
+        );
     }
 }

@@ -29,7 +29,10 @@ impl<K: Ord + Clone> AddressIndex<K> {
 
     /// The rows at an address, in the order of their keys.
     pub(super) fn at(&self, address: IpAddr) -> impl Iterator<Item = &K> {
-        self.0.range(AddressBound(address)..).take_while(move |(at, _)| *at == address).map(|(_, key)| key)
+        self.0
+            .range(AddressBound(address)..)
+            .take_while(move |(at, _)| *at == address)
+            .map(|(_, key)| key)
     }
 }
 

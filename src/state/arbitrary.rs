@@ -7,7 +7,10 @@ use super::coordinates::Located;
 use super::nodes::NodeSpec;
 use super::queries::{NAME_PREFIX_MATCH, QuerySpec, ServiceQuery, TemplateSpec};
 use super::{CatalogCommand, Command, Condition, KvCommand, NodeUpdate, QueryCommand, WriteOrder};
-use crate::model::{AclId, CatalogStatus, CheckStatus, Coordinate, Key, NodeId, NodeName, Secret, ServiceAddress, ServiceSpec, Weights};
+use crate::model::{
+    AclId, CatalogStatus, CheckStatus, Coordinate, Key, NodeId, NodeName, Secret, ServiceAddress,
+    ServiceSpec, Weights,
+};
 use proptest::collection::vec;
 use proptest::option::of;
 use proptest::prelude::{Just, Strategy, any, prop_oneof};
@@ -18,7 +21,9 @@ fn a_name() -> impl Strategy<Value = NodeName> {
 
 /// IDs that start with `a` or `b`, for lookups by prefix.
 fn an_id() -> impl Strategy<Value = NodeId> {
-    (0u128..4).prop_map(|n| NodeId::from_u128([0xaa << 120, 0xab << 120, 0xba << 120, 0xbb << 120][n as usize]))
+    (0u128..4).prop_map(|n| {
+        NodeId::from_u128([0xaa << 120, 0xab << 120, 0xba << 120, 0xbb << 120][n as usize])
+    })
 }
 
 fn a_node() -> impl Strategy<Value = NodeSpec> {
@@ -27,31 +32,53 @@ fn a_node() -> impl Strategy<Value = NodeSpec> {
         name,
         address: format!("10.0.0.{address}"),
         tagged_addresses: [("lan".to_owned(), format!("10.0.0.{address}"))].into(),
-        meta: rack.map(|rack| ("rack".to_owned(), rack)).into_iter().collect(),
+        meta: rack
+            .map(|rack| ("rack".to_owned(), rack))
+            .into_iter()
+            .collect(),
     })
 }
 
 fn a_service() -> impl Strategy<Value = ServiceSpec> {
-    ("[pq]", "[stS]", vec("[uv]", 0..2), 0i64..2, any::<bool>()).prop_map(|(id, name, tags, port, addressed)| {
-        let mut spec = ServiceSpec { tags, port, ..ServiceSpec::new(id, name) };
-        if addressed {
-            spec.tagged_addresses = [("lan".to_owned(), ServiceAddress { address: "10.9.9.9".to_owned(), port })].into();
-            spec.address = format!("10.0.0.{}", port + 1);
-            spec.meta = [("k".to_owned(), "v".to_owned())].into();
-            spec.weights = Weights { passing: 3, warning: 1 };
-        }
-        spec
-    })
+    ("[pq]", "[stS]", vec("[uv]", 0..2), 0i64..2, any::<bool>()).prop_map(
+        |(id, name, tags, port, addressed)| {
+            let mut spec = ServiceSpec {
+                tags,
+                port,
+                ..ServiceSpec::new(id, name)
+            };
+            if addressed {
+                spec.tagged_addresses = [(
+                    "lan".to_owned(),
+                    ServiceAddress {
+                        address: "10.9.9.9".to_owned(),
+                        port,
+                    },
+                )]
+                .into();
+                spec.address = format!("10.0.0.{}", port + 1);
+                spec.meta = [("k".to_owned(), "v".to_owned())].into();
+                spec.weights = Weights {
+                    passing: 3,
+                    warning: 1,
+                };
+            }
+            spec
+        },
+    )
 }
 
 fn a_check() -> impl Strategy<Value = CheckSpec> {
-    let own =
-        ("[cd]", "[pq]?", prop_oneof!["passing", "warning", "critical", "odd"], "[xy]?").prop_map(|(id, service_id, status, output)| {
-            CheckSpec {
-                status: CatalogStatus::parse(&status),
-                service_id,
-                ..CheckSpec::of_node(&id, "a check", CheckStatus::Passing, &output)
-            }
+    let own = (
+        "[cd]",
+        "[pq]?",
+        prop_oneof!["passing", "warning", "critical", "odd"],
+        "[xy]?",
+    )
+        .prop_map(|(id, service_id, status, output)| CheckSpec {
+            status: CatalogStatus::parse(&status),
+            service_id,
+            ..CheckSpec::of_node(&id, "a check", CheckStatus::Passing, &output)
         });
     prop_oneof![3 => own, 1 => Just(CheckSpec::serf_alive()), 1 => Just(CheckSpec::serf_failed())]
 }
@@ -67,8 +94,14 @@ fn some_checks() -> impl Strategy<Value = Vec<CheckSpec>> {
 
 pub(crate) fn a_catalog_command() -> impl Strategy<Value = CatalogCommand> {
     let update = prop_oneof![3 => Just(NodeUpdate::Apply), 1 => Just(NodeUpdate::Skip)];
-    let register = (a_node(), update, of(a_service()), some_checks())
-        .prop_map(|(node, update, service, checks)| CatalogCommand::Register { node, update, service, checks });
+    let register = (a_node(), update, of(a_service()), some_checks()).prop_map(
+        |(node, update, service, checks)| CatalogCommand::Register {
+            node,
+            update,
+            service,
+            checks,
+        },
+    );
     let check = prop_oneof!["[cd]".prop_map(String::from), Just(SERF_HEALTH.to_owned())];
     prop_oneof![
         6 => register,
@@ -79,16 +112,35 @@ pub(crate) fn a_catalog_command() -> impl Strategy<Value = CatalogCommand> {
 }
 
 fn located(node: NodeName, x: u8) -> Located {
-    let coordinate = Coordinate { vec: [f64::from(x); 8], error: 1.5, adjustment: 0.0, height: 0.001 };
+    let coordinate = Coordinate {
+        vec: [f64::from(x); 8],
+        error: 1.5,
+        adjustment: 0.0,
+        height: 0.001,
+    };
     Located { node, coordinate }
 }
 
 fn a_query_command() -> impl Strategy<Value = QueryCommand> {
     let id = || (0u128..3).prop_map(|n| NodeId::from_u128(n).to_string());
     let query = ("[qr]?", "[st]", any::<bool>()).prop_map(|(name, service, template)| {
-        let template =
-            TemplateSpec { kind: if template { NAME_PREFIX_MATCH.to_owned() } else { String::new() }, ..TemplateSpec::default() };
-        QuerySpec { name, template, service: ServiceQuery { service, ..ServiceQuery::default() }, ..QuerySpec::default() }
+        let template = TemplateSpec {
+            kind: if template {
+                NAME_PREFIX_MATCH.to_owned()
+            } else {
+                String::new()
+            },
+            ..TemplateSpec::default()
+        };
+        QuerySpec {
+            name,
+            template,
+            service: ServiceQuery {
+                service,
+                ..ServiceQuery::default()
+            },
+            ..QuerySpec::default()
+        }
     });
     prop_oneof![
         2 => (id(), query.clone()).prop_map(|(id, query)| QueryCommand::Create { id, query }),
@@ -98,32 +150,80 @@ fn a_query_command() -> impl Strategy<Value = QueryCommand> {
 }
 
 pub(crate) fn an_acl_command() -> impl Strategy<Value = AclCommand> {
-    (0..9, 1u128..5, 1u128..5, "[pPq]", any::<bool>()).prop_map(|(kind, id, other, name, is_new)| {
-        let (id, other) = (AclId::from_u128(id), AclId::from_u128(other));
-        let (ids, links) =
-            (TokenIds { accessor: id, secret: Secret::new(&name) }, AclLinks { policies: vec![other.into()], ..AclLinks::default() });
-        let write = if is_new { AclWrite::Create(id) } else { AclWrite::Update(id) };
-        match kind {
-            0 => AclCommand::Bootstrap { ids, reset: None },
-            1 => AclCommand::CreateToken { ids, spec: TokenSpec::default(), ttl: is_new.then_some(std::time::Duration::from_secs(60)) },
-            2 => AclCommand::UpdateToken { accessor: id, secret: None, spec: TokenSpec { links, ..TokenSpec::default() } },
-            3 => AclCommand::DeleteToken(id),
-            4 => AclCommand::DeleteExpired,
-            5 => AclCommand::SetPolicy(write, PolicySpec { name, ..PolicySpec::default() }),
-            6 => AclCommand::DeletePolicy(id),
-            7 => AclCommand::SetRole(write, RoleSpec { name, links, ..RoleSpec::default() }),
-            _ => AclCommand::DeleteRole(id),
+    (0..9, 1u128..5, 1u128..5, "[pPq]", any::<bool>()).prop_map(
+        |(kind, id, other, name, is_new)| {
+            let (id, other) = (AclId::from_u128(id), AclId::from_u128(other));
+            let (ids, links) = (
+                TokenIds {
+                    accessor: id,
+                    secret: Secret::new(&name),
+                },
+                AclLinks {
+                    policies: vec![other.into()],
+                    ..AclLinks::default()
+                },
+            );
+            let write = if is_new {
+                AclWrite::Create(id)
+            } else {
+                AclWrite::Update(id)
+            };
+            match kind {
+                0 => AclCommand::Bootstrap { ids, reset: None },
+                1 => AclCommand::CreateToken {
+                    ids,
+                    spec: TokenSpec::default(),
+                    ttl: is_new.then_some(std::time::Duration::from_secs(60)),
+                },
+                2 => AclCommand::UpdateToken {
+                    accessor: id,
+                    secret: None,
+                    spec: TokenSpec {
+                        links,
+                        ..TokenSpec::default()
+                    },
+                },
+                3 => AclCommand::DeleteToken(id),
+                4 => AclCommand::DeleteExpired,
+                5 => AclCommand::SetPolicy(
+                    write,
+                    PolicySpec {
+                        name,
+                        ..PolicySpec::default()
+                    },
+                ),
+                6 => AclCommand::DeletePolicy(id),
+                7 => AclCommand::SetRole(
+                    write,
+                    RoleSpec {
+                        name,
+                        links,
+                        ..RoleSpec::default()
+                    },
+                ),
+                _ => AclCommand::DeleteRole(id),
+            }
+        },
+    )
+}
+
+fn an_order() -> impl Strategy<Value = WriteOrder> {
+    (an_id(), 1u64..3, 1u64..9, vec(1u64..9, 0..3)).prop_map(|(node, life, number, open)| {
+        WriteOrder {
+            node,
+            life,
+            number,
+            open,
         }
     })
 }
 
-fn an_order() -> impl Strategy<Value = WriteOrder> {
-    (an_id(), 1u64..3, 1u64..9, vec(1u64..9, 0..3)).prop_map(|(node, life, number, open)| WriteOrder { node, life, number, open })
-}
-
 pub(crate) fn a_command() -> impl Strategy<Value = Command> {
     let key = || "[ab]{0,2}".prop_map(|key| Key::from(key.as_str()));
-    let settings = (0u32..3).prop_map(|min_quorum| AutopilotSettings { min_quorum, ..AutopilotSettings::default() });
+    let settings = (0u32..3).prop_map(|min_quorum| AutopilotSettings {
+        min_quorum,
+        ..AutopilotSettings::default()
+    });
     let condition = Condition::Always;
     prop_oneof![
         1 => Just(Command::Nothing),

@@ -54,12 +54,22 @@ impl AutopilotTable {
         self.row.as_ref().map_or(0, |row| row.modify_index)
     }
 
-    pub(super) fn set(&mut self, index: Index, settings: &AutopilotSettings, condition: Condition, touched: &mut Touched) -> Reply {
+    pub(super) fn set(
+        &mut self,
+        index: Index,
+        settings: &AutopilotSettings,
+        condition: Condition,
+        touched: &mut Touched,
+    ) -> Reply {
         if !condition.holds(self.row.as_ref().map(|row| row.modify_index)) {
             return Reply::Took(false);
         }
         let create_index = self.row.as_ref().map_or(index, |row| row.create_index);
-        self.row = Some(AutopilotRow { settings: settings.clone(), create_index, modify_index: index });
+        self.row = Some(AutopilotRow {
+            settings: settings.clone(),
+            create_index,
+            modify_index: index,
+        });
         touched.add(Topic::Table(Table::Autopilot));
         Reply::Took(true)
     }

@@ -6,7 +6,9 @@ use super::nodes::{self, NameTaken, NodeChange, NodeSlot};
 use super::services::{CheckOwner, Service};
 use super::{AppliedAt, CatalogCommand, NodeUpdate, Reply, State, WriteOrder, sessions};
 use crate::model::simulation::{is_planted, reached};
-use crate::model::{CheckStatus, FormatLevel, Index, NodeId, NodeName, ServiceSpec, Table, Topic, Touched};
+use crate::model::{
+    CheckStatus, FormatLevel, Index, NodeId, NodeName, ServiceSpec, Table, Topic, Touched,
+};
 use crate::state::nodes::NodeSpec;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,17 +25,29 @@ enum RegistrationRefusal {
     NoInstanceId,
 }
 
-pub(super) fn apply(state: &mut State, at: AppliedAt, command: &CatalogCommand, touched: &mut Touched) -> Reply {
+pub(super) fn apply(
+    state: &mut State,
+    at: AppliedAt,
+    command: &CatalogCommand,
+    touched: &mut Touched,
+) -> Reply {
     let mut change = CatalogEdit::new(state, at, touched);
     match command {
-        CatalogCommand::Register { node, update, service, checks } => {
+        CatalogCommand::Register {
+            node,
+            update,
+            service,
+            checks,
+        } => {
             return match change.register(node, *update, service.as_ref(), checks) {
                 Ok(()) => Reply::Done,
                 Err(refusal) => Reply::Refused(refusal.to_string()),
             };
         }
         CatalogCommand::DeregisterNode { node, only_id } => change.deregister_node(node, *only_id),
-        CatalogCommand::DeregisterService { node, service } => change.deregister_service(node, service),
+        CatalogCommand::DeregisterService { node, service } => {
+            change.deregister_service(node, service)
+        }
         CatalogCommand::DeregisterCheck { node, check } => change.deregister_check(node, check),
     }
     Reply::Done
@@ -70,8 +84,17 @@ pub(super) struct CatalogEdit<'a> {
 }
 
 impl<'a> CatalogEdit<'a> {
-    pub(super) fn new(state: &'a mut State, at: AppliedAt, touched: &'a mut Touched) -> CatalogEdit<'a> {
-        CatalogEdit { state, at, index: at.index, touched }
+    pub(super) fn new(
+        state: &'a mut State,
+        at: AppliedAt,
+        touched: &'a mut Touched,
+    ) -> CatalogEdit<'a> {
+        CatalogEdit {
+            state,
+            at,
+            index: at.index,
+            touched,
+        }
     }
 }
 
@@ -86,7 +109,12 @@ impl CatalogEdit<'_> {
         if service.is_some_and(|service| service.id.is_empty()) {
             return Err(RegistrationRefusal::NoInstanceId);
         }
-        let there = self.state.nodes.rows.get(&fold(node.name.as_str())).cloned();
+        let there = self
+            .state
+            .nodes
+            .rows
+            .get(&fold(node.name.as_str()))
+            .cloned();
         let plan = match (update, there) {
             (NodeUpdate::Skip, Some(slot)) => NodeChange::of(slot),
             (NodeUpdate::Skip, None) | (NodeUpdate::Apply, _) => nodes::plan(self.state, node)?,
@@ -105,11 +133,16 @@ impl CatalogEdit<'_> {
 
     /// Creates or updates only the node.
     pub(super) fn put_node(&mut self, node: &NodeSpec) -> Result<(), String> {
-        self.register(node, NodeUpdate::Apply, None, &[]).map_err(|refusal| refusal.to_string())
+        self.register(node, NodeUpdate::Apply, None, &[])
+            .map_err(|refusal| refusal.to_string())
     }
 
     /// Creates or updates an instance on an existing node.
-    pub(super) fn put_service_on(&mut self, node: &NodeName, spec: &ServiceSpec) -> Result<(), String> {
+    pub(super) fn put_service_on(
+        &mut self,
+        node: &NodeName,
+        spec: &ServiceSpec,
+    ) -> Result<(), String> {
         let home = self.home_of(node)?;
         if spec.id.is_empty() {
             return Err(RegistrationRefusal::NoInstanceId.to_string());
@@ -121,7 +154,13 @@ impl CatalogEdit<'_> {
     /// Creates or updates a check of an existing node or instance.
     pub(super) fn put_check_on(&mut self, node: &NodeName, spec: &CheckSpec) -> Result<(), String> {
         let home = self.home_of(node)?;
-        if !spec.service_id.is_empty() && self.state.services.at(&home.folded, &spec.service_id).is_none() {
+        if !spec.service_id.is_empty()
+            && self
+                .state
+                .services
+                .at(&home.folded, &spec.service_id)
+                .is_none()
+        {
             return Err("Missing service registration".to_owned());
         }
         self.put_check(&home, spec);
@@ -130,7 +169,8 @@ impl CatalogEdit<'_> {
 
     fn home_of(&self, node: &NodeName) -> Result<Arc<NodeKey>, String> {
         let slot = self.state.nodes.rows.get(&fold(node.as_str()));
-        slot.map(|slot| slot.home.clone()).ok_or_else(|| "Missing node registration".to_owned())
+        slot.map(|slot| slot.home.clone())
+            .ok_or_else(|| "Missing node registration".to_owned())
     }
 
     /// Verifies that each check's instance exists on the node or is part of this registration.
@@ -142,12 +182,20 @@ impl CatalogEdit<'_> {
         checks: &[CheckSpec],
     ) -> Result<(), RegistrationRefusal> {
         let there = |id: &str| {
-            let kept = plan.existing.as_ref().is_some_and(|slot| self.state.services.at(&slot.home.folded, id).is_some());
+            let kept = plan
+                .existing
+                .as_ref()
+                .is_some_and(|slot| self.state.services.at(&slot.home.folded, id).is_some());
             kept || service.is_some_and(|service| service.id == id)
         };
-        match checks.iter().all(|check| check.service_id.is_empty() || there(&check.service_id)) {
+        match checks
+            .iter()
+            .all(|check| check.service_id.is_empty() || there(&check.service_id))
+        {
             true => Ok(()),
-            false => Err(RegistrationRefusal::NoService { node: node.name.clone() }),
+            false => Err(RegistrationRefusal::NoService {
+                node: node.name.clone(),
+            }),
         }
     }
 
@@ -160,16 +208,29 @@ impl CatalogEdit<'_> {
         let existing = plan.existing;
         // `NodeUpdate::Skip`: the existing row is left as it is.
         let Some(spec) = plan.spec else {
-            return existing.expect("only a node that is there stays as it is").home;
+            return existing
+                .expect("only a node that is there stays as it is")
+                .home;
         };
         if let Some(id) = spec.id {
             self.state.fences.returned(id);
         }
-        let home = nodes::write(self.state, self.index, existing.as_ref(), spec, self.touched);
+        let home = nodes::write(
+            self.state,
+            self.index,
+            existing.as_ref(),
+            spec,
+            self.touched,
+        );
         match existing {
             Some(old) if old.home != home => {
                 self.move_rows(&old.home, &home);
-                self.state.sessions.move_rows(&old.home.folded, &home.name, self.index, self.touched);
+                self.state.sessions.move_rows(
+                    &old.home.folded,
+                    &home.name,
+                    self.index,
+                    self.touched,
+                );
             }
             Some(_) => self.note_node_of_services(&home),
             None => {}
@@ -180,7 +241,9 @@ impl CatalogEdit<'_> {
     /// Marks a node's instances as changed, since their results include the node's row.
     fn note_node_of_services(&mut self, home: &NodeKey) {
         for name in self.state.services.names_on(&home.folded) {
-            self.state.services.note_rows(&name, (&home.folded, None), self.index, self.touched);
+            self.state
+                .services
+                .note_rows(&name, (&home.folded, None), self.index, self.touched);
         }
     }
 
@@ -202,32 +265,54 @@ impl CatalogEdit<'_> {
         let checks: Vec<Arc<Check>> = self.state.checks.on(&old.folded).cloned().collect();
         // Insert before removing, so that a service whose only instance is here never disappears.
         for row in &services {
-            self.state.services.put(Arc::new(row.moved(home.clone(), self.index)));
+            self.state
+                .services
+                .put(Arc::new(row.moved(home.clone(), self.index)));
         }
         if old.folded != home.folded {
-            services.iter().for_each(|row| self.state.services.take(row, self.index));
+            services
+                .iter()
+                .for_each(|row| self.state.services.take(row, self.index));
         }
         for row in &checks {
             // Remove first: when `N1` becomes `n1` both rows have the same key, so removing last would delete the new
             // one.
             self.state.checks.take(row);
-            self.state.checks.put(Arc::new(row.moved(home.clone(), self.index)));
+            self.state
+                .checks
+                .put(Arc::new(row.moved(home.clone(), self.index)));
             self.state.histories.move_to(home, row);
         }
         // Once for each instance, however many checks it has.
         let owners: BTreeSet<&str> = checks.iter().map(|row| row.service_id()).collect();
-        owners.into_iter().for_each(|owner| self.state.seat_checks(&home.folded, owner));
+        owners
+            .into_iter()
+            .for_each(|owner| self.state.seat_checks(&home.folded, owner));
         if !services.is_empty() {
-            self.state.services.note_table(self.index, false, self.touched);
+            self.state
+                .services
+                .note_table(self.index, false, self.touched);
         }
         for name in self.state.services.names_on(&home.folded) {
             for node in [&old.folded, &home.folded] {
-                self.state.services.note_rows(&name, (node, None), self.index, self.touched);
+                self.state
+                    .services
+                    .note_rows(&name, (node, None), self.index, self.touched);
             }
         }
-        let owners: BTreeSet<Arc<str>> = checks.iter().filter(|row| !row.service_id().is_empty()).map(|row| row.folded_service()).collect();
+        let owners: BTreeSet<Arc<str>> = checks
+            .iter()
+            .filter(|row| !row.service_id().is_empty())
+            .map(|row| row.folded_service())
+            .collect();
         for name in owners {
-            self.state.services.note_health(&name, (&home.folded, None), self.index, CheckOwner::Instance, self.touched);
+            self.state.services.note_health(
+                &name,
+                (&home.folded, None),
+                self.index,
+                CheckOwner::Instance,
+                self.touched,
+            );
         }
         if !checks.is_empty() {
             self.note_checks_table(&old.folded);
@@ -240,8 +325,16 @@ impl CatalogEdit<'_> {
         if existing.as_ref().is_some_and(|row| row.is_as(spec)) {
             return;
         }
-        let create_index = existing.as_ref().map_or(self.index, |row| row.create_index());
-        let row = Arc::new(Service::pooled(&mut self.state.pools, home.clone(), spec, create_index, self.index));
+        let create_index = existing
+            .as_ref()
+            .map_or(self.index, |row| row.create_index());
+        let row = Arc::new(Service::pooled(
+            &mut self.state.pools,
+            home.clone(),
+            spec,
+            create_index,
+            self.index,
+        ));
         let label = row.shape.label.clone();
         // `/v1/catalog/services` lists names with their tags. It changes only when a label is used for the first or the
         // last time.
@@ -251,13 +344,27 @@ impl CatalogEdit<'_> {
             // The instance moved to another service name, so watchers of the old name must be woken.
             if old.folded_name() != row.folded_name() {
                 self.state.services.take(old, self.index);
-                self.state.services.note_rows(old.folded_name(), (&home.folded, Some(old.id())), self.index, self.touched);
+                self.state.services.note_rows(
+                    old.folded_name(),
+                    (&home.folded, Some(old.id())),
+                    self.index,
+                    self.touched,
+                );
             }
         }
         self.state.services.put(row.clone());
-        self.state.services.note_rows(row.folded_name(), (&row.home.folded, Some(row.id())), self.index, self.touched);
-        self.state.services.note_table(self.index, listed, self.touched);
-        self.state.nodes.note_service(self.index, &home.folded, self.touched);
+        self.state.services.note_rows(
+            row.folded_name(),
+            (&row.home.folded, Some(row.id())),
+            self.index,
+            self.touched,
+        );
+        self.state
+            .services
+            .note_table(self.index, listed, self.touched);
+        self.state
+            .nodes
+            .note_service(self.index, &home.folded, self.touched);
         if existing.is_some_and(|old| old.shape.label != label) {
             self.relabel_checks(home, &row);
         }
@@ -271,12 +378,25 @@ impl CatalogEdit<'_> {
 
     /// Updates the service name and tags that an instance's checks repeat.
     fn relabel_checks(&mut self, home: &Arc<NodeKey>, service: &Service) {
-        let checks: Vec<Arc<Check>> = self.state.checks.of(&home.folded, service.id()).cloned().collect();
+        let checks: Vec<Arc<Check>> = self
+            .state
+            .checks
+            .of(&home.folded, service.id())
+            .cloned()
+            .collect();
         for row in checks {
-            self.state.checks.put(Arc::new(row.relabelled(service, self.index)));
+            self.state
+                .checks
+                .put(Arc::new(row.relabelled(service, self.index)));
             self.note_check(&row);
             let place = (&home.folded, Some(service.id()));
-            self.state.services.note_health(service.folded_name(), place, self.index, CheckOwner::Instance, self.touched);
+            self.state.services.note_health(
+                service.folded_name(),
+                place,
+                self.index,
+                CheckOwner::Instance,
+                self.touched,
+            );
         }
     }
 
@@ -285,12 +405,28 @@ impl CatalogEdit<'_> {
         if existing.as_ref().is_some_and(|row| row.is_as(spec)) {
             return;
         }
-        let create_index = existing.as_ref().map_or(self.index, |row| row.create_index());
-        let service = self.state.services.at(&home.folded, &spec.service_id).cloned().filter(|_| !spec.service_id.is_empty());
-        let row = Check::pooled(&mut self.state.pools, home.clone(), spec, service.as_deref(), create_index, self.index);
+        let create_index = existing
+            .as_ref()
+            .map_or(self.index, |row| row.create_index());
+        let service = self
+            .state
+            .services
+            .at(&home.folded, &spec.service_id)
+            .cloned()
+            .filter(|_| !spec.service_id.is_empty());
+        let row = Check::pooled(
+            &mut self.state.pools,
+            home.clone(),
+            spec,
+            service.as_deref(),
+            create_index,
+            self.index,
+        );
         // Older servers keep no history, and the state must be the same on all.
         if self.state.format >= FormatLevel::ACL {
-            self.state.histories.record(self.at.at, existing.as_deref(), &row);
+            self.state
+                .histories
+                .record(self.at.at, existing.as_deref(), &row);
         }
         if let Some(old) = existing {
             old.release(&mut self.state.pools);
@@ -321,12 +457,24 @@ impl CatalogEdit<'_> {
         match row.service_id() {
             "" => {
                 for name in self.state.services.names_on(&row.home.folded) {
-                    self.state.services.note_health(&name, (&row.home.folded, None), self.index, CheckOwner::Node, self.touched);
+                    self.state.services.note_health(
+                        &name,
+                        (&row.home.folded, None),
+                        self.index,
+                        CheckOwner::Node,
+                        self.touched,
+                    );
                 }
             }
             id => {
                 let place = (&row.home.folded, Some(id));
-                self.state.services.note_health(&row.folded_service(), place, self.index, CheckOwner::Instance, self.touched);
+                self.state.services.note_health(
+                    &row.folded_service(),
+                    place,
+                    self.index,
+                    CheckOwner::Instance,
+                    self.touched,
+                );
             }
         }
         self.note_checks_table(&row.home.folded);
@@ -334,12 +482,16 @@ impl CatalogEdit<'_> {
 
     fn note_checks_table(&mut self, folded: &Arc<str>) {
         self.state.checks.index = self.index;
-        self.state.nodes.note_check(self.index, folded, self.touched);
+        self.state
+            .nodes
+            .note_check(self.index, folded, self.touched);
         self.touched.add(Topic::Table(Table::Checks));
     }
 
     pub(super) fn deregister_node(&mut self, name: &NodeName, only_id: Option<NodeId>) {
-        let Some(slot) = self.state.nodes.rows.get(&fold(name.as_str())).cloned() else { return };
+        let Some(slot) = self.state.nodes.rows.get(&fold(name.as_str())).cloned() else {
+            return;
+        };
         if only_id.is_none_or(|id| slot.row.spec.id == Some(id)) {
             self.remove_node(&slot);
         }
@@ -356,7 +508,9 @@ impl CatalogEdit<'_> {
         let left = self.state.sessions.on(folded);
         sessions::end_all(self.state, self.at, left, self.touched);
         self.state.nodes.take(slot, self.index, self.touched);
-        self.state.coordinates.forget(folded, self.index, self.touched);
+        self.state
+            .coordinates
+            .forget(folded, self.index, self.touched);
         if let Some(id) = slot.row.spec.id {
             self.state.fences.shut(id, self.index);
         }
@@ -364,7 +518,13 @@ impl CatalogEdit<'_> {
 
     pub(super) fn deregister_service(&mut self, node: &NodeName, id: &str) {
         if is_planted("deregister-by-id") {
-            let rows: Vec<Arc<Service>> = self.state.services.iter().filter(|row| row.id() == id).cloned().collect();
+            let rows: Vec<Arc<Service>> = self
+                .state
+                .services
+                .iter()
+                .filter(|row| row.id() == id)
+                .cloned()
+                .collect();
             rows.iter().for_each(|row| self.remove_service(row));
         }
         if let Some(row) = self.state.services.at(&fold(node.as_str()), id).cloned() {
@@ -373,13 +533,27 @@ impl CatalogEdit<'_> {
     }
 
     fn remove_service(&mut self, row: &Arc<Service>) {
-        let checks: Vec<Arc<Check>> = self.state.checks.of(&row.home.folded, row.id()).cloned().collect();
+        let checks: Vec<Arc<Check>> = self
+            .state
+            .checks
+            .of(&row.home.folded, row.id())
+            .cloned()
+            .collect();
         checks.iter().for_each(|check| self.remove_check(check));
         let listed = self.release(row);
         self.state.services.take(row, self.index);
-        self.state.services.note_rows(row.folded_name(), (&row.home.folded, Some(row.id())), self.index, self.touched);
-        self.state.services.note_table(self.index, listed, self.touched);
-        self.state.nodes.note_service(self.index, &row.home.folded, self.touched);
+        self.state.services.note_rows(
+            row.folded_name(),
+            (&row.home.folded, Some(row.id())),
+            self.index,
+            self.touched,
+        );
+        self.state
+            .services
+            .note_table(self.index, listed, self.touched);
+        self.state
+            .nodes
+            .note_service(self.index, &row.home.folded, self.touched);
     }
 
     pub(super) fn deregister_check(&mut self, node: &NodeName, id: &str) {

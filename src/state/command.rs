@@ -12,7 +12,9 @@ use super::restore::RestoreCommand;
 use super::sessions::SessionCommand;
 use super::timers::Expiry;
 use super::txn::{TxnOp, TxnReply};
-use crate::model::{FormatLevel, Index, Key, LockToken, NodeId, NodeName, ServiceSpec, SessionId, Timestamp, octets};
+use crate::model::{
+    FormatLevel, Index, Key, LockToken, NodeId, NodeName, ServiceSpec, SessionId, Timestamp, octets,
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -209,7 +211,10 @@ pub enum KvCommand {
 }
 
 /// A change to the catalog.
-#[expect(clippy::large_enum_variant, reason = "registrations are nearly all there is of these")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "registrations are nearly all there is of these"
+)]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub enum CatalogCommand {
     /// Atomically creates or updates a node, an instance and checks. Unchanged rows keep their indexes.
@@ -290,10 +295,14 @@ impl Reply {
     /// The error message, if the command was rejected.
     pub fn settled(self) -> Result<bool, String> {
         match self {
-            Reply::Done | Reply::Locked(_) | Reply::Acl(_) | Reply::Auth(_) | Reply::Created(_) => Ok(true),
+            Reply::Done | Reply::Locked(_) | Reply::Acl(_) | Reply::Auth(_) | Reply::Created(_) => {
+                Ok(true)
+            }
             Reply::Took(took) => Ok(took),
             Reply::Refused(text) | Reply::LockLost(text) => Err(text),
-            Reply::Superseded { life } => Err(format!("the write was superseded: life {life} of its agent is over")),
+            Reply::Superseded { life } => Err(format!(
+                "the write was superseded: life {life} of its agent is over"
+            )),
             Reply::Txn(_) => Err("answer of another kind".to_owned()),
         }
     }

@@ -53,10 +53,21 @@ impl Coordinates {
 /// Stores reported coordinates of existing nodes. Unchanged ones change no index.
 pub(super) fn set(state: &mut State, index: Index, text: &[Located], touched: &mut Touched) {
     for one in text {
-        let Some(node) = state.nodes.get(one.node.as_str()) else { continue };
-        let row = Located { node: node.spec.name.clone(), coordinate: one.coordinate };
+        let Some(node) = state.nodes.get(one.node.as_str()) else {
+            continue;
+        };
+        let row = Located {
+            node: node.spec.name.clone(),
+            coordinate: one.coordinate,
+        };
         let folded = fold(row.node.as_str());
-        if row.coordinate.check().is_err() || state.coordinates.rows.get(&folded).is_some_and(|old| **old == row) {
+        if row.coordinate.check().is_err()
+            || state
+                .coordinates
+                .rows
+                .get(&folded)
+                .is_some_and(|old| **old == row)
+        {
             continue;
         }
         state.coordinates.rows.insert(folded, Arc::new(row));
@@ -77,11 +88,24 @@ mod tests {
     }
 
     fn located(node: &str, x: f64) -> Located {
-        Located { node: NodeName::parse(node).unwrap(), coordinate: at(x) }
+        Located {
+            node: NodeName::parse(node).unwrap(),
+            coordinate: at(x),
+        }
     }
 
     fn apply(state: &mut State, index: u64, command: Command) -> Vec<Topic> {
-        state.apply(index, &Stamped { at: Timestamp::default(), command }).1.topics().to_vec()
+        state
+            .apply(
+                index,
+                &Stamped {
+                    at: Timestamp::default(),
+                    command,
+                },
+            )
+            .1
+            .topics()
+            .to_vec()
     }
 
     fn with_nodes(names: &[&str]) -> State {
@@ -89,8 +113,19 @@ mod tests {
         for (n, name) in names.iter().enumerate() {
             let (tagged_addresses, meta) = Default::default();
             let name = NodeName::parse(name).unwrap();
-            let node = NodeSpec { id: None, name, address: "10.0.0.1".to_owned(), tagged_addresses, meta };
-            let register = CatalogCommand::Register { node, update: NodeUpdate::Apply, service: None, checks: vec![] };
+            let node = NodeSpec {
+                id: None,
+                name,
+                address: "10.0.0.1".to_owned(),
+                tagged_addresses,
+                meta,
+            };
+            let register = CatalogCommand::Register {
+                node,
+                update: NodeUpdate::Apply,
+                service: None,
+                checks: vec![],
+            };
             apply(&mut state, n as u64 + 1, Command::Catalog(register));
         }
         state
@@ -99,23 +134,67 @@ mod tests {
     #[test]
     fn a_node_of_the_catalog_lies_where_it_said_last_and_goes_with_its_node() {
         let mut state = with_nodes(&["a", "B"]);
-        let touched = apply(&mut state, 10, Command::Locate(vec![located("A", 1.0), located("b", 2.0), located("ghost", 3.0)]));
+        let touched = apply(
+            &mut state,
+            10,
+            Command::Locate(vec![
+                located("A", 1.0),
+                located("b", 2.0),
+                located("ghost", 3.0),
+            ]),
+        );
         assert_eq!(touched, [Topic::Table(Table::Coordinates)]);
-        assert_eq!(state.coordinates().iter().map(|row| row.node.as_str()).collect::<Vec<_>>(), ["a", "B"], "by the catalog's names");
-        assert_eq!((state.coordinates().marks().index, state.last_change()), (10, 10));
-        assert_eq!(apply(&mut state, 11, Command::Locate(vec![located("a", 1.0)])), [], "the same again is no change");
+        assert_eq!(
+            state
+                .coordinates()
+                .iter()
+                .map(|row| row.node.as_str())
+                .collect::<Vec<_>>(),
+            ["a", "B"],
+            "by the catalog's names"
+        );
+        assert_eq!(
+            (state.coordinates().marks().index, state.last_change()),
+            (10, 10)
+        );
+        assert_eq!(
+            apply(&mut state, 11, Command::Locate(vec![located("a", 1.0)])),
+            [],
+            "the same again is no change"
+        );
         assert_eq!(state.coordinates().marks().index, 10);
         apply(&mut state, 12, Command::Locate(vec![located("a", 4.0)]));
-        assert_eq!(state.coordinates().get("A").map(|row| row.coordinate), Some(at(4.0)));
-        let gone = CatalogCommand::DeregisterNode { node: NodeName::parse("a").unwrap(), only_id: None };
-        assert!(apply(&mut state, 13, Command::Catalog(gone)).contains(&Topic::Table(Table::Coordinates)));
-        assert_eq!((state.coordinates().get("a"), state.coordinates().marks().index), (None, 13));
+        assert_eq!(
+            state.coordinates().get("A").map(|row| row.coordinate),
+            Some(at(4.0))
+        );
+        let gone = CatalogCommand::DeregisterNode {
+            node: NodeName::parse("a").unwrap(),
+            only_id: None,
+        };
+        assert!(
+            apply(&mut state, 13, Command::Catalog(gone))
+                .contains(&Topic::Table(Table::Coordinates))
+        );
+        assert_eq!(
+            (
+                state.coordinates().get("a"),
+                state.coordinates().marks().index
+            ),
+            (None, 13)
+        );
     }
 
     #[test]
     fn what_is_no_place_is_not_kept_whoever_proposed_it() {
         let mut state = with_nodes(&["a"]);
-        let nowhere = Located { coordinate: Coordinate { height: f64::NAN, ..at(1.0) }, ..located("a", 1.0) };
+        let nowhere = Located {
+            coordinate: Coordinate {
+                height: f64::NAN,
+                ..at(1.0)
+            },
+            ..located("a", 1.0)
+        };
         assert_eq!(apply(&mut state, 5, Command::Locate(vec![nowhere])), []);
         assert_eq!(state.coordinates().get("a"), None);
     }
@@ -123,7 +202,11 @@ mod tests {
     #[test]
     fn a_snapshot_keeps_where_nodes_lie() {
         let mut state = with_nodes(&["a", "b"]);
-        apply(&mut state, 5, Command::Locate(vec![located("a", 1.0), located("b", 2.0)]));
+        apply(
+            &mut state,
+            5,
+            Command::Locate(vec![located("a", 1.0), located("b", 2.0)]),
+        );
         assert_eq!(State::decode(&state.encode()), Ok(state));
     }
 }

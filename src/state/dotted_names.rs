@@ -23,7 +23,10 @@ impl DottedNames {
     /// The names that end with a dot and `end`.
     pub(super) fn below(&self, end: &str) -> impl Iterator<Item = String> + use<'_> {
         let start = backwards(&format!(".{end}"));
-        self.0.range(start.clone()..).take_while(move |name| name.starts_with(&*start)).map(|name| name.chars().rev().collect())
+        self.0
+            .range(start.clone()..)
+            .take_while(move |name| name.starts_with(&*start))
+            .map(|name| name.chars().rev().collect())
     }
 
     pub(super) fn len(&self) -> usize {
@@ -42,9 +45,15 @@ mod tests {
     #[test]
     fn a_name_lies_below_each_of_its_ends_between_dots() {
         let mut names = DottedNames::default();
-        ["db.example.com", "plain", "b\u{e4}r.net"].iter().for_each(|name| names.put(name));
+        ["db.example.com", "plain", "b\u{e4}r.net"]
+            .iter()
+            .for_each(|name| names.put(name));
         for end in ["com", "example.com"] {
-            assert_eq!(names.below(end).next().as_deref(), Some("db.example.com"), "{end}");
+            assert_eq!(
+                names.below(end).next().as_deref(),
+                Some("db.example.com"),
+                "{end}"
+            );
         }
         assert_eq!(names.below("net").next().as_deref(), Some("b\u{e4}r.net"));
         for end in ["db.example.com", "ample.com", "plain", "om", "org"] {

@@ -26,13 +26,22 @@ impl Command {
             Command::Kv(command) | Command::Fenced { then: command, .. } => command.needs(),
             Command::Sequence { write, .. } => write.needs().max(FormatLevel::new(2)),
             Command::Catalog(command) | Command::Ordered { command, .. } => command.needs(),
-            Command::Session(SessionCommand::Create { .. } | SessionCommand::Destroy { .. }) => FIRST,
+            Command::Session(SessionCommand::Create { .. } | SessionCommand::Destroy { .. }) => {
+                FIRST
+            }
             Command::Expire(expired) => expired.iter().map(Expiry::needs).max().unwrap_or(FIRST),
             Command::Txn(ops) => ops.iter().map(TxnOp::needs).max().unwrap_or(FIRST),
             Command::Restore(
-                RestoreCommand::Begin { .. } | RestoreCommand::Piece { .. } | RestoreCommand::Commit { .. } | RestoreCommand::Forget { .. },
+                RestoreCommand::Begin { .. }
+                | RestoreCommand::Piece { .. }
+                | RestoreCommand::Commit { .. }
+                | RestoreCommand::Forget { .. },
             ) => FIRST,
-            Command::Query(QueryCommand::Create { .. } | QueryCommand::Update { .. } | QueryCommand::Delete { .. }) => FIRST,
+            Command::Query(
+                QueryCommand::Create { .. }
+                | QueryCommand::Update { .. }
+                | QueryCommand::Delete { .. },
+            ) => FIRST,
             Command::Acl(
                 AclCommand::Initialize(_)
                 | AclCommand::Bootstrap { .. }
@@ -47,7 +56,9 @@ impl Command {
                 | AclCommand::DeleteRole(_),
             ) => FormatLevel::ACL,
             Command::Acl(AclCommand::Auth(_)) => FormatLevel::IDENTITY,
-            Command::NameCluster(_) | Command::Acl(AclCommand::Replicate(_)) => FormatLevel::FEDERATION,
+            Command::NameCluster(_) | Command::Acl(AclCommand::Replicate(_)) => {
+                FormatLevel::FEDERATION
+            }
             // Servers that do not support the level must stop participating.
             Command::RaiseFormat(level) => *level,
         }
@@ -133,7 +144,13 @@ mod tests {
         let mut state = State::default();
         for (index, level) in (1..).zip(levels) {
             let command = Command::RaiseFormat(FormatLevel::new(*level));
-            state.apply(index, &Stamped { at: Timestamp::default(), command });
+            state.apply(
+                index,
+                &Stamped {
+                    at: Timestamp::default(),
+                    command,
+                },
+            );
         }
         state
     }
@@ -148,15 +165,30 @@ mod tests {
     fn a_snapshot_keeps_the_level_and_without_one_every_release_reads_it() {
         let (first, next) = (State::default(), raised(&[1]));
         assert_eq!(State::decode(&next.encode()), Ok(next.clone()));
-        assert!(first.sections().all(|section| section[4] == 1), "the version byte of fbae89b");
-        assert_eq!(next.sections().next().unwrap()[4], FormatLevel::new(1).version());
-        assert_eq!(next.archived().collect::<Vec<_>>(), first.archived().collect::<Vec<_>>(), "an archive is for every cluster");
+        assert!(
+            first.sections().all(|section| section[4] == 1),
+            "the version byte of fbae89b"
+        );
+        assert_eq!(
+            next.sections().next().unwrap()[4],
+            FormatLevel::new(1).version()
+        );
+        assert_eq!(
+            next.archived().collect::<Vec<_>>(),
+            first.archived().collect::<Vec<_>>(),
+            "an archive is for every cluster"
+        );
     }
 
     #[test]
     fn a_snapshot_of_a_level_that_is_not_read_is_refused_by_its_version() {
         let newer = FormatLevel::NEWEST.version();
-        let text = State::decode(&raised(&[newer]).encode()).unwrap_err().to_string();
-        assert!(text.contains(&format!("version {} is newer than {newer}", newer + 1)), "{text}");
+        let text = State::decode(&raised(&[newer]).encode())
+            .unwrap_err()
+            .to_string();
+        assert!(
+            text.contains(&format!("version {} is newer than {newer}", newer + 1)),
+            "{text}"
+        );
     }
 }

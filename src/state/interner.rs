@@ -69,7 +69,9 @@ impl<T: ?Sized + Ord> Interner<T> {
 
     /// Decrements the count of `part`.
     fn release(&mut self, part: &T) {
-        let Some(users) = self.0.get_mut(&PartKey(part)) else { return };
+        let Some(users) = self.0.get_mut(&PartKey(part)) else {
+            return;
+        };
         *users -= 1;
         if *users == 0 {
             self.0.remove(&PartKey(part));
@@ -88,7 +90,11 @@ pub(super) struct RowInterner {
 
 impl RowInterner {
     pub(super) fn text(&mut self, text: &str) -> Arc<str> {
-        if text.len() <= SHORT { self.texts.take(text) } else { text.into() }
+        if text.len() <= SHORT {
+            self.texts.take(text)
+        } else {
+            text.into()
+        }
     }
 
     pub(super) fn label(&mut self, label: InstanceLabel) -> Arc<InstanceLabel> {

@@ -37,29 +37,71 @@ impl State {
     /// Instances, checks and sessions belong to existing nodes.
     fn check_owners(&self) {
         for row in self.services.iter() {
-            assert!(self.nodes.at(&row.home.folded).is_some(), "instance {} is on a node that is not there", row.id());
+            assert!(
+                self.nodes.at(&row.home.folded).is_some(),
+                "instance {} is on a node that is not there",
+                row.id()
+            );
         }
         for row in self.checks.iter() {
-            assert!(self.nodes.at(&row.home.folded).is_some(), "check {} is on a node that is not there", row.id());
-            let owned = row.service_id().is_empty() || self.services.at(&row.home.folded, row.service_id()).is_some();
-            assert!(owned, "check {} belongs to an instance that is not there", row.id());
+            assert!(
+                self.nodes.at(&row.home.folded).is_some(),
+                "check {} is on a node that is not there",
+                row.id()
+            );
+            let owned = row.service_id().is_empty()
+                || self
+                    .services
+                    .at(&row.home.folded, row.service_id())
+                    .is_some();
+            assert!(
+                owned,
+                "check {} belongs to an instance that is not there",
+                row.id()
+            );
         }
         for session in self.sessions.iter() {
-            assert!(self.nodes.get(session.spec.node.as_str()).is_some(), "session {} is on a node that is not there", session.id);
+            assert!(
+                self.nodes.get(session.spec.node.as_str()).is_some(),
+                "session {} is on a node that is not there",
+                session.id
+            );
         }
-        assert_eq!(self.pools.instances(), self.services.len() as u64, "each instance uses one shared label");
+        assert_eq!(
+            self.pools.instances(),
+            self.services.len() as u64,
+            "each instance uses one shared label"
+        );
     }
 
     /// Keys and sessions agree on who holds each lock.
     fn check_holders(&self) {
         let mut locked = 0;
         for entry in self.kv.entries.values() {
-            let Some(session) = entry.session() else { continue };
+            let Some(session) = entry.session() else {
+                continue;
+            };
             locked += 1;
-            assert!(self.sessions.get(session).is_some(), "key {:?} is locked by a session that is gone", entry.key);
-            assert!(self.sessions.held_by(session).any(|key| *key == entry.key), "session {session} does not know of key {:?}", entry.key);
+            assert!(
+                self.sessions.get(session).is_some(),
+                "key {:?} is locked by a session that is gone",
+                entry.key
+            );
+            assert!(
+                self.sessions.held_by(session).any(|key| *key == entry.key),
+                "session {session} does not know of key {:?}",
+                entry.key
+            );
         }
-        assert_eq!(self.sessions.held.values().map(imbl::OrdSet::len).sum::<usize>(), locked, "sessions hold only keys that say so");
+        assert_eq!(
+            self.sessions
+                .held
+                .values()
+                .map(imbl::OrdSet::len)
+                .sum::<usize>(),
+            locked,
+            "sessions hold only keys that say so"
+        );
     }
 
     /// Exactly the rows that expire have a timer.
@@ -75,46 +117,98 @@ impl State {
 type Lengths = BTreeMap<Timer, std::time::Duration>;
 
 fn check_lengths(timers: &Timers, wanted: &Lengths) {
-    assert_eq!(timers.rows().len(), wanted.len(), "as many timers run as there are rows that end by themselves");
+    assert_eq!(
+        timers.rows().len(),
+        wanted.len(),
+        "as many timers run as there are rows that end by themselves"
+    );
     for (timer, length) in wanted {
         let running = timers.rows().get(timer).map(|span| span.length);
-        assert_eq!(running, Some(*length), "{timer:?} runs as long as its row says");
+        assert_eq!(
+            running,
+            Some(*length),
+            "{timer:?} runs as long as its row says"
+        );
     }
 }
 
 impl Kv {
     fn add_timers(&self, wanted: &mut Lengths) {
-        let mortal = self.entries.values().filter_map(|entry| Some((Timer::Key(entry.key.clone()), entry.ttl()?)));
+        let mortal = self
+            .entries
+            .values()
+            .filter_map(|entry| Some((Timer::Key(entry.key.clone()), entry.ttl()?)));
         wanted.extend(mortal);
     }
 }
 
 impl Sessions {
     fn add_timers(&self, wanted: &mut Lengths) {
-        let lengths = |session: &super::sessions::Session| session.spec.ttl.as_ref().map(|ttl| ttl.length).filter(|ttl| !ttl.is_zero());
-        wanted.extend(self.rows.values().filter_map(|session| Some((Timer::Session(session.id), lengths(session)?))));
-        wanted.extend(self.delays.iter().map(|(id, delay)| (Timer::LockDelay(*id), delay.length)));
+        let lengths = |session: &super::sessions::Session| {
+            session
+                .spec
+                .ttl
+                .as_ref()
+                .map(|ttl| ttl.length)
+                .filter(|ttl| !ttl.is_zero())
+        };
+        wanted.extend(
+            self.rows
+                .values()
+                .filter_map(|session| Some((Timer::Session(session.id), lengths(session)?))),
+        );
+        wanted.extend(
+            self.delays
+                .iter()
+                .map(|(id, delay)| (Timer::LockDelay(*id), delay.length)),
+        );
     }
 }
 
 impl Nodes {
     fn check_invariants(&self, checks: &CheckTable) {
         for (folded, slot) in &self.rows {
-            assert_eq!(*folded, slot.home.folded, "a node stands under its name in lower case");
+            assert_eq!(
+                *folded, slot.home.folded,
+                "a node stands under its name in lower case"
+            );
             if let Some(id) = slot.row.spec.id {
-                assert_eq!(self.names.get(&id), Some(folded), "node {} is found by its id", slot.row.spec.name);
+                assert_eq!(
+                    self.names.get(&id),
+                    Some(folded),
+                    "node {} is found by its id",
+                    slot.row.spec.name
+                );
             }
-            assert!(slot.own.as_slice().iter().eq(checks.of(folded, "")), "node {} carries its own checks", slot.row.spec.name);
+            assert!(
+                slot.own.as_slice().iter().eq(checks.of(folded, "")),
+                "node {} carries its own checks",
+                slot.row.spec.name
+            );
         }
-        let with_id = self.rows.values().filter(|slot| slot.row.spec.id.is_some()).count();
-        assert_eq!(self.names.len(), with_id, "no id leads to a node that is gone");
+        let with_id = self
+            .rows
+            .values()
+            .filter(|slot| slot.row.spec.id.is_some())
+            .count();
+        assert_eq!(
+            self.names.len(),
+            with_id,
+            "no id leads to a node that is gone"
+        );
         let dotted = self.rows.keys().filter(|name| name.contains('.')).count();
-        assert_eq!(self.dotted.len(), dotted, "names with dots are those of nodes that are there");
+        assert_eq!(
+            self.dotted.len(),
+            dotted,
+            "names with dots are those of nodes that are there"
+        );
     }
 }
 
 /// Counts how often each name occurs.
-pub(super) fn count_names<'a>(names: impl Iterator<Item = &'a Arc<str>>) -> BTreeMap<&'a Arc<str>, u64> {
+pub(super) fn count_names<'a>(
+    names: impl Iterator<Item = &'a Arc<str>>,
+) -> BTreeMap<&'a Arc<str>, u64> {
     let mut counts = BTreeMap::new();
     names.for_each(|name| *counts.entry(name).or_default() += 1);
     counts

@@ -8,7 +8,10 @@ mod tombstones;
 mod tree_delete;
 
 pub use entry::{Entry, LockAndTtl};
-pub use history::{Change, History, HistoryWindow, LIFE as HISTORY_LIFE, MAX_BYTES as HISTORY_BYTES, MAX_CHANGES as HISTORY_CHANGES};
+pub use history::{
+    Change, History, HistoryWindow, LIFE as HISTORY_LIFE, MAX_BYTES as HISTORY_BYTES,
+    MAX_CHANGES as HISTORY_CHANGES,
+};
 pub use locks::{LockLost, LockRefused, token_holds};
 pub(super) use tombstones::TreeTombstone;
 pub use tombstones::{REAP_STEP, TOMBSTONE_LIFE};
@@ -60,7 +63,10 @@ struct KeyWrite<'a> {
 impl KeyWrite<'_> {
     /// Whether `entry` already has this content and TTL.
     fn is_in(&self, entry: &Entry) -> bool {
-        self.ttl.is_none() && entry.ttl().is_none() && *entry.value == *self.value && entry.flags == self.flags
+        self.ttl.is_none()
+            && entry.ttl().is_none()
+            && *entry.value == *self.value
+            && entry.flags == self.flags
     }
 }
 
@@ -101,7 +107,10 @@ impl Kv {
             Some(entry) => IndexMarks::at(entry.modify_index),
             None => {
                 let unlisted = self.last_unlisted_delete(|tree| key.starts_with(tree));
-                IndexMarks { index: self.index, changed: self.tombstones.get(key).copied().unwrap_or(0).max(unlisted) }
+                IndexMarks {
+                    index: self.index,
+                    changed: self.tombstones.get(key).copied().unwrap_or(0).max(unlisted),
+                }
             }
         }
     }
@@ -112,28 +121,71 @@ impl Kv {
     }
 
     /// Like `marks_below`, but considers only the deleted keys for which `counts` is true.
-    pub fn marks_among(&self, prefix: &Key, latest: Index, counts: impl Fn(&Key) -> bool) -> IndexMarks {
-        let tombstoned =
-            self.tombstones.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(prefix)).filter(|(key, _)| counts(key));
-        let unlisted = self.last_unlisted_delete(|tree| tree.starts_with(prefix) || prefix.starts_with(tree));
-        let changed = tombstoned.map(|(_, index)| *index).fold(latest.max(unlisted), Index::max);
+    pub fn marks_among(
+        &self,
+        prefix: &Key,
+        latest: Index,
+        counts: impl Fn(&Key) -> bool,
+    ) -> IndexMarks {
+        let tombstoned = self
+            .tombstones
+            .range(prefix.clone()..)
+            .take_while(|(key, _)| key.starts_with(prefix))
+            .filter(|(key, _)| counts(key));
+        let unlisted =
+            self.last_unlisted_delete(|tree| tree.starts_with(prefix) || prefix.starts_with(tree));
+        let changed = tombstoned
+            .map(|(_, index)| *index)
+            .fold(latest.max(unlisted), Index::max);
         // A prefix without a trace has the table's index. Reaping must not take that back.
         let has_trace = latest > 0 || changed > self.reaped;
-        IndexMarks { index: if has_trace { changed } else { self.index }, changed }
+        IndexMarks {
+            index: if has_trace { changed } else { self.index },
+            changed,
+        }
     }
 
-    pub(super) fn apply(&mut self, at: AppliedAt, command: &KvCommand, bonds: &mut LinkedTables<'_>, touched: &mut Touched) -> Reply {
+    pub(super) fn apply(
+        &mut self,
+        at: AppliedAt,
+        command: &KvCommand,
+        bonds: &mut LinkedTables<'_>,
+        touched: &mut Touched,
+    ) -> Reply {
         match command {
-            KvCommand::Put { key, value, flags, condition } => {
-                let write = KeyWrite { key, value, flags: *flags, ttl: None };
+            KvCommand::Put {
+                key,
+                value,
+                flags,
+                condition,
+            } => {
+                let write = KeyWrite {
+                    key,
+                    value,
+                    flags: *flags,
+                    ttl: None,
+                };
                 Reply::Took(self.write(at.index, write, *condition, bonds, touched))
             }
-            KvCommand::PutFor { key, value, flags, condition, ttl } => {
-                let write = KeyWrite { key, value, flags: *flags, ttl: Some(*ttl) };
+            KvCommand::PutFor {
+                key,
+                value,
+                flags,
+                condition,
+                ttl,
+            } => {
+                let write = KeyWrite {
+                    key,
+                    value,
+                    flags: *flags,
+                    ttl: Some(*ttl),
+                };
                 Reply::Took(self.write(at.index, write, *condition, bonds, touched))
             }
             KvCommand::Delete { key, condition } => {
-                let Some(entry) = self.entries.get(key) else { return Reply::Took(true) };
+                let Some(entry) = self.entries.get(key) else {
+                    return Reply::Took(true);
+                };
                 let holds = condition.holds(Some(entry.modify_index));
                 if holds {
                     let key = entry.key.clone();
@@ -145,16 +197,49 @@ impl Kv {
                 self.delete_tree(at, prefix, bonds, touched);
                 Reply::Took(true)
             }
-            KvCommand::Lock { key, value, flags, session } => {
-                match self.lock(at.index, KeyWrite { key, value, flags: *flags, ttl: None }, *session, bonds, touched) {
-                    Ok(()) => self.get(key).and_then(|entry| entry.token()).map_or(Reply::Took(true), Reply::Locked),
+            KvCommand::Lock {
+                key,
+                value,
+                flags,
+                session,
+            } => {
+                match self.lock(
+                    at.index,
+                    KeyWrite {
+                        key,
+                        value,
+                        flags: *flags,
+                        ttl: None,
+                    },
+                    *session,
+                    bonds,
+                    touched,
+                ) {
+                    Ok(()) => self
+                        .get(key)
+                        .and_then(|entry| entry.token())
+                        .map_or(Reply::Took(true), Reply::Locked),
                     Err(LockRefused::Held | LockRefused::Delayed) => Reply::Took(false),
                     Err(refused @ LockRefused::NoSession(_)) => Reply::Refused(refused.to_string()),
                 }
             }
-            KvCommand::Unlock { key, value, flags, session } => {
-                Reply::Took(self.unlock(at.index, KeyWrite { key, value, flags: *flags, ttl: None }, *session, bonds, touched))
-            }
+            KvCommand::Unlock {
+                key,
+                value,
+                flags,
+                session,
+            } => Reply::Took(self.unlock(
+                at.index,
+                KeyWrite {
+                    key,
+                    value,
+                    flags: *flags,
+                    ttl: None,
+                },
+                *session,
+                bonds,
+                touched,
+            )),
             KvCommand::ReapTombstones => {
                 self.reap(at);
                 self.clear_detached(REAP_SLICE, bonds, touched);
@@ -176,25 +261,48 @@ impl Kv {
         let existing = self.entries.get(write.key);
         let holds = condition.holds(existing.map(|entry| entry.modify_index));
         if holds && !existing.is_some_and(|entry| write.is_in(entry)) {
-            let hold = existing.and_then(|entry| entry.hold.as_deref()).cloned().unwrap_or_default();
+            let hold = existing
+                .and_then(|entry| entry.hold.as_deref())
+                .cloned()
+                .unwrap_or_default();
             self.put(index, write, hold, bonds, touched);
         }
         holds
     }
 
     /// Stores an entry with the lock state `hold`. The caller records the lock in the session.
-    fn put(&mut self, index: Index, write: KeyWrite<'_>, hold: LockAndTtl, bonds: &mut LinkedTables<'_>, touched: &mut Touched) {
+    fn put(
+        &mut self,
+        index: Index,
+        write: KeyWrite<'_>,
+        hold: LockAndTtl,
+        bonds: &mut LinkedTables<'_>,
+        touched: &mut Touched,
+    ) {
         let (key, create_index) = match self.entries.get(write.key) {
             Some(entry) => (entry.key.clone(), entry.create_index),
             None => (write.key.clone(), index),
         };
         match (write.ttl, hold.ttl) {
-            (Some(ttl), _) => bonds.timers.set(Timer::Key(key.clone()), ttl, index, touched),
+            (Some(ttl), _) => bonds
+                .timers
+                .set(Timer::Key(key.clone()), ttl, index, touched),
             (None, Some(_)) => bonds.timers.clear(&Timer::Key(key.clone()), touched),
             (None, None) => {}
         }
-        let hold = LockAndTtl { ttl: write.ttl, ..hold }.kept();
-        let entry = Entry { key: key.clone(), value: write.value.into(), flags: write.flags, hold, create_index, modify_index: index };
+        let hold = LockAndTtl {
+            ttl: write.ttl,
+            ..hold
+        }
+        .kept();
+        let entry = Entry {
+            key: key.clone(),
+            value: write.value.into(),
+            flags: write.flags,
+            hold,
+            create_index,
+            modify_index: index,
+        };
         let entry = Arc::new(entry);
         let before = self.entries.insert(entry.clone());
         self.history.note(index, &key, before, Some(entry));
@@ -203,9 +311,21 @@ impl Kv {
     }
 
     /// Deletes existing keys.
-    pub(super) fn delete(&mut self, at: AppliedAt, keys: Vec<Key>, bonds: &mut LinkedTables<'_>, touched: &mut Touched) {
+    pub(super) fn delete(
+        &mut self,
+        at: AppliedAt,
+        keys: Vec<Key>,
+        bonds: &mut LinkedTables<'_>,
+        touched: &mut Touched,
+    ) {
         for key in keys.iter() {
-            let Some(hold) = self.entries.get(key).and_then(|entry| entry.hold.as_deref()) else { continue };
+            let Some(hold) = self
+                .entries
+                .get(key)
+                .and_then(|entry| entry.hold.as_deref())
+            else {
+                continue;
+            };
             if let Some(session) = hold.session {
                 bonds.sessions.let_go(session, key);
             }

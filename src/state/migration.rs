@@ -5,7 +5,9 @@
 
 use super::acl::{AclCommand, AclRow, AclRowId};
 use super::nodes::NodeSpec;
-use super::{AppliedAt, CatalogCommand, Command, QueryCommand, State, TxnOp, catalog, queries, sessions};
+use super::{
+    AppliedAt, CatalogCommand, Command, QueryCommand, State, TxnOp, catalog, queries, sessions,
+};
 use crate::model::{Index, NodeName, Secret, Table, Topic, Touched};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -75,7 +77,10 @@ pub struct Migration {
 impl Migration {
     /// Whether Consul still decides.
     pub fn is_following(&self) -> bool {
-        matches!(self.phase, MigrationPhase::Following | MigrationPhase::Switching | MigrationPhase::Lifting)
+        matches!(
+            self.phase,
+            MigrationPhase::Following | MigrationPhase::Switching | MigrationPhase::Lifting
+        )
     }
 }
 
@@ -116,7 +121,10 @@ pub enum MigrationStep {
 impl NodeSpec {
     /// Where a copy is from. `None` for any other node: an agent that adopts a copy gives it an ID.
     pub fn origin(&self) -> Option<&str> {
-        self.meta.get(ORIGIN_KEY).filter(|_| self.id.is_none()).map(String::as_str)
+        self.meta
+            .get(ORIGIN_KEY)
+            .filter(|_| self.id.is_none())
+            .map(String::as_str)
     }
 }
 
@@ -137,9 +145,17 @@ impl Command {
     pub fn is_consuls(&self) -> bool {
         match self {
             Command::Kv(command) => *command != super::KvCommand::ReapTombstones,
-            Command::Fenced { .. } | Command::Sequence { .. } | Command::Session(_) | Command::Query(_) => true,
-            Command::Acl(command) => !matches!(command, AclCommand::Initialize(_) | AclCommand::DeleteExpired),
-            Command::Txn(ops) => ops.iter().any(|op| matches!(op, TxnOp::Kv(_) | TxnOp::DestroySession { .. })),
+            Command::Fenced { .. }
+            | Command::Sequence { .. }
+            | Command::Session(_)
+            | Command::Query(_) => true,
+            Command::Acl(command) => !matches!(
+                command,
+                AclCommand::Initialize(_) | AclCommand::DeleteExpired
+            ),
+            Command::Txn(ops) => ops
+                .iter()
+                .any(|op| matches!(op, TxnOp::Kv(_) | TxnOp::DestroySession { .. })),
             Command::Restore(command) => matches!(command, super::RestoreCommand::Commit { .. }),
             _ => false,
         }
@@ -154,15 +170,25 @@ impl State {
 
     /// Whether Consul decides about keys, sessions, ACLs and prepared queries.
     pub fn is_following(&self) -> bool {
-        self.migration.as_ref().is_some_and(|migration| migration.is_following())
+        self.migration
+            .as_ref()
+            .is_some_and(|migration| migration.is_following())
     }
 
     /// Whether the catalog has this node, and not as a copy.
     pub fn owns_node(&self, name: &str) -> bool {
-        self.nodes.get(name).is_some_and(|node| node.spec.origin().is_none())
+        self.nodes
+            .get(name)
+            .is_some_and(|node| node.spec.origin().is_none())
     }
 
-    pub(super) fn migrate(&mut self, log: Index, at: AppliedAt, command: &MigrationCommand, touched: &mut Touched) -> Result<(), String> {
+    pub(super) fn migrate(
+        &mut self,
+        log: Index,
+        at: AppliedAt,
+        command: &MigrationCommand,
+        touched: &mut Touched,
+    ) -> Result<(), String> {
         use MigrationPhase::{Finishing, Following, Lifting, Switched, Switching};
         if let MigrationStep::Start(source, has_acls) = &command.step {
             return self.start_migration(source, *has_acls, touched);
@@ -176,7 +202,9 @@ impl State {
                 Arc::make_mut(&mut next).is_aborted = true;
                 if phase == Switching { Lifting } else { phase }
             }
-            _ if command.epoch != next.epoch => return Err("the migration has entered another phase meanwhile".to_owned()),
+            _ if command.epoch != next.epoch => {
+                return Err("the migration has entered another phase meanwhile".to_owned());
+            }
             (MigrationStep::CopyAcls(rows, deleted), phase @ (Following | Lifting)) => {
                 let copied = &mut Arc::make_mut(&mut next).copied;
                 copied.extend(rows.iter().map(AclRow::id));
@@ -185,7 +213,11 @@ impl State {
                 phase
             }
             (MigrationStep::CopyQueries(changes), Following | Switching | Lifting) => {
-                return changes.iter().try_for_each(|change| queries::apply(self, at.index, change, touched).settled().map(drop));
+                return changes.iter().try_for_each(|change| {
+                    queries::apply(self, at.index, change, touched)
+                        .settled()
+                        .map(drop)
+                });
             }
             (MigrationStep::Mirror(changes), Following | Switching | Lifting | Finishing) => {
                 for change in changes {
@@ -210,12 +242,23 @@ impl State {
             }
             (MigrationStep::Activate(restore), Switching) => {
                 self.activate(log, at, *restore, &next, touched)?;
-                let source = MigrationSource { addresses: next.source.addresses.clone(), ..MigrationSource::default() };
-                next = Arc::new(Migration { source, epoch: next.epoch, ..Migration::default() });
+                let source = MigrationSource {
+                    addresses: next.source.addresses.clone(),
+                    ..MigrationSource::default()
+                };
+                next = Arc::new(Migration {
+                    source,
+                    epoch: next.epoch,
+                    ..Migration::default()
+                });
                 Finishing
             }
             (MigrationStep::Finish, Finishing) => Switched,
-            _ => return Err("the migration was aborted: 'muster migrate start' resumes it".to_owned()),
+            _ => {
+                return Err(
+                    "the migration was aborted: 'muster migrate start' resumes it".to_owned(),
+                );
+            }
         };
         if phase != next.phase {
             let next = Arc::make_mut(&mut next);
@@ -226,8 +269,17 @@ impl State {
         Ok(())
     }
 
-    fn start_migration(&mut self, source: &MigrationSource, has_acls: bool, touched: &mut Touched) -> Result<(), String> {
-        let (keys, sessions, queries) = (self.kv.len(), self.sessions.len(), self.queries.iter().count());
+    fn start_migration(
+        &mut self,
+        source: &MigrationSource,
+        has_acls: bool,
+        touched: &mut Touched,
+    ) -> Result<(), String> {
+        let (keys, sessions, queries) = (
+            self.kv.len(),
+            self.sessions.len(),
+            self.queries.iter().count(),
+        );
         let running = match self.migration.as_deref() {
             Some(running) if running.is_following() => running.clone(),
             Some(_) => return Err("this cluster has already switched".to_owned()),
@@ -238,21 +290,60 @@ impl State {
             }
             None => Migration::default(),
         };
-        self.migration = Some(Arc::new(Migration { source: source.clone(), has_acls, is_aborted: false, ..running }));
+        self.migration = Some(Arc::new(Migration {
+            source: source.clone(),
+            has_acls,
+            is_aborted: false,
+            ..running
+        }));
         // Blocking queries must move to Consul.
         touched.add_everything();
         Ok(())
     }
 
     /// The catalog stays: it is current, and the staged one has only copies of the hosts that have moved.
-    fn activate(&mut self, log: Index, at: AppliedAt, restore: u128, migration: &Migration, touched: &mut Touched) -> Result<(), String> {
-        let State { kv, sessions, timers, queries, mut acl, .. } = self.take_staged(restore)?;
+    fn activate(
+        &mut self,
+        log: Index,
+        at: AppliedAt,
+        restore: u128,
+        migration: &Migration,
+        touched: &mut Touched,
+    ) -> Result<(), String> {
+        let State {
+            kv,
+            sessions,
+            timers,
+            queries,
+            mut acl,
+            ..
+        } = self.take_staged(restore)?;
         Arc::make_mut(&mut acl).keep_own_rows(&self.acl, &migration.copied);
-        let merged = State { kv, sessions, timers, queries, acl, ..self.clone() };
-        self.replace(log, at.at, restore, merged, touched).settled()?;
-        let at = AppliedAt { index: self.restored_at(), ..at };
-        let is_homeless = |name: &NodeName| self.nodes.get(name.as_str()).is_none_or(|node| node.spec.name != *name);
-        let homeless: Vec<_> = self.sessions.iter().filter(|session| is_homeless(&session.spec.node)).map(|session| session.id).collect();
+        let merged = State {
+            kv,
+            sessions,
+            timers,
+            queries,
+            acl,
+            ..self.clone()
+        };
+        self.replace(log, at.at, restore, merged, touched)
+            .settled()?;
+        let at = AppliedAt {
+            index: self.restored_at(),
+            ..at
+        };
+        let is_homeless = |name: &NodeName| {
+            self.nodes
+                .get(name.as_str())
+                .is_none_or(|node| node.spec.name != *name)
+        };
+        let homeless: Vec<_> = self
+            .sessions
+            .iter()
+            .filter(|session| is_homeless(&session.spec.node))
+            .map(|session| session.id)
+            .collect();
         sessions::end_all(self, at, homeless, touched);
         Ok(())
     }

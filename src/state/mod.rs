@@ -38,7 +38,9 @@ pub mod txn;
 mod write_order;
 
 pub use crate::model::Touched;
-pub use command::{CatalogCommand, Command, Condition, KvCommand, NodeUpdate, Reply, Stamped, WriteOrder};
+pub use command::{
+    CatalogCommand, Command, Condition, KvCommand, NodeUpdate, Reply, Stamped, WriteOrder,
+};
 pub use queries::QueryCommand;
 pub use restore::RestoreCommand;
 pub use rows::{CatalogRows, NodeRows, StateRows, WithIndexes};
@@ -106,13 +108,19 @@ pub struct IndexMarks {
 impl IndexMarks {
     /// Sets both to `index`.
     pub const fn at(index: Index) -> IndexMarks {
-        IndexMarks { index, changed: index }
+        IndexMarks {
+            index,
+            changed: index,
+        }
     }
 
     /// Raises both to `floor`.
     #[must_use]
     pub fn at_least(self, floor: Index) -> IndexMarks {
-        IndexMarks { index: self.index.max(floor), changed: self.changed.max(floor) }
+        IndexMarks {
+            index: self.index.max(floor),
+            changed: self.changed.max(floor),
+        }
     }
 }
 
@@ -121,24 +129,44 @@ impl State {
     /// changes have [the index](State::index_of) of that entry.
     pub fn apply(&mut self, log: Index, stamped: &Stamped) -> (Reply, Touched) {
         let index = self.index_of(log);
-        assert!(index > self.last_change(), "commands are applied in the order of their indexes");
+        assert!(
+            index > self.last_change(),
+            "commands are applied in the order of their indexes"
+        );
         let (mut touched, catalog_index) = (Touched::default(), self.last_catalog_change());
         self.kv.history.turn(stamped.at);
-        let at = AppliedAt { index, at: stamped.at, format: self.format };
+        let at = AppliedAt {
+            index,
+            at: stamped.at,
+            format: self.format,
+        };
         let reply = match &stamped.command {
             // It was proposed just before the migration began. The switch would lose it.
-            command if self.is_following() && command.is_consuls() => Reply::Refused("a migration has just begun: try again".to_owned()),
+            command if self.is_following() && command.is_consuls() => {
+                Reply::Refused("a migration has just begun: try again".to_owned())
+            }
             Command::Nothing => Reply::Done,
-            Command::Migration(command) => self.migrate(log, at, command, &mut touched).map_or_else(Reply::Refused, |()| Reply::Done),
+            Command::Migration(command) => self
+                .migrate(log, at, command, &mut touched)
+                .map_or_else(Reply::Refused, |()| Reply::Done),
             Command::Kv(command) => self.apply_kv(at, command, &mut touched),
             Command::Fenced { token, then } => match self.kv.check_token(token) {
                 Ok(()) => self.apply_kv(at, then, &mut touched),
                 Err(lost) => Reply::LockLost(lost.to_string()),
             },
-            Command::Sequence { fence, write } => self.apply_in_sequence(at, fence.as_ref(), write, &mut touched),
+            Command::Sequence { fence, write } => {
+                self.apply_in_sequence(at, fence.as_ref(), write, &mut touched)
+            }
             Command::Catalog(command) => catalog::apply(self, at, command, &mut touched),
-            Command::Ordered { order, command } => catalog::apply_ordered(self, at, order, command, &mut touched),
-            Command::Autopilot { settings, condition } => self.autopilot.set(index, settings, *condition, &mut touched),
+            Command::Ordered { order, command } => {
+                catalog::apply_ordered(self, at, order, command, &mut touched)
+            }
+            Command::Autopilot {
+                settings,
+                condition,
+            } => self
+                .autopilot
+                .set(index, settings, *condition, &mut touched),
             Command::Session(command) => sessions::apply(self, at, command, &mut touched),
             Command::Expire(expired) => self.expire(at, expired, &mut touched),
             Command::Txn(ops) => txn::apply(self, at, ops, &mut touched),
@@ -160,22 +188,40 @@ impl State {
             }
         };
         sessions::update_checks(self, at, &mut touched);
-        self.clear_detached(crate::model::simulation::bound("large-delete", CLEARED_IN_PASSING, 0), &mut touched);
+        self.clear_detached(
+            crate::model::simulation::bound("large-delete", CLEARED_IN_PASSING, 0),
+            &mut touched,
+        );
         self.note_changed_nodes(catalog_index, index, &touched);
         (reply, touched)
     }
 
     fn clear_detached(&mut self, most: usize, touched: &mut Touched) {
-        self.kv.clear_detached(most, &mut kv::LinkedTables { sessions: &mut self.sessions, timers: &mut self.timers }, touched);
+        self.kv.clear_detached(
+            most,
+            &mut kv::LinkedTables {
+                sessions: &mut self.sessions,
+                timers: &mut self.timers,
+            },
+            touched,
+        );
     }
 
     fn apply_kv(&mut self, at: AppliedAt, command: &KvCommand, touched: &mut Touched) -> Reply {
-        let mut bonds = kv::LinkedTables { sessions: &mut self.sessions, timers: &mut self.timers };
+        let mut bonds = kv::LinkedTables {
+            sessions: &mut self.sessions,
+            timers: &mut self.timers,
+        };
         self.kv.apply(at, command, &mut bonds, touched)
     }
 
     /// Applies the leader's expirations, skipping timers that were reset since.
-    fn expire(&mut self, at: AppliedAt, expired: &[timers::Expiry], touched: &mut Touched) -> Reply {
+    fn expire(
+        &mut self,
+        at: AppliedAt,
+        expired: &[timers::Expiry],
+        touched: &mut Touched,
+    ) -> Reply {
         for expiry in expired {
             if !self.timers.stands(expiry) {
                 continue;
@@ -184,12 +230,18 @@ impl State {
                 timers::Timer::Session(id) => sessions::end(self, at, *id, touched),
                 timers::Timer::LockDelay(id) => sessions::end_lock_delay(self, *id, touched),
                 // The key was removed by a bulk prefix deletion.
-                timers::Timer::Key(key) if self.kv.get(key).and_then(|entry| entry.ttl()).is_none() => {
+                timers::Timer::Key(key)
+                    if self.kv.get(key).and_then(|entry| entry.ttl()).is_none() =>
+                {
                     self.timers.clear(&expiry.timer, touched)
                 }
                 timers::Timer::Key(key) => {
-                    let mut bonds = kv::LinkedTables { sessions: &mut self.sessions, timers: &mut self.timers };
-                    self.kv.delete(at, [key.clone()].into(), &mut bonds, touched);
+                    let mut bonds = kv::LinkedTables {
+                        sessions: &mut self.sessions,
+                        timers: &mut self.timers,
+                    };
+                    self.kv
+                        .delete(at, [key.clone()].into(), &mut bonds, touched);
                 }
             }
         }
@@ -200,7 +252,12 @@ impl State {
     fn seat_checks(&mut self, folded: &str, service_id: &str) {
         let own: checks::OwnChecks = self.checks.of(folded, service_id).cloned().collect();
         match service_id {
-            "" => self.nodes.rows.get_mut(folded).into_iter().for_each(|slot| slot.own = own.clone()),
+            "" => self
+                .nodes
+                .rows
+                .get_mut(folded)
+                .into_iter()
+                .for_each(|slot| slot.own = own.clone()),
             id => self.services.set_own(folded, id, own),
         }
     }

@@ -12,7 +12,10 @@ pub fn fold(name: &str) -> Arc<str> {
 
 /// Folds a service name for comparison. Most are already folded and are borrowed.
 pub fn folded(name: &str) -> Cow<'_, str> {
-    match name.bytes().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) {
+    match name
+        .bytes()
+        .all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase())
+    {
         true => Cow::Borrowed(name),
         false => Cow::Owned(name.to_lowercase()),
     }
@@ -36,7 +39,10 @@ pub(crate) struct NodeKey {
 
 impl From<NodeName> for NodeKey {
     fn from(name: NodeName) -> NodeKey {
-        NodeKey { folded: fold(name.as_str()), name }
+        NodeKey {
+            folded: fold(name.as_str()),
+            name,
+        }
     }
 }
 

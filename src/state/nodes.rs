@@ -75,7 +75,9 @@ pub struct Nodes {
 
 /// Another node holds the name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{renaming}Node name {wanted} is reserved by node ID {holder} with name {name} ({address})")]
+#[error(
+    "{renaming}Node name {wanted} is reserved by node ID {holder} with name {name} ({address})"
+)]
 pub struct NameTaken {
     renaming: String,
     wanted: NodeName,
@@ -97,7 +99,9 @@ impl Nodes {
 
     /// Looks up a node and its node-level checks by lowercase name.
     pub fn with_checks(&self, folded: &str) -> Option<(&Arc<Node>, &[Arc<Check>])> {
-        self.rows.get(folded).map(|slot| (&slot.row, slot.own.as_slice()))
+        self.rows
+            .get(folded)
+            .map(|slot| (&slot.row, slot.own.as_slice()))
     }
 
     /// The node with that id.
@@ -113,7 +117,11 @@ impl Nodes {
     /// Like [`find`](Nodes::find), among the nodes for which `counts` is true.
     pub fn find_among(&self, text: &str, counts: impl Fn(&Node) -> bool) -> Option<&Arc<Node>> {
         self.get(text).filter(|node| counts(node)).or_else(|| {
-            let mut within = self.names.range(NodeId::beginning(text)?).filter_map(|(_, name)| self.at(name)).filter(|node| counts(node));
+            let mut within = self
+                .names
+                .range(NodeId::beginning(text)?)
+                .filter_map(|(_, name)| self.at(name))
+                .filter(|node| counts(node));
             within.next().filter(|_| within.next().is_none())
         })
     }
@@ -150,7 +158,9 @@ impl Nodes {
 
     /// All nodes whose lowercase names end with a dot and `end`.
     pub fn all_below(&self, end: &str) -> impl Iterator<Item = &Arc<Node>> + use<'_> {
-        self.dotted.below(&fold(end)).filter_map(|name| self.at(&name))
+        self.dotted
+            .below(&fold(end))
+            .filter_map(|name| self.at(&name))
     }
 
     /// Number of nodes.
@@ -175,7 +185,9 @@ impl Nodes {
             Some(slot) => IndexMarks::at(slot.services),
             // Any added or removed node can change what an ID resolves to.
             None if self.may_be_id(text) => {
-                let found = self.find(text).and_then(|node| self.rows.get(&fold(node.spec.name.as_str())));
+                let found = self
+                    .find(text)
+                    .and_then(|node| self.rows.get(&fold(node.spec.name.as_str())));
                 IndexMarks::at(found.map_or(self.index, |slot| slot.services.max(self.index)))
             }
             None => self.marks_of_none(&folded),
@@ -184,16 +196,25 @@ impl Nodes {
 
     /// Index marks for a read of all checks on the node with lowercase name `folded`.
     pub fn marks_of_checks(&self, folded: &str) -> IndexMarks {
-        self.rows.get(folded).map_or_else(|| self.marks_of_none(folded), |slot| IndexMarks::at(slot.checks))
+        self.rows.get(folded).map_or_else(
+            || self.marks_of_none(folded),
+            |slot| IndexMarks::at(slot.checks),
+        )
     }
 
     /// Index marks for a read of a node with its instances and checks. The name is lowercase.
     pub fn marks_of_whole(&self, folded: &str) -> IndexMarks {
-        self.rows.get(folded).map_or_else(|| self.marks_of_none(folded), |slot| IndexMarks::at(slot.services.max(slot.checks)))
+        self.rows.get(folded).map_or_else(
+            || self.marks_of_none(folded),
+            |slot| IndexMarks::at(slot.services.max(slot.checks)),
+        )
     }
 
     fn marks_of_none(&self, folded: &str) -> IndexMarks {
-        IndexMarks { index: self.gone.last(), changed: self.gone.at(folded) }
+        IndexMarks {
+            index: self.gone.last(),
+            changed: self.gone.at(folded),
+        }
     }
 
     fn insert(&mut self, node: Node, home: Arc<NodeKey>, own: OwnChecks, checks: Index) {
@@ -202,7 +223,13 @@ impl Nodes {
         }
         self.gone.returned(&home.folded);
         let services = node.modify_index;
-        self.put(NodeSlot { row: Arc::new(node), home, own, services, checks });
+        self.put(NodeSlot {
+            row: Arc::new(node),
+            home,
+            own,
+            services,
+            checks,
+        });
     }
 
     /// Inserts or replaces a node.
@@ -219,7 +246,8 @@ impl Nodes {
     pub(super) fn take(&mut self, slot: &NodeSlot, index: Index, touched: &mut Touched) {
         self.rows.remove(&slot.home.folded);
         self.dotted.take(&slot.home.folded);
-        self.by_address.take(&slot.row.spec.address, slot.home.folded.clone());
+        self.by_address
+            .take(&slot.row.spec.address, slot.home.folded.clone());
         if let Some(id) = slot.row.spec.id {
             self.names.remove(&id);
         }
@@ -265,7 +293,11 @@ pub(super) struct NodeChange {
 impl NodeChange {
     /// A plan that leaves an existing node unchanged.
     pub(super) fn of(existing: NodeSlot) -> NodeChange {
-        NodeChange { replaced: None, existing: Some(existing), spec: None }
+        NodeChange {
+            replaced: None,
+            existing: Some(existing),
+            spec: None,
+        }
     }
 }
 
@@ -273,10 +305,15 @@ impl NodeChange {
 pub(super) fn plan(state: &State, spec: &NodeSpec) -> Result<NodeChange, NameTaken> {
     let slots = &state.nodes.rows;
     let folded = fold(spec.name.as_str());
-    let mut same_id = spec.id.and_then(|id| slots.get(state.nodes.names.get(&id)?)).cloned();
+    let mut same_id = spec
+        .id
+        .and_then(|id| slots.get(state.nodes.names.get(&id)?))
+        .cloned();
     if_planted!("rename-keeps-row" => same_id = None);
     let same_name = slots.get(&folded).cloned();
-    let renamed = same_id.as_ref().is_some_and(|slot| slot.home.folded != folded);
+    let renamed = same_id
+        .as_ref()
+        .is_some_and(|slot| slot.home.folded != folded);
     let mut existing = same_id.clone().or_else(|| same_name.clone());
     let mut replaced = None;
     if let (Some(id), Some(holder)) = (spec.id, same_name)
@@ -293,7 +330,11 @@ pub(super) fn plan(state: &State, spec: &NodeSpec) -> Result<NodeChange, NameTak
     let id = spec.id.or_else(|| existing.as_ref()?.row.spec.id);
     let spec = NodeSpec { id, ..spec.clone() };
     let same = existing.as_ref().is_some_and(|slot| slot.row.spec == spec);
-    Ok(NodeChange { replaced, existing, spec: (!same).then_some(spec) })
+    Ok(NodeChange {
+        replaced,
+        existing,
+        spec: (!same).then_some(spec),
+    })
 }
 
 /// How to resolve a registration of a taken name with another ID.
@@ -304,16 +345,30 @@ enum NameConflict {
     Replace,
 }
 
-fn claim(state: &State, spec: &NodeSpec, id: NodeId, holder: &Node, renaming: bool) -> Result<NameConflict, NameTaken> {
+fn claim(
+    state: &State,
+    spec: &NodeSpec,
+    id: NodeId,
+    holder: &Node,
+    renaming: bool,
+) -> Result<NameConflict, NameTaken> {
     let name = &holder.spec.name;
     if holder.spec.id.is_none() && !renaming {
         return Ok(NameConflict::Adopt);
     }
-    if state.checks.get(name.as_str(), SERF_HEALTH).is_some_and(|check| *check.status() == CheckStatus::Critical) {
+    if state
+        .checks
+        .get(name.as_str(), SERF_HEALTH)
+        .is_some_and(|check| *check.status() == CheckStatus::Critical)
+    {
         return Ok(NameConflict::Replace);
     }
     Err(NameTaken {
-        renaming: if renaming { format!("Error while renaming Node ID: {id} ({}): ", spec.address) } else { String::new() },
+        renaming: if renaming {
+            format!("Error while renaming Node ID: {id} ({}): ", spec.address)
+        } else {
+            String::new()
+        },
         wanted: spec.name.clone(),
         holder: holder.spec.id.map_or_else(String::new, |id| id.to_string()),
         name: name.clone(),
@@ -322,18 +377,38 @@ fn claim(state: &State, spec: &NodeSpec, id: NodeId, holder: &Node, renaming: bo
 }
 
 /// Writes a node's row and returns its key. If the key changed, the caller moves the node's other rows.
-pub(super) fn write(state: &mut State, index: Index, existing: Option<&NodeSlot>, spec: NodeSpec, touched: &mut Touched) -> Arc<NodeKey> {
+pub(super) fn write(
+    state: &mut State,
+    index: Index,
+    existing: Option<&NodeSlot>,
+    spec: NodeSpec,
+    touched: &mut Touched,
+) -> Arc<NodeKey> {
     let same_home = existing.filter(|slot| slot.home.name == spec.name);
-    let home = same_home.map_or_else(|| Arc::new(NodeKey::from(spec.name.clone())), |slot| slot.home.clone());
+    let home = same_home.map_or_else(
+        || Arc::new(NodeKey::from(spec.name.clone())),
+        |slot| slot.home.clone(),
+    );
     if let Some(old) = existing.filter(|slot| slot.home.folded != home.folded) {
         state.nodes.take(old, index, touched);
         // The agent reports its coordinate again under the new name.
         state.coordinates.forget(&old.home.folded, index, touched);
     }
     let same_slot = existing.filter(|slot| slot.home.folded == home.folded);
-    let (own, checks) = same_slot.map_or((OwnChecks::None, index), |slot| (slot.own.clone(), slot.checks));
+    let (own, checks) = same_slot.map_or((OwnChecks::None, index), |slot| {
+        (slot.own.clone(), slot.checks)
+    });
     let create_index = existing.map_or(index, |slot| slot.row.create_index);
-    state.nodes.insert(Node { spec, create_index, modify_index: index }, home.clone(), own, checks);
+    state.nodes.insert(
+        Node {
+            spec,
+            create_index,
+            modify_index: index,
+        },
+        home.clone(),
+        own,
+        checks,
+    );
     state.nodes.note(index, &home.folded, touched);
     if same_slot.is_none() {
         touched.add(Topic::NodeChecks(home.folded.clone()));

@@ -43,7 +43,10 @@ impl<O: RowOrder> Ordered<O> {
     }
 
     /// The rows from `key` on.
-    pub(super) fn from<'a>(&'a self, key: RowKey<'_>) -> impl Iterator<Item = &'a O::Row> + use<'a, O> {
+    pub(super) fn from<'a>(
+        &'a self,
+        key: RowKey<'_>,
+    ) -> impl Iterator<Item = &'a O::Row> + use<'a, O> {
         let range = (Bound::Included(SearchKey(key)), Bound::Unbounded);
         self.0.range::<_, SearchKey<'_>>(range).map(|item| &item.0)
     }
@@ -62,7 +65,9 @@ impl<O: RowOrder> Ordered<O> {
 
     /// Inserts a row, and returns whether it is new and the last.
     pub(super) fn append(&mut self, row: O::Row) -> bool {
-        let ascends = self.last().is_none_or(|last| compare_keys(O::key(last), O::key(&row)).is_lt());
+        let ascends = self
+            .last()
+            .is_none_or(|last| compare_keys(O::key(last), O::key(&row)).is_lt());
         self.put(row);
         ascends
     }
@@ -80,8 +85,16 @@ impl<O: RowOrder> Ordered<O> {
 /// Neighbouring rows mostly share the allocation of their node's or service's name, which then need not be read.
 #[inline]
 fn compare_keys(one: RowKey<'_>, other: RowKey<'_>) -> Ordering {
-    let compare = |one: &str, other: &str| if std::ptr::eq(one, other) { Ordering::Equal } else { one.cmp(other) };
-    compare(one.0, other.0).then_with(|| compare(one.1, other.1)).then_with(|| compare(one.2, other.2))
+    let compare = |one: &str, other: &str| {
+        if std::ptr::eq(one, other) {
+            Ordering::Equal
+        } else {
+            one.cmp(other)
+        }
+    };
+    compare(one.0, other.0)
+        .then_with(|| compare(one.1, other.1))
+        .then_with(|| compare(one.2, other.2))
 }
 
 impl<O: RowOrder> Comparable<Item<O>> for SearchKey<'_> {

@@ -44,30 +44,50 @@ impl ChangeCursor {
     /// The differences from `other`, deduplicated and ordered by node and ID. `None` if some are no longer tracked.
     /// `other` may be older, since readers on different threads can take views out of order.
     pub fn changes_to(&self, other: &ChangeCursor) -> Option<Vec<ChangedPlace>> {
-        let (older, newer) = if self.position < other.position { (self, other) } else { (other, self) };
+        let (older, newer) = if self.position < other.position {
+            (self, other)
+        } else {
+            (other, self)
+        };
         let ((old_restore, old_index), (restore, index)) = (older.position, newer.position);
         // Indexes are not comparable across a restore.
         if old_restore != restore {
             return None;
         }
-        if old_index == index { Some(Vec::new()) } else { newer.recent.after(old_index) }
+        if old_index == index {
+            Some(Vec::new())
+        } else {
+            newer.recent.after(old_index)
+        }
     }
 }
 
 impl State {
     /// A cursor over changes to a service's instances, their nodes and the checks of both.
     pub fn service_cursor(&self, name: &str) -> ChangeCursor {
-        let position = (self.restored_at(), self.services.marks_of_health(name).index);
-        ChangeCursor { position, recent: self.services.recent_changes(name) }
+        let position = (
+            self.restored_at(),
+            self.services.marks_of_health(name).index,
+        );
+        ChangeCursor {
+            position,
+            recent: self.services.recent_changes(name),
+        }
     }
 
     /// A cursor over changes to the whole catalog, at node granularity.
     pub fn catalog_cursor(&self) -> ChangeCursor {
-        ChangeCursor { position: (self.restored_at(), self.last_catalog_change()), recent: self.recent.clone() }
+        ChangeCursor {
+            position: (self.restored_at(), self.last_catalog_change()),
+            recent: self.recent.clone(),
+        }
     }
 
     pub(super) fn last_catalog_change(&self) -> Index {
-        self.nodes.index.max(self.services.index).max(self.checks.index)
+        self.nodes
+            .index
+            .max(self.services.index)
+            .max(self.checks.index)
     }
 
     /// Records the nodes touched by the command at `index`. `previous` is the index of the catalog's previous change.
@@ -79,7 +99,17 @@ impl State {
             {
                 let rows = self.nodes.len() + self.services.len() + self.checks.len();
                 // For every node after the first, the previous change is this command.
-                self.recent.note(rows, if last.replace(node).is_some() { index } else { previous }, index, node, None);
+                self.recent.note(
+                    rows,
+                    if last.replace(node).is_some() {
+                        index
+                    } else {
+                        previous
+                    },
+                    index,
+                    node,
+                    None,
+                );
             }
         }
     }
@@ -121,28 +151,62 @@ impl PartialEq for RecentChanges {
 
 impl RecentChanges {
     /// Records a change at `index` to a set of `rows` rows that last changed at `previous`.
-    pub(super) fn note(&mut self, rows: usize, previous: Index, index: Index, node: &Arc<str>, id: Option<&str>) {
+    pub(super) fn note(
+        &mut self,
+        rows: usize,
+        previous: Index,
+        index: Index,
+        node: &Arc<str>,
+        id: Option<&str>,
+    ) {
         // A newly added name has no previous change, though it may have had other instances earlier.
         if !is_large(rows) || previous == 0 {
             self.0 = None;
             return;
         }
-        let empty = Generation { after: previous, newest: None, len: 0 };
-        let both = self.0.get_or_insert_with(|| Arc::new(Generations { younger: empty.clone(), older: empty.clone() }));
+        let empty = Generation {
+            after: previous,
+            newest: None,
+            len: 0,
+        };
+        let both = self.0.get_or_insert_with(|| {
+            Arc::new(Generations {
+                younger: empty.clone(),
+                older: empty.clone(),
+            })
+        });
         let Generations { younger, older } = Arc::make_mut(both);
         if younger.len >= (rows / ROWS_PER_CHANGE).clamp(GENERATION.0, GENERATION.1) {
             *older = std::mem::replace(younger, empty);
         }
-        let place = ChangedPlace { node: node.clone(), id: id.map(Arc::from) };
-        younger.newest = Some(Arc::new(ChainedChange { index, place, before: younger.newest.take() }));
+        let place = ChangedPlace {
+            node: node.clone(),
+            id: id.map(Arc::from),
+        };
+        younger.newest = Some(Arc::new(ChainedChange {
+            index,
+            place,
+            before: younger.newest.take(),
+        }));
         younger.len += 1;
     }
 
     fn after(&self, index: Index) -> Option<Vec<ChangedPlace>> {
-        let Generations { younger, older } = self.0.as_deref().filter(|both| both.older.after <= index)?;
-        let chains = [younger, older].map(|chain| std::iter::successors(chain.newest.as_deref(), |change| change.before.as_deref()));
-        let changes = chains.into_iter().flatten().take_while(|change| change.index > index);
-        let mut places: Vec<_> = changes.map(|change| &change.place).collect::<BTreeSet<_>>().into_iter().cloned().collect();
+        let Generations { younger, older } =
+            self.0.as_deref().filter(|both| both.older.after <= index)?;
+        let chains = [younger, older].map(|chain| {
+            std::iter::successors(chain.newest.as_deref(), |change| change.before.as_deref())
+        });
+        let changes = chains
+            .into_iter()
+            .flatten()
+            .take_while(|change| change.index > index);
+        let mut places: Vec<_> = changes
+            .map(|change| &change.place)
+            .collect::<BTreeSet<_>>()
+            .into_iter()
+            .cloned()
+            .collect();
         // A whole node sorts before its instances.
         places.dedup_by(|later, earlier| earlier.id.is_none() && earlier.node == later.node);
         Some(places)

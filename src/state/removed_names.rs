@@ -64,7 +64,10 @@ impl RemovedNames {
 
     /// Loads one name from a snapshot. Returns whether it is in order.
     pub(super) fn restore(&mut self, name: Arc<str>, index: Index) -> bool {
-        let ascends = self.by_age.get_max().is_none_or(|last| *last < (index, name.clone()));
+        let ascends = self
+            .by_age
+            .get_max()
+            .is_none_or(|last| *last < (index, name.clone()));
         let new = self.by_name.insert(name.clone(), index).is_none();
         self.by_age.insert((index, name));
         self.last = self.last.max(index);
@@ -88,8 +91,18 @@ mod tests {
         for index in 1..=REMEMBERED as u64 + 2 {
             departed.note(&format!("name-{index}").into(), index);
         }
-        assert_eq!((departed.at("name-1"), departed.at("name-2"), departed.at("never")), (2, 2, 2));
-        assert_eq!((departed.at("name-3"), departed.last()), (3, REMEMBERED as u64 + 2));
+        assert_eq!(
+            (
+                departed.at("name-1"),
+                departed.at("name-2"),
+                departed.at("never")
+            ),
+            (2, 2, 2)
+        );
+        assert_eq!(
+            (departed.at("name-3"), departed.last()),
+            (3, REMEMBERED as u64 + 2)
+        );
         assert_eq!(departed.iter().count(), REMEMBERED);
     }
 
@@ -100,6 +113,9 @@ mod tests {
         departed.note(&"a".into(), 7);
         assert_eq!((departed.at("a"), departed.iter().count()), (7, 1));
         departed.returned(&"a".into());
-        assert_eq!((departed.at("a"), departed.iter().count(), departed.last()), (0, 0, 7));
+        assert_eq!(
+            (departed.at("a"), departed.iter().count(), departed.last()),
+            (0, 0, 7)
+        );
     }
 }

@@ -77,13 +77,23 @@ pub(super) struct RestoreInProgress {
 
 impl RestoreInProgress {
     pub(super) fn new(restore: u128, bytes: u64, at: Timestamp) -> RestoreInProgress {
-        RestoreInProgress { restore, bytes, at, pieces: Vector::new(), taken: 0, loader: Loader::new(SnapshotOrigin::Archive) }
+        RestoreInProgress {
+            restore,
+            bytes,
+            at,
+            pieces: Vector::new(),
+            taken: 0,
+            loader: Loader::new(SnapshotOrigin::Archive),
+        }
     }
 
     pub(super) fn take(&mut self, at: Timestamp, piece: &Bytes) -> Result<(), String> {
         self.taken += piece.len() as u64;
         if self.taken > self.bytes {
-            return Err(format!("it is longer than the {} bytes it was said to have", self.bytes));
+            return Err(format!(
+                "it is longer than the {} bytes it was said to have",
+                self.bytes
+            ));
         }
         self.loader.take(piece).map_err(|e| e.to_string())?;
         self.pieces.push_back(piece.clone());
@@ -111,36 +121,69 @@ impl State {
         idle.then_some(on.restore)
     }
 
-    pub(super) fn restore(&mut self, log: Index, at: Timestamp, command: &RestoreCommand, touched: &mut Touched) -> Reply {
+    pub(super) fn restore(
+        &mut self,
+        log: Index,
+        at: Timestamp,
+        command: &RestoreCommand,
+        touched: &mut Touched,
+    ) -> Reply {
         match command {
             RestoreCommand::Begin { restore, bytes } => {
-                if self.lineage.last != *restore && self.restoring.as_ref().is_none_or(|on| on.restore != *restore) {
+                if self.lineage.last != *restore
+                    && self
+                        .restoring
+                        .as_ref()
+                        .is_none_or(|on| on.restore != *restore)
+                {
                     self.restoring = Some(Box::new(RestoreInProgress::new(*restore, *bytes, at)));
                 }
                 Reply::Took(true)
             }
-            RestoreCommand::Piece { restore, offset, bytes } => self.take_piece(at, *restore, *offset, bytes),
-            RestoreCommand::Commit { restore } if self.lineage.last == *restore => Reply::Took(true),
-            RestoreCommand::Commit { restore } => {
-                self.take_staged(*restore).map_or_else(Reply::Refused, |state| self.replace(log, at, *restore, state, touched))
+            RestoreCommand::Piece {
+                restore,
+                offset,
+                bytes,
+            } => self.take_piece(at, *restore, *offset, bytes),
+            RestoreCommand::Commit { restore } if self.lineage.last == *restore => {
+                Reply::Took(true)
             }
-            RestoreCommand::Forget { restore } => Reply::Took(self.restoring.take_if(|on| on.restore == *restore).is_some()),
+            RestoreCommand::Commit { restore } => self
+                .take_staged(*restore)
+                .map_or_else(Reply::Refused, |state| {
+                    self.replace(log, at, *restore, state, touched)
+                }),
+            RestoreCommand::Forget { restore } => Reply::Took(
+                self.restoring
+                    .take_if(|on| on.restore == *restore)
+                    .is_some(),
+            ),
         }
     }
 
     pub(super) fn take_staged(&mut self, restore: u128) -> Result<State, String> {
-        self.restoring.take_if(|on| on.restore == restore).ok_or(SUPERSEDED)?.loader.finish().map_err(|e| e.to_string())
+        self.restoring
+            .take_if(|on| on.restore == restore)
+            .ok_or(SUPERSEDED)?
+            .loader
+            .finish()
+            .map_err(|e| e.to_string())
     }
 
     fn take_piece(&mut self, at: Timestamp, restore: u128, offset: u64, bytes: &Bytes) -> Reply {
-        let Some(on) = self.restoring.as_mut().filter(|on| on.restore == restore) else { return Reply::Refused(SUPERSEDED.to_owned()) };
+        let Some(on) = self.restoring.as_mut().filter(|on| on.restore == restore) else {
+            return Reply::Refused(SUPERSEDED.to_owned());
+        };
         if offset < on.taken {
             // A retry: the sender missed the first reply.
             return Reply::Took(true);
         }
         let taken = match offset == on.taken {
             true => on.take(at, bytes),
-            false => Err(format!("bytes are missing: it goes on at {offset}, {} have come", on.taken)),
+            false => Err(format!(
+                "bytes are missing: it goes on at {offset}, {} have come",
+                on.taken
+            )),
         };
         match taken {
             Ok(()) => Reply::Took(true),
@@ -151,19 +194,41 @@ impl State {
         }
     }
 
-    pub(super) fn replace(&mut self, log: Index, now: Timestamp, restore: u128, mut state: State, touched: &mut Touched) -> Reply {
+    pub(super) fn replace(
+        &mut self,
+        log: Index,
+        now: Timestamp,
+        restore: u128,
+        mut state: State,
+        touched: &mut Touched,
+    ) -> Reply {
         let last = state.last_change();
         if last > HIGHEST {
-            return Reply::Refused(format!("its last change has index {last}, which leaves no room for more"));
+            return Reply::Refused(format!(
+                "its last change has index {last}, which leaves no room for more"
+            ));
         }
         let at = self.index_of(log).max(last + 1);
-        state.lineage = Lineage { ahead: at - log, restored_at: at, last: restore };
+        state.lineage = Lineage {
+            ahead: at - log,
+            restored_at: at,
+            last: restore,
+        };
         state.kv.history.begin_at(at);
         state.timers.reset_at(at);
         // The format level describes this cluster's servers, not the restored data.
         state.format = self.format;
         state.cluster = self.cluster;
-        identity::carry_over(self, &mut state, AppliedAt { index: at, at: now, format: self.format }, touched);
+        identity::carry_over(
+            self,
+            &mut state,
+            AppliedAt {
+                index: at,
+                at: now,
+                format: self.format,
+            },
+            touched,
+        );
         *self = state;
         touched.add_everything();
         Reply::Took(true)

@@ -57,11 +57,30 @@ impl State {
     /// All nodes with their registrations.
     pub fn catalog_rows(&self) -> CatalogRows {
         let of_node = |(folded, slot): (&Arc<str>, &super::nodes::NodeSlot)| {
-            let services =
-                self.services.on(folded).map(|row| (row.id().to_owned(), (row.spec(), [row.create_index(), row.modify_index()])));
-            let checks = self.checks.on(folded).map(|row| (row.id().to_owned(), (row.spec(), [row.create_index(), row.modify_index()])));
-            let node = (slot.row.spec.clone(), [slot.row.create_index, slot.row.modify_index]);
-            (folded.clone(), NodeRows { node, services: services.collect(), checks: checks.collect() })
+            let services = self.services.on(folded).map(|row| {
+                (
+                    row.id().to_owned(),
+                    (row.spec(), [row.create_index(), row.modify_index()]),
+                )
+            });
+            let checks = self.checks.on(folded).map(|row| {
+                (
+                    row.id().to_owned(),
+                    (row.spec(), [row.create_index(), row.modify_index()]),
+                )
+            });
+            let node = (
+                slot.row.spec.clone(),
+                [slot.row.create_index, slot.row.modify_index],
+            );
+            (
+                folded.clone(),
+                NodeRows {
+                    node,
+                    services: services.collect(),
+                    checks: checks.collect(),
+                },
+            )
         };
         self.nodes.rows.iter().map(of_node).collect()
     }
@@ -90,12 +109,17 @@ impl StateRows {
     pub fn encode(mut self) -> Result<Vec<Vec<u8>>, String> {
         self.index = self.index.max(1);
         self.entries.sort_by(|one, other| one.key.cmp(&other.key));
-        if let Some(pair) = self.entries.windows(2).find(|pair| pair[0].key == pair[1].key) {
+        if let Some(pair) = self
+            .entries
+            .windows(2)
+            .find(|pair| pair[0].key == pair[1].key)
+        {
             return Err(format!("the key {:?} occurs twice", pair[0].key));
         }
         self.sessions.sort_by_key(|row| row.id);
         self.queries.sort_by(|one, other| one.id.cmp(&other.id));
-        self.coordinates.sort_by_cached_key(|row| fold(row.node.as_str()));
+        self.coordinates
+            .sort_by_cached_key(|row| fold(row.node.as_str()));
         self.coordinates.dedup_by_key(|row| fold(row.node.as_str()));
         let acl = AclTables::from_rows(std::mem::take(&mut self.acl), self.bootstrap, self.index)?;
         super::snapshot::encode_rows(self, acl)

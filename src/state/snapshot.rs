@@ -103,7 +103,9 @@ impl SnapshotSection {
             SnapshotSection::CheckHistories(_) => FormatLevel::ACL,
             SnapshotSection::Identity(..) | SnapshotSection::Migration(_) => FormatLevel::IDENTITY,
             SnapshotSection::TreeTombstones(_) => FormatLevel::SLICED_DELETES,
-            SnapshotSection::Cluster(_) | SnapshotSection::AclReplication(_) => FormatLevel::FEDERATION,
+            SnapshotSection::Cluster(_) | SnapshotSection::AclReplication(_) => {
+                FormatLevel::FEDERATION
+            }
         }
     }
 }
@@ -120,18 +122,34 @@ impl State {
 
     /// The same encoding, produced lazily in pieces of bounded size.
     pub fn sections(&self) -> impl Iterator<Item = Vec<u8>> + '_ {
-        let lineage = (self.lineage != Lineage::default()).then(|| SnapshotSection::Lineage(self.lineage.clone()));
-        let begun = self.restoring.iter().map(|on| SnapshotSection::Restoring(on.restore, on.bytes, on.at));
-        let pieces = self.restoring.iter().flat_map(|on| on.pieces.iter().cloned().map(SnapshotSection::Piece));
-        let format = (self.format > FormatLevel::FIRST).then_some(SnapshotSection::Format(self.format));
-        let histories = self.histories.sections().map(SnapshotSection::CheckHistories);
-        let trees = (!self.kv.tree_tombstones.is_empty()).then(|| SnapshotSection::TreeTombstones(self.kv.tree_tombstones.clone()));
-        let federation =
-            self.acl.replication_sections().map(SnapshotSection::AclReplication).chain(self.cluster.map(SnapshotSection::Cluster));
+        let lineage = (self.lineage != Lineage::default())
+            .then(|| SnapshotSection::Lineage(self.lineage.clone()));
+        let begun = self
+            .restoring
+            .iter()
+            .map(|on| SnapshotSection::Restoring(on.restore, on.bytes, on.at));
+        let pieces = self
+            .restoring
+            .iter()
+            .flat_map(|on| on.pieces.iter().cloned().map(SnapshotSection::Piece));
+        let format =
+            (self.format > FormatLevel::FIRST).then_some(SnapshotSection::Format(self.format));
+        let histories = self
+            .histories
+            .sections()
+            .map(SnapshotSection::CheckHistories);
+        let trees = (!self.kv.tree_tombstones.is_empty())
+            .then(|| SnapshotSection::TreeTombstones(self.kv.tree_tombstones.clone()));
+        let federation = self
+            .acl
+            .replication_sections()
+            .map(SnapshotSection::AclReplication)
+            .chain(self.cluster.map(SnapshotSection::Cluster));
         let identity = batches(self.identity.rows(), |_| size_of::<IdentityRow>());
         // The empty batch carries the indexes of a table without rows.
-        let identity =
-            identity.chain((self.identity.marks.0 > 0).then(Vec::new)).map(|rows| SnapshotSection::Identity(rows, self.identity.marks));
+        let identity = identity
+            .chain((self.identity.marks.0 > 0).then(Vec::new))
+            .map(|rows| SnapshotSection::Identity(rows, self.identity.marks));
         framed(
             format
                 .into_iter()
@@ -153,15 +171,31 @@ impl State {
     }
 
     fn tables(&self) -> impl Iterator<Item = SnapshotSection> + '_ {
-        let entries = batches(self.kv.entries.values().cloned(), |entry| entry.key.len() + entry.value.len()).map(SnapshotSection::Entries);
-        let tombstone_batches = self.kv.tombstone_batches.iter().map(|(index, burial)| (*index, burial.at, burial.keys.to_vec()));
-        let tombstone_batches = batches(tombstone_batches, |(_, _, keys)| keys.iter().map(|key| key.len() + ROW_BYTES).sum())
-            .map(SnapshotSection::TombstoneBatches);
+        let entries = batches(self.kv.entries.values().cloned(), |entry| {
+            entry.key.len() + entry.value.len()
+        })
+        .map(SnapshotSection::Entries);
+        let tombstone_batches = self
+            .kv
+            .tombstone_batches
+            .iter()
+            .map(|(index, burial)| (*index, burial.at, burial.keys.to_vec()));
+        let tombstone_batches = batches(tombstone_batches, |(_, _, keys)| {
+            keys.iter().map(|key| key.len() + ROW_BYTES).sum()
+        })
+        .map(SnapshotSection::TombstoneBatches);
         let autopilot = self.autopilot.row.clone().map(SnapshotSection::Autopilot);
         let catalog = catalog::sections(self).map(SnapshotSection::Catalog);
-        let coordinates = batches(self.coordinates.rows.values().cloned(), |row| row.node.as_str().len() + size_of::<Located>());
-        let coordinates = coordinates.map(SnapshotSection::Coordinates).chain([SnapshotSection::CoordinateMark(self.coordinates.index)]);
-        let marks = SnapshotSection::Marks { kv: self.kv.index, kv_reaped: self.kv.reaped };
+        let coordinates = batches(self.coordinates.rows.values().cloned(), |row| {
+            row.node.as_str().len() + size_of::<Located>()
+        });
+        let coordinates = coordinates
+            .map(SnapshotSection::Coordinates)
+            .chain([SnapshotSection::CoordinateMark(self.coordinates.index)]);
+        let marks = SnapshotSection::Marks {
+            kv: self.kv.index,
+            kv_reaped: self.kv.reaped,
+        };
         let sessions = sessions::sections(self).map(SnapshotSection::Sessions);
         let queries = queries::sections(&self.queries).map(SnapshotSection::Queries);
         let acl = self.acl.sections().map(SnapshotSection::Acl);
@@ -188,16 +222,21 @@ impl State {
     fn add(&mut self, section: SnapshotSection, origin: SnapshotOrigin) -> Result<(), CodecError> {
         match section {
             SnapshotSection::Entries(entries) => entries.into_iter().try_for_each(|entry| {
-                let ascends = self.kv.entries.last_key().is_none_or(|last| *last < entry.key);
+                let ascends = self
+                    .kv
+                    .entries
+                    .last_key()
+                    .is_none_or(|last| *last < entry.key);
                 sessions::bind(self, &entry);
                 self.kv.entries.insert(entry);
                 in_order(ascends)
             }),
-            SnapshotSection::TombstoneBatches(tombstone_batches) => {
-                tombstone_batches.into_iter().try_for_each(|(index, at, keys)| self.add_tombstone_batch(index, at, keys))
-            }
+            SnapshotSection::TombstoneBatches(tombstone_batches) => tombstone_batches
+                .into_iter()
+                .try_for_each(|(index, at, keys)| self.add_tombstone_batch(index, at, keys)),
             SnapshotSection::TreeTombstones(trees) => {
-                let is_first = std::mem::replace(&mut self.kv.tree_tombstones, trees.clone()).is_empty();
+                let is_first =
+                    std::mem::replace(&mut self.kv.tree_tombstones, trees.clone()).is_empty();
                 in_order(is_first && trees.is_sorted_by_key(|tree| tree.index))
             }
             SnapshotSection::Identity(rows, marks) => {
@@ -206,20 +245,28 @@ impl State {
                 table.marks = marks;
                 Ok(())
             }
-            SnapshotSection::Migration(migration) => in_order(self.migration.replace(migration).is_none()),
+            SnapshotSection::Migration(migration) => {
+                in_order(self.migration.replace(migration).is_none())
+            }
             SnapshotSection::Cluster(id) => in_order(self.cluster.replace(id).is_none()),
-            SnapshotSection::AclReplication(section) => in_order(Arc::make_mut(&mut self.acl).add_replication(section)),
+            SnapshotSection::AclReplication(section) => {
+                in_order(Arc::make_mut(&mut self.acl).add_replication(section))
+            }
             SnapshotSection::Autopilot(row) => in_order(self.autopilot.row.replace(row).is_none()),
             SnapshotSection::Catalog(section) => in_order(catalog::add(self, section, origin)),
             SnapshotSection::Sessions(section) => in_order(sessions::add(self, section)),
             SnapshotSection::Queries(section) => in_order(queries::add(&mut self.queries, section)),
             SnapshotSection::Acl(section) => in_order(Arc::make_mut(&mut self.acl).add(section)),
-            SnapshotSection::CheckHistories(rows) => in_order(self.histories.add(&self.checks, rows)),
+            SnapshotSection::CheckHistories(rows) => {
+                in_order(self.histories.add(&self.checks, rows))
+            }
             SnapshotSection::Marks { kv, kv_reaped } => {
                 (self.kv.index, self.kv.reaped) = (kv, kv_reaped);
                 Ok(())
             }
-            SnapshotSection::Coordinates(rows) => rows.into_iter().try_for_each(|row| self.add_coordinate(row)),
+            SnapshotSection::Coordinates(rows) => rows
+                .into_iter()
+                .try_for_each(|row| self.add_coordinate(row)),
             SnapshotSection::CoordinateMark(index) => {
                 self.coordinates.index = index;
                 Ok(())
@@ -233,9 +280,15 @@ impl State {
                 let begun = RestoreInProgress::new(restore, bytes, at);
                 in_order(self.restoring.replace(Box::new(begun)).is_none())
             }
-            SnapshotSection::Piece(piece) => in_order(self.restoring.as_mut().is_some_and(|on| on.take(on.at, &piece).is_ok())),
+            SnapshotSection::Piece(piece) => in_order(
+                self.restoring
+                    .as_mut()
+                    .is_some_and(|on| on.take(on.at, &piece).is_ok()),
+            ),
             // Accepting it would make this server write snapshots that it cannot read.
-            SnapshotSection::Format(level) if level > FormatLevel::NEWEST => Err(malformed("its format level is newer than its version")),
+            SnapshotSection::Format(level) if level > FormatLevel::NEWEST => {
+                Err(malformed("its format level is newer than its version"))
+            }
             SnapshotSection::Format(level) => {
                 self.format = level;
                 Ok(())
@@ -246,7 +299,11 @@ impl State {
 
     fn add_coordinate(&mut self, row: Arc<Located>) -> Result<(), CodecError> {
         let folded = fold(row.node.as_str());
-        let ascends = self.coordinates.rows.get_max().is_none_or(|(last, _)| *last < folded);
+        let ascends = self
+            .coordinates
+            .rows
+            .get_max()
+            .is_none_or(|(last, _)| *last < folded);
         let sound = self.nodes.at(&folded).is_some() && row.coordinate.check().is_ok();
         self.coordinates.rows.insert(folded, row);
         in_order(ascends && sound)
@@ -254,11 +311,23 @@ impl State {
 
     /// Whether all references between rows resolve.
     fn is_whole(&self) -> bool {
-        catalog::is_whole(self) && sessions::is_whole(self) && queries::is_whole(self) && self.acl.is_whole()
+        catalog::is_whole(self)
+            && sessions::is_whole(self)
+            && queries::is_whole(self)
+            && self.acl.is_whole()
     }
 
-    fn add_tombstone_batch(&mut self, index: Index, at: Timestamp, keys: Vec<Key>) -> Result<(), CodecError> {
-        let ascends = self.kv.tombstone_batches.get_max().is_none_or(|(last, _)| *last < index);
+    fn add_tombstone_batch(
+        &mut self,
+        index: Index,
+        at: Timestamp,
+        keys: Vec<Key>,
+    ) -> Result<(), CodecError> {
+        let ascends = self
+            .kv
+            .tombstone_batches
+            .get_max()
+            .is_none_or(|(last, _)| *last < index);
         self.kv.add_tombstones(index, at, keys);
         in_order(ascends)
     }
@@ -284,25 +353,39 @@ fn frame(section: &SnapshotSection) -> Vec<u8> {
 
 /// The format level that a framed section needs: its version byte follows its length.
 pub(crate) fn needs(section: &[u8]) -> FormatLevel {
-    section.get(4).map_or(FormatLevel::FIRST, |version| FormatLevel::of_version(*version))
+    section.get(4).map_or(FormatLevel::FIRST, |version| {
+        FormatLevel::of_version(*version)
+    })
 }
 
 fn malformed(reason: &str) -> CodecError {
-    CodecError::Malformed { what: WHAT, reason: reason.to_owned() }
+    CodecError::Malformed {
+        what: WHAT,
+        reason: reason.to_owned(),
+    }
 }
 
 fn in_order(holds: bool) -> Result<(), CodecError> {
-    if holds { Ok(()) } else { Err(malformed("rows are not in order")) }
+    if holds {
+        Ok(())
+    } else {
+        Err(malformed("rows are not in order"))
+    }
 }
 
 /// Groups rows into batches of about [`SECTION_BYTES`].
-pub(crate) fn batches<T>(rows: impl Iterator<Item = T>, bytes: impl Fn(&T) -> usize) -> impl Iterator<Item = Vec<T>> {
+pub(crate) fn batches<T>(
+    rows: impl Iterator<Item = T>,
+    bytes: impl Fn(&T) -> usize,
+) -> impl Iterator<Item = Vec<T>> {
     let mut rows = rows.peekable();
     std::iter::from_fn(move || {
         rows.peek()?;
         let mut batch = Vec::new();
         let mut size = 0;
-        while let Some(row) = rows.next_if(|_| !is_at_bound("snapshot-section", size, SECTION_BYTES, 256)) {
+        while let Some(row) =
+            rows.next_if(|_| !is_at_bound("snapshot-section", size, SECTION_BYTES, 256))
+        {
             size += bytes(&row) + ROW_BYTES;
             batch.push(row);
         }
@@ -320,8 +403,19 @@ mod tests {
         let mut state = State::default();
         for index in 1..=keys {
             let key = Key::new(format!("key/{index:06}").as_bytes());
-            let command = Command::Kv(KvCommand::Put { key, value: vec![b'x'; value].into(), flags: 0, condition: Condition::Always });
-            state.apply(index, &Stamped { at: Timestamp::default(), command });
+            let command = Command::Kv(KvCommand::Put {
+                key,
+                value: vec![b'x'; value].into(),
+                flags: 0,
+                condition: Condition::Always,
+            });
+            state.apply(
+                index,
+                &Stamped {
+                    at: Timestamp::default(),
+                    command,
+                },
+            );
         }
         state
     }
@@ -330,7 +424,10 @@ mod tests {
     fn a_large_state_is_written_in_sections_of_bounded_size() {
         let state = state(3_000, 1_000);
         let sizes: Vec<usize> = state.sections().map(|section| section.len()).collect();
-        assert!(sizes.len() > 10 && sizes.iter().all(|size| *size < SECTION_BYTES + 4_096), "{sizes:?}");
+        assert!(
+            sizes.len() > 10 && sizes.iter().all(|size| *size < SECTION_BYTES + 4_096),
+            "{sizes:?}"
+        );
         assert_eq!(State::decode(&state.encode()), Ok(state));
     }
 
@@ -347,20 +444,42 @@ mod tests {
         let sections: Vec<Vec<u8>> = state.sections().collect();
         let mut missing = sections.clone();
         missing.remove(1);
-        assert!(State::decode(&missing.concat()).unwrap_err().to_string().contains("missing"));
+        assert!(
+            State::decode(&missing.concat())
+                .unwrap_err()
+                .to_string()
+                .contains("missing")
+        );
         let mut swapped = sections;
         swapped.swap(0, 1);
-        assert!(State::decode(&swapped.concat()).unwrap_err().to_string().contains("order"));
+        assert!(
+            State::decode(&swapped.concat())
+                .unwrap_err()
+                .to_string()
+                .contains("order")
+        );
     }
 
     #[test]
     fn a_newer_snapshot_is_refused_by_its_version() {
         let mut bytes = frame(&SnapshotSection::End { sections: 0 });
         bytes[4] = super::VERSION + 1;
-        assert!(State::decode(&bytes).unwrap_err().to_string().contains("newer"));
-        let mut bytes = frame(&SnapshotSection::Format(crate::model::FormatLevel::of_version(super::VERSION + 1)));
+        assert!(
+            State::decode(&bytes)
+                .unwrap_err()
+                .to_string()
+                .contains("newer")
+        );
+        let mut bytes = frame(&SnapshotSection::Format(
+            crate::model::FormatLevel::of_version(super::VERSION + 1),
+        ));
         bytes[4] = super::VERSION;
-        assert!(State::decode(&bytes).unwrap_err().to_string().contains("newer"));
+        assert!(
+            State::decode(&bytes)
+                .unwrap_err()
+                .to_string()
+                .contains("newer")
+        );
     }
 
     #[test]

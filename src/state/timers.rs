@@ -50,7 +50,13 @@ impl Timers {
         &self.rows
     }
 
-    pub(super) fn set(&mut self, timer: Timer, length: Duration, since: Index, touched: &mut Touched) {
+    pub(super) fn set(
+        &mut self,
+        timer: Timer,
+        length: Duration,
+        since: Index,
+        touched: &mut Touched,
+    ) {
         self.restore(timer, length, since);
         touched.add(Topic::Table(Table::Timers));
     }
@@ -72,7 +78,9 @@ impl Timers {
 
     /// Whether the timer in `expiry` still exists and has not been reset.
     pub(super) fn stands(&self, expiry: &Expiry) -> bool {
-        self.rows.get(&expiry.timer).is_some_and(|span| since(*span, self.restored_at) == expiry.since)
+        self.rows
+            .get(&expiry.timer)
+            .is_some_and(|span| since(*span, self.restored_at) == expiry.since)
     }
 }
 

@@ -199,7 +199,12 @@ pub struct TxnError {
 }
 
 /// Applies all operations or none. The tables are persistent data structures, so the copy kept for rollback is cheap.
-pub(super) fn apply(state: &mut State, at: AppliedAt, ops: &[TxnOp], touched: &mut Touched) -> Reply {
+pub(super) fn apply(
+    state: &mut State,
+    at: AppliedAt,
+    ops: &[TxnOp],
+    touched: &mut Touched,
+) -> Reply {
     let before = state.clone();
     let reply = run(ops, |op, rows| step(state, at, op, touched, rows));
     if matches!(reply, TxnReply::Failed(_)) {
@@ -222,10 +227,20 @@ fn run<T>(ops: &[T], mut step: impl FnMut(&T, &mut Vec<TxnRow>) -> Result<(), St
             errors.push(TxnError { op: place, what });
         }
     }
-    if errors.is_empty() { TxnReply::Done(rows) } else { TxnReply::Failed(errors) }
+    if errors.is_empty() {
+        TxnReply::Done(rows)
+    } else {
+        TxnReply::Failed(errors)
+    }
 }
 
-fn step(state: &mut State, at: AppliedAt, op: &TxnOp, touched: &mut Touched, rows: &mut Vec<TxnRow>) -> Result<(), String> {
+fn step(
+    state: &mut State,
+    at: AppliedAt,
+    op: &TxnOp,
+    touched: &mut Touched,
+    rows: &mut Vec<TxnRow>,
+) -> Result<(), String> {
     match op {
         TxnOp::Read(op) => look(state, op, rows),
         TxnOp::Kv(command) => kv::change(state, at, command, touched, rows),
@@ -241,15 +256,26 @@ fn step(state: &mut State, at: AppliedAt, op: &TxnOp, touched: &mut Touched, row
 fn look(state: &State, op: &TxnRead, rows: &mut Vec<TxnRow>) -> Result<(), String> {
     match op {
         TxnRead::Get { key } => rows.push(TxnRow::Entry(kv::entry(state.kv(), key)?)),
-        TxnRead::GetOrEmpty { key } => rows.push(TxnRow::Entry(kv::entry(state.kv(), key).unwrap_or_else(|_| kv::nothing(key)))),
-        TxnRead::GetTree { prefix } => rows.extend(state.kv().below(prefix).cloned().map(TxnRow::Entry)),
+        TxnRead::GetOrEmpty { key } => rows.push(TxnRow::Entry(
+            kv::entry(state.kv(), key).unwrap_or_else(|_| kv::nothing(key)),
+        )),
+        TxnRead::GetTree { prefix } => {
+            rows.extend(state.kv().below(prefix).cloned().map(TxnRow::Entry))
+        }
         TxnRead::CheckIndex { key, index } => kv::check_index(state.kv(), key, *index)?,
         TxnRead::CheckSession { key, session } => kv::check_session(state.kv(), key, session)?,
         TxnRead::CheckNotExists { key } => kv::check_absent(state.kv(), key)?,
-        TxnRead::CheckToken { token } => state.kv().check_token(token).map_err(|lost| lost.to_string())?,
+        TxnRead::CheckToken { token } => state
+            .kv()
+            .check_token(token)
+            .map_err(|lost| lost.to_string())?,
         TxnRead::Node { node } => rows.push(TxnRow::Node(catalog::node(state, node)?)),
-        TxnRead::Service { node, service } => rows.push(TxnRow::Service(catalog::service(state, node, service)?)),
-        TxnRead::Check { node, check } => rows.push(TxnRow::Check(catalog::check(state, node, check)?)),
+        TxnRead::Service { node, service } => {
+            rows.push(TxnRow::Service(catalog::service(state, node, service)?))
+        }
+        TxnRead::Check { node, check } => {
+            rows.push(TxnRow::Check(catalog::check(state, node, check)?))
+        }
         TxnRead::Refused { what } => return Err(what.clone()),
     }
     Ok(())

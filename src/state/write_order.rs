@@ -33,7 +33,11 @@ impl State {
             order.node = NodeId::from_u128(order.node.as_u128().wrapping_add(SPARE_ID_STEP));
         }
         let life = life_of(order.node);
-        if order.life > life + MAX_LIFE_STEP { Err(Reply::Superseded { life }) } else { Ok(()) }
+        if order.life > life + MAX_LIFE_STEP {
+            Err(Reply::Superseded { life })
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -61,7 +65,8 @@ pub(super) struct AcceptedWrites {
 impl AcceptedWrites {
     /// Whether a write is still acceptable. Each is accepted once.
     fn may_take(&self, life: u64, number: u64) -> bool {
-        (life, number) > (self.life, self.newest) || life == self.life && self.open.contains(&number)
+        (life, number) > (self.life, self.newest)
+            || life == self.life && self.open.contains(&number)
     }
 }
 
@@ -69,32 +74,72 @@ impl AcceptedByAgent {
     /// Admits a write and fences off those that its agent abandoned, or returns the rejection.
     pub(super) fn pass(&mut self, order: &WriteOrder) -> Result<(), Reply> {
         if order.open.len() > MAX_OPEN_WRITES {
-            return Err(Reply::Refused(format!("a write waits for {} older ones, the most are {MAX_OPEN_WRITES}", order.open.len())));
+            return Err(Reply::Refused(format!(
+                "a write waits for {} older ones, the most are {MAX_OPEN_WRITES}",
+                order.open.len()
+            )));
         }
         if order.life == u64::MAX {
-            return Err(Reply::Refused(format!("the life of a write is {}, the last number there is", order.life)));
+            return Err(Reply::Refused(format!(
+                "the life of a write is {}, the last number there is",
+                order.life
+            )));
         }
         let known = self.by_node.get(&order.node);
         let gone = known.and_then(|fence| fence.gone);
-        let open = match known.map(|fence| (fence, (order.life, order.number).cmp(&(fence.life, fence.newest)))) {
+        let open = match known.map(|fence| {
+            (
+                fence,
+                (order.life, order.number).cmp(&(fence.life, fence.newest)),
+            )
+        }) {
             None => order.open.clone(),
-            Some((fence, Ordering::Greater)) => order.open.iter().copied().filter(|number| fence.may_take(order.life, *number)).collect(),
+            Some((fence, Ordering::Greater)) => order
+                .open
+                .iter()
+                .copied()
+                .filter(|number| fence.may_take(order.life, *number))
+                .collect(),
             Some((fence, _)) if fence.may_take(order.life, order.number) => {
-                let open = fence.open.iter().copied().filter(|number| *number != order.number).collect();
-                let fence = AcceptedWrites { open, ..AcceptedWrites::clone(fence) };
+                let open = fence
+                    .open
+                    .iter()
+                    .copied()
+                    .filter(|number| *number != order.number)
+                    .collect();
+                let fence = AcceptedWrites {
+                    open,
+                    ..AcceptedWrites::clone(fence)
+                };
                 self.seat(order.node, fence);
                 return Ok(());
             }
             Some((fence, _)) => return Err(Reply::Superseded { life: fence.life }),
         };
-        self.seat(order.node, AcceptedWrites { life: order.life, newest: order.number, open, gone });
+        self.seat(
+            order.node,
+            AcceptedWrites {
+                life: order.life,
+                newest: order.number,
+                open,
+                gone,
+            },
+        );
         Ok(())
     }
 
     /// Closes the fence of a removed node, so that its agent's earlier writes cannot resurrect it.
     pub(super) fn shut(&mut self, node: NodeId, index: Index) {
         if let Some(life) = self.by_node.get(&node).map(|fence| fence.life) {
-            self.seat(node, AcceptedWrites { life, newest: u64::MAX, open: Vec::new(), gone: Some(index) });
+            self.seat(
+                node,
+                AcceptedWrites {
+                    life,
+                    newest: u64::MAX,
+                    open: Vec::new(),
+                    gone: Some(index),
+                },
+            );
         }
     }
 
@@ -110,14 +155,20 @@ impl AcceptedByAgent {
 
     fn set_gone(&mut self, node: NodeId, gone: Option<Index>) {
         if let Some(fence) = self.by_node.get(&node).filter(|fence| fence.gone != gone) {
-            let fence = AcceptedWrites { gone, ..AcceptedWrites::clone(fence) };
+            let fence = AcceptedWrites {
+                gone,
+                ..AcceptedWrites::clone(fence)
+            };
             self.seat(node, fence);
         }
     }
 
     fn seat(&mut self, node: NodeId, fence: AcceptedWrites) {
         let gone = fence.gone;
-        let before = self.by_node.insert(node, Arc::new(fence)).and_then(|before| before.gone);
+        let before = self
+            .by_node
+            .insert(node, Arc::new(fence))
+            .and_then(|before| before.gone);
         if before == gone {
             return;
         }
@@ -136,14 +187,23 @@ impl AcceptedByAgent {
 
     /// All fences, ordered by node, for a snapshot.
     pub(super) fn iter(&self) -> impl Iterator<Item = (NodeId, Arc<AcceptedWrites>)> + '_ {
-        self.by_node.iter().map(|(node, fence)| (*node, fence.clone()))
+        self.by_node
+            .iter()
+            .map(|(node, fence)| (*node, fence.clone()))
     }
 
     /// Loads a fence from a snapshot. Returns whether it is in order and within limits. `there` holds the existing
     /// nodes.
-    pub(super) fn restore(&mut self, node: NodeId, fence: Arc<AcceptedWrites>, there: &OrdMap<NodeId, Arc<str>>) -> bool {
+    pub(super) fn restore(
+        &mut self,
+        node: NodeId,
+        fence: Arc<AcceptedWrites>,
+        there: &OrdMap<NodeId, Arc<str>>,
+    ) -> bool {
         let ascends = self.by_node.get_max().is_none_or(|(last, _)| *last < node);
-        let sound = fence.open.len() <= MAX_OPEN_WRITES && fence.life < u64::MAX && fence.gone.is_none() == there.contains_key(&node);
+        let sound = fence.open.len() <= MAX_OPEN_WRITES
+            && fence.life < u64::MAX
+            && fence.gone.is_none() == there.contains_key(&node);
         self.gone.extend(fence.gone.map(|index| (index, node)));
         self.by_node.insert(node, fence);
         ascends && sound && self.gone.len() <= REMEMBERED

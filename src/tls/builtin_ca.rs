@@ -2,13 +2,15 @@
 //!
 //! Keys come from the runtime's random numbers and signatures need none (RFC 6979), so simulated runs repeat exactly.
 
-use crate::model::{CaRoot, NodeName, NodeRole, PrivateScalar, Timestamp, TrustBundle, sha256, short_id};
+use crate::model::{
+    CaRoot, NodeName, NodeRole, PrivateScalar, Timestamp, TrustBundle, sha256, short_id,
+};
 use crate::runtime::Runtime;
 use crate::state::identity::BuiltInCa;
 use p256::ecdsa::signature::Signer as _;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyUsagePurpose, PublicKeyData,
-    SanType, date_time_ymd,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyUsagePurpose, PublicKeyData, SanType, date_time_ymd,
 };
 use rustls::SignatureScheme;
 use rustls::sign::CertifiedKey;
@@ -25,13 +27,18 @@ const ROOT_TTL: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// Random bytes for keys and secrets.
 pub fn secret_bytes<R: Runtime, const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    R::crypto().secure_random.fill(&mut bytes).expect("the operating system supplies random numbers");
+    R::crypto()
+        .secure_random
+        .fill(&mut bytes)
+        .expect("the operating system supplies random numbers");
     bytes
 }
 
 /// Generates a private key.
 pub fn generate_key<R: Runtime>() -> PrivateScalar {
-    std::iter::repeat_with(|| PrivateScalar(secret_bytes::<R, 32>())).find(|key| P256Key::new(key).is_ok()).expect("an endless iterator")
+    std::iter::repeat_with(|| PrivateScalar(secret_bytes::<R, 32>()))
+        .find(|key| P256Key::new(key).is_ok())
+        .expect("an endless iterator")
 }
 
 /// A P-256 public key, as an uncompressed point.
@@ -48,7 +55,8 @@ impl PublicPoint {
     pub fn in_certificate(certificate: &[u8]) -> Option<PublicPoint> {
         let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
         let point: &[u8] = parsed.public_key().subject_public_key.as_ref();
-        (point.len() == 65 && p256::ecdsa::VerifyingKey::from_sec1_bytes(point).is_ok()).then(|| PublicPoint(point.to_vec()))
+        (point.len() == 65 && p256::ecdsa::VerifyingKey::from_sec1_bytes(point).is_ok())
+            .then(|| PublicPoint(point.to_vec()))
     }
 
     /// Its SHA-256.
@@ -76,8 +84,18 @@ struct P256Key {
 
 impl P256Key {
     fn new(key: &PrivateScalar) -> Result<P256Key, String> {
-        let secret = p256::ecdsa::SigningKey::from_slice(&key.0).map_err(|_| "the private key is damaged")?;
-        Ok(P256Key { public: PublicPoint(secret.verifying_key().to_sec1_point(false).as_bytes().to_vec()), secret })
+        let secret = p256::ecdsa::SigningKey::from_slice(&key.0)
+            .map_err(|_| "the private key is damaged")?;
+        Ok(P256Key {
+            public: PublicPoint(
+                secret
+                    .verifying_key()
+                    .to_sec1_point(false)
+                    .as_bytes()
+                    .to_vec(),
+            ),
+            secret,
+        })
     }
 
     fn signature(&self, message: &[u8]) -> Vec<u8> {
@@ -88,14 +106,20 @@ impl P256Key {
     /// The subject of a root follows from its key.
     fn root_name(&self) -> DistinguishedName {
         let mut name = DistinguishedName::new();
-        name.push(DnType::CommonName, format!("Muster CA {}", short_id(&self.public.digest())));
+        name.push(
+            DnType::CommonName,
+            format!("Muster CA {}", short_id(&self.public.digest())),
+        );
         name
     }
 
     fn certify(&self, params: &CertificateParams, holder: &PublicPoint) -> Result<Vec<u8>, String> {
         let mut issuer = CertificateParams::default();
         issuer.distinguished_name = self.root_name();
-        params.signed_by(holder, &Issuer::new(issuer, self)).map(|signed| signed.der().to_vec()).map_err(unsigned)
+        params
+            .signed_by(holder, &Issuer::new(issuer, self))
+            .map(|signed| signed.der().to_vec())
+            .map_err(unsigned)
     }
 }
 
@@ -117,7 +141,9 @@ impl rcgen::SigningKey for P256Key {
 
 impl rustls::sign::SigningKey for P256Key {
     fn choose_scheme(&self, offered: &[SignatureScheme]) -> Option<Box<dyn rustls::sign::Signer>> {
-        offered.contains(&SignatureScheme::ECDSA_NISTP256_SHA256).then(|| Box::new(self.clone()) as _)
+        offered
+            .contains(&SignatureScheme::ECDSA_NISTP256_SHA256)
+            .then(|| Box::new(self.clone()) as _)
     }
 
     fn algorithm(&self) -> rustls::SignatureAlgorithm {
@@ -140,29 +166,58 @@ fn unsigned(error: rcgen::Error) -> String {
 }
 
 fn backdated(now: Timestamp) -> Timestamp {
-    Timestamp::from_unix_nanos(now.as_unix_nanos().saturating_sub(MAX_CLOCK_SKEW.as_nanos() as u64))
+    Timestamp::from_unix_nanos(
+        now.as_unix_nanos()
+            .saturating_sub(MAX_CLOCK_SKEW.as_nanos() as u64),
+    )
 }
 
 /// The serial number is a constant byte, which keeps its length fixed, then `version`, then random bytes.
-fn draft<R: Runtime>(name: DistinguishedName, validity: [Timestamp; 2], version: u64) -> CertificateParams {
+fn draft<R: Runtime>(
+    name: DistinguishedName,
+    validity: [Timestamp; 2],
+    version: u64,
+) -> CertificateParams {
     let mut params = CertificateParams::default();
-    [params.not_before, params.not_after] = validity.map(|time| date_time_ymd(1970, 1, 1) + Duration::from_nanos(time.as_unix_nanos()));
-    params.serial_number = Some([&[1][..], &version.to_be_bytes(), &secret_bytes::<R, 8>()].concat().into());
+    [params.not_before, params.not_after] =
+        validity.map(|time| date_time_ymd(1970, 1, 1) + Duration::from_nanos(time.as_unix_nanos()));
+    params.serial_number = Some(
+        [&[1][..], &version.to_be_bytes(), &secret_bytes::<R, 8>()]
+            .concat()
+            .into(),
+    );
     params.distinguished_name = name;
     params.use_authority_key_identifier_extension = true;
     params
 }
 
 /// Generates a root and its key. The key of the `previous` root cross-signs it.
-pub fn generate_root<R: Runtime>(previous: Option<&PrivateScalar>) -> Result<(CaRoot, PrivateScalar), String> {
-    let (secret, not_before, not_after) = (generate_key::<R>(), backdated(R::wall()), R::wall().after(ROOT_TTL));
+pub fn generate_root<R: Runtime>(
+    previous: Option<&PrivateScalar>,
+) -> Result<(CaRoot, PrivateScalar), String> {
+    let (secret, not_before, not_after) = (
+        generate_key::<R>(),
+        backdated(R::wall()),
+        R::wall().after(ROOT_TTL),
+    );
     let key = P256Key::new(&secret)?;
     let mut params = draft::<R>(key.root_name(), [not_before, not_after], 0);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let cross_signed = previous.map(|previous| P256Key::new(previous)?.certify(&params, &key.public)).transpose()?;
+    let cross_signed = previous
+        .map(|previous| P256Key::new(previous)?.certify(&params, &key.public))
+        .transpose()?;
     let certificate = key.certify(&params, &key.public)?;
-    Ok((CaRoot { id: short_id(&key.public.digest()), certificate, cross_signed, not_before, not_after }, secret))
+    Ok((
+        CaRoot {
+            id: short_id(&key.public.digest()),
+            certificate,
+            cross_signed,
+            not_before,
+            not_after,
+        },
+        secret,
+    ))
 }
 
 /// Whom a certificate is for.
@@ -213,15 +268,34 @@ impl LeafCertificate {
         let mut params = draft::<R>(name, [backdated(now), now.after(ttl)], trust.version);
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let names = subject.dns_sans.iter().chain((subject.role == NodeRole::Server).then_some(&subject.server_name));
+        params.extended_key_usages = vec![
+            ExtendedKeyUsagePurpose::ServerAuth,
+            ExtendedKeyUsagePurpose::ClientAuth,
+        ];
+        let names = subject
+            .dns_sans
+            .iter()
+            .chain((subject.role == NodeRole::Server).then_some(&subject.server_name));
         for name in names.map(String::as_str).chain(["localhost"]) {
-            params.subject_alt_names.push(SanType::DnsName(name.try_into().map_err(unsigned)?));
+            params
+                .subject_alt_names
+                .push(SanType::DnsName(name.try_into().map_err(unsigned)?));
         }
-        let addresses = subject.ip_sans.iter().copied().chain([Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]);
-        params.subject_alt_names.extend(addresses.map(SanType::IpAddress));
+        let addresses = subject
+            .ip_sans
+            .iter()
+            .copied()
+            .chain([Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]);
+        params
+            .subject_alt_names
+            .extend(addresses.map(SanType::IpAddress));
         let mut chain = vec![P256Key::new(&ca.key)?.certify(&params, key)?];
-        chain.extend(trust.roots().take(trust.previous.len()).filter_map(|root| root.cross_signed.clone()));
+        chain.extend(
+            trust
+                .roots()
+                .take(trust.previous.len())
+                .filter_map(|root| root.cross_signed.clone()),
+        );
         let renew_at = now.after(ttl / 1_000 * (500 + (R::random() % 150) as u32));
         Ok(LeafCertificate {
             chain,
@@ -239,14 +313,23 @@ fn unit(role: NodeRole) -> String {
     format!("Muster {role} agent")
 }
 
-pub(super) fn with_key(chain: Vec<Vec<u8>>, key: &PrivateScalar) -> Result<Arc<CertifiedKey>, String> {
-    Ok(Arc::new(CertifiedKey::new(chain.into_iter().map(Into::into).collect(), Arc::new(P256Key::new(key)?))))
+pub(super) fn with_key(
+    chain: Vec<Vec<u8>>,
+    key: &PrivateScalar,
+) -> Result<Arc<CertifiedKey>, String> {
+    Ok(Arc::new(CertifiedKey::new(
+        chain.into_iter().map(Into::into).collect(),
+        Arc::new(P256Key::new(key)?),
+    )))
 }
 
 /// A certificate that only shows the key, for enrollment.
 pub(super) fn self_signed(key: &PrivateScalar) -> Result<Arc<CertifiedKey>, String> {
     let signer = P256Key::new(key)?;
-    with_key(vec![signer.certify(&CertificateParams::default(), &signer.public)?], key)
+    with_key(
+        vec![signer.certify(&CertificateParams::default(), &signer.public)?],
+        key,
+    )
 }
 
 /// What a peer's certificate from the built-in CA says. It is only ever used to refuse a peer, so another CA gains
@@ -262,13 +345,29 @@ impl IssuedPeer {
     /// `None` for a certificate of another CA.
     pub fn of(certificate: &[u8]) -> Option<IssuedPeer> {
         let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
-        let found = parsed.subject().iter_organizational_unit().next()?.as_str().ok()?;
-        let role = [NodeRole::Server, NodeRole::Client].into_iter().find(|role| unit(*role) == found)?;
-        let node = NodeName::parse(parsed.subject().iter_common_name().next()?.as_str().ok()?).ok()?;
-        Some(IssuedPeer { node, role, version: u64::from_be_bytes(parsed.raw_serial().get(1..9)?.try_into().ok()?) })
+        let found = parsed
+            .subject()
+            .iter_organizational_unit()
+            .next()?
+            .as_str()
+            .ok()?;
+        let role = [NodeRole::Server, NodeRole::Client]
+            .into_iter()
+            .find(|role| unit(*role) == found)?;
+        let node =
+            NodeName::parse(parsed.subject().iter_common_name().next()?.as_str().ok()?).ok()?;
+        Some(IssuedPeer {
+            node,
+            role,
+            version: u64::from_be_bytes(parsed.raw_serial().get(1..9)?.try_into().ok()?),
+        })
     }
 
     pub(super) fn check(&self, trust: &TrustBundle) -> Result<(), String> {
-        if trust.revokes(&self.node, self.version) { Err(format!("the certificate of node {} is revoked", self.node)) } else { Ok(()) }
+        if trust.revokes(&self.node, self.version) {
+            Err(format!("the certificate of node {} is revoked", self.node))
+        } else {
+            Ok(())
+        }
     }
 }

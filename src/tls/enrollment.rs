@@ -43,17 +43,26 @@ impl AgentTls {
         let setup = self.setup.load_full();
         let files = &setup.sources.as_ref().ok_or(NO_CA)?.rpc;
         let verifier = match trust {
-            EnrollmentTrust::Configured => setup.credentials.authorities.as_ref().ok_or(NO_CA)?.for_servers(setup.required_names()),
+            EnrollmentTrust::Configured => setup
+                .credentials
+                .authorities
+                .as_ref()
+                .ok_or(NO_CA)?
+                .for_servers(setup.required_names()),
             // The role in the certificate is checked below. A server explains a wrong datacenter better than TLS does.
             EnrollmentTrust::Pinned(root) => {
-                Authorities::new(vec![root.to_vec().into()], files.provider.clone()).ok_or(NO_CA)?.for_servers(CertificateNames::Any)
+                Authorities::new(vec![root.to_vec().into()], files.provider.clone())
+                    .ok_or(NO_CA)?
+                    .for_servers(CertificateNames::Any)
             }
             EnrollmentTrust::Unverified => Arc::new(AcceptAny),
         };
         let mut config = files.client_of(verifier);
         config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(self_signed(key)?));
         config.alpn_protocols = vec![ALPN.to_vec()];
-        let secured = TlsConnector::from(Arc::new(config)).connect(setup.server_name.clone().unwrap_or(ip.into()), stream).await;
+        let secured = TlsConnector::from(Arc::new(config))
+            .connect(setup.server_name.clone().unwrap_or(ip.into()), stream)
+            .await;
         let stream = secured.map_err(|error| handshake_text(&error))?;
         if stream.get_ref().1.alpn_protocol() != Some(ALPN) {
             return Err("it issues no certificates: it needs release 0.3 or later, with auto_encrypt.allow_tls, auto_config.authorization or -secure".to_owned());
@@ -71,7 +80,12 @@ impl ClientCertVerifier for ProofOfPossession {
         &[]
     }
 
-    fn verify_client_cert(&self, _: &CertificateDer<'_>, _: &[CertificateDer<'_>], _: UnixTime) -> Result<ClientCertVerified, Error> {
+    fn verify_client_cert(
+        &self,
+        _: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
         Ok(ClientCertVerified::assertion())
     }
 

@@ -19,28 +19,57 @@ pub(super) struct DatedFile {
 
 impl DatedFile {
     pub(super) fn new(path: &Path, is_own: bool, certificates: &[CertificateDer<'_>]) -> DatedFile {
-        let certificates = certificates.iter().filter_map(|one| Some((sha256(one), CertificateLimits::of(one)?))).collect();
-        DatedFile { path: path.to_owned(), is_own, certificates }
+        let certificates = certificates
+            .iter()
+            .filter_map(|one| Some((sha256(one), CertificateLimits::of(one)?)))
+            .collect();
+        DatedFile {
+            path: path.to_owned(),
+            is_own,
+            certificates,
+        }
     }
 
     /// The error if all are expired or not yet valid.
     pub(super) fn fault(&self, now: UnixTime) -> Option<TlsFileError> {
-        let faults: Vec<String> = self.certificates.iter().map(|(_, limits)| limits.date_fault(now)).collect::<Option<_>>()?;
+        let faults: Vec<String> = self
+            .certificates
+            .iter()
+            .map(|(_, limits)| limits.date_fault(now))
+            .collect::<Option<_>>()?;
         let (path, fault) = (self.path.clone(), faults.first()?);
         Some(match self.is_own {
-            true => TlsFileError::Identity { path, why: format!("the certificate {fault}") },
-            false => TlsFileError::Authority { path, why: format!("no CA in it is within its dates: the first {fault}") },
+            true => TlsFileError::Identity {
+                path,
+                why: format!("the certificate {fault}"),
+            },
+            false => TlsFileError::Authority {
+                path,
+                why: format!("no CA in it is within its dates: the first {fault}"),
+            },
         })
     }
 
     /// Warnings about single invalid certificates, if others are valid.
     pub(super) fn warnings(&self, now: UnixTime) -> impl Iterator<Item = String> {
-        let faults = self.certificates.iter().filter(move |_| self.fault(now).is_none()).filter_map(move |(_, one)| one.date_fault(now));
-        faults.map(|fault| format!("{}: a CA certificate in it {fault}, and is left out", self.path.display()))
+        let faults = self
+            .certificates
+            .iter()
+            .filter(move |_| self.fault(now).is_none())
+            .filter_map(move |(_, one)| one.date_fault(now));
+        faults.map(|fault| {
+            format!(
+                "{}: a CA certificate in it {fault}, and is left out",
+                self.path.display()
+            )
+        })
     }
 
     pub(super) fn has_same_certificates(&self, other: &DatedFile) -> bool {
-        self.certificates.iter().map(|(hash, _)| hash).eq(other.certificates.iter().map(|(hash, _)| hash))
+        self.certificates
+            .iter()
+            .map(|(hash, _)| hash)
+            .eq(other.certificates.iter().map(|(hash, _)| hash))
     }
 }
 
@@ -61,8 +90,13 @@ pub(super) fn own_refusal(
     now: UnixTime,
 ) -> Option<OwnRefusal> {
     let (leaf, between) = chain.split_first()?;
-    let error = roles.iter().find_map(|role| cas.vouch(leaf, between, *role, now).err())?;
-    let short_key = between.iter().chain(trusted).find_map(|one| certificate::short_rsa_key(one));
+    let error = roles
+        .iter()
+        .find_map(|role| cas.vouch(leaf, between, *role, now).err())?;
+    let short_key = between
+        .iter()
+        .chain(trusted)
+        .find_map(|one| certificate::short_rsa_key(one));
     let remedy = match (&error, short_key) {
         (CertificateError::BadSignature, Some(bits)) => {
             Some(format!("a CA's key is RSA of {bits} bits. Reissue it under a CA with 2048 or more"))
@@ -84,8 +118,22 @@ pub(super) fn own_refusal(
         }
         _ => None,
     };
-    let (likely, text) = (if remedy.is_some() { "" } else { " most likely" }, certificate_text(&error));
-    let why = format!("other agents will{likely} refuse this certificate, for this agent would, too: {text}");
-    let (is_certain, why) = (remedy.is_some(), remedy.map_or(why.clone(), |remedy| format!("{why}: {remedy}")));
-    Some(OwnRefusal { error: TlsFileError::Identity { path: path.to_owned(), why }, is_certain })
+    let (likely, text) = (
+        if remedy.is_some() { "" } else { " most likely" },
+        certificate_text(&error),
+    );
+    let why = format!(
+        "other agents will{likely} refuse this certificate, for this agent would, too: {text}"
+    );
+    let (is_certain, why) = (
+        remedy.is_some(),
+        remedy.map_or(why.clone(), |remedy| format!("{why}: {remedy}")),
+    );
+    Some(OwnRefusal {
+        error: TlsFileError::Identity {
+            path: path.to_owned(),
+            why,
+        },
+        is_certain,
+    })
 }

@@ -45,7 +45,9 @@ impl TlsFileError {
     /// The path and cause, for a warning about a file that is used anyway.
     pub(super) fn path_and_cause(&self) -> String {
         match self {
-            TlsFileError::Authority { path, why } | TlsFileError::Identity { path, why } => format!("{}: {why}", path.display()),
+            TlsFileError::Authority { path, why } | TlsFileError::Identity { path, why } => {
+                format!("{}: {why}", path.display())
+            }
             TlsFileError::ServerName(_) => self.to_string(),
         }
     }
@@ -53,7 +55,9 @@ impl TlsFileError {
 
 /// Decodes text that has a byte order mark or is UTF-16.
 fn text(bytes: Vec<u8>) -> Result<Vec<u8>, String> {
-    decode_text(bytes).map(String::into_bytes).map_err(|_| NO_PEM.to_owned())
+    decode_text(bytes)
+        .map(String::into_bytes)
+        .map_err(|_| NO_PEM.to_owned())
 }
 
 const NO_PEM: &str = "there is no PEM certificate (-----BEGIN CERTIFICATE-----) in it; 'openssl x509 -inform der' converts others";
@@ -63,7 +67,9 @@ const MALFORMED: &str = "malformed certificate: it is damaged, or no X.509 certi
 /// All PEM certificates in a text, with `None` for each corrupt one. Text between them is ignored.
 fn certificates(bytes: Vec<u8>) -> Result<Vec<Option<CertificateDer<'static>>>, String> {
     let text = text(bytes)?;
-    Ok(CertificateDer::pem_slice_iter(&text).map(|one| one.ok().filter(|one| CertificateLimits::of(one).is_some())).collect())
+    Ok(CertificateDer::pem_slice_iter(&text)
+        .map(|one| one.ok().filter(|one| CertificateLimits::of(one).is_some()))
+        .collect())
 }
 
 /// The CA certificates that `files` names. As in Consul, `ca_path` is used only without `ca_file`.
@@ -72,42 +78,86 @@ pub(super) fn authorities(
     read: &ReadFiles,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<CertificateDer<'static>>, TlsFileError> {
-    let Some(path) = files.trusted_path() else { return Ok(Vec::new()) };
+    let Some(path) = files.trusted_path() else {
+        return Ok(Vec::new());
+    };
     if let (Some(file), Some(dir)) = (&files.ca_file, &files.ca_path) {
-        warnings.push(format!("ca_path {} is not trusted, because ca_file {} is set", dir.display(), file.display()));
+        warnings.push(format!(
+            "ca_path {} is not trusted, because ca_file {} is set",
+            dir.display(),
+            file.display()
+        ));
     }
-    let refused = |why: String| TlsFileError::Authority { path: path.to_owned(), why };
+    let refused = |why: String| TlsFileError::Authority {
+        path: path.to_owned(),
+        why,
+    };
     let (mut found, mut why_none) = (Vec::new(), NO_PEM);
     for (file, bytes) in read(path).map_err(|error| refused(error.to_string()))? {
         let (certificates, file) = (certificates(bytes).unwrap_or_default(), file.display());
         if certificates.is_empty() {
-            warnings.push(format!("ca_path: {file}: there is no certificate in it; it is left out"));
+            warnings.push(format!(
+                "ca_path: {file}: there is no certificate in it; it is left out"
+            ));
         } else if certificates.contains(&None) {
             warnings.push(format!("{file}: a damaged certificate in it is left out"));
             why_none = MALFORMED;
         }
         found.extend(certificates.into_iter().flatten());
     }
-    if found.is_empty() { Err(refused(why_none.to_owned())) } else { Ok(found) }
+    if found.is_empty() {
+        Err(refused(why_none.to_owned()))
+    } else {
+        Ok(found)
+    }
 }
 
 /// This agent's certificate and key, if `files` names one.
-pub(super) fn identity(files: &TlsFiles, read: &ReadFiles, provider: &CryptoProvider) -> Result<Option<Arc<CertifiedKey>>, TlsFileError> {
-    let Some((certificate_file, key_file)) = &files.identity else { return Ok(None) };
-    let of_certificate = |why: String| TlsFileError::Identity { path: certificate_file.clone(), why };
-    let of_key = |why: String| TlsFileError::Identity { path: key_file.clone(), why };
+pub(super) fn identity(
+    files: &TlsFiles,
+    read: &ReadFiles,
+    provider: &CryptoProvider,
+) -> Result<Option<Arc<CertifiedKey>>, TlsFileError> {
+    let Some((certificate_file, key_file)) = &files.identity else {
+        return Ok(None);
+    };
+    let of_certificate = |why: String| TlsFileError::Identity {
+        path: certificate_file.clone(),
+        why,
+    };
+    let of_key = |why: String| TlsFileError::Identity {
+        path: key_file.clone(),
+        why,
+    };
     let bytes = |path: &Path| match read(path)?.into_iter().next() {
         Some((file, bytes)) if file == *path => Ok(bytes),
-        Some(_) | None => Err(io::Error::new(io::ErrorKind::IsADirectory, "it is a directory, not a file")),
+        Some(_) | None => Err(io::Error::new(
+            io::ErrorKind::IsADirectory,
+            "it is a directory, not a file",
+        )),
     };
-    let chain = certificates(bytes(certificate_file).map_err(|error| of_certificate(error.to_string()))?).map_err(of_certificate)?;
-    let chain: Vec<_> = chain.into_iter().collect::<Option<_>>().ok_or_else(|| of_certificate(MALFORMED.to_owned()))?;
-    let Some(leaf) = chain.first() else { return Err(of_certificate(NO_PEM.to_owned())) };
-    let short = |bits| format!("its key is RSA of {bits} bits, and 2048 are needed: reissue it for a new key ('openssl genrsa 2048')");
-    if let Some(why) = certificate::unreadable(leaf).or_else(|| certificate::short_rsa_key(leaf).map(short)) {
+    let chain =
+        certificates(bytes(certificate_file).map_err(|error| of_certificate(error.to_string()))?)
+            .map_err(of_certificate)?;
+    let chain: Vec<_> = chain
+        .into_iter()
+        .collect::<Option<_>>()
+        .ok_or_else(|| of_certificate(MALFORMED.to_owned()))?;
+    let Some(leaf) = chain.first() else {
+        return Err(of_certificate(NO_PEM.to_owned()));
+    };
+    let short = |bits| {
+        format!(
+            "its key is RSA of {bits} bits, and 2048 are needed: reissue it for a new key ('openssl genrsa 2048')"
+        )
+    };
+    if let Some(why) =
+        certificate::unreadable(leaf).or_else(|| certificate::short_rsa_key(leaf).map(short))
+    {
         return Err(of_certificate(why));
     }
-    let key = private_key(bytes(key_file).map_err(|error| of_key(error.to_string()))?).map_err(of_key)?;
+    let key =
+        private_key(bytes(key_file).map_err(|error| of_key(error.to_string()))?).map_err(of_key)?;
     let key = signing_key(&key, certificate::public_key(leaf), provider).map_err(|fault| match fault {
         KeyFault::Mismatch => of_key(format!("tls: private key does not match public key of {}", certificate_file.display())),
         KeyFault::Unsupported => of_key(

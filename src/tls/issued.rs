@@ -32,11 +32,24 @@ impl fmt::Debug for IssuedWatch {
 
 impl AgentTls {
     /// Uses `trust` and this agent's `certificate` for new connections. Open ones stay, unless their peer is revoked.
-    pub fn set_issued(&self, trust: Arc<TrustBundle>, certificate: Option<&LeafCertificate>, key: &PrivateScalar) -> Result<(), String> {
-        let identity = certificate.map(|leaf| with_key(leaf.chain.clone(), key)).transpose()?;
+    pub fn set_issued(
+        &self,
+        trust: Arc<TrustBundle>,
+        certificate: Option<&LeafCertificate>,
+        key: &PrivateScalar,
+    ) -> Result<(), String> {
+        let identity = certificate
+            .map(|leaf| with_key(leaf.chain.clone(), key))
+            .transpose()?;
         self.issued.0.send_if_modified(|issued| {
-            *issued = Some(IssuedTls { trust, identity, expires: certificate.map(|leaf| leaf.expires) });
-            self.setup.store(Arc::new(TlsSetup::clone(&self.setup.load()).configured(issued.as_ref())));
+            *issued = Some(IssuedTls {
+                trust,
+                identity,
+                expires: certificate.map(|leaf| leaf.expires),
+            });
+            self.setup.store(Arc::new(
+                TlsSetup::clone(&self.setup.load()).configured(issued.as_ref()),
+            ));
             true
         });
         Ok(())
@@ -68,13 +81,19 @@ impl AgentTls {
     }
 
     pub(super) fn check_peer(&self, peer: &IssuedPeer) -> Result<(), String> {
-        self.issued.0.borrow().as_ref().map_or(Ok(()), |issued| peer.check(&issued.trust))
+        self.issued
+            .0
+            .borrow()
+            .as_ref()
+            .map_or(Ok(()), |issued| peer.check(&issued.trust))
     }
 
     /// Refuses a revoked server, and a client agent's certificate even without `verify_server_hostname`.
     pub(super) fn check_server<S>(&self, stream: MaybeTls<S>) -> Result<MaybeTls<S>, String> {
         match stream.issued_peer() {
-            Some(peer) if peer.role != NodeRole::Server => Err("it has the certificate of a client agent".to_owned()),
+            Some(peer) if peer.role != NodeRole::Server => {
+                Err("it has the certificate of a client agent".to_owned())
+            }
             Some(peer) => self.check_peer(&peer).map(|()| stream),
             None => Ok(stream),
         }

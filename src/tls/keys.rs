@@ -27,18 +27,40 @@ pub(super) enum KeyFault {
 }
 
 /// Loads the private key of the certificate whose `SubjectPublicKeyInfo` is `public`.
-pub(super) fn signing_key(key: &PrivateKeyDer<'_>, public: &[u8], provider: &CryptoProvider) -> Result<Arc<dyn SigningKey>, KeyFault> {
+pub(super) fn signing_key(
+    key: &PrivateKeyDer<'_>,
+    public: &[u8],
+    provider: &CryptoProvider,
+) -> Result<Arc<dyn SigningKey>, KeyFault> {
     let parsed = SubjectPublicKeyInfoRef::from_der(public).map_err(|_| KeyFault::Unsupported)?;
-    let curve = parsed.algorithm.parameters_oid().ok().filter(|curve| [P256, P384, P521].contains(curve));
+    let curve = parsed
+        .algorithm
+        .parameters_oid()
+        .ok()
+        .filter(|curve| [P256, P384, P521].contains(curve));
     let completed = || {
         let whole = whole_pkcs8(key, &parsed).ok()??;
         if curve != Some(P521) {
-            return provider.key_provider.load_private_key(PrivatePkcs8KeyDer::from(whole).into()).ok();
+            return provider
+                .key_provider
+                .load_private_key(PrivatePkcs8KeyDer::from(whole).into())
+                .ok();
         }
-        let inner = EcPrivateKey::from_der(PrivateKeyInfoRef::from_der(&whole).ok()?.private_key.as_bytes()).ok()?;
+        let inner = EcPrivateKey::from_der(
+            PrivateKeyInfoRef::from_der(&whole)
+                .ok()?
+                .private_key
+                .as_bytes(),
+        )
+        .ok()?;
         Some(Arc::new(P521Key::new(inner.private_key)?) as Arc<dyn SigningKey>)
     };
-    match provider.key_provider.load_private_key(key.clone_key()).ok().or_else(completed) {
+    match provider
+        .key_provider
+        .load_private_key(key.clone_key())
+        .ok()
+        .or_else(completed)
+    {
         Some(key) if key.public_key().is_none_or(|own| *own == *public) => Ok(key),
         None if curve.is_none() => Err(KeyFault::Unsupported),
         Some(_) | None => Err(KeyFault::Mismatch),
@@ -46,7 +68,10 @@ pub(super) fn signing_key(key: &PrivateKeyDer<'_>, public: &[u8], provider: &Cry
 }
 
 /// Converts a key to the one form that `ring` reads. `None` if its type differs from the public key's.
-pub(crate) fn whole_pkcs8(key: &PrivateKeyDer<'_>, public: &SubjectPublicKeyInfoRef<'_>) -> der::Result<Option<Vec<u8>>> {
+pub(crate) fn whole_pkcs8(
+    key: &PrivateKeyDer<'_>,
+    public: &SubjectPublicKeyInfoRef<'_>,
+) -> der::Result<Option<Vec<u8>>> {
     let (kind, secret) = match key {
         PrivateKeyDer::Pkcs8(key) => {
             let outer = PrivateKeyInfoRef::from_der(key.secret_pkcs8_der())?;
@@ -60,9 +85,17 @@ pub(crate) fn whole_pkcs8(key: &PrivateKeyDer<'_>, public: &SubjectPublicKeyInfo
         return Ok(None);
     }
     if kind != ELLIPTIC {
-        return PrivateKeyInfoRef::new(public.algorithm, OctetStringRef::new(secret)?).to_der().map(Some);
+        return PrivateKeyInfoRef::new(public.algorithm, OctetStringRef::new(secret)?)
+            .to_der()
+            .map(Some);
     }
     // The file may omit the public key, which `ring` requires.
-    let whole = EcPrivateKey { parameters: None, public_key: public.subject_public_key.as_bytes(), ..EcPrivateKey::from_der(secret)? };
-    PrivateKeyInfoRef::new(public.algorithm, OctetStringRef::new(&whole.to_der()?)?).to_der().map(Some)
+    let whole = EcPrivateKey {
+        parameters: None,
+        public_key: public.subject_public_key.as_bytes(),
+        ..EcPrivateKey::from_der(secret)?
+    };
+    PrivateKeyInfoRef::new(public.algorithm, OctetStringRef::new(&whole.to_der()?)?)
+        .to_der()
+        .map(Some)
 }

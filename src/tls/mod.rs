@@ -27,7 +27,10 @@ mod tests;
 mod verifier;
 
 pub use accept_any::AcceptAny;
-pub use builtin_ca::{CertificateSubject, IssuedPeer, LeafCertificate, PublicPoint, generate_key, generate_root, secret_bytes};
+pub use builtin_ca::{
+    CertificateSubject, IssuedPeer, LeafCertificate, PublicPoint, generate_key, generate_root,
+    secret_bytes,
+};
 pub use clock::WallClock;
 pub use ecdsa::crypto_provider;
 pub use enrollment::EnrollmentTrust;
@@ -86,13 +89,17 @@ pub enum PeerAdmission {
 impl AgentTls {
     /// Starts with `setup` as generation 0.
     pub fn new(setup: TlsSetup) -> AgentTls {
-        AgentTls { setup: ArcSwap::from_pointee(setup), ..AgentTls::default() }
+        AgentTls {
+            setup: ArcSwap::from_pointee(setup),
+            ..AgentTls::default()
+        }
     }
 
     /// Applies `setup` to new connections.
     pub fn replace(&self, setup: TlsSetup) {
         self.issued.0.send_if_modified(|issued| {
-            self.setup.store(Arc::new(setup.configured(issued.as_ref())));
+            self.setup
+                .store(Arc::new(setup.configured(issued.as_ref())));
             false
         });
         self.generation.fetch_add(1, Ordering::Release);
@@ -122,7 +129,11 @@ impl AgentTls {
     /// The CAs and client certificate for health checks. Empty without `enable_agent_tls_for_checks`.
     pub fn for_checks(&self) -> CheckCredentials {
         let setup = self.setup.load();
-        if setup.is_for_checks { setup.credentials.clone() } else { CheckCredentials::default() }
+        if setup.is_for_checks {
+            setup.credentials.clone()
+        } else {
+            CheckCredentials::default()
+        }
     }
 
     /// The earliest expiry of the certificates in use, if there are any.
@@ -142,18 +153,31 @@ impl AgentTls {
 
     /// Performs the client handshake with the server at `ip`, if TLS is configured. The error is a message for
     /// operators.
-    pub async fn call<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S, ip: IpAddr, datacenter: &str) -> Result<MaybeTls<S>, String> {
+    pub async fn call<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+        ip: IpAddr,
+        datacenter: &str,
+    ) -> Result<MaybeTls<S>, String> {
         let setup = self.setup.load_full();
-        let Some(config) = setup.calls.clone() else { return Ok(MaybeTls::Plain(stream)) };
+        let Some(config) = setup.calls.clone() else {
+            return Ok(MaybeTls::Plain(stream));
+        };
         let name = match &setup.server_name {
             Some(own) => {
-                let name = format!("server.{datacenter}.{}", own.to_str().splitn(3, '.').last().unwrap_or_default());
-                ServerName::try_from(name).map_err(|_| format!("no certificate can name datacenter {datacenter:?}"))?
+                let name = format!(
+                    "server.{datacenter}.{}",
+                    own.to_str().splitn(3, '.').last().unwrap_or_default()
+                );
+                ServerName::try_from(name)
+                    .map_err(|_| format!("no certificate can name datacenter {datacenter:?}"))?
             }
             None => ServerName::from(ip),
         };
         let secured = TlsConnector::from(config).connect(name, stream).await;
-        self.check_server(MaybeTls::Tls(Box::new(secured.map_err(|error| handshake_text(&error))?.into())))
+        self.check_server(MaybeTls::Tls(Box::new(
+            secured.map_err(|error| handshake_text(&error))?.into(),
+        )))
     }
 
     /// Accepts an RPC connection from another agent.
@@ -166,17 +190,28 @@ impl AgentTls {
         if setup.rpc.is_none() && !setup.refuses_plain {
             return Ok((MaybeTls::Plain(stream), PeerAdmission::Everybody));
         }
-        let in_tls = stream.begins_tls().await.map_err(|error| NotSecured::Handshake(handshake_text(&error)))?;
+        let in_tls = stream
+            .begins_tls()
+            .await
+            .map_err(|error| NotSecured::Handshake(handshake_text(&error)))?;
         match (in_tls, setup.rpc.clone()) {
             (true, Some(config)) => {
                 let handshake = match &setup.enrollment {
                     None => TlsAcceptor::from(config).accept(stream),
                     Some(enrollment) => {
                         let start = LazyConfigAcceptor::new(Default::default(), stream).await;
-                        let start = start.map_err(|error| NotSecured::Handshake(handshake_text(&error)))?;
-                        if start.client_hello().alpn().is_some_and(|mut names| names.any(|name| name == enrollment::ALPN)) {
+                        let start =
+                            start.map_err(|error| NotSecured::Handshake(handshake_text(&error)))?;
+                        if start
+                            .client_hello()
+                            .alpn()
+                            .is_some_and(|mut names| names.any(|name| name == enrollment::ALPN))
+                        {
                             let stream = accept(start.into_stream(enrollment.clone())).await?;
-                            return Ok((MaybeTls::Tls(Box::new(stream.into())), PeerAdmission::Enrollment));
+                            return Ok((
+                                MaybeTls::Tls(Box::new(stream.into())),
+                                PeerAdmission::Enrollment,
+                            ));
                         }
                         start.into_stream(config)
                     }
@@ -185,26 +220,40 @@ impl AgentTls {
                 let admission = match stream.issued_peer() {
                     Some(peer) if self.check_peer(&peer).is_err() => PeerAdmission::Revoked,
                     Some(peer) if peer.role == NodeRole::Client => PeerAdmission::ClientAgents,
-                    _ if !setup.refuses_plain || setup.is_server(stream.peer_certificate()) => PeerAdmission::Everybody,
+                    _ if !setup.refuses_plain || setup.is_server(stream.peer_certificate()) => {
+                        PeerAdmission::Everybody
+                    }
                     _ => PeerAdmission::ClientAgents,
                 };
                 Ok((stream, admission))
             }
             (true, None) => Err(NotSecured::NoCertificate),
-            (false, _) if setup.refuses_plain => Ok((MaybeTls::Plain(stream), PeerAdmission::Nobody)),
+            (false, _) if setup.refuses_plain => {
+                Ok((MaybeTls::Plain(stream), PeerAdmission::Nobody))
+            }
             (false, _) => Ok((MaybeTls::Plain(stream), PeerAdmission::Everybody)),
         }
     }
 
     /// Accepts a connection on the HTTPS port. A plaintext one is returned too, so that it can get an error response.
-    pub async fn accept_client<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> Result<MaybeTls<PeekedStream<S>>, NotSecured> {
+    pub async fn accept_client<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+    ) -> Result<MaybeTls<PeekedStream<S>>, NotSecured> {
         let setup = self.setup.load_full();
         let mut stream = PeekedStream::new(stream);
-        let in_tls = stream.begins_tls().await.map_err(|error| NotSecured::Handshake(handshake_text(&error)))?;
+        let in_tls = stream
+            .begins_tls()
+            .await
+            .map_err(|error| NotSecured::Handshake(handshake_text(&error)))?;
         match (in_tls, setup.https.clone()) {
             (false, _) => Ok(MaybeTls::Plain(stream)),
             (true, None) => Err(NotSecured::NoCertificate),
-            (true, Some(config)) => Ok(MaybeTls::Tls(Box::new(accept(TlsAcceptor::from(config).accept(stream)).await?.into()))),
+            (true, Some(config)) => Ok(MaybeTls::Tls(Box::new(
+                accept(TlsAcceptor::from(config).accept(stream))
+                    .await?
+                    .into(),
+            ))),
         }
     }
 }
@@ -233,8 +282,11 @@ async fn hang_up<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S) {
 impl TlsSetup {
     /// Whether the holder of this certificate may act as a server. Without `verify_server_hostname`, anyone may.
     fn is_server(&self, certificate: Option<&rustls::pki_types::CertificateDer<'_>>) -> bool {
-        let Some(name) = &self.server_name else { return true };
-        let parsed = certificate.and_then(|certificate| ParsedCertificate::try_from(certificate).ok());
+        let Some(name) = &self.server_name else {
+            return true;
+        };
+        let parsed =
+            certificate.and_then(|certificate| ParsedCertificate::try_from(certificate).ok());
         parsed.is_some_and(|certificate| verify_server_name(&certificate, name).is_ok())
     }
 }
@@ -242,7 +294,9 @@ impl TlsSetup {
 impl std::fmt::Display for NotSecured {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            NotSecured::NoCertificate => f.write_str("it speaks TLS, and this agent has no certificate: set cert_file and key_file"),
+            NotSecured::NoCertificate => f.write_str(
+                "it speaks TLS, and this agent has no certificate: set cert_file and key_file",
+            ),
             NotSecured::Handshake(why) => f.write_str(why),
         }
     }

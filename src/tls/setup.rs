@@ -90,29 +90,65 @@ const NEWEST: &[&SupportedProtocolVersion] = &[&rustls::version::TLS13];
 impl TlsSetup {
     /// Loads the files that `settings` names. With `verify_server_hostname`, a `server`'s certificate needs the server
     /// name.
-    pub fn load<R: Runtime>(settings: &TlsSettings, server: bool, read: &ReadFiles) -> Result<TlsSetup, TlsFileError> {
+    pub fn load<R: Runtime>(
+        settings: &TlsSettings,
+        server: bool,
+        read: &ReadFiles,
+    ) -> Result<TlsSetup, TlsFileError> {
         let mut warnings = Vec::new();
         let rpc = LoadedFiles::read::<R>(&settings.rpc, read, &mut warnings)?;
         let https = LoadedFiles::read::<R>(&settings.https, read, &mut warnings)?;
         warnings.sort();
         warnings.dedup();
-        let name = settings.verify_server_hostname.then(|| server_name(settings)).transpose()?;
-        if let (Some(name), Some(identity), true, Some((path, _))) = (&name, &rpc.identity, server, &settings.rpc.identity) {
-            check_name(identity, name).map_err(|why| TlsFileError::Identity { path: path.clone(), why })?;
+        let name = settings
+            .verify_server_hostname
+            .then(|| server_name(settings))
+            .transpose()?;
+        if let (Some(name), Some(identity), true, Some((path, _))) =
+            (&name, &rpc.identity, server, &settings.rpc.identity)
+        {
+            check_name(identity, name).map_err(|why| TlsFileError::Identity {
+                path: path.clone(),
+                why,
+            })?;
         }
         let own_refusal = rpc.own_refusal::<R>(settings, server);
-        warnings.extend(own_refusal.iter().map(|refusal| refusal.error.path_and_cause()));
+        warnings.extend(
+            own_refusal
+                .iter()
+                .map(|refusal| refusal.error.path_and_cause()),
+        );
         let dated = [&rpc.dated[..], &https.dated].concat();
-        let ends = dated.iter().filter(|file| file.is_own).flat_map(|file| &file.certificates).map(|(_, own)| own.not_after.timestamp());
-        let TlsSettings { verify_outgoing, accepts_enrollment, .. } = *settings;
+        let ends = dated
+            .iter()
+            .filter(|file| file.is_own)
+            .flat_map(|file| &file.certificates)
+            .map(|(_, own)| own.not_after.timestamp());
+        let TlsSettings {
+            verify_outgoing,
+            accepts_enrollment,
+            ..
+        } = *settings;
         let setup = TlsSetup {
-            expires: ends.min().map(|end| Timestamp::from_unix_nanos(u64::try_from(end).unwrap_or(0).saturating_mul(1_000_000_000))),
+            expires: ends.min().map(|end| {
+                Timestamp::from_unix_nanos(
+                    u64::try_from(end)
+                        .unwrap_or(0)
+                        .saturating_mul(1_000_000_000),
+                )
+            }),
             dated,
             // A certificate used only for HTTPS need not be valid between agents.
-            own_refusal: own_refusal.filter(|_| settings.verify_outgoing || settings.rpc.verify_incoming),
+            own_refusal: own_refusal
+                .filter(|_| settings.verify_outgoing || settings.rpc.verify_incoming),
             is_for_checks: settings.for_checks,
             refuses_plain: rpc.verify_incoming,
-            sources: Some(Arc::new(TlsSources { rpc, https, verify_outgoing, accepts_enrollment })),
+            sources: Some(Arc::new(TlsSources {
+                rpc,
+                https,
+                verify_outgoing,
+                accepts_enrollment,
+            })),
             server_name: name,
             warnings,
             ..TlsSetup::default()
@@ -122,65 +158,127 @@ impl TlsSetup {
 
     /// Builds the rustls configurations from the files and from what the built-in CA has issued.
     pub(super) fn configured(self, issued: Option<&IssuedTls>) -> TlsSetup {
-        let Some(sources) = self.sources.clone() else { return self };
-        let (mut rpc, https) = (sources.rpc.with_issued(issued), sources.https.with_issued(issued));
+        let Some(sources) = self.sources.clone() else {
+            return self;
+        };
+        let (mut rpc, https) = (
+            sources.rpc.with_issued(issued),
+            sources.https.with_issued(issued),
+        );
         // As in Consul, `cert_file` beside an issued certificate is for HTTPS only.
-        rpc.identity = issued.and_then(|issued| issued.identity.clone()).or(rpc.identity);
-        let any_key = Arc::new(ProofOfPossession(rpc.provider.signature_verification_algorithms));
+        rpc.identity = issued
+            .and_then(|issued| issued.identity.clone())
+            .or(rpc.identity);
+        let any_key = Arc::new(ProofOfPossession(
+            rpc.provider.signature_verification_algorithms,
+        ));
         TlsSetup {
             rpc: rpc.server(TlsResumption::EachNew, &[]),
-            enrollment: rpc.server_of(Some(any_key), TlsResumption::EachNew, &[ALPN]).filter(|_| sources.accepts_enrollment),
+            enrollment: rpc
+                .server_of(Some(any_key), TlsResumption::EachNew, &[ALPN])
+                .filter(|_| sources.accepts_enrollment),
             https: https.server(TlsResumption::Resumed, &[b"http/1.1"]),
-            calls: rpc.client(self.required_names()).filter(|_| sources.verify_outgoing),
-            credentials: CheckCredentials { authorities: rpc.authorities, identity: rpc.identity },
+            calls: rpc
+                .client(self.required_names())
+                .filter(|_| sources.verify_outgoing),
+            credentials: CheckCredentials {
+                authorities: rpc.authorities,
+                identity: rpc.identity,
+            },
             ..self
         }
     }
 
     pub(super) fn required_names(&self) -> CertificateNames {
-        if self.server_name.is_some() { CertificateNames::Called } else { CertificateNames::Any }
+        if self.server_name.is_some() {
+            CertificateNames::Called
+        } else {
+            CertificateNames::Any
+        }
     }
 
     /// The files whose certificates are expired or not yet valid, each with the reason.
     pub fn outside_dates<R: Runtime>(&self) -> BTreeSet<String> {
-        self.dated.iter().filter_map(|file| file.fault(WallClock::<R>::unix_time())).map(|fault| fault.path_and_cause()).collect()
+        self.dated
+            .iter()
+            .filter_map(|file| file.fault(WallClock::<R>::unix_time()))
+            .map(|fault| fault.path_and_cause())
+            .collect()
     }
 
     /// When the first file of CAs will have no valid one left.
     pub(super) fn ca_expires(&self) -> Option<Timestamp> {
-        let last = |file: &DatedFile| file.certificates.iter().map(|(_, limits)| limits.not_after.timestamp()).max();
-        let end = self.dated.iter().filter(|file| !file.is_own).filter_map(last).min()?;
-        Some(Timestamp::default().after(std::time::Duration::from_secs(end.try_into().unwrap_or(0))))
+        let last = |file: &DatedFile| {
+            file.certificates
+                .iter()
+                .map(|(_, limits)| limits.not_after.timestamp())
+                .max()
+        };
+        let end = self
+            .dated
+            .iter()
+            .filter(|file| !file.is_own)
+            .filter_map(last)
+            .min()?;
+        Some(
+            Timestamp::default().after(std::time::Duration::from_secs(end.try_into().unwrap_or(0))),
+        )
     }
 
     /// Refuses a certificate for RPC that no agent would accept.
     pub fn validate(&self) -> Result<(), TlsFileError> {
-        self.own_refusal.iter().filter(|refusal| refusal.is_certain).try_for_each(|refusal| Err(refusal.error.clone()))
+        self.own_refusal
+            .iter()
+            .filter(|refusal| refusal.is_certain)
+            .try_for_each(|refusal| Err(refusal.error.clone()))
     }
 
     /// Why agents configured like `running` would reject this server's new certificate, although they accept its
     /// current one.
     pub(super) fn refusal_by<R: Runtime>(&self, running: &TlsSetup) -> Option<String> {
-        let trusted = running.credentials.authorities.as_ref().filter(|_| running.calls.is_some())?;
+        let trusted = running
+            .credentials
+            .authorities
+            .as_ref()
+            .filter(|_| running.calls.is_some())?;
         let vouch = |setup: &TlsSetup| {
             let (leaf, between) = setup.credentials.identity.as_ref()?.cert.split_first()?;
             Some(trusted.vouch(leaf, between, TlsRole::Server, WallClock::<R>::unix_time()))
         };
         vouch(running)?.ok()?;
-        let why = vouch(self).map_or(Some("there is none".to_owned()), |vouched| Some(certificate_text(&vouched.err()?)))?;
-        Some(format!("agents with the CAs in use would refuse its certificate: {why}"))
+        let why = vouch(self).map_or(Some("there is none".to_owned()), |vouched| {
+            Some(certificate_text(&vouched.err()?))
+        })?;
+        Some(format!(
+            "agents with the CAs in use would refuse its certificate: {why}"
+        ))
     }
 
     /// Refuses to replace `running` if this setup has a fault that it lacks.
-    pub(super) fn check_replaces<R: Runtime>(&self, running: &TlsSetup) -> Result<(), TlsFileError> {
-        let is_new = |file: &&DatedFile| !running.dated.iter().any(|old| old.has_same_certificates(file));
+    pub(super) fn check_replaces<R: Runtime>(
+        &self,
+        running: &TlsSetup,
+    ) -> Result<(), TlsFileError> {
+        let is_new = |file: &&DatedFile| {
+            !running
+                .dated
+                .iter()
+                .any(|old| old.has_same_certificates(file))
+        };
         let now = WallClock::<R>::unix_time();
-        if let Some(fault) = self.dated.iter().filter(is_new).find_map(|file| file.fault(now)) {
+        if let Some(fault) = self
+            .dated
+            .iter()
+            .filter(is_new)
+            .find_map(|file| file.fault(now))
+        {
             return Err(fault);
         }
         let is_in_use = running.calls.is_some() || running.refuses_plain;
         match &self.own_refusal {
-            Some(refusal) if running.own_refusal.is_none() && (is_in_use || refusal.is_certain) => Err(refusal.error.clone()),
+            Some(refusal) if running.own_refusal.is_none() && (is_in_use || refusal.is_certain) => {
+                Err(refusal.error.clone())
+            }
             Some(_) if self.dated.iter().any(|file| is_new(&file)) => self.validate(),
             Some(_) | None => Ok(()),
         }
@@ -188,11 +286,15 @@ impl TlsSetup {
 }
 
 fn server_name(settings: &TlsSettings) -> Result<ServerName<'static>, TlsFileError> {
-    ServerName::try_from(settings.server_name.clone()).map_err(|_| TlsFileError::ServerName(settings.server_name.clone()))
+    ServerName::try_from(settings.server_name.clone())
+        .map_err(|_| TlsFileError::ServerName(settings.server_name.clone()))
 }
 
 fn check_name(identity: &CertifiedKey, name: &ServerName<'_>) -> Result<(), String> {
-    let certificate = identity.end_entity_cert().and_then(ParsedCertificate::try_from).map_err(|error| error.to_string())?;
+    let certificate = identity
+        .end_entity_cert()
+        .and_then(ParsedCertificate::try_from)
+        .map_err(|error| error.to_string())?;
     verify_server_name(&certificate, name).map_err(|_| {
         format!(
             "the certificate is not for {0}, which verify_server_hostname asks of servers: 'muster tls cert create -server' makes one that is",
@@ -211,22 +313,49 @@ enum TlsResumption {
 }
 
 impl LoadedFiles {
-    fn read<R: Runtime>(files: &TlsFiles, read: &ReadFiles, warnings: &mut Vec<String>) -> Result<LoadedFiles, TlsFileError> {
+    fn read<R: Runtime>(
+        files: &TlsFiles,
+        read: &ReadFiles,
+        warnings: &mut Vec<String>,
+    ) -> Result<LoadedFiles, TlsFileError> {
         let mut provider = crypto_provider::<R>();
         if let CipherSuites::Only(numbers) = &files.cipher_suites {
-            provider
-                .cipher_suites
-                .retain(|suite| suite.tls13().is_some() || numbers.iter().any(|n| suite.suite() == CipherSuite::from(*n)));
+            provider.cipher_suites.retain(|suite| {
+                suite.tls13().is_some()
+                    || numbers
+                        .iter()
+                        .any(|n| suite.suite() == CipherSuite::from(*n))
+            });
         }
-        let (trusted, identity) = (files::authorities(files, read, warnings)?, files::identity(files, read, &provider)?);
+        let (trusted, identity) = (
+            files::authorities(files, read, warnings)?,
+            files::identity(files, read, &provider)?,
+        );
         let provider = Arc::new(provider);
         let authorities = Authorities::new(trusted.clone(), provider.clone());
         if let (Some(path), None) = (files.trusted_path(), &authorities) {
-            return Err(TlsFileError::Authority { path: path.to_owned(), why: "no certificate in it can be used as a CA".to_owned() });
+            return Err(TlsFileError::Authority {
+                path: path.to_owned(),
+                why: "no certificate in it can be used as a CA".to_owned(),
+            });
         }
-        let own = files.identity.iter().zip(&identity).map(|((path, _), identity)| DatedFile::new(path, true, &identity.cert[..1]));
-        let dated: Vec<_> = own.chain(files.trusted_path().map(|path| DatedFile::new(path, false, &trusted))).collect();
-        warnings.extend(dated.iter().flat_map(|file| file.warnings(WallClock::<R>::unix_time())));
+        let own = files
+            .identity
+            .iter()
+            .zip(&identity)
+            .map(|((path, _), identity)| DatedFile::new(path, true, &identity.cert[..1]));
+        let dated: Vec<_> = own
+            .chain(
+                files
+                    .trusted_path()
+                    .map(|path| DatedFile::new(path, false, &trusted)),
+            )
+            .collect();
+        warnings.extend(
+            dated
+                .iter()
+                .flat_map(|file| file.warnings(WallClock::<R>::unix_time())),
+        );
         let versions = match files.min_version {
             TlsVersion::Tls12 => BOTH,
             TlsVersion::Tls13 => NEWEST,
@@ -252,16 +381,33 @@ impl LoadedFiles {
             // A client agent does not know whether its servers require a certificate.
             (false, _) => &[TlsRole::Client],
         };
-        let refusal = own_refusal(path, &self.identity.as_ref()?.cert, (self.authorities.as_ref()?, &self.trusted), roles, now)?;
+        let refusal = own_refusal(
+            path,
+            &self.identity.as_ref()?.cert,
+            (self.authorities.as_ref()?, &self.trusted),
+            roles,
+            now,
+        )?;
         let is_certain = refusal.is_certain && (server || self.verify_incoming);
-        self.dated.iter().all(|file| file.fault(now).is_none()).then_some(OwnRefusal { is_certain, ..refusal })
+        self.dated
+            .iter()
+            .all(|file| file.fault(now).is_none())
+            .then_some(OwnRefusal {
+                is_certain,
+                ..refusal
+            })
     }
 
     /// Also trusts the built-in CA, and presents its certificate unless there is one in a file.
     fn with_issued(&self, issued: Option<&IssuedTls>) -> LoadedFiles {
         let mut files = self.clone();
         if let Some(issued) = issued {
-            files.trusted.extend(issued.trust.trusted().map(|root| root.certificate.clone().into()));
+            files.trusted.extend(
+                issued
+                    .trust
+                    .trusted()
+                    .map(|root| root.certificate.clone().into()),
+            );
             files.authorities = Authorities::new(files.trusted.clone(), files.provider.clone());
             files.identity = files.identity.or_else(|| issued.identity.clone());
         }
@@ -270,7 +416,11 @@ impl LoadedFiles {
 
     /// `None` without a certificate, and while there is no CA for `verify_incoming`.
     fn server(&self, sessions: TlsResumption, inside: &[&[u8]]) -> Option<Arc<ServerConfig>> {
-        let verifier = if self.verify_incoming { Some(self.authorities.as_ref()?.for_clients()) } else { None };
+        let verifier = if self.verify_incoming {
+            Some(self.authorities.as_ref()?.for_clients())
+        } else {
+            None
+        };
         self.server_of(verifier, sessions, inside)
     }
 
@@ -282,7 +432,9 @@ impl LoadedFiles {
     ) -> Option<Arc<ServerConfig>> {
         let identity = self.identity.clone()?;
         let builder = ServerConfig::builder_with_details(self.provider.clone(), self.clock.clone());
-        let builder = builder.with_protocol_versions(self.versions).expect("there are suites for each version");
+        let builder = builder
+            .with_protocol_versions(self.versions)
+            .expect("there are suites for each version");
         let builder = match verifier {
             Some(verifier) => builder.with_client_cert_verifier(verifier),
             None => builder.with_no_client_auth(),
@@ -303,10 +455,15 @@ impl LoadedFiles {
 
     pub(super) fn client_of(&self, verifier: Arc<dyn ServerCertVerifier>) -> ClientConfig {
         let builder = ClientConfig::builder_with_details(self.provider.clone(), self.clock.clone());
-        let builder = builder.with_protocol_versions(self.versions).expect("there are suites for each version").dangerous();
+        let builder = builder
+            .with_protocol_versions(self.versions)
+            .expect("there are suites for each version")
+            .dangerous();
         let builder = builder.with_custom_certificate_verifier(verifier);
         let mut config = match self.identity.clone() {
-            Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
+            Some(identity) => {
+                builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
+            }
             None => builder.with_no_client_auth(),
         };
         config.resumption = Resumption::disabled();
@@ -325,18 +482,35 @@ pub enum ServerTrust {
 }
 
 /// The rustls configuration of an HTTPS client with these files.
-pub async fn https_client<R: Runtime>(files: &TlsFiles, trust: ServerTrust, read: &ReadFiles) -> Result<Arc<ClientConfig>, TlsFileError> {
+pub async fn https_client<R: Runtime>(
+    files: &TlsFiles,
+    trust: ServerTrust,
+    read: &ReadFiles,
+) -> Result<Arc<ClientConfig>, TlsFileError> {
     let loaded = LoadedFiles::read::<R>(files, read, &mut Vec::new())?;
-    if let Some(fault) = loaded.dated.iter().find_map(|file| file.fault(WallClock::<R>::unix_time())) {
+    if let Some(fault) = loaded
+        .dated
+        .iter()
+        .find_map(|file| file.fault(WallClock::<R>::unix_time()))
+    {
         return Err(fault);
     }
     let verifier = match (trust, &loaded.authorities) {
         (ServerTrust::Anybody, _) => Arc::new(AcceptAny),
         (ServerTrust::Verified, Some(trusted)) => trusted.for_servers(CertificateNames::Called),
         (ServerTrust::Verified, None) => {
-            let machines = R::trusted_authorities().await.into_iter().map(CertificateDer::from).collect();
-            let none = || TlsFileError::Authority { path: "".into(), why: "this host has no root CAs: name one with -ca-file".to_owned() };
-            Authorities::new(machines, loaded.provider.clone()).ok_or_else(none)?.for_servers(CertificateNames::Called)
+            let machines = R::trusted_authorities()
+                .await
+                .into_iter()
+                .map(CertificateDer::from)
+                .collect();
+            let none = || TlsFileError::Authority {
+                path: "".into(),
+                why: "this host has no root CAs: name one with -ca-file".to_owned(),
+            };
+            Authorities::new(machines, loaded.provider.clone())
+                .ok_or_else(none)?
+                .for_servers(CertificateNames::Called)
         }
     };
     Ok(Arc::new(loaded.client_of(verifier)))

@@ -20,7 +20,9 @@ pub enum MaybeTls<S> {
 impl<S> MaybeTls<S> {
     /// The peer's certificate, if it has presented one.
     pub fn peer_certificate(&self) -> Option<&CertificateDer<'static>> {
-        let MaybeTls::Tls(stream) = self else { return None };
+        let MaybeTls::Tls(stream) = self else {
+            return None;
+        };
         stream.get_ref().1.peer_certificates()?.first()
     }
 
@@ -50,7 +52,12 @@ pub struct PeekedStream<S> {
 impl<S> PeekedStream<S> {
     /// Wraps a stream without peeking yet.
     pub fn new(stream: S) -> PeekedStream<S> {
-        PeekedStream { stream, ahead: [0; PEEKED], read: 0, seen: 0 }
+        PeekedStream {
+            stream,
+            ahead: [0; PEEKED],
+            read: 0,
+            seen: 0,
+        }
     }
 }
 
@@ -72,7 +79,11 @@ impl<S: AsyncRead + Unpin> PeekedStream<S> {
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for PeekedStream<S> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         if self.read < self.seen {
             let count = buf.remaining().min(self.seen - self.read);
             buf.put_slice(&self.ahead[self.read..self.read + count]);
@@ -84,11 +95,19 @@ impl<S: AsyncRead + Unpin> AsyncRead for PeekedStream<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for PeekedStream<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
-    fn poll_write_vectored(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write_vectored(cx, bytes)
     }
 
@@ -106,7 +125,11 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for PeekedStream<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for MaybeTls<S> {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             MaybeTls::Plain(stream) => Pin::new(stream).poll_read(cx, buf),
             MaybeTls::Tls(stream) => Pin::new(stream).poll_read(cx, buf),
@@ -115,14 +138,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for MaybeTls<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for MaybeTls<S> {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             MaybeTls::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
             MaybeTls::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
         }
     }
 
-    fn poll_write_vectored(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             MaybeTls::Plain(stream) => Pin::new(stream).poll_write_vectored(cx, bytes),
             MaybeTls::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, bytes),
@@ -164,9 +195,13 @@ mod tests {
 
     #[test]
     fn what_was_looked_at_is_read_again() {
-        for (sent, tls) in
-            [(&b"\x16\x03\x01rest"[..], true), (b"\x16\x01\0\0", false), (b"GET / HTTP/1.1", false), (b"\x16", false), (b"", false)]
-        {
+        for (sent, tls) in [
+            (&b"\x16\x03\x01rest"[..], true),
+            (b"\x16\x01\0\0", false),
+            (b"GET / HTTP/1.1", false),
+            (b"\x16", false),
+            (b"", false),
+        ] {
             Tokio::block_on(async {
                 let mut stream = PeekedStream::new(sent);
                 assert_eq!(stream.begins_tls().await.unwrap(), tls, "{sent:?}");

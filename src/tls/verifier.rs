@@ -8,11 +8,15 @@ use super::certificate::{CertificateHash, CertificateLimits, TlsRole};
 use crate::model::sha256;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_name;
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{
+    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
+};
 use rustls::pki_types::{CertificateDer, ServerName, TrustAnchor, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme};
+use rustls::{
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, OtherError, SignatureScheme,
+};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,14 +47,28 @@ impl ExtendedKeyUsageValidator for UsageCheckedLater {
 
 impl Authorities {
     /// Keeps the parsable `certificates`; `None` if there is none.
-    pub fn new(certificates: Vec<CertificateDer<'static>>, provider: Arc<CryptoProvider>) -> Option<Authorities> {
+    pub fn new(
+        certificates: Vec<CertificateDer<'static>>,
+        provider: Arc<CryptoProvider>,
+    ) -> Option<Authorities> {
         let (anchors, anchor_limits, all, subjects) = Default::default();
-        let mut store = TrustStore { anchors, anchor_limits, all, subjects, algorithms: provider.signature_verification_algorithms };
+        let mut store = TrustStore {
+            anchors,
+            anchor_limits,
+            all,
+            subjects,
+            algorithms: provider.signature_verification_algorithms,
+        };
         for certificate in &certificates {
-            let (Ok(anchor), Some(limits)) = (webpki::anchor_from_trusted_cert(certificate), CertificateLimits::of(certificate)) else {
+            let (Ok(anchor), Some(limits)) = (
+                webpki::anchor_from_trusted_cert(certificate),
+                CertificateLimits::of(certificate),
+            ) else {
                 continue;
             };
-            store.subjects.push(DistinguishedName::in_sequence(&anchor.subject));
+            store
+                .subjects
+                .push(DistinguishedName::in_sequence(&anchor.subject));
             if limits.may_sign {
                 store.anchors.push(anchor.to_owned());
                 store.anchor_limits.push(limits.clone());
@@ -68,9 +86,15 @@ impl Authorities {
         role: TlsRole,
         now: UnixTime,
     ) -> Result<(), CertificateError> {
-        let (store, leaf) = (&*self.0, EndEntityCert::try_from(certificate).map_err(certificate_error)?);
+        let (store, leaf) = (
+            &*self.0,
+            EndEntityCert::try_from(certificate).map_err(certificate_error)?,
+        );
         if let Some(limits) = store.all.get(&sha256(certificate)) {
-            return limits.check_dates(now).map_err(certificate_error).and_then(|()| limits.check_role(role));
+            return limits
+                .check_dates(now)
+                .map_err(certificate_error)
+                .and_then(|()| limits.check_role(role));
         }
         let refused = Cell::new(None);
         let check = |path: &VerifiedPath<'_>| {
@@ -79,13 +103,26 @@ impl Authorities {
                 webpki::Error::UnknownIssuer
             })
         };
-        let verified = leaf.verify_for_usage(store.algorithms.all, &store.anchors, between, now, UsageCheckedLater, None, Some(&check));
-        verified.map(drop).map_err(|error| refused.take().unwrap_or_else(|| certificate_error(error)))
+        let verified = leaf.verify_for_usage(
+            store.algorithms.all,
+            &store.anchors,
+            between,
+            now,
+            UsageCheckedLater,
+            None,
+            Some(&check),
+        );
+        verified
+            .map(drop)
+            .map_err(|error| refused.take().unwrap_or_else(|| certificate_error(error)))
     }
 
     /// A verifier for server certificates.
     pub fn for_servers(&self, names: CertificateNames) -> Arc<dyn ServerCertVerifier> {
-        Arc::new(ServersCertificate { authorities: self.clone(), names })
+        Arc::new(ServersCertificate {
+            authorities: self.clone(),
+            names,
+        })
     }
 
     /// A verifier for client certificates (mTLS).
@@ -96,40 +133,66 @@ impl Authorities {
 
 impl TrustStore {
     /// Checks a chain that webpki has verified against the constraints that webpki ignores.
-    fn check_path(&self, path: &VerifiedPath<'_>, role: TlsRole, now: UnixTime) -> Result<(), CertificateError> {
-        let limits_of = |certificate: &[u8]| CertificateLimits::of(certificate).ok_or(CertificateError::BadEncoding);
+    fn check_path(
+        &self,
+        path: &VerifiedPath<'_>,
+        role: TlsRole,
+        now: UnixTime,
+    ) -> Result<(), CertificateError> {
+        let limits_of = |certificate: &[u8]| {
+            CertificateLimits::of(certificate).ok_or(CertificateError::BadEncoding)
+        };
         limits_of(&path.end_entity().der())?.check_role(role)?;
         for intermediate in path.intermediate_certificates() {
             let limits = Some(limits_of(&intermediate.der())?).filter(|limits| limits.may_sign);
-            limits.ok_or_else(|| certificate_error(webpki::Error::EndEntityUsedAsCa))?.check_role(role)?;
+            limits
+                .ok_or_else(|| certificate_error(webpki::Error::EndEntityUsedAsCa))?
+                .check_role(role)?;
         }
         // A renewed CA equals its predecessor as an anchor, but has other dates.
-        let anchor = self.anchors.iter().position(|anchor| std::ptr::eq(anchor, path.anchor()));
+        let anchor = self
+            .anchors
+            .iter()
+            .position(|anchor| std::ptr::eq(anchor, path.anchor()));
         let limits = &self.anchor_limits[anchor.ok_or(CertificateError::UnknownIssuer)?];
         if path.intermediate_certificates().count() > limits.max_path_length {
             return Err(certificate_error(webpki::Error::PathLenConstraintViolated));
         }
-        limits.check_dates(now).map_err(certificate_error).and_then(|()| limits.check_role(role))
+        limits
+            .check_dates(now)
+            .map_err(certificate_error)
+            .and_then(|()| limits.check_role(role))
     }
 }
 
 /// Decides which alert the peer gets.
 fn certificate_error(error: webpki::Error) -> CertificateError {
     match error {
-        webpki::Error::BadDer | webpki::Error::BadDerTime | webpki::Error::TrailingData(_) => CertificateError::BadEncoding,
+        webpki::Error::BadDer | webpki::Error::BadDerTime | webpki::Error::TrailingData(_) => {
+            CertificateError::BadEncoding
+        }
         webpki::Error::CertNotValidYet { .. } => CertificateError::NotValidYet,
-        webpki::Error::CertExpired { .. } | webpki::Error::InvalidCertValidity => CertificateError::Expired,
+        webpki::Error::CertExpired { .. } | webpki::Error::InvalidCertValidity => {
+            CertificateError::Expired
+        }
         webpki::Error::UnknownIssuer => CertificateError::UnknownIssuer,
         webpki::Error::InvalidSignatureForPublicKey => CertificateError::BadSignature,
         webpki::Error::UnsupportedCriticalExtension => CertificateError::UnhandledCriticalExtension,
-        webpki::Error::UnsupportedSignatureAlgorithmContext(webpki::UnsupportedSignatureAlgorithmContext {
+        webpki::Error::UnsupportedSignatureAlgorithmContext(
+            webpki::UnsupportedSignatureAlgorithmContext {
+                signature_algorithm_id,
+                ..
+            },
+        )
+        | webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(
+            webpki::UnsupportedSignatureAlgorithmForPublicKeyContext {
+                signature_algorithm_id,
+                ..
+            },
+        ) => CertificateError::UnsupportedSignatureAlgorithmContext {
             signature_algorithm_id,
-            ..
-        })
-        | webpki::Error::UnsupportedSignatureAlgorithmForPublicKeyContext(webpki::UnsupportedSignatureAlgorithmForPublicKeyContext {
-            signature_algorithm_id,
-            ..
-        }) => CertificateError::UnsupportedSignatureAlgorithmContext { signature_algorithm_id, supported_algorithms: Vec::new() },
+            supported_algorithms: Vec::new(),
+        },
         other => CertificateError::Other(OtherError(Arc::new(other))),
     }
 }
@@ -158,7 +221,8 @@ impl ServerCertVerifier for ServersCertificate {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.authorities.vouch(certificate, between, TlsRole::Server, now)?;
+        self.authorities
+            .vouch(certificate, between, TlsRole::Server, now)?;
         if self.names == CertificateNames::Called {
             verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
         }

@@ -2,10 +2,15 @@
 
 use super::links::{escaped, segment};
 use super::visit::{UiSource, Visit, string};
-use super::widgets::{self, link, list_end, number, section, selected, status, table, tags, text, time, toolbar};
+use super::widgets::{
+    self, link, list_end, number, section, selected, status, table, tags, text, time, toolbar,
+};
 use super::{Diversion, Screen, Shown, explain};
 use crate::acl::Resource;
-use crate::logic::query::browse::{Browse, BrowseSubject, BrowsedPage, GradeCounts, HealthGrade, ListedCheck, ListedEntity, MAX_PAGE_ROWS};
+use crate::logic::query::browse::{
+    Browse, BrowseSubject, BrowsedPage, GradeCounts, HealthGrade, ListedCheck, ListedEntity,
+    MAX_PAGE_ROWS,
+};
 use crate::model::visible;
 use maud::{Markup, html};
 
@@ -14,13 +19,23 @@ pub(super) const OF_INSTANCES: &[Resource] = &[Resource::Service, Resource::Node
 
 /// Such as "2 of 3 passing".
 pub(super) fn passing(grades: GradeCounts) -> String {
-    format!("{} of {} passing", number(grades[HealthGrade::Passing as usize].into()), number(grades.iter().sum::<u32>().into()))
+    format!(
+        "{} of {} passing",
+        number(grades[HealthGrade::Passing as usize].into()),
+        number(grades.iter().sum::<u32>().into())
+    )
 }
 
 /// A failing check in one line: its name, since when, and what it says.
 pub(super) fn cause(cause: Option<&ListedCheck>) -> Markup {
-    let Some(ListedCheck { check, changes }) = cause else { return html! {} };
-    let said = check.output().lines().chain(check.notes().lines()).find(|line| !line.trim().is_empty());
+    let Some(ListedCheck { check, changes }) = cause else {
+        return html! {};
+    };
+    let said = check
+        .output()
+        .lines()
+        .chain(check.notes().lines())
+        .find(|line| !line.trim().is_empty());
     html! { span.cause {
         (text(check.name()))
         @if let Some(change) = changes.first() { " since " (time(change.at)) }
@@ -29,10 +44,17 @@ pub(super) fn cause(cause: Option<&ListedCheck>) -> Markup {
 }
 
 pub(super) fn address(row: &ListedEntity) -> Markup {
-    let host = row.service.as_ref().map(|service| service.address()).filter(|own| !own.is_empty()).unwrap_or(&row.node.spec.address);
+    let host = row
+        .service
+        .as_ref()
+        .map(|service| service.address())
+        .filter(|own| !own.is_empty())
+        .unwrap_or(&row.node.spec.address);
     let address = match &row.service {
         Some(service) if !service.socket_path().is_empty() => service.socket_path().to_owned(),
-        Some(service) if service.port() != 0 && host.contains(':') => format!("[{host}]:{}", service.port()),
+        Some(service) if service.port() != 0 && host.contains(':') => {
+            format!("[{host}]:{}", service.port())
+        }
         Some(service) if service.port() != 0 => format!("{host}:{}", service.port()),
         _ => host.to_owned(),
     };
@@ -62,36 +84,57 @@ pub(super) fn service(visit: &Visit<'_>, name: &str) -> Shown {
         return Err(Diversion::Failed(denied));
     }
     let subject = BrowseSubject::InstancesOf(name.to_owned());
-    let (all, page) = (visit.browse(Browse::first(widgets::PAGE_ROWS, subject.clone())), visit.browse(selected(visit, subject)?));
+    let (all, page) = (
+        visit.browse(Browse::first(widgets::PAGE_ROWS, subject.clone())),
+        visit.browse(selected(visit, subject)?),
+    );
     let (all, page) = (all?, page?);
     let why = explain::service(visit, name, all);
     if all.total == 0 {
         let more = html! { (widgets::suggestion(visit, "services", BrowseSubject::ServiceLike(name.to_owned()))) (why) };
-        return Err(widgets::not_found(visit, "service", name, &[Resource::Node], more));
+        return Err(widgets::not_found(
+            visit,
+            "service",
+            name,
+            &[Resource::Node],
+            more,
+        ));
     }
-    let lines =
-        [widgets::dig(visit, name, "service"), Some(widgets::curl(visit, &format!("health/service/{}?", escaped(name.as_bytes()))))];
+    let lines = [
+        widgets::dig(visit, name, "service"),
+        Some(widgets::curl(
+            visit,
+            &format!("health/service/{}?", escaped(name.as_bytes())),
+        )),
+    ];
     let body = html! { (instances(visit, page, "Node")) (why) (widgets::commands(&Vec::from_iter(lines.into_iter().flatten()))) };
-    let badge = html! { (status(HealthGrade::worst(all.grades))) span.muted { (passing(all.grades)) } };
+    let badge =
+        html! { (status(HealthGrade::worst(all.grades))) span.muted { (passing(all.grades)) } };
     let actions = html! { @if let Some(template) = &visit.site.settings.service_dashboard {
         a.button href=(dashboard(template, name, &visit.dc)) target="_blank" rel="noreferrer" { "Open dashboard" }
     } };
-    Ok(Screen { badge, actions, ..Screen::new(name, body) })
+    Ok(Screen {
+        badge,
+        actions,
+        ..Screen::new(name, body)
+    })
 }
 
 /// Fills in the placeholders of `dashboard_url_templates`.
 pub(super) fn dashboard(template: &str, service: &str, dc: &str) -> String {
     let mut parts = template.split("{{");
     let start = parts.next().unwrap_or_default().to_owned();
-    parts.map(|part| part.split_once("}}").unwrap_or(("", part))).fold(start, |url, (name, rest)| {
-        let value = match name.trim() {
-            "Service.Name" => service,
-            "Datacenter" => dc,
-            "Service.Namespace" | "Service.Partition" => "default",
-            _ => "",
-        };
-        url + &escaped(value.as_bytes()) + rest
-    })
+    parts
+        .map(|part| part.split_once("}}").unwrap_or(("", part)))
+        .fold(start, |url, (name, rest)| {
+            let value = match name.trim() {
+                "Service.Name" => service,
+                "Datacenter" => dc,
+                "Service.Namespace" | "Service.Partition" => "default",
+                _ => "",
+            };
+            url + &escaped(value.as_bytes()) + rest
+        })
 }
 
 /// The instances of a service with the column `Node`, or those of a node with `Service`.
@@ -121,12 +164,25 @@ pub(super) fn release(visit: &Visit<'_>, node: &str) -> Markup {
 }
 
 pub(super) fn nodes(visit: &Visit<'_>) -> Shown {
-    let (browse, is_grid) = (selected(visit, BrowseSubject::Nodes)?, visit.param("view") == "grid");
-    let page = visit.browse(Browse { limit: if is_grid { MAX_PAGE_ROWS } else { browse.limit }, ..browse })?;
+    let (browse, is_grid) = (
+        selected(visit, BrowseSubject::Nodes)?,
+        visit.param("view") == "grid",
+    );
+    let page = visit.browse(Browse {
+        limit: if is_grid { MAX_PAGE_ROWS } else { browse.limit },
+        ..browse
+    })?;
     let mut rows = page.members.iter().map(|row| {
         let name = row.node.spec.name.as_str();
-        let first = html! { (link(&visit.href("nodes", &[name]), name)) (cause(row.cause.as_ref())) };
-        vec![first, status(row.grade()), address(row), release(visit, name), super::checks::meta(row, 4)]
+        let first =
+            html! { (link(&visit.href("nodes", &[name]), name)) (cause(row.cause.as_ref())) };
+        vec![
+            first,
+            status(row.grade()),
+            address(row),
+            release(visit, name),
+            super::checks::meta(row, 4),
+        ]
     });
     let body = html! {
         (toolbar(visit, "Search by name, address or metadata", Some(page.grades)))
@@ -134,13 +190,24 @@ pub(super) fn nodes(visit: &Visit<'_>) -> Shown {
         @else { (table(visit, &["Node", "Status", "Address", "Version", "Metadata"], page.total, &mut rows)) }
         (list_end(visit, page.total, "nodes", &[Resource::Node]))
     };
-    let actions = widgets::choice(visit, "view", &[("", html! { "Table" }), ("grid", html! { "Grid" })]);
-    Ok(Screen { actions, ..Screen::new("Nodes", body) })
+    let actions = widgets::choice(
+        visit,
+        "view",
+        &[("", html! { "Table" }), ("grid", html! { "Grid" })],
+    );
+    Ok(Screen {
+        actions,
+        ..Screen::new("Nodes", body)
+    })
 }
 
 /// The pager comes first, so that the keyboard reaches it without passing every cell.
 fn grid(visit: &Visit<'_>, page: &BrowsedPage) -> Markup {
-    let folder = if visit.path.ends_with('/') { "" } else { "nodes/" };
+    let folder = if visit.path.ends_with('/') {
+        ""
+    } else {
+        "nodes/"
+    };
     let mut cells = page.members.iter().map(|row| {
         let (name, grade) = (row.node.spec.name.as_str(), row.grade().as_str());
         html! { a class=(grade) href={ (folder) (segment(name.as_bytes())) } title={ (visible(name)) ": " (grade) } {} }

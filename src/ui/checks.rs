@@ -3,10 +3,14 @@
 use super::catalog::{self, OF_INSTANCES, address, cause};
 use super::links::escaped;
 use super::visit::Visit;
-use super::widgets::{self, block, button, facts, link, mark, notice, prose, section, status, tags, text, time};
+use super::widgets::{
+    self, block, button, facts, link, mark, notice, prose, section, status, tags, text, time,
+};
 use super::{Diversion, Screen, Shown, explain, maintenance};
 use crate::acl::Resource;
-use crate::logic::query::browse::{Browse, BrowseSubject, BrowsedPage, HealthGrade, ListedCheck, ListedEntity};
+use crate::logic::query::browse::{
+    Browse, BrowseSubject, BrowsedPage, HealthGrade, ListedCheck, ListedEntity,
+};
 use crate::model::{CatalogStatus, StoredMeta, quote};
 use crate::state::checks::StatusChange;
 use maud::{Markup, html};
@@ -18,7 +22,10 @@ fn read<'a>(visit: &Visit<'a>, node: &str, id: Option<&str>) -> Shown<&'a Browse
         return Err(Diversion::Failed(denied));
     }
     let subject = BrowseSubject::Checks(node.to_owned(), id.map(str::to_owned));
-    visit.browse(Browse { skip: widgets::offset(visit, "checks")?, ..Browse::first(PAGE_CHECKS, subject) })
+    visit.browse(Browse {
+        skip: widgets::offset(visit, "checks")?,
+        ..Browse::first(PAGE_CHECKS, subject)
+    })
 }
 
 pub(super) fn instance(visit: &Visit<'_>, name: &str, node: &str, id: &str) -> Shown {
@@ -26,9 +33,21 @@ pub(super) fn instance(visit: &Visit<'_>, name: &str, node: &str, id: &str) -> S
         return Err(Diversion::Failed(denied));
     }
     let page = read(visit, node, Some(id))?;
-    let Some(row @ ListedEntity { service: Some(service), .. }) = page.members.first() else {
+    let Some(
+        row @ ListedEntity {
+            service: Some(service),
+            ..
+        },
+    ) = page.members.first()
+    else {
         let more = html! { p { "See the other instances of " (link(&visit.href("services", &[name]), name)) "." } };
-        return Err(widgets::not_found(visit, "instance", id, if visit.is_local() { &[] } else { OF_INSTANCES }, more));
+        return Err(widgets::not_found(
+            visit,
+            "instance",
+            id,
+            if visit.is_local() { &[] } else { OF_INSTANCES },
+            more,
+        ));
     };
     let (name, node) = (&**service.name(), row.node.spec.name.as_str());
     let crumbs = link(&visit.href("services", &[name]), name);
@@ -37,13 +56,22 @@ pub(super) fn instance(visit: &Visit<'_>, name: &str, node: &str, id: &str) -> S
     }
     let verdict = match row.grade() {
         HealthGrade::Passing => "No check hides it from DNS or from ?passing queries.",
-        HealthGrade::Warning if !visit.site.only_passing => "A warning hides it from ?passing queries, but not from DNS.",
+        HealthGrade::Warning if !visit.site.only_passing => {
+            "A warning hides it from ?passing queries, but not from DNS."
+        }
         _ => "Hidden from DNS and from ?passing queries.",
     };
-    let filter = escaped(format!("Node.Node=={} and Service.ID=={}", quote(node), quote(id)).as_bytes());
+    let filter =
+        escaped(format!("Node.Node=={} and Service.ID=={}", quote(node), quote(id)).as_bytes());
     let filter = filter.replace("%3D", "=").replace("%20", "+");
     let mut lines = Vec::from_iter(widgets::dig(visit, name, "service"));
-    lines.push(widgets::curl(visit, &format!("health/service/{}?filter={filter}&", escaped(name.as_bytes()))));
+    lines.push(widgets::curl(
+        visit,
+        &format!(
+            "health/service/{}?filter={filter}&",
+            escaped(name.as_bytes())
+        ),
+    ));
     let body = html! {
         #verdict { (notice(row.grade().as_str(), html! { b { (verdict) } (cause(row.cause.as_ref())) })) }
         (facts(&[
@@ -56,18 +84,34 @@ pub(super) fn instance(visit: &Visit<'_>, name: &str, node: &str, id: &str) -> S
         (explain::member(visit, row))
         (widgets::commands(&lines))
     };
-    Ok(Screen { crumbs, badge: status(row.grade()), actions: maintenance::action(visit, row), ..Screen::new(id, body) })
+    Ok(Screen {
+        crumbs,
+        badge: status(row.grade()),
+        actions: maintenance::action(visit, row),
+        ..Screen::new(id, body)
+    })
 }
 
 pub(super) fn sessions_href(visit: &Visit<'_>, node: &str) -> String {
-    format!("{}?filter={}", visit.href("sessions", &[]), escaped(node.as_bytes()))
+    format!(
+        "{}?filter={}",
+        visit.href("sessions", &[]),
+        escaped(node.as_bytes())
+    )
 }
 
 pub(super) fn node(visit: &Visit<'_>, name: &str) -> Shown {
-    let instances = visit.browse(widgets::selected(visit, BrowseSubject::InstancesOn(name.to_owned()))?);
+    let instances = visit.browse(widgets::selected(
+        visit,
+        BrowseSubject::InstancesOn(name.to_owned()),
+    )?);
     let page = read(visit, name, None)?;
     let Some(row) = page.members.first() else {
-        let resources: &[_] = if visit.is_local() { &[] } else { &[Resource::Node] };
+        let resources: &[_] = if visit.is_local() {
+            &[]
+        } else {
+            &[Resource::Node]
+        };
         let more = widgets::suggestion(visit, "nodes", BrowseSubject::NodeLike(name.to_owned()));
         return Err(widgets::not_found(visit, "node", name, resources, more));
     };
@@ -76,7 +120,10 @@ pub(super) fn node(visit: &Visit<'_>, name: &str) -> Shown {
     }
     let name = row.node.spec.name.as_str();
     let mut lines = Vec::from_iter(widgets::dig(visit, name, "node"));
-    lines.push(widgets::curl(visit, &format!("health/node/{}?", escaped(name.as_bytes()))));
+    lines.push(widgets::curl(
+        visit,
+        &format!("health/node/{}?", escaped(name.as_bytes())),
+    ));
     let body = html! {
         (facts(&[
             ("Address", address(row)),
@@ -90,19 +137,30 @@ pub(super) fn node(visit: &Visit<'_>, name: &str) -> Shown {
         (widgets::commands(&lines))
     };
     let actions = html! { (button("", &sessions_href(visit, name), "Its sessions")) (maintenance::action(visit, row)) };
-    Ok(Screen { badge: status(row.grade()), actions, ..Screen::new(name, body) })
+    Ok(Screen {
+        badge: status(row.grade()),
+        actions,
+        ..Screen::new(name, body)
+    })
 }
 
 /// The metadata, without the keys that every agent sets.
 pub(super) fn meta(row: &ListedEntity, most: usize) -> Markup {
-    let pairs: Vec<_> =
-        row.service.as_ref().map_or_else(|| row.node.spec.meta.user_pairs().collect(), |one| one.meta().user_pairs().collect());
-    let pairs: Vec<_> = pairs.iter().filter(|(key, _)| !key.starts_with("consul-")).map(|(key, value)| format!("{key}={value}")).collect();
+    let pairs: Vec<_> = row.service.as_ref().map_or_else(
+        || row.node.spec.meta.user_pairs().collect(),
+        |one| one.meta().user_pairs().collect(),
+    );
+    let pairs: Vec<_> = pairs
+        .iter()
+        .filter(|(key, _)| !key.starts_with("consul-"))
+        .map(|(key, value)| format!("{key}={value}"))
+        .collect();
     tags(&mut pairs.iter().map(String::as_str), most)
 }
 
 fn checks(visit: &Visit<'_>, page: &BrowsedPage) -> Markup {
-    let (cards, shown) = widgets::within(widgets::PAGE_BYTES / 2, &mut page.checks.iter().map(check));
+    let (cards, shown) =
+        widgets::within(widgets::PAGE_BYTES / 2, &mut page.checks.iter().map(check));
     let list = html! {
         @if page.total == 0 { .empty { p { "It has no checks, so it counts as passing." } } }
         (cards)
@@ -113,7 +171,11 @@ fn checks(visit: &Visit<'_>, page: &BrowsedPage) -> Markup {
 
 /// A status that is none of the standard ones counts as a warning.
 pub(super) fn tone(change: &StatusChange) -> &str {
-    if let CatalogStatus::Known(status) = change.status { status.as_str() } else { "warning" }
+    if let CatalogStatus::Known(status) = change.status {
+        status.as_str()
+    } else {
+        "warning"
+    }
 }
 
 fn check(ListedCheck { check, changes }: &ListedCheck) -> Markup {

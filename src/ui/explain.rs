@@ -20,14 +20,28 @@ pub(super) fn finding(finding: &Value) -> Markup {
 
 /// Changes with the health of `rows`, so that an explanation is never older than the page around it.
 fn round(rows: &[ListedEntity]) -> u64 {
-    rows.iter().filter_map(|row| row.cause.as_ref()).fold(rows.len() as u64, |sum, cause| sum.wrapping_add(cause.check.modify_index()))
+    rows.iter()
+        .filter_map(|row| row.cause.as_ref())
+        .fold(rows.len() as u64, |sum, cause| {
+            sum.wrapping_add(cause.check.modify_index())
+        })
 }
 
-fn explanation(visit: &Visit<'_>, subject: &str, round: u64, instances: u32, is_relevant: &dyn Fn(&Value) -> bool) -> Markup {
+fn explanation(
+    visit: &Visit<'_>,
+    subject: &str,
+    round: u64,
+    instances: u32,
+    is_relevant: &dyn Fn(&Value) -> bool,
+) -> Markup {
     let (path, is_thorough) = (format!("explain/{subject}"), visit.param("do") == "ask");
-    let (call, round) =
-        if is_thorough { (UiCall::polled(&path, 60_000), 0) } else { (UiCall::polled(&path, 3_000).with("quick", ""), round) };
-    let asked = (is_thorough || instances <= MAX_INSTANCES).then(|| settled(visit.json(UiSource::Api(call), round, is_thorough)));
+    let (call, round) = if is_thorough {
+        (UiCall::polled(&path, 60_000), 0)
+    } else {
+        (UiCall::polled(&path, 3_000).with("quick", ""), round)
+    };
+    let asked = (is_thorough || instances <= MAX_INSTANCES)
+        .then(|| settled(visit.json(UiSource::Api(call), round, is_thorough)));
     let content = html! { .card {
         @match asked {
             Some(Ok(Ok(diagnosis))) => ul.feed {
@@ -52,14 +66,37 @@ fn explanation(visit: &Visit<'_>, subject: &str, round: u64, instances: u32, is_
 }
 
 pub(super) fn service(visit: &Visit<'_>, name: &str, all: &BrowsedPage) -> Markup {
-    explanation(visit, &format!("service/{name}"), round(&all.members), all.total, &|_| true)
+    explanation(
+        visit,
+        &format!("service/{name}"),
+        round(&all.members),
+        all.total,
+        &|_| true,
+    )
 }
 
 pub(super) fn member(visit: &Visit<'_>, row: &ListedEntity) -> Markup {
-    let (node, round) = (row.node.spec.name.as_str(), round(std::slice::from_ref(row)));
-    let Some(service) = &row.service else { return explanation(visit, &format!("node/{node}"), round, 0, &|_| true) };
-    let instances =
-        visit.browse(Browse::first(0, BrowseSubject::InstancesOf(service.name().to_string()))).map_or(u32::MAX, |all| all.total);
-    let is_relevant = |one: &Value| one["ServiceID"].is_null() || one["ServiceID"] == service.id() && one["Node"] == node;
-    explanation(visit, &format!("service/{}", service.name()), round, instances, &is_relevant)
+    let (node, round) = (
+        row.node.spec.name.as_str(),
+        round(std::slice::from_ref(row)),
+    );
+    let Some(service) = &row.service else {
+        return explanation(visit, &format!("node/{node}"), round, 0, &|_| true);
+    };
+    let instances = visit
+        .browse(Browse::first(
+            0,
+            BrowseSubject::InstancesOf(service.name().to_string()),
+        ))
+        .map_or(u32::MAX, |all| all.total);
+    let is_relevant = |one: &Value| {
+        one["ServiceID"].is_null() || one["ServiceID"] == service.id() && one["Node"] == node
+    };
+    explanation(
+        visit,
+        &format!("service/{}", service.name()),
+        round,
+        instances,
+        &is_relevant,
+    )
 }

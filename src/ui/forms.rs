@@ -34,13 +34,20 @@ pub(super) struct FormBuilder<'a> {
 
 impl FormFault {
     pub fn new(field: &'static str, text: &str) -> FormFault {
-        FormFault { field, text: text.to_owned() }
+        FormFault {
+            field,
+            text: text.to_owned(),
+        }
     }
 }
 
 impl<'a> FormBuilder<'a> {
     pub fn new(visit: &'a Visit<'a>, fault: Option<FormFault>) -> FormBuilder<'a> {
-        FormBuilder { visit, fault, content: html! {} }
+        FormBuilder {
+            visit,
+            fault,
+            content: html! {},
+        }
     }
 
     pub fn add(&mut self, content: Markup) {
@@ -51,9 +58,23 @@ impl<'a> FormBuilder<'a> {
         self.add(html! { input type="hidden" name=(name) value=(value); });
     }
 
-    pub fn field(&mut self, control: FormControl, name: &str, label: &str, hint: &str, initial: &str) {
-        let (value, fault) = (self.visit.posted(name).unwrap_or(initial), self.fault.take_if(|fault| fault.field == name));
-        let (id, about, is_wrong) = (format!("field-{name}"), format!("about-{name}"), fault.is_some());
+    pub fn field(
+        &mut self,
+        control: FormControl,
+        name: &str,
+        label: &str,
+        hint: &str,
+        initial: &str,
+    ) {
+        let (value, fault) = (
+            self.visit.posted(name).unwrap_or(initial),
+            self.fault.take_if(|fault| fault.field == name),
+        );
+        let (id, about, is_wrong) = (
+            format!("field-{name}"),
+            format!("about-{name}"),
+            fault.is_some(),
+        );
         self.add(html! { .field {
             @if control == FormControl::Checkbox {
                 input type="checkbox" id=(id) name=(name) value="yes" checked[value == "yes"] aria-describedby=(about);
@@ -79,12 +100,17 @@ impl<'a> FormBuilder<'a> {
 
     /// Marks the field `name` as wrong if the error mentions it.
     pub fn blame(&mut self, name: &'static str) {
-        self.fault.iter_mut().filter(|fault| fault.text.contains(name)).for_each(|fault| fault.field = name);
+        self.fault
+            .iter_mut()
+            .filter(|fault| fault.text.contains(name))
+            .for_each(|fault| fault.field = name);
     }
 
     /// Says beforehand that the write will be denied.
     pub fn needs(&mut self, permission: Permission, name: &[u8]) {
-        if let Some(denied) = denial(self.visit, permission, name).filter(|_| self.visit.form.is_none()) {
+        if let Some(denied) =
+            denial(self.visit, permission, name).filter(|_| self.visit.form.is_none())
+        {
             self.add(notice("warning", prose(&denied.text)));
         }
     }
@@ -106,26 +132,51 @@ impl<'a> FormBuilder<'a> {
 
 /// Whether a failed write may still have taken effect. As for any client of the API, only the text tells.
 pub(super) fn is_unknown(error: &ApiError) -> bool {
-    let signs = ["rpc error making call", "may still take effect", "before the outcome was known", "has stopped", "take over in time"];
+    let signs = [
+        "rpc error making call",
+        "may still take effect",
+        "before the outcome was known",
+        "has stopped",
+        "take over in time",
+    ];
     error.status >= 500 && signs.iter().any(|sign| error.text.contains(sign))
 }
 
 /// Makes the write of a posted form, and goes to `then` with the notice `done`. Otherwise returns the form to show.
-pub(super) fn submit<'a>(visit: &'a Visit<'a>, call: UiCall, then: &str, done: &str) -> Shown<FormBuilder<'a>> {
+pub(super) fn submit<'a>(
+    visit: &'a Visit<'a>,
+    call: UiCall,
+    then: &str,
+    done: &str,
+) -> Shown<FormBuilder<'a>> {
     let fault = match visit.write(call)? {
         None => None,
-        Some(Ok(Value::Bool(false))) => Some(FormFault::new("", "Nothing was done, because it has changed meanwhile. Check it again.")),
+        Some(Ok(Value::Bool(false))) => Some(FormFault::new(
+            "",
+            "Nothing was done, because it has changed meanwhile. Check it again.",
+        )),
         Some(Ok(_)) => return redirect(format!("{then}?done={done}")),
-        Some(Err(error)) if is_unknown(&error) => return redirect(format!("{}?done=unknown", visit.here())),
+        Some(Err(error)) if is_unknown(&error) => {
+            return redirect(format!("{}?done=unknown", visit.here()));
+        }
         Some(Err(error)) => Some(FormFault::new("", &error.text)),
     };
     Ok(FormBuilder::new(visit, fault))
 }
 
 /// A question with its consequences, which stay live until it is answered.
-pub(super) fn confirmation(title: String, consequences: Markup, form: FormBuilder<'_>, class: &str, submit: &str) -> Screen {
+pub(super) fn confirmation(
+    title: String,
+    consequences: Markup,
+    form: FormBuilder<'_>,
+    class: &str,
+    submit: &str,
+) -> Screen {
     let back = form.visit.here();
-    Screen::new(title, html! { .card.dialog { #consequences { (consequences) } (form.finish(class, submit, &back)) } })
+    Screen::new(
+        title,
+        html! { .card.dialog { #consequences { (consequences) } (form.finish(class, submit, &back)) } },
+    )
 }
 
 /// The notice after a redirect. The URL selects a fixed text, so a link cannot put words on the page.
@@ -144,8 +195,19 @@ pub(super) fn outcome(visit: &Visit<'_>) -> Markup {
 
 /// What was typed into a form whose page cannot be built any more.
 pub(super) fn unsent(visit: &Visit<'_>) -> Markup {
-    let Some(body) = visit.request.form.as_deref().filter(|body| !body.is_empty()) else { return html! {} };
-    let names = body.split('&').take(32).filter_map(|pair| pair.split_once('=')).map(|(name, _)| name);
+    let Some(body) = visit
+        .request
+        .form
+        .as_deref()
+        .filter(|body| !body.is_empty())
+    else {
+        return html! {};
+    };
+    let names = body
+        .split('&')
+        .take(32)
+        .filter_map(|pair| pair.split_once('='))
+        .map(|(name, _)| name);
     let posted = Params::parse(body);
     html! { form #form.card.dialog method="post" data-final {
         p { "This is what you entered." }

@@ -12,16 +12,36 @@ use std::sync::LazyLock;
 
 /// The name, type and content of each static file. No datacenter's name has an `@`.
 pub(crate) static ASSETS: [(&str, &str, &str); 4] = [
-    ("@style.css", "text/css; charset=utf-8", include_str!("assets/style.css")),
-    ("@page.js", "text/javascript; charset=utf-8", include_str!("assets/page.js")),
-    ("@stream.js", "text/javascript; charset=utf-8", include_str!("assets/stream.js")),
-    ("@icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
+    (
+        "@style.css",
+        "text/css; charset=utf-8",
+        include_str!("assets/style.css"),
+    ),
+    (
+        "@page.js",
+        "text/javascript; charset=utf-8",
+        include_str!("assets/page.js"),
+    ),
+    (
+        "@stream.js",
+        "text/javascript; charset=utf-8",
+        include_str!("assets/stream.js"),
+    ),
+    (
+        "@icon.svg",
+        "image/svg+xml",
+        include_str!("assets/icon.svg"),
+    ),
 ];
 
 /// The query in the URLs of the assets. It changes with them, so that browsers may cache them for ever.
 pub(crate) fn assets_version() -> &'static str {
-    static VERSION: LazyLock<String> =
-        LazyLock::new(|| format!("{:08x}", crc32fast::hash(ASSETS.map(|(.., content)| content).concat().as_bytes())));
+    static VERSION: LazyLock<String> = LazyLock::new(|| {
+        format!(
+            "{:08x}",
+            crc32fast::hash(ASSETS.map(|(.., content)| content).concat().as_bytes())
+        )
+    });
     &VERSION
 }
 
@@ -29,7 +49,9 @@ pub(crate) fn assets_version() -> &'static str {
 pub(super) fn await_leader(visit: &Visit<'_>) -> Shown<()> {
     datacenters(visit);
     let asked = [UiSource::Leader, UiSource::Rights(None)].map(|source| visit.ask(source, 0, true));
-    asked.into_iter().try_for_each(|value| settled(value).map(drop))
+    asked
+        .into_iter()
+        .try_for_each(|value| settled(value).map(drop))
 }
 
 pub(super) fn datacenters<'a>(visit: &Visit<'a>) -> &'a Value {
@@ -37,14 +59,27 @@ pub(super) fn datacenters<'a>(visit: &Visit<'a>) -> &'a Value {
 }
 
 pub(super) fn is_unknown_datacenter(visit: &Visit<'_>) -> bool {
-    !visit.is_local() && matches!(visit.ask(UiSource::Leader, 0, true), Err(Diversion::Failed(_)))
+    !visit.is_local()
+        && matches!(
+            visit.ask(UiSource::Leader, 0, true),
+            Err(Diversion::Failed(_))
+        )
 }
 
 pub(super) fn document(visit: &Visit<'_>, status: u16, screen: &Screen) -> UiResponse {
     let asset = |name: &str| format!("{}@{name}?{}", visit.root(), assets_version());
-    let section = SECTIONS.into_iter().find(|(path, _)| visit.parts.get(1).is_some_and(|part| part == path.as_bytes()));
+    let section = SECTIONS.into_iter().find(|(path, _)| {
+        visit
+            .parts
+            .get(1)
+            .is_some_and(|part| part == path.as_bytes())
+    });
     // The first value of a parameter counts.
-    let added: String = screen.watch.iter().map(|(name, value)| format!("{name}={}&", super::links::escaped(value.as_bytes()))).collect();
+    let added: String = screen
+        .watch
+        .iter()
+        .map(|(name, value)| format!("{name}={}&", super::links::escaped(value.as_bytes())))
+        .collect();
     let page = html! {
         (DOCTYPE)
         html lang="en" {
@@ -90,7 +125,10 @@ pub(super) fn document(visit: &Visit<'_>, status: u16, screen: &Screen) -> UiRes
 
 fn datacenter_switch(visit: &Visit<'_>, section: &str) -> Markup {
     let own = visit.site.datacenter.as_str();
-    let others = items(datacenters(visit)).iter().map(string).filter(|name| *name != own);
+    let others = items(datacenters(visit))
+        .iter()
+        .map(string)
+        .filter(|name| *name != own);
     html! { details.switch {
         summary { small { "Datacenter " } b { @if is_unknown_datacenter(visit) { (own) } @else { (visit.dc) } } }
         div { @for name in [own].into_iter().chain(others) {
@@ -111,7 +149,10 @@ fn outage(visit: &Visit<'_>, screen: &Screen) -> Markup {
                 }
             },
         ),
-        None if visit.is_stale() => notice("warning", html! { b { "A read has failed." } " This is the last known state" (read_at) "." }),
+        None if visit.is_stale() => notice(
+            "warning",
+            html! { b { "A read has failed." } " This is the last known state" (read_at) "." },
+        ),
         None => html! {},
     }
 }

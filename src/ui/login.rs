@@ -12,17 +12,35 @@ pub(super) fn page(visit: &Visit<'_>) -> Shown {
         return Ok(objects::acls_off());
     }
     let is_own = |path: &&str| {
-        let is_plain = path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./%!".contains(&byte));
-        is_plain && !path.split('/').any(|part| part.to_lowercase().replace("%2e", ".") == "..")
+        let is_plain = path
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-_./%!".contains(&byte));
+        is_plain
+            && !path
+                .split('/')
+                .any(|part| part.to_lowercase().replace("%2e", ".") == "..")
     };
-    let next = visit.root() + visit.params.value("next").filter(is_own).unwrap_or_default();
-    let fault = match visit.posted("token").map(|token| Secret::given(token.trim())) {
+    let next = visit.root()
+        + visit
+            .params
+            .value("next")
+            .filter(is_own)
+            .unwrap_or_default();
+    let fault = match visit
+        .posted("token")
+        .map(|token| Secret::given(token.trim()))
+    {
         None => None,
-        Some(_) if visit.param("do") == "logout" => return Err(Diversion::Respond(UiResponse::Login(None, next))),
+        Some(_) if visit.param("do") == "logout" => {
+            return Err(Diversion::Respond(UiResponse::Login(None, next)));
+        }
         Some(None) => Some(FormFault::new("token", "Enter the secret of a token.")),
         Some(secret) => match settled(visit.ask(UiSource::Rights(secret.clone()), 0, true))? {
             Ok(_) => return Err(Diversion::Respond(UiResponse::Login(secret, next))),
-            Err(error) if error.text == "ACL not found" => Some(FormFault::new("token", "No token has this secret. Is it an AccessorID?")),
+            Err(error) if error.text == "ACL not found" => Some(FormFault::new(
+                "token",
+                "No token has this secret. Is it an AccessorID?",
+            )),
             Err(error) => Some(FormFault::new("token", &error.text)),
         },
     };
@@ -46,5 +64,8 @@ pub(super) fn page(visit: &Visit<'_>) -> Shown {
         #login.card.dialog { (form.finish("primary", "Log in", &next)) }
     };
     let actions = html! { @if is_logged_in { form method="post" action="?do=logout" { button { "Log out" } } } };
-    Ok(Screen { actions, ..Screen::new(if is_logged_in { "Your token" } else { "Log in" }, body) })
+    Ok(Screen {
+        actions,
+        ..Screen::new(if is_logged_in { "Your token" } else { "Log in" }, body)
+    })
 }

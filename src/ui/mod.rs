@@ -81,7 +81,11 @@ type Shown<T = Screen> = Result<T, Diversion>;
 
 impl Screen {
     fn new(title: impl Into<String>, body: Markup) -> Screen {
-        Screen { title: title.into(), body, ..Screen::default() }
+        Screen {
+            title: title.into(),
+            body,
+            ..Screen::default()
+        }
     }
 
     fn missing(self) -> Diversion {
@@ -102,5 +106,8 @@ pub(crate) fn render(site: &UiSite, request: &UiRequest, values: &UiValues) -> R
         Err(Diversion::Failed(error)) => Some(frame::failure(&visit, &error)),
         Err(Diversion::Respond(response)) => Some(response),
     };
-    Rendering { response, needs: visit.into_needs() }
+    Rendering {
+        response,
+        needs: visit.into_needs(),
+    }
 }

@@ -12,17 +12,35 @@ use maud::{Markup, html};
 const ROWS: u32 = 10;
 
 pub(super) fn page(visit: &Visit<'_>) -> Shown {
-    let subjects = [BrowseSubject::Services, BrowseSubject::Nodes, BrowseSubject::CheckChanges, BrowseSubject::KeyChanges];
-    let [services, nodes, checks, keys] = subjects.map(|subject| settled(visit.browse(Browse::first(ROWS, subject))));
-    let (servers, services, nodes, checks, keys) = (settled(ServerList::read(visit))?, services?, nodes?, checks?, keys?);
+    let subjects = [
+        BrowseSubject::Services,
+        BrowseSubject::Nodes,
+        BrowseSubject::CheckChanges,
+        BrowseSubject::KeyChanges,
+    ];
+    let [services, nodes, checks, keys] =
+        subjects.map(|subject| settled(visit.browse(Browse::first(ROWS, subject))));
+    let (servers, services, nodes, checks, keys) = (
+        settled(ServerList::read(visit))?,
+        services?,
+        nodes?,
+        checks?,
+        keys?,
+    );
     let catalog = services.and_then(|services| Ok((services, nodes?)));
     // Before a cluster has formed there is no catalog, and the servers tell why.
     if let Some(error) = catalog.as_ref().err().filter(|_| servers.is_err()) {
         return Err(Diversion::Failed(error.clone()));
     }
-    let (hidden, counts) = (widgets::hidden_by_acls(visit, OF_INSTANCES), servers.as_ref().ok().and_then(ServerList::counts));
+    let (hidden, counts) = (
+        widgets::hidden_by_acls(visit, OF_INSTANCES),
+        servers.as_ref().ok().and_then(ServerList::counts),
+    );
     let problems = problems(visit, servers.as_ref().ok(), catalog.clone().ok());
-    let unread = [("The servers", servers.as_ref().err()), ("The catalog", catalog.as_ref().err())];
+    let unread = [
+        ("The servers", servers.as_ref().err()),
+        ("The catalog", catalog.as_ref().err()),
+    ];
     let wrong = html! { ul.feed.card {
         (problems)
         @for (what, error) in unread { @if let Some(error) = error {
@@ -69,15 +87,42 @@ fn tile(visit: &Visit<'_>, noun: &str, page: &BrowsedPage) -> Markup {
 }
 
 /// Worst first. Within a grade: the servers, services without a passing instance, nodes, and other services.
-fn problems(visit: &Visit<'_>, servers: Option<&ServerList<'_>>, catalog: Option<(&BrowsedPage, &BrowsedPage)>) -> Markup {
+fn problems(
+    visit: &Visit<'_>,
+    servers: Option<&ServerList<'_>>,
+    catalog: Option<(&BrowsedPage, &BrowsedPage)>,
+) -> Markup {
     let mut ranked: [[String; 5]; 4] = Default::default();
-    let mut add = |grade: HealthGrade, rank: usize, item: Markup| ranked[grade as usize][rank] += &item.0;
-    for one in servers.map_or(&[][..], |servers| servers.findings).iter().filter(|one| one["Severity"] != "ok") {
-        add(if one["Severity"] == "critical" { HealthGrade::Critical } else { HealthGrade::Warning }, 0, explain::finding(one));
+    let mut add =
+        |grade: HealthGrade, rank: usize, item: Markup| ranked[grade as usize][rank] += &item.0;
+    for one in servers
+        .map_or(&[][..], |servers| servers.findings)
+        .iter()
+        .filter(|one| one["Severity"] != "ok")
+    {
+        add(
+            if one["Severity"] == "critical" {
+                HealthGrade::Critical
+            } else {
+                HealthGrade::Warning
+            },
+            0,
+            explain::finding(one),
+        );
     }
-    for (page, noun) in catalog.into_iter().flat_map(|(services, nodes)| [(services, "service"), (nodes, "node")]) {
-        for (row, why) in page.services.iter().filter_map(|row| Some((row, row.cause.as_ref()?))) {
-            let (grade, is_served) = (HealthGrade::worst(row.grades), row.grades[HealthGrade::Passing as usize] > 0);
+    for (page, noun) in catalog
+        .into_iter()
+        .flat_map(|(services, nodes)| [(services, "service"), (nodes, "node")])
+    {
+        for (row, why) in page
+            .services
+            .iter()
+            .filter_map(|row| Some((row, row.cause.as_ref()?)))
+        {
+            let (grade, is_served) = (
+                HealthGrade::worst(row.grades),
+                row.grades[HealthGrade::Passing as usize] > 0,
+            );
             let item = html! { li { (status(grade)) div {
                 "Service " (link(&visit.href("services", &[&row.name]), &row.name)) ": " (passing(row.grades))
                 ", worst on " (link(&visit.owner_href(&why.check), why.check.node().as_str())) (cause(Some(why)))
@@ -85,11 +130,23 @@ fn problems(visit: &Visit<'_>, servers: Option<&ServerList<'_>>, catalog: Option
             add(grade, if is_served { 3 } else { 1 }, item);
         }
         for row in page.members.iter().filter(|row| row.cause.is_some()) {
-            let name = link(&visit.href("nodes", &[row.node.spec.name.as_str()]), row.node.spec.name.as_str());
-            add(row.grade(), 2, html! { li { (status(row.grade())) div { "Node " (name) (cause(row.cause.as_ref())) } } });
+            let name = link(
+                &visit.href("nodes", &[row.node.spec.name.as_str()]),
+                row.node.spec.name.as_str(),
+            );
+            add(
+                row.grade(),
+                2,
+                html! { li { (status(row.grade())) div { "Node " (name) (cause(row.cause.as_ref())) } } },
+            );
         }
-        if let more @ 1.. = (page.total - page.grades[HealthGrade::Passing as usize]).saturating_sub(ROWS) {
-            let more = link(&visit.href(&format!("{noun}s"), &[]), &counted(more, &format!("more {noun}")));
+        if let more @ 1.. =
+            (page.total - page.grades[HealthGrade::Passing as usize]).saturating_sub(ROWS)
+        {
+            let more = link(
+                &visit.href(&format!("{noun}s"), &[]),
+                &counted(more, &format!("more {noun}")),
+            );
             add(HealthGrade::Passing, 4, html! { li { (more) } });
         }
     }
@@ -98,10 +155,21 @@ fn problems(visit: &Visit<'_>, servers: Option<&ServerList<'_>>, catalog: Option
 
 fn changes(visit: &Visit<'_>, checks: Option<&BrowsedPage>, keys: Option<&BrowsedPage>) -> Markup {
     let mut by_time = Vec::new();
-    let mut add = |at, item| by_time.insert(by_time.partition_point(|(other, _)| *other <= at), (at, item));
+    let mut add = |at, item| {
+        by_time.insert(
+            by_time.partition_point(|(other, _)| *other <= at),
+            (at, item),
+        )
+    };
     for row in checks.iter().flat_map(|page| &page.checks) {
-        let (check, [now, earlier @ ..]) = (&row.check, &row.changes[..]) else { continue };
-        let owner = if check.service_id().is_empty() { check.node().as_str() } else { check.service_id() };
+        let (check, [now, earlier @ ..]) = (&row.check, &row.changes[..]) else {
+            continue;
+        };
+        let owner = if check.service_id().is_empty() {
+            check.node().as_str()
+        } else {
+            check.service_id()
+        };
         let item = html! {
             (mark(checks::tone(now), checks::tone(now)))
             div {
@@ -112,9 +180,24 @@ fn changes(visit: &Visit<'_>, checks: Option<&BrowsedPage>, keys: Option<&Browse
         add(now.at, item);
     }
     // Busy keys must not crowd out the checks.
-    for (at, row) in keys.iter().flat_map(|page| &page.keys).take(ROWS as usize / 2).filter_map(|row| Some((row.at?, row))) {
-        let change = mark("unknown", if row.bytes.is_some() { "written" } else { "deleted" });
-        add(at, html! { (change) div { "Key " (link(&visit.key_href(&row.key), &keys::lossy(&row.key))) } });
+    for (at, row) in keys
+        .iter()
+        .flat_map(|page| &page.keys)
+        .take(ROWS as usize / 2)
+        .filter_map(|row| Some((row.at?, row)))
+    {
+        let change = mark(
+            "unknown",
+            if row.bytes.is_some() {
+                "written"
+            } else {
+                "deleted"
+            },
+        );
+        add(
+            at,
+            html! { (change) div { "Key " (link(&visit.key_href(&row.key), &keys::lossy(&row.key))) } },
+        );
     }
     html! { @if !by_time.is_empty() { ul.feed.card {
         @for (at, item) in by_time.iter().rev().take(ROWS as usize) { li { (time(*at)) (item) } }

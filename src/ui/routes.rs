@@ -2,7 +2,10 @@
 
 use super::visit::{Visit, items, string};
 use super::widgets::text;
-use super::{Diversion, Screen, Shown, catalog, checks, frame, keys, login, objects, overview, redirect, servers};
+use super::{
+    Diversion, Screen, Shown, catalog, checks, frame, keys, login, objects, overview, redirect,
+    servers,
+};
 use crate::config::nearest;
 use maud::html;
 
@@ -21,12 +24,18 @@ pub(super) const SECTIONS: [(&str, &str); 10] = [
 ];
 
 pub(super) fn screen(visit: &Visit<'_>) -> Shown {
-    let parts: Vec<_> = visit.parts.iter().map(|part| String::from_utf8_lossy(part)).collect();
+    let parts: Vec<_> = visit
+        .parts
+        .iter()
+        .map(|part| String::from_utf8_lossy(part))
+        .collect();
     let parts: Vec<&str> = parts.iter().map(|part| &**part).collect();
     let below = match parts[..] {
         ["@login"] => return login::page(visit),
         [] => &[],
-        [dc, ..] if !dc.eq_ignore_ascii_case(&visit.dc) || frame::is_unknown_datacenter(visit) => return Err(unknown(visit, &parts)),
+        [dc, ..] if !dc.eq_ignore_ascii_case(&visit.dc) || frame::is_unknown_datacenter(visit) => {
+            return Err(unknown(visit, &parts));
+        }
         _ => &parts[1..],
     };
     match *below {
@@ -34,7 +43,9 @@ pub(super) fn screen(visit: &Visit<'_>) -> Shown {
         ["overview"] => overview::page(visit),
         ["servers"] | ["overview", "server-status"] => servers::page(visit),
         ["services"] => catalog::services(visit),
-        ["services", service, "instances", node, id, ..] => checks::instance(visit, service, node, id),
+        ["services", service, "instances", node, id, ..] => {
+            checks::instance(visit, service, node, id)
+        }
         ["services", service] | ["services", service, _] => catalog::service(visit, service),
         ["services", service, node, id] => redirect(visit.instance_href(service, node, id)),
         ["nodes"] => catalog::nodes(visit),
@@ -50,18 +61,37 @@ pub(super) fn screen(visit: &Visit<'_>) -> Shown {
 /// Offers the nearest page: it corrects the datacenter and the section, and keeps the rest if either was wrong.
 fn unknown(visit: &Visit<'_>, parts: &[&str]) -> Diversion {
     let section_like = |word: &str| {
-        let like = |(path, title): &(&str, &str)| nearest(&word.to_lowercase(), [*path, &title.to_lowercase()]).is_some();
-        nearest(word, SECTIONS.map(|(path, _)| path)).or_else(|| Some(SECTIONS.into_iter().find(like)?.0))
+        let like = |(path, title): &(&str, &str)| {
+            nearest(&word.to_lowercase(), [*path, &title.to_lowercase()]).is_some()
+        };
+        nearest(word, SECTIONS.map(|(path, _)| path))
+            .or_else(|| Some(SECTIONS.into_iter().find(like)?.0))
     };
-    let known = nearest(parts[0], items(frame::datacenters(visit)).iter().map(string));
+    let known = nearest(
+        parts[0],
+        items(frame::datacenters(visit)).iter().map(string),
+    );
     let at = usize::from(known.is_some() || section_like(parts[0]).is_none());
-    let (dc, section) = (known.unwrap_or(&visit.site.datacenter), parts.get(at).and_then(|word| section_like(word)));
+    let (dc, section) = (
+        known.unwrap_or(&visit.site.datacenter),
+        parts.get(at).and_then(|word| section_like(word)),
+    );
     let mut path = format!("{dc}/{}", section.unwrap_or("overview"));
     if section.is_some() && !parts.starts_with(&[dc, section.unwrap_or_default()]) {
-        visit.path.split('/').skip(at + 1).for_each(|part| path += &format!("/{part}"));
-    } else if let Some(kind) = parts.get(1..3).and_then(|two| nearest(&two.join("/"), objects::sections())) {
+        visit
+            .path
+            .split('/')
+            .skip(at + 1)
+            .for_each(|part| path += &format!("/{part}"));
+    } else if let Some(kind) = parts
+        .get(1..3)
+        .and_then(|two| nearest(&two.join("/"), objects::sections()))
+    {
         path = format!("{dc}/{kind}");
-    } else if let Some(kind) = parts.get(1).and_then(|word| objects::sections().find(|kind| kind.strip_prefix("acls/") == Some(word))) {
+    } else if let Some(kind) = parts
+        .get(1)
+        .and_then(|word| objects::sections().find(|kind| kind.strip_prefix("acls/") == Some(word)))
+    {
         path = format!("{dc}/{kind}");
     }
     let body = html! { .empty {

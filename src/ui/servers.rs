@@ -1,7 +1,9 @@
 //! The servers, and changes to their Raft configuration.
 
 use super::visit::{UiCall, Visit, items, string};
-use super::widgets::{self, button, counted, link, mark, notice, prose, section, table, text, time};
+use super::widgets::{
+    self, button, counted, link, mark, notice, prose, section, table, text, time,
+};
 use super::{Diversion, Screen, Shown, explain, forms};
 use crate::acl::Resource;
 use crate::model::{Timestamp, majority};
@@ -33,10 +35,19 @@ pub(super) struct ServerList<'a> {
 impl<'a> ServerList<'a> {
     /// Only its own agents can ask a datacenter's servers directly. For another, its leader's view must do.
     pub fn read(visit: &Visit<'a>) -> Shown<ServerList<'a>> {
-        let path = if visit.is_local() { "explain/leader" } else { "operator/autopilot/health" };
+        let path = if visit.is_local() {
+            "explain/leader"
+        } else {
+            "operator/autopilot/health"
+        };
         let report = visit.api(UiCall::polled(path, POLL).with("quick", ""))?;
-        let newest = items(&report["Servers"]).iter().filter_map(|server| server["LastIndex"].as_u64()).max();
-        let has_leader = items(&report["Servers"]).iter().any(|server| server["Role"] == "leader");
+        let newest = items(&report["Servers"])
+            .iter()
+            .filter_map(|server| server["LastIndex"].as_u64())
+            .max();
+        let has_leader = items(&report["Servers"])
+            .iter()
+            .any(|server| server["Role"] == "leader");
         let row = |server: &'a Value| {
             let role = server["Role"].as_str().unwrap_or(match () {
                 () if server["Leader"] == true => "leader",
@@ -50,28 +61,54 @@ impl<'a> ServerList<'a> {
                 address: string(&server["Address"]),
                 role,
                 // Autopilot reports the version of Consul that Muster stands in for.
-                version: if visit.is_local() { string(&server["Version"]) } else { "" },
+                version: if visit.is_local() {
+                    string(&server["Version"])
+                } else {
+                    ""
+                },
                 is_voter: server["Voter"] == true,
                 // A server that is cut off from the leader is no help to the quorum, even if this agent reaches it.
-                responds: !(matches!(role, "unreachable" | "unhealthy") || role == "leaderless" && has_leader),
-                lag: server["Lag"].as_u64().or_else(|| Some(newest? - server["LastIndex"].as_u64()?)),
+                responds: !(matches!(role, "unreachable" | "unhealthy")
+                    || role == "leaderless" && has_leader),
+                lag: server["Lag"]
+                    .as_u64()
+                    .or_else(|| Some(newest? - server["LastIndex"].as_u64()?)),
                 since: Timestamp::parse_rfc3339(string(&server["LeaderSince"])),
             }
         };
         let rows = items(&report["Servers"]).iter().map(row).collect();
-        Ok(ServerList { rows, verdict: string(&report["Verdict"]), findings: items(&report["Findings"]) })
+        Ok(ServerList {
+            rows,
+            verdict: string(&report["Verdict"]),
+            findings: items(&report["Findings"]),
+        })
     }
 
     /// The responding servers and all servers, if they are known.
     pub fn counts(&self) -> Option<(usize, u32)> {
-        (!self.rows.is_empty()).then(|| (self.rows.iter().filter(|row| row.responds).count(), self.rows.len() as u32))
+        (!self.rows.is_empty()).then(|| {
+            (
+                self.rows.iter().filter(|row| row.responds).count(),
+                self.rows.len() as u32,
+            )
+        })
     }
 
     /// Such as "3 of 3 servers, s2 leader since 14:03".
     pub fn summary(&self, visit: &Visit<'_>) -> Markup {
-        let leader = self.rows.iter().filter(|row| row.role == "leader" && visit.outage().is_none()).max_by_key(|row| row.since);
+        let leader = self
+            .rows
+            .iter()
+            .filter(|row| row.role == "leader" && visit.outage().is_none())
+            .max_by_key(|row| row.since);
         let Some((responding, all)) = self.counts() else {
-            return prose(self.verdict.split(". ").next().unwrap_or("").trim_end_matches('.'));
+            return prose(
+                self.verdict
+                    .split(". ")
+                    .next()
+                    .unwrap_or("")
+                    .trim_end_matches('.'),
+            );
         };
         html! {
             (responding) " of " (counted(all, "server")) ", "
@@ -84,13 +121,28 @@ impl<'a> ServerList<'a> {
 
     /// The quorum once the server `without` is gone, and whether it is reached.
     fn quorum(&self, without: &str) -> (Markup, bool) {
-        let voters = self.rows.iter().filter(|row| row.is_voter && row.id != without);
-        let (all, responding) = (voters.clone().count(), voters.filter(|row| row.responds).count());
+        let voters = self
+            .rows
+            .iter()
+            .filter(|row| row.is_voter && row.id != without);
+        let (all, responding) = (
+            voters.clone().count(),
+            voters.filter(|row| row.responds).count(),
+        );
         let spare = responding.checked_sub(majority(all));
         let (tone, consequence) = match spare {
-            None => ("critical", "That is too few: nothing can be written.".to_owned()),
+            None => (
+                "critical",
+                "That is too few: nothing can be written.".to_owned(),
+            ),
             Some(0) => ("warning", "One more failure stops all writes.".to_owned()),
-            Some(spare) => ("passing", format!("The cluster survives the failure of {}.", counted(spare as u32, "more server"))),
+            Some(spare) => (
+                "passing",
+                format!(
+                    "The cluster survives the failure of {}.",
+                    counted(spare as u32, "more server")
+                ),
+            ),
         };
         let sentence = html! {
             b { (counted(all as u32, "voter")) ", a quorum of " (majority(all)) ", " (responding) " responding. " } (consequence)
@@ -106,9 +158,19 @@ pub(super) fn page(visit: &Visit<'_>) -> Shown {
     let servers = ServerList::read(visit)?;
     if let action @ ("transfer" | "remove") = visit.param("do") {
         let Some(server) = servers.rows.iter().find(|row| row.id == visit.param("id")) else {
-            return Err(widgets::not_found(visit, "server", visit.param("id"), &[], html! {}));
+            return Err(widgets::not_found(
+                visit,
+                "server",
+                visit.param("id"),
+                &[],
+                html! {},
+            ));
         };
-        return if action == "transfer" { transfer(visit, &servers, server) } else { remove(visit, &servers, server) };
+        return if action == "transfer" {
+            transfer(visit, &servers, server)
+        } else {
+            remove(visit, &servers, server)
+        };
     }
     let mut rows = servers.rows.iter().map(|row| {
         let tone = if row.role == "leaderless" {
@@ -141,18 +203,37 @@ pub(super) fn page(visit: &Visit<'_>) -> Shown {
             (section("Explanation", html! { ul.feed.card { @for one in servers.findings { (explain::finding(one)) } } }))
         }
     };
-    Ok(Screen { is_first_hand: visit.is_local(), ..Screen::new("Servers", body) })
+    Ok(Screen {
+        is_first_hand: visit.is_local(),
+        ..Screen::new("Servers", body)
+    })
 }
 
 fn transfer(visit: &Visit<'_>, servers: &ServerList<'_>, to: &ServerRow<'_>) -> Shown {
-    let mut form = forms::submit(visit, UiCall::new("POST", "operator/raft/transfer-leader").with("id", to.id), &visit.here(), "done")?;
+    let mut form = forms::submit(
+        visit,
+        UiCall::new("POST", "operator/raft/transfer-leader").with("id", to.id),
+        &visit.here(),
+        "done",
+    )?;
     form.needs(Resource::Operator.write(), b"");
     let consequences = html! { p { "Writes pause for one election. The voters stay the same:" } (servers.quorum("").0) };
-    Ok(forms::confirmation(format!("Make {} the leader?", to.name), consequences, form, "primary", "Transfer leadership"))
+    Ok(forms::confirmation(
+        format!("Make {} the leader?", to.name),
+        consequences,
+        form,
+        "primary",
+        "Transfer leadership",
+    ))
 }
 
 fn remove(visit: &Visit<'_>, servers: &ServerList<'_>, server: &ServerRow<'_>) -> Shown {
-    let mut form = forms::submit(visit, UiCall::new("DELETE", "operator/raft/peer").with("id", server.id), &visit.here(), "done")?;
+    let mut form = forms::submit(
+        visit,
+        UiCall::new("DELETE", "operator/raft/peer").with("id", server.id),
+        &visit.here(),
+        "done",
+    )?;
     form.needs(Resource::Operator.write(), b"");
     let (quorum, is_reached) = servers.quorum(server.id);
     let consequences = html! {
@@ -163,5 +244,11 @@ fn remove(visit: &Visit<'_>, servers: &ServerList<'_>, server: &ServerRow<'_>) -
             p { "It is still running, so the leader will add it again. To retire it, run " code { "muster leave" } " there." }
         }
     };
-    Ok(forms::confirmation(format!("Remove {} from Raft?", server.name), consequences, form, "danger", "Remove peer"))
+    Ok(forms::confirmation(
+        format!("Remove {} from Raft?", server.name),
+        consequences,
+        form,
+        "danger",
+        "Remove peer",
+    ))
 }

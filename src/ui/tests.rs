@@ -15,7 +15,10 @@ use std::sync::Arc;
 
 fn site() -> UiSite {
     UiSite {
-        settings: UiSettings { content_path: "/ui/".to_owned(), service_dashboard: None },
+        settings: UiSettings {
+            content_path: "/ui/".to_owned(),
+            service_dashboard: None,
+        },
         node: "a".to_owned(),
         datacenter: "dc1".to_owned(),
         dns: None,
@@ -85,5 +88,8 @@ proptest! {
 #[test]
 fn a_dashboard_link_escapes_what_it_fills_in() {
     let template = "https://g/d?s={{Service.Name}}&dc={{ Datacenter }}&x={{Other}}";
-    assert_eq!(catalog::dashboard(template, "a&b", "dc1"), "https://g/d?s=a%26b&dc=dc1&x=");
+    assert_eq!(
+        catalog::dashboard(template, "a&b", "dc1"),
+        "https://g/d?s=a%26b&dc=dc1&x="
+    );
 }

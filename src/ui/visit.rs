@@ -32,7 +32,13 @@ pub struct UiSite {
 impl UiSite {
     /// `None` if the web UI is off.
     pub fn of(config: &Config) -> Option<UiSite> {
-        let reachable = |at: &SocketAddr| if at.ip().is_unspecified() { (config.advertise_addr, at.port()).into() } else { *at };
+        let reachable = |at: &SocketAddr| {
+            if at.ip().is_unspecified() {
+                (config.advertise_addr, at.port()).into()
+            } else {
+                *at
+            }
+        };
         Some(UiSite {
             settings: config.http.ui.clone()?,
             node: config.node_name.to_string(),
@@ -114,11 +120,20 @@ pub(crate) type UiValues = BTreeMap<UiNeed, Arc<UiValue>>;
 impl UiCall {
     /// `path` is below `/v1/`.
     pub(super) fn new(method: &'static str, path: impl AsRef<[u8]>) -> UiCall {
-        UiCall { method, path: [b"/v1/", path.as_ref()].concat(), query: String::new(), body: Vec::new(), poll: None }
+        UiCall {
+            method,
+            path: [b"/v1/", path.as_ref()].concat(),
+            query: String::new(),
+            body: Vec::new(),
+            poll: None,
+        }
     }
 
     pub(super) fn polled(path: &str, millis: u64) -> UiCall {
-        UiCall { poll: Some(Duration::from_millis(millis)), ..UiCall::new("GET", path) }
+        UiCall {
+            poll: Some(Duration::from_millis(millis)),
+            ..UiCall::new("GET", path)
+        }
     }
 
     pub fn with(mut self, name: &str, value: &str) -> UiCall {
@@ -127,7 +142,10 @@ impl UiCall {
     }
 
     pub(super) fn sending(self, body: &Value) -> UiCall {
-        UiCall { body: body.to_string().into(), ..self }
+        UiCall {
+            body: body.to_string().into(),
+            ..self
+        }
     }
 }
 
@@ -138,21 +156,34 @@ impl UiSource {
 
     /// The paths at which the API serves the same rows. If one is blocked, so is this source.
     pub fn api_paths(&self) -> Vec<Vec<u8>> {
-        let paths = |routes: &[&str], name: &[u8]| routes.iter().map(|route| [b"/v1/", route.as_bytes(), name].concat()).collect();
+        let paths = |routes: &[&str], name: &[u8]| {
+            routes
+                .iter()
+                .map(|route| [b"/v1/", route.as_bytes(), name].concat())
+                .collect()
+        };
         match self {
             UiSource::Api(call) => vec![call.path.clone()],
             UiSource::Releases => paths(&["agent/members"], b""),
-            UiSource::Query(Query::KvGet { key } | Query::KvHistory { key }) => paths(&["kv/"], key),
-            UiSource::Query(Query::Browse(browse)) => match (&browse.subject, browse.subject.key_prefix()) {
-                (BrowseSubject::Locks(_), _) => paths(&["kv/", "session/info/"], b""),
-                (_, Some(prefix)) => paths(&["kv/"], &prefix),
-                (BrowseSubject::Services | BrowseSubject::ServiceLike(_), _) => paths(&["catalog/services", "health/state/any"], b""),
-                (BrowseSubject::InstancesOf(service), _) => paths(&["health/service/"], service.as_bytes()),
-                (BrowseSubject::InstancesOn(node) | BrowseSubject::Checks(node, _), _) => {
-                    paths(&["catalog/node/", "health/node/"], node.as_bytes())
+            UiSource::Query(Query::KvGet { key } | Query::KvHistory { key }) => {
+                paths(&["kv/"], key)
+            }
+            UiSource::Query(Query::Browse(browse)) => {
+                match (&browse.subject, browse.subject.key_prefix()) {
+                    (BrowseSubject::Locks(_), _) => paths(&["kv/", "session/info/"], b""),
+                    (_, Some(prefix)) => paths(&["kv/"], &prefix),
+                    (BrowseSubject::Services | BrowseSubject::ServiceLike(_), _) => {
+                        paths(&["catalog/services", "health/state/any"], b"")
+                    }
+                    (BrowseSubject::InstancesOf(service), _) => {
+                        paths(&["health/service/"], service.as_bytes())
+                    }
+                    (BrowseSubject::InstancesOn(node) | BrowseSubject::Checks(node, _), _) => {
+                        paths(&["catalog/node/", "health/node/"], node.as_bytes())
+                    }
+                    _ => paths(&["catalog/nodes", "health/state/any"], b""),
                 }
-                _ => paths(&["catalog/nodes", "health/state/any"], b""),
-            },
+            }
             UiSource::Leader | UiSource::Rights(_) | UiSource::Query(_) => Vec::new(),
         }
     }
@@ -166,8 +197,13 @@ impl UiValue {
             Some(what) => UiValue::Failed(ApiError::new(status, what.to_owned())),
             // Autopilot reports an unhealthy cluster with a 429.
             None if status == 200 || status == 429 && json.is_object() => UiValue::Json(json),
-            None if status == 429 => UiValue::Failed(ApiError::new(503, "The agent has exceeded limits.rpc_rate")),
-            None => UiValue::Failed(ApiError::new(status, String::from_utf8_lossy(body).into_owned())),
+            None if status == 429 => {
+                UiValue::Failed(ApiError::new(503, "The agent has exceeded limits.rpc_rate"))
+            }
+            None => UiValue::Failed(ApiError::new(
+                status,
+                String::from_utf8_lossy(body).into_owned(),
+            )),
         }
     }
 
@@ -201,17 +237,34 @@ pub(super) struct Visit<'a> {
 }
 
 pub(super) fn unexpected<T>() -> Shown<T> {
-    Err(Diversion::Failed(ApiError::internal("The server sent a response of another kind")))
+    Err(Diversion::Failed(ApiError::internal(
+        "The server sent a response of another kind",
+    )))
 }
 
 impl<'a> Visit<'a> {
     pub fn new(site: &'a UiSite, request: &'a UiRequest, values: &'a UiValues) -> Visit<'a> {
-        let (path, query) = request.target.split_once('?').unwrap_or((&request.target, ""));
+        let (path, query) = request
+            .target
+            .split_once('?')
+            .unwrap_or((&request.target, ""));
         let parts = links::segments(path);
-        let named = parts.first().and_then(|name| crate::model::Datacenter::parse(str::from_utf8(name).ok()?).ok());
+        let named = parts
+            .first()
+            .and_then(|name| crate::model::Datacenter::parse(str::from_utf8(name).ok()?).ok());
         let dc = named.map_or_else(|| site.datacenter.clone(), |name| name.to_string());
         let form = request.form.as_deref().map(Params::parse);
-        Visit { site, request, path, parts, dc, params: Params::parse(query), form, values, needs: RefCell::default() }
+        Visit {
+            site,
+            request,
+            path,
+            parts,
+            dc,
+            params: Params::parse(query),
+            form,
+            values,
+            needs: RefCell::default(),
+        }
     }
 
     pub fn into_needs(self) -> BTreeMap<UiNeed, bool> {
@@ -229,11 +282,17 @@ impl<'a> Visit<'a> {
 
     /// A field of the posted form; `None` if none was posted.
     pub fn posted(&self, name: &str) -> Option<&str> {
-        self.form.as_ref().map(|form| form.value(name).unwrap_or_default())
+        self.form
+            .as_ref()
+            .map(|form| form.value(name).unwrap_or_default())
     }
 
     pub fn ask(&self, source: UiSource, round: u64, is_required: bool) -> Shown<&'a UiValue> {
-        let need = UiNeed { dc: self.dc.clone(), source, round };
+        let need = UiNeed {
+            dc: self.dc.clone(),
+            source,
+            round,
+        };
         let value = self.values.get(&need);
         *self.needs.borrow_mut().entry(need).or_default() |= is_required;
         match &**value.ok_or(Diversion::Pending)? {
@@ -245,12 +304,26 @@ impl<'a> Visit<'a> {
 
     /// When the oldest value was read, if the page shows any from the agent's memory.
     pub fn remembered_at(&self) -> Option<Timestamp> {
-        let at = |value: &Arc<UiValue>| if let UiValue::Remembered(at, _) = **value { Some(at) } else { None };
-        self.needs.borrow().keys().filter_map(|need| at(self.values.get(need)?)).min()
+        let at = |value: &Arc<UiValue>| {
+            if let UiValue::Remembered(at, _) = **value {
+                Some(at)
+            } else {
+                None
+            }
+        };
+        self.needs
+            .borrow()
+            .keys()
+            .filter_map(|need| at(self.values.get(need)?))
+            .min()
     }
 
     pub fn outage(&self) -> Option<&'a LeaderOutage> {
-        if let Ok(UiValue::Leader(outage)) = self.ask(UiSource::Leader, 0, true) { outage.as_ref() } else { None }
+        if let Ok(UiValue::Leader(outage)) = self.ask(UiSource::Leader, 0, true) {
+            outage.as_ref()
+        } else {
+            None
+        }
     }
 
     /// Whether the values so far may be out of date.
@@ -260,20 +333,34 @@ impl<'a> Visit<'a> {
 
     /// For hints only: the servers and the API enforce permissions.
     pub fn rights(&self) -> Option<&'a Rights> {
-        if let Ok(UiValue::Rights(rights)) = self.ask(UiSource::Rights(None), 0, true) { Some(rights) } else { None }
+        if let Ok(UiValue::Rights(rights)) = self.ask(UiSource::Rights(None), 0, true) {
+            Some(rights)
+        } else {
+            None
+        }
     }
 
     /// Changes with the token and with its policies.
     pub fn rights_version(&self) -> Option<u64> {
-        self.rights()?.grant().map(|grant| grant.accessor.as_u128() as u64 ^ grant.changed)
+        self.rights()?
+            .grant()
+            .map(|grant| grant.accessor.as_u128() as u64 ^ grant.changed)
     }
 
     pub fn rows(&self, query: Query, round: u64) -> Shown<&'a Rows> {
-        if let UiValue::Rows(rows) = self.ask(UiSource::Query(query), round, true)? { Ok(rows) } else { unexpected() }
+        if let UiValue::Rows(rows) = self.ask(UiSource::Query(query), round, true)? {
+            Ok(rows)
+        } else {
+            unexpected()
+        }
     }
 
     pub fn browse(&self, browse: Browse) -> Shown<&'a BrowsedPage> {
-        if let Rows::Page(page) = self.rows(Query::Browse(Box::new(browse)), 0)? { Ok(page) } else { unexpected() }
+        if let Rows::Page(page) = self.rows(Query::Browse(Box::new(browse)), 0)? {
+            Ok(page)
+        } else {
+            unexpected()
+        }
     }
 
     pub fn api(&self, call: UiCall) -> Shown<&'a Value> {
@@ -281,7 +368,11 @@ impl<'a> Visit<'a> {
     }
 
     pub fn json(&self, source: UiSource, round: u64, is_required: bool) -> Shown<&'a Value> {
-        if let UiValue::Json(json) = self.ask(source, round, is_required)? { Ok(json) } else { unexpected() }
+        if let UiValue::Json(json) = self.ask(source, round, is_required)? {
+            Ok(json)
+        } else {
+            unexpected()
+        }
     }
 
     /// A value that the page does not wait for; null while it is missing.
@@ -291,7 +382,10 @@ impl<'a> Visit<'a> {
 
     /// Makes a write, if a form was posted.
     pub fn write(&self, call: UiCall) -> Shown<Option<Result<&'a Value, ApiError>>> {
-        self.form.as_ref().map(|_| settled(self.api(call))).transpose()
+        self.form
+            .as_ref()
+            .map(|_| settled(self.api(call)))
+            .transpose()
     }
 }
 

@@ -59,15 +59,27 @@ pub(super) fn time(at: Timestamp) -> Markup {
 }
 
 pub(super) fn number(count: u64) -> String {
-    if count < 1_000 { count.to_string() } else { format!("{},{:03}", number(count / 1_000), count % 1_000) }
+    if count < 1_000 {
+        count.to_string()
+    } else {
+        format!("{},{:03}", number(count / 1_000), count % 1_000)
+    }
 }
 
 pub(super) fn counted(count: u32, noun: &str) -> String {
-    format!("{} {noun}{}", number(count.into()), if count == 1 { "" } else { "s" })
+    format!(
+        "{} {noun}{}",
+        number(count.into()),
+        if count == 1 { "" } else { "s" }
+    )
 }
 
 pub(super) fn size(bytes: u64) -> String {
-    if bytes < 10_000 { format!("{} B", number(bytes)) } else { format!("{} kB", number(bytes / 1_000)) }
+    if bytes < 10_000 {
+        format!("{} B", number(bytes))
+    } else {
+        format!("{} kB", number(bytes / 1_000))
+    }
 }
 
 /// A word with the shape and colour of `tone`.
@@ -98,7 +110,10 @@ pub(super) fn facts(facts: &[(&str, Markup)]) -> Markup {
 
 /// Shell commands, each with a button that copies it.
 pub(super) fn commands(lines: &[String]) -> Markup {
-    section("From the command line", html! { .card { @for line in lines { (copyable(line)) } } })
+    section(
+        "From the command line",
+        html! { .card { @for line in lines { (copyable(line)) } } },
+    )
 }
 
 pub(super) fn copyable(line: &str) -> Markup {
@@ -107,39 +122,77 @@ pub(super) fn copyable(line: &str) -> Markup {
 
 /// `target` is below `/v1/`, escaped, and ends with `?` or `&`.
 pub(super) fn curl(visit: &Visit<'_>, target: &str) -> String {
-    let token = if visit.request.has_acls { "-H \"X-Consul-Token: $CONSUL_HTTP_TOKEN\" " } else { "" };
-    format!("curl {token}'{}/v1/{target}dc={}'", visit.request.origin.replace('\'', "%27"), visit.dc)
+    let token = if visit.request.has_acls {
+        "-H \"X-Consul-Token: $CONSUL_HTTP_TOKEN\" "
+    } else {
+        ""
+    };
+    format!(
+        "curl {token}'{}/v1/{target}dc={}'",
+        visit.request.origin.replace('\'', "%27"),
+        visit.dc
+    )
 }
 
 /// `None` if DNS is off, or cannot express the name.
 pub(super) fn dig(visit: &Visit<'_>, name: &str, kind: &str) -> Option<String> {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte) || byte == b'.' && kind != "service";
-    let at = visit.site.dns.filter(|_| name.starts_with(char::is_alphanumeric) && name.bytes().all(is_plain))?;
+    let is_plain = |byte: u8| {
+        byte.is_ascii_alphanumeric() || b"-_".contains(&byte) || byte == b'.' && kind != "service"
+    };
+    let at = visit
+        .site
+        .dns
+        .filter(|_| name.starts_with(char::is_alphanumeric) && name.bytes().all(is_plain))?;
     let record = if kind == "node" { "ANY" } else { "SRV" };
-    Some(format!("dig @{} -p {} {name}.{kind}.{}.{} {record}", at.ip(), at.port(), visit.dc, visit.site.domain))
+    Some(format!(
+        "dig @{} -p {} {name}.{kind}.{}.{} {record}",
+        at.ip(),
+        at.port(),
+        visit.dc,
+        visit.site.domain
+    ))
 }
 
 fn bad_parameter<T>(name: &str, value: &str, rule: &str) -> Shown<T> {
-    Err(Diversion::Failed(ApiError::bad_request(format!("The parameter {name}={} must be {rule}.", quote(value)))))
+    Err(Diversion::Failed(ApiError::bad_request(format!(
+        "The parameter {name}={} must be {rule}.",
+        quote(value)
+    ))))
 }
 
 /// The number of rows before the page.
 pub(super) fn offset(visit: &Visit<'_>, name: &str) -> Shown<u32> {
-    visit.params.value(name).map_or(Ok(0), |given| given.parse().or_else(|_| bad_parameter(name, given, "a number of rows")))
+    visit.params.value(name).map_or(Ok(0), |given| {
+        given
+            .parse()
+            .or_else(|_| bad_parameter(name, given, "a number of rows"))
+    })
 }
 
 /// The page of `subject` that the URL selects.
 pub(super) fn selected(visit: &Visit<'_>, subject: BrowseSubject) -> Shown<Browse> {
     let (search, mut grades) = (visit.param("filter"), [visit.param("status").is_empty(); 4]);
     for word in visit.param("status").split_terminator(',') {
-        match HealthGrade::ALL.into_iter().find(|grade| grade.as_str() == word) {
+        match HealthGrade::ALL
+            .into_iter()
+            .find(|grade| grade.as_str() == word)
+        {
             Some(grade) => grades[grade as usize] = true,
-            None => return bad_parameter("status", word, "critical, warning, maintenance or passing"),
+            None => {
+                return bad_parameter("status", word, "critical, warning, maintenance or passing");
+            }
         }
     }
     let by_name = visit.param("sort").to_lowercase().starts_with("name");
     let search = search[..search.floor_char_boundary(800)].to_owned();
-    Ok(Browse { subject, search, grades, by_name, skip: offset(visit, "from")?, limit: PAGE_ROWS })
+    Ok(Browse {
+        subject,
+        search,
+        grades,
+        by_name,
+        skip: offset(visit, "from")?,
+        limit: PAGE_ROWS,
+    })
 }
 
 /// Links that set the parameter `name`.
@@ -197,7 +250,12 @@ pub(super) fn pager(visit: &Visit<'_>, name: &str, shown: u32, step: u32, total:
 }
 
 /// One page of a list with `total` rows.
-pub(super) fn table(visit: &Visit<'_>, head: &[&str], total: u32, rows: &mut dyn Iterator<Item = Vec<Markup>>) -> Markup {
+pub(super) fn table(
+    visit: &Visit<'_>,
+    head: &[&str],
+    total: u32,
+    rows: &mut dyn Iterator<Item = Vec<Markup>>,
+) -> Markup {
     let row = |cells: Vec<Markup>| html! { tr { @for (cell, label) in cells.iter().zip(head) { td data-label=(label) { (cell) } } } };
     let (rows, shown) = within(PAGE_BYTES, &mut rows.map(row));
     html! {
@@ -211,9 +269,16 @@ pub(super) fn hidden_by_acls(visit: &Visit<'_>, resources: &[Resource]) -> Optio
     // Policies can differ between datacenters, and this agent knows only their effect in its own.
     let is_global = |policy: &GrantedPolicy| policy.name == "global-management";
     let rights = visit.rights().filter(|rights| {
-        visit.is_local() || rights.is_unrestricted() || rights.grant().is_some_and(|grant| grant.policies.iter().any(is_global))
+        visit.is_local()
+            || rights.is_unrestricted()
+            || rights
+                .grant()
+                .is_some_and(|grant| grant.policies.iter().any(is_global))
     });
-    let lacking: Vec<_> = resources.iter().filter(|resource| !rights.is_some_and(|rights| rights.reads_all(**resource))).collect();
+    let lacking: Vec<_> = resources
+        .iter()
+        .filter(|resource| !rights.is_some_and(|rights| rights.reads_all(**resource)))
+        .collect();
     (!lacking.is_empty()).then(|| {
         html! {
             @if visit.rights().is_some_and(|rights| rights.is_anonymous()) { "The anonymous token" } @else { "Your token" }
@@ -225,7 +290,12 @@ pub(super) fn hidden_by_acls(visit: &Visit<'_>, resources: &[Resource]) -> Optio
 }
 
 /// What follows a list: why it is empty, or that it may be incomplete.
-pub(super) fn list_end(visit: &Visit<'_>, total: u32, plural: &str, resources: &[Resource]) -> Markup {
+pub(super) fn list_end(
+    visit: &Visit<'_>,
+    total: u32,
+    plural: &str,
+    resources: &[Resource],
+) -> Markup {
     let hidden = hidden_by_acls(visit, resources);
     let is_narrowed = !visit.param("filter").is_empty() || !visit.param("status").is_empty();
     html! {
@@ -243,13 +313,30 @@ pub(super) fn list_end(visit: &Visit<'_>, total: u32, plural: &str, resources: &
 
 /// The error that the API would give for the lack of `permission`.
 pub(super) fn denial(visit: &Visit<'_>, permission: Permission, name: &[u8]) -> Option<ApiError> {
-    visit.rights().filter(|_| visit.is_local())?.require(permission, name).err().map(ApiError::from)
+    visit
+        .rights()
+        .filter(|_| visit.is_local())?
+        .require(permission, name)
+        .err()
+        .map(ApiError::from)
 }
 
 /// The page of an object that a read did not return.
-pub(super) fn not_found(visit: &Visit<'_>, noun: &str, name: &str, resources: &[Resource], more: Markup) -> Diversion {
+pub(super) fn not_found(
+    visit: &Visit<'_>,
+    noun: &str,
+    name: &str,
+    resources: &[Resource],
+    more: Markup,
+) -> Diversion {
     if visit.is_stale() {
-        return Diversion::Failed(ApiError::new(503, format!("Only a leader can tell whether the {noun} {} exists.", quote(name))));
+        return Diversion::Failed(ApiError::new(
+            503,
+            format!(
+                "Only a leader can tell whether the {noun} {} exists.",
+                quote(name)
+            ),
+        ));
     }
     let body = html! {
         .empty { @match hidden_by_acls(visit, resources) {
@@ -264,6 +351,9 @@ pub(super) fn not_found(visit: &Visit<'_>, noun: &str, name: &str, resources: &[
 
 /// Offers the object of `section` with a similar name.
 pub(super) fn suggestion(visit: &Visit<'_>, section: &str, like: BrowseSubject) -> Markup {
-    let name = visit.browse(Browse::first(0, like)).ok().and_then(|page| page.nearest.as_deref());
+    let name = visit
+        .browse(Browse::first(0, like))
+        .ok()
+        .and_then(|page| page.nearest.as_deref());
     html! { @if let Some(name) = name { p { "Did you mean " (link(&visit.href(section, &[name]), name)) "?" } } }
 }

@@ -37,14 +37,22 @@ impl Prefixes {
     /// Adds the waiters on every prefix of `key`.
     pub(super) fn find(&self, key: &[u8], found: &mut Vec<WaiterId>) {
         for length in self.lengths.range(..=key.len()).map(|(length, _)| *length) {
-            found.extend(self.waiting.get(&key[..length]).into_iter().flat_map(|tickets| &tickets.0));
+            found.extend(
+                self.waiting
+                    .get(&key[..length])
+                    .into_iter()
+                    .flat_map(|tickets| &tickets.0),
+            );
         }
     }
 
     /// Adds the waiters on every prefix of `prefix` and on every prefix below it.
     pub(super) fn find_around(&self, prefix: &Key, found: &mut Vec<WaiterId>) {
         self.find(prefix, found);
-        let below = self.waiting.range(prefix.clone()..).take_while(|(waited, _)| waited.starts_with(prefix));
+        let below = self
+            .waiting
+            .range(prefix.clone()..)
+            .take_while(|(waited, _)| waited.starts_with(prefix));
         found.extend(below.flat_map(|(_, tickets)| &tickets.0));
     }
 }

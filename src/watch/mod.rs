@@ -43,7 +43,12 @@ struct TopicWaiter<W> {
 impl<W> Watches<W> {
     /// An empty registry for up to `limit` waiters.
     pub fn new(limit: usize) -> Watches<W> {
-        Watches { limit, issued: 0, waiting: BTreeMap::new(), index: TopicIndex::default() }
+        Watches {
+            limit,
+            issued: 0,
+            waiting: BTreeMap::new(),
+            index: TopicIndex::default(),
+        }
     }
 
     /// The number of waiters.
@@ -61,17 +66,38 @@ impl<W> Watches<W> {
     ///
     /// A change between the caller's read and this call is not seen: register first and read then, or hold the lock
     /// that applies changes.
-    pub fn register(&mut self, topics: Vec<Topic>, waiter: W) -> Result<WaiterId, TooManyWatchers<W>> {
+    pub fn register(
+        &mut self,
+        topics: Vec<Topic>,
+        waiter: W,
+    ) -> Result<WaiterId, TooManyWatchers<W>> {
         if self.waiting.len() >= self.limit {
-            return Err(TooManyWatchers { waiter, limit: self.limit });
+            return Err(TooManyWatchers {
+                waiter,
+                limit: self.limit,
+            });
         }
         self.issued += 1;
         let ticket = WaiterId(self.issued);
-        let topics = if topics.len() > 1 { topics.into_iter().collect::<BTreeSet<_>>().into_iter().collect() } else { topics };
+        let topics = if topics.len() > 1 {
+            topics
+                .into_iter()
+                .collect::<BTreeSet<_>>()
+                .into_iter()
+                .collect()
+        } else {
+            topics
+        };
         for topic in &topics {
             self.index.add(topic, ticket);
         }
-        self.waiting.insert(ticket, TopicWaiter { topics: topics.into(), waiter });
+        self.waiting.insert(
+            ticket,
+            TopicWaiter {
+                topics: topics.into(),
+                waiter,
+            },
+        );
         Ok(ticket)
     }
 
@@ -86,24 +112,41 @@ impl<W> Watches<W> {
 
     /// Removes and returns the waiters whose topics were touched, in registration order.
     pub fn wake(&mut self, touched: &Touched) -> Vec<W> {
-        self.tickets_of(touched).into_iter().filter_map(|ticket| self.cancel(ticket)).collect()
+        self.tickets_of(touched)
+            .into_iter()
+            .filter_map(|ticket| self.cancel(ticket))
+            .collect()
     }
 
     /// The waiters whose topics were touched, in registration order, without removing them.
     pub fn concerned(&self, touched: &Touched) -> impl Iterator<Item = &W> {
-        let tickets = if touched.is_everything() { self.waiting.keys().copied().collect() } else { self.tickets_of(touched) };
-        tickets.into_iter().filter_map(|ticket| Some(&self.waiting.get(&ticket)?.waiter))
+        let tickets = if touched.is_everything() {
+            self.waiting.keys().copied().collect()
+        } else {
+            self.tickets_of(touched)
+        };
+        tickets
+            .into_iter()
+            .filter_map(|ticket| Some(&self.waiting.get(&ticket)?.waiter))
     }
 
     /// Whether `ticket` is registered for exactly these topics.
     pub fn waits_for(&self, ticket: WaiterId, topics: &[Topic]) -> bool {
-        self.waiting.get(&ticket).is_some_and(|waiting| waiting.topics.iter().eq(topics.iter().collect::<BTreeSet<_>>()))
+        self.waiting.get(&ticket).is_some_and(|waiting| {
+            waiting
+                .topics
+                .iter()
+                .eq(topics.iter().collect::<BTreeSet<_>>())
+        })
     }
 
     fn tickets_of(&self, touched: &Touched) -> Vec<WaiterId> {
         let mut tickets = Vec::new();
         if !self.waiting.is_empty() {
-            touched.topics().iter().for_each(|topic| self.index.find(topic, &mut tickets));
+            touched
+                .topics()
+                .iter()
+                .for_each(|topic| self.index.find(topic, &mut tickets));
         }
         tickets.sort_unstable();
         tickets.dedup();
@@ -113,7 +156,10 @@ impl<W> Watches<W> {
     /// Removes and returns all waiters, in registration order. Used when the whole state is replaced.
     pub fn wake_all(&mut self) -> Vec<W> {
         self.index = TopicIndex::default();
-        std::mem::take(&mut self.waiting).into_values().map(|waiting| waiting.waiter).collect()
+        std::mem::take(&mut self.waiting)
+            .into_values()
+            .map(|waiting| waiting.waiter)
+            .collect()
     }
 }
 
@@ -136,9 +182,17 @@ impl TopicIndex {
             Topic::Key(key) => self.keys.entry(key.clone()).or_default().add(ticket),
             Topic::KeyPrefix(prefix) => self.prefixes.add(prefix, ticket),
             Topic::Node(name) => self.nodes.entry(name.clone()).or_default().add(ticket),
-            Topic::NodeChecks(name) => self.node_checks.entry(name.clone()).or_default().add(ticket),
+            Topic::NodeChecks(name) => self
+                .node_checks
+                .entry(name.clone())
+                .or_default()
+                .add(ticket),
             Topic::Service(name) => self.services.entry(name.clone()).or_default().add(ticket),
-            Topic::ServiceHealth(name) => self.service_health.entry(name.clone()).or_default().add(ticket),
+            Topic::ServiceHealth(name) => self
+                .service_health
+                .entry(name.clone())
+                .or_default()
+                .add(ticket),
             Topic::Table(table) => self.tables.entry(*table).or_default().add(ticket),
             Topic::Token(accessor) => self.tokens.entry(*accessor).or_default().add(ticket),
         }
@@ -165,7 +219,10 @@ impl TopicIndex {
                 self.prefixes.find(key, found);
             }
             Topic::KeyPrefix(prefix) => {
-                let below = self.keys.range(prefix.clone()..).take_while(|(key, _)| key.starts_with(prefix));
+                let below = self
+                    .keys
+                    .range(prefix.clone()..)
+                    .take_while(|(key, _)| key.starts_with(prefix));
                 found.extend(below.flat_map(|(_, tickets)| &tickets.0));
                 self.prefixes.find_around(prefix, found);
             }

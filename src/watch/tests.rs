@@ -34,7 +34,10 @@ fn a_write_wakes_the_waiters_of_its_key_and_of_every_prefix_of_it_in_the_order_t
     ] {
         watches.register(vec![topic], name).unwrap();
     }
-    assert_eq!(watches.wake(&touched([key("app/a")])), ["whole store", "folder", "key", "half a word", "key again"]);
+    assert_eq!(
+        watches.wake(&touched([key("app/a")])),
+        ["whole store", "folder", "key", "half a word", "key again"]
+    );
     assert_eq!(watches.wake(&touched([key("app/a")])), Vec::<&str>::new());
     assert_eq!(watches.len(), 3);
 }
@@ -42,8 +45,16 @@ fn a_write_wakes_the_waiters_of_its_key_and_of_every_prefix_of_it_in_the_order_t
 #[test]
 fn a_waiter_on_several_topics_is_woken_once() {
     let mut watches = Watches::new(100);
-    watches.register(vec![key("a"), Topic::Table(Table::Nodes), key("a")], "waiter").unwrap();
-    assert_eq!(watches.wake(&touched([Topic::Table(Table::Nodes), key("a")])), ["waiter"]);
+    watches
+        .register(
+            vec![key("a"), Topic::Table(Table::Nodes), key("a")],
+            "waiter",
+        )
+        .unwrap();
+    assert_eq!(
+        watches.wake(&touched([Topic::Table(Table::Nodes), key("a")])),
+        ["waiter"]
+    );
     assert!(watches.is_empty());
     assert_eq!(watches.wake(&touched([key("a")])), Vec::<&str>::new());
 }
@@ -61,7 +72,13 @@ fn a_cancelled_waiter_is_handed_back_and_never_woken() {
 fn at_the_limit_a_waiter_is_refused_until_another_leaves() {
     let mut watches = Watches::new(1);
     let first = watches.register(vec![key("a")], 1).unwrap();
-    assert_eq!(watches.register(vec![key("b")], 2), Err(TooManyWatchers { waiter: 2, limit: 1 }));
+    assert_eq!(
+        watches.register(vec![key("b")], 2),
+        Err(TooManyWatchers {
+            waiter: 2,
+            limit: 1
+        })
+    );
     watches.cancel(first);
     watches.register(vec![key("b")], 3).unwrap();
 }
@@ -102,14 +119,20 @@ fn a_topic() -> impl Strategy<Value = Topic> {
 
 fn a_step() -> impl Strategy<Value = Step> {
     let topics = || proptest::collection::vec(a_topic(), 0..4);
-    prop_oneof![topics().prop_map(Step::Register), any::<u8>().prop_map(|t| Step::Cancel(t.into())), topics().prop_map(Step::Wake)]
+    prop_oneof![
+        topics().prop_map(Step::Register),
+        any::<u8>().prop_map(|t| Step::Cancel(t.into())),
+        topics().prop_map(Step::Wake)
+    ]
 }
 
 fn concerns(waited: &Topic, changed: &Topic) -> bool {
     match (waited, changed) {
         (Topic::KeyPrefix(prefix), Topic::Key(key)) => key.starts_with(prefix),
         (Topic::Key(key), Topic::KeyPrefix(prefix)) => key.starts_with(prefix),
-        (Topic::KeyPrefix(one), Topic::KeyPrefix(other)) => one.starts_with(other) || other.starts_with(one),
+        (Topic::KeyPrefix(one), Topic::KeyPrefix(other)) => {
+            one.starts_with(other) || other.starts_with(one)
+        }
         (waited, changed) => waited == changed,
     }
 }

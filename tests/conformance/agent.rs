@@ -31,7 +31,11 @@ impl Folder {
     /// Creates a directory under cargo's temporary directory for tests.
     pub fn new(kind: &str) -> Folder {
         static NEXT: AtomicU64 = AtomicU64::new(0);
-        let name = format!("{kind}-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
+        let name = format!(
+            "{kind}-{}-{}",
+            std::process::id(),
+            NEXT.fetch_add(1, Ordering::Relaxed)
+        );
         let path = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(name);
         fs::create_dir_all(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
         Folder(path)
@@ -61,7 +65,12 @@ pub struct Agent {
 
 impl Agent {
     /// Starts an agent as `spec` asks and waits until it is ready; the failure shows its output.
-    pub fn start(binary: &Path, spec: &AgentSpec, fixtures: &Arc<Fixtures>, patience: Patience) -> Result<Agent, Failure> {
+    pub fn start(
+        binary: &Path,
+        spec: &AgentSpec,
+        fixtures: &Arc<Fixtures>,
+        patience: Patience,
+    ) -> Result<Agent, Failure> {
         let folder = Folder::new("agent");
         let mut variables = Variables::new(Arc::clone(fixtures));
         for (name, value) in [("node", "golden"), ("dc", "dc1"), ("addr", "127.0.0.1")] {
@@ -69,7 +78,13 @@ impl Agent {
         }
         variables.set("fixture", fixtures.http_address());
         variables.set("recursor", fixtures.recursor_address());
-        let mut agent = Agent { binary: binary.to_owned(), spec: spec.clone(), variables, process: None, folder };
+        let mut agent = Agent {
+            binary: binary.to_owned(),
+            spec: spec.clone(),
+            variables,
+            process: None,
+            folder,
+        };
         agent.configure()?;
         agent.run(patience)?;
         Ok(agent)
@@ -99,13 +114,21 @@ impl Agent {
 
     /// The exit status, if the process has exited.
     pub fn ended(&mut self) -> Option<ExitStatus> {
-        self.process.as_mut().and_then(|p| p.try_wait().expect("our own child"))
+        self.process
+            .as_mut()
+            .and_then(|p| p.try_wait().expect("our own child"))
     }
 
     /// The end of the agent's output.
     pub fn tail(&self) -> String {
-        let text = fs::read(self.log()).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default();
-        let start = text.char_indices().rev().nth(TAIL - 1).map_or(0, |(at, _)| at);
+        let text = fs::read(self.log())
+            .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+            .unwrap_or_default();
+        let start = text
+            .char_indices()
+            .rev()
+            .nth(TAIL - 1)
+            .map_or(0, |(at, _)| at);
         text[start..].to_owned()
     }
 
@@ -115,16 +138,20 @@ impl Agent {
 
     /// Writes the generated configuration merged with the case's own, and the case's files.
     fn configure(&mut self) -> Result<(), Failure> {
-        fs::create_dir(self.folder.path().join("config")).map_err(|e| Failure::new(e.to_string()))?;
+        fs::create_dir(self.folder.path().join("config"))
+            .map_err(|e| Failure::new(e.to_string()))?;
         let mut ports = Map::new();
         for name in ["http", "dns", "server", "serf_lan", "serf_wan"] {
             ports.insert(name.to_owned(), json!(free_port()?));
         }
         for listener in ["http", "dns"] {
-            self.variables.set(listener, format!("127.0.0.1:{}", ports[listener]));
+            self.variables
+                .set(listener, format!("127.0.0.1:{}", ports[listener]));
         }
         let generated = self.generated(ports);
-        let own = self.variables.substitute_object(&self.spec.object("config"))?;
+        let own = self
+            .variables
+            .substitute_object(&self.spec.object("config"))?;
         let config = merged(&generated, &own);
         for (variable, key) in [("node", "node_name"), ("dc", "datacenter")] {
             self.variables.set(variable, config[key].clone());
@@ -138,7 +165,10 @@ impl Agent {
     }
 
     fn generated(&self, mut ports: Map<String, Value>) -> Map<String, Value> {
-        ports.extend([("https".to_owned(), json!(-1)), ("grpc".to_owned(), json!(-1))]);
+        ports.extend([
+            ("https".to_owned(), json!(-1)),
+            ("grpc".to_owned(), json!(-1)),
+        ]);
         let mut config = json!({
             "node_name": "golden", "datacenter": "dc1", "bind_addr": "127.0.0.1", "client_addr": "127.0.0.1",
             "log_level": std::env::var("CONFORMANCE_LOG").unwrap_or_else(|_| "warn".to_owned()),
@@ -156,20 +186,39 @@ impl Agent {
     /// Starts the process and waits until it is ready.
     fn run(&mut self, patience: Patience) -> Result<(), Failure> {
         let unstarted = |e: std::io::Error| Failure::new(format!("{}: {e}", self.binary.display()));
-        let log = File::options().create(true).append(true).open(self.log()).map_err(unstarted)?;
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(self.log())
+            .map_err(unstarted)?;
         let mut command = Command::new(&self.binary);
-        command.arg("agent").args(self.spec.dev().then_some("-dev")).arg("-config-dir").arg(self.folder.path().join("config"));
+        command
+            .arg("agent")
+            .args(self.spec.dev().then_some("-dev"))
+            .arg("-config-dir")
+            .arg(self.folder.path().join("config"));
         // A killed agent's temporary files are then removed with our directory.
         command.env("TMPDIR", self.folder.path());
-        command.stdin(Stdio::null()).stdout(log.try_clone().map_err(unstarted)?).stderr(log).current_dir(self.folder.path());
+        command
+            .stdin(Stdio::null())
+            .stdout(log.try_clone().map_err(unstarted)?)
+            .stderr(log)
+            .current_dir(self.folder.path());
         self.process = Some(command.spawn().map_err(unstarted)?);
         let end = Instant::now() + patience.start();
         while !self.is_ready() {
             if let Some(status) = self.ended() {
-                return Err(Failure::new(format!("the agent ended ({status}) before it was ready:\n{}", self.tail())));
+                return Err(Failure::new(format!(
+                    "the agent ended ({status}) before it was ready:\n{}",
+                    self.tail()
+                )));
             }
             if Instant::now() >= end {
-                return Err(Failure::new(format!("the agent was not ready within {:?}:\n{}", patience.start(), self.tail())));
+                return Err(Failure::new(format!(
+                    "the agent was not ready within {:?}:\n{}",
+                    patience.start(),
+                    self.tail()
+                )));
             }
             thread::sleep(Duration::from_millis(25));
         }
@@ -178,21 +227,36 @@ impl Agent {
 
     /// There is a leader and, unless the case opts out, the agent's own health check passes.
     fn is_ready(&self) -> bool {
-        let has_leader = self.document("/v1/status/leader").is_some_and(|leader| leader.as_str().is_some_and(|l| !l.is_empty()));
-        let is_passing = |check: &Value| check["CheckID"] == "serfHealth" && check["Status"] == "passing";
+        let has_leader = self
+            .document("/v1/status/leader")
+            .is_some_and(|leader| leader.as_str().is_some_and(|l| !l.is_empty()));
+        let is_passing =
+            |check: &Value| check["CheckID"] == "serfHealth" && check["Status"] == "passing";
         let health = format!("/v1/health/node/{}", self.variables.text_of("node"));
-        let is_healthy = || self.document(&health).is_some_and(|d| d.as_array().is_some_and(|checks| checks.iter().any(is_passing)));
+        let is_healthy = || {
+            self.document(&health).is_some_and(|d| {
+                d.as_array()
+                    .is_some_and(|checks| checks.iter().any(is_passing))
+            })
+        };
         has_leader && (!self.spec.ready() || is_healthy())
     }
 
     /// How many blocking queries are open at the agent, if it has a gauge of them.
     pub fn blocking_queries(&self) -> Option<usize> {
-        http::gauge(&self.document("/v1/agent/metrics")?, "http.blocking_queries")
+        http::gauge(
+            &self.document("/v1/agent/metrics")?,
+            "http.blocking_queries",
+        )
     }
 
     fn document(&self, path: &str) -> Option<Value> {
         let mut request = Request::get(path, Duration::from_secs(10));
-        request.headers.extend(self.spec.token().map(|token| ("X-Consul-Token".to_owned(), token.to_owned())));
+        request.headers.extend(
+            self.spec
+                .token()
+                .map(|token| ("X-Consul-Token".to_owned(), token.to_owned())),
+        );
         let answer = http::call(&self.variables.text_of("http"), &request).ok()?;
         serde_json::from_slice(&answer.body).ok()
     }
@@ -201,7 +265,13 @@ impl Agent {
     pub fn ended_meanwhile(&mut self) -> Option<ExitStatus> {
         let end = Instant::now() + MAX_END;
         let address = self.variables.text_of("http");
-        let answers = || http::call(&address, &Request::get("/v1/status/leader", Duration::from_secs(10))).is_ok();
+        let answers = || {
+            http::call(
+                &address,
+                &Request::get("/v1/status/leader", Duration::from_secs(10)),
+            )
+            .is_ok()
+        };
         while self.ended().is_none() && !answers() && Instant::now() < end {
             thread::sleep(Duration::from_millis(10));
         }
@@ -209,9 +279,14 @@ impl Agent {
     }
 
     fn end(&mut self, signal: Signal) {
-        let Some(mut process) = self.process.take() else { return };
+        let Some(mut process) = self.process.take() else {
+            return;
+        };
         if process.try_wait().expect("our own child").is_none() {
-            let pid = i32::try_from(process.id()).ok().and_then(Pid::from_raw).expect("the id of a process");
+            let pid = i32::try_from(process.id())
+                .ok()
+                .and_then(Pid::from_raw)
+                .expect("the id of a process");
             kill_process(pid, signal).expect("our own child, not waited for yet");
             let end = Instant::now() + MAX_END;
             while process.try_wait().expect("our own child").is_none() && Instant::now() < end {

@@ -22,14 +22,27 @@ const TYPES: [(&str, u16); 11] = [
     ("ANY", 255),
 ];
 const OPT: u16 = 41;
-const RCODES: [&str; 6] = ["NOERROR", "FORMERR", "SERVFAIL", "NXDOMAIN", "NOTIMP", "REFUSED"];
+const RCODES: [&str; 6] = [
+    "NOERROR", "FORMERR", "SERVFAIL", "NXDOMAIN", "NOTIMP", "REFUSED",
+];
 
 /// Sends the query of a `dns` step and decodes the response. `silence` is the timeout of each of three UDP attempts.
-pub fn ask(address: &str, question: &Map<String, Value>, silence: Duration) -> Result<Value, Failure> {
+pub fn ask(
+    address: &str,
+    question: &Map<String, Value>,
+    silence: Duration,
+) -> Result<Value, Failure> {
     let id = rand::rng().random::<u16>();
     let message = encode_question(id, question)?;
-    let over_tcp = question.get("tcp").and_then(Value::as_bool).unwrap_or(false);
-    let reply = if over_tcp { exchange_tcp(address, &message, silence) } else { exchange_udp(address, &message, silence) };
+    let over_tcp = question
+        .get("tcp")
+        .and_then(Value::as_bool)
+        .unwrap_or(false);
+    let reply = if over_tcp {
+        exchange_tcp(address, &message, silence)
+    } else {
+        exchange_udp(address, &message, silence)
+    };
     let reply = reply.map_err(|e| Failure::new(format!("no DNS reply: {e}")))?;
     let shown = decode(&reply)?;
     match shown["id"].as_u64() {
@@ -39,7 +52,11 @@ pub fn ask(address: &str, question: &Map<String, Value>, silence: Duration) -> R
 }
 
 fn exchange_udp(address: &str, message: &[u8], silence: Duration) -> std::io::Result<Vec<u8>> {
-    let local = if address.starts_with('[') { "[::]:0" } else { "0.0.0.0:0" };
+    let local = if address.starts_with('[') {
+        "[::]:0"
+    } else {
+        "0.0.0.0:0"
+    };
     let mut last = std::io::ErrorKind::TimedOut.into();
     for _ in 0..3 {
         let socket = UdpSocket::bind(local)?;
@@ -52,7 +69,14 @@ fn exchange_udp(address: &str, message: &[u8], silence: Duration) -> std::io::Re
                 buffer.truncate(length);
                 return Ok(buffer);
             }
-            Err(e) if matches!(e.kind(), std::io::ErrorKind::WouldBlock | std::io::ErrorKind::TimedOut) => last = e,
+            Err(e)
+                if matches!(
+                    e.kind(),
+                    std::io::ErrorKind::WouldBlock | std::io::ErrorKind::TimedOut
+                ) =>
+            {
+                last = e
+            }
             Err(e) => return Err(e),
         }
     }
@@ -84,11 +108,18 @@ fn encode_question(id: u16, question: &Map<String, Value>) -> Result<Vec<u8>, Fa
     }
     encode_name(&mut out, text("name").unwrap_or_default());
     let wanted = text("type").unwrap_or("A");
-    let code = TYPES.iter().find(|(name, _)| *name == wanted).ok_or_else(|| Failure::new(format!("no record type {wanted:?}")))?;
+    let code = TYPES
+        .iter()
+        .find(|(name, _)| *name == wanted)
+        .ok_or_else(|| Failure::new(format!("no record type {wanted:?}")))?;
     out.extend(code.1.to_be_bytes());
     out.extend(1u16.to_be_bytes());
     if let Some(size) = edns {
-        let options = question.get("options").and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
+        let options = question
+            .get("options")
+            .and_then(Value::as_array)
+            .map(Vec::as_slice)
+            .unwrap_or_default();
         encode_edns(&mut out, size as u16, options)?;
     }
     Ok(out)
@@ -97,9 +128,12 @@ fn encode_question(id: u16, question: &Map<String, Value>) -> Result<Vec<u8>, Fa
 fn encode_edns(out: &mut Vec<u8>, size: u16, options: &[Value]) -> Result<(), Failure> {
     let mut body = Vec::new();
     for option in options {
-        let parsed =
-            option.as_str().and_then(|o| o.split_once(':')).and_then(|(code, hex)| Some((code.parse::<u16>().ok()?, bytes_of(hex)?)));
-        let (code, content) = parsed.ok_or_else(|| Failure::new(format!("EDNS option {option}: expected CODE:HEX")))?;
+        let parsed = option
+            .as_str()
+            .and_then(|o| o.split_once(':'))
+            .and_then(|(code, hex)| Some((code.parse::<u16>().ok()?, bytes_of(hex)?)));
+        let (code, content) = parsed
+            .ok_or_else(|| Failure::new(format!("EDNS option {option}: expected CODE:HEX")))?;
         body.extend(code.to_be_bytes());
         body.extend((content.len() as u16).to_be_bytes());
         body.extend(content);
@@ -131,7 +165,10 @@ struct Reader<'a> {
 impl<'a> Reader<'a> {
     fn take(&mut self, count: usize) -> Result<&'a [u8], Failure> {
         let end = self.at + count;
-        let bytes = self.message.get(self.at..end).ok_or_else(|| Failure::new(format!("DNS message ends before byte {end}")))?;
+        let bytes = self
+            .message
+            .get(self.at..end)
+            .ok_or_else(|| Failure::new(format!("DNS message ends before byte {end}")))?;
         self.at = end;
         Ok(bytes)
     }
@@ -165,11 +202,19 @@ impl<'a> Reader<'a> {
             if length == 0 {
                 break;
             }
-            name.extend(self.take(usize::from(length))?.iter().map(|b| char::from(*b)));
+            name.extend(
+                self.take(usize::from(length))?
+                    .iter()
+                    .map(|b| char::from(*b)),
+            );
             name.push('.');
         }
         self.at = after.unwrap_or(self.at);
-        Ok(if name.is_empty() { ".".to_owned() } else { name })
+        Ok(if name.is_empty() {
+            ".".to_owned()
+        } else {
+            name
+        })
     }
 }
 
@@ -199,7 +244,10 @@ pub fn decode(message: &[u8]) -> Result<Value, Failure> {
         reader.u16()?;
     }
     out["question"] = json!(asked);
-    for (section, count) in ["answer", "authority", "additional"].into_iter().zip(counts) {
+    for (section, count) in ["answer", "authority", "additional"]
+        .into_iter()
+        .zip(counts)
+    {
         let mut records = Vec::new();
         for _ in 0..count {
             match read_record(&mut reader)? {
@@ -219,34 +267,62 @@ enum Record {
 
 fn read_record(reader: &mut Reader<'_>) -> Result<Record, Failure> {
     let name = reader.name()?;
-    let (code, class, ttl, length) = (reader.u16()?, reader.u16()?, reader.u32()?, usize::from(reader.u16()?));
+    let (code, class, ttl, length) = (
+        reader.u16()?,
+        reader.u16()?,
+        reader.u32()?,
+        usize::from(reader.u16()?),
+    );
     let start = reader.at;
     let raw = reader.take(length)?;
-    let mut inner = Reader { message: &reader.message[..start + length], at: start };
+    let mut inner = Reader {
+        message: &reader.message[..start + length],
+        at: start,
+    };
     if code == OPT {
         return read_edns(&mut inner, class).map(Record::Edns);
     }
     let shown = match (type_name(code).as_str(), raw) {
         ("A", &[a, b, c, d]) => Ipv4Addr::new(a, b, c, d).to_string(),
-        ("AAAA", raw) if raw.len() == 16 => Ipv6Addr::from(<[u8; 16]>::try_from(raw).expect("16 bytes")).to_string(),
+        ("AAAA", raw) if raw.len() == 16 => {
+            Ipv6Addr::from(<[u8; 16]>::try_from(raw).expect("16 bytes")).to_string()
+        }
         ("NS" | "CNAME" | "PTR", _) => inner.name()?,
-        ("SRV", _) => format!("{} {} {} {}", inner.u16()?, inner.u16()?, inner.u16()?, inner.name()?),
+        ("SRV", _) => format!(
+            "{} {} {} {}",
+            inner.u16()?,
+            inner.u16()?,
+            inner.u16()?,
+            inner.name()?
+        ),
         ("SOA", _) => {
             let names = [inner.name()?, inner.name()?].join(" ");
-            let numbers = [inner.u32()?, inner.u32()?, inner.u32()?, inner.u32()?, inner.u32()?];
+            let numbers = [
+                inner.u32()?,
+                inner.u32()?,
+                inner.u32()?,
+                inner.u32()?,
+                inner.u32()?,
+            ];
             format!("{names} {}", numbers.map(|n| n.to_string()).join(" "))
         }
         ("TXT", _) => read_texts(&mut inner)?,
         (_, raw) => hex_of(raw),
     };
-    Ok(Record::Shown(format!("{name} {ttl} {} {shown}", type_name(code))))
+    Ok(Record::Shown(format!(
+        "{name} {ttl} {} {shown}",
+        type_name(code)
+    )))
 }
 
 fn read_edns(reader: &mut Reader<'_>, size: u16) -> Result<Value, Failure> {
     let mut options = Vec::new();
     while reader.at < reader.message.len() {
         let (code, length) = (reader.u16()?, reader.u16()?);
-        options.push(format!("{code}:{}", hex_of(reader.take(usize::from(length))?)));
+        options.push(format!(
+            "{code}:{}",
+            hex_of(reader.take(usize::from(length))?)
+        ));
     }
     Ok(json!({"size": size, "options": options}))
 }
@@ -255,13 +331,23 @@ fn read_texts(reader: &mut Reader<'_>) -> Result<String, Failure> {
     let mut parts = Vec::new();
     while reader.at < reader.message.len() {
         let length = usize::from(reader.u8()?);
-        parts.push(format!("\"{}\"", reader.take(length)?.iter().map(|b| char::from(*b)).collect::<String>()));
+        parts.push(format!(
+            "\"{}\"",
+            reader
+                .take(length)?
+                .iter()
+                .map(|b| char::from(*b))
+                .collect::<String>()
+        ));
     }
     Ok(parts.join(" "))
 }
 
 fn type_name(code: u16) -> String {
-    TYPES.iter().find(|(_, c)| *c == code).map_or_else(|| format!("TYPE{code}"), |(name, _)| (*name).to_owned())
+    TYPES
+        .iter()
+        .find(|(_, c)| *c == code)
+        .map_or_else(|| format!("TYPE{code}"), |(name, _)| (*name).to_owned())
 }
 
 fn hex_of(bytes: &[u8]) -> String {
@@ -269,6 +355,11 @@ fn hex_of(bytes: &[u8]) -> String {
 }
 
 fn bytes_of(hex: &str) -> Option<Vec<u8>> {
-    let pairs = hex.as_bytes().chunks(2).map(|pair| std::str::from_utf8(pair).ok());
-    pairs.map(|pair| u8::from_str_radix(pair?, 16).ok()).collect()
+    let pairs = hex
+        .as_bytes()
+        .chunks(2)
+        .map(|pair| std::str::from_utf8(pair).ok());
+    pairs
+        .map(|pair| u8::from_str_radix(pair?, 16).ok())
+        .collect()
 }

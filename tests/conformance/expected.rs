@@ -14,13 +14,17 @@ pub struct ExpectedFailures {
 impl ExpectedFailures {
     /// Reads the list. Panics if there is none: an empty list is an empty file.
     pub fn read(path: &Path) -> ExpectedFailures {
-        ExpectedFailures::parse(&std::fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display())))
+        ExpectedFailures::parse(
+            &std::fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display())),
+        )
     }
 
     /// Parses the list's text.
     pub fn parse(text: &str) -> ExpectedFailures {
         let mut times = BTreeMap::new();
-        let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim());
+        let lines = text
+            .lines()
+            .map(|line| line.split('#').next().unwrap_or_default().trim());
         for name in lines.filter(|name| !name.is_empty()) {
             *times.entry(name.to_owned()).or_default() += 1;
         }
@@ -35,8 +39,16 @@ impl ExpectedFailures {
     /// Errors in the list itself: unknown and duplicate names.
     pub fn faults<'a>(&self, cases: impl Iterator<Item = &'a str>) -> Vec<String> {
         let known: BTreeSet<&str> = cases.collect();
-        let unknown = self.times.keys().filter(|n| !known.contains(n.as_str())).map(|n| format!("{n}: no case has this name"));
-        let twice = self.times.iter().filter(|(_, times)| **times > 1).map(|(n, times)| format!("{n}: listed {times} times"));
+        let unknown = self
+            .times
+            .keys()
+            .filter(|n| !known.contains(n.as_str()))
+            .map(|n| format!("{n}: no case has this name"));
+        let twice = self
+            .times
+            .iter()
+            .filter(|(_, times)| **times > 1)
+            .map(|(n, times)| format!("{n}: listed {times} times"));
         unknown.chain(twice).collect()
     }
 }
@@ -45,6 +57,8 @@ impl ExpectedFailures {
 pub fn judge(played: Result<(), Failure>) -> Result<(), Failed> {
     match played {
         Err(_) => Ok(()),
-        Ok(()) => Err(Failed::from("this case passes now: take its name out of tests/conformance/expected-fail.txt")),
+        Ok(()) => Err(Failed::from(
+            "this case passes now: take its name out of tests/conformance/expected-fail.txt",
+        )),
     }
 }

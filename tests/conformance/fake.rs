@@ -29,7 +29,10 @@ struct Store {
 /// Runs until it is killed. `"fake"` in its configuration is `refuse` (exits at once), `mute` (never ready), `mortal`
 /// (exits on a request for `/die`) or nothing.
 pub fn main() -> ExitCode {
-    let directory = std::env::args().skip_while(|a| a != "-config-dir").nth(1).expect("-config-dir DIR");
+    let directory = std::env::args()
+        .skip_while(|a| a != "-config-dir")
+        .nth(1)
+        .expect("-config-dir DIR");
     let config = std::fs::read(PathBuf::from(directory).join("agent.json")).expect("agent.json");
     let config: Value = serde_json::from_slice(&config).expect("agent.json is JSON");
     let manner = config["fake"].as_str().unwrap_or_default().to_owned();
@@ -37,10 +40,21 @@ pub fn main() -> ExitCode {
         eprintln!("scripted refusal");
         return ExitCode::FAILURE;
     }
-    let file = config["data_dir"].as_str().map(|dir| PathBuf::from(dir).join("kv.json"));
-    let kept = file.as_ref().and_then(|file| std::fs::read(file).ok()).and_then(|bytes| serde_json::from_slice(&bytes).ok());
+    let file = config["data_dir"]
+        .as_str()
+        .map(|dir| PathBuf::from(dir).join("kv.json"));
+    let kept = file
+        .as_ref()
+        .and_then(|file| std::fs::read(file).ok())
+        .and_then(|bytes| serde_json::from_slice(&bytes).ok());
     let entries = Mutex::new(kept.unwrap_or((1, BTreeMap::new())));
-    let store = &*Box::leak(Box::new(Store { entries, changed: Condvar::new(), waiting: AtomicUsize::new(0), file, manner }));
+    let store = &*Box::leak(Box::new(Store {
+        entries,
+        changed: Condvar::new(),
+        waiting: AtomicUsize::new(0),
+        file,
+        manner,
+    }));
     let port = |name: &str| config["ports"][name].as_u64().expect("a port") as u16;
     let names = UdpSocket::bind((Ipv4Addr::LOCALHOST, port("dns"))).expect("the DNS port");
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port("http"))).expect("the HTTP port");
@@ -55,12 +69,23 @@ fn serve(mut stream: &TcpStream, store: &Store) -> io::Result<()> {
     let mut reader = BufReader::new(stream);
     let (start, headers) = http::read_head(&mut reader)?;
     let length = http::header(&headers, "content-length").is_some();
-    let body = if length { http::read_body(&mut reader, &headers)? } else { Vec::new() };
+    let body = if length {
+        http::read_body(&mut reader, &headers)?
+    } else {
+        Vec::new()
+    };
     let mut words = start.split(' ');
-    let (method, target) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+    let (method, target) = (
+        words.next().unwrap_or_default(),
+        words.next().unwrap_or_default(),
+    );
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let (status, index, answer) = route(store, method, path, query, &body);
-    write!(stream, "HTTP/1.1 {status} -\r\nX-Consul-Index: {index}\r\nContent-Length: {}\r\n\r\n{answer}", answer.len())
+    write!(
+        stream,
+        "HTTP/1.1 {status} -\r\nX-Consul-Index: {index}\r\nContent-Length: {}\r\n\r\n{answer}",
+        answer.len()
+    )
 }
 
 fn route(store: &Store, method: &str, path: &str, query: &str, body: &[u8]) -> (u16, u64, String) {
@@ -98,16 +123,27 @@ impl Store {
 
     /// `index=N` waits until the key's index is above N.
     fn get(&self, key: &str, query: &str) -> (u16, u64, String) {
-        let after = query.split('&').find_map(|p| p.strip_prefix("index=")?.parse::<u64>().ok()).unwrap_or(0);
+        let after = query
+            .split('&')
+            .find_map(|p| p.strip_prefix("index=")?.parse::<u64>().ok())
+            .unwrap_or(0);
         let index_of = |entries: &Entries| entries.1.get(key).map_or(0, |(index, _)| *index);
         let entries = self.entries.lock().expect("unpoisoned");
         let waits = usize::from(after > 0);
         self.waiting.fetch_add(waits, SeqCst);
-        let waited = self.changed.wait_timeout_while(entries, Duration::from_secs(10), |e| after > 0 && index_of(e) <= after);
+        let waited = self
+            .changed
+            .wait_timeout_while(entries, Duration::from_secs(10), |e| {
+                after > 0 && index_of(e) <= after
+            });
         self.waiting.fetch_sub(waits, SeqCst);
         let (entries, _) = waited.expect("unpoisoned");
         match entries.1.get(key) {
-            Some((index, value)) => (200, *index, json!([{"Key": key, "Value": value, "ModifyIndex": index}]).to_string()),
+            Some((index, value)) => (
+                200,
+                *index,
+                json!([{"Key": key, "Value": value, "ModifyIndex": index}]).to_string(),
+            ),
             None => (404, entries.0, String::new()),
         }
     }
@@ -117,7 +153,9 @@ impl Store {
 fn answer_names(socket: &UdpSocket) {
     let mut buffer = [0; 4096];
     while let Ok((length, peer)) = socket.recv_from(&mut buffer) {
-        let Ok((_, end)) = dns::first_question(&buffer[..length]) else { continue };
+        let Ok((_, end)) = dns::first_question(&buffer[..length]) else {
+            continue;
+        };
         let mut reply = buffer[..2].to_vec();
         reply.extend([0x85, 0x80, 0, 1, 0, 2, 0, 0, 0, 0]);
         reply.extend_from_slice(&buffer[12..end]);

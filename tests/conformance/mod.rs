@@ -68,24 +68,33 @@ pub fn main() -> ExitCode {
 /// The binary under test: ours, unless `CONFORMANCE_AGENT` names another (another implementation, to validate the
 /// corpus).
 fn binary() -> PathBuf {
-    std::env::var_os("CONFORMANCE_AGENT").map_or_else(|| PathBuf::from(env!("CARGO_BIN_EXE_muster")), PathBuf::from)
+    std::env::var_os("CONFORMANCE_AGENT").map_or_else(
+        || PathBuf::from(env!("CARGO_BIN_EXE_muster")),
+        PathBuf::from,
+    )
 }
 
 fn list_trial(expected: &ExpectedFailures, cases: &[Case]) -> Trial {
     let faults = expected.faults(cases.iter().map(|c| c.name.as_str()));
-    Trial::test("expected-fail.txt/names-cases-once", move || match faults.as_slice() {
-        [] => Ok(()),
-        faults => Err(Failed::from(faults.join("\n"))),
+    Trial::test("expected-fail.txt/names-cases-once", move || {
+        match faults.as_slice() {
+            [] => Ok(()),
+            faults => Err(Failed::from(faults.join("\n"))),
+        }
     })
 }
 
 fn trial(case: Case, expected: &ExpectedFailures, pool: &Arc<Pool>) -> Trial {
     let (name, pool) = (case.name.clone(), Arc::clone(pool));
     if !expected.contains(&name) {
-        return Trial::test(name, move || pool.play(&case, Patience::Full).map_err(|f| Failed::from(explained(&case, &f))));
+        return Trial::test(name, move || {
+            pool.play(&case, Patience::Full)
+                .map_err(|f| Failed::from(explained(&case, &f)))
+        });
     }
     let patience = Patience::of_a_listed_case();
-    Trial::test(name, move || expected::judge(pool.play(&case, patience))).with_kind("expected to fail")
+    Trial::test(name, move || expected::judge(pool.play(&case, patience)))
+        .with_kind("expected to fail")
 }
 
 fn explained(case: &Case, failure: &Failure) -> String {

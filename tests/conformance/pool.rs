@@ -28,7 +28,11 @@ struct Shelf {
 
 impl Pool {
     pub fn new(binary: PathBuf) -> Pool {
-        Pool { binary, fixtures: Arc::new(Fixtures::open()), shelves: Mutex::new(BTreeMap::new()) }
+        Pool {
+            binary,
+            fixtures: Arc::new(Fixtures::open()),
+            shelves: Mutex::new(BTreeMap::new()),
+        }
     }
 
     /// Runs a case against an agent of its kind.
@@ -36,10 +40,17 @@ impl Pool {
         let shared = (!case.wants_its_own_agent()).then(|| case.agent.key());
         let mut agent = self.take(&case.agent, shared.as_deref(), patience)?;
         let played = Player::new(case, &mut agent, &self.fixtures, patience).play();
-        let ended = if played.is_ok() { agent.ended() } else { agent.ended_meanwhile() };
+        let ended = if played.is_ok() {
+            agent.ended()
+        } else {
+            agent.ended_meanwhile()
+        };
         if let Some(status) = ended {
             let text = played.err().map(|f| f.0).unwrap_or_default();
-            return Err(Failure::new(format!("{text}\n    the agent ended ({status}):\n{}", agent.tail())));
+            return Err(Failure::new(format!(
+                "{text}\n    the agent ended ({status}):\n{}",
+                agent.tail()
+            )));
         }
         if let Some(key) = shared {
             self.shelves().entry(key).or_default().idle.push(agent);
@@ -52,7 +63,12 @@ impl Pool {
         self.shelves().clear();
     }
 
-    fn take(&self, spec: &AgentSpec, shared: Option<&str>, patience: Patience) -> Result<Agent, Failure> {
+    fn take(
+        &self,
+        spec: &AgentSpec,
+        shared: Option<&str>,
+        patience: Patience,
+    ) -> Result<Agent, Failure> {
         if let Some(key) = shared {
             let mut shelves = self.shelves();
             let shelf = shelves.entry(key.to_owned()).or_default();
@@ -67,7 +83,10 @@ impl Pool {
         }
         let started = self.start(spec, patience);
         if let (Some(key), Err(failure)) = (shared, &started) {
-            self.shelves().entry(key.to_owned()).or_default().unstartable = Some((patience, failure.clone()));
+            self.shelves()
+                .entry(key.to_owned())
+                .or_default()
+                .unstartable = Some((patience, failure.clone()));
         }
         started
     }

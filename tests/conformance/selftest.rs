@@ -20,24 +20,63 @@ type Test = fn() -> Result<(), Failed>;
 /// The tests, named below `runner/`.
 pub fn trials() -> Vec<Trial> {
     let tests: [(&str, Test); 16] = [
-        ("matchers-tell-right-from-wrong", matchers_tell_right_from_wrong),
-        ("unordered-items-find-different-partners", unordered_items_find_different_partners),
-        ("relations-compare-with-saved-variables", relations_compare_with_saved_variables),
-        ("variables-are-replaced-and-drawn-once", variables_are_replaced_and_drawn_once),
-        ("an-unset-variable-is-a-failure", an_unset_variable_is_a_failure),
-        ("a-dns-reply-is-shown-as-the-corpus-writes-it", a_dns_reply_is_shown),
+        (
+            "matchers-tell-right-from-wrong",
+            matchers_tell_right_from_wrong,
+        ),
+        (
+            "unordered-items-find-different-partners",
+            unordered_items_find_different_partners,
+        ),
+        (
+            "relations-compare-with-saved-variables",
+            relations_compare_with_saved_variables,
+        ),
+        (
+            "variables-are-replaced-and-drawn-once",
+            variables_are_replaced_and_drawn_once,
+        ),
+        (
+            "an-unset-variable-is-a-failure",
+            an_unset_variable_is_a_failure,
+        ),
+        (
+            "a-dns-reply-is-shown-as-the-corpus-writes-it",
+            a_dns_reply_is_shown,
+        ),
         ("a-dns-compression-loop-ends", a_dns_compression_loop_ends),
         ("steps-play-against-an-agent", steps_play_against_an_agent),
-        ("a-restarted-agent-keeps-its-data-folder", a_restarted_agent_keeps_its_data_folder),
-        ("a-failure-names-the-step-and-the-difference", a_failure_names_the_step),
-        ("a-waiting-request-that-returns-early-fails", a_waiting_request_that_returns_early_fails),
+        (
+            "a-restarted-agent-keeps-its-data-folder",
+            a_restarted_agent_keeps_its_data_folder,
+        ),
+        (
+            "a-failure-names-the-step-and-the-difference",
+            a_failure_names_the_step,
+        ),
+        (
+            "a-waiting-request-that-returns-early-fails",
+            a_waiting_request_that_returns_early_fails,
+        ),
         ("fixtures-answer-and-remember", fixtures_answer_and_remember),
-        ("a-closed-port-refuses-though-somebody-holds-it", a_closed_port_refuses_though_somebody_holds_it),
-        ("an-agent-that-does-not-start-fails-with-its-output", an_agent_that_does_not_start_fails),
-        ("an-agent-that-dies-fails-the-case-with-its-output", an_agent_that_dies_fails_the_case),
+        (
+            "a-closed-port-refuses-though-somebody-holds-it",
+            a_closed_port_refuses_though_somebody_holds_it,
+        ),
+        (
+            "an-agent-that-does-not-start-fails-with-its-output",
+            an_agent_that_does_not_start_fails,
+        ),
+        (
+            "an-agent-that-dies-fails-the-case-with-its-output",
+            an_agent_that_dies_fails_the_case,
+        ),
         ("the-list-only-shrinks", the_list_only_shrinks),
     ];
-    tests.into_iter().map(|(name, test)| Trial::test(format!("runner/{name}"), test)).collect()
+    tests
+        .into_iter()
+        .map(|(name, test)| Trial::test(format!("runner/{name}"), test))
+        .collect()
 }
 
 /// A case with the scripted agent: configuration and steps.
@@ -58,13 +97,19 @@ fn variables() -> Variables {
 }
 
 fn ensure(holds: bool, what: impl FnOnce() -> String) -> Result<(), Failed> {
-    if holds { Ok(()) } else { Err(Failed::from(what())) }
+    if holds {
+        Ok(())
+    } else {
+        Err(Failed::from(what()))
+    }
 }
 
 fn fails_with(played: Result<(), Failure>, parts: &[&str]) -> Result<(), Failed> {
     match played {
         Ok(()) => Err(Failed::from("the case passed")),
-        Err(Failure(text)) => ensure(parts.iter().all(|part| text.contains(part)), || format!("expected {parts:?} in:\n{text}")),
+        Err(Failure(text)) => ensure(parts.iter().all(|part| text.contains(part)), || {
+            format!("expected {parts:?} in:\n{text}")
+        }),
     }
 }
 
@@ -76,31 +121,119 @@ fn passes(played: Result<(), Failure>) -> Result<(), Failed> {
 fn matcher_table() -> Vec<(Value, Vec<Value>, Vec<Value>)> {
     let uuid = "adf4238a-882b-9ddc-4a9d-5b6758e4159e";
     vec![
-        (json!(1), vec![json!(1), json!(1.0)], vec![json!(2), json!("1"), json!(true)]),
-        (json!([1, 2]), vec![json!([1, 2])], vec![json!([2, 1]), json!([1]), json!(null)]),
-        (json!({"a": 1}), vec![json!({"a": 1})], vec![json!({}), json!({"a": 1, "b": 2})]),
-        (json!({"a": "$absent"}), vec![json!({})], vec![json!({"a": null})]),
-        (json!("$uuid"), vec![json!(uuid)], vec![json!("x"), json!(1)]),
-        (json!("$index"), vec![json!(1), json!("7")], vec![json!(0), json!("0"), json!("x"), json!(-1)]),
-        (json!("$int"), vec![json!(-3), json!("-3")], vec![json!(1.5), json!("1.5")]),
-        (json!("$nonempty"), vec![json!(0), json!(false), json!("x")], vec![json!(""), json!(null), json!([]), json!({})]),
-        (json!("$empty"), vec![json!(""), json!(null), json!([]), json!({})], vec![json!(0), json!("x")]),
-        (json!("$none"), vec![json!(0), json!(false), json!(null)], vec![json!(1), json!("x")]),
-        (json!("$time"), vec![json!("2026-01-02T03:04:05.6Z")], vec![json!("2026-01-02"), json!(1)]),
-        (json!("$dur"), vec![json!("1m30s"), json!("0")], vec![json!("1"), json!("x")]),
-        (json!("$re:^a.b$"), vec![json!("a\nb"), json!("acb\n")], vec![json!("xacb"), json!(1)]),
+        (
+            json!(1),
+            vec![json!(1), json!(1.0)],
+            vec![json!(2), json!("1"), json!(true)],
+        ),
+        (
+            json!([1, 2]),
+            vec![json!([1, 2])],
+            vec![json!([2, 1]), json!([1]), json!(null)],
+        ),
+        (
+            json!({"a": 1}),
+            vec![json!({"a": 1})],
+            vec![json!({}), json!({"a": 1, "b": 2})],
+        ),
+        (
+            json!({"a": "$absent"}),
+            vec![json!({})],
+            vec![json!({"a": null})],
+        ),
+        (
+            json!("$uuid"),
+            vec![json!(uuid)],
+            vec![json!("x"), json!(1)],
+        ),
+        (
+            json!("$index"),
+            vec![json!(1), json!("7")],
+            vec![json!(0), json!("0"), json!("x"), json!(-1)],
+        ),
+        (
+            json!("$int"),
+            vec![json!(-3), json!("-3")],
+            vec![json!(1.5), json!("1.5")],
+        ),
+        (
+            json!("$nonempty"),
+            vec![json!(0), json!(false), json!("x")],
+            vec![json!(""), json!(null), json!([]), json!({})],
+        ),
+        (
+            json!("$empty"),
+            vec![json!(""), json!(null), json!([]), json!({})],
+            vec![json!(0), json!("x")],
+        ),
+        (
+            json!("$none"),
+            vec![json!(0), json!(false), json!(null)],
+            vec![json!(1), json!("x")],
+        ),
+        (
+            json!("$time"),
+            vec![json!("2026-01-02T03:04:05.6Z")],
+            vec![json!("2026-01-02"), json!(1)],
+        ),
+        (
+            json!("$dur"),
+            vec![json!("1m30s"), json!("0")],
+            vec![json!("1"), json!("x")],
+        ),
+        (
+            json!("$re:^a.b$"),
+            vec![json!("a\nb"), json!("acb\n")],
+            vec![json!("xacb"), json!(1)],
+        ),
         (json!("$has:lo"), vec![json!("hello")], vec![json!("help")]),
         (json!("$b64:hi"), vec![json!("aGk=")], vec![json!("hi")]),
-        (json!({"$subset": {"a": 1}}), vec![json!({"a": 1, "b": 2})], vec![json!({"b": 2}), json!([])]),
-        (json!({"$keys": ["a", "b"]}), vec![json!({"b": 1, "a": 2})], vec![json!({"a": 1})]),
-        (json!({"$includes": [1]}), vec![json!([2, 1])], vec![json!([2]), json!(1)]),
-        (json!({"$excludes": [1]}), vec![json!([2]), json!([])], vec![json!([2, 1])]),
-        (json!({"$each": "$int"}), vec![json!([]), json!([1])], vec![json!([1, "x"])]),
-        (json!({"$len": 2}), vec![json!([1, 2]), json!("äb"), json!({"a": 1, "b": 2})], vec![json!([1]), json!(2)]),
-        (json!({"$range": [1, 3]}), vec![json!(1), json!(3), json!(2.5)], vec![json!(0), json!(4), json!(true)]),
-        (json!({"$all": ["$int", {"$not": 3}]}), vec![json!(1)], vec![json!(3), json!("x")]),
+        (
+            json!({"$subset": {"a": 1}}),
+            vec![json!({"a": 1, "b": 2})],
+            vec![json!({"b": 2}), json!([])],
+        ),
+        (
+            json!({"$keys": ["a", "b"]}),
+            vec![json!({"b": 1, "a": 2})],
+            vec![json!({"a": 1})],
+        ),
+        (
+            json!({"$includes": [1]}),
+            vec![json!([2, 1])],
+            vec![json!([2]), json!(1)],
+        ),
+        (
+            json!({"$excludes": [1]}),
+            vec![json!([2]), json!([])],
+            vec![json!([2, 1])],
+        ),
+        (
+            json!({"$each": "$int"}),
+            vec![json!([]), json!([1])],
+            vec![json!([1, "x"])],
+        ),
+        (
+            json!({"$len": 2}),
+            vec![json!([1, 2]), json!("äb"), json!({"a": 1, "b": 2})],
+            vec![json!([1]), json!(2)],
+        ),
+        (
+            json!({"$range": [1, 3]}),
+            vec![json!(1), json!(3), json!(2.5)],
+            vec![json!(0), json!(4), json!(true)],
+        ),
+        (
+            json!({"$all": ["$int", {"$not": 3}]}),
+            vec![json!(1)],
+            vec![json!(3), json!("x")],
+        ),
         (json!({"$oneof": [1, 2]}), vec![json!(2)], vec![json!(3)]),
-        (json!({"$json": {"a": 1}}), vec![json!("{\"a\": 1}")], vec![json!("{\"a\": 2}"), json!("nonsense"), json!({"a": 1})]),
+        (
+            json!({"$json": {"a": 1}}),
+            vec![json!("{\"a\": 1}")],
+            vec![json!("{\"a\": 2}"), json!("nonsense"), json!({"a": 1})],
+        ),
         (json!({"$lit": "$int"}), vec![json!("$int")], vec![json!(1)]),
     ]
 }
@@ -110,23 +243,41 @@ fn matchers_tell_right_from_wrong() -> Result<(), Failed> {
     for (matcher, right, wrong) in matcher_table() {
         for got in right {
             let found = differences(&matcher, Some(&got), &variables, "json");
-            ensure(found.is_empty(), || format!("{matcher} should match {got}: {found:?}"))?;
+            ensure(found.is_empty(), || {
+                format!("{matcher} should match {got}: {found:?}")
+            })?;
         }
         for got in wrong {
-            ensure(!differences(&matcher, Some(&got), &variables, "json").is_empty(), || format!("{matcher} should not match {got}"))?;
+            ensure(
+                !differences(&matcher, Some(&got), &variables, "json").is_empty(),
+                || format!("{matcher} should not match {got}"),
+            )?;
         }
     }
-    ensure(!differences(&json!("$any"), None, &variables, "json").is_empty(), || "$any should not match what is absent".to_owned())
+    ensure(
+        !differences(&json!("$any"), None, &variables, "json").is_empty(),
+        || "$any should not match what is absent".to_owned(),
+    )
 }
 
 /// The first matcher fits both items and the second only one: taking the first that fits would strand the second.
 fn unordered_items_find_different_partners() -> Result<(), Failed> {
     let variables = variables();
     let matcher = json!({"$unordered": ["$int", 1]});
-    ensure(differences(&matcher, Some(&json!([1, 2])), &variables, "json").is_empty(), || "[1, 2] fits".to_owned())?;
-    ensure(!differences(&json!({"$includes": [1, 1]}), Some(&json!([1, 2])), &variables, "json").is_empty(), || {
-        "1 is there once".to_owned()
-    })
+    ensure(
+        differences(&matcher, Some(&json!([1, 2])), &variables, "json").is_empty(),
+        || "[1, 2] fits".to_owned(),
+    )?;
+    ensure(
+        !differences(
+            &json!({"$includes": [1, 1]}),
+            Some(&json!([1, 2])),
+            &variables,
+            "json",
+        )
+        .is_empty(),
+        || "1 is there once".to_owned(),
+    )
 }
 
 fn relations_compare_with_saved_variables() -> Result<(), Failed> {
@@ -141,7 +292,9 @@ fn relations_compare_with_saved_variables() -> Result<(), Failed> {
         ("$gt:other", json!(1), false),
     ] {
         let matched = differences(&json!(matcher), Some(&got), &variables, "json").is_empty();
-        ensure(matched == holds, || format!("{matcher} against {got}: {matched}"))?;
+        ensure(matched == holds, || {
+            format!("{matcher} against {got}: {matched}")
+        })?;
     }
     Ok(())
 }
@@ -151,15 +304,27 @@ fn variables_are_replaced_and_drawn_once() -> Result<(), Failed> {
     variables.set("n", 7);
     let raw = json!({"k${n}": ["${n}", "n=${n}"], "ids": ["${uuid:a}", "${uuid:a}"], "list": {"$repeat": 2, "item": "x${i}"}});
     let seen = variables.substitute(&raw).map_err(|f| Failed::from(f.0))?;
-    ensure(seen["k7"] == json!([7, "n=7"]) && seen["list"] == json!(["x0", "x1"]), || seen.to_string())?;
-    ensure(seen["ids"][0] == seen["ids"][1] && seen["ids"][0].as_str().is_some_and(|id| id.len() == 36), || seen.to_string())?;
+    ensure(
+        seen["k7"] == json!([7, "n=7"]) && seen["list"] == json!(["x0", "x1"]),
+        || seen.to_string(),
+    )?;
+    ensure(
+        seen["ids"][0] == seen["ids"][1]
+            && seen["ids"][0].as_str().is_some_and(|id| id.len() == 36),
+        || seen.to_string(),
+    )?;
     variables.set("ip:a", "10.1.2.255");
-    let shown = variables.substitute_text("${rip:a} ${iphex:a}").map_err(|f| Failed::from(f.0))?;
+    let shown = variables
+        .substitute_text("${rip:a} ${iphex:a}")
+        .map_err(|f| Failed::from(f.0))?;
     ensure(shown == "255.2.1.10 0a0102ff", || shown)
 }
 
 fn an_unset_variable_is_a_failure() -> Result<(), Failed> {
-    let failure = variables().substitute(&json!("x${nobody}")).expect_err("not set").0;
+    let failure = variables()
+        .substitute(&json!("x${nobody}"))
+        .expect_err("not set")
+        .0;
     ensure(failure.contains("nobody"), || failure)
 }
 
@@ -167,19 +332,41 @@ fn a_dns_reply_is_shown() -> Result<(), Failed> {
     let mut message = vec![0, 9, 0x85, 0x83, 0, 1, 0, 1, 0, 0, 0, 1];
     dns::encode_name(&mut message, "web.service.consul.");
     message.extend([0, 33, 0, 1]);
-    message.extend([0xC0, 12, 0, 33, 0, 1, 0, 0, 0, 5, 0, 12, 0, 1, 0, 2, 0x1F, 0x90, 3, b'n', b'-', b'1', 0xC0, 16]);
+    message.extend([
+        0xC0, 12, 0, 33, 0, 1, 0, 0, 0, 5, 0, 12, 0, 1, 0, 2, 0x1F, 0x90, 3, b'n', b'-', b'1',
+        0xC0, 16,
+    ]);
     message.extend([0, 0, 41, 0x10, 0, 0, 0, 0, 0, 0, 6, 0, 8, 0, 2, 0xAB, 0xCD]);
     let shown = dns::decode(&message).map_err(|f| Failed::from(f.0))?;
-    ensure(shown["question"] == json!(["web.service.consul. SRV"]), || shown.to_string())?;
-    ensure(shown["answer"] == json!(["web.service.consul. 5 SRV 1 2 8080 n-1.service.consul."]), || shown.to_string())?;
-    ensure(shown["edns"] == json!({"size": 4096, "options": ["8:abcd"]}) && shown["additional"] == json!([]), || shown.to_string())?;
-    ensure(shown["rcode"] == "NXDOMAIN" && shown["aa"] == true && shown["rd"] == true && shown["ra"] == true, || shown.to_string())
+    ensure(
+        shown["question"] == json!(["web.service.consul. SRV"]),
+        || shown.to_string(),
+    )?;
+    ensure(
+        shown["answer"] == json!(["web.service.consul. 5 SRV 1 2 8080 n-1.service.consul."]),
+        || shown.to_string(),
+    )?;
+    ensure(
+        shown["edns"] == json!({"size": 4096, "options": ["8:abcd"]})
+            && shown["additional"] == json!([]),
+        || shown.to_string(),
+    )?;
+    ensure(
+        shown["rcode"] == "NXDOMAIN"
+            && shown["aa"] == true
+            && shown["rd"] == true
+            && shown["ra"] == true,
+        || shown.to_string(),
+    )
 }
 
 fn a_dns_compression_loop_ends() -> Result<(), Failed> {
     let mut message = vec![0, 9, 0x85, 0x80, 0, 1, 0, 0, 0, 0, 0, 0];
     message.extend([0xC0, 12, 0, 1, 0, 1]);
-    ensure(dns::decode(&message).is_err_and(|f| f.0.contains("loop")), || "decoded".to_owned())
+    ensure(
+        dns::decode(&message).is_err_and(|f| f.0.contains("loop")),
+        || "decoded".to_owned(),
+    )
 }
 
 fn steps_play_against_an_agent() -> Result<(), Failed> {
@@ -214,31 +401,68 @@ fn a_restarted_agent_keeps_its_data_folder() -> Result<(), Failed> {
 
 fn a_failure_names_the_step() -> Result<(), Failed> {
     let wrong = json!([{"set": {"a": 1}}, {"repeat": 1, "steps": [{"path": "/v1/kv/x${u}", "expect": {"status": 200, "json": []}}]}]);
-    fails_with(play(json!({}), wrong), &["step 2/0.1: GET /v1/kv/x", "status: expected 200, got 404", "json: expected [], got <absent>"])
+    fails_with(
+        play(json!({}), wrong),
+        &[
+            "step 2/0.1: GET /v1/kv/x",
+            "status: expected 200, got 404",
+            "json: expected [], got <absent>",
+        ],
+    )
 }
 
 fn a_waiting_request_that_returns_early_fails() -> Result<(), Failed> {
     let steps = json!([{"path": "/v1/kv/x", "background": "w"}, {"pending": "w"}]);
     fails_with(play(json!({}), steps), &["returned early"])?;
-    let steps = json!([{"path": "/v1/kv/x?index=9", "background": "w"}, {"join": "w", "within_ms": 200}]);
+    let steps =
+        json!([{"path": "/v1/kv/x?index=9", "background": "w"}, {"join": "w", "within_ms": 200}]);
     fails_with(play(json!({}), steps), &["has not returned within"])
 }
 
 fn fixtures_answer_and_remember() -> Result<(), Failed> {
     let fixtures = Fixtures::open();
-    let set = |fixture: Value| fixtures.set(fixture.as_object().expect("an object"), str::to_owned).map_err(|f| Failed::from(f.0));
+    let set = |fixture: Value| {
+        fixtures
+            .set(fixture.as_object().expect("an object"), str::to_owned)
+            .map_err(|f| Failed::from(f.0))
+    };
     set(json!({"http": "/ok", "status": 503, "body": "busy", "headers": {"X-A": "1"}}))?;
     let mut request = http::Request::get("/ok?x=1", Duration::from_secs(10));
-    request.headers.push(("x-consul-token".to_owned(), "t".to_owned()));
+    request
+        .headers
+        .push(("x-consul-token".to_owned(), "t".to_owned()));
     let answer = http::call(&fixtures.http_address(), &request)?;
-    ensure(answer.status == 503 && answer.body == b"busy" && answer.header("x-a") == Some("1"), || format!("{answer:?}"))?;
+    ensure(
+        answer.status == 503 && answer.body == b"busy" && answer.header("x-a") == Some("1"),
+        || format!("{answer:?}"),
+    )?;
     let seen = json!(fixtures.seen("/ok"));
-    ensure(seen[0]["method"] == "GET" && seen[0]["headers"]["X-Consul-Token"] == "t", || seen.to_string())?;
+    ensure(
+        seen[0]["method"] == "GET" && seen[0]["headers"]["X-Consul-Token"] == "t",
+        || seen.to_string(),
+    )?;
     set(json!({"dns": "Known.Example", "a": "10.0.0.1"}))?;
-    let question = |name: &str| json!({"name": name}).as_object().cloned().expect("an object");
-    let ask = |name: &str| dns::ask(&fixtures.recursor_address(), &question(name), Duration::from_secs(10)).map_err(|f| Failed::from(f.0));
-    ensure(ask("known.example.")?["answer"] == json!(["known.example. 60 A 10.0.0.1"]), || "the known name".to_owned())?;
-    ensure(ask("other.example.")?["rcode"] == "NXDOMAIN", || "the unknown name".to_owned())?;
+    let question = |name: &str| {
+        json!({"name": name})
+            .as_object()
+            .cloned()
+            .expect("an object")
+    };
+    let ask = |name: &str| {
+        dns::ask(
+            &fixtures.recursor_address(),
+            &question(name),
+            Duration::from_secs(10),
+        )
+        .map_err(|f| Failed::from(f.0))
+    };
+    ensure(
+        ask("known.example.")?["answer"] == json!(["known.example. 60 A 10.0.0.1"]),
+        || "the known name".to_owned(),
+    )?;
+    ensure(ask("other.example.")?["rcode"] == "NXDOMAIN", || {
+        "the unknown name".to_owned()
+    })?;
     let port = fixtures.port("p").map_err(|f| Failed::from(f.0))?;
     let connects = || std::net::TcpStream::connect(("127.0.0.1", port)).is_ok();
     for open in [false, true, true, false] {
@@ -252,26 +476,53 @@ fn a_closed_port_refuses_though_somebody_holds_it() -> Result<(), Failed> {
     let listener = std::net::TcpListener::bind(("127.0.0.1", 0))?;
     let (address, _held) = (listener.local_addr()?, listener.try_clone()?);
     super::ports::close(listener);
-    ensure(std::net::TcpStream::connect(address).is_err(), || "it accepts".to_owned())?;
-    std::net::TcpListener::bind(address).map(drop).map_err(|e| Failed::from(format!("it cannot be opened again: {e}")))
+    ensure(std::net::TcpStream::connect(address).is_err(), || {
+        "it accepts".to_owned()
+    })?;
+    std::net::TcpListener::bind(address)
+        .map(drop)
+        .map_err(|e| Failed::from(format!("it cannot be opened again: {e}")))
 }
 
 fn an_agent_that_does_not_start_fails() -> Result<(), Failed> {
-    fails_with(play(json!({"config": {"fake": "refuse"}}), json!([])), &["ended", "scripted refusal"])?;
+    fails_with(
+        play(json!({"config": {"fake": "refuse"}}), json!([])),
+        &["ended", "scripted refusal"],
+    )?;
     let start = Instant::now();
-    fails_with(play(json!({"config": {"fake": "mute"}}), json!([])), &["not ready within"])?;
-    ensure(start.elapsed() < Duration::from_secs(15), || format!("took {:?}", start.elapsed()))
+    fails_with(
+        play(json!({"config": {"fake": "mute"}}), json!([])),
+        &["not ready within"],
+    )?;
+    ensure(start.elapsed() < Duration::from_secs(15), || {
+        format!("took {:?}", start.elapsed())
+    })
 }
 
 fn an_agent_that_dies_fails_the_case() -> Result<(), Failed> {
-    fails_with(play(json!({"config": {"fake": "mortal"}}), json!([{"path": "/die"}])), &["the agent ended", "asked to die"])
+    fails_with(
+        play(
+            json!({"config": {"fake": "mortal"}}),
+            json!([{"path": "/die"}]),
+        ),
+        &["the agent ended", "asked to die"],
+    )
 }
 
 fn the_list_only_shrinks() -> Result<(), Failed> {
     let list = ExpectedFailures::parse("# areas\na/one # why\n\na/two\na/two\na/gone\n");
-    ensure(list.contains("a/one") && !list.contains("# areas"), || format!("{list:?}"))?;
+    ensure(list.contains("a/one") && !list.contains("# areas"), || {
+        format!("{list:?}")
+    })?;
     let faults = list.faults(["a/one", "a/two"].into_iter());
-    ensure(faults == ["a/gone: no case has this name", "a/two: listed 2 times"], || format!("{faults:?}"))?;
-    ensure(judge(Err(Failure::new("as expected"))).is_ok(), || "a listed case may fail".to_owned())?;
-    ensure(judge(Ok(())).is_err(), || "a listed case that passes fails the run".to_owned())
+    ensure(
+        faults == ["a/gone: no case has this name", "a/two: listed 2 times"],
+        || format!("{faults:?}"),
+    )?;
+    ensure(judge(Err(Failure::new("as expected"))).is_ok(), || {
+        "a listed case may fail".to_owned()
+    })?;
+    ensure(judge(Ok(())).is_err(), || {
+        "a listed case that passes fails the run".to_owned()
+    })
 }

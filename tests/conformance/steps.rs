@@ -68,18 +68,43 @@ pub struct Step {
 
 impl Step {
     /// Parses a step, substituting the current values of its variables.
-    pub fn parse(raw: &Map<String, Value>, variables: &mut Variables, patience: Patience) -> Result<Step, Failure> {
-        let save = raw.get("save").and_then(Value::as_object).cloned().unwrap_or_default();
-        let judged = raw.iter().filter(|(key, _)| *key != "save").map(|(key, value)| (key.clone(), value.clone())).collect();
+    pub fn parse(
+        raw: &Map<String, Value>,
+        variables: &mut Variables,
+        patience: Patience,
+    ) -> Result<Step, Failure> {
+        let save = raw
+            .get("save")
+            .and_then(Value::as_object)
+            .cloned()
+            .unwrap_or_default();
+        let judged = raw
+            .iter()
+            .filter(|(key, _)| *key != "save")
+            .map(|(key, value)| (key.clone(), value.clone()))
+            .collect();
         let step = variables.substitute_object(&judged)?;
-        let expect = step.get("expect").and_then(Value::as_object).cloned().unwrap_or_default();
+        let expect = step
+            .get("expect")
+            .and_then(Value::as_object)
+            .cloned()
+            .unwrap_or_default();
         let until = patience.until(millis(&step, "until_ms", 0));
-        Ok(Step { action: Action::parse(&step, variables, patience)?, expect, save, until })
+        Ok(Step {
+            action: Action::parse(&step, variables, patience)?,
+            expect,
+            save,
+            until,
+        })
     }
 }
 
 impl Action {
-    fn parse(step: &Map<String, Value>, variables: &Variables, patience: Patience) -> Result<Action, Failure> {
+    fn parse(
+        step: &Map<String, Value>,
+        variables: &Variables,
+        patience: Patience,
+    ) -> Result<Action, Failure> {
         let text = |key: &str| step.get(key).and_then(Value::as_str).map(str::to_owned);
         let object = |key: &str| step.get(key).and_then(Value::as_object).cloned();
         if step.contains_key("sleep_ms") {
@@ -91,22 +116,44 @@ impl Action {
         } else if let Some(path) = text("requests") {
             Ok(Action::Requests(path))
         } else if let Some(name) = text("write") {
-            Ok(Action::Write { name, content: text("content").unwrap_or_default() })
+            Ok(Action::Write {
+                name,
+                content: text("content").unwrap_or_default(),
+            })
         } else if let Some(name) = text("config_file") {
-            Ok(Action::ConfigFile { name, content: step.get("content").cloned().unwrap_or_default() })
+            Ok(Action::ConfigFile {
+                name,
+                content: step.get("content").cloned().unwrap_or_default(),
+            })
         } else if let Some(how) = text("restart") {
-            Ok(Action::Restart(if how == "kill" { Signal::KILL } else { Signal::INT }))
+            Ok(Action::Restart(if how == "kill" {
+                Signal::KILL
+            } else {
+                Signal::INT
+            }))
         } else if let Some(query) = object("dns") {
             Ok(Action::Dns(query))
         } else if let Some(id) = text("join") {
-            Ok(Action::Join { id, within: patience.within(millis(step, "within_ms", 5000)) })
+            Ok(Action::Join {
+                id,
+                within: patience.within(millis(step, "within_ms", 5000)),
+            })
         } else if let Some(id) = text("pending") {
             Ok(Action::Pending(id))
         } else if let Some(path) = text("path") {
             let request = request(step, path, variables, patience)?;
-            Ok(text("background").map_or_else(|| Action::Http(request.clone()), |id| Action::Background { id, request: request.clone() }))
+            Ok(text("background").map_or_else(
+                || Action::Http(request.clone()),
+                |id| Action::Background {
+                    id,
+                    request: request.clone(),
+                },
+            ))
         } else {
-            Err(Failure::new(format!("a step of no known kind: {}", Value::Object(step.clone()))))
+            Err(Failure::new(format!(
+                "a step of no known kind: {}",
+                Value::Object(step.clone())
+            )))
         }
     }
 }
@@ -115,18 +162,43 @@ impl Action {
 fn with_datacenter(path: String) -> String {
     match std::env::var("CONFORMANCE_DC") {
         Ok(name) if path.starts_with("/v1/") && !path.contains("dc=") => {
-            format!("{path}{}dc={name}", if path.contains('?') { '&' } else { '?' })
+            format!(
+                "{path}{}dc={name}",
+                if path.contains('?') { '&' } else { '?' }
+            )
         }
         Ok(_) | Err(_) => path,
     }
 }
 
-fn request(step: &Map<String, Value>, path: String, variables: &Variables, patience: Patience) -> Result<Request, Failure> {
-    let header = |(name, value): (&String, &Value)| (name.clone(), value.as_str().map_or_else(|| value.to_string(), str::to_owned));
+fn request(
+    step: &Map<String, Value>,
+    path: String,
+    variables: &Variables,
+    patience: Patience,
+) -> Result<Request, Failure> {
+    let header = |(name, value): (&String, &Value)| {
+        (
+            name.clone(),
+            value
+                .as_str()
+                .map_or_else(|| value.to_string(), str::to_owned),
+        )
+    };
     Ok(Request {
-        method: step.get("method").and_then(Value::as_str).unwrap_or("GET").to_owned(),
+        method: step
+            .get("method")
+            .and_then(Value::as_str)
+            .unwrap_or("GET")
+            .to_owned(),
         path: with_datacenter(path),
-        headers: step.get("headers").and_then(Value::as_object).into_iter().flatten().map(header).collect(),
+        headers: step
+            .get("headers")
+            .and_then(Value::as_object)
+            .into_iter()
+            .flatten()
+            .map(header)
+            .collect(),
         body: body(step, variables)?,
         patience: patience.request(millis(step, "timeout_ms", 30_000)),
     })
@@ -139,12 +211,23 @@ fn body(step: &Map<String, Value>, variables: &Variables) -> Result<Option<Vec<u
     } else if let Some(plain) = text("text") {
         Ok(Some(plain.as_bytes().to_vec()))
     } else if let Some(encoded) = text("b64") {
-        STANDARD.decode(encoded).map(Some).map_err(|e| Failure::new(format!("b64: {e}")))
+        STANDARD
+            .decode(encoded)
+            .map(Some)
+            .map_err(|e| Failure::new(format!("b64: {e}")))
     } else if let Some(fill) = step.get("fill") {
         let times = fill["times"].as_u64().unwrap_or(0) as usize;
-        Ok(Some(fill["with"].as_str().unwrap_or_default().repeat(times).into_bytes()))
+        Ok(Some(
+            fill["with"]
+                .as_str()
+                .unwrap_or_default()
+                .repeat(times)
+                .into_bytes(),
+        ))
     } else {
-        text("body_var").map(|name| variables.body(name)).transpose()
+        text("body_var")
+            .map(|name| variables.body(name))
+            .transpose()
     }
 }
 

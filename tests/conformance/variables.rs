@@ -18,7 +18,11 @@ pub struct Variables {
 impl Variables {
     /// Starts with only the variables that are generated on demand.
     pub fn new(fixtures: Arc<Fixtures>) -> Variables {
-        Variables { values: BTreeMap::new(), bodies: BTreeMap::new(), fixtures }
+        Variables {
+            values: BTreeMap::new(),
+            bodies: BTreeMap::new(),
+            fixtures,
+        }
     }
 
     /// Sets a variable.
@@ -43,7 +47,10 @@ impl Variables {
 
     /// The bytes kept under a name.
     pub fn body(&self, name: &str) -> Result<Vec<u8>, Failure> {
-        self.bodies.get(name).cloned().ok_or_else(|| Failure::new(format!("no body was saved as {name:?}")))
+        self.bodies
+            .get(name)
+            .cloned()
+            .ok_or_else(|| Failure::new(format!("no body was saved as {name:?}")))
     }
 
     /// `value` with every variable in it replaced, in keys too, and every `{"$repeat": N, "item": ..}` expanded.
@@ -53,7 +60,11 @@ impl Variables {
                 Some(name) => self.look_up(name),
                 None => self.substitute_text(text).map(Value::String),
             },
-            Value::Array(items) => items.iter().map(|item| self.substitute(item)).collect::<Result<_, _>>().map(Value::Array),
+            Value::Array(items) => items
+                .iter()
+                .map(|item| self.substitute(item))
+                .collect::<Result<_, _>>()
+                .map(Value::Array),
             Value::Object(map) => match repetition(map) {
                 Some((times, item)) => self.repeated(times, item),
                 None => self.substitute_object(map).map(Value::Object),
@@ -63,17 +74,26 @@ impl Variables {
     }
 
     /// [`substitute`](Variables::substitute) on an object.
-    pub fn substitute_object(&mut self, map: &Map<String, Value>) -> Result<Map<String, Value>, Failure> {
-        map.iter().map(|(key, value)| Ok((self.substitute_text(key)?, self.substitute(value)?))).collect()
+    pub fn substitute_object(
+        &mut self,
+        map: &Map<String, Value>,
+    ) -> Result<Map<String, Value>, Failure> {
+        map.iter()
+            .map(|(key, value)| Ok((self.substitute_text(key)?, self.substitute(value)?)))
+            .collect()
     }
 
     /// `text` with every variable in it substituted.
     pub fn substitute_text(&mut self, text: &str) -> Result<String, Failure> {
         let (mut out, mut rest) = (String::with_capacity(text.len()), text);
         while let Some(start) = rest.find("${") {
-            let Some(length) = rest[start + 2..].find('}').filter(|length| *length > 0) else { break };
+            let Some(length) = rest[start + 2..].find('}').filter(|length| *length > 0) else {
+                break;
+            };
             out.push_str(&rest[..start]);
-            out.push_str(&written_out(&self.look_up(&rest[start + 2..start + 2 + length])?));
+            out.push_str(&written_out(
+                &self.look_up(&rest[start + 2..start + 2 + length])?,
+            ));
             rest = &rest[start + 2 + length + 1..];
         }
         out.push_str(rest);
@@ -87,7 +107,10 @@ impl Variables {
             scope.set("i", i);
             scope.substitute(item)
         };
-        (0..times).map(one).collect::<Result<_, _>>().map(Value::Array)
+        (0..times)
+            .map(one)
+            .collect::<Result<_, _>>()
+            .map(Value::Array)
     }
 
     fn look_up(&mut self, name: &str) -> Result<Value, Failure> {
@@ -107,15 +130,24 @@ impl Variables {
             }
             "iphex" => {
                 let address = self.address(argument)?;
-                Ok(json!(address.split('.').map(|octet| format!("{:02x}", octet.parse::<u8>().unwrap_or(0))).collect::<String>()))
+                Ok(json!(
+                    address
+                        .split('.')
+                        .map(|octet| format!("{:02x}", octet.parse::<u8>().unwrap_or(0)))
+                        .collect::<String>()
+                ))
             }
-            "tcp" => Ok(json!(self.fixtures.port(&format!("{}{argument}", self.text_of("u")))?)),
+            "tcp" => Ok(json!(
+                self.fixtures
+                    .port(&format!("{}{argument}", self.text_of("u")))?
+            )),
             unknown => Err(Failure::new(format!("variable ${{{unknown}}} is not set"))),
         }
     }
 
     fn address(&mut self, argument: &str) -> Result<String, Failure> {
-        self.look_up(&format!("ip:{argument}")).map(|v| written_out(&v))
+        self.look_up(&format!("ip:{argument}"))
+            .map(|v| written_out(&v))
     }
 
     fn drawn(&mut self, name: &str, value: Value) -> Value {
@@ -132,22 +164,30 @@ pub fn six_hex_digits() -> String {
 fn random_uuid() -> String {
     let mut bytes = [0u8; 16];
     rand::rng().fill_bytes(&mut bytes);
-    uuid::Builder::from_random_bytes(bytes).into_uuid().to_string()
+    uuid::Builder::from_random_bytes(bytes)
+        .into_uuid()
+        .to_string()
 }
 
 /// The name if the text is one `${name}` and nothing else.
 fn whole(text: &str) -> Option<&str> {
-    text.strip_prefix("${")?.strip_suffix('}').filter(|name| !name.is_empty() && !name.contains('}'))
+    text.strip_prefix("${")?
+        .strip_suffix('}')
+        .filter(|name| !name.is_empty() && !name.contains('}'))
 }
 
 fn repetition(map: &Map<String, Value>) -> Option<(u64, &Value)> {
     let times = map.get("$repeat")?.as_u64()?;
-    (map.len() == 2).then(|| map.get("item"))?.map(|item| (times, item))
+    (map.len() == 2)
+        .then(|| map.get("item"))?
+        .map(|item| (times, item))
 }
 
 fn written_out(value: &Value) -> String {
     match value {
         Value::String(text) => text.clone(),
-        Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => value.to_string(),
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::Array(_) | Value::Object(_) => {
+            value.to_string()
+        }
     }
 }

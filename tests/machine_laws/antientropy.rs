@@ -1,7 +1,9 @@
 //! Anti-entropy, with random local changes and random catalog responses.
 
 use super::specimen::Specimen;
-use muster::logic::antientropy::{AntiEntropy, FetchId, SyncInput, SyncOutput, SyncSetup, WriteId, WriteOutcome, node_spec};
+use muster::logic::antientropy::{
+    AntiEntropy, FetchId, SyncInput, SyncOutput, SyncSetup, WriteId, WriteOutcome, node_spec,
+};
 use muster::logic::local::{LocalService, LocalView, RegistrationOrigin, TouchedRegistration};
 use muster::logic::query::WholeNode;
 use muster::model::{Instant, NodeId, NodeName, ServiceSpec, TagAuthority};
@@ -25,7 +27,13 @@ impl Specimen for OfAntiEntropy {
     fn build(&self, seed: u64, now: Instant) -> AntiEntropy {
         AntiEntropy::new(
             now,
-            SyncSetup { id: NodeId::from_u128(1), life: 1, node: node(1), check_update_interval: Duration::from_secs(20), seed },
+            SyncSetup {
+                id: NodeId::from_u128(1),
+                life: 1,
+                node: node(1),
+                check_update_interval: Duration::from_secs(20),
+                seed,
+            },
         )
     }
 
@@ -48,7 +56,13 @@ impl Specimen for OfAntiEntropy {
 
 fn node(id: u128) -> NodeSpec {
     let ip = "10.0.0.1".parse().expect("an address");
-    node_spec(NodeId::from_u128(id), NodeName::parse("n1").expect("a name"), ip, ip, BTreeMap::new())
+    node_spec(
+        NodeId::from_u128(id),
+        NodeName::parse("n1").expect("a name"),
+        ip,
+        ip,
+        BTreeMap::new(),
+    )
 }
 
 fn specs() -> impl Strategy<Value = ServiceSpec> {
@@ -69,15 +83,29 @@ fn local() -> impl Strategy<Value = SyncInput> {
     ];
     (vec(specs(), 0..4), vec(touched, 0..4)).prop_map(|(specs, touched)| {
         let service = |spec: ServiceSpec| {
-            (Arc::from(spec.id.as_str()), Arc::new(LocalService { spec, origin: RegistrationOrigin::Api, token: String::new() }))
+            (
+                Arc::from(spec.id.as_str()),
+                Arc::new(LocalService {
+                    spec,
+                    origin: RegistrationOrigin::Api,
+                    token: String::new(),
+                }),
+            )
         };
-        let view = LocalView { services: specs.into_iter().map(service).collect(), ..LocalView::default() };
+        let view = LocalView {
+            services: specs.into_iter().map(service).collect(),
+            ..LocalView::default()
+        };
         SyncInput::Local { view, touched }
     })
 }
 
 fn answer() -> impl Strategy<Value = SyncInput> {
-    let outcomes = select(vec![WriteOutcome::Done, WriteOutcome::Refused("no".to_owned()), WriteOutcome::Unknown]);
+    let outcomes = select(vec![
+        WriteOutcome::Done,
+        WriteOutcome::Refused("no".to_owned()),
+        WriteOutcome::Unknown,
+    ]);
     prop_oneof![
         3 => (1..20u64, outcomes).prop_map(|(write, outcome)| SyncInput::Written { write: WriteId(write), outcome }),
         2 => (1..6u64, 1..3u128, vec(specs(), 0..3)).prop_map(|(fetch, id, specs)| {

@@ -7,7 +7,11 @@ use std::panic::catch_unwind;
 /// Asserts that the fault is detected as a violation of `law`.
 fn is_caught(fault: Fault, law: &str) {
     let panic = catch_unwind(|| obeys(&Broken(fault))).expect_err("the laws let the fault pass");
-    let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or_default();
+    let text = panic
+        .downcast_ref::<String>()
+        .map(String::as_str)
+        .or_else(|| panic.downcast_ref::<&str>().copied())
+        .unwrap_or_default();
     assert!(text.contains(law), "expected {law:?} to be named: {text}");
 }
 
@@ -23,17 +27,26 @@ fn a_machine_that_changes_when_asked_for_its_deadline_is_caught() {
 
 #[test]
 fn a_machine_that_draws_from_the_process_is_caught() {
-    is_caught(Fault::DrawsAmbiently, "the same inputs at the same times give the same outputs");
+    is_caught(
+        Fault::DrawsAmbiently,
+        "the same inputs at the same times give the same outputs",
+    );
 }
 
 #[test]
 fn a_machine_that_takes_inputs_undrained_is_caught() {
-    is_caught(Fault::TakesUndrained, "handle panics when the outputs of the last call were not drained");
+    is_caught(
+        Fault::TakesUndrained,
+        "handle panics when the outputs of the last call were not drained",
+    );
 }
 
 #[test]
 fn a_machine_whose_deadline_stands_still_is_caught() {
-    is_caught(Fault::StandsStill, "a due timeout that was handled moves on");
+    is_caught(
+        Fault::StandsStill,
+        "a due timeout that was handled moves on",
+    );
 }
 
 #[test]

@@ -4,12 +4,14 @@ use super::specimen::Specimen;
 use bytes::Bytes;
 use muster::config::GossipTuning;
 use muster::gossip::frame::{
-    self, BucketDigests, Digest, EventSummary, LastingCondition, MemberRow, MissingEvents, SyncFrame, SyncOpening,
+    self, BucketDigests, Digest, EventSummary, LastingCondition, MemberRow, MissingEvents,
+    SyncFrame, SyncOpening,
 };
 use muster::gossip::packet::{self, Alive, Claim, ClaimKind, Packet, ProbeMessage, Rumor};
 use muster::gossip::{
-    Clocks, CompactCoordinate, Gossip, GossipInput, GossipOutput, GossipSetup, Profile, Prune, Question, QuestionReply, QuestionSpec,
-    RejoinKind, RelayedReply, Scope, StreamEvent, StreamId, Tags, UserEvent, Versions,
+    Clocks, CompactCoordinate, Gossip, GossipInput, GossipOutput, GossipSetup, Profile, Prune,
+    Question, QuestionReply, QuestionSpec, RejoinKind, RelayedReply, Scope, StreamEvent, StreamId,
+    Tags, UserEvent, Versions,
 };
 use muster::model::{Coordinate, Datacenter, Instant, NodeName};
 use proptest::collection::vec;
@@ -48,7 +50,10 @@ impl Specimen for OfGossip {
             seed,
         };
         let mut machine = Gossip::new(now, setup);
-        machine.acquaint(now, [1, 2].map(|n| (Arc::new(profile(n, address(n), "dc1", "a")), 1)));
+        machine.acquaint(
+            now,
+            [1, 2].map(|n| (Arc::new(profile(n, address(n), "dc1", "a")), 1)),
+        );
         machine
     }
 
@@ -77,12 +82,18 @@ fn address(n: usize) -> SocketAddr {
 }
 
 fn tags(datacenter: &str, id: &str) -> Tags {
-    let pairs = [("dc", datacenter), ("id", id), ("role", "node")].map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let pairs = [("dc", datacenter), ("id", id), ("role", "node")]
+        .map(|(key, value)| (key.to_owned(), value.to_owned()));
     Tags::parse(BTreeMap::from(pairs)).expect("few tags")
 }
 
 fn profile(n: usize, addr: SocketAddr, datacenter: &str, id: &str) -> Profile {
-    Profile { name: name(NAMES[n]), addr, tags: tags(datacenter, id), versions: Versions::OURS }
+    Profile {
+        name: name(NAMES[n]),
+        addr,
+        tags: tags(datacenter, id),
+        versions: Versions::OURS,
+    }
 }
 
 fn names() -> impl Strategy<Value = NodeName> {
@@ -99,26 +110,48 @@ fn incarnations() -> impl Strategy<Value = u64> {
 
 fn profiles() -> impl Strategy<Value = Arc<Profile>> {
     let versions = prop_oneof![3 => Just(Versions::OURS), 1 => Just(Versions { min: 8, max: 9 })];
-    (0..NAMES.len(), addresses(), select(vec!["dc1", "dc1", "dc1", "dc2", "Not A Name"]), select(vec!["a", "b"]), versions).prop_map(
-        |(n, addr, datacenter, id, versions)| {
-            let addr = if id == "a" { address(n) } else { addr };
-            Arc::new(Profile { versions, ..profile(n, addr, datacenter, id) })
-        },
+    (
+        0..NAMES.len(),
+        addresses(),
+        select(vec!["dc1", "dc1", "dc1", "dc2", "Not A Name"]),
+        select(vec!["a", "b"]),
+        versions,
     )
+        .prop_map(|(n, addr, datacenter, id, versions)| {
+            let addr = if id == "a" { address(n) } else { addr };
+            Arc::new(Profile {
+                versions,
+                ..profile(n, addr, datacenter, id)
+            })
+        })
 }
 
 fn rumor() -> impl Strategy<Value = Rumor> {
-    let kinds = select(vec![ClaimKind::Suspect, ClaimKind::Failed, ClaimKind::Leaving, ClaimKind::Left, ClaimKind::Pruned]);
+    let kinds = select(vec![
+        ClaimKind::Suspect,
+        ClaimKind::Failed,
+        ClaimKind::Leaving,
+        ClaimKind::Left,
+        ClaimKind::Pruned,
+    ]);
     prop_oneof![
-        (profiles(), incarnations()).prop_map(|(profile, incarnation)| Rumor::Alive(Alive { profile, incarnation })),
-        (kinds, names(), incarnations(), names()).prop_map(|(kind, about, incarnation, by)| Rumor::Claim(Claim {
-            kind,
-            about,
-            incarnation,
-            by
+        (profiles(), incarnations()).prop_map(|(profile, incarnation)| Rumor::Alive(Alive {
+            profile,
+            incarnation
         })),
-        (times(), 0..4u128, 0..1200usize).prop_map(|(at, id, length)| Rumor::Event(Arc::new(user_event(at, id, length)))),
-        (times(), 0..4u128, names(), addresses()).prop_map(|(at, id, asker, reply_to)| Rumor::Question(question(at, id, asker, reply_to))),
+        (kinds, names(), incarnations(), names()).prop_map(|(kind, about, incarnation, by)| {
+            Rumor::Claim(Claim {
+                kind,
+                about,
+                incarnation,
+                by,
+            })
+        }),
+        (times(), 0..4u128, 0..1200usize)
+            .prop_map(|(at, id, length)| Rumor::Event(Arc::new(user_event(at, id, length)))),
+        (times(), 0..4u128, names(), addresses()).prop_map(|(at, id, asker, reply_to)| {
+            Rumor::Question(question(at, id, asker, reply_to))
+        }),
     ]
 }
 
@@ -128,18 +161,40 @@ fn times() -> impl Strategy<Value = u64> {
 
 /// An event with causal references to up to three earlier timestamps.
 fn user_event(at: u64, id: u128, length: usize) -> UserEvent {
-    let after = (1..=3).filter_map(|back| Some((at.checked_sub(back)?, id as u32 % 4))).collect();
-    UserEvent { id: id << 96 | id, at, name: "deploy".to_owned(), payload: vec![7; length].into(), scope: Scope::default(), after }
+    let after = (1..=3)
+        .filter_map(|back| Some((at.checked_sub(back)?, id as u32 % 4)))
+        .collect();
+    UserEvent {
+        id: id << 96 | id,
+        at,
+        name: "deploy".to_owned(),
+        payload: vec![7; length].into(),
+        scope: Scope::default(),
+        after,
+    }
 }
 
 fn question(at: u64, id: u128, asker: NodeName, reply_to: SocketAddr) -> Arc<Question> {
     let (name, payload, scope) = ("load".to_owned(), Bytes::new(), Scope::default());
-    Arc::new(Question { id, at, asker, reply_to, name, payload, scope, relays: 2, patience: 1000 })
+    Arc::new(Question {
+        id,
+        at,
+        asker,
+        reply_to,
+        name,
+        payload,
+        scope,
+        relays: 2,
+        patience: 1000,
+    })
 }
 
 fn saying() -> impl Strategy<Value = RelayedReply> {
-    let words =
-        prop_oneof![Just(QuestionReply::Nothing), Just(QuestionReply::Heard), Just(QuestionReply::Answer(Bytes::from_static(b"42")))];
+    let words = prop_oneof![
+        Just(QuestionReply::Nothing),
+        Just(QuestionReply::Heard),
+        Just(QuestionReply::Answer(Bytes::from_static(b"42")))
+    ];
     (0..4u128, names(), words).prop_map(|(question, by, word)| RelayedReply { question, by, word })
 }
 
@@ -147,11 +202,24 @@ fn saying() -> impl Strategy<Value = RelayedReply> {
 fn public() -> BoxedStrategy<Vec<GossipInput>> {
     let ask = |id: u128, until: u8| {
         let patience = Some(Duration::from_secs(3));
-        let ask = QuestionSpec { name: "load".to_owned(), payload: Bytes::new(), scope: Scope::default(), patience, relays: 1, until };
-        GossipInput::Ask { ticket: id as u64, id, ask }
+        let ask = QuestionSpec {
+            name: "load".to_owned(),
+            payload: Bytes::new(),
+            scope: Scope::default(),
+            patience,
+            relays: 1,
+            until,
+        };
+        GossipInput::Ask {
+            ticket: id as u64,
+            id,
+            ask,
+        }
     };
     prop_oneof![
-        (0..4u128, 0..900usize).prop_map(|(id, length)| GossipInput::Fire { event: user_event(0, id, length) }),
+        (0..4u128, 0..900usize).prop_map(|(id, length)| GossipInput::Fire {
+            event: user_event(0, id, length)
+        }),
         (0..4u128, 0..101u8).prop_map(move |(id, until)| ask(id, until)),
         (0..4u128, names(), addresses()).prop_map(|(id, asker, reply_to)| GossipInput::Say {
             question: question(1, id, asker, reply_to),
@@ -165,55 +233,96 @@ fn public() -> BoxedStrategy<Vec<GossipInput>> {
 fn head() -> impl Strategy<Value = ProbeMessage> {
     let seq = prop_oneof![0..20u32, any::<u32>()];
     prop_oneof![
-        (seq.clone(), names(), names()).prop_map(|(seq, to, from)| ProbeMessage::Ping { seq, to, from }),
+        (seq.clone(), names(), names()).prop_map(|(seq, to, from)| ProbeMessage::Ping {
+            seq,
+            to,
+            from
+        }),
         seq.clone().prop_map(|seq| ProbeMessage::Ack { seq }),
         seq.clone().prop_map(|seq| ProbeMessage::Nack { seq }),
-        (seq.clone(), names(), addresses()).prop_map(|(seq, to, addr)| ProbeMessage::AskPing { seq, to, addr }),
-        (seq, any::<f64>()).prop_map(|(seq, height)| ProbeMessage::AckAt { seq, position: position(height) }),
+        (seq.clone(), names(), addresses()).prop_map(|(seq, to, addr)| ProbeMessage::AskPing {
+            seq,
+            to,
+            addr
+        }),
+        (seq, any::<f64>()).prop_map(|(seq, height)| ProbeMessage::AckAt {
+            seq,
+            position: position(height)
+        }),
         saying().prop_map(ProbeMessage::Say),
         (names(), saying()).prop_map(|(to, saying)| ProbeMessage::Pass { to, saying }),
     ]
 }
 
 fn position(height: f64) -> CompactCoordinate {
-    CompactCoordinate::from(&Coordinate { vec: [0.01; 8], error: 0.5, adjustment: 0.0, height })
+    CompactCoordinate::from(&Coordinate {
+        vec: [0.01; 8],
+        error: 0.5,
+        adjustment: 0.0,
+        height,
+    })
 }
 
 fn datagram() -> impl Strategy<Value = GossipInput> {
-    let sound = (option::of(head()), vec(rumor(), 0..6)).prop_map(|(head, rumors)| packet::encode(&Packet { head, rumors }));
+    let sound = (option::of(head()), vec(rumor(), 0..6))
+        .prop_map(|(head, rumors)| packet::encode(&Packet { head, rumors }));
     let bytes = prop_oneof![8 => sound, 1 => vec(any::<u8>(), 0..64)];
-    (addresses(), bytes).prop_map(|(from, bytes)| GossipInput::Datagram { from, bytes: Bytes::from(bytes) })
+    (addresses(), bytes).prop_map(|(from, bytes)| GossipInput::Datagram {
+        from,
+        bytes: Bytes::from(bytes),
+    })
 }
 
 fn row() -> impl Strategy<Value = MemberRow> {
-    let marks = select(vec![LastingCondition::Here, LastingCondition::Leaving, LastingCondition::Failed, LastingCondition::Left]);
-    (profiles(), incarnations(), marks, any::<u32>()).prop_map(|(profile, incarnation, mark, age)| MemberRow {
-        profile,
-        incarnation,
-        mark,
-        age,
-    })
+    let marks = select(vec![
+        LastingCondition::Here,
+        LastingCondition::Leaving,
+        LastingCondition::Failed,
+        LastingCondition::Left,
+    ]);
+    (profiles(), incarnations(), marks, any::<u32>()).prop_map(
+        |(profile, incarnation, mark, age)| MemberRow {
+            profile,
+            incarnation,
+            mark,
+            age,
+        },
+    )
 }
 
 fn lore() -> impl Strategy<Value = EventSummary> {
-    (times(), times(), times(), vec((times(), 0..4u32), 0..4)).prop_map(|(events, questions, floor, held)| EventSummary {
-        events,
-        questions,
-        floor,
-        held,
-    })
+    (times(), times(), times(), vec((times(), 0..4u32), 0..4)).prop_map(
+        |(events, questions, floor, held)| EventSummary {
+            events,
+            questions,
+            floor,
+            held,
+        },
+    )
 }
 
 fn stream_frame() -> impl Strategy<Value = SyncFrame> {
-    let open = (names(), option::of(row()), any::<u64>(), lore())
-        .prop_map(|(from, own, root, lore)| SyncFrame::Open(SyncOpening { from, versions: Versions::OURS, own, root, lore }));
-    let digest = (any::<u64>(), incarnations(), any::<u32>()).prop_map(|(name, incarnation, profile)| Digest {
-        name,
-        incarnation,
-        mark: LastingCondition::Here,
-        profile,
-    });
-    let bucket = (any::<u8>(), vec(digest, 0..4)).prop_map(|(bucket, digests)| BucketDigests { bucket, digests });
+    let open =
+        (names(), option::of(row()), any::<u64>(), lore()).prop_map(|(from, own, root, lore)| {
+            SyncFrame::Open(SyncOpening {
+                from,
+                versions: Versions::OURS,
+                own,
+                root,
+                lore,
+            })
+        });
+    let digest =
+        (any::<u64>(), incarnations(), any::<u32>()).prop_map(|(name, incarnation, profile)| {
+            Digest {
+                name,
+                incarnation,
+                mark: LastingCondition::Here,
+                profile,
+            }
+        });
+    let bucket = (any::<u8>(), vec(digest, 0..4))
+        .prop_map(|(bucket, digests)| BucketDigests { bucket, digests });
     prop_oneof![
         1 => names().prop_map(|to| SyncFrame::Ping { to }),
         1 => Just(SyncFrame::Ack),
@@ -244,8 +353,18 @@ fn stream() -> BoxedStrategy<Vec<GossipInput>> {
     (any::<u64>(), vec(stream_event(), 0..5))
         .prop_map(|(number, events)| {
             let id = StreamId::Accepted(number);
-            let opened = [GossipInput::Stream { id, event: StreamEvent::Opened }];
-            opened.into_iter().chain(events.into_iter().map(|event| GossipInput::Stream { id, event })).collect()
+            let opened = [GossipInput::Stream {
+                id,
+                event: StreamEvent::Opened,
+            }];
+            opened
+                .into_iter()
+                .chain(
+                    events
+                        .into_iter()
+                        .map(|event| GossipInput::Stream { id, event }),
+                )
+                .collect()
         })
         .boxed()
 }
@@ -253,7 +372,10 @@ fn stream() -> BoxedStrategy<Vec<GossipInput>> {
 /// An input on a stream that the machine has dialled, or may dial later.
 fn dialed() -> impl Strategy<Value = GossipInput> {
     let event = prop_oneof![2 => Just(StreamEvent::Opened), 3 => stream_event()];
-    (1..8u64, event).prop_map(|(number, event)| GossipInput::Stream { id: StreamId::Dialed(number), event })
+    (1..8u64, event).prop_map(|(number, event)| GossipInput::Stream {
+        id: StreamId::Dialed(number),
+        event,
+    })
 }
 
 fn request() -> impl Strategy<Value = GossipInput> {

@@ -34,20 +34,37 @@ fn ids() -> impl Strategy<Value = Arc<str>> {
 }
 
 fn verdicts() -> impl Strategy<Value = CheckResult> {
-    let statuses = select(vec![CheckStatus::Passing, CheckStatus::Warning, CheckStatus::Critical]);
+    let statuses = select(vec![
+        CheckStatus::Passing,
+        CheckStatus::Warning,
+        CheckStatus::Critical,
+    ]);
     (statuses, "[a-c]{0,2}").prop_map(|(status, output)| CheckResult { status, output })
 }
 
 fn probes() -> impl Strategy<Value = Probe> {
-    let tcp = || Probe::Tcp { addr: "h:1".to_owned(), tls: None };
+    let tcp = || Probe::Tcp {
+        addr: "h:1".to_owned(),
+        tls: None,
+    };
     let leaf = move || ProbeTree::Leaf(Box::new(definition("leaf", tcp())));
     prop_oneof![
-        (1..20u64).prop_map(|ttl| Probe::Ttl { ttl: Duration::from_secs(ttl) }),
+        (1..20u64).prop_map(|ttl| Probe::Ttl {
+            ttl: Duration::from_secs(ttl)
+        }),
         select(vec![
             tcp(),
-            Probe::Script { args: vec!["true".to_owned()] },
-            Probe::Alias { node: String::new(), service: "web".to_owned() },
-            Probe::Tree(ProbeTree::Any(vec![leaf(), ProbeTree::All(vec![leaf(), leaf()])])),
+            Probe::Script {
+                args: vec!["true".to_owned()]
+            },
+            Probe::Alias {
+                node: String::new(),
+                service: "web".to_owned()
+            },
+            Probe::Tree(ProbeTree::Any(vec![
+                leaf(),
+                ProbeTree::All(vec![leaf(), leaf()])
+            ])),
             Probe::Maintenance,
         ]),
     ]
@@ -72,15 +89,31 @@ fn definition(id: &str, probe: Probe) -> CheckDefinition {
 
 fn watch() -> impl Strategy<Value = HealthInput> {
     let after = proptest::option::of((1..90u64).prop_map(Duration::from_secs));
-    (ids(), probes(), 0..4u32, after, verdicts()).prop_map(|(id, probe, failures, deregister_after, verdict)| {
-        let thresholds = Thresholds { failures_before_critical: failures, ..Thresholds::default() };
-        let definition = CheckDefinition { thresholds, deregister_after, ..definition(&id, probe) };
-        HealthInput::Watch { definition: Arc::new(definition), verdict }
-    })
+    (ids(), probes(), 0..4u32, after, verdicts()).prop_map(
+        |(id, probe, failures, deregister_after, verdict)| {
+            let thresholds = Thresholds {
+                failures_before_critical: failures,
+                ..Thresholds::default()
+            };
+            let definition = CheckDefinition {
+                thresholds,
+                deregister_after,
+                ..definition(&id, probe)
+            };
+            HealthInput::Watch {
+                definition: Arc::new(definition),
+                verdict,
+            }
+        },
+    )
 }
 
 fn done() -> impl Strategy<Value = HealthInput> {
-    (ids(), 1..12u64, verdicts()).prop_map(|(check, run, verdict)| HealthInput::Done { check, run: RunNumber(run), verdict })
+    (ids(), 1..12u64, verdicts()).prop_map(|(check, run, verdict)| HealthInput::Done {
+        check,
+        run: RunNumber(run),
+        verdict,
+    })
 }
 
 fn told() -> impl Strategy<Value = HealthInput> {

@@ -24,11 +24,18 @@ const LIVES: u32 = 64;
 /// found.
 pub fn obeys<S: Specimen>(specimen: &S) {
     let refused = Cell::new(0);
-    let config = Config { cases: LIVES, failure_persistence: None, max_shrink_iters: 5000, ..Config::default() };
+    let config = Config {
+        cases: LIVES,
+        failure_persistence: None,
+        max_shrink_iters: 5000,
+        ..Config::default()
+    };
     let tried = TestRunner::new(config).run(&lives(specimen), |life| {
         laws_of(specimen, &life)?;
         // Each refusal prints a panic, so a few are enough.
-        if refused.get() < REFUSALS && refuses_an_undrained_driver(specimen, &life)? == Refusal::Seen {
+        if refused.get() < REFUSALS
+            && refuses_an_undrained_driver(specimen, &life)? == Refusal::Seen
+        {
             refused.set(refused.get() + 1);
         }
         Ok(())
@@ -36,25 +43,45 @@ pub fn obeys<S: Specimen>(specimen: &S) {
     if let Err(broken) = tried {
         panic!("{broken}");
     }
-    assert!(refused.get() > 0, "no life made the machine say anything: the law of draining was never tried");
+    assert!(
+        refused.get() > 0,
+        "no life made the machine say anything: the law of draining was never tried"
+    );
 }
 
 fn laws_of<S: Specimen>(specimen: &S, life: &Life<S::Input>) -> Result<(), TestCaseError> {
     let reference = Driver::live(specimen, life, Manner::Plain)?;
     let again = Driver::live(specimen, life, Manner::Plain)?;
-    same("the same inputs at the same times give the same outputs", &reference.heard, &again.heard)?;
+    same(
+        "the same inputs at the same times give the same outputs",
+        &reference.heard,
+        &again.heard,
+    )?;
     let peeked = Driver::live(specimen, life, Manner::PollingOften)?;
-    same("poll_timeout changes nothing", &reference.heard, &peeked.heard)?;
+    same(
+        "poll_timeout changes nothing",
+        &reference.heard,
+        &peeked.heard,
+    )?;
     let hasty = Driver::live(specimen, life, Manner::WakingEarly)?;
-    same("an early handle_timeout has no effect", &reference.heard, &hasty.heard)
+    same(
+        "an early handle_timeout has no effect",
+        &reference.heard,
+        &hasty.heard,
+    )
 }
 
 fn same<T: PartialEq + Debug>(law: &str, expected: &[T], seen: &[T]) -> Result<(), TestCaseError> {
     match expected.iter().zip(seen).position(|(a, b)| a != b) {
-        Some(at) => Err(TestCaseError::fail(format!("{law}: at {at} expected {:?}, saw {:?}", expected[at], seen[at]))),
-        None if expected.len() != seen.len() => {
-            Err(TestCaseError::fail(format!("{law}: expected {} decisions, saw {}", expected.len(), seen.len())))
-        }
+        Some(at) => Err(TestCaseError::fail(format!(
+            "{law}: at {at} expected {:?}, saw {:?}",
+            expected[at], seen[at]
+        ))),
+        None if expected.len() != seen.len() => Err(TestCaseError::fail(format!(
+            "{law}: expected {} decisions, saw {}",
+            expected.len(),
+            seen.len()
+        ))),
         None => Ok(()),
     }
 }
@@ -87,11 +114,20 @@ struct Driver<S: Specimen> {
 impl<S: Specimen> Driver<S> {
     fn new(specimen: &S, seed: u64, manner: Manner) -> Driver<S> {
         let now = Instant::ZERO + Duration::from_secs(1);
-        Driver { machine: specimen.build(seed, now), now, manner, heard: Vec::new() }
+        Driver {
+            machine: specimen.build(seed, now),
+            now,
+            manner,
+            heard: Vec::new(),
+        }
     }
 
     /// Runs a whole life and records all outputs.
-    fn live(specimen: &S, life: &Life<S::Input>, manner: Manner) -> Result<Driver<S>, TestCaseError> {
+    fn live(
+        specimen: &S,
+        life: &Life<S::Input>,
+        manner: Manner,
+    ) -> Result<Driver<S>, TestCaseError> {
         let mut driver = Driver::new(specimen, life.seed, manner);
         driver.settle()?;
         for happening in &life.happenings {
@@ -123,12 +159,19 @@ impl<S: Specimen> Driver<S> {
         for _ in 0..MAX_CALLS_AT_ONE_INSTANT {
             self.machine.handle_timeout(self.now);
             self.settle()?;
-            if self.machine.poll_timeout().is_none_or(|deadline| deadline.at > self.now) {
+            if self
+                .machine
+                .poll_timeout()
+                .is_none_or(|deadline| deadline.at > self.now)
+            {
                 return Ok(());
             }
         }
         let standing = self.machine.poll_timeout();
-        Err(TestCaseError::fail(format!("a due timeout that was handled moves on: {standing:?} stands still at {:?}", self.now)))
+        Err(TestCaseError::fail(format!(
+            "a due timeout that was handled moves on: {standing:?} stands still at {:?}",
+            self.now
+        )))
     }
 
     /// Drains the machine, as every driver does after every call.
@@ -140,15 +183,25 @@ impl<S: Specimen> Driver<S> {
             Manner::Plain => {}
             Manner::PollingOften => {
                 for _ in 0..3 {
-                    same("poll_timeout changes nothing", &[deadline], &[self.machine.poll_timeout()])?;
+                    same(
+                        "poll_timeout changes nothing",
+                        &[deadline],
+                        &[self.machine.poll_timeout()],
+                    )?;
                 }
             }
             Manner::WakingEarly if deadline.is_none_or(|deadline| deadline.at > self.now) => {
                 self.machine.handle_timeout(self.now);
                 if let Some(output) = self.machine.poll_output() {
-                    return Err(TestCaseError::fail(format!("an early handle_timeout has no effect: it gave {output:?}")));
+                    return Err(TestCaseError::fail(format!(
+                        "an early handle_timeout has no effect: it gave {output:?}"
+                    )));
                 }
-                same("an early handle_timeout has no effect", &[deadline], &[self.machine.poll_timeout()])?;
+                same(
+                    "an early handle_timeout has no effect",
+                    &[deadline],
+                    &[self.machine.poll_timeout()],
+                )?;
             }
             Manner::WakingEarly => {}
         }
@@ -161,12 +214,16 @@ impl<S: Specimen> Driver<S> {
             match self.machine.poll_output() {
                 Some(output) => self.heard.push((self.now, Said::Output(output))),
                 None if self.machine.poll_output().is_some() => {
-                    return Err(TestCaseError::fail("outputs are drained to None: more came after it"));
+                    return Err(TestCaseError::fail(
+                        "outputs are drained to None: more came after it",
+                    ));
                 }
                 None => return Ok(()),
             }
         }
-        Err(TestCaseError::fail(format!("outputs are drained to None: {MAX_OUTPUTS} came without it")))
+        Err(TestCaseError::fail(format!(
+            "outputs are drained to None: {MAX_OUTPUTS} came without it"
+        )))
     }
 }
 
@@ -180,7 +237,10 @@ enum Refusal {
 }
 
 /// At the first input that produces output, leaves the output undrained and repeats the input.
-fn refuses_an_undrained_driver<S: Specimen>(specimen: &S, life: &Life<S::Input>) -> Result<Refusal, TestCaseError> {
+fn refuses_an_undrained_driver<S: Specimen>(
+    specimen: &S,
+    life: &Life<S::Input>,
+) -> Result<Refusal, TestCaseError> {
     let mut inputs = Vec::new();
     for happening in &life.happenings {
         if let Happening::Input(input) = happening {
@@ -194,7 +254,9 @@ fn refuses_an_undrained_driver<S: Specimen>(specimen: &S, life: &Life<S::Input>)
         // Polling consumes the output, so replay the inputs on a second machine without polling.
         let mut machine = Driver::told(specimen, life.seed, &inputs[..told])?;
         machine.machine.handle(machine.now, (*input).clone());
-        let again = catch_unwind(AssertUnwindSafe(|| machine.machine.handle(machine.now, (*input).clone())));
+        let again = catch_unwind(AssertUnwindSafe(|| {
+            machine.machine.handle(machine.now, (*input).clone())
+        }));
         let law = "handle panics when the outputs of the last call were not drained";
         return again.map_or(Ok(Refusal::Seen), |()| Err(TestCaseError::fail(law)));
     }

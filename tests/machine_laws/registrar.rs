@@ -3,7 +3,8 @@
 use super::specimen::Specimen;
 use muster::config::{ContainerRules, DeregisterMode};
 use muster::logic::registrar::{
-    Container, HostScripts, ListedContainer, RegisteredServices, Registrar, RegistrarInput, RegistrarOptions, RegistrarOutput,
+    Container, HostScripts, ListedContainer, RegisteredServices, Registrar, RegistrarInput,
+    RegistrarOptions, RegistrarOutput,
 };
 use muster::model::Instant;
 use proptest::collection::vec;
@@ -20,9 +21,17 @@ impl Specimen for OfRegistrar {
     type Machine = Registrar;
 
     fn build(&self, seed: u64, _: Instant) -> Registrar {
-        let deregister = if seed.is_multiple_of(2) { DeregisterMode::Always } else { DeregisterMode::OnSuccess };
+        let deregister = if seed.is_multiple_of(2) {
+            DeregisterMode::Always
+        } else {
+            DeregisterMode::OnSuccess
+        };
         Registrar::new(RegistrarOptions {
-            rules: ContainerRules { deregister, cleanup: seed.is_multiple_of(3), ..ContainerRules::default() },
+            rules: ContainerRules {
+                deregister,
+                cleanup: seed.is_multiple_of(3),
+                ..ContainerRules::default()
+            },
             host: "host".to_owned(),
             host_address: "10.0.0.1".parse().expect("an address"),
             registrar: "me".to_owned(),
@@ -32,24 +41,58 @@ impl Specimen for OfRegistrar {
 
     fn inputs(&self) -> BoxedStrategy<Vec<RegistrarInput>> {
         let name = || select(vec!["a", "b", "c"]).prop_map(str::to_owned);
-        let lists = (1u64..9, vec(name(), 0..4), any::<bool>()).prop_map(|(round, names, answered)| {
-            let mut registered = RegisteredServices::default();
-            registered.add("me", "web", &[("docker-container", "b"), ("docker-registration", "me/x")].map(owned).into(), |_| None);
-            registered.others.insert("host:gone:80".to_owned());
-            let running = names.into_iter().map(ListedContainer::new).collect();
-            RegistrarInput::Compared { round, found: answered.then_some((running, registered)) }
-        });
+        let lists =
+            (1u64..9, vec(name(), 0..4), any::<bool>()).prop_map(|(round, names, answered)| {
+                let mut registered = RegisteredServices::default();
+                registered.add(
+                    "me",
+                    "web",
+                    &[("docker-container", "b"), ("docker-registration", "me/x")]
+                        .map(owned)
+                        .into(),
+                    |_| None,
+                );
+                registered.others.insert("host:gone:80".to_owned());
+                let running = names.into_iter().map(ListedContainer::new).collect();
+                RegistrarInput::Compared {
+                    round,
+                    found: answered.then_some((running, registered)),
+                }
+            });
         let looks = (name(), 1u64..20, 0u8..5).prop_map(|(container, look, state)| {
-            let found = if state == 0 { Err(()) } else { Ok(described(&container, state).map(Box::new)) };
-            RegistrarInput::Inspected { container, look, found }
+            let found = if state == 0 {
+                Err(())
+            } else {
+                Ok(described(&container, state).map(Box::new))
+            };
+            RegistrarInput::Inspected {
+                container,
+                look,
+                found,
+            }
         });
-        let applied = select(vec![Ok(vec![]), Ok(vec![("web".to_owned(), "full".to_owned())]), Err("gone".to_owned())]);
-        let connected = select(vec![RegistrarInput::Connected, RegistrarInput::Connected, RegistrarInput::Disconnected]);
+        let applied = select(vec![
+            Ok(vec![]),
+            Ok(vec![("web".to_owned(), "full".to_owned())]),
+            Err("gone".to_owned()),
+        ]);
+        let connected = select(vec![
+            RegistrarInput::Connected,
+            RegistrarInput::Connected,
+            RegistrarInput::Disconnected,
+        ]);
         let started = name().prop_map(|name| {
             // A life in which the first requests get responses.
             let running = vec![ListedContainer::new(name.clone())];
-            let compared = RegistrarInput::Compared { round: 1, found: Some((running, RegisteredServices::default())) };
-            let inspected = RegistrarInput::Inspected { container: name.clone(), look: 2, found: Ok(described(&name, 3).map(Box::new)) };
+            let compared = RegistrarInput::Compared {
+                round: 1,
+                found: Some((running, RegisteredServices::default())),
+            };
+            let inspected = RegistrarInput::Inspected {
+                container: name.clone(),
+                look: 2,
+                found: Ok(described(&name, 3).map(Box::new)),
+            };
             vec![RegistrarInput::Connected, compared, inspected]
         });
         let one = prop_oneof![

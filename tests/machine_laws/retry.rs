@@ -53,7 +53,11 @@ const MAX_WAITING: usize = 8;
 impl Retry {
     fn send(&mut self, request: u8) {
         static AMBIENT: AtomicU64 = AtomicU64::new(0);
-        let draw = if self.fault == Fault::DrawsAmbiently { AMBIENT.fetch_add(1, Ordering::Relaxed) } else { self.jitter };
+        let draw = if self.fault == Fault::DrawsAmbiently {
+            AMBIENT.fetch_add(1, Ordering::Relaxed)
+        } else {
+            self.jitter
+        };
         self.outputs.push_back((request, draw));
     }
 }
@@ -63,12 +67,17 @@ impl Machine for Retry {
     type Output = (u8, u64);
 
     fn handle(&mut self, now: Instant, input: Input) {
-        assert!(self.outputs.is_empty() || self.fault == Fault::TakesUndrained, "outputs were not drained");
+        assert!(
+            self.outputs.is_empty() || self.fault == Fault::TakesUndrained,
+            "outputs were not drained"
+        );
         match input {
             Input::Ask(request) if self.waiting.iter().any(|(r, _, _)| *r == request) => {}
-            Input::Ask(_) if self.waiting.len() >= MAX_WAITING && self.fault != Fault::OutgrowsItself => {}
+            Input::Ask(_)
+                if self.waiting.len() >= MAX_WAITING && self.fault != Fault::OutgrowsItself => {}
             Input::Ask(request) => {
-                self.waiting.push((request, Cell::new(now + Duration::from_secs(1)), 0));
+                self.waiting
+                    .push((request, Cell::new(now + Duration::from_secs(1)), 0));
                 self.send(request);
             }
             Input::Answered(request) => self.waiting.retain(|(r, _, _)| *r != request),
@@ -77,7 +86,9 @@ impl Machine for Retry {
 
     fn handle_timeout(&mut self, now: Instant) {
         let early = self.fault == Fault::ActsEarly;
-        let due: Vec<usize> = (0..self.waiting.len()).filter(|i| early || self.waiting[*i].1.get() <= now).collect();
+        let due: Vec<usize> = (0..self.waiting.len())
+            .filter(|i| early || self.waiting[*i].1.get() <= now)
+            .collect();
         for i in due {
             let (request, at, tries) = &mut self.waiting[i];
             *tries = (*tries + 1).min(6);
@@ -90,7 +101,8 @@ impl Machine for Retry {
     }
 
     fn poll_output(&mut self) -> Option<(u8, u64)> {
-        if self.fault == Fault::SpeaksAfterNone && self.hidden.is_none() && self.outputs.len() == 1 {
+        if self.fault == Fault::SpeaksAfterNone && self.hidden.is_none() && self.outputs.len() == 1
+        {
             self.hidden = self.outputs.pop_front();
             return None;
         }
@@ -99,13 +111,25 @@ impl Machine for Retry {
 
     fn poll_timeout(&self) -> Option<Deadline> {
         if self.fault == Fault::MovesWhenPolled {
-            self.waiting.iter().for_each(|(_, at, _)| at.set(at.get() + Duration::from_nanos(1)));
+            self.waiting
+                .iter()
+                .for_each(|(_, at, _)| at.set(at.get() + Duration::from_nanos(1)));
         }
-        self.waiting.iter().map(|(_, at, _)| at.get()).min().map(|at| Deadline { at, reason: "retry" })
+        self.waiting
+            .iter()
+            .map(|(_, at, _)| at.get())
+            .min()
+            .map(|at| Deadline {
+                at,
+                reason: "retry",
+            })
     }
 
     fn check_invariants(&self) {
-        assert!(self.waiting.len() <= MAX_WAITING, "more than {MAX_WAITING} requests wait");
+        assert!(
+            self.waiting.len() <= MAX_WAITING,
+            "more than {MAX_WAITING} requests wait"
+        );
     }
 }
 
@@ -116,7 +140,13 @@ pub struct Sound;
 pub struct Broken(pub Fault);
 
 fn build(fault: Fault, seed: u64) -> Retry {
-    Retry { fault, jitter: seed % 1000, waiting: Vec::new(), outputs: VecDeque::new(), hidden: None }
+    Retry {
+        fault,
+        jitter: seed % 1000,
+        waiting: Vec::new(),
+        outputs: VecDeque::new(),
+        hidden: None,
+    }
 }
 
 fn one_input() -> BoxedStrategy<Vec<Input>> {

@@ -46,7 +46,9 @@ pub struct Life<I> {
 
 /// Lives of a specimen.
 pub fn lives<S: Specimen>(specimen: &S) -> BoxedStrategy<Life<S::Input>> {
-    let longest = u64::try_from(specimen.longest_pause().as_nanos()).unwrap_or(u64::MAX).max(1);
+    let longest = u64::try_from(specimen.longest_pause().as_nanos())
+        .unwrap_or(u64::MAX)
+        .max(1);
     let happenings = prop_oneof![
         2 => (0..longest).prop_map(|nanos| vec![Happening::Pause(Duration::from_nanos(nanos))]),
         3 => LazyJust::new(|| vec![Happening::Due]),
@@ -54,5 +56,10 @@ pub fn lives<S: Specimen>(specimen: &S) -> BoxedStrategy<Life<S::Input>> {
         4 => specimen.inputs().prop_map(|inputs| inputs.into_iter().map(Happening::Input).collect()),
     ];
     let lives = (any::<u64>(), proptest::collection::vec(happenings, 1..60));
-    lives.prop_map(|(seed, happenings)| Life { seed, happenings: happenings.concat() }).boxed()
+    lives
+        .prop_map(|(seed, happenings)| Life {
+            seed,
+            happenings: happenings.concat(),
+        })
+        .boxed()
 }

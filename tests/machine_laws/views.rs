@@ -3,8 +3,8 @@
 use super::specimen::Specimen;
 use muster::logic::query::{Query, RowFilter};
 use muster::logic::subscriptions::{
-    HistoryMatch, SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionReply, SubscriptionTuning, UpdateBatch, ViewState,
-    ViewUpdate,
+    HistoryMatch, SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionReply,
+    SubscriptionTuning, UpdateBatch, ViewState, ViewUpdate,
 };
 use muster::model::Instant;
 use proptest::collection::vec;
@@ -21,8 +21,20 @@ impl Specimen for OfViews {
     type Machine = SubscribedViews;
 
     fn build(&self, seed: u64, now: Instant) -> SubscribedViews {
-        let fetch_interval = if seed.is_multiple_of(2) { Duration::ZERO } else { Duration::from_millis(700) };
-        SubscribedViews::new(now, SubscriptionTuning { fetch_interval, fetch_burst: 2, most: 3 }, seed)
+        let fetch_interval = if seed.is_multiple_of(2) {
+            Duration::ZERO
+        } else {
+            Duration::from_millis(700)
+        };
+        SubscribedViews::new(
+            now,
+            SubscriptionTuning {
+                fetch_interval,
+                fetch_burst: 2,
+                most: 3,
+            },
+            seed,
+        )
     }
 
     fn inputs(&self) -> BoxedStrategy<Vec<SubscriberInput>> {
@@ -56,10 +68,30 @@ fn reply() -> impl Strategy<Value = SubscriptionReply> {
         1 => Just(ViewState::Refused),
         1 => vec(any::<u8>(), 0..40).prop_map(|bytes| ViewState::Changed(bytes.into())),
     ];
-    let news = vec((1..6u64, verdict).prop_map(|(number, verdict)| ViewUpdate { number, verdict }), 0..2);
-    let batch = (1..3u64, 0..9u64, select(vec![HistoryMatch::Same, HistoryMatch::Same, HistoryMatch::Anew]), any::<bool>(), news);
+    let news = vec(
+        (1..6u64, verdict).prop_map(|(number, verdict)| ViewUpdate { number, verdict }),
+        0..2,
+    );
+    let batch = (
+        1..3u64,
+        0..9u64,
+        select(vec![
+            HistoryMatch::Same,
+            HistoryMatch::Same,
+            HistoryMatch::Anew,
+        ]),
+        any::<bool>(),
+        news,
+    );
     let batch = batch.prop_map(|(subscription, index, history, known_leader, news)| {
-        SubscriptionReply::Batch(UpdateBatch { subscription, index, history, known_leader, last_contact: Duration::from_millis(5), news })
+        SubscriptionReply::Batch(UpdateBatch {
+            subscription,
+            index,
+            history,
+            known_leader,
+            last_contact: Duration::from_millis(5),
+            news,
+        })
     });
     prop_oneof![5 => batch, 1 => select(vec![SubscriptionReply::Unknown, SubscriptionReply::Behind, SubscriptionReply::Full])]
 }

@@ -16,7 +16,11 @@ struct Beside(Child);
 impl Beside {
     fn start(program: &Path, arguments: &[&str]) -> Beside {
         let mut command = Command::new(program);
-        command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        command
+            .args(arguments)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(Stdio::null());
         Beside(command.spawn().expect("it runs"))
     }
 }
@@ -31,7 +35,16 @@ impl Drop for Beside {
 
 /// The output of dig for a query to `at`.
 fn dig(at: &str, port: u16, words: &[&str]) -> String {
-    let output = Command::new("dig").args([&format!("@{at}"), "-p", &port.to_string(), "+time=5", "+tries=2"]).args(words).output();
+    let output = Command::new("dig")
+        .args([
+            &format!("@{at}"),
+            "-p",
+            &port.to_string(),
+            "+time=5",
+            "+tries=2",
+        ])
+        .args(words)
+        .output();
     text(&output.expect("it runs").stdout)
 }
 
@@ -45,25 +58,56 @@ fn dig_reads_every_kind_of_answer_without_a_warning() {
     register(&agent, "web-2", "web", 8_002);
     let ask = |words: &[&str]| dig(&agent.address, 8600, words);
     let srv = ask(&["web.service.consul", "SRV"]);
-    for wanted in ["status: NOERROR", "flags: qr aa rd", "ANSWER: 2", "1 1 8001 n1.node.dc1.consul.", "1 1 8002 n1.node.dc1.consul."] {
+    for wanted in [
+        "status: NOERROR",
+        "flags: qr aa rd",
+        "ANSWER: 2",
+        "1 1 8001 n1.node.dc1.consul.",
+        "1 1 8002 n1.node.dc1.consul.",
+    ] {
         assert!(srv.contains(wanted), "{wanted}: {srv}");
     }
-    assert!(srv.lines().any(|line| line.starts_with("n1.node.dc1.consul.") && line.ends_with(&agent.address)), "{srv}");
-    assert_eq!(ask(&["+short", "_web._tcp.service.consul", "A"]), format!("{}\n", agent.address));
-    assert_eq!(ask(&["+short", "+tcp", "-x", &agent.address]), "n1.node.dc1.consul.\n");
+    assert!(
+        srv.lines()
+            .any(|line| line.starts_with("n1.node.dc1.consul.") && line.ends_with(&agent.address)),
+        "{srv}"
+    );
+    assert_eq!(
+        ask(&["+short", "_web._tcp.service.consul", "A"]),
+        format!("{}\n", agent.address)
+    );
+    assert_eq!(
+        ask(&["+short", "+tcp", "-x", &agent.address]),
+        "n1.node.dc1.consul.\n"
+    );
     assert!(ask(&["consul", "SOA"]).contains("ns.consul. hostmaster.consul."));
     let none = ask(&["none.service.consul"]);
-    assert!(none.contains("status: NXDOMAIN") && none.contains("SOA"), "{none}");
+    assert!(
+        none.contains("status: NXDOMAIN") && none.contains("SOA"),
+        "{none}"
+    );
     assert!(ask(&["+nocookie", "+edns", "www.example"]).contains("status: REFUSED"));
-    for words in [&["web.service.consul", "ANY"][..], &["consul", "NS"], &["n1.node.consul", "TXT"], &["web.service.consul", "MX"]] {
+    for words in [
+        &["web.service.consul", "ANY"][..],
+        &["consul", "NS"],
+        &["n1.node.consul", "TXT"],
+        &["web.service.consul", "MX"],
+    ] {
         let said = ask(&[words, &["+norecurse"]].concat());
-        assert!(said.contains("status: NOERROR") && !said.contains("WARNING: ") && !said.to_lowercase().contains("malformed"), "{said}");
+        assert!(
+            said.contains("status: NOERROR")
+                && !said.contains("WARNING: ")
+                && !said.to_lowercase().contains("malformed"),
+            "{said}"
+        );
     }
 }
 
 #[test]
 fn dnsmasq_forwards_the_zone() {
-    let Some(dnsmasq) = program(&["dnsmasq"]).filter(|_| has_programs(&["dig"])) else { return };
+    let Some(dnsmasq) = program(&["dnsmasq"]).filter(|_| has_programs(&["dig"])) else {
+        return;
+    };
     let site = Site::new("dns-dnsmasq");
     let agent = serving(&site, &[]);
     let at = site.address(3);
@@ -71,14 +115,26 @@ fn dnsmasq_forwards_the_zone() {
     let listen = format!("--listen-address={at}");
     let pid = format!("--pid-file={}", site.folder.join("dnsmasq.pid").display());
     let user = "--user=root";
-    let arguments = ["--keep-in-foreground", "--conf-file=/dev/null", "--no-resolv", "--no-hosts", "--bind-interfaces", "--port=5353"];
-    let _dnsmasq = Beside::start(&dnsmasq, &[&arguments[..], &[&server, &listen, &pid, user]].concat());
+    let arguments = [
+        "--keep-in-foreground",
+        "--conf-file=/dev/null",
+        "--no-resolv",
+        "--no-hosts",
+        "--bind-interfaces",
+        "--port=5353",
+    ];
+    let _dnsmasq = Beside::start(
+        &dnsmasq,
+        &[&arguments[..], &[&server, &listen, &pid, user]].concat(),
+    );
     forwards(&site, &agent, &at);
 }
 
 #[test]
 fn unbound_forwards_the_zone() {
-    let Some(unbound) = program(&["unbound"]).filter(|_| has_programs(&["dig"])) else { return };
+    let Some(unbound) = program(&["unbound"]).filter(|_| has_programs(&["dig"])) else {
+        return;
+    };
     let site = Site::new("dns-unbound");
     let agent = serving(&site, &[]);
     let at = site.address(4);
@@ -101,8 +157,18 @@ fn forwards(site: &Site, agent: &Agent, at: &str) {
     let asked = |words: &[&str]| dig(at, 5353, words);
     let address = format!("{}\n", agent.address);
     let said = || dig(at, 5353, &["web.service.consul"]) + &agent.said();
-    eventually("it answers", LONG, || asked(&["+short", "web.service.consul"]) == address, said);
-    assert_eq!(asked(&["+short", "web.service.consul", "SRV"]), "1 1 8001 n1.node.dc1.consul.\n", "{}", site.folder.display());
+    eventually(
+        "it answers",
+        LONG,
+        || asked(&["+short", "web.service.consul"]) == address,
+        said,
+    );
+    assert_eq!(
+        asked(&["+short", "web.service.consul", "SRV"]),
+        "1 1 8001 n1.node.dc1.consul.\n",
+        "{}",
+        site.folder.display()
+    );
     assert_eq!(asked(&["+short", "n1.node.dc1.consul"]), address);
     assert!(asked(&["none.service.consul"]).contains("NXDOMAIN"));
     assert!(asked(&["+tcp", "web.service.consul"]).contains("status: NOERROR"));
@@ -116,7 +182,11 @@ fn backend(address: &str, port: u16, name: &'static str) {
             let Ok(mut stream) = stream else { continue };
             // A client that disconnects is not an error.
             let _ = stream.read(&mut [0; 4_096]);
-            let _ = write!(stream, "HTTP/1.0 200 OK\r\nContent-Length: {}\r\n\r\n{name}", name.len());
+            let _ = write!(
+                stream,
+                "HTTP/1.0 200 OK\r\nContent-Length: {}\r\n\r\n{name}",
+                name.len()
+            );
         }
     });
 }
@@ -144,7 +214,9 @@ fn shares(address: &str, names: [&str; 2]) -> [usize; 2] {
 
 #[test]
 fn haproxy_balances_by_weight_drops_a_failing_instance_and_takes_it_back() {
-    let Some(haproxy) = program(&["haproxy"]) else { return };
+    let Some(haproxy) = program(&["haproxy"]) else {
+        return;
+    };
     let site = Site::new("dns-haproxy");
     let agent = serving(&site, &["-hcl=dns_config { srv_weight_factor = 256 }"]);
     backend(&agent.address, 9_001, "heavy");
@@ -152,8 +224,12 @@ fn haproxy_balances_by_weight_drops_a_failing_instance_and_takes_it_back() {
     for (id, port, weight) in [("app-1", 9_001, 3), ("app-2", 9_002, 1)] {
         let check = r#"{"CheckID":"alive","TTL":"60s","Status":"passing"}"#.replace("alive", id);
         let weights = format!(r#"{{"Passing":{weight},"Warning":1}}"#);
-        let body = format!(r#"{{"ID":"{id}","Name":"app","Port":{port},"Weights":{weights},"Check":{check}}}"#);
-        let answer = agent.call("PUT", "/v1/agent/service/register", Some(&body), LONG).expect("an answer");
+        let body = format!(
+            r#"{{"ID":"{id}","Name":"app","Port":{port},"Weights":{weights},"Check":{check}}}"#
+        );
+        let answer = agent
+            .call("PUT", "/v1/agent/service/register", Some(&body), LONG)
+            .expect("an answer");
         assert_eq!(answer.status, 200);
     }
     let front = format!("{}:9080", site.address(5));
@@ -170,11 +246,36 @@ fn haproxy_balances_by_weight_drops_a_failing_instance_and_takes_it_back() {
     std::fs::write(&config, text).expect("written");
     let _haproxy = Beside::start(&haproxy, &["-db", "-f", config.to_str().expect("a name")]);
     let names = ["heavy", "light"];
-    eventually("both are used, three to one", LONG, || shares(&front, names) == [15, 5], || format!("{:?}", shares(&front, names)));
-    let turn = |verdict: &str| agent.call("PUT", &format!("/v1/agent/check/{verdict}/app-1"), None, LONG).expect("an answer").status;
+    eventually(
+        "both are used, three to one",
+        LONG,
+        || shares(&front, names) == [15, 5],
+        || format!("{:?}", shares(&front, names)),
+    );
+    let turn = |verdict: &str| {
+        agent
+            .call(
+                "PUT",
+                &format!("/v1/agent/check/{verdict}/app-1"),
+                None,
+                LONG,
+            )
+            .expect("an answer")
+            .status
+    };
     assert_eq!(turn("fail"), 200);
-    let dropped = eventually("the failing one is dropped", LONG, || shares(&front, names) == [0, 20], || agent.said());
+    let dropped = eventually(
+        "the failing one is dropped",
+        LONG,
+        || shares(&front, names) == [0, 20],
+        || agent.said(),
+    );
     assert!(dropped < Duration::from_secs(10), "{dropped:?}");
     assert_eq!(turn("pass"), 200);
-    eventually("it is taken back", LONG, || shares(&front, names) == [15, 5], || agent.said());
+    eventually(
+        "it is taken back",
+        LONG,
+        || shares(&front, names) == [15, 5],
+        || agent.said(),
+    );
 }

@@ -23,8 +23,15 @@ const RESOLVER: &str = "10.78.0.254";
 /// Runs a program. Returns its standard output, or the reason it failed.
 pub(super) fn ran(command: &mut Command) -> Result<String, String> {
     let name = format!("{command:?}");
-    let output = command.stdin(Stdio::null()).output().map_err(|e| format!("{name}: {e}"))?;
-    if output.status.success() { Ok(text(&output.stdout)) } else { Err(format!("{name}: {}", text(&output.stderr).trim())) }
+    let output = command
+        .stdin(Stdio::null())
+        .output()
+        .map_err(|e| format!("{name}: {e}"))?;
+    if output.status.success() {
+        Ok(text(&output.stdout))
+    } else {
+        Err(format!("{name}: {}", text(&output.stderr).trim()))
+    }
 }
 
 /// Whether this host can run a private engine. If not, the test is skipped.
@@ -63,7 +70,12 @@ impl Engines {
     /// Starts `count` hosts with the images `muster` and `busybox`. Containers use their host's agent for DNS, as set
     /// by `muster docker dns-setup`.
     pub(super) fn start(test: &str, count: usize) -> Result<Engines, String> {
-        Engines::with_options(test, count, |bridge| format!("$({} docker dns-setup -bridge={bridge})", env!("CARGO_BIN_EXE_muster")))
+        Engines::with_options(test, count, |bridge| {
+            format!(
+                "$({} docker dns-setup -bridge={bridge})",
+                env!("CARGO_BIN_EXE_muster")
+            )
+        })
     }
 
     /// The same with engines as they are installed.
@@ -81,11 +93,19 @@ impl Engines {
         )
     }
 
-    fn with_options(test: &str, count: usize, options: fn(&str) -> String) -> Result<Engines, String> {
+    fn with_options(
+        test: &str,
+        count: usize,
+        options: fn(&str) -> String,
+    ) -> Result<Engines, String> {
         let id = std::process::id();
         let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("{test}-{id}"));
         fs::create_dir_all(&folder).map_err(|e| e.to_string())?;
-        let mut engines = Engines { hosts: Vec::new(), wire: format!("muster-{id}-{test}"), folder };
+        let mut engines = Engines {
+            hosts: Vec::new(),
+            wire: format!("muster-{id}-{test}"),
+            folder,
+        };
         let wire = &engines.wire;
         ip(&format!("netns add {wire}"))?;
         ip(&format!("-n {wire} link set lo up"))?;
@@ -93,21 +113,37 @@ impl Engines {
         ip(&format!("-n {wire} addr add {RESOLVER}/24 dev wire"))?;
         ip(&format!("-n {wire} link set wire up"))?;
         answer_outside_names(&engines.wire);
-        fs::write(engines.folder.join("resolv.conf"), format!("nameserver {RESOLVER}\n")).map_err(|e| e.to_string())?;
-        let images = [muster_image(&engines.folder)?, busybox_image(&engines.folder)?];
+        fs::write(
+            engines.folder.join("resolv.conf"),
+            format!("nameserver {RESOLVER}\n"),
+        )
+        .map_err(|e| e.to_string())?;
+        let images = [
+            muster_image(&engines.folder)?,
+            busybox_image(&engines.folder)?,
+        ];
         for number in 1..=count {
             engines.add(number, count, options)?;
         }
         for host in &engines.hosts {
             host.wait_for_engine()?;
             for image in &images {
-                ran(host.docker(&["import"]).args(&image.settings).arg(&image.file).arg(image.name))?;
+                ran(host
+                    .docker(&["import"])
+                    .args(&image.settings)
+                    .arg(&image.file)
+                    .arg(image.name))?;
             }
         }
         Ok(engines)
     }
 
-    fn add(&mut self, number: usize, count: usize, options: fn(&str) -> String) -> Result<(), String> {
+    fn add(
+        &mut self,
+        number: usize,
+        count: usize,
+        options: fn(&str) -> String,
+    ) -> Result<(), String> {
         let (wire, namespace) = (&self.wire, format!("{}-{number}", self.wire));
         let (address, bridge) = (format!("10.78.0.{number}"), format!("10.79.{number}.1"));
         let folder = self.folder.join(format!("host{number}"));
@@ -123,18 +159,31 @@ impl Engines {
         });
         let host = self.hosts.last_mut().expect("just pushed");
         let namespace = &host.namespace;
-        ip(&format!("link add eth0 netns {namespace} type veth peer name host{number} netns {wire}"))?;
+        ip(&format!(
+            "link add eth0 netns {namespace} type veth peer name host{number} netns {wire}"
+        ))?;
         ip(&format!("-n {wire} link set host{number} master wire up"))?;
         ip(&format!("-n {namespace} link set lo up"))?;
         ip(&format!("-n {namespace} addr add {address}/24 dev eth0"))?;
         ip(&format!("-n {namespace} link set eth0 up"))?;
         ip(&format!("-n {namespace} route add default via {RESOLVER}"))?;
         // Without iptables there is no NAT, so every host needs routes to the containers.
-        ip(&format!("-n {wire} route add 10.79.{number}.0/24 via {address}"))?;
+        ip(&format!(
+            "-n {wire} route add 10.79.{number}.0/24 via {address}"
+        ))?;
         for other in (1..=count).filter(|other| *other != number) {
-            ip(&format!("-n {namespace} route add 10.79.{other}.0/24 via 10.78.0.{other}"))?;
+            ip(&format!(
+                "-n {namespace} route add 10.79.{other}.0/24 via 10.78.0.{other}"
+            ))?;
         }
-        ran(Command::new("ip").args(["netns", "exec", namespace, "sysctl", "-qw", "net.ipv4.ip_forward=1"]))?;
+        ran(Command::new("ip").args([
+            "netns",
+            "exec",
+            namespace,
+            "sysctl",
+            "-qw",
+            "net.ipv4.ip_forward=1",
+        ]))?;
         host.start()
     }
 }
@@ -158,15 +207,29 @@ impl Engine {
         let log = File::create(self.folder.join(log)).map_err(|e| e.to_string())?;
         let told = log.try_clone().map_err(|e| e.to_string())?;
         // `ip netns exec` would hide the cgroups. The test must not use this host's DNS servers.
-        let script = format!("mount --bind {}/../resolv.conf /etc/resolv.conf && exec {line}", self.folder.display());
+        let script = format!(
+            "mount --bind {}/../resolv.conf /etc/resolv.conf && exec {line}",
+            self.folder.display()
+        );
         let mut command = Command::new("nsenter");
-        command.arg(format!("--net=/run/netns/{}", self.namespace)).args(["unshare", "--mount", "sh", "-c", &script]);
-        command.stdin(Stdio::null()).stdout(told).stderr(log).spawn().map_err(|e| format!("nsenter: {e}"))
+        command
+            .arg(format!("--net=/run/netns/{}", self.namespace))
+            .args(["unshare", "--mount", "sh", "-c", &script]);
+        command
+            .stdin(Stdio::null())
+            .stdout(told)
+            .stderr(log)
+            .spawn()
+            .map_err(|e| format!("nsenter: {e}"))
     }
 
     /// Runs a program on this host, and returns its output.
     pub(super) fn run(&self, line: &str) -> String {
-        let end = self.serve("output", line).expect("started").wait().expect("our own child");
+        let end = self
+            .serve("output", line)
+            .expect("started")
+            .wait()
+            .expect("our own child");
         let output = fs::read_to_string(self.folder.join("output")).unwrap_or_default();
         assert!(end.success(), "{line}: {output}");
         output
@@ -174,16 +237,24 @@ impl Engine {
 
     /// Starts the engine again after [`Engine::halt`].
     pub(super) fn resume(&mut self) {
-        self.start().and_then(|()| self.wait_for_engine()).unwrap_or_else(|why| panic!("{why}"));
+        self.start()
+            .and_then(|()| self.wait_for_engine())
+            .unwrap_or_else(|why| panic!("{why}"));
     }
 
     fn wait_for_engine(&self) -> Result<(), String> {
         let log = || fs::read_to_string(self.folder.join("log")).unwrap_or_default();
         let start = std::time::Instant::now();
         while ran(&mut self.docker(&["version"])).is_err() {
-            let failed = log().lines().rev().find(|line| line.starts_with("failed to start daemon")).map(str::to_owned);
+            let failed = log()
+                .lines()
+                .rev()
+                .find(|line| line.starts_with("failed to start daemon"))
+                .map(str::to_owned);
             if failed.is_some() || start.elapsed() > TIMEOUT {
-                return Err(failed.unwrap_or_else(|| format!("the engine does not start: {}", log())));
+                return Err(
+                    failed.unwrap_or_else(|| format!("the engine does not start: {}", log()))
+                );
             }
             thread::sleep(Duration::from_millis(50));
         }
@@ -197,7 +268,10 @@ impl Engine {
             .args(words)
             // BuildKit would ask a registry about the base.
             .env("DOCKER_BUILDKIT", "0")
-            .env("DOCKER_HOST", format!("unix://{}/sock", self.folder.display()))
+            .env(
+                "DOCKER_HOST",
+                format!("unix://{}/sock", self.folder.display()),
+            )
             .env("HOSTNAME", self.address.replace('.', "-"));
         command
     }
@@ -211,29 +285,49 @@ impl Engine {
     pub(super) fn type_in(&self, line: &str) -> Output {
         let mut shell = Command::new("sh");
         let docker = self.docker(&[]);
-        shell.envs(docker.get_envs().filter_map(|(name, value)| Some((name, value?))));
-        shell.args(["-c", line]).stdin(Stdio::null()).output().expect("a shell")
+        shell.envs(
+            docker
+                .get_envs()
+                .filter_map(|(name, value)| Some((name, value?))),
+        );
+        shell
+            .args(["-c", line])
+            .stdin(Stdio::null())
+            .output()
+            .expect("a shell")
     }
 
     /// The output of a command against the agent in this container. Empty if it does not respond.
     pub(super) fn ask(&self, container: &str, line: &str) -> String {
-        ran(self.docker(&["exec", container, "muster"]).args(line.split(' '))).unwrap_or_default()
+        ran(self
+            .docker(&["exec", container, "muster"])
+            .args(line.split(' ')))
+        .unwrap_or_default()
     }
 
     fn stop(&mut self) {
         let running = ran(&mut self.docker(&["ps", "--all", "--quiet"])).unwrap_or_default();
-        let _ = ran(self.docker(&["rm", "--force", "--volumes"]).args(running.split_whitespace()));
+        let _ = ran(self
+            .docker(&["rm", "--force", "--volumes"])
+            .args(running.split_whitespace()));
         self.halt();
     }
 
     /// Stops the engine, which stops its containers.
     pub(super) fn halt(&mut self) {
-        let Some(mut process) = self.process.take() else { return };
+        let Some(mut process) = self.process.take() else {
+            return;
+        };
         if let Some(id) = i32::try_from(process.id()).ok().and_then(Pid::from_raw) {
             let _ = kill_process(id, Signal::TERM);
         }
         if !thread::panicking() {
-            eventually("the engine ends", TIMEOUT, || process.try_wait().is_ok_and(|end| end.is_some()), String::new);
+            eventually(
+                "the engine ends",
+                TIMEOUT,
+                || process.try_wait().is_ok_and(|end| end.is_some()),
+                String::new,
+            );
         }
     }
 }
@@ -241,7 +335,12 @@ impl Engine {
 impl Drop for Engines {
     fn drop(&mut self) {
         self.hosts.iter_mut().for_each(Engine::stop);
-        for namespace in self.hosts.iter().map(|host| &host.namespace).chain([&self.wire]) {
+        for namespace in self
+            .hosts
+            .iter()
+            .map(|host| &host.namespace)
+            .chain([&self.wire])
+        {
             // It may not have been created.
             let _ = ip(&format!("netns del {namespace}"));
         }
@@ -263,26 +362,52 @@ fn muster_image(folder: &Path) -> Result<ImageFile, String> {
     let root = folder.join("muster");
     install(Path::new(env!("CARGO_BIN_EXE_muster")), &root, "muster")?;
     let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/image"));
-    ran(script.env("STATIC_BINARY", root.join("bin/muster")).env("FILES_ONLY", folder.join("files")))?;
-    let copy = "cp -a files/*/root/. files/*/bin files/*/consul muster && chown -R 100:1000 muster/consul";
+    ran(script
+        .env("STATIC_BINARY", root.join("bin/muster"))
+        .env("FILES_ONLY", folder.join("files")))?;
+    let copy =
+        "cp -a files/*/root/. files/*/bin files/*/consul muster && chown -R 100:1000 muster/consul";
     ran(Command::new("sh").args(["-c", copy]).current_dir(folder))?;
-    let described = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/Dockerfile")).map_err(|e| e.to_string())?;
-    let of_build = |line: &&str| !line.is_empty() && !["#", "FROM", "ARG", "COPY"].iter().any(|word| line.starts_with(word));
-    let settings = described.lines().filter(of_build).map(|line| format!("--change={}", line.replace("$IMAGE", "muster")));
-    Ok(ImageFile { name: "muster", file: packed(&root)?, settings: settings.collect() })
+    let described = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/Dockerfile"))
+        .map_err(|e| e.to_string())?;
+    let of_build = |line: &&str| {
+        !line.is_empty()
+            && !["#", "FROM", "ARG", "COPY"]
+                .iter()
+                .any(|word| line.starts_with(word))
+    };
+    let settings = described
+        .lines()
+        .filter(of_build)
+        .map(|line| format!("--change={}", line.replace("$IMAGE", "muster")));
+    Ok(ImageFile {
+        name: "muster",
+        file: packed(&root)?,
+        settings: settings.collect(),
+    })
 }
 
 fn busybox_image(folder: &Path) -> Result<ImageFile, String> {
-    let program = ["/bin/busybox", "/usr/bin/busybox"].into_iter().map(Path::new).find(|path| path.exists());
+    let program = ["/bin/busybox", "/usr/bin/busybox"]
+        .into_iter()
+        .map(Path::new)
+        .find(|path| path.exists());
     let program = program.ok_or("busybox is not installed")?;
     let root = folder.join("busybox");
     install(program, &root, "busybox")?;
     // It is also a base for the program under test.
     install_libraries(Path::new(env!("CARGO_BIN_EXE_muster")), &root)?;
-    for name in ran(Command::new(program).arg("--list"))?.lines().filter(|name| *name != "busybox") {
+    for name in ran(Command::new(program).arg("--list"))?
+        .lines()
+        .filter(|name| *name != "busybox")
+    {
         symlink("busybox", root.join("bin").join(name)).map_err(|e| e.to_string())?;
     }
-    Ok(ImageFile { name: "busybox", file: packed(&root)?, settings: Vec::new() })
+    Ok(ImageFile {
+        name: "busybox",
+        file: packed(&root)?,
+        settings: Vec::new(),
+    })
 }
 
 /// Copies a program, and the libraries that it needs.
@@ -299,7 +424,10 @@ pub(super) fn install(program: &Path, root: &Path, name: &str) -> Result<(), Str
 
 fn install_libraries(program: &Path, root: &Path) -> Result<(), String> {
     let libraries = ran(Command::new("ldd").arg(program)).unwrap_or_default();
-    for library in libraries.split_whitespace().filter(|word| word.starts_with('/')) {
+    for library in libraries
+        .split_whitespace()
+        .filter(|word| word.starts_with('/'))
+    {
         let target = root.join(library.trim_start_matches('/'));
         fs::create_dir_all(target.parent().expect("it is below the root"))
             .and_then(|()| fs::copy(library, &target))
@@ -310,7 +438,12 @@ fn install_libraries(program: &Path, root: &Path) -> Result<(), String> {
 
 fn packed(root: &Path) -> Result<PathBuf, String> {
     let file = root.with_extension("tar");
-    ran(Command::new("tar").arg("-C").arg(root).arg("-cf").arg(&file).arg("."))?;
+    ran(Command::new("tar")
+        .arg("-C")
+        .arg(root)
+        .arg("-cf")
+        .arg(&file)
+        .arg("."))?;
     Ok(file)
 }
 
@@ -319,7 +452,8 @@ fn answer_outside_names(wire: &str) {
     let namespace = File::open(format!("/run/netns/{wire}")).expect("just made");
     let (ready, is_ready) = std::sync::mpsc::channel();
     thread::spawn(move || {
-        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).expect("who made it may enter it");
+        move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))
+            .expect("who made it may enter it");
         let socket = UdpSocket::bind((RESOLVER, 53)).expect("its own address");
         ready.send(()).expect("somebody waits");
         let mut buffer = [0; 512];
@@ -335,8 +469,26 @@ fn outside_answer(query: &[u8]) -> Vec<u8> {
     let name = b"\x07example\x03org\0";
     let is_known = query[12..].starts_with(name);
     let has_address = is_known && query[12 + name.len()..].starts_with(&[0, 1]);
-    let question = query[12..].iter().position(|byte| *byte == 0).map_or(query.len(), |length| 12 + length + 5);
-    let mut answer = [&query[..2], &[0x81, if is_known { 0x80 } else { 0x83 }, 0, 1, 0, u8::from(has_address), 0, 0, 0, 0]].concat();
+    let question = query[12..]
+        .iter()
+        .position(|byte| *byte == 0)
+        .map_or(query.len(), |length| 12 + length + 5);
+    let mut answer = [
+        &query[..2],
+        &[
+            0x81,
+            if is_known { 0x80 } else { 0x83 },
+            0,
+            1,
+            0,
+            u8::from(has_address),
+            0,
+            0,
+            0,
+            0,
+        ],
+    ]
+    .concat();
     answer.extend(&query[12..question]);
     if has_address {
         answer.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 60, 0, 4, 10, 78, 0, 254]);

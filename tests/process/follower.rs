@@ -25,15 +25,27 @@ impl Follower {
         let mut reader = BufReader::new(stream);
         let (start, headers) = read_head(&mut reader).expect("a head");
         assert!(start.contains("200"), "{start}{}", agent.said());
-        let index = header(&headers, "X-Consul-Index").and_then(|text| text.parse().ok()).expect("an index");
-        let follower = Follower { index, told: Arc::default(), ended: Arc::default() };
+        let index = header(&headers, "X-Consul-Index")
+            .and_then(|text| text.parse().ok())
+            .expect("an index");
+        let follower = Follower {
+            index,
+            told: Arc::default(),
+            ended: Arc::default(),
+        };
         let (told, ended) = (follower.told.clone(), follower.ended.clone());
         thread::spawn(move || {
             let mut bytes = [0; 4096];
             while let Some(length) = reader.read(&mut bytes).ok().filter(|length| *length > 0) {
-                told.lock().expect("nobody panics").push_str(&String::from_utf8_lossy(&bytes[..length]));
+                told.lock()
+                    .expect("nobody panics")
+                    .push_str(&String::from_utf8_lossy(&bytes[..length]));
                 // The last chunk is empty: the connection itself stays open.
-                if told.lock().expect("nobody panics").ends_with("\r\n0\r\n\r\n") {
+                if told
+                    .lock()
+                    .expect("nobody panics")
+                    .ends_with("\r\n0\r\n\r\n")
+                {
                     break;
                 }
             }
@@ -48,11 +60,21 @@ impl Follower {
 
     /// Waits until the stream contains `what`.
     pub(super) fn hears(&self, what: &str, explain: impl Fn() -> String) {
-        eventually(&format!("it is told {what:?}"), LONG, || self.told().contains(what), || format!("{:?}{}", self.told(), explain()));
+        eventually(
+            &format!("it is told {what:?}"),
+            LONG,
+            || self.told().contains(what),
+            || format!("{:?}{}", self.told(), explain()),
+        );
     }
 
     /// Waits until the stream ends.
     pub(super) fn ends(&self) {
-        eventually("the stream ends", LONG, || self.ended.load(Ordering::SeqCst), || self.told());
+        eventually(
+            "the stream ends",
+            LONG,
+            || self.ended.load(Ordering::SeqCst),
+            || self.told(),
+        );
     }
 }

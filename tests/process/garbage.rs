@@ -6,19 +6,28 @@ use std::net::{TcpStream, UdpSocket};
 use std::time::Duration;
 
 fn noise(length: usize) -> Vec<u8> {
-    (0..length as u32).map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8).collect()
+    (0..length as u32)
+        .map(|n| (n.wrapping_mul(2_654_435_761) >> 13) as u8)
+        .collect()
 }
 
 fn dev(site: &Site) -> Agent {
     let agent = site.agent(1, &["-server", "-bootstrap-expect=1"]).started();
-    eventually("it takes writes", LONG, || agent.put("a", "1"), || agent.said());
+    eventually(
+        "it takes writes",
+        LONG,
+        || agent.put("a", "1"),
+        || agent.said(),
+    );
     agent
 }
 
 /// Sends bytes, and reads until the peer closes or a short timeout expires.
 fn throw(address: &str, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).expect("the port is open");
-    stream.set_read_timeout(Some(Duration::from_millis(300))).expect("a timeout");
+    stream
+        .set_read_timeout(Some(Duration::from_millis(300)))
+        .expect("a timeout");
     // The peer may close the stream before it has read everything.
     let _ = stream.write_all(bytes);
     let mut answer = Vec::new();
@@ -30,7 +39,13 @@ fn throw(address: &str, bytes: &[u8]) -> Vec<u8> {
 fn garbage_on_every_port_is_counted_or_refused_and_the_agent_serves_on() {
     let site = Site::new("garbage");
     let mut agent = dev(&site);
-    let inputs = [noise(5000), vec![0; 5000], vec![0xFF; 5000], b"GET / HTTP/1.1\r\n\r\n".to_vec(), Vec::new()];
+    let inputs = [
+        noise(5000),
+        vec![0; 5000],
+        vec![0xFF; 5000],
+        b"GET / HTTP/1.1\r\n\r\n".to_vec(),
+        Vec::new(),
+    ];
     for port in [8300, 8301, 8302, 8500, 8600] {
         for input in &inputs {
             throw(&format!("{}:{port}", agent.address), input);
@@ -39,7 +54,12 @@ fn garbage_on_every_port_is_counted_or_refused_and_the_agent_serves_on() {
     let socket = UdpSocket::bind((agent.address.as_str(), 0)).expect("a port");
     for port in [8301, 8302, 8600] {
         for input in &inputs {
-            socket.send_to(&input[..input.len().min(1400)], (agent.address.as_str(), port)).expect("sent");
+            socket
+                .send_to(
+                    &input[..input.len().min(1400)],
+                    (agent.address.as_str(), port),
+                )
+                .expect("sent");
         }
     }
     assert!(agent.is_running(), "{}", agent.said());
@@ -61,9 +81,20 @@ fn malformed_http_is_answered() {
     ] {
         let answer = String::from_utf8_lossy(&throw(&agent.http, input.as_bytes())).into_owned();
         let shown: String = input.chars().take(40).collect();
-        assert!(answer.is_empty() || answer.starts_with("HTTP/1.1 4"), "{shown:?}: {answer:?}");
+        assert!(
+            answer.is_empty() || answer.starts_with("HTTP/1.1 4"),
+            "{shown:?}: {answer:?}"
+        );
     }
-    let escaped = String::from_utf8_lossy(&throw(&agent.http, b"GET /v1/kv/%zz HTTP/1.1\r\nHost: x\r\n\r\n")).into_owned();
+    let escaped = String::from_utf8_lossy(&throw(
+        &agent.http,
+        b"GET /v1/kv/%zz HTTP/1.1\r\nHost: x\r\n\r\n",
+    ))
+    .into_owned();
     assert!(escaped.starts_with("HTTP/1.1 400"), "{escaped:?}");
-    assert!(agent.is_running() && agent.value("a").as_deref() == Some("1"), "{}", agent.said());
+    assert!(
+        agent.is_running() && agent.value("a").as_deref() == Some("1"),
+        "{}",
+        agent.said()
+    );
 }

@@ -6,8 +6,18 @@ use std::process::{Command, Output, Stdio};
 
 /// Runs `ip` with these arguments. Returns its message on failure.
 fn ip(line: &str) -> Result<(), String> {
-    let output = Command::new("ip").args(line.split(' ')).output().map_err(|e| format!("ip: {e}"))?;
-    if output.status.success() { Ok(()) } else { Err(format!("ip {line}: {}", String::from_utf8_lossy(&output.stderr).trim())) }
+    let output = Command::new("ip")
+        .args(line.split(' '))
+        .output()
+        .map_err(|e| format!("ip: {e}"))?;
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(format!(
+            "ip {line}: {}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        ))
+    }
 }
 
 /// A host. Dropping it removes the namespace and its end of the link.
@@ -19,7 +29,10 @@ pub(super) struct Host {
 
 impl Host {
     fn new(name: &str, number: u8) -> Result<Host, String> {
-        let host = Host { namespace: format!("muster-{}-{name}", std::process::id()), address: format!("10.77.0.{number}") };
+        let host = Host {
+            namespace: format!("muster-{}-{name}", std::process::id()),
+            address: format!("10.77.0.{number}"),
+        };
         ip(&format!("netns add {}", host.namespace))?;
         ip(&format!("-n {} link set lo up", host.namespace))?;
         Ok(host)
@@ -27,10 +40,19 @@ impl Host {
 
     /// Two hosts with a link between them.
     pub(super) fn pair(test: &str) -> Result<[Host; 2], String> {
-        let [one, other] = [Host::new(&format!("{test}-1"), 1)?, Host::new(&format!("{test}-2"), 2)?];
-        ip(&format!("link add wire netns {} type veth peer name wire netns {}", one.namespace, other.namespace))?;
+        let [one, other] = [
+            Host::new(&format!("{test}-1"), 1)?,
+            Host::new(&format!("{test}-2"), 2)?,
+        ];
+        ip(&format!(
+            "link add wire netns {} type veth peer name wire netns {}",
+            one.namespace, other.namespace
+        ))?;
         for host in [&one, &other] {
-            ip(&format!("-n {} addr add {}/24 dev wire", host.namespace, host.address))?;
+            ip(&format!(
+                "-n {} addr add {}/24 dev wire",
+                host.namespace, host.address
+            ))?;
             host.mend()?;
         }
         Ok([one, other])
@@ -49,7 +71,9 @@ impl Host {
     /// A `muster` command that runs on this host.
     pub(super) fn muster(&self) -> Command {
         let mut command = Command::new("ip");
-        command.args(["netns", "exec", &self.namespace]).arg(muster().get_program());
+        command
+            .args(["netns", "exec", &self.namespace])
+            .arg(muster().get_program());
         command.stdin(Stdio::null());
         command
     }

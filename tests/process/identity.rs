@@ -17,19 +17,54 @@ fn an_agent_takes_the_configuration_of_consuls_test_server_and_says_where_it_is(
     });
     let file = site.folder.join("config.json");
     std::fs::write(&file, config.to_string()).expect("written");
-    let agent = site.agent(1, &[&format!("-config-file={}", file.display())]).started();
+    let agent = site
+        .agent(1, &[&format!("-config-file={}", file.display())])
+        .started();
     eventually("it leads", LONG, || agent.put("a", "1"), || agent.said());
-    assert!(TcpStream::connect(format!("{address}:8501")).is_err(), "nothing is served there without a certificate");
-    assert!(agent.said().contains("ports.https: nothing listens there"), "{}", agent.said());
+    assert!(
+        TcpStream::connect(format!("{address}:8501")).is_err(),
+        "nothing is served there without a certificate"
+    );
+    assert!(
+        agent.said().contains("ports.https: nothing listens there"),
+        "{}",
+        agent.said()
+    );
     let itself = agent.json("/v1/agent/self").expect("it serves");
-    assert_eq!(itself["DebugConfig"]["SerfAdvertiseAddrLAN"], format!("tcp://{address}:8301"));
-    assert_eq!(itself["DebugConfig"]["SerfAdvertiseAddrWAN"], format!("tcp://{address}:8302"));
-    assert_eq!(itself["Meta"], json!({"consul-network-segment": "", "consul-version": muster::CONSUL_VERSION}));
+    assert_eq!(
+        itself["DebugConfig"]["SerfAdvertiseAddrLAN"],
+        format!("tcp://{address}:8301")
+    );
+    assert_eq!(
+        itself["DebugConfig"]["SerfAdvertiseAddrWAN"],
+        format!("tcp://{address}:8302")
+    );
+    assert_eq!(
+        itself["Meta"],
+        json!({"consul-network-segment": "", "consul-version": muster::CONSUL_VERSION})
+    );
     let metrics = agent.json("/v1/agent/metrics").expect("it serves");
     let gauges = metrics["Gauges"].as_array().expect("a list");
-    let value = |name: &str| gauges.iter().find(|gauge| gauge["Name"] == name).and_then(|gauge| gauge["Value"].as_f64());
-    assert!(value("m.runtime.alloc_bytes").is_some_and(|bytes| bytes > 1e6), "{metrics}");
-    let text = agent.get("/v1/agent/metrics?format=prometheus").expect("it serves").body;
-    assert!(String::from_utf8_lossy(&text).contains("\nm_runtime_sys_bytes "), "the same for Prometheus");
-    assert_eq!(agent.json("/v1/session/info/111111111111111111111111111111111111"), Some(Value::Array(Vec::new())));
+    let value = |name: &str| {
+        gauges
+            .iter()
+            .find(|gauge| gauge["Name"] == name)
+            .and_then(|gauge| gauge["Value"].as_f64())
+    };
+    assert!(
+        value("m.runtime.alloc_bytes").is_some_and(|bytes| bytes > 1e6),
+        "{metrics}"
+    );
+    let text = agent
+        .get("/v1/agent/metrics?format=prometheus")
+        .expect("it serves")
+        .body;
+    assert!(
+        String::from_utf8_lossy(&text).contains("\nm_runtime_sys_bytes "),
+        "the same for Prometheus"
+    );
+    assert_eq!(
+        agent.json("/v1/session/info/111111111111111111111111111111111111"),
+        Some(Value::Array(Vec::new()))
+    );
 }

@@ -21,22 +21,38 @@ pub(super) struct Written {
 
 impl Load {
     pub(super) fn on<'a>(agents: impl Iterator<Item = &'a super::Agent>) -> Load {
-        let (enough, acknowledged, next) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU32::new(0)), Arc::new(AtomicU32::new(0)));
+        let (enough, acknowledged, next) = (
+            Arc::new(AtomicBool::new(false)),
+            Arc::new(AtomicU32::new(0)),
+            Arc::new(AtomicU32::new(0)),
+        );
         let writers = agents.map(|agent| {
-            let (enough, acknowledged, next, address) = (enough.clone(), acknowledged.clone(), next.clone(), agent.http.clone());
+            let (enough, acknowledged, next, address) = (
+                enough.clone(),
+                acknowledged.clone(),
+                next.clone(),
+                agent.http.clone(),
+            );
             thread::spawn(move || {
                 let mut written = Vec::new();
                 while !enough.load(Ordering::Acquire) {
                     let number = next.fetch_add(1, Ordering::AcqRel);
                     if put(&address, &format!("w/{number}"), &number.to_string()) {
-                        written.push(Written { number, at: Instant::now() });
+                        written.push(Written {
+                            number,
+                            at: Instant::now(),
+                        });
                         acknowledged.fetch_add(1, Ordering::AcqRel);
                     }
                 }
                 written
             })
         });
-        Load { writers: writers.collect(), enough, acknowledged }
+        Load {
+            writers: writers.collect(),
+            enough,
+            acknowledged,
+        }
     }
 
     /// How many writes have been acknowledged so far.
@@ -48,7 +64,9 @@ impl Load {
     pub(super) fn stop(mut self) -> Vec<Written> {
         self.enough.store(true, Ordering::Release);
         let ended = std::mem::take(&mut self.writers).into_iter();
-        let mut written: Vec<Written> = ended.flat_map(|writer| writer.join().expect("a writer does not panic")).collect();
+        let mut written: Vec<Written> = ended
+            .flat_map(|writer| writer.join().expect("a writer does not panic"))
+            .collect();
         written.sort_by_key(|write| write.at);
         written
     }
@@ -62,6 +80,18 @@ impl Drop for Load {
 
 /// The longest time from `since` on in which nothing was acknowledged.
 pub(super) fn longest_gap(written: &[Written], since: Instant) -> Duration {
-    let times = [since].into_iter().chain(written.iter().map(|write| write.at).filter(|at| *at > since)).collect::<Vec<_>>();
-    times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
+    let times = [since]
+        .into_iter()
+        .chain(
+            written
+                .iter()
+                .map(|write| write.at)
+                .filter(|at| *at > since),
+        )
+        .collect::<Vec<_>>();
+    times
+        .windows(2)
+        .map(|pair| pair[1] - pair[0])
+        .max()
+        .unwrap_or_default()
 }

@@ -11,12 +11,38 @@ const PROMPTLY: Duration = Duration::from_secs(15);
 fn assert_refuses(survivor: &Agent, explain: &dyn Fn() -> String) {
     // The consistent read comes first: a leader may serve default reads until its lease expires, and writes that it
     // accepts until then may still take effect.
-    for (method, path, body) in [("GET", "x?consistent", None), ("GET", "x", None), ("PUT", "x", Some("lost")), ("DELETE", "x", None)] {
-        let answer = survivor.call(method, &format!("/v1/kv/{path}"), body, Duration::from_secs(40)).expect("an answer, though a refusal");
-        assert_eq!(answer.status, 500, "{method} {path}: {}{}", text(&answer.body), explain());
-        assert!(text(&answer.body).contains("No cluster leader"), "{method} {path}: {}", text(&answer.body));
+    for (method, path, body) in [
+        ("GET", "x?consistent", None),
+        ("GET", "x", None),
+        ("PUT", "x", Some("lost")),
+        ("DELETE", "x", None),
+    ] {
+        let answer = survivor
+            .call(
+                method,
+                &format!("/v1/kv/{path}"),
+                body,
+                Duration::from_secs(40),
+            )
+            .expect("an answer, though a refusal");
+        assert_eq!(
+            answer.status,
+            500,
+            "{method} {path}: {}{}",
+            text(&answer.body),
+            explain()
+        );
+        assert!(
+            text(&answer.body).contains("No cluster leader"),
+            "{method} {path}: {}",
+            text(&answer.body)
+        );
         println!("{method} {path} failed after {:?}", answer.took);
-        assert!(answer.took < PROMPTLY, "{method} {path} failed only after {:?}", answer.took);
+        assert!(
+            answer.took < PROMPTLY,
+            "{method} {path} failed only after {:?}",
+            answer.took
+        );
     }
 }
 
@@ -26,15 +52,34 @@ fn assert_tells_its_age(survivor: &Agent) {
         let answer = survivor.get("/v1/kv/x?raw&stale").expect("an answer");
         assert_eq!((answer.status, answer.body.as_slice()), (200, &b"kept"[..]));
         assert_eq!(answer.header("X-Consul-KnownLeader"), Some("false"));
-        answer.header("X-Consul-LastContact").and_then(|age| age.parse::<u64>().ok()).expect("an age")
+        answer
+            .header("X-Consul-LastContact")
+            .and_then(|age| age.parse::<u64>().ok())
+            .expect("an age")
     };
     let first = age();
     assert!(first > 0);
     eventually("it gets older", LONG, || age() > first, || survivor.said());
     assert_eq!(survivor.leader(), None);
-    let refusal = text(&survivor.call("GET", "/v1/kv/x", None, LONG).expect("a refusal").body);
-    assert!(refusal.ends_with("1 of 3 servers answers, 2 are needed; reads with ?stale still work"), "{refusal}");
-    assert_eq!(survivor.said().matches("the majority of servers is gone: 1 of 3").count(), 1, "{}", survivor.said());
+    let refusal = text(
+        &survivor
+            .call("GET", "/v1/kv/x", None, LONG)
+            .expect("a refusal")
+            .body,
+    );
+    assert!(
+        refusal.ends_with("1 of 3 servers answers, 2 are needed; reads with ?stale still work"),
+        "{refusal}"
+    );
+    assert_eq!(
+        survivor
+            .said()
+            .matches("the majority of servers is gone: 1 of 3")
+            .count(),
+        1,
+        "{}",
+        survivor.said()
+    );
 }
 
 /// `survives` picks the remaining server: a follower or the leader.
@@ -42,16 +87,47 @@ fn without_a_majority(test: &str, survives: impl Fn(usize) -> usize) {
     let mut cluster = Cluster::formed(test);
     assert!(cluster.client.put("x", "kept"));
     let survivor = survives(cluster.leader());
-    let has_it = |at: usize| cluster.servers[at].get("/v1/kv/x?stale").is_some_and(|answer| answer.status == 200);
-    eventually("the survivor has it", LONG, || has_it(survivor), || cluster.said());
+    let has_it = |at: usize| {
+        cluster.servers[at]
+            .get("/v1/kv/x?stale")
+            .is_some_and(|answer| answer.status == 200)
+    };
+    eventually(
+        "the survivor has it",
+        LONG,
+        || has_it(survivor),
+        || cluster.said(),
+    );
     let others: Vec<usize> = (0..3).filter(|server| *server != survivor).collect();
-    others.iter().for_each(|server| cluster.servers[*server].kill());
+    others
+        .iter()
+        .for_each(|server| cluster.servers[*server].kill());
     assert_refuses(&cluster.servers[survivor], &|| cluster.said());
     assert_tells_its_age(&cluster.servers[survivor]);
-    others.iter().for_each(|server| cluster.servers[*server].start());
-    eventually("the majority is back", LONG, || cluster.client.put("y", "1"), || cluster.said());
-    assert_eq!(cluster.client.value("x").as_deref(), Some("kept"), "nothing that was refused took effect");
-    eventually("the log says so", LONG, || cluster.servers[survivor].said().contains("majority of servers is back"), || cluster.said());
+    others
+        .iter()
+        .for_each(|server| cluster.servers[*server].start());
+    eventually(
+        "the majority is back",
+        LONG,
+        || cluster.client.put("y", "1"),
+        || cluster.said(),
+    );
+    assert_eq!(
+        cluster.client.value("x").as_deref(),
+        Some("kept"),
+        "nothing that was refused took effect"
+    );
+    eventually(
+        "the log says so",
+        LONG,
+        || {
+            cluster.servers[survivor]
+                .said()
+                .contains("majority of servers is back")
+        },
+        || cluster.said(),
+    );
 }
 
 #[test]

@@ -13,7 +13,14 @@ use std::path::{Path, PathBuf};
 /// Writes to wait for between two steps.
 const ENOUGH: u32 = 20;
 /// The orders in which three servers can be restarted.
-const ORDERS: [[usize; 3]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
+const ORDERS: [[usize; 3]; 6] = [
+    [0, 1, 2],
+    [0, 2, 1],
+    [1, 0, 2],
+    [1, 2, 0],
+    [2, 0, 1],
+    [2, 1, 0],
+];
 
 /// The binary of the older release, or `None` if the test is skipped.
 pub(super) fn old_binary() -> Option<PathBuf> {
@@ -21,7 +28,11 @@ pub(super) fn old_binary() -> Option<PathBuf> {
         skip("OLD_BIN does not name the binary of an older release");
         return None;
     };
-    Some(Path::new(&path).canonicalize().unwrap_or_else(|error| panic!("OLD_BIN={}: {error}", path.display())))
+    Some(
+        Path::new(&path)
+            .canonicalize()
+            .unwrap_or_else(|error| panic!("OLD_BIN={}: {error}", path.display())),
+    )
 }
 
 /// The newest format level that this server announces.
@@ -37,18 +48,30 @@ fn format_of(server: &Agent) -> FormatLevel {
 
 /// Whether a server's log reports that the newest format level is active.
 fn is_newest_in_force(log: &str) -> bool {
-    log.lines().any(|line| line.contains("format level") && line.contains(&format!("level={}", FormatLevel::NEWEST)))
+    log.lines().any(|line| {
+        line.contains("format level") && line.contains(&format!("level={}", FormatLevel::NEWEST))
+    })
 }
 
 /// The number of voters in the Raft configuration.
 fn voters(agent: &Agent) -> usize {
-    let configuration = agent.json("/v1/operator/raft/configuration").unwrap_or_default();
-    configuration["Servers"].as_array().map_or(0, |servers| servers.iter().filter(|server| server["Voter"] == true).count())
+    let configuration = agent
+        .json("/v1/operator/raft/configuration")
+        .unwrap_or_default();
+    configuration["Servers"].as_array().map_or(0, |servers| {
+        servers
+            .iter()
+            .filter(|server| server["Voter"] == true)
+            .count()
+    })
 }
 
 /// Kills a server and starts it again from `program`; returns when it has caught up and writes resume.
 fn restart(cluster: &mut Cluster, server: usize, program: Option<&Path>, load: &Load) {
-    let running = cluster.servers.iter_mut().position(|server| !server.is_running());
+    let running = cluster
+        .servers
+        .iter_mut()
+        .position(|server| !server.is_running());
     assert_eq!(running, None, "a server has stopped{}", cluster.said());
     cluster.servers[server].kill();
     if let Some(program) = program {
@@ -56,17 +79,42 @@ fn restart(cluster: &mut Cluster, server: usize, program: Option<&Path>, load: &
     }
     cluster.servers[server].start();
     let before = load.acknowledged();
-    eventually("writes go on", LONG, || load.acknowledged() >= before + ENOUGH, || cluster.said());
+    eventually(
+        "writes go on",
+        LONG,
+        || load.acknowledged() >= before + ENOUGH,
+        || cluster.said(),
+    );
     let mark = format!("{before}");
-    eventually("a mark is written", LONG, || cluster.client.put("mark", &mark), || cluster.said());
+    eventually(
+        "a mark is written",
+        LONG,
+        || cluster.client.put("mark", &mark),
+        || cluster.said(),
+    );
     // Whichever release leads, a server that answers at all has the mark.
-    for read in cluster.servers.iter().filter_map(|server| server.value("mark")) {
+    for read in cluster
+        .servers
+        .iter()
+        .filter_map(|server| server.value("mark"))
+    {
         assert_eq!(read, mark, "{}", cluster.said());
     }
     let restarted = &cluster.servers[server];
-    let holds = || restarted.get("/v1/kv/mark?raw&stale").is_some_and(|answer| answer.body == mark.as_bytes());
-    eventually("the restarted server follows", LONG, holds, || cluster.said());
-    eventually("three servers vote", LONG, || voters(restarted) == 3, || cluster.said());
+    let holds = || {
+        restarted
+            .get("/v1/kv/mark?raw&stale")
+            .is_some_and(|answer| answer.body == mark.as_bytes())
+    };
+    eventually("the restarted server follows", LONG, holds, || {
+        cluster.said()
+    });
+    eventually(
+        "three servers vote",
+        LONG,
+        || voters(restarted) == 3,
+        || cluster.said(),
+    );
 }
 
 /// Stops the load and verifies every acknowledged write on every server.
@@ -74,15 +122,41 @@ fn check(mut cluster: Cluster, load: Load) {
     let written = load.stop();
     assert!(!written.is_empty(), "no write was acknowledged");
     // The write that was acknowledged last need not be the last in the log.
-    eventually("a mark is written", LONG, || cluster.client.put("w/end", ""), || cluster.said());
+    eventually(
+        "a mark is written",
+        LONG,
+        || cluster.client.put("w/end", ""),
+        || cluster.said(),
+    );
     for server in 0..3 {
-        assert!(cluster.servers[server].is_running(), "server {server} has stopped{}", cluster.said());
-        let keys = || cluster.servers[server].json("/v1/kv/w/?keys&stale").unwrap_or_default();
-        let has_mark = || keys().as_array().is_some_and(|keys| keys.contains(&"w/end".into()));
+        assert!(
+            cluster.servers[server].is_running(),
+            "server {server} has stopped{}",
+            cluster.said()
+        );
+        let keys = || {
+            cluster.servers[server]
+                .json("/v1/kv/w/?keys&stale")
+                .unwrap_or_default()
+        };
+        let has_mark = || {
+            keys()
+                .as_array()
+                .is_some_and(|keys| keys.contains(&"w/end".into()))
+        };
         eventually("it has the last write", LONG, has_mark, || cluster.said());
-        let keys: std::collections::BTreeSet<String> = serde_json::from_value(keys()).expect("a list of keys");
-        let lost: Vec<u32> = written.iter().map(|write| write.number).filter(|number| !keys.contains(&format!("w/{number}"))).collect();
-        assert!(lost.is_empty(), "server {server} lost acknowledged writes {lost:?}{}", cluster.said());
+        let keys: std::collections::BTreeSet<String> =
+            serde_json::from_value(keys()).expect("a list of keys");
+        let lost: Vec<u32> = written
+            .iter()
+            .map(|write| write.number)
+            .filter(|number| !keys.contains(&format!("w/{number}")))
+            .collect();
+        assert!(
+            lost.is_empty(),
+            "server {server} lost acknowledged writes {lost:?}{}",
+            cluster.said()
+        );
     }
     let said = cluster.said();
     assert!(!said.contains("panicked"), "{said}");
@@ -97,10 +171,19 @@ fn one_server_of_the_old_release_and_two_of_this_are_restarted_in_every_order() 
             agent.program = old.clone();
         }
     });
-    cluster.other.says("doctor", &["mixed releases: ", " on n1, n4; ", "Not checked: the agent on n1, n4: that release"]);
+    cluster.other.says(
+        "doctor",
+        &[
+            "mixed releases: ",
+            " on n1, n4; ",
+            "Not checked: the agent on n1, n4: that release",
+        ],
+    );
     let load = Load::on(cluster.everyone());
     for order in ORDERS {
-        order.into_iter().for_each(|server| restart(&mut cluster, server, None, &load));
+        order
+            .into_iter()
+            .for_each(|server| restart(&mut cluster, server, None, &load));
     }
     check(cluster, load);
 }
@@ -113,14 +196,38 @@ fn a_cluster_is_upgraded_one_server_at_a_time_in_every_order() {
         let load = Load::on(cluster.everyone());
         let reads_newest = format_of(&cluster.servers[0]) == FormatLevel::NEWEST;
         // A leader that is killed while it raises the level never logs that.
-        eventually("the old servers raise the level", LONG, || !reads_newest || is_newest_in_force(&cluster.said()), || cluster.said());
+        eventually(
+            "the old servers raise the level",
+            LONG,
+            || !reads_newest || is_newest_in_force(&cluster.said()),
+            || cluster.said(),
+        );
         for server in order {
-            assert!(reads_newest || !is_newest_in_force(&cluster.said()), "an old server is left{}", cluster.said());
-            restart(&mut cluster, server, Some(Path::new(env!("CARGO_BIN_EXE_muster"))), &load);
+            assert!(
+                reads_newest || !is_newest_in_force(&cluster.said()),
+                "an old server is left{}",
+                cluster.said()
+            );
+            restart(
+                &mut cluster,
+                server,
+                Some(Path::new(env!("CARGO_BIN_EXE_muster"))),
+                &load,
+            );
         }
-        eventually("the format level rises", LONG, || is_newest_in_force(&cluster.said()), || cluster.said());
+        eventually(
+            "the format level rises",
+            LONG,
+            || is_newest_in_force(&cluster.said()),
+            || cluster.said(),
+        );
         let before = load.acknowledged();
-        eventually("writes go on", LONG, || load.acknowledged() >= before + ENOUGH, || cluster.said());
+        eventually(
+            "writes go on",
+            LONG,
+            || load.acknowledged() >= before + ENOUGH,
+            || cluster.said(),
+        );
         check(cluster, load);
     }
 }
@@ -130,25 +237,50 @@ fn a_server_of_the_old_release_that_joins_later_is_added_only_if_it_reads_the_fo
     let Some(old) = old_binary() else { return };
     let site = Site::new("late");
     let mut new = site.agent(1, &["-server", "-bootstrap-expect=1"]).started();
-    eventually("the format level rises", LONG, || is_newest_in_force(&new.said()), || new.said());
+    eventually(
+        "the format level rises",
+        LONG,
+        || is_newest_in_force(&new.said()),
+        || new.said(),
+    );
     let mut late = site.agent(2, &["-server", &format!("-retry-join={}", new.address)]);
     late.program = old;
     let mut late = late.started();
     let why = "release is too old for the cluster";
     if format_of(&late) == FormatLevel::NEWEST {
-        eventually("it votes", LONG, || voters(&new) == 2, || new.said() + &late.said());
-        eventually("both take a write", LONG, || late.put("a", "1"), || new.said() + &late.said());
+        eventually(
+            "it votes",
+            LONG,
+            || voters(&new) == 2,
+            || new.said() + &late.said(),
+        );
+        eventually(
+            "both take a write",
+            LONG,
+            || late.put("a", "1"),
+            || new.said() + &late.said(),
+        );
         assert!(!new.said().contains(why), "{}", new.said());
         return;
     }
-    eventually("the log says why", LONG, || new.said().contains(why), || new.said() + &late.said());
+    eventually(
+        "the log says why",
+        LONG,
+        || new.said().contains(why),
+        || new.said() + &late.said(),
+    );
     // Long enough for several more evaluations by the leader.
     std::thread::sleep(std::time::Duration::from_secs(7));
     assert_eq!(new.said().matches(why).count(), 1, "{}", new.said());
     assert_eq!(voters(&new), 1);
     let peers = text(&new.command(&["operator", "raft", "list-peers"], &[]).stdout);
     assert!(peers.contains("n1 ") && !peers.contains("n2 "), "{peers}");
-    assert!(new.is_running() && late.is_running() && new.put("a", "1"), "{}{}", new.said(), late.said());
+    assert!(
+        new.is_running() && late.is_running() && new.put("a", "1"),
+        "{}{}",
+        new.said(),
+        late.said()
+    );
 }
 
 #[test]
@@ -162,25 +294,72 @@ fn tokens_are_read_across_releases_and_auth_methods_wait_for_the_servers() {
     }
     let closed = r#"-hcl=acl { enabled=true default_policy="deny" tokens { initial_management="boss-secret" } }"#;
     let join = format!("-retry-join={}", site.address(1));
-    let mut agents = [site.agent(1, &[closed, "-server", "-bootstrap"]), site.agent(2, &[closed, &join]), site.agent(3, &[closed, &join])];
-    agents[..2].iter_mut().for_each(|agent| agent.program.clone_from(&old));
+    let mut agents = [
+        site.agent(1, &[closed, "-server", "-bootstrap"]),
+        site.agent(2, &[closed, &join]),
+        site.agent(3, &[closed, &join]),
+    ];
+    agents[..2]
+        .iter_mut()
+        .for_each(|agent| agent.program.clone_from(&old));
     let [mut server, old_client, client] = agents.map(Agent::started);
     let answers = |agent: &Agent, method: &str, path: &str, body: Option<&str>, part: &str| {
-        let answer =
-            || agent.call(method, &format!("/v1/acl/{path}?token=boss-secret"), body, LONG).map(|it| text(&it.body)).unwrap_or_default();
+        let answer = || {
+            agent
+                .call(
+                    method,
+                    &format!("/v1/acl/{path}?token=boss-secret"),
+                    body,
+                    LONG,
+                )
+                .map(|it| text(&it.body))
+                .unwrap_or_default()
+        };
         eventually(path, LONG, || answer().contains(part), answer);
     };
     let key = super::acl::logins::sample("EdDSA");
-    let method = json!({"Name": "m", "Type": "jwt", "Config": {"JWTValidationPubKeys": [key["pem"]]}}).to_string();
-    answers(&client, "GET", "token/self", None, "Initial Management Token");
+    let method =
+        json!({"Name": "m", "Type": "jwt", "Config": {"JWTValidationPubKeys": [key["pem"]]}})
+            .to_string();
+    answers(
+        &client,
+        "GET",
+        "token/self",
+        None,
+        "Initial Management Token",
+    );
     answers(&client, "GET", "auth-methods", None, "[]");
-    answers(&client, "PUT", "auth-method", Some(&method), "upgrade all servers first");
+    answers(
+        &client,
+        "PUT",
+        "auth-method",
+        Some(&method),
+        "upgrade all servers first",
+    );
 
     server.kill();
     server.program.clone_from(&client.program);
     server.start();
     answers(&client, "PUT", "auth-method", Some(&method), "CreateIndex");
-    answers(&client, "PUT", "binding-rule", Some(r#"{"AuthMethod": "m", "BindType": "service", "BindName": "web"}"#), "CreateIndex");
-    answers(&client, "POST", "login", Some(&json!({"AuthMethod": "m", "BearerToken": key["token"]}).to_string()), "SecretID");
-    answers(&old_client, "GET", "tokens", None, "token created via login");
+    answers(
+        &client,
+        "PUT",
+        "binding-rule",
+        Some(r#"{"AuthMethod": "m", "BindType": "service", "BindName": "web"}"#),
+        "CreateIndex",
+    );
+    answers(
+        &client,
+        "POST",
+        "login",
+        Some(&json!({"AuthMethod": "m", "BearerToken": key["token"]}).to_string()),
+        "SecretID",
+    );
+    answers(
+        &old_client,
+        "GET",
+        "tokens",
+        None,
+        "token created via login",
+    );
 }

@@ -76,7 +76,9 @@ struct Site {
 impl Site {
     fn new(test: &str) -> Site {
         static NEXT: AtomicU32 = AtomicU32::new(0);
-        let number = std::process::id().wrapping_mul(16).wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
+        let number = std::process::id()
+            .wrapping_mul(16)
+            .wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
         let network = [(number / 250 % 200 + 20) as u8, (number % 250 + 1) as u8];
         let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("{test}-{number}"));
         fs::create_dir_all(&folder).expect("a folder");
@@ -91,9 +93,16 @@ impl Site {
     fn agent(&self, host: u8, flags: &[&str]) -> Agent {
         let address = self.address(host);
         let data = self.folder.join(format!("n{host}"));
-        let own =
-            [format!("-node=n{host}"), format!("-bind={address}"), format!("-client={address}"), format!("-data-dir={}", data.display())];
-        let flags = own.into_iter().chain(flags.iter().map(|flag| (*flag).to_owned())).collect();
+        let own = [
+            format!("-node=n{host}"),
+            format!("-bind={address}"),
+            format!("-client={address}"),
+            format!("-data-dir={}", data.display()),
+        ];
+        let flags = own
+            .into_iter()
+            .chain(flags.iter().map(|flag| (*flag).to_owned()))
+            .collect();
         Agent {
             http: format!("{address}:8500"),
             flags,
@@ -133,17 +142,28 @@ struct Agent {
 
 impl Agent {
     fn start(&mut self) {
-        let log = File::options().create(true).append(true).open(&self.log).expect("a log");
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(&self.log)
+            .expect("a log");
         let mut command = match self.open_files {
             None => Command::new(&self.program),
             Some(max) => {
                 let mut shell = Command::new("sh");
-                shell.args(["-c", &format!("ulimit {max}; exec \"$0\" \"$@\"")]).arg(&self.program);
+                shell
+                    .args(["-c", &format!("ulimit {max}; exec \"$0\" \"$@\"")])
+                    .arg(&self.program);
                 shell
             }
         };
         command.envs(self.variables.iter().map(|(name, value)| (name, value)));
-        command.arg("agent").args(&self.flags).stdin(Stdio::null()).stdout(log.try_clone().expect("a handle")).stderr(log);
+        command
+            .arg("agent")
+            .args(&self.flags)
+            .stdin(Stdio::null())
+            .stdout(log.try_clone().expect("a handle"))
+            .stderr(log);
         self.process = Some(command.spawn().expect("the binary runs"));
     }
 
@@ -154,17 +174,24 @@ impl Agent {
 
     fn signal(&self, signal: Signal) {
         let process = self.process.as_ref().expect("a started agent");
-        let pid = i32::try_from(process.id()).ok().and_then(Pid::from_raw).expect("the id of a process");
+        let pid = i32::try_from(process.id())
+            .ok()
+            .and_then(Pid::from_raw)
+            .expect("the id of a process");
         kill_process(pid, signal).expect("our own child, not waited for yet");
         if signal == Signal::STOP {
             // One thread receives the signal and then stops the others. Until it is scheduled, they keep serving.
             let has_stopped = || {
-                let threads = fs::read_dir(format!("/proc/{pid}/task")).expect("it runs").flatten();
+                let threads = fs::read_dir(format!("/proc/{pid}/task"))
+                    .expect("it runs")
+                    .flatten();
                 threads
                     .filter_map(|thread| fs::read_to_string(thread.path().join("status")).ok())
                     .all(|status| status.contains("(stopped)"))
             };
-            eventually("all its threads stand still", LONG, has_stopped, || self.said());
+            eventually("all its threads stand still", LONG, has_stopped, || {
+                self.said()
+            });
         }
     }
 
@@ -189,12 +216,24 @@ impl Agent {
     }
 
     fn is_running(&mut self) -> bool {
-        self.process.as_mut().is_some_and(|process| process.try_wait().expect("our own child").is_none())
+        self.process
+            .as_mut()
+            .is_some_and(|process| process.try_wait().expect("our own child").is_none())
     }
 
-    fn call(&self, method: &str, path: &str, body: Option<&str>, timeout: Duration) -> io::Result<Answer> {
+    fn call(
+        &self,
+        method: &str,
+        path: &str,
+        body: Option<&str>,
+        timeout: Duration,
+    ) -> io::Result<Answer> {
         let body = body.map(|text| text.as_bytes().to_vec());
-        let request = Request { method: method.to_owned(), body, ..Request::get(path, timeout) };
+        let request = Request {
+            method: method.to_owned(),
+            body,
+            ..Request::get(path, timeout)
+        };
         http::call(&self.http, &request)
     }
 
@@ -203,7 +242,9 @@ impl Agent {
     }
 
     fn json(&self, path: &str) -> Option<Value> {
-        self.get(path).filter(|answer| answer.status == 200).and_then(|answer| serde_json::from_slice(&answer.body).ok())
+        self.get(path)
+            .filter(|answer| answer.status == 200)
+            .and_then(|answer| serde_json::from_slice(&answer.body).ok())
     }
 
     /// Puts a value; whether it was acknowledged.
@@ -212,13 +253,18 @@ impl Agent {
     }
 
     fn value(&self, key: &str) -> Option<String> {
-        let answer = self.get(&format!("/v1/kv/{key}?raw")).filter(|answer| answer.status == 200)?;
+        let answer = self
+            .get(&format!("/v1/kv/{key}?raw"))
+            .filter(|answer| answer.status == 200)?;
         Some(String::from_utf8_lossy(&answer.body).into_owned())
     }
 
     /// The RPC address of the leader this agent knows.
     fn leader(&self) -> Option<String> {
-        self.json("/v1/status/leader")?.as_str().filter(|leader| !leader.is_empty()).map(str::to_owned)
+        self.json("/v1/status/leader")?
+            .as_str()
+            .filter(|leader| !leader.is_empty())
+            .map(str::to_owned)
     }
 
     fn gauge(&self, name: &str) -> Option<usize> {
@@ -227,16 +273,28 @@ impl Agent {
 
     /// Waits until the gauge `name` shows at least `count`.
     fn await_gauge(&self, name: &str, count: usize) {
-        eventually(&format!("{name} reaches {count}"), LONG, || self.gauge(name) >= Some(count), || self.said());
+        eventually(
+            &format!("{name} reaches {count}"),
+            LONG,
+            || self.gauge(name) >= Some(count),
+            || self.said(),
+        );
     }
 
     /// Runs a command against this agent.
     fn command(&self, words: &[&str], arguments: &[&str]) -> Output {
-        muster().args(words).arg(format!("-http-addr={}", self.http)).args(arguments).output().expect("the binary runs")
+        muster()
+            .args(words)
+            .arg(format!("-http-addr={}", self.http))
+            .args(arguments)
+            .output()
+            .expect("the binary runs")
     }
 
     fn said(&self) -> String {
-        let text = fs::read(&self.log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default();
+        let text = fs::read(&self.log)
+            .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+            .unwrap_or_default();
         format!("\n--- {}:\n{text}", self.log.display())
     }
 }
@@ -251,8 +309,13 @@ impl Drop for Agent {
 /// Puts a value through the agent at `address`; whether it was acknowledged.
 fn put(address: &str, key: &str, value: &str) -> bool {
     let timeout = Duration::from_secs(12);
-    let put = Request { method: "PUT".to_owned(), body: Some(value.into()), ..Request::get(&format!("/v1/kv/{key}"), timeout) };
-    http::call(address, &put).is_ok_and(|answer| answer.status == 200 && answer.body.starts_with(b"true"))
+    let put = Request {
+        method: "PUT".to_owned(),
+        body: Some(value.into()),
+        ..Request::get(&format!("/v1/kv/{key}"), timeout)
+    };
+    http::call(address, &put)
+        .is_ok_and(|answer| answer.status == 200 && answer.body.starts_with(b"true"))
 }
 
 fn muster() -> Command {
@@ -264,10 +327,19 @@ fn text(bytes: &[u8]) -> String {
 }
 
 /// Waits until `holds` is true, and returns the elapsed time. On timeout, panics with the output of `explain`.
-fn eventually(what: &str, timeout: Duration, mut holds: impl FnMut() -> bool, explain: impl Fn() -> String) -> Duration {
+fn eventually(
+    what: &str,
+    timeout: Duration,
+    mut holds: impl FnMut() -> bool,
+    explain: impl Fn() -> String,
+) -> Duration {
     let start = Instant::now();
     while !holds() {
-        assert!(start.elapsed() < timeout, "{what}: not within {timeout:?}{}", explain());
+        assert!(
+            start.elapsed() < timeout,
+            "{what}: not within {timeout:?}{}",
+            explain()
+        );
         thread::sleep(Duration::from_millis(20));
     }
     start.elapsed()

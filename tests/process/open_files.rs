@@ -25,16 +25,27 @@ fn server(site: &Site, open_files: &'static str) -> Agent {
 /// Opens and keeps as many connections to `port` as possible, including those that the agent closes at once.
 fn take_all(agent: &Agent, port: u16) -> Vec<TcpStream> {
     let address = format!("{}:{port}", agent.address);
-    (0..CLIENTS).filter_map(|_| TcpStream::connect(&address).ok()).collect()
+    (0..CLIENTS)
+        .filter_map(|_| TcpStream::connect(&address).ok())
+        .collect()
 }
 
 /// A value written over a connection that is older than the others.
 fn write_over(held: &mut TcpStream, key: &str, value: &str) -> String {
-    write!(held, "PUT /v1/kv/{key} HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n{value}", value.len()).expect("it takes requests");
+    write!(
+        held,
+        "PUT /v1/kv/{key} HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n{value}",
+        value.len()
+    )
+    .expect("it takes requests");
     let (mut answer, mut piece) = (Vec::new(), [0; 1_024]);
     while !answer.ends_with(b"true") && !answer.ends_with(b"true\n") {
         let length = held.read(&mut piece).expect("it answers");
-        assert!(length > 0, "it closed the connection after {:?}", text(&answer));
+        assert!(
+            length > 0,
+            "it closed the connection after {:?}",
+            text(&answer)
+        );
         answer.extend_from_slice(&piece[..length]);
     }
     text(&answer)
@@ -52,14 +63,30 @@ fn goes_on(test: &str, open_files: &'static str, port: u16) {
     let clients = take_all(&agent, port);
     for number in 0..40 {
         let answer = write_over(&mut held, &format!("k{number}"), &long_value());
-        assert!(answer.starts_with("HTTP/1.1 200 OK"), "{answer}{}", agent.said());
+        assert!(
+            answer.starts_with("HTTP/1.1 200 OK"),
+            "{answer}{}",
+            agent.said()
+        );
     }
-    let other = site.agent(2, &["-server", &format!("-retry-join={}", agent.address)]).started();
+    let other = site
+        .agent(2, &["-server", &format!("-retry-join={}", agent.address)])
+        .started();
     let joined = || other.json("/v1/kv/k39?stale").is_some();
-    eventually("another server joins and is sent the log", LONG, joined, || agent.said() + &other.said());
+    eventually(
+        "another server joins and is sent the log",
+        LONG,
+        joined,
+        || agent.said() + &other.said(),
+    );
     assert!(agent.is_running(), "{}", agent.said());
     drop(clients);
-    eventually("there is room again", LONG, || agent.put("b", "1"), || agent.said());
+    eventually(
+        "there is room again",
+        LONG,
+        || agent.put("b", "1"),
+        || agent.said(),
+    );
 }
 
 #[test]
@@ -74,7 +101,11 @@ fn a_server_that_may_open_256_files_goes_on_too() {
 
 #[test]
 fn connections_to_dns_rpc_and_gossip_leave_a_server_the_files_it_needs() {
-    for (name, port) in [("files-dns", 8600), ("files-rpc", 8300), ("files-gossip", 8301)] {
+    for (name, port) in [
+        ("files-dns", 8600),
+        ("files-rpc", 8300),
+        ("files-gossip", 8301),
+    ] {
         goes_on(name, "-n 256", port);
     }
 }
@@ -86,7 +117,8 @@ fn a_client_for_whom_there_is_no_file_is_told_and_costs_nothing() {
     let _clients = take_all(&agent, 8500);
     let reported = || {
         let mut late = TcpStream::connect(&agent.http).expect("a connection");
-        late.set_read_timeout(Some(Duration::from_secs(5))).expect("a socket of ours");
+        late.set_read_timeout(Some(Duration::from_secs(5)))
+            .expect("a socket of ours");
         let mut answer = String::new();
         // A few at a time get an error response; the others are just closed.
         let _ = late.read_to_string(&mut answer);
@@ -96,13 +128,23 @@ fn a_client_for_whom_there_is_no_file_is_told_and_costs_nothing() {
     let ticks = || {
         let id = agent.process.as_ref().expect("a started agent").id();
         let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).expect("it runs");
-        let fields: Vec<u64> =
-            stat.rsplit(')').next().expect("fields").split_whitespace().skip(11).take(2).map(|f| f.parse().unwrap()).collect();
+        let fields: Vec<u64> = stat
+            .rsplit(')')
+            .next()
+            .expect("fields")
+            .split_whitespace()
+            .skip(11)
+            .take(2)
+            .map(|f| f.parse().unwrap())
+            .collect();
         fields.iter().sum::<u64>()
     };
     let before = ticks();
     std::thread::sleep(Duration::from_secs(3));
     let used = ticks() - before;
     // Hundredths of a second: a loop that spins uses 300.
-    assert!(used < 100, "it used {used} of 300 ticks while nobody asked for anything");
+    assert!(
+        used < 100,
+        "it used {used} of 300 ticks while nobody asked for anything"
+    );
 }

@@ -47,8 +47,20 @@ impl Pair {
     /// Starts both hosts and their agents.
     fn up(test: &str) -> Result<Pair, String> {
         let (hosts, site) = (Host::pair(test)?, Site::new(test));
-        let mut pair = Pair { agents: Vec::new(), hosts, site };
-        pair.start(0, "server", &["-server", "-bootstrap-expect=1", "-hcl=session_ttl_min = \"1s\""]);
+        let mut pair = Pair {
+            agents: Vec::new(),
+            hosts,
+            site,
+        };
+        pair.start(
+            0,
+            "server",
+            &[
+                "-server",
+                "-bootstrap-expect=1",
+                "-hcl=session_ttl_min = \"1s\"",
+            ],
+        );
         let join = format!("-retry-join={}", pair.hosts[0].address);
         pair.start(1, "client", &[&join]);
         let listed = || text(&pair.hosts[0].ask(&["catalog", "nodes"]).stdout).contains("client");
@@ -61,8 +73,13 @@ impl Pair {
         let host = &self.hosts[host];
         let log = File::create(self.file(name)).expect("a log");
         let mut command = host.muster();
-        command.arg("agent").args(host.flags(name, &self.site.folder.join(format!("{name}-data")))).args(flags);
-        command.stdout(log.try_clone().expect("a handle")).stderr(log);
+        command
+            .arg("agent")
+            .args(host.flags(name, &self.site.folder.join(format!("{name}-data"))))
+            .args(flags);
+        command
+            .stdout(log.try_clone().expect("a handle"))
+            .stderr(log);
         self.agents.push(Running(command.spawn().expect("it runs")));
     }
 
@@ -71,7 +88,11 @@ impl Pair {
     }
 
     fn journal(&self) -> Vec<String> {
-        fs::read_to_string(self.file("journal")).unwrap_or_default().lines().map(str::to_owned).collect()
+        fs::read_to_string(self.file("journal"))
+            .unwrap_or_default()
+            .lines()
+            .map(str::to_owned)
+            .collect()
     }
 
     fn lines(&self, line: &str) -> usize {
@@ -79,17 +100,36 @@ impl Pair {
     }
 
     fn said(&self) -> String {
-        let log = |name: &str| format!("\n--- {name}:\n{}", fs::read_to_string(self.file(name)).unwrap_or_default());
+        let log = |name: &str| {
+            format!(
+                "\n--- {name}:\n{}",
+                fs::read_to_string(self.file(name)).unwrap_or_default()
+            )
+        };
         let journal = self.journal();
-        format!("\n--- journal: {:?}{}{}{}", &journal[journal.len().saturating_sub(20)..], log("server"), log("client"), log("first"))
+        format!(
+            "\n--- journal: {:?}{}{}{}",
+            &journal[journal.len().saturating_sub(20)..],
+            log("server"),
+            log("client"),
+            log("first")
+        )
     }
 
     /// A holder that writes a journal line every 20 ms, and keeps writing when it is signalled to stop.
     fn worker(&self, host: usize, name: &str, lock_delay: Duration) -> Running {
-        let line = format!("trap 'echo {name} told >> $J' TERM; while true; do echo {name} works >> $J; sleep 0.02; done");
-        let (ttl, delay) = (format!("-ttl={}s", TTL.as_secs()), format!("-lock-delay={}s", lock_delay.as_secs()));
+        let line = format!(
+            "trap 'echo {name} told >> $J' TERM; while true; do echo {name} works >> $J; sleep 0.02; done"
+        );
+        let (ttl, delay) = (
+            format!("-ttl={}s", TTL.as_secs()),
+            format!("-lock-delay={}s", lock_delay.as_secs()),
+        );
         let mut command = self.hosts[host].muster();
-        command.args(["lock", &ttl, &delay, "x", &line]).env("J", self.file("journal")).stdout(Stdio::null());
+        command
+            .args(["lock", &ttl, &delay, "x", &line])
+            .env("J", self.file("journal"))
+            .stdout(Stdio::null());
         command.stderr(File::create(self.file(name)).expect("a log"));
         Running(command.spawn().expect("it runs"))
     }
@@ -109,11 +149,25 @@ fn cut_off(test: &str, lock_delay: Duration) {
     let mut first = pair.worker(1, "first", lock_delay);
     pair.works("first", LONG);
     let second = pair.worker(0, "second", lock_delay);
-    let waits = || text(&pair.hosts[0].ask(&["kv", "get", "-detailed", "x/.lock"]).stdout).contains("Session");
-    eventually("the lock is seen by the server", LONG, waits, || pair.said());
+    let waits = || {
+        text(
+            &pair.hosts[0]
+                .ask(&["kv", "get", "-detailed", "x/.lock"])
+                .stdout,
+        )
+        .contains("Session")
+    };
+    eventually("the lock is seen by the server", LONG, waits, || {
+        pair.said()
+    });
     pair.hosts[0].cut();
     let cut = Instant::now();
-    eventually("the first is told", TTL + LONG, || pair.lines("first told") > 0, || pair.said());
+    eventually(
+        "the first is told",
+        TTL + LONG,
+        || pair.lines("first told") > 0,
+        || pair.said(),
+    );
     let reported = cut.elapsed();
     // Signalled by the holder or by its guard, whichever is first, and perhaps by both.
     assert!(reported < TTL + SLACK, "{reported:?}{}", pair.said());
@@ -121,11 +175,20 @@ fn cut_off(test: &str, lock_delay: Duration) {
     let latest = TTL * 2 + lock_delay + SLACK * 2;
     pair.works("second", latest + LONG);
     let moved = cut.elapsed();
-    println!("cut off with a lock-delay of {lock_delay:?}: told after {reported:?}, another's after {moved:?}");
+    println!(
+        "cut off with a lock-delay of {lock_delay:?}: told after {reported:?}, another's after {moved:?}"
+    );
     assert!(moved > TTL && moved < latest, "{moved:?}{}", pair.said());
     let journal = pair.journal();
-    let turn = journal.iter().position(|line| line == "second works").expect("he works");
-    assert!(!journal[turn..].iter().any(|line| line.starts_with("first")), "both work{}", pair.said());
+    let turn = journal
+        .iter()
+        .position(|line| line == "second works")
+        .expect("he works");
+    assert!(
+        !journal[turn..].iter().any(|line| line.starts_with("first")),
+        "both work{}",
+        pair.said()
+    );
     assert_eq!(first.ended(LONG), Some(1), "{}", pair.said());
     let said = fs::read_to_string(pair.file("first")).unwrap_or_default();
     assert!(said.contains("Lock lost"), "{said}");
@@ -133,13 +196,24 @@ fn cut_off(test: &str, lock_delay: Duration) {
     let before = pair.lines("second works");
     let hears = || text(&pair.hosts[1].ask(&["kv", "get", "a"]).stdout).trim() == "1";
     eventually("the first machine is back", LONG, hears, || pair.said());
-    eventually("the second goes on", LONG, || pair.lines("second works") > before, || pair.said());
-    assert_eq!(pair.lines("second told"), 0, "the lock is still the second's{}", pair.said());
+    eventually(
+        "the second goes on",
+        LONG,
+        || pair.lines("second works") > before,
+        || pair.said(),
+    );
+    assert_eq!(
+        pair.lines("second told"),
+        0,
+        "the lock is still the second's{}",
+        pair.said()
+    );
     drop(second);
 }
 
 #[test]
-fn the_lock_of_a_holder_that_is_cut_off_moves_when_its_session_is_over_and_not_before_its_command_is_dead() {
+fn the_lock_of_a_holder_that_is_cut_off_moves_when_its_session_is_over_and_not_before_its_command_is_dead()
+ {
     cut_off("cut", Duration::ZERO);
 }
 

@@ -47,12 +47,20 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// Where PostgreSQL's programs are, or `None` if the test is skipped.
 fn installed() -> Option<PathBuf> {
     // PostgreSQL does not run as root.
-    let has_user = || !getuid().is_root() || has_programs(&["setpriv"]) && has("the user postgres", "id postgres");
+    let has_user = || {
+        !getuid().is_root() || has_programs(&["setpriv"]) && has("the user postgres", "id postgres")
+    };
     if !(has_programs(&["patroni"]) && has_user()) {
         return None;
     }
-    let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten().map(|entry| entry.path().join("bin"));
-    let newest = versions.filter(|bin| bin.join("pg_rewind").exists() && bin.join("psql").exists()).max();
+    let versions = fs::read_dir("/usr/lib/postgresql")
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path().join("bin"));
+    let newest = versions
+        .filter(|bin| bin.join("pg_rewind").exists() && bin.join("psql").exists())
+        .max();
     if newest.is_none() {
         skip("PostgreSQL is not installed below /usr/lib/postgresql");
     }
@@ -97,29 +105,56 @@ impl Database {
         if getuid().is_root() {
             chown(&folder, user("-u"), user("-g")).expect("root may");
         }
-        Database { name, address, folder, bin: bin.to_owned(), patroni: None }
+        Database {
+            name,
+            address,
+            folder,
+            bin: bin.to_owned(),
+            patroni: None,
+        }
     }
 
     fn start(&mut self) {
-        let log = File::options().create(true).append(true).open(self.folder.join("log")).expect("a log");
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(self.folder.join("log"))
+            .expect("a log");
         let mut command = Command::new("patroni");
         if getuid().is_root() {
             command = Command::new("setpriv");
-            command.args(["--reuid=postgres", "--regid=postgres", "--clear-groups", "patroni"]);
+            command.args([
+                "--reuid=postgres",
+                "--regid=postgres",
+                "--clear-groups",
+                "patroni",
+            ]);
         }
-        command.arg(self.folder.join("patroni.yml")).current_dir(&self.folder).env("LC_ALL", "C.UTF-8");
-        command.stdin(Stdio::null()).stdout(log.try_clone().expect("a handle")).stderr(log);
+        command
+            .arg(self.folder.join("patroni.yml"))
+            .current_dir(&self.folder)
+            .env("LC_ALL", "C.UTF-8");
+        command
+            .stdin(Stdio::null())
+            .stdout(log.try_clone().expect("a handle"))
+            .stderr(log);
         self.patroni = Some(command.spawn().expect("it runs"));
     }
 
     /// Emulates a host failure: kills Patroni and PostgreSQL at once.
     fn kill(&mut self) {
-        let postmaster = fs::read_to_string(self.folder.join("data/postmaster.pid")).unwrap_or_default();
+        let postmaster =
+            fs::read_to_string(self.folder.join("data/postmaster.pid")).unwrap_or_default();
         if let Some(mut patroni) = self.patroni.take() {
             patroni.kill().expect("our own child");
             patroni.wait().expect("our own child");
         }
-        if let Some(pid) = postmaster.lines().next().and_then(|line| line.trim().parse().ok()).and_then(Pid::from_raw) {
+        if let Some(pid) = postmaster
+            .lines()
+            .next()
+            .and_then(|line| line.trim().parse().ok())
+            .and_then(Pid::from_raw)
+        {
             // It may have exited already.
             let _ = kill_process(pid, Signal::KILL);
         }
@@ -128,9 +163,14 @@ impl Database {
     /// PostgreSQL's result; `None` if it does not respond.
     fn ask(&self, query: &str) -> Option<String> {
         let mut command = Command::new(self.bin.join("psql"));
-        command.args(["-h", &self.address, "-U", "postgres", "-At", "-c", query]).env("PGCONNECT_TIMEOUT", "2");
+        command
+            .args(["-h", &self.address, "-U", "postgres", "-At", "-c", query])
+            .env("PGCONNECT_TIMEOUT", "2");
         let output = command.stdin(Stdio::null()).output().expect("it runs");
-        output.status.success().then(|| text(&output.stdout).trim().to_owned())
+        output
+            .status
+            .success()
+            .then(|| text(&output.stdout).trim().to_owned())
     }
 
     fn is_primary(&self) -> bool {
@@ -140,7 +180,11 @@ impl Database {
     fn said(&self) -> String {
         let text = fs::read_to_string(self.folder.join("log")).unwrap_or_default();
         let start = text.len().saturating_sub(6000);
-        format!("\n--- {}:\n{}", self.name, text.get(start..).unwrap_or(&text))
+        format!(
+            "\n--- {}:\n{}",
+            self.name,
+            text.get(start..).unwrap_or(&text)
+        )
     }
 }
 
@@ -159,9 +203,17 @@ impl Record {
     fn keep(&self, agent: &str, over: &AtomicBool) {
         let mut seen = 0;
         while !over.load(Ordering::SeqCst) {
-            let asked = Request::get(&format!("{LEADER}?index={seen}&wait=1s"), Duration::from_secs(10));
-            let Ok(answer) = http::call(agent, &asked) else { continue };
-            seen = answer.header("X-Consul-Index").and_then(|index| index.parse().ok()).unwrap_or(0);
+            let asked = Request::get(
+                &format!("{LEADER}?index={seen}&wait=1s"),
+                Duration::from_secs(10),
+            );
+            let Ok(answer) = http::call(agent, &asked) else {
+                continue;
+            };
+            seen = answer
+                .header("X-Consul-Index")
+                .and_then(|index| index.parse().ok())
+                .unwrap_or(0);
             let rows: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
             let holder = rows[0]["Session"].as_str().map(str::to_owned);
             let mut all = self.0.lock().expect("nobody panics");
@@ -227,20 +279,34 @@ impl Pair {
     /// Whether the standby replicates from this primary, and its Patroni would promote it.
     fn follows(&self, primary: usize) -> bool {
         let other = &self.watched[1 - primary];
-        let query = format!("select count(*) from pg_stat_replication where state = 'streaming' and application_name = '{}'", other.name);
+        let query = format!(
+            "select count(*) from pg_stat_replication where state = 'streaming' and application_name = '{}'",
+            other.name
+        );
         let ready = Request::get("/replica", Duration::from_secs(2));
         other.ask("select pg_is_in_recovery()").as_deref() == Some("t")
             && self.watched[primary].ask(&query).as_deref() == Some("1")
-            && http::call(&format!("{}:8008", other.address), &ready).is_ok_and(|answer| answer.status == 200)
+            && http::call(&format!("{}:8008", other.address), &ready)
+                .is_ok_and(|answer| answer.status == 200)
     }
 
     /// Kills the primary, and times the failover.
     fn fail_over(&self, primary: usize) -> TakeOver {
         let other = 1 - primary;
-        eventually("the standby follows", TIMEOUT, || self.follows(primary), || self.said());
+        eventually(
+            "the standby follows",
+            TIMEOUT,
+            || self.follows(primary),
+            || self.said(),
+        );
         self.at(primary).kill();
         let killed = Instant::now();
-        eventually("the standby takes over", TTL + PROMOTION + LONG, || self.watched[other].is_primary(), || self.said());
+        eventually(
+            "the standby takes over",
+            TTL + PROMOTION + LONG,
+            || self.watched[other].is_primary(),
+            || self.said(),
+        );
         let promoted = killed.elapsed();
         self.at(primary).start();
         let mut seen = None;
@@ -248,9 +314,15 @@ impl Pair {
             seen = self.record.after(killed);
             seen.is_some()
         };
-        eventually("the leader key is seen to move", LONG, &mut look, || self.said());
+        eventually("the leader key is seen to move", LONG, &mut look, || {
+            self.said()
+        });
         let [freed, taken] = seen.expect("just seen");
-        TakeOver { freed, taken, promoted }
+        TakeOver {
+            freed,
+            taken,
+            promoted,
+        }
     }
 }
 
@@ -266,10 +338,26 @@ impl Drop for Over<'_> {
 #[test]
 fn patroni_replaces_a_killed_primary_within_its_ttl_and_never_has_two() {
     let Some(bin) = installed() else { return };
-    let kills = std::env::var("MUSTER_PATRONI_KILLS").map_or(2, |text| text.parse().expect("MUSTER_PATRONI_KILLS is a number"));
+    let kills = std::env::var("MUSTER_PATRONI_KILLS").map_or(2, |text| {
+        text.parse().expect("MUSTER_PATRONI_KILLS is a number")
+    });
     let site = Site::new("patroni");
-    let agent = site.agent(1, &["-server", "-bootstrap-expect=1", "-hcl=session_ttl_min = \"1s\""]).started();
-    eventually("it takes writes", LONG, || agent.put("a", "1"), || agent.said());
+    let agent = site
+        .agent(
+            1,
+            &[
+                "-server",
+                "-bootstrap-expect=1",
+                "-hcl=session_ttl_min = \"1s\"",
+            ],
+        )
+        .started();
+    eventually(
+        "it takes writes",
+        LONG,
+        || agent.put("a", "1"),
+        || agent.said(),
+    );
     // Under the system's temporary directory, which the user postgres can enter.
     let root = std::env::temp_dir().join(format!("muster-patroni-{}", std::process::id()));
     let database = |number| Database::new(&site, &root, &bin, &agent, number);
@@ -284,20 +372,54 @@ fn patroni_replaces_a_killed_primary_within_its_ttl_and_never_has_two() {
     let all = thread::scope(|scope| {
         let _over = Over(&pair.over);
         pair.at(0).start();
-        eventually("the first is primary", TIMEOUT, || pair.watched[0].is_primary(), || pair.said() + &agent.said());
+        eventually(
+            "the first is primary",
+            TIMEOUT,
+            || pair.watched[0].is_primary(),
+            || pair.said() + &agent.said(),
+        );
         pair.at(1).start();
         scope.spawn(|| pair.look());
         scope.spawn(|| pair.record.keep(&agent.http, &pair.over));
         let all: Vec<TakeOver> = (0..kills).map(|kill| pair.fail_over(kill % 2)).collect();
-        eventually("the last one killed follows", TIMEOUT, || pair.follows(kills % 2), || pair.said());
+        eventually(
+            "the last one killed follows",
+            TIMEOUT,
+            || pair.follows(kills % 2),
+            || pair.said(),
+        );
         all
     });
-    println!("after a kill: {all:?}; {} looks", pair.looks.load(Ordering::SeqCst));
-    assert_eq!(pair.both.load(Ordering::SeqCst), 0, "two primaries{}", pair.said());
-    assert!(pair.looks.load(Ordering::SeqCst) > 10 * kills, "somebody looked");
-    for TakeOver { freed, taken, promoted } in all {
-        assert!(freed < TTL + LATE + BUSY, "the lock is free within Patroni's TTL, not after {freed:?}{}", pair.said());
-        assert!(taken < freed + REACTION, "the standby is woken by that, not after {taken:?}{}", pair.said());
+    println!(
+        "after a kill: {all:?}; {} looks",
+        pair.looks.load(Ordering::SeqCst)
+    );
+    assert_eq!(
+        pair.both.load(Ordering::SeqCst),
+        0,
+        "two primaries{}",
+        pair.said()
+    );
+    assert!(
+        pair.looks.load(Ordering::SeqCst) > 10 * kills,
+        "somebody looked"
+    );
+    for TakeOver {
+        freed,
+        taken,
+        promoted,
+    } in all
+    {
+        assert!(
+            freed < TTL + LATE + BUSY,
+            "the lock is free within Patroni's TTL, not after {freed:?}{}",
+            pair.said()
+        );
+        assert!(
+            taken < freed + REACTION,
+            "the standby is woken by that, not after {taken:?}{}",
+            pair.said()
+        );
         assert!(promoted < taken + PROMOTION, "{promoted:?}{}", pair.said());
     }
     drop(pair);
@@ -306,7 +428,12 @@ fn patroni_replaces_a_killed_primary_within_its_ttl_and_never_has_two() {
 
 #[test]
 fn patroni_finds_the_shortest_ttl_where_it_looks_for_it() {
-    if !(has_programs(&["patroni"]) && has("Patroni's Consul client", "/usr/bin/python3 -c 'import patroni.dcs.consul'")) {
+    if !(has_programs(&["patroni"])
+        && has(
+            "Patroni's Consul client",
+            "/usr/bin/python3 -c 'import patroni.dcs.consul'",
+        ))
+    {
         return;
     }
     let site = Site::new("patroni-ttl");
@@ -318,9 +445,23 @@ fn patroni_finds_the_shortest_ttl_where_it_looks_for_it() {
          print(c.ttl, len(c._session))\n",
         agent.http
     );
-    eventually("it takes writes", LONG, || agent.put("a", "1"), || agent.said());
+    eventually(
+        "it takes writes",
+        LONG,
+        || agent.put("a", "1"),
+        || agent.said(),
+    );
     let known = || agent.json("/v1/catalog/node/n1").is_some();
     eventually("its node is known", LONG, known, || agent.said());
-    let output = Command::new("/usr/bin/python3").args(["-c", &script]).output().expect("Python runs");
-    assert_eq!(text(&output.stdout).trim(), "20.0 36", "{}{}", text(&output.stderr), agent.said());
+    let output = Command::new("/usr/bin/python3")
+        .args(["-c", &script])
+        .output()
+        .expect("Python runs");
+    assert_eq!(
+        text(&output.stdout).trim(),
+        "20.0 36",
+        "{}{}",
+        text(&output.stderr),
+        agent.said()
+    );
 }

@@ -34,18 +34,34 @@ fn a_watcher_of_a_former_cluster_is_answered_at_once_by_every_agent_in_every_mod
         .map(|agent| {
             let (http, address) = (agent.http.clone(), agent.address.clone());
             thread::spawn(move || {
-                for (path, mode) in READS.iter().flat_map(|path| ["", "&consistent", "&stale", "&cached"].map(|mode| (path, mode))) {
+                for (path, mode) in READS.iter().flat_map(|path| {
+                    ["", "&consistent", "&stale", "&cached"].map(|mode| (path, mode))
+                }) {
                     let path = format!("{path}index={FORMER}&wait=60s{mode}");
-                    let answer = call(&http, &Request::get(&path, Duration::from_secs(90))).expect("an answer");
-                    let index: u64 = answer.header("X-Consul-Index").expect("an index").parse().expect("a number");
-                    assert!(answer.took < Duration::from_secs(5), "{address} held {path} for {:?}", answer.took);
-                    assert!((1..FORMER).contains(&index), "{address} told index {index} of {path}");
+                    let answer = call(&http, &Request::get(&path, Duration::from_secs(90)))
+                        .expect("an answer");
+                    let index: u64 = answer
+                        .header("X-Consul-Index")
+                        .expect("an index")
+                        .parse()
+                        .expect("a number");
+                    assert!(
+                        answer.took < Duration::from_secs(5),
+                        "{address} held {path} for {:?}",
+                        answer.took
+                    );
+                    assert!(
+                        (1..FORMER).contains(&index),
+                        "{address} told index {index} of {path}"
+                    );
                 }
             })
         })
         .collect();
     for reader in readers {
-        reader.join().unwrap_or_else(|_| panic!("{}", cluster.said()));
+        reader
+            .join()
+            .unwrap_or_else(|_| panic!("{}", cluster.said()));
     }
     ends_streams(&cluster.client);
     cluster.servers.iter().for_each(ends_streams);
@@ -55,7 +71,10 @@ fn a_watcher_of_a_former_cluster_is_answered_at_once_by_every_agent_in_every_mod
 fn ends_streams(agent: &Agent) {
     for mode in ["", "&stale"] {
         let headers = vec![("Last-Event-ID".to_owned(), FORMER.to_string())];
-        let request = Request { headers, ..Request::get(&format!("/v1/kv/?stream{mode}"), Duration::from_secs(30)) };
+        let request = Request {
+            headers,
+            ..Request::get(&format!("/v1/kv/?stream{mode}"), Duration::from_secs(30))
+        };
         let answer = call(&agent.http, &request).expect("an answer");
         assert_eq!(answer.status, 400, "{}: {}", agent.address, agent.said());
     }
@@ -68,17 +87,36 @@ fn what_a_server_holds_is_at_hand_after_a_restore_of_higher_indexes() {
     let lone = ["-server", "-bootstrap-expect=1"];
     let archive = site.folder.join("archive").display().to_string();
     let mut old = site.agent(1, &lone).started();
-    eventually("the old one takes writes", LONG, || old.put("a", "old"), || old.said());
+    eventually(
+        "the old one takes writes",
+        LONG,
+        || old.put("a", "old"),
+        || old.said(),
+    );
     (0..200).for_each(|number| assert!(old.put("a", &number.to_string())));
     let saved = old.command(&["snapshot", "save"], &[&archive]);
     assert!(saved.status.success(), "{}", text(&saved.stderr));
     old.kill();
     let new = site.agent(2, &lone).started();
-    eventually("the new one takes writes", LONG, || new.put("a", "new"), || new.said());
+    eventually(
+        "the new one takes writes",
+        LONG,
+        || new.put("a", "new"),
+        || new.said(),
+    );
     let restored = new.command(&["snapshot", "restore"], &[&archive]);
     assert!(restored.status.success(), "{}", text(&restored.stderr));
-    for path in ["/v1/catalog/nodes", "/v1/health/service/consul?cached", "/v1/health/service/consul?cached"] {
+    for path in [
+        "/v1/catalog/nodes",
+        "/v1/health/service/consul?cached",
+        "/v1/health/service/consul?cached",
+    ] {
         let answer = call(&new.http, &Request::get(path, LONG)).expect("an answer");
-        assert!(answer.status == 200 && answer.took < Duration::from_secs(4), "{path} took {:?}: {}", answer.took, new.said());
+        assert!(
+            answer.status == 200 && answer.took < Duration::from_secs(4),
+            "{path} took {:?}: {}",
+            answer.took,
+            new.said()
+        );
     }
 }

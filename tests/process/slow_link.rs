@@ -10,8 +10,15 @@ use std::time::{Duration, Instant};
 pub(super) fn relay(listen: &str, target: String, latency: fn(&[u8]) -> Duration) {
     let listener = TcpListener::bind(listen).expect("a free port");
     thread::spawn(move || {
-        for (one, other) in listener.incoming().filter_map(|one| one.ok().zip(TcpStream::connect(&target).ok())) {
-            delay(one.try_clone().expect("a handle"), other.try_clone().expect("a handle"), latency);
+        for (one, other) in listener
+            .incoming()
+            .filter_map(|one| one.ok().zip(TcpStream::connect(&target).ok()))
+        {
+            delay(
+                one.try_clone().expect("a handle"),
+                other.try_clone().expect("a handle"),
+                latency,
+            );
             delay(other, one, latency);
         }
     });
@@ -21,7 +28,12 @@ fn delay(mut from: TcpStream, mut to: TcpStream, latency: fn(&[u8]) -> Duration)
     let (queue, queued) = mpsc::channel();
     thread::spawn(move || {
         let mut buffer = [0; 16_384];
-        while from.read(&mut buffer).is_ok_and(|count| count > 0 && queue.send((Instant::now(), buffer[..count].to_vec())).is_ok()) {}
+        while from.read(&mut buffer).is_ok_and(|count| {
+            count > 0
+                && queue
+                    .send((Instant::now(), buffer[..count].to_vec()))
+                    .is_ok()
+        }) {}
     });
     thread::spawn(move || {
         let _closed = queued.into_iter().try_for_each(|(read, bytes)| {

@@ -11,17 +11,33 @@ use std::time::Duration;
 const RELEASE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/fbae89b");
 
 /// Fields that change with each start of an agent.
-const NEW_IN_EACH_LIFE: [&str; 5] = ["ModifyIndex", "CreateIndex", "LockIndex", "Coord", "Definition"];
+const NEW_IN_EACH_LIFE: [&str; 5] = [
+    "ModifyIndex",
+    "CreateIndex",
+    "LockIndex",
+    "Coord",
+    "Definition",
+];
 /// A check's status depends on how long its agent was down.
 const OF_A_CHECK: [&str; 2] = ["Status", "Output"];
 
 fn without(value: Value, fields: &[&str]) -> Value {
     match value {
         Value::Object(pairs) => {
-            let kept = pairs.into_iter().filter(|(name, _)| !fields.contains(&name.as_str()));
-            Value::Object(kept.map(|(name, value)| (name, without(value, fields))).collect())
+            let kept = pairs
+                .into_iter()
+                .filter(|(name, _)| !fields.contains(&name.as_str()));
+            Value::Object(
+                kept.map(|(name, value)| (name, without(value, fields)))
+                    .collect(),
+            )
         }
-        Value::Array(items) => Value::Array(items.into_iter().map(|item| without(item, fields)).collect()),
+        Value::Array(items) => Value::Array(
+            items
+                .into_iter()
+                .map(|item| without(item, fields))
+                .collect(),
+        ),
         plain => plain,
     }
 }
@@ -33,7 +49,14 @@ fn answer(agent: &Agent, name: &str) -> Option<Value> {
         "kv" => {
             let entries = agent.json("/v1/kv/?recurse")?;
             // It only shows that the agent accepts writes.
-            Some(entries.as_array()?.iter().filter(|entry| entry["Key"] != "ready").cloned().collect())
+            Some(
+                entries
+                    .as_array()?
+                    .iter()
+                    .filter(|entry| entry["Key"] != "ready")
+                    .cloned()
+                    .collect(),
+            )
         }
         "services" => agent.json("/v1/catalog/services"),
         "cache" => stored("/v1/health/service/cache"),
@@ -42,7 +65,11 @@ fn answer(agent: &Agent, name: &str) -> Option<Value> {
         "autopilot" => stored("/v1/operator/autopilot/configuration"),
         "nodes" => {
             let nodes = agent.json("/v1/catalog/nodes")?;
-            let mut names: Vec<String> = nodes.as_array()?.iter().filter_map(|node| Some(node["Node"].as_str()?.to_owned())).collect();
+            let mut names: Vec<String> = nodes
+                .as_array()?
+                .iter()
+                .filter_map(|node| Some(node["Node"].as_str()?.to_owned()))
+                .collect();
             names.sort();
             Some(names.into())
         }
@@ -55,16 +82,36 @@ fn answer(agent: &Agent, name: &str) -> Option<Value> {
 /// Waits until all of these responses match those of the earlier release.
 fn same_answers(agent: &Agent, wanted: &Map<String, Value>, chosen: impl Fn(&str) -> bool) {
     for (name, value) in wanted.iter().filter(|(name, _)| chosen(name)) {
-        let differs = || format!("\n{name}: stored {value}\nanswered {:?}{}", answer(agent, name).map(|v| v.to_string()), agent.said());
-        eventually("it answers as the release did", LONG, || answer(agent, name).as_ref() == Some(value), differs);
+        let differs = || {
+            format!(
+                "\n{name}: stored {value}\nanswered {:?}{}",
+                answer(agent, name).map(|v| v.to_string()),
+                agent.said()
+            )
+        };
+        eventually(
+            "it answers as the release did",
+            LONG,
+            || answer(agent, name).as_ref() == Some(value),
+            differs,
+        );
     }
 }
 
 fn agent(site: &Site, host: u8, name: &str, folder: &Path, flags: &[&str]) -> Agent {
-    let own = [format!("-node={name}"), format!("-data-dir={}", folder.display())];
-    let flags: Vec<&str> = own.iter().map(String::as_str).chain(flags.iter().copied()).collect();
+    let own = [
+        format!("-node={name}"),
+        format!("-data-dir={}", folder.display()),
+    ];
+    let flags: Vec<&str> = own
+        .iter()
+        .map(String::as_str)
+        .chain(flags.iter().copied())
+        .collect();
     let mut agent = site.agent(host, &[]);
-    agent.flags.retain(|flag| !flag.starts_with("-node=") && !flag.starts_with("-data-dir="));
+    agent
+        .flags
+        .retain(|flag| !flag.starts_with("-node=") && !flag.starts_with("-data-dir="));
     agent.flags.extend(flags.into_iter().map(str::to_owned));
     agent.started()
 }
@@ -72,27 +119,65 @@ fn agent(site: &Site, host: u8, name: &str, folder: &Path, flags: &[&str]) -> Ag
 #[test]
 fn what_was_stored_with_the_release_opens_whole() {
     let site = Site::new("stored");
-    let unpacked = Command::new("tar").args(["-xzf", &format!("{RELEASE}.tar.gz"), "-C"]).arg(&site.folder).status();
+    let unpacked = Command::new("tar")
+        .args(["-xzf", &format!("{RELEASE}.tar.gz"), "-C"])
+        .arg(&site.folder)
+        .status();
     assert!(unpacked.expect("tar runs").success());
     let record = std::fs::read(format!("{RELEASE}.json")).expect("the record");
     let record: Value = serde_json::from_slice(&record).expect("the record is JSON");
-    let (of_server, of_client) = (record["server"].as_object().unwrap(), record["client"].as_object().unwrap());
+    let (of_server, of_client) = (
+        record["server"].as_object().unwrap(),
+        record["client"].as_object().unwrap(),
+    );
     let stored = site.folder.join("f");
 
-    let server = agent(&site, 1, "s1", &stored.join("server"), &["-server", "-bootstrap-expect=1"]);
-    eventually("it leads", LONG, || server.put("ready", ""), || server.said());
+    let server = agent(
+        &site,
+        1,
+        "s1",
+        &stored.join("server"),
+        &["-server", "-bootstrap-expect=1"],
+    );
+    eventually(
+        "it leads",
+        LONG,
+        || server.put("ready", ""),
+        || server.said(),
+    );
     same_answers(&server, of_server, |_| true);
-    let client = agent(&site, 2, "c1", &stored.join("client"), &[&format!("-retry-join={}", server.address)]);
+    let client = agent(
+        &site,
+        2,
+        "c1",
+        &stored.join("client"),
+        &[&format!("-retry-join={}", server.address)],
+    );
     same_answers(&client, of_client, |_| true);
 
-    let fresh = agent(&site, 3, "s1", &site.folder.join("fresh"), &["-server", "-bootstrap-expect=1"]);
+    let fresh = agent(
+        &site,
+        3,
+        "s1",
+        &site.folder.join("fresh"),
+        &["-server", "-bootstrap-expect=1"],
+    );
     eventually("it leads", LONG, || fresh.put("ready", ""), || fresh.said());
     let archive = std::fs::read(stored.join("backup.snap")).expect("the archive");
-    let restore = Request { method: "PUT".to_owned(), body: Some(archive), ..Request::get("/v1/snapshot", Duration::from_secs(30)) };
+    let restore = Request {
+        method: "PUT".to_owned(),
+        body: Some(archive),
+        ..Request::get("/v1/snapshot", Duration::from_secs(30))
+    };
     let restored = call(&fresh.http, &restore).expect("an answer");
     assert_eq!(restored.status, 200, "{}", text(&restored.body));
     // The rest concerns the agents of the original cluster.
-    same_answers(&fresh, of_server, |name| ["kv", "queries", "sessions", "cache", "autopilot"].contains(&name));
-    let imported = fresh.command(&["kv", "import"], &[&format!("@{}", stored.join("export.json").display())]);
+    same_answers(&fresh, of_server, |name| {
+        ["kv", "queries", "sessions", "cache", "autopilot"].contains(&name)
+    });
+    let imported = fresh.command(
+        &["kv", "import"],
+        &[&format!("@{}", stored.join("export.json").display())],
+    );
     assert!(imported.status.success(), "{}", text(&imported.stderr));
 }

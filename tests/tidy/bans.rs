@@ -15,17 +15,37 @@ const DOOR: &str = "src/runtime/tokio";
 const START: &str = "src/agent/production";
 
 /// What the layers above the runtime may use from tokio besides its I/O traits. These behave the same in the simulator.
-const SHARED_WITH_TOKIO: [&str; 7] = ["mpsc", "oneshot", "Mutex", "OwnedMutexGuard", "Notify", "Semaphore", "OwnedSemaphorePermit"];
+const SHARED_WITH_TOKIO: [&str; 7] = [
+    "mpsc",
+    "oneshot",
+    "Mutex",
+    "OwnedMutexGuard",
+    "Notify",
+    "Semaphore",
+    "OwnedSemaphorePermit",
+];
 
 /// Paths banned outside the production runtime, with the reason.
 const AMBIENT: [(&str, &str); 25] = [
     ("std::time::Instant", "ask Runtime::now"),
     ("std::time::SystemTime", "ask Runtime::wall"),
     ("std::thread", "spawn through the Runtime"),
-    ("std::collections::HashMap", "iterates in random order: use BTreeMap"),
-    ("std::collections::HashSet", "iterates in random order: use BTreeSet"),
-    ("std::collections::hash_map", "iterates in random order: use BTreeMap"),
-    ("std::collections::hash_set", "iterates in random order: use BTreeSet"),
+    (
+        "std::collections::HashMap",
+        "iterates in random order: use BTreeMap",
+    ),
+    (
+        "std::collections::HashSet",
+        "iterates in random order: use BTreeSet",
+    ),
+    (
+        "std::collections::hash_map",
+        "iterates in random order: use BTreeMap",
+    ),
+    (
+        "std::collections::hash_set",
+        "iterates in random order: use BTreeSet",
+    ),
     ("hashbrown", "its default hasher is seeded with an address"),
     ("std::net::TcpStream", "connect through the Runtime"),
     ("std::net::TcpListener", "listen through the Runtime"),
@@ -41,7 +61,10 @@ const AMBIENT: [(&str, &str); 25] = [
     ("rand::rng", "draw through the Runtime"),
     ("rand::random", "draw through the Runtime"),
     ("rand::thread_rng", "draw through the Runtime"),
-    ("futures_util::select", "polls in random order: use tokio::select! { biased; .. }"),
+    (
+        "futures_util::select",
+        "polls in random order: use tokio::select! { biased; .. }",
+    ),
     ("madsim", "the product never imports the simulator"),
     ("sim", "the product never imports the simulator"),
 ];
@@ -51,7 +74,10 @@ const WORLDLY: [(&str, &str); 8] = [
     ("tokio", "nothing below the runtime waits"),
     ("std::fs", "nothing below the runtime touches the disk"),
     ("std::process", "nothing below the runtime starts processes"),
-    ("std::env", "nothing below the runtime reads the environment"),
+    (
+        "std::env",
+        "nothing below the runtime reads the environment",
+    ),
     ("std::sync::Mutex", "nothing below the runtime locks"),
     ("std::sync::RwLock", "nothing below the runtime locks"),
     ("std::sync::Condvar", "nothing below the runtime locks"),
@@ -67,20 +93,37 @@ pub fn breaches(source: &Source) -> Vec<Breach> {
     let mut found = Vec::new();
     for mention in mentions(source) {
         let on_tokio = waits && mention.in_tests;
-        let ambient = AMBIENT
-            .iter()
-            .filter(|(path, _)| !is_exempt(source, path) && !(on_tokio && (path.starts_with("tokio::") || path.starts_with("std::net::"))));
+        let ambient = AMBIENT.iter().filter(|(path, _)| {
+            !is_exempt(source, path)
+                && !(on_tokio && (path.starts_with("tokio::") || path.starts_with("std::net::")))
+        });
         let worldly = WORLDLY.iter().filter(|_| !waits);
-        for (path, reason) in ambient.chain(worldly).filter(|(path, _)| lies_below(&mention.path, mention.glob, path)) {
-            found.push(Breach::at(source, mention.line, format!("`{path}` is not used here: {reason}")));
+        for (path, reason) in ambient
+            .chain(worldly)
+            .filter(|(path, _)| lies_below(&mention.path, mention.glob, path))
+        {
+            found.push(Breach::at(
+                source,
+                mention.line,
+                format!("`{path}` is not used here: {reason}"),
+            ));
         }
-        if let ["tokio", "sync", what, ..] = mention.path.iter().map(String::as_str).collect::<Vec<_>>()[..]
+        if let ["tokio", "sync", what, ..] =
+            mention.path.iter().map(String::as_str).collect::<Vec<_>>()[..]
             && !SHARED_WITH_TOKIO.contains(&what)
         {
-            found.push(Breach::at(source, mention.line, format!("`tokio::sync::{what}` does not behave the same in the simulator")));
+            found.push(Breach::at(
+                source,
+                mention.line,
+                format!("`tokio::sync::{what}` does not behave the same in the simulator"),
+            ));
         }
     }
-    let mut syntax = Syntax { source, waits, found };
+    let mut syntax = Syntax {
+        source,
+        waits,
+        found,
+    };
     syntax.visit_file(&source.tree);
     syntax.found
 }
@@ -90,14 +133,21 @@ pub fn breaches(source: &Source) -> Vec<Breach> {
 fn is_exempt(source: &Source, path: &str) -> bool {
     let is_command = source.path.starts_with("src/cli/") || source.path == "src/main.rs";
     let is_start = source.path.starts_with(START);
-    is_command && matches!(path, "tokio::runtime" | "tokio::signal" | "std::net::TcpStream" | "std::thread")
+    is_command
+        && matches!(
+            path,
+            "tokio::runtime" | "tokio::signal" | "std::net::TcpStream" | "std::thread"
+        )
         || is_start && matches!(path, "tokio::runtime" | "tokio::signal")
 }
 
 /// Whether a path is, or lies below, a banned one. A glob import of its parent names it too.
 fn lies_below(path: &[String], glob: bool, banned: &str) -> bool {
     let banned: Vec<&str> = banned.split("::").collect();
-    let core = path.first().is_some_and(|first| first == "core" || first == "alloc") && banned[0] == "std";
+    let core = path
+        .first()
+        .is_some_and(|first| first == "core" || first == "alloc")
+        && banned[0] == "std";
     let same = |(a, b): (&String, &&str)| a == b || (core && *b == "std");
     let covers = path.iter().zip(&banned).all(same);
     covers && (path.len() >= banned.len() || (glob && path.len() + 1 == banned.len()))
@@ -112,7 +162,11 @@ struct Syntax<'a> {
 impl Syntax<'_> {
     fn waiting(&mut self, line: usize, what: &str) {
         if !self.waits {
-            self.found.push(Breach::at(self.source, line, format!("`{what}` below the runtime: nothing here waits")));
+            self.found.push(Breach::at(
+                self.source,
+                line,
+                format!("`{what}` below the runtime: nothing here waits"),
+            ));
         }
     }
 
@@ -155,11 +209,16 @@ impl<'ast> Visit<'ast> for Syntax<'_> {
     }
 
     fn visit_macro(&mut self, call: &'ast syn::Macro) {
-        let is_select = call.path.segments.last().is_some_and(|s| s.ident == "select");
+        let is_select = call
+            .path
+            .segments
+            .last()
+            .is_some_and(|s| s.ident == "select");
         let is_biased = matches!(call.tokens.clone().into_iter().next(), Some(TokenTree::Ident(first)) if first == "biased");
         if is_select && !is_biased {
             let what = "an unbiased `select!` polls in random order: begin it with `biased;`";
-            self.found.push(Breach::at(self.source, call.span().start().line, what));
+            self.found
+                .push(Breach::at(self.source, call.span().start().line, what));
         }
         self.tokens(call.tokens.clone());
         visit::visit_macro(self, call);

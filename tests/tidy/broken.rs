@@ -7,12 +7,19 @@ type Rule = fn(&Source) -> Vec<Breach>;
 
 fn said(rule: Rule, path: &str, text: &str) -> String {
     let breaches = rule(&Source::parse(path, text));
-    breaches.iter().map(Breach::to_string).collect::<Vec<_>>().join("\n")
+    breaches
+        .iter()
+        .map(Breach::to_string)
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 fn assert_caught(rule: Rule, path: &str, text: &str, expected: &str) {
     let said = said(rule, path, text);
-    assert!(said.contains(expected), "{text}\nexpected {expected:?}, said {said:?}");
+    assert!(
+        said.contains(expected),
+        "{text}\nexpected {expected:?}, said {said:?}"
+    );
 }
 
 fn assert_clean(rule: Rule, path: &str, text: &str) {
@@ -39,43 +46,132 @@ fn an_import_of_a_higher_floor_is_caught_however_it_is_written() {
         "#[derive(Serialize)] struct A { #[serde(with = \"crate::agent::shape\")] a: u8 }",
         "pub use crate::r#agent::Agent;",
     ] {
-        assert_caught(layers::breaches, "src/gossip/probe.rs", text, "`gossip` must not import `agent`");
+        assert_caught(
+            layers::breaches,
+            "src/gossip/probe.rs",
+            text,
+            "`gossip` must not import `agent`",
+        );
     }
 }
 
 #[test]
 fn modules_of_one_layer_do_not_import_each_other() {
-    assert_caught(layers::breaches, "src/gossip/mod.rs", "use crate::state::State;", "`gossip` must not import `state`");
-    assert_caught(layers::breaches, "src/watch/mod.rs", "use super::state::State;", "`watch` must not import `state`");
-    assert_caught(layers::breaches, "src/runtime/mod.rs", "use crate::raft::Raft;", "`runtime` must not import `raft`");
-    assert_caught(layers::breaches, "src/rpc/mod.rs", "use crate::raft::Raft;", "`rpc` must not import `raft`");
-    assert_clean(layers::breaches, "src/raft/mod.rs", "use crate::{rpc::Pool, runtime::Runtime, state::State, model};");
-    assert_clean(layers::breaches, "src/config/mod.rs", "use crate::model::NodeName;");
-    assert_caught(layers::breaches, "src/model/mod.rs", "use crate::config::Config;", "`model` must not import `config`");
+    assert_caught(
+        layers::breaches,
+        "src/gossip/mod.rs",
+        "use crate::state::State;",
+        "`gossip` must not import `state`",
+    );
+    assert_caught(
+        layers::breaches,
+        "src/watch/mod.rs",
+        "use super::state::State;",
+        "`watch` must not import `state`",
+    );
+    assert_caught(
+        layers::breaches,
+        "src/runtime/mod.rs",
+        "use crate::raft::Raft;",
+        "`runtime` must not import `raft`",
+    );
+    assert_caught(
+        layers::breaches,
+        "src/rpc/mod.rs",
+        "use crate::raft::Raft;",
+        "`rpc` must not import `raft`",
+    );
+    assert_clean(
+        layers::breaches,
+        "src/raft/mod.rs",
+        "use crate::{rpc::Pool, runtime::Runtime, state::State, model};",
+    );
+    assert_clean(
+        layers::breaches,
+        "src/config/mod.rs",
+        "use crate::model::NodeName;",
+    );
+    assert_caught(
+        layers::breaches,
+        "src/model/mod.rs",
+        "use crate::config::Config;",
+        "`model` must not import `config`",
+    );
 }
 
 #[test]
 fn a_submodule_may_have_the_name_of_a_top_module() {
-    assert_clean(layers::breaches, "src/gossip/mod.rs", "mod state; use state::Table; use self::state::Row; fn f() { state::x() }");
-    assert_clean(layers::breaches, "src/gossip/probe.rs", "use super::state::Table;");
+    assert_clean(
+        layers::breaches,
+        "src/gossip/mod.rs",
+        "mod state; use state::Table; use self::state::Row; fn f() { state::x() }",
+    );
+    assert_clean(
+        layers::breaches,
+        "src/gossip/probe.rs",
+        "use super::state::Table;",
+    );
 }
 
 #[test]
 fn the_layers_inside_the_agent_and_the_simulator_are_enforced() {
-    let (low, high) = ("src/agent/cluster/requests/mod.rs", "src/agent/assembly/start.rs");
-    assert_caught(layers::breaches, low, "use crate::agent::http::Backend;", "`cluster` must not import `http`");
-    assert_caught(layers::breaches, low, "use crate::agent::Agent;", "`cluster` must not import `Agent`");
-    assert_clean(layers::breaches, high, "use crate::agent::{cluster::requests::Router, http::Backend}; use super::handle::Agent;");
-    assert_caught(layers::breaches, "sim/src/world/mod.rs", "use crate::plan::Plan;", "`world` must not import `plan`");
-    assert_clean(layers::breaches, "sim/src/plan/mod.rs", "use crate::world::World; use muster::cli::run;");
-    assert_eq!(layers::unknown_modules(&Source::parse("src/agent/mod.rs", "mod wire; mod attic;")).len(), 1);
+    let (low, high) = (
+        "src/agent/cluster/requests/mod.rs",
+        "src/agent/assembly/start.rs",
+    );
+    assert_caught(
+        layers::breaches,
+        low,
+        "use crate::agent::http::Backend;",
+        "`cluster` must not import `http`",
+    );
+    assert_caught(
+        layers::breaches,
+        low,
+        "use crate::agent::Agent;",
+        "`cluster` must not import `Agent`",
+    );
+    assert_clean(
+        layers::breaches,
+        high,
+        "use crate::agent::{cluster::requests::Router, http::Backend}; use super::handle::Agent;",
+    );
+    assert_caught(
+        layers::breaches,
+        "sim/src/world/mod.rs",
+        "use crate::plan::Plan;",
+        "`world` must not import `plan`",
+    );
+    assert_clean(
+        layers::breaches,
+        "sim/src/plan/mod.rs",
+        "use crate::world::World; use muster::cli::run;",
+    );
+    assert_eq!(
+        layers::unknown_modules(&Source::parse("src/agent/mod.rs", "mod wire; mod attic;")).len(),
+        1
+    );
 }
 
 #[test]
 fn a_glob_of_the_root_is_caught() {
-    assert_caught(layers::breaches, "src/gossip/mod.rs", "use crate::*;", "hides which modules");
-    assert_caught(layers::breaches, "src/gossip/mod.rs", "use super::*;", "hides which modules");
-    assert_clean(layers::breaches, "src/gossip/mod.rs", "mod tests { use super::*; }");
+    assert_caught(
+        layers::breaches,
+        "src/gossip/mod.rs",
+        "use crate::*;",
+        "hides which modules",
+    );
+    assert_caught(
+        layers::breaches,
+        "src/gossip/mod.rs",
+        "use super::*;",
+        "hides which modules",
+    );
+    assert_clean(
+        layers::breaches,
+        "src/gossip/mod.rs",
+        "mod tests { use super::*; }",
+    );
 }
 
 #[test]
@@ -88,29 +184,76 @@ fn a_module_without_a_layer_is_caught() {
 fn the_ambient_world_is_caught_in_every_layer() {
     for (text, expected) in [
         ("use std::time::Instant;", "std::time::Instant"),
-        ("use std::time::{Duration, SystemTime as Clock};", "std::time::SystemTime"),
-        ("use std::time; fn f() { time::Instant::now(); }", "std::time::Instant"),
+        (
+            "use std::time::{Duration, SystemTime as Clock};",
+            "std::time::SystemTime",
+        ),
+        (
+            "use std::time; fn f() { time::Instant::now(); }",
+            "std::time::Instant",
+        ),
         ("use std::collections::*;", "HashMap"),
-        ("fn f() { let m = std::collections::HashMap::<u8, u8>::new(); }", "HashMap"),
-        ("fn f() { assert!(std::collections::HashSet::<u8>::new().is_empty()); }", "HashSet"),
+        (
+            "fn f() { let m = std::collections::HashMap::<u8, u8>::new(); }",
+            "HashMap",
+        ),
+        (
+            "fn f() { assert!(std::collections::HashSet::<u8>::new().is_empty()); }",
+            "HashSet",
+        ),
         ("use tokio::sync::{mpsc, watch};", "tokio::sync::watch"),
-        ("use tokio::sync::broadcast::Sender;", "tokio::sync::broadcast"),
+        (
+            "use tokio::sync::broadcast::Sender;",
+            "tokio::sync::broadcast",
+        ),
         ("use tokio as t; fn f() { t::spawn(g()); }", "tokio::spawn"),
         ("fn f() { tokio::time::sleep(d); }", "tokio::time"),
         ("use std::net::{IpAddr, UdpSocket};", "std::net::UdpSocket"),
         ("use rand::rng;", "rand::rng"),
         ("use sim::World;", "never imports the simulator"),
-        ("async fn f() { tokio::select! { a = x => {} } }", "unbiased"),
-        ("use tokio::select; async fn f() { select! { a = x => {} } }", "unbiased"),
+        (
+            "async fn f() { tokio::select! { a = x => {} } }",
+            "unbiased",
+        ),
+        (
+            "use tokio::select; async fn f() { select! { a = x => {} } }",
+            "unbiased",
+        ),
     ] {
         assert_caught(bans::breaches, "src/agent/mod.rs", text, expected);
     }
-    assert_clean(bans::breaches, "src/agent/mod.rs", "async fn f() { tokio::select! { biased; a = x => { a.await } } }");
-    assert_clean(bans::breaches, "src/agent/mod.rs", "use tokio::sync::{mpsc, oneshot, Mutex}; use std::sync::Mutex as M;");
-    assert_clean(bans::breaches, "src/rpc/mod.rs", "mod tests { fn f() { tokio::spawn(g()); } }");
-    assert_caught(bans::breaches, "src/state/mod.rs", "mod tests { fn f() { tokio::spawn(g()); } }", "tokio::spawn");
-    assert_caught(bans::breaches, "src/rpc/mod.rs", "mod tests { use std::time::Instant; }", "std::time::Instant");
-    assert_clean(bans::breaches, "src/runtime/tokio.rs", "use std::time::Instant; fn f() { tokio::spawn(g()); }");
+    assert_clean(
+        bans::breaches,
+        "src/agent/mod.rs",
+        "async fn f() { tokio::select! { biased; a = x => { a.await } } }",
+    );
+    assert_clean(
+        bans::breaches,
+        "src/agent/mod.rs",
+        "use tokio::sync::{mpsc, oneshot, Mutex}; use std::sync::Mutex as M;",
+    );
+    assert_clean(
+        bans::breaches,
+        "src/rpc/mod.rs",
+        "mod tests { fn f() { tokio::spawn(g()); } }",
+    );
+    assert_caught(
+        bans::breaches,
+        "src/state/mod.rs",
+        "mod tests { fn f() { tokio::spawn(g()); } }",
+        "tokio::spawn",
+    );
+    assert_caught(
+        bans::breaches,
+        "src/rpc/mod.rs",
+        "mod tests { use std::time::Instant; }",
+        "std::time::Instant",
+    );
+    assert_clean(
+        bans::breaches,
+        "src/runtime/tokio.rs",
+        "use std::time::Instant; fn f() { tokio::spawn(g()); }",
+    );
 }
 
 #[test]
@@ -126,29 +269,67 @@ fn waiting_and_locking_below_the_runtime_is_caught() {
     ] {
         assert_caught(bans::breaches, "src/logic/mod.rs", text, expected);
     }
-    assert_clean(bans::breaches, "src/logic/mod.rs", "use std::sync::Arc; use std::net::SocketAddr; use std::time::Duration;");
+    assert_clean(
+        bans::breaches,
+        "src/logic/mod.rs",
+        "use std::sync::Arc; use std::net::SocketAddr; use std::time::Duration;",
+    );
 }
 
 #[test]
 fn a_long_file_and_a_long_function_are_caught() {
-    let long = format!("fn long() {{\n{}}}\n", "    f();\n".repeat(sizes::MAX_FUNCTION_LINES - 1));
-    assert_caught(sizes::breaches, "src/model/a.rs", &long, "`long` has 71 lines");
-    assert_caught(sizes::breaches, "src/model/a.rs", &format!("impl A {{ {long} }}"), "`long` has 71 lines");
-    let right = format!("fn right() {{\n{}}}\n", "    f();\n".repeat(sizes::MAX_FUNCTION_LINES - 2));
+    let long = format!(
+        "fn long() {{\n{}}}\n",
+        "    f();\n".repeat(sizes::MAX_FUNCTION_LINES - 1)
+    );
+    assert_caught(
+        sizes::breaches,
+        "src/model/a.rs",
+        &long,
+        "`long` has 71 lines",
+    );
+    assert_caught(
+        sizes::breaches,
+        "src/model/a.rs",
+        &format!("impl A {{ {long} }}"),
+        "`long` has 71 lines",
+    );
+    let right = format!(
+        "fn right() {{\n{}}}\n",
+        "    f();\n".repeat(sizes::MAX_FUNCTION_LINES - 2)
+    );
     assert_clean(sizes::breaches, "src/model/a.rs", &right);
-    assert_caught(sizes::breaches, "src/model/a.rs", &"// line\n".repeat(501), "501 lines");
+    assert_caught(
+        sizes::breaches,
+        "src/model/a.rs",
+        &"// line\n".repeat(501),
+        "501 lines",
+    );
     assert_clean(sizes::breaches, "src/model/a.rs", &"// line\n".repeat(500));
 }
 
 #[test]
 fn a_comment_beyond_its_last_column_is_caught() {
     for start in ["//! ", "/// ", "    // ", "// é"] {
-        let comment = |width: usize| format!("{start}{}\nfn f() {{}}", "x".repeat(width - start.chars().count()));
+        let comment = |width: usize| {
+            format!(
+                "{start}{}\nfn f() {{}}",
+                "x".repeat(width - start.chars().count())
+            )
+        };
         let path = "src/model/a.rs";
-        assert_caught(comments::breaches, path, &comment(comments::LAST_COLUMN + 1), "src/model/a.rs:1: a comment ends at column 121");
+        assert_caught(
+            comments::breaches,
+            path,
+            &comment(comments::LAST_COLUMN + 1),
+            "src/model/a.rs:1: a comment ends at column 121",
+        );
         assert_clean(comments::breaches, path, &comment(comments::LAST_COLUMN));
     }
-    let code = format!("const A: &str = \"{}\"; // It is long.", "x".repeat(comments::LAST_COLUMN));
+    let code = format!(
+        "const A: &str = \"{}\"; // It is long.",
+        "x".repeat(comments::LAST_COLUMN)
+    );
     assert_clean(comments::breaches, "src/model/a.rs", &code);
 }
 
@@ -169,22 +350,50 @@ fn names_that_say_nothing_are_caught() {
     ] {
         assert_caught(names::breaches, "src/model/a.rs", text, "name what it is");
     }
-    assert_clean(names::breaches, "src/model/a.rs", "impl Map for A { fn get_x(&self) {} } fn get() {} fn database() {} struct Processor;");
-    assert_clean(names::breaches, "src/cli/mod.rs", "mod info; enum DataDirError {} fn lock_data_dir() {} #[test] fn info_is_shown() {}");
-    assert_caught(names::breaches, "src/cli/mod.rs", "fn data_of_dir() {}", "data");
+    assert_clean(
+        names::breaches,
+        "src/model/a.rs",
+        "impl Map for A { fn get_x(&self) {} } fn get() {} fn database() {} struct Processor;",
+    );
+    assert_clean(
+        names::breaches,
+        "src/cli/mod.rs",
+        "mod info; enum DataDirError {} fn lock_data_dir() {} #[test] fn info_is_shown() {}",
+    );
+    assert_caught(
+        names::breaches,
+        "src/cli/mod.rs",
+        "fn data_of_dir() {}",
+        "data",
+    );
 }
 
 #[test]
 fn a_read_without_a_test_of_all_values_is_caught() {
     let file = |text: &str| ("src/raft/a.rs".to_owned(), text.to_owned());
     let read = "let vote: Vote = codec::decode(\"vote\", 1, &bytes)?;";
-    assert!(super::codecs::breaches(&[file(read)])[0].what.contains("\"vote\" is read here"));
-    assert_eq!(super::codecs::breaches(&[file(read), file("every_value_comes_back::<Vote>(\"vote\");")]), []);
+    assert!(
+        super::codecs::breaches(&[file(read)])[0]
+            .what
+            .contains("\"vote\" is read here")
+    );
+    assert_eq!(
+        super::codecs::breaches(&[
+            file(read),
+            file("every_value_comes_back::<Vote>(\"vote\");")
+        ]),
+        []
+    );
 }
 
 #[test]
 fn a_type_name_in_two_files_is_caught_and_tests_are_free() {
-    let files = |other: &str, text: &str| [Source::parse("src/gossip/mod.rs", "pub struct Row;"), Source::parse(other, text)];
+    let files = |other: &str, text: &str| {
+        [
+            Source::parse("src/gossip/mod.rs", "pub struct Row;"),
+            Source::parse(other, text),
+        ]
+    };
     let found = unique::breaches(&files("src/state/mod.rs", "mod inner { type Row = u8; }"));
     assert_eq!(found.len(), 2, "both places are told");
     for (other, text) in [
@@ -192,14 +401,26 @@ fn a_type_name_in_two_files_is_caught_and_tests_are_free() {
         ("src/state/tests.rs", "struct Row;"),
         ("src/gossip/mod.rs", "enum Row {}"),
     ] {
-        assert!(unique::breaches(&files(other, text)).is_empty(), "{other}: {text}");
+        assert!(
+            unique::breaches(&files(other, text)).is_empty(),
+            "{other}: {text}"
+        );
     }
 }
 
 #[test]
 fn a_skip_that_is_only_printed_is_caught() {
     for (print, word) in [("println!", "skipped"), ("eprintln!", "Skipping")] {
-        assert_caught(skips::breaches, "tests/a.rs", &format!("fn f() {{ {print}(\"{word}: no dig\"); }}"), "a printed skip is hidden");
+        assert_caught(
+            skips::breaches,
+            "tests/a.rs",
+            &format!("fn f() {{ {print}(\"{word}: no dig\"); }}"),
+            "a printed skip is hidden",
+        );
     }
-    assert_clean(skips::breaches, "tests/a.rs", "fn f() { skip(\"no dig\"); }");
+    assert_clean(
+        skips::breaches,
+        "tests/a.rs",
+        "fn f() { skip(\"no dig\"); }",
+    );
 }

@@ -10,14 +10,27 @@ const TEST: &str = "every_value_comes_back::<";
 /// Decoding calls in these files (path and text) whose type has no round-trip test. That test covers every variant with
 /// its optional parts empty and full, so a new field or variant needs no test of its own.
 pub fn breaches(files: &[(String, String)]) -> Vec<Breach> {
-    let tested: Vec<&str> = files.iter().flat_map(|(_, text)| text.split(TEST).skip(1)).filter_map(quoted).collect();
+    let tested: Vec<&str> = files
+        .iter()
+        .flat_map(|(_, text)| text.split(TEST).skip(1))
+        .filter_map(quoted)
+        .collect();
     let mut found = Vec::new();
     for (path, text) in files {
-        for what in READS.iter().flat_map(|read| text.split(read).skip(1)).filter(|rest| rest.starts_with('"')).filter_map(quoted) {
+        for what in READS
+            .iter()
+            .flat_map(|read| text.split(read).skip(1))
+            .filter(|rest| rest.starts_with('"'))
+            .filter_map(quoted)
+        {
             if !tested.contains(&what) {
-                let what =
-                    format!("\"{what}\" is read here: call `model::codec::samples::every_value_comes_back` with its type and this name");
-                found.push(Breach { place: path.clone(), what });
+                let what = format!(
+                    "\"{what}\" is read here: call `model::codec::samples::every_value_comes_back` with its type and this name"
+                );
+                found.push(Breach {
+                    place: path.clone(),
+                    what,
+                });
             }
         }
     }

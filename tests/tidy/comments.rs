@@ -8,8 +8,19 @@ pub const LAST_COLUMN: usize = 120;
 
 /// Comments on lines of their own that go beyond [`LAST_COLUMN`]. A trailing comment counts as code.
 pub fn breaches(source: &Source) -> Vec<Breach> {
-    let comments = source.text.lines().zip(1..).filter(|(line, _)| line.trim_start().starts_with("//"));
+    let comments = source
+        .text
+        .lines()
+        .zip(1..)
+        .filter(|(line, _)| line.trim_start().starts_with("//"));
     let widths = comments.map(|(line, number)| (line.chars().count(), number));
     let wide = widths.filter(|(width, _)| *width > LAST_COLUMN);
-    wide.map(|(width, number)| Breach::at(source, number, format!("a comment ends at column {width}, after {LAST_COLUMN}"))).collect()
+    wide.map(|(width, number)| {
+        Breach::at(
+            source,
+            number,
+            format!("a comment ends at column {width}, after {LAST_COLUMN}"),
+        )
+    })
+    .collect()
 }

@@ -56,18 +56,35 @@ const LAYERINGS: [Layering; 3] = [
     Layering {
         directory: "sim/src/",
         root: &[],
-        layers: &["record", "world", "plan", "invariants", "harness", "scenarios", "tools", "library live", "cli", "bin main", "lib"],
+        layers: &[
+            "record",
+            "world",
+            "plan",
+            "invariants",
+            "harness",
+            "scenarios",
+            "tools",
+            "library live",
+            "cli",
+            "bin main",
+            "lib",
+        ],
     },
 ];
 
 impl Layering {
     fn layer_of(&self, module: &str) -> Option<usize> {
-        self.layers.iter().position(|layer| layer.split(' ').any(|name| name == module))
+        self.layers
+            .iter()
+            .position(|layer| layer.split(' ').any(|name| name == module))
     }
 
     /// Why `from` must not import `path`, which is relative to the root.
     fn objection(&self, from: &str, path: &[String], is_glob: bool) -> Option<String> {
-        let Some(to) = path.first() else { return is_glob.then(|| "a glob import of the root hides which modules are used".to_owned()) };
+        let Some(to) = path.first() else {
+            return is_glob
+                .then(|| "a glob import of the root hides which modules are used".to_owned());
+        };
         let is_allowed = match self.layer_of(to) {
             Some(layer) => from == to || self.layer_of(from).is_some_and(|own| layer < own),
             // An item of the root itself. Below the crate's root it is a re-export, which would hide its layer.
@@ -80,12 +97,21 @@ impl Layering {
 /// Imports that go up or sideways.
 pub fn breaches(source: &Source) -> Vec<Breach> {
     let mut found = Vec::new();
-    for layering in LAYERINGS.iter().filter(|layering| source.path.starts_with(layering.directory)) {
-        let Some(from) = source.module.get(layering.root.len()) else { continue };
+    for layering in LAYERINGS
+        .iter()
+        .filter(|layering| source.path.starts_with(layering.directory))
+    {
+        let Some(from) = source.module.get(layering.root.len()) else {
+            continue;
+        };
         let root = [&["crate"], layering.root].concat();
         for mention in mentions(source) {
-            let Some((start, path)) = mention.path.split_at_checked(root.len()) else { continue };
-            let objection = layering.objection(from, path, mention.glob).filter(|_| *start == *root);
+            let Some((start, path)) = mention.path.split_at_checked(root.len()) else {
+                continue;
+            };
+            let objection = layering
+                .objection(from, path, mention.glob)
+                .filter(|_| *start == *root);
             found.extend(objection.map(|what| Breach::at(source, mention.line, what)));
         }
     }
@@ -94,15 +120,36 @@ pub fn breaches(source: &Source) -> Vec<Breach> {
 
 /// Modules that a root declares and that belong to no layer.
 pub fn unknown_modules(source: &Source) -> Vec<Breach> {
-    let is_root = |layering: &&Layering| source.path.starts_with(layering.directory) && source.module == layering.root;
-    let Some(layering) = LAYERINGS.iter().find(is_root) else { return Vec::new() };
-    let modules = source.tree.items.iter().filter_map(|item| if let syn::Item::Mod(m) = item { Some(m) } else { None });
+    let is_root = |layering: &&Layering| {
+        source.path.starts_with(layering.directory) && source.module == layering.root
+    };
+    let Some(layering) = LAYERINGS.iter().find(is_root) else {
+        return Vec::new();
+    };
+    let modules = source.tree.items.iter().filter_map(|item| {
+        if let syn::Item::Mod(m) = item {
+            Some(m)
+        } else {
+            None
+        }
+    });
     let is_for_tests = |m: &syn::ItemMod| m.attrs.contains(&syn::parse_quote!(#[cfg(test)]));
-    let unknown = modules.filter(|m| !is_for_tests(m) && layering.layer_of(&m.ident.to_string()).is_none());
-    unknown.map(|m| Breach::at(source, m.ident.span().start().line, format!("`{}` belongs to no layer: add it to one", m.ident))).collect()
+    let unknown =
+        modules.filter(|m| !is_for_tests(m) && layering.layer_of(&m.ident.to_string()).is_none());
+    unknown
+        .map(|m| {
+            Breach::at(
+                source,
+                m.ident.span().start().line,
+                format!("`{}` belongs to no layer: add it to one", m.ident),
+            )
+        })
+        .collect()
 }
 
 /// Whether `module` of `src/` lies below the runtime, where code does no I/O.
 pub fn is_sans_io(module: &str) -> bool {
-    LAYERINGS[0].layer_of(module).is_some_and(|layer| Some(layer) < LAYERINGS[0].layer_of("runtime"))
+    LAYERINGS[0]
+        .layer_of(module)
+        .is_some_and(|layer| Some(layer) < LAYERINGS[0].layer_of("runtime"))
 }

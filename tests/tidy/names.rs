@@ -5,14 +5,22 @@ use super::source::Source;
 use syn::visit::{self, Visit};
 
 /// Words that no name may contain.
-const EMPTY_WORDS: [&str; 9] = ["manager", "helper", "helpers", "util", "utils", "common", "misc", "data", "info"];
+const EMPTY_WORDS: [&str; 9] = [
+    "manager", "helper", "helpers", "util", "utils", "common", "misc", "data", "info",
+];
 
 /// Word sequences that Consul's interface dictates, with their origin. They are allowed in any name.
-const DICTATED: [(&[&str], &str); 2] = [(&["data", "dir"], "the configuration key `data_dir`"), (&["info"], "the command `muster info`")];
+const DICTATED: [(&[&str], &str); 2] = [
+    (&["data", "dir"], "the configuration key `data_dir`"),
+    (&["info"], "the command `muster info`"),
+];
 
 /// Names that contain a banned word.
 pub fn breaches(source: &Source) -> Vec<Breach> {
-    let mut names = Names { source, found: Vec::new() };
+    let mut names = Names {
+        source,
+        found: Vec::new(),
+    };
     names.visit_file(&source.tree);
     names.found
 }
@@ -24,14 +32,24 @@ fn fault(name: &str) -> Option<String> {
         if words == run {
             return None;
         }
-        if let (true, Some(start)) = (run.len() > 1, words.windows(run.len()).position(|w| w == run)) {
+        if let (true, Some(start)) = (
+            run.len() > 1,
+            words.windows(run.len()).position(|w| w == run),
+        ) {
             words.drain(start..start + run.len());
         }
     }
-    let empty = words.iter().find(|word| EMPTY_WORDS.contains(&word.as_str()));
-    let starts_empty = words.first().filter(|first| matches!(first.as_str(), "do" | "get") && words.len() > 1);
+    let empty = words
+        .iter()
+        .find(|word| EMPTY_WORDS.contains(&word.as_str()));
+    let starts_empty = words
+        .first()
+        .filter(|first| matches!(first.as_str(), "do" | "get") && words.len() > 1);
     let processes = words.first().filter(|first| *first == "process");
-    empty.or(starts_empty).or(processes).map(|word| format!("`{name}` says \"{word}\": name what it is or does"))
+    empty
+        .or(starts_empty)
+        .or(processes)
+        .map(|word| format!("`{name}` says \"{word}\": name what it is or does"))
 }
 
 /// The words of a snake_case or CamelCase name, in lower case.
@@ -47,7 +65,9 @@ fn words(name: &str) -> Vec<String> {
             out.push(String::new());
         }
         fresh = false;
-        out.last_mut().expect("just pushed").extend(letter.to_lowercase());
+        out.last_mut()
+            .expect("just pushed")
+            .extend(letter.to_lowercase());
     }
     out
 }
@@ -60,7 +80,8 @@ struct Names<'a> {
 impl Names<'_> {
     fn judge(&mut self, ident: &syn::Ident) {
         if let Some(what) = fault(&ident.to_string()) {
-            self.found.push(Breach::at(self.source, ident.span().start().line, what));
+            self.found
+                .push(Breach::at(self.source, ident.span().start().line, what));
         }
     }
 }
@@ -90,7 +111,13 @@ impl<'ast> Visit<'ast> for Names<'_> {
 
     /// A test's name is a sentence, free to use any word.
     fn visit_item_fn(&mut self, item: &'ast syn::ItemFn) {
-        if !item.attrs.iter().any(|attribute| attribute.path().segments.last().is_some_and(|s| s.ident == "test")) {
+        if !item.attrs.iter().any(|attribute| {
+            attribute
+                .path()
+                .segments
+                .last()
+                .is_some_and(|s| s.ident == "test")
+        }) {
             self.judge(&item.sig.ident);
         }
         visit::visit_item_fn(self, item);
@@ -104,7 +131,13 @@ impl<'ast> Visit<'ast> for Names<'_> {
     /// The functions of a trait's implementation are named by the trait.
     fn visit_item_impl(&mut self, item: &'ast syn::ItemImpl) {
         if item.trait_.is_none() {
-            let functions = item.items.iter().filter_map(|i| if let syn::ImplItem::Fn(f) = i { Some(f) } else { None });
+            let functions = item.items.iter().filter_map(|i| {
+                if let syn::ImplItem::Fn(f) = i {
+                    Some(f)
+                } else {
+                    None
+                }
+            });
             functions.for_each(|function| self.judge(&function.sig.ident));
         }
         visit::visit_item_impl(self, item);

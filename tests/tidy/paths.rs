@@ -21,8 +21,16 @@ pub struct Mention {
 
 /// All paths a source names: imports however grouped or renamed, paths in code, in macros and in attributes.
 pub fn mentions(source: &Source) -> Vec<Mention> {
-    let crate_name = if source.path.starts_with("sim/") { "sim" } else { "muster" };
-    let mut survey = Survey { crate_name, scopes: vec![Scope::of(&source.module, &source.tree.items)], found: Vec::new() };
+    let crate_name = if source.path.starts_with("sim/") {
+        "sim"
+    } else {
+        "muster"
+    };
+    let mut survey = Survey {
+        crate_name,
+        scopes: vec![Scope::of(&source.module, &source.tree.items)],
+        found: Vec::new(),
+    };
     survey.visit_file(&source.tree);
     survey.found
 }
@@ -49,14 +57,25 @@ impl Scope {
                     names.insert(inner.ident.to_string(), path);
                 }
                 syn::Item::ExternCrate(outer) => {
-                    let target = if outer.ident == "self" { "crate".to_owned() } else { outer.ident.to_string() };
-                    let name = outer.rename.as_ref().map_or(&outer.ident, |(_, name)| name).to_string();
+                    let target = if outer.ident == "self" {
+                        "crate".to_owned()
+                    } else {
+                        outer.ident.to_string()
+                    };
+                    let name = outer
+                        .rename
+                        .as_ref()
+                        .map_or(&outer.ident, |(_, name)| name)
+                        .to_string();
                     names.insert(name, vec![target]);
                 }
                 _ => {}
             }
         }
-        Scope { module: module.to_vec(), names }
+        Scope {
+            module: module.to_vec(),
+            names,
+        }
     }
 }
 
@@ -70,25 +89,56 @@ struct Leaf {
 
 fn leaves(tree: &syn::UseTree, rooted: bool) -> Vec<Leaf> {
     let mut out = Vec::new();
-    let start = if rooted { vec!["::".to_owned()] } else { Vec::new() };
+    let start = if rooted {
+        vec!["::".to_owned()]
+    } else {
+        Vec::new()
+    };
     descend(tree, &start, &mut out);
     out
 }
 
 fn descend(tree: &syn::UseTree, above: &[String], out: &mut Vec<Leaf>) {
     let line = tree.span().start().line;
-    let with = |ident: &syn::Ident| above.iter().cloned().chain([plain(ident)]).collect::<Vec<_>>();
+    let with = |ident: &syn::Ident| {
+        above
+            .iter()
+            .cloned()
+            .chain([plain(ident)])
+            .collect::<Vec<_>>()
+    };
     let leaf = |ident: &syn::Ident, name: &syn::Ident| {
-        let path = if ident == "self" && !above.is_empty() { above.to_vec() } else { with(ident) };
-        let name = if name == "self" { path.last().cloned() } else { Some(plain(name)) };
-        Leaf { path, name, line, glob: false }
+        let path = if ident == "self" && !above.is_empty() {
+            above.to_vec()
+        } else {
+            with(ident)
+        };
+        let name = if name == "self" {
+            path.last().cloned()
+        } else {
+            Some(plain(name))
+        };
+        Leaf {
+            path,
+            name,
+            line,
+            glob: false,
+        }
     };
     match tree {
         syn::UseTree::Path(path) => descend(&path.tree, &with(&path.ident), out),
         syn::UseTree::Name(name) => out.push(leaf(&name.ident, &name.ident)),
         syn::UseTree::Rename(rename) => out.push(leaf(&rename.ident, &rename.rename)),
-        syn::UseTree::Glob(_) => out.push(Leaf { path: above.to_vec(), name: None, line, glob: true }),
-        syn::UseTree::Group(group) => group.items.iter().for_each(|item| descend(item, above, out)),
+        syn::UseTree::Glob(_) => out.push(Leaf {
+            path: above.to_vec(),
+            name: None,
+            line,
+            glob: true,
+        }),
+        syn::UseTree::Group(group) => group
+            .items
+            .iter()
+            .for_each(|item| descend(item, above, out)),
     }
 }
 
@@ -106,14 +156,24 @@ struct Survey {
 impl Survey {
     fn note(&mut self, path: &[String], line: usize, glob: bool) {
         let path = self.resolve(path, self.scopes.len(), 0);
-        let in_tests = self.scopes.last().is_some_and(|scope| scope.module.iter().any(|module| module == "tests"));
-        self.found.push(Mention { path, line, glob, in_tests });
+        let in_tests = self
+            .scopes
+            .last()
+            .is_some_and(|scope| scope.module.iter().any(|module| module == "tests"));
+        self.found.push(Mention {
+            path,
+            line,
+            glob,
+            in_tests,
+        });
     }
 
     /// Follows `crate`, `self`, `super` and the names of the innermost `scopes` scopes. A name may alias another:
     /// `hops` bounds the chain.
     fn resolve(&self, path: &[String], scopes: usize, hops: usize) -> Vec<String> {
-        let Some((first, rest)) = path.split_first() else { return Vec::new() };
+        let Some((first, rest)) = path.split_first() else {
+            return Vec::new();
+        };
         let below = |module: &[String]| [&["crate".to_owned()], module, rest].concat();
         let module = &self.scopes[scopes - 1].module;
         match first.as_str() {
@@ -127,7 +187,11 @@ impl Survey {
                 [&["crate".to_owned()], up, &path[supers..]].concat()
             }
             name => {
-                let known = self.scopes[..scopes].iter().enumerate().rev().find_map(|(i, s)| Some((i + 1, s.names.get(name)?)));
+                let known = self.scopes[..scopes]
+                    .iter()
+                    .enumerate()
+                    .rev()
+                    .find_map(|(i, s)| Some((i + 1, s.names.get(name)?)));
                 match known {
                     Some((scope, target)) if hops < 8 && target != path => {
                         let target = self.resolve(target, scope, hops + 1);
@@ -159,11 +223,17 @@ impl Survey {
                 }
                 TokenTree::Group(group) => {
                     // `crate::{a, b}` in a macro: each member of the group continues the path so far.
-                    let prefix = if joined && group.delimiter() == Delimiter::Brace { std::mem::take(&mut path) } else { Vec::new() };
+                    let prefix = if joined && group.delimiter() == Delimiter::Brace {
+                        std::mem::take(&mut path)
+                    } else {
+                        Vec::new()
+                    };
                     self.flush(&mut path, line);
                     self.scan_group(&prefix, group.stream());
                 }
-                TokenTree::Literal(literal) => self.scan_text(&literal.to_string(), literal.span().start().line),
+                TokenTree::Literal(literal) => {
+                    self.scan_text(&literal.to_string(), literal.span().start().line)
+                }
                 TokenTree::Punct(_) => self.flush(&mut path, line),
             }
             (joined, colons) = (false, 0);
@@ -172,7 +242,9 @@ impl Survey {
     }
 
     fn scan_group(&mut self, prefix: &[String], tokens: TokenStream) {
-        if let (false, Some(TokenTree::Ident(first))) = (prefix.is_empty(), tokens.clone().into_iter().next()) {
+        if let (false, Some(TokenTree::Ident(first))) =
+            (prefix.is_empty(), tokens.clone().into_iter().next())
+        {
             let path: Vec<String> = prefix.iter().cloned().chain([plain(&first)]).collect();
             self.note(&path, first.span().start().line, false);
         }
@@ -182,7 +254,10 @@ impl Survey {
     /// `#[serde(with = "crate::..")]` names a path in a string.
     fn scan_text(&mut self, text: &str, line: usize) {
         let text = text.trim_matches('"');
-        if text.starts_with("crate::") || text.starts_with("super::") || text.starts_with("muster::") {
+        if text.starts_with("crate::")
+            || text.starts_with("super::")
+            || text.starts_with("muster::")
+        {
             let path: Vec<String> = text.split("::").map(str::to_owned).collect();
             self.note(&path, line, false);
         }
@@ -203,9 +278,15 @@ impl<'ast> Visit<'ast> for Survey {
     }
 
     fn visit_item_mod(&mut self, inner: &'ast syn::ItemMod) {
-        let Some((_, items)) = &inner.content else { return };
+        let Some((_, items)) = &inner.content else {
+            return;
+        };
         let above = &self.scopes.last().expect("the file's own").module;
-        let module: Vec<String> = above.iter().cloned().chain([inner.ident.to_string()]).collect();
+        let module: Vec<String> = above
+            .iter()
+            .cloned()
+            .chain([inner.ident.to_string()])
+            .collect();
         self.scopes.push(Scope::of(&module, items));
         visit::visit_item_mod(self, inner);
         self.scopes.pop();
@@ -213,8 +294,17 @@ impl<'ast> Visit<'ast> for Survey {
 
     /// A block may import too.
     fn visit_block(&mut self, block: &'ast syn::Block) {
-        let items: Vec<syn::Item> =
-            block.stmts.iter().filter_map(|s| if let syn::Stmt::Item(item) = s { Some(item.clone()) } else { None }).collect();
+        let items: Vec<syn::Item> = block
+            .stmts
+            .iter()
+            .filter_map(|s| {
+                if let syn::Stmt::Item(item) = s {
+                    Some(item.clone())
+                } else {
+                    None
+                }
+            })
+            .collect();
         let module = self.scopes.last().expect("the file's own").module.clone();
         self.scopes.push(Scope::of(&module, &items));
         visit::visit_block(self, block);

@@ -12,7 +12,10 @@ pub const MAX_FUNCTION_LINES: usize = 70;
 
 /// Files and functions over the limits.
 pub fn breaches(source: &Source) -> Vec<Breach> {
-    let mut functions = Functions { source, found: Vec::new() };
+    let mut functions = Functions {
+        source,
+        found: Vec::new(),
+    };
     functions.visit_file(&source.tree);
     if source.lines > MAX_FILE_LINES {
         let what = format!("{} lines, more than {MAX_FILE_LINES}", source.lines);
@@ -31,7 +34,10 @@ impl Functions<'_> {
         let (start, end) = (signature.span().start().line, block.span().end().line);
         let lines = end - start + 1;
         if lines > MAX_FUNCTION_LINES {
-            let what = format!("`{}` has {lines} lines, more than {MAX_FUNCTION_LINES}", signature.ident);
+            let what = format!(
+                "`{}` has {lines} lines, more than {MAX_FUNCTION_LINES}",
+                signature.ident
+            );
             self.found.push(Breach::at(self.source, start, what));
         }
     }

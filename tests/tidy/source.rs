@@ -20,8 +20,15 @@ pub struct Source {
 impl Source {
     /// Parses `text` as the file at `path`.
     pub fn parse(path: &str, text: &str) -> Source {
-        let tree = syn::parse_file(text).unwrap_or_else(|e| panic!("{path}:{}: {e}", e.span().start().line));
-        Source { path: path.to_owned(), module: module_of(path), lines: text.lines().count(), text: text.to_owned(), tree }
+        let tree = syn::parse_file(text)
+            .unwrap_or_else(|e| panic!("{path}:{}: {e}", e.span().start().line));
+        Source {
+            path: path.to_owned(),
+            module: module_of(path),
+            lines: text.lines().count(),
+            text: text.to_owned(),
+            tree,
+        }
     }
 
     /// The first module below the root, or the root file itself.
@@ -33,8 +40,15 @@ impl Source {
 /// The module a file is, below the root of its crate: `src/agent/http/mod.rs` is `agent::http`.
 fn module_of(path: &str) -> Vec<String> {
     let inner = path.split_once("src/").map_or(path, |(_, inner)| inner);
-    let mut parts: Vec<String> = inner.trim_end_matches(".rs").split('/').map(str::to_owned).collect();
-    if parts.last().is_some_and(|last| last == "mod" || last == "lib") {
+    let mut parts: Vec<String> = inner
+        .trim_end_matches(".rs")
+        .split('/')
+        .map(str::to_owned)
+        .collect();
+    if parts
+        .last()
+        .is_some_and(|last| last == "mod" || last == "lib")
+    {
         parts.pop();
     }
     parts
@@ -46,8 +60,21 @@ pub fn below(dir: &str) -> Vec<Source> {
     let mut files = Vec::new();
     collect(&root.join(dir), &mut files);
     files.sort();
-    let relative = |file: &PathBuf| file.strip_prefix(&root).expect("below the root").to_string_lossy().replace('\\', "/");
-    files.iter().map(|file| Source::parse(&relative(file), &fs::read_to_string(file).expect("a readable source"))).collect()
+    let relative = |file: &PathBuf| {
+        file.strip_prefix(&root)
+            .expect("below the root")
+            .to_string_lossy()
+            .replace('\\', "/")
+    };
+    files
+        .iter()
+        .map(|file| {
+            Source::parse(
+                &relative(file),
+                &fs::read_to_string(file).expect("a readable source"),
+            )
+        })
+        .collect()
 }
 
 /// The text of a file of the repository.
@@ -57,11 +84,14 @@ pub fn text(path: &str) -> String {
 
 /// The repository's root, which cargo passes to its tests.
 fn root() -> PathBuf {
-    std::env::var_os("CARGO_MANIFEST_DIR").map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from)
+    std::env::var_os("CARGO_MANIFEST_DIR")
+        .map_or_else(|| PathBuf::from(env!("CARGO_MANIFEST_DIR")), PathBuf::from)
 }
 
 fn collect(dir: &Path, files: &mut Vec<PathBuf>) {
-    let Ok(entries) = fs::read_dir(dir) else { return };
+    let Ok(entries) = fs::read_dir(dir) else {
+        return;
+    };
     for path in entries.map(|e| e.expect("a readable folder").path()) {
         if path.is_dir() && path.file_name().is_some_and(|name| name != "target") {
             collect(&path, files);

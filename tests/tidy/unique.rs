@@ -9,16 +9,31 @@ pub fn breaches(sources: &[Source]) -> Vec<Breach> {
     let mut places: BTreeMap<String, BTreeMap<&str, Breach>> = BTreeMap::new();
     for source in sources.iter().filter(|source| !is_of_tests(source)) {
         for (name, line) in declared(&source.tree.items) {
-            let breach = Breach::at(source, line, format!("`{name}` is declared in another file, too: one name means one thing"));
-            places.entry(name).or_default().entry(&source.path).or_insert(breach);
+            let breach = Breach::at(
+                source,
+                line,
+                format!("`{name}` is declared in another file, too: one name means one thing"),
+            );
+            places
+                .entry(name)
+                .or_default()
+                .entry(&source.path)
+                .or_insert(breach);
         }
     }
-    places.into_values().filter(|files| files.len() > 1).flat_map(BTreeMap::into_values).collect()
+    places
+        .into_values()
+        .filter(|files| files.len() > 1)
+        .flat_map(BTreeMap::into_values)
+        .collect()
 }
 
 fn is_of_tests(source: &Source) -> bool {
     const OF_TESTS: [&str; 5] = ["tests", "suite", "naive", "samples", "arbitrary"];
-    source.module.iter().any(|module| OF_TESTS.contains(&module.as_str()) || module.ends_with("_tests"))
+    source
+        .module
+        .iter()
+        .any(|module| OF_TESTS.contains(&module.as_str()) || module.ends_with("_tests"))
 }
 
 /// The types of a module and of those inside it, except its tests.

@@ -13,7 +13,10 @@ pub struct Histogram<T = ()> {
 
 impl<T> Default for Histogram<T> {
     fn default() -> Self {
-        Histogram { counts: [0; 65], unused: PhantomData }
+        Histogram {
+            counts: [0; 65],
+            unused: PhantomData,
+        }
     }
 }
 
@@ -41,12 +44,25 @@ impl<T> Histogram<T> {
     /// Its percentiles, each rounded down to a power of two.
     pub fn percentile_stats(&self) -> PercentileStats {
         let samples = self.total();
-        let [p0_1, p1, p5, p10, p50, p90, p99, p99_9] = [1, 10, 50, 100, 500, 900, 990, 999].map(|permille| {
-            let rank = samples.saturating_mul(permille).div_ceil(1_000);
-            let bits = (0..self.counts.len()).find(|bits| self.counts[..=*bits].iter().sum::<u64>() >= rank);
-            bits.and_then(|bits| bits.checked_sub(1)).map_or(0, |top| 1 << top)
-        });
-        PercentileStats { samples, p0_1, p1, p5, p10, p50, p90, p99, p99_9 }
+        let [p0_1, p1, p5, p10, p50, p90, p99, p99_9] =
+            [1, 10, 50, 100, 500, 900, 990, 999].map(|permille| {
+                let rank = samples.saturating_mul(permille).div_ceil(1_000);
+                let bits = (0..self.counts.len())
+                    .find(|bits| self.counts[..=*bits].iter().sum::<u64>() >= rank);
+                bits.and_then(|bits| bits.checked_sub(1))
+                    .map_or(0, |top| 1 << top)
+            });
+        PercentileStats {
+            samples,
+            p0_1,
+            p1,
+            p5,
+            p10,
+            p50,
+            p90,
+            p99,
+            p99_9,
+        }
     }
 }
 
@@ -67,7 +83,11 @@ pub struct PercentileStats {
 
 impl fmt::Display for PercentileStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} values, p50 {}, p99 {}", self.samples, self.p50, self.p99)
+        write!(
+            f,
+            "{} values, p50 {}, p99 {}",
+            self.samples, self.p50, self.p99
+        )
     }
 }
 
@@ -83,7 +103,11 @@ impl AsciiChart {
 
     /// With one more.
     pub fn add(self, name: &str, histogram: Histogram) -> AsciiChart {
-        AsciiChart(format!("{}{name}: {}\n", self.0, histogram.percentile_stats()))
+        AsciiChart(format!(
+            "{}{name}: {}\n",
+            self.0,
+            histogram.percentile_stats()
+        ))
     }
 
     /// The text.
@@ -104,6 +128,9 @@ mod tests {
         histogram.record_n(100, 98);
         histogram.record(u64::MAX);
         let stats = histogram.percentile_stats();
-        assert_eq!((stats.samples, stats.p1, stats.p50, stats.p99, stats.p99_9), (100, 0, 64, 64, 1 << 63));
+        assert_eq!(
+            (stats.samples, stats.p1, stats.p50, stats.p99, stats.p99_9),
+            (100, 0, 64, 64, 1 << 63)
+        );
     }
 }

@@ -76,7 +76,11 @@ impl Problem {
     /// The name used in reports.
     pub fn name(&self) -> Arc<str> {
         const NAMED: usize = 4;
-        let more = if self.keys.len() > NAMED { format!(" and {} more", self.keys.len() - NAMED) } else { String::new() };
+        let more = if self.keys.len() > NAMED {
+            format!(" and {} more", self.keys.len() - NAMED)
+        } else {
+            String::new()
+        };
         (self.keys[..self.keys.len().min(NAMED)].join(", ") + &more).into()
     }
 }
@@ -84,13 +88,22 @@ impl Problem {
 /// Partitions a history into independent problems. Failed requests, unanswered reads and stale reads are omitted.
 pub fn problems(history: &History) -> Vec<Problem> {
     let mut ties = Ties::default();
-    let firsts: Vec<(usize, usize)> =
-        history.operations.iter().enumerate().filter(|(_, it)| is_judged(it)).map(|(at, it)| (at, ties.tie(it))).collect();
+    let firsts: Vec<(usize, usize)> = history
+        .operations
+        .iter()
+        .enumerate()
+        .filter(|(_, it)| is_judged(it))
+        .map(|(at, it)| (at, ties.tie(it)))
+        .collect();
     let mut sources = vec![Vec::new(); ties.parents.len()];
     for (at, first) in firsts {
         sources[ties.root(first)].push(at);
     }
-    sources.iter().filter(|all| !all.is_empty()).map(|all| Compiler::default().compile(history, all)).collect()
+    sources
+        .iter()
+        .filter(|all| !all.is_empty())
+        .map(|all| Compiler::default().compile(history, all))
+        .collect()
 }
 
 /// Whether the search must or may linearize the operation.
@@ -111,11 +124,19 @@ enum Subject<'a> {
 fn subjects(operation: &Operation) -> impl Iterator<Item = Subject<'_>> {
     let clauses = operation.action.clauses();
     let of_clauses = clauses.iter().flat_map(|clause| match &clause.verb {
-        Verb::CreateSession(_) | Verb::DestroySession => [Some(Subject::Session(&clause.key)), None],
-        Verb::Acquire(id) | Verb::Release(id) | Verb::ReadHolder(Some(id)) => [Some(Subject::Key(&clause.key)), Some(Subject::Session(id))],
+        Verb::CreateSession(_) | Verb::DestroySession => {
+            [Some(Subject::Session(&clause.key)), None]
+        }
+        Verb::Acquire(id) | Verb::Release(id) | Verb::ReadHolder(Some(id)) => {
+            [Some(Subject::Key(&clause.key)), Some(Subject::Session(id))]
+        }
         _ => [Some(Subject::Key(&clause.key)), None],
     });
-    clauses.is_empty().then_some(Subject::Key(&operation.key)).into_iter().chain(of_clauses.flatten())
+    clauses
+        .is_empty()
+        .then_some(Subject::Key(&operation.key))
+        .into_iter()
+        .chain(of_clauses.flatten())
 }
 
 /// Union-find over the keys and sessions that operations connect.
@@ -131,7 +152,8 @@ impl<'a> Ties<'a> {
         let mut common = None;
         for subject in subjects(operation) {
             let number = *self.numbers.entry(subject).or_insert(self.parents.len());
-            self.parents.extend((number == self.parents.len()).then_some(number));
+            self.parents
+                .extend((number == self.parents.len()).then_some(number));
             let root = self.root(number);
             self.parents[root] = *common.get_or_insert(root);
         }
@@ -178,12 +200,19 @@ impl<'a> Compiler<'a> {
         self.problem.cell_of = vec![0; NAMELESS as usize + 1];
         operations().for_each(|(_, operation)| self.learn(operation));
         self.learn_appends(operations().flat_map(|(_, operation)| operation.appends()));
-        for (key, value) in operations().filter(|(_, it)| !it.is_refused()).flat_map(|(_, it)| it.puts()) {
+        for (key, value) in operations()
+            .filter(|(_, it)| !it.is_refused())
+            .flat_map(|(_, it)| it.puts())
+        {
             let cell = self.cell(Subject::Key(key));
-            self.values.entry((cell, value)).and_modify(|value| value.writers += 1);
+            self.values
+                .entry((cell, value))
+                .and_modify(|value| value.writers += 1);
         }
         operations().for_each(|(source, operation)| self.add(source, operation));
-        self.problem.steps.sort_by_key(|step| (step.returned, step.invoked));
+        self.problem
+            .steps
+            .sort_by_key(|step| (step.returned, step.invoked));
         self.problem.keys.sort();
         self.problem
     }
@@ -196,18 +225,30 @@ impl<'a> Compiler<'a> {
                 Subject::Session(_) => problem.has_sessions = true,
             }
             // A session that the history does not create existed before it.
-            problem.start.push(Cell { value: if matches!(subject, Subject::Key(_)) { ABSENT } else { NAMELESS }, ..Cell::EMPTY });
+            problem.start.push(Cell {
+                value: if matches!(subject, Subject::Key(_)) {
+                    ABSENT
+                } else {
+                    NAMELESS
+                },
+                ..Cell::EMPTY
+            });
             problem.start.len() as u32 - 1
         })
     }
 
     fn learn(&mut self, operation: &'a Operation) {
-        if let Outcome::Read { found: Some(found), .. } = &operation.outcome {
+        if let Outcome::Read {
+            found: Some(found), ..
+        } = &operation.outcome
+        {
             self.name(&operation.key, &found.value, found.modify);
         }
         for clause in operation.action.clauses() {
             match &clause.verb {
-                Verb::Read(Some(found)) if has_results(operation) => self.name(&clause.key, &found.value, found.modify),
+                Verb::Read(Some(found)) if has_results(operation) => {
+                    self.name(&clause.key, &found.value, found.modify)
+                }
                 Verb::CheckValue(Some(value)) => self.name(&clause.key, value, 0),
                 Verb::CreateSession(rules) => {
                     let session = self.cell(Subject::Session(&clause.key));
@@ -215,7 +256,10 @@ impl<'a> Compiler<'a> {
                     self.sessions.entry(session).or_default().0 = *rules;
                 }
                 Verb::Acquire(id) => {
-                    let (key, session) = (self.cell(Subject::Key(&clause.key)), self.cell(Subject::Session(id)));
+                    let (key, session) = (
+                        self.cell(Subject::Key(&clause.key)),
+                        self.cell(Subject::Session(id)),
+                    );
                     let locks = &mut self.sessions.entry(session).or_default().1;
                     locks.extend((!locks.contains(&key)).then_some(key));
                 }
@@ -237,16 +281,33 @@ impl<'a> Compiler<'a> {
             lengths.insert(suffix.len());
         }
         let mut appends = vec![Vec::new(); self.suffixes.len()];
-        let mut waiting: VecDeque<_> = self.texts.iter().filter_map(|(cell, text)| Some((*cell, *text, cells.get(cell)?.0))).collect();
+        let mut waiting: VecDeque<_> = self
+            .texts
+            .iter()
+            .filter_map(|(cell, text)| Some((*cell, *text, cells.get(cell)?.0)))
+            .collect();
         while let Some((cell, text, appends_left)) = waiting.pop_front() {
-            for length in cells[&cell].1.range(..=text.len()).filter(|_| appends_left > 0) {
-                let Some((prefix, suffix)) = text.split_at_checked(text.len() - length) else { continue };
-                let Some(suffix) = self.suffixes.get(&(cell, suffix)).copied() else { continue };
-                waiting.extend((!self.values.contains_key(&(cell, prefix))).then_some((cell, prefix, appends_left - 1)));
+            for length in cells[&cell]
+                .1
+                .range(..=text.len())
+                .filter(|_| appends_left > 0)
+            {
+                let Some((prefix, suffix)) = text.split_at_checked(text.len() - length) else {
+                    continue;
+                };
+                let Some(suffix) = self.suffixes.get(&(cell, suffix)).copied() else {
+                    continue;
+                };
+                waiting.extend((!self.values.contains_key(&(cell, prefix))).then_some((
+                    cell,
+                    prefix,
+                    appends_left - 1,
+                )));
                 let (before, after) = (self.value(cell, prefix).number, self.value(cell, text));
                 after.writers += 1;
                 appends[suffix as usize].push((before, after.number));
-                appends[suffix as usize].extend(prefix.is_empty().then_some((ABSENT, after.number)));
+                appends[suffix as usize]
+                    .extend(prefix.is_empty().then_some((ABSENT, after.number)));
             }
         }
         appends.iter_mut().for_each(|pairs| pairs.sort_unstable());
@@ -257,7 +318,11 @@ impl<'a> Compiler<'a> {
         self.values.entry((cell, text)).or_insert_with(|| {
             self.problem.cell_of.push(cell);
             self.texts.push((cell, text));
-            Value { number: self.problem.cell_of.len() as u32 - 1, writers: 0, version: Some(0) }
+            Value {
+                number: self.problem.cell_of.len() as u32 - 1,
+                writers: 0,
+                version: Some(0),
+            }
         })
     }
 
@@ -265,7 +330,10 @@ impl<'a> Compiler<'a> {
         let cell = self.cell(Subject::Key(key));
         let value = self.value(cell, text);
         if version != 0 {
-            value.version = value.version.filter(|known| *known == 0 || *known == version).map(|_| version);
+            value.version = value
+                .version
+                .filter(|known| *known == 0 || *known == version)
+                .map(|_| version);
             let number = value.number;
             let owner = self.versions.entry((cell, version)).or_insert(number);
             *owner = if *owner == number { *owner } else { ANY };
@@ -273,14 +341,25 @@ impl<'a> Compiler<'a> {
     }
 
     fn add(&mut self, source: usize, operation: &'a Operation) {
-        let deed = Deed { effects: self.effects(operation), is_refused: operation.is_refused() };
+        let deed = Deed {
+            effects: self.effects(operation),
+            is_refused: operation.is_refused(),
+        };
         let (invoked, returned) = (operation.invoked, operation.returned());
         self.push(source, deed, invoked, returned);
         for clause in operation.action.clauses() {
             if let Verb::CreateSession(SessionRules { expires: true, .. }) = clause.verb {
                 // Its expiry is modelled as a destroy request with an unknown outcome.
                 let effects = self.end_of(&clause.key);
-                self.push(source, Deed { effects, is_refused: false }, invoked, None);
+                self.push(
+                    source,
+                    Deed {
+                        effects,
+                        is_refused: false,
+                    },
+                    invoked,
+                    None,
+                );
             }
         }
     }
@@ -290,21 +369,43 @@ impl<'a> Compiler<'a> {
             self.problem.deeds.push(deed.clone());
             self.problem.deeds.len() as u32 - 1
         });
-        let need = if returned.is_some() { Need::Required } else { Need::Unanswered };
-        self.problem.steps.push(Step { source, deed, need, invoked, returned: returned.unwrap_or(Nanos::MAX) });
+        let need = if returned.is_some() {
+            Need::Required
+        } else {
+            Need::Unanswered
+        };
+        self.problem.steps.push(Step {
+            source,
+            deed,
+            need,
+            invoked,
+            returned: returned.unwrap_or(Nanos::MAX),
+        });
     }
 
     fn effects(&mut self, operation: &'a Operation) -> Vec<(u32, Effect)> {
         if let Action::Transaction(clauses) = &operation.action {
-            let is_told = |verb: &Verb| has_results(operation) || !matches!(verb, Verb::Read(_) | Verb::ReadHolder(_));
-            return clauses.iter().filter(|it| is_told(&it.verb)).flat_map(|it| self.of_clause(&it.key, &it.verb)).collect();
+            let is_told = |verb: &Verb| {
+                has_results(operation) || !matches!(verb, Verb::Read(_) | Verb::ReadHolder(_))
+            };
+            return clauses
+                .iter()
+                .filter(|it| is_told(&it.verb))
+                .flat_map(|it| self.of_clause(&it.key, &it.verb))
+                .collect();
         }
         let cell = self.cell(Subject::Key(&operation.key));
         match (&operation.action, &operation.outcome) {
             (Action::Put { value }, _) => vec![(cell, self.write(cell, value))],
-            (Action::Cas { value, expect }, _) => vec![(cell, self.has_version(cell, *expect, false)), (cell, self.write(cell, value))],
+            (Action::Cas { value, expect }, _) => vec![
+                (cell, self.has_version(cell, *expect, false)),
+                (cell, self.write(cell, value)),
+            ],
             (Action::Delete, _) => vec![(cell, Effect::Delete)],
-            (Action::DeleteCas { expect }, _) => vec![(cell, self.has_version(cell, *expect, true)), (cell, Effect::Delete)],
+            (Action::DeleteCas { expect }, _) => vec![
+                (cell, self.has_version(cell, *expect, true)),
+                (cell, Effect::Delete),
+            ],
             (_, Outcome::Read { found, .. }) => vec![(cell, self.shows(cell, found.as_ref()))],
             (Action::Get { .. } | Action::Transaction(_), _) => Vec::new(),
         }
@@ -312,18 +413,31 @@ impl<'a> Compiler<'a> {
 
     fn of_clause(&mut self, key: &'a Arc<str>, verb: &'a Verb) -> Vec<(u32, Effect)> {
         let is_of_session = matches!(verb, Verb::CreateSession(_) | Verb::DestroySession);
-        let cell = self.cell(if is_of_session { Subject::Session(key) } else { Subject::Key(key) });
+        let cell = self.cell(if is_of_session {
+            Subject::Session(key)
+        } else {
+            Subject::Key(key)
+        });
         let effect = match verb {
             Verb::Put(value) => self.write(cell, value),
             Verb::Append(suffix) => Effect::Append(self.suffixes[&(cell, &**suffix)]),
             Verb::Delete => Effect::Delete,
             Verb::Read(found) => self.shows(cell, found.as_ref()),
-            Verb::ReadHolder(id) => Effect::HeldBy(id.as_ref().map_or(NOBODY, |id| self.cell(Subject::Session(id)))),
-            Verb::CheckValue(value) => Effect::Holds { value: value.as_ref().map_or(ABSENT, |it| self.number(cell, it)), version: 0 },
+            Verb::ReadHolder(id) => Effect::HeldBy(
+                id.as_ref()
+                    .map_or(NOBODY, |id| self.cell(Subject::Session(id))),
+            ),
+            Verb::CheckValue(value) => Effect::Holds {
+                value: value.as_ref().map_or(ABSENT, |it| self.number(cell, it)),
+                version: 0,
+            },
             Verb::CheckIndex(index) => self.has_version(cell, *index, false),
             Verb::Acquire(id) => Effect::Acquire(self.cell(Subject::Session(id))),
             Verb::Release(id) => Effect::Release(self.cell(Subject::Session(id))),
-            Verb::CreateSession(_) => Effect::Write { value: NAMELESS, version: 0 },
+            Verb::CreateSession(_) => Effect::Write {
+                value: NAMELESS,
+                version: 0,
+            },
             Verb::DestroySession => return self.end_of(key),
         };
         vec![(cell, effect)]
@@ -332,30 +446,57 @@ impl<'a> Compiler<'a> {
     fn end_of(&mut self, id: &'a Arc<str>) -> Vec<(u32, Effect)> {
         let session = self.cell(Subject::Session(id));
         let (rules, locks) = self.sessions.entry(session).or_default();
-        let abandoned = locks.iter().map(|key| (*key, Effect::Abandon { session, deletes: rules.deletes }));
+        let abandoned = locks.iter().map(|key| {
+            (
+                *key,
+                Effect::Abandon {
+                    session,
+                    deletes: rules.deletes,
+                },
+            )
+        });
         abandoned.chain([(session, Effect::Delete)]).collect()
     }
 
     fn number(&self, cell: u32, text: &str) -> u32 {
-        self.values.get(&(cell, text)).map_or(NAMELESS, |value| value.number)
+        self.values
+            .get(&(cell, text))
+            .map_or(NAMELESS, |value| value.number)
     }
 
     fn shows(&self, cell: u32, found: Option<&Found>) -> Effect {
-        let (value, version) = found.map_or((ABSENT, 0), |found| (self.number(cell, &found.value), found.modify));
+        let (value, version) = found.map_or((ABSENT, 0), |found| {
+            (self.number(cell, &found.value), found.modify)
+        });
         Effect::Holds { value, version }
     }
 
     fn write(&self, cell: u32, text: &str) -> Effect {
-        let Some(value) = self.values.get(&(cell, text)) else { return Effect::Write { value: NAMELESS, version: 0 } };
+        let Some(value) = self.values.get(&(cell, text)) else {
+            return Effect::Write {
+                value: NAMELESS,
+                version: 0,
+            };
+        };
         // The end of a session gives its keys new versions with their old values.
         let is_own = value.writers == 1 && !self.problem.has_sessions;
-        Effect::Write { value: value.number, version: value.version.filter(|_| is_own).unwrap_or(0) }
+        Effect::Write {
+            value: value.number,
+            version: value.version.filter(|_| is_own).unwrap_or(0),
+        }
     }
 
     fn has_version(&self, cell: u32, version: u64, or_is_absent: bool) -> Effect {
         match version {
-            0 => Effect::Holds { value: ABSENT, version: 0 },
-            _ => Effect::HasVersion { version, value: self.versions.get(&(cell, version)).copied().unwrap_or(ANY), or_is_absent },
+            0 => Effect::Holds {
+                value: ABSENT,
+                version: 0,
+            },
+            _ => Effect::HasVersion {
+                version,
+                value: self.versions.get(&(cell, version)).copied().unwrap_or(ANY),
+                or_is_absent,
+            },
         }
     }
 }

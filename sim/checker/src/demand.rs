@@ -22,8 +22,16 @@ impl Demand {
     /// Counts these steps, all unplaced.
     pub fn new(problem: &Problem, steps: &[Step], start: Start) -> Demand {
         // From an unknown state, a value may be read that none of the steps produces.
-        let extended = if start == Start::Empty && !problem.appends.is_empty() { extended(problem, steps) } else { BTreeMap::new() };
-        let mut demand = Demand { counts: vec![(0, 0); problem.cell_of.len()], orphans: vec![0; problem.start.len()], extended };
+        let extended = if start == Start::Empty && !problem.appends.is_empty() {
+            extended(problem, steps)
+        } else {
+            BTreeMap::new()
+        };
+        let mut demand = Demand {
+            counts: vec![(0, 0); problem.cell_of.len()],
+            orphans: vec![0; problem.start.len()],
+            extended,
+        };
         steps.iter().for_each(|step| demand.count(problem, step, 1));
         demand
     }
@@ -31,9 +39,16 @@ impl Demand {
     /// A step was placed (-1) or unplaced (1).
     pub fn count(&mut self, problem: &Problem, step: &Step, change: i32) {
         let deed = problem.deed(step);
-        let Demand { counts, orphans, extended } = self;
+        let Demand {
+            counts,
+            orphans,
+            extended,
+        } = self;
         let mut add = |value: u32, (readers, writers): (i32, i32)| {
-            let (orphans, counts) = (&mut orphans[problem.cell_of[value as usize] as usize], &mut counts[value as usize]);
+            let (orphans, counts) = (
+                &mut orphans[problem.cell_of[value as usize] as usize],
+                &mut counts[value as usize],
+            );
             *orphans -= i32::from(is_orphan(*counts));
             *counts = (counts.0 + readers, counts.1 + writers);
             *orphans += i32::from(is_orphan(*counts));
@@ -41,10 +56,16 @@ impl Demand {
         for (_, effect) in deed.effects.iter().filter(|_| !deed.is_refused) {
             match effect.needs().filter(|_| step.need == Need::Required) {
                 Some(value) => add(value, (change, 0)),
-                None => effect.provides(&problem.appends).for_each(|value| add(value, (0, change))),
+                None => effect
+                    .provides(&problem.appends)
+                    .for_each(|value| add(value, (0, change))),
             }
         }
-        extended.get(&step.deed).into_iter().flatten().for_each(|value| add(*value, (change, 0)));
+        extended
+            .get(&step.deed)
+            .into_iter()
+            .flatten()
+            .for_each(|value| add(*value, (change, 0)));
     }
 
     /// Whether a reader needs a value that is lost, in a cell of the `deed` that was just placed.
@@ -73,11 +94,15 @@ fn extended(problem: &Problem, steps: &[Step]) -> BTreeMap<u32, Vec<u32>> {
     for step in steps.iter().filter(|step| !problem.deed(step).is_refused) {
         for (_, effect) in &problem.deed(step).effects {
             needed.extend(effect.needs().filter(|_| step.need == Need::Required));
-            effect.provides(&problem.appends).for_each(|value| sources[value as usize].0 += 1);
+            effect
+                .provides(&problem.appends)
+                .for_each(|value| sources[value as usize].0 += 1);
             if let Effect::Append(suffix) = effect {
                 problem.appends[*suffix as usize]
                     .iter()
-                    .for_each(|(before, after)| sources[*after as usize].1 = Some((step.deed, *before)));
+                    .for_each(|(before, after)| {
+                        sources[*after as usize].1 = Some((step.deed, *before))
+                    });
             }
         }
     }

@@ -111,30 +111,50 @@ pub struct SessionRules {
 impl Verb {
     /// Whether it may change the state.
     pub fn writes(&self) -> bool {
-        !matches!(self, Verb::Read(_) | Verb::ReadHolder(_) | Verb::CheckValue(_) | Verb::CheckIndex(_))
+        !matches!(
+            self,
+            Verb::Read(_) | Verb::ReadHolder(_) | Verb::CheckValue(_) | Verb::CheckIndex(_)
+        )
     }
 
     /// Whether it can fail the transaction.
     pub fn is_condition(&self) -> bool {
-        matches!(self, Verb::CheckValue(_) | Verb::CheckIndex(_) | Verb::Acquire(_) | Verb::Release(_))
+        matches!(
+            self,
+            Verb::CheckValue(_) | Verb::CheckIndex(_) | Verb::Acquire(_) | Verb::Release(_)
+        )
     }
 }
 
 impl Action {
     /// A transaction whose clauses are all about one key.
     pub fn on_key(key: &Arc<str>, verbs: impl IntoIterator<Item = Verb>) -> Action {
-        Action::Transaction(verbs.into_iter().map(|verb| Clause { key: key.clone(), verb }).collect())
+        Action::Transaction(
+            verbs
+                .into_iter()
+                .map(|verb| Clause {
+                    key: key.clone(),
+                    verb,
+                })
+                .collect(),
+        )
     }
 
     /// The clauses of a transaction; empty for any other action.
     pub fn clauses(&self) -> &[Clause] {
-        if let Action::Transaction(clauses) = self { clauses } else { &[] }
+        if let Action::Transaction(clauses) = self {
+            clauses
+        } else {
+            &[]
+        }
     }
 
     /// Whether it may change the state.
     pub fn writes(&self) -> bool {
         match self {
-            Action::Put { .. } | Action::Cas { .. } | Action::Delete | Action::DeleteCas { .. } => true,
+            Action::Put { .. } | Action::Cas { .. } | Action::Delete | Action::DeleteCas { .. } => {
+                true
+            }
             Action::Get { .. } => false,
             Action::Transaction(clauses) => clauses.iter().any(|clause| clause.verb.writes()),
         }
@@ -144,7 +164,10 @@ impl Action {
     pub fn value(&self) -> Option<&Arc<str>> {
         match self {
             Action::Put { value } | Action::Cas { value, .. } => Some(value),
-            Action::Get { .. } | Action::Delete | Action::DeleteCas { .. } | Action::Transaction(_) => None,
+            Action::Get { .. }
+            | Action::Delete
+            | Action::DeleteCas { .. }
+            | Action::Transaction(_) => None,
         }
     }
 }
@@ -225,13 +248,29 @@ impl Operation {
     /// The keys and values that it writes if it succeeds.
     pub fn puts(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<str>)> {
         let clauses = self.action.clauses().iter();
-        let put = clauses.filter_map(|clause| if let Verb::Put(value) = &clause.verb { Some((&clause.key, value)) } else { None });
-        self.action.value().map(|value| (&self.key, value)).into_iter().chain(put)
+        let put = clauses.filter_map(|clause| {
+            if let Verb::Put(value) = &clause.verb {
+                Some((&clause.key, value))
+            } else {
+                None
+            }
+        });
+        self.action
+            .value()
+            .map(|value| (&self.key, value))
+            .into_iter()
+            .chain(put)
     }
 
     /// The keys that it appends to if it succeeds, each with the appended text.
     pub fn appends(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<str>)> {
-        self.action.clauses().iter().filter_map(|it| if let Verb::Append(suffix) = &it.verb { Some((&it.key, suffix)) } else { None })
+        self.action.clauses().iter().filter_map(|it| {
+            if let Verb::Append(suffix) = &it.verb {
+                Some((&it.key, suffix))
+            } else {
+                None
+            }
+        })
     }
 
     /// Whether the response reported a failed condition, so that it had no effect.

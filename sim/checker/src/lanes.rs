@@ -10,8 +10,12 @@ pub fn label(operation: &Operation) -> String {
     let asked = match &operation.action {
         Action::Put { value } => format!("put {value}"),
         Action::Cas { value, expect } => format!("cas {value} over @{expect}"),
-        Action::Get { mode: Mode::Default } => "get".to_owned(),
-        Action::Get { mode: Mode::Consistent } => "get?consistent".to_owned(),
+        Action::Get {
+            mode: Mode::Default,
+        } => "get".to_owned(),
+        Action::Get {
+            mode: Mode::Consistent,
+        } => "get?consistent".to_owned(),
         Action::Get { mode: Mode::Stale } => "get?stale".to_owned(),
         Action::Delete => "delete".to_owned(),
         Action::DeleteCas { expect } => format!("delete @{expect}"),
@@ -30,11 +34,20 @@ pub fn label(operation: &Operation) -> String {
 /// Escapes a text for display in a terminal. Of a long one it keeps both ends.
 pub fn printable(text: &str) -> String {
     const KEPT: usize = 100;
-    let (length, shown) = (text.chars().count(), text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }));
+    let (length, shown) = (
+        text.chars().count(),
+        text.chars()
+            .map(|c| if c.is_control() { '\u{fffd}' } else { c }),
+    );
     if length <= 2 * KEPT {
         return shown.collect();
     }
-    shown.clone().take(KEPT).chain("...".chars()).chain(shown.skip(length - KEPT)).collect()
+    shown
+        .clone()
+        .take(KEPT)
+        .chain("...".chars())
+        .chain(shown.skip(length - KEPT))
+        .collect()
 }
 
 /// A number with its noun: `1 key`, `2 keys`.
@@ -66,7 +79,16 @@ fn transaction(clauses: &[Clause]) -> String {
         Verb::DestroySession => format!("destroy session {key}"),
     };
     match clauses {
-        [Clause { key, verb: Verb::CheckValue(from) }, Clause { key: same, verb: Verb::Put(to) }] if key == same => {
+        [
+            Clause {
+                key,
+                verb: Verb::CheckValue(from),
+            },
+            Clause {
+                key: same,
+                verb: Verb::Put(to),
+            },
+        ] if key == same => {
             format!("cas {to} over {}", or(from, "nothing"))
         }
         _ => clauses.iter().map(words).collect::<Vec<_>>().join(", "),
@@ -76,7 +98,11 @@ fn transaction(clauses: &[Clause]) -> String {
 /// The letter that stands for a part: `a` to `z`, then `aa`.
 pub fn letter(part: usize) -> String {
     let last = char::from(b'a' + (part % 26) as u8);
-    if part < 26 { last.to_string() } else { letter(part / 26 - 1) + &last.to_string() }
+    if part < 26 {
+        last.to_string()
+    } else {
+        letter(part / 26 - 1) + &last.to_string()
+    }
 }
 
 const COLUMN: usize = 4;
@@ -99,10 +125,22 @@ pub struct Row<'a> {
 impl Row<'_> {
     /// The operation, its client and its times.
     pub fn line(&self, moment: impl Fn(Nanos) -> String) -> String {
-        let until = self.returned.map_or_else(String::new, |at| format!(" {}", moment(at)));
-        let asked = if self.asked.is_empty() { String::new() } else { format!(" at {}", printable(self.asked)) };
-        let place = self.client.map(|client| format!("client {client}{asked}, {} ..{until}", moment(self.invoked)));
-        format!("{:<34} {}", self.words, place.as_deref().unwrap_or("before all others"))
+        let until = self
+            .returned
+            .map_or_else(String::new, |at| format!(" {}", moment(at)));
+        let asked = if self.asked.is_empty() {
+            String::new()
+        } else {
+            format!(" at {}", printable(self.asked))
+        };
+        let place = self
+            .client
+            .map(|client| format!("client {client}{asked}, {} ..{until}", moment(self.invoked)));
+        format!(
+            "{:<34} {}",
+            self.words,
+            place.as_deref().unwrap_or("before all others")
+        )
     }
 }
 
@@ -121,39 +159,85 @@ pub struct Listing<'a> {
 impl Listing<'_> {
     /// The text. Every operation that its conclusion names is listed.
     pub fn render(&self, moment: impl Fn(Nanos) -> String) -> String {
-        let (earlier, order) = self.longest.split_at(self.longest.len().saturating_sub(LISTED));
+        let (earlier, order) = self
+            .longest
+            .split_at(self.longest.len().saturating_sub(LISTED));
         let placed: BTreeSet<&usize> = self.longest.iter().collect();
-        let others = (0..self.rows.len()).rev().filter(|at| !placed.contains(at)).take(LISTED);
-        let listed: BTreeSet<usize> = others.chain(order.iter().copied()).chain([self.stuck]).collect();
+        let others = (0..self.rows.len())
+            .rev()
+            .filter(|at| !placed.contains(at))
+            .take(LISTED);
+        let listed: BTreeSet<usize> = others
+            .chain(order.iter().copied())
+            .chain([self.stuck])
+            .collect();
         let rows: Vec<&Row<'_>> = listed.iter().map(|at| &self.rows[*at]).collect();
         let mut out = String::new();
         if rows.len() < self.rows.len() {
-            let _ = writeln!(out, "  only the {} nearest to the violation are listed", rows.len());
+            let _ = writeln!(
+                out,
+                "  only the {} nearest to the violation are listed",
+                rows.len()
+            );
         }
-        for client in rows.iter().filter(|_| rows.len() <= DRAWN).filter_map(|row| row.client).collect::<BTreeSet<u32>>() {
-            let _ = writeln!(out, "  client {client:<4} {}", lane(&rows, client).trim_end());
+        for client in rows
+            .iter()
+            .filter(|_| rows.len() <= DRAWN)
+            .filter_map(|row| row.client)
+            .collect::<BTreeSet<u32>>()
+        {
+            let _ = writeln!(
+                out,
+                "  client {client:<4} {}",
+                lane(&rows, client).trim_end()
+            );
         }
         for (at, row) in rows.iter().enumerate() {
             let _ = writeln!(out, "  {:>2}  {}", letter(at), row.line(&moment));
         }
         out.extend(self.remark.iter().map(|remark| format!("  {remark}\n")));
         let name = |at: &usize| letter(listed.range(..*at).count());
-        let order = if order.is_empty() { "empty".to_owned() } else { order.iter().map(name).collect::<Vec<_>>().join(", ") };
-        let after = if earlier.is_empty() { String::new() } else { format!("after {}, ", counted(earlier.len(), "earlier operation")) };
+        let order = if order.is_empty() {
+            "empty".to_owned()
+        } else {
+            order.iter().map(name).collect::<Vec<_>>().join(", ")
+        };
+        let after = if earlier.is_empty() {
+            String::new()
+        } else {
+            format!("after {}, ", counted(earlier.len(), "earlier operation"))
+        };
         let (stuck, words) = (name(&self.stuck), &self.rows[self.stuck].words);
-        let _ = writeln!(out, "  {after}the longest legal order is {order}; then {stuck} has no place: {words}");
+        let _ = writeln!(
+            out,
+            "  {after}the longest legal order is {order}; then {stuck} has no place: {words}"
+        );
         out
     }
 }
 
 /// A lane shows the order of invocations and responses, not durations.
 fn lane(rows: &[&Row<'_>], client: u32) -> String {
-    let times = rows.iter().filter(|row| row.client.is_some()).flat_map(|row| [Some(row.invoked), row.returned]).flatten();
-    let columns: BTreeMap<Nanos, usize> = times.collect::<BTreeSet<_>>().into_iter().zip(0..).collect();
+    let times = rows
+        .iter()
+        .filter(|row| row.client.is_some())
+        .flat_map(|row| [Some(row.invoked), row.returned])
+        .flatten();
+    let columns: BTreeMap<Nanos, usize> = times
+        .collect::<BTreeSet<_>>()
+        .into_iter()
+        .zip(0..)
+        .collect();
     let mut cells = vec![' '; (columns.len() + 2) * COLUMN];
-    for (at, row) in rows.iter().enumerate().filter(|(_, row)| row.client == Some(client)) {
+    for (at, row) in rows
+        .iter()
+        .enumerate()
+        .filter(|(_, row)| row.client == Some(client))
+    {
         let from = columns[&row.invoked] * COLUMN;
-        let until = row.returned.map_or(cells.len() - 1, |at| columns[&at] * COLUMN + COLUMN - 2);
+        let until = row
+            .returned
+            .map_or(cells.len() - 1, |at| columns[&at] * COLUMN + COLUMN - 2);
         cells[from..until].fill('-');
         cells[from] = '|';
         cells[until] = if row.returned.is_some() { '|' } else { '>' };

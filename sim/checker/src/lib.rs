@@ -49,14 +49,20 @@ pub mod witness;
 
 pub use counterexample::{Counterexample, Part};
 pub use formats::{FailedCas, FaultSpan, FileError, LineError, Recording, read_lines, write_lines};
-pub use history::{Action, Clause, Clock, Found, Headers, History, Index, Mode, Nanos, Operation, Outcome, SessionRules, Verb};
+pub use history::{
+    Action, Clause, Clock, Found, Headers, History, Index, Mode, Nanos, Operation, Outcome,
+    SessionRules, Verb,
+};
 pub use initial::{InitialError, InitialValues};
 pub use lanes::counted;
 pub use report::{Report, Verdict, check, check_apart_from_indexes};
 pub use stale::Staleness;
 
 /// For lookups only: nothing may depend on its iteration order.
-#[expect(clippy::disallowed_types, reason = "its hasher has a fixed seed, and a tree is five times slower for a million values")]
+#[expect(
+    clippy::disallowed_types,
+    reason = "its hasher has a fixed seed, and a tree is five times slower for a million values"
+)]
 type Table<K, V> = std::collections::HashMap<K, V, foldhash::fast::FixedState>;
 
 /// Runs the example of the manual.

@@ -54,7 +54,10 @@ pub fn check(history: &History, log: Option<&Log>, budget: Budget) -> Report {
         Some(log) => witness::verify_with(history, log),
         None => witness::verify(history),
     };
-    Report { broken: broken.err(), ..check_apart_from_indexes(history, budget) }
+    Report {
+        broken: broken.err(),
+        ..check_apart_from_indexes(history, budget)
+    }
 }
 
 /// Runs only the search. Use it after a restore, when indexes no longer imply an order.
@@ -68,12 +71,19 @@ pub fn check_apart_from_indexes(history: &History, budget: Budget) -> Report {
         explained
     });
     Report {
-        operations: history.operations.iter().filter(|operation| is_judged(operation)).count(),
+        operations: history
+            .operations
+            .iter()
+            .filter(|operation| is_judged(operation))
+            .count(),
         keys: problems.iter().map(|problem| problem.keys.len()).sum(),
         steps: outcomes.spent,
         broken: None,
         counterexample,
-        undecided: undecided.into_iter().map(|at| problems[at].name()).collect(),
+        undecided: undecided
+            .into_iter()
+            .map(|at| problems[at].name())
+            .collect(),
     }
 }
 
@@ -101,15 +111,22 @@ impl Report {
     /// The verdict in a sentence.
     pub fn in_plain_words(&self) -> &'static str {
         match self.verdict() {
-            Verdict::Linearizable => "Right: one order of the operations explains every answer, as if there were a single copy.",
-            Verdict::Illegal => "Wrong: clients got answers that a single copy of the data could not have given.",
+            Verdict::Linearizable => {
+                "Right: one order of the operations explains every answer, as if there were a single copy."
+            }
+            Verdict::Illegal => {
+                "Wrong: clients got answers that a single copy of the data could not have given."
+            }
             Verdict::Unknown => "Undecided: nothing wrong was found, but the search did not end.",
         }
     }
 
     /// The position in the history of the operation that exposes the violation.
     pub fn culprit(&self) -> Option<usize> {
-        let stuck = self.counterexample.as_ref().map(|example| example.parts[example.stuck].at);
+        let stuck = self
+            .counterexample
+            .as_ref()
+            .map(|example| example.parts[example.stuck].at);
         stuck.or(self.broken.as_ref().map(|broken| broken.operation))
     }
 }
@@ -117,8 +134,15 @@ impl Report {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let verdict = self.verdict();
-        let (operations, keys) = (counted(self.operations, "operation"), counted(self.keys, "key"));
-        writeln!(f, "{verdict}: {operations} on {keys}, {}", counted(self.steps as usize, "search step"))?;
+        let (operations, keys) = (
+            counted(self.operations, "operation"),
+            counted(self.keys, "key"),
+        );
+        writeln!(
+            f,
+            "{verdict}: {operations} on {keys}, {}",
+            counted(self.steps as usize, "search step")
+        )?;
         writeln!(f, "{}", self.in_plain_words())?;
         if let Some(broken) = &self.broken {
             write!(f, "{broken}\n{}", broken.listing())?;

@@ -24,7 +24,10 @@ impl Default for Budget {
 impl Budget {
     /// This many steps, and the memory that they usually need.
     pub fn of(steps: u64) -> Budget {
-        Budget { steps, room: (steps / 12).clamp(100_000, 100_000_000) as usize }
+        Budget {
+            steps,
+            room: (steps / 12).clamp(100_000, 100_000_000) as usize,
+        }
     }
 
     /// A budget for interactive use: half a minute and 1 GB, unless there are very many operations.
@@ -51,24 +54,35 @@ pub(crate) fn search_fairly(problems: &[Problem], budget: Budget) -> Outcomes {
     let search = |(at, problem)| {
         let problem: &Problem = problem;
         let room = (budget.room as u128 * problem.steps.len() as u128 / steps as u128) as usize;
-        (at, Search::<Fingerprints>::new(problem, problem.steps.clone(), Start::Empty, room))
+        (
+            at,
+            Search::<Fingerprints>::new(problem, problem.steps.clone(), Start::Empty, room),
+        )
     };
     let mut going: Vec<_> = problems.iter().enumerate().map(search).collect();
     let (mut outcomes, mut portion) = (Outcomes::default(), FIRST_PORTION);
     while !going.is_empty() && outcomes.spent < budget.steps {
         for (at, mut search) in std::mem::take(&mut going) {
-            let (allowed, before) = (portion.min(budget.steps - outcomes.spent), search.furthest());
+            let (allowed, before) = (
+                portion.min(budget.steps - outcomes.spent),
+                search.furthest(),
+            );
             let mut left = allowed;
             let progress = search.run(&mut left);
             outcomes.spent += allowed - left;
-            let is_stuck = progress == Progress::OutOfRoom || (progress == Progress::Going && search.furthest() == before);
+            let is_stuck = progress == Progress::OutOfRoom
+                || (progress == Progress::Going && search.furthest() == before);
             if progress == Progress::Illegal {
                 let located = locate(&problems[at], search.furthest(), &mut (budget.steps / 4));
-                return Outcomes { illegal: Some((at, located.unwrap_or_else(|| Excerpt::whole(&problems[at])))), ..outcomes };
+                return Outcomes {
+                    illegal: Some((at, located.unwrap_or_else(|| Excerpt::whole(&problems[at])))),
+                    ..outcomes
+                };
             } else if is_stuck {
                 let allowed = portion.min(budget.steps - outcomes.spent);
                 let mut left = allowed;
-                outcomes.illegal = locate(&problems[at], search.furthest(), &mut left).map(|excerpt| (at, excerpt));
+                outcomes.illegal = locate(&problems[at], search.furthest(), &mut left)
+                    .map(|excerpt| (at, excerpt));
                 outcomes.spent += allowed - left;
             }
             match progress {
@@ -80,7 +94,9 @@ pub(crate) fn search_fairly(problems: &[Problem], budget: Budget) -> Outcomes {
         }
         portion = portion.saturating_mul(2);
     }
-    outcomes.undecided.extend(going.into_iter().map(|(at, _)| at));
+    outcomes
+        .undecided
+        .extend(going.into_iter().map(|(at, _)| at));
     outcomes.undecided.sort_unstable();
     outcomes
 }

@@ -111,8 +111,15 @@ impl<'a, S: Seen> Search<'a, S> {
     pub fn new(problem: &'a Problem, steps: Vec<Step>, start: Start, room: usize) -> Search<'a, S> {
         let nodes = 2 * steps.len() + 1;
         assert!(nodes < END as usize, "a history is held in 32-bit indexes");
-        let required_left = steps.iter().filter(|step| step.need == Need::Required).count();
-        let cells = if start == Start::Empty { problem.start.clone() } else { vec![Cell::UNKNOWN; problem.start.len()] };
+        let required_left = steps
+            .iter()
+            .filter(|step| step.need == Need::Required)
+            .count();
+        let cells = if start == Start::Empty {
+            problem.start.clone()
+        } else {
+            vec![Cell::UNKNOWN; problem.start.len()]
+        };
         let mut search = Search {
             problem,
             next: vec![END; nodes],
@@ -126,7 +133,11 @@ impl<'a, S: Seen> Search<'a, S> {
             required_left,
             seen: S::default(),
             room,
-            progress: if required_left == 0 { Progress::Linearizable } else { Progress::Going },
+            progress: if required_left == 0 {
+                Progress::Linearizable
+            } else {
+                Progress::Going
+            },
             furthest: 0,
             deepest: None,
             depth: None,
@@ -139,7 +150,11 @@ impl<'a, S: Seen> Search<'a, S> {
 
     /// Records the longest order found. Disables lookahead, so that the order is as long as a person would find it.
     pub fn explaining(self) -> Search<'a, S> {
-        Search { deepest: Some(Deepest::default()), demand: None, ..self }
+        Search {
+            deepest: Some(Deepest::default()),
+            demand: None,
+            ..self
+        }
     }
 
     /// Calls sort before returns of the same time: operations that touch are concurrent.
@@ -187,23 +202,39 @@ impl<'a, S: Seen> Search<'a, S> {
     fn step(&mut self) {
         let n = self.steps.len() as u32;
         match self.cursor {
-            Cursor::Looking(node) if node > n => self.cursor = Cursor::Open(self.next[HEAD as usize]),
+            Cursor::Looking(node) if node > n => {
+                self.cursor = Cursor::Open(self.next[HEAD as usize])
+            }
             Cursor::Looking(node) => {
                 self.cursor = Cursor::Looking(self.next[node as usize]);
                 self.look(node - 1);
             }
-            Cursor::Open(node) if node > n => self.cursor = Cursor::Unanswered { queue: 0, due: node - n - 1 },
+            Cursor::Open(node) if node > n => {
+                self.cursor = Cursor::Unanswered {
+                    queue: 0,
+                    due: node - n - 1,
+                }
+            }
             Cursor::Open(node) => {
                 self.cursor = Cursor::Open(self.next[node as usize]);
                 self.attempt(node - 1);
             }
             Cursor::Unanswered { queue, due } => {
-                let is_requested = |at: &&u32| self.steps[**at as usize].invoked <= self.steps[due as usize].returned;
+                let is_requested = |at: &&u32| {
+                    self.steps[**at as usize].invoked <= self.steps[due as usize].returned
+                };
                 // Queues are sorted by their first invocation.
-                let Some(waiting) = self.queues.get(queue as usize).filter(|it| it.steps.first().filter(is_requested).is_some()) else {
+                let Some(waiting) = self
+                    .queues
+                    .get(queue as usize)
+                    .filter(|it| it.steps.first().filter(is_requested).is_some())
+                else {
                     return self.give_up(due);
                 };
-                self.cursor = Cursor::Unanswered { queue: queue + 1, due };
+                self.cursor = Cursor::Unanswered {
+                    queue: queue + 1,
+                    due,
+                };
                 if let Some(at) = waiting.steps.get(waiting.used).filter(is_requested) {
                     self.attempt(*at);
                 }
@@ -233,13 +264,22 @@ impl<'a, S: Seen> Search<'a, S> {
         }
         let is_needless = match step.need {
             Need::Unanswered if !self.store.differs_from(mark) => true,
-            _ => self.has_earlier_twin(at) || self.last_unanswered().is_some_and(|last| self.is_idle_before(last, &step)),
+            _ => {
+                self.has_earlier_twin(at)
+                    || self
+                        .last_unanswered()
+                        .is_some_and(|last| self.is_idle_before(last, &step))
+            }
         };
         if is_needless {
             return self.store.rewind(mark);
         }
         self.place(at, mark);
-        if self.demand.as_ref().is_some_and(|demand| demand.is_hopeless(&self.store, self.problem.deed(&step))) {
+        if self
+            .demand
+            .as_ref()
+            .is_some_and(|demand| demand.is_hopeless(&self.store, self.problem.deed(&step)))
+        {
             return self.take_back();
         }
         self.remember();
@@ -249,13 +289,27 @@ impl<'a, S: Seen> Search<'a, S> {
     fn give_up(&mut self, due: u32) {
         self.cursor = Cursor::Spent;
         self.furthest = self.furthest.max(self.steps[due as usize].returned);
-        let (due_at, depth) = (self.steps[due as usize].returned, self.steps.len() - self.required_left);
+        let (due_at, depth) = (
+            self.steps[due as usize].returned,
+            self.steps.len() - self.required_left,
+        );
         // An unanswered step at the end of an order explains nothing.
-        let is_deeper =
-            self.steps[due as usize].need == Need::Required && self.last_unanswered().is_none() && Some((due_at, depth)) > self.depth;
+        let is_deeper = self.steps[due as usize].need == Need::Required
+            && self.last_unanswered().is_none()
+            && Some((due_at, depth)) > self.depth;
         if let Some(deepest) = self.deepest.as_mut().filter(|_| is_deeper) {
-            let is_skipped = |it: &Placed| it.resume == Cursor::Spent && self.steps[it.step as usize].need == Need::Possible;
-            *deepest = Deepest { placed: self.stack.iter().filter(|it| !is_skipped(it)).map(|it| it.step).collect(), stuck: due };
+            let is_skipped = |it: &Placed| {
+                it.resume == Cursor::Spent && self.steps[it.step as usize].need == Need::Possible
+            };
+            *deepest = Deepest {
+                placed: self
+                    .stack
+                    .iter()
+                    .filter(|it| !is_skipped(it))
+                    .map(|it| it.step)
+                    .collect(),
+                stuck: due,
+            };
             self.depth = Some((due_at, depth));
         }
         if self.steps[due as usize].need == Need::Possible && self.last_unanswered().is_none() {
@@ -266,50 +320,104 @@ impl<'a, S: Seen> Search<'a, S> {
 
     fn apply(&mut self, at: u32) -> bool {
         let deed = self.problem.deed(&self.steps[at as usize]);
-        if deed.is_refused { self.store.may_refuse(&deed.effects) } else { self.store.apply(&deed.effects) }
+        if deed.is_refused {
+            self.store.may_refuse(&deed.effects)
+        } else {
+            self.store.apply(&deed.effects)
+        }
     }
 
     /// The steps whose calls precede the first return.
     fn open(&self) -> impl Iterator<Item = u32> {
-        let nodes = std::iter::successors(Some(self.next[HEAD as usize]), |node| self.next.get(*node as usize).copied());
-        nodes.take_while(|node| *node <= self.steps.len() as u32).map(|node| node - 1)
+        let nodes = std::iter::successors(Some(self.next[HEAD as usize]), |node| {
+            self.next.get(*node as usize).copied()
+        });
+        nodes
+            .take_while(|node| *node <= self.steps.len() as u32)
+            .map(|node| node - 1)
     }
 
     /// Rule 2. An unanswered step returns last of all.
     fn has_earlier_twin(&self, at: u32) -> bool {
         let step = &self.steps[at as usize];
-        let need = if step.need == Need::Unanswered { Need::Required } else { step.need };
-        self.open().any(|other| other < at && self.steps[other as usize].deed == step.deed && self.steps[other as usize].need == need)
+        let need = if step.need == Need::Unanswered {
+            Need::Required
+        } else {
+            step.need
+        };
+        self.open().any(|other| {
+            other < at
+                && self.steps[other as usize].deed == step.deed
+                && self.steps[other as usize].need == need
+        })
     }
 
     fn last_unanswered(&self) -> Option<&Step> {
-        self.stack.last().map(|placed| &self.steps[placed.step as usize]).filter(|step| step.need == Need::Unanswered)
+        self.stack
+            .last()
+            .map(|placed| &self.steps[placed.step as usize])
+            .filter(|step| step.need == Need::Unanswered)
     }
 
     /// Rule 3: whether `next` is independent of the `unanswered` step just before it. If `next` overwrites all its
     /// writes, `unanswered` can be omitted. If they share no cell, `unanswered` can come later.
     fn is_idle_before(&self, unanswered: &Step, next: &Step) -> bool {
         let (first, second) = (self.problem.deed(unanswered), self.problem.deed(next));
-        let effects_on = |cell: u32| second.effects.iter().filter(move |(at, _)| *at == cell).map(|(_, effect)| *effect);
-        let is_session = |cell: u32| second.effects.iter().any(|(_, effect)| *effect == Effect::Acquire(cell));
-        let needs_session = |cell: u32| first.effects.iter().any(|(_, effect)| *effect == Effect::Acquire(cell));
-        let are_apart = first.effects.iter().all(|(cell, _)| effects_on(*cell).next().is_none() && !is_session(*cell))
+        let effects_on = |cell: u32| {
+            second
+                .effects
+                .iter()
+                .filter(move |(at, _)| *at == cell)
+                .map(|(_, effect)| *effect)
+        };
+        let is_session = |cell: u32| {
+            second
+                .effects
+                .iter()
+                .any(|(_, effect)| *effect == Effect::Acquire(cell))
+        };
+        let needs_session = |cell: u32| {
+            first
+                .effects
+                .iter()
+                .any(|(_, effect)| *effect == Effect::Acquire(cell))
+        };
+        let are_apart = first
+            .effects
+            .iter()
+            .all(|(cell, _)| effects_on(*cell).next().is_none() && !is_session(*cell))
             && !second.effects.iter().any(|(cell, _)| needs_session(*cell));
-        let is_overwritten = |cell: u32| matches!(effects_on(cell).next(), Some(Effect::Write { .. } | Effect::Delete));
+        let is_overwritten = |cell: u32| {
+            matches!(
+                effects_on(cell).next(),
+                Some(Effect::Write { .. } | Effect::Delete)
+            )
+        };
         // A put leaves the holder as it is.
         let overwrites = !self.problem.has_sessions
             && !second.is_refused
-            && first.effects.iter().all(|(cell, effect)| !effect.writes() || is_overwritten(*cell));
+            && first
+                .effects
+                .iter()
+                .all(|(cell, effect)| !effect.writes() || is_overwritten(*cell));
         overwrites || (are_apart && next.need != Need::Unanswered)
     }
 
     /// Places a step whose effects have happened since `mark`.
     fn place(&mut self, at: u32, mark: usize) {
-        self.stack.push(Placed { step: at, mark, resume: self.cursor });
+        self.stack.push(Placed {
+            step: at,
+            mark,
+            resume: self.cursor,
+        });
         self.count(at, -1);
         match (self.steps[at as usize].need, self.cursor) {
-            (Need::Unanswered, Cursor::Unanswered { queue, .. }) => self.queues[queue as usize - 1].used += 1,
-            _ => [at + 1, at + 1 + self.steps.len() as u32].into_iter().for_each(|node| self.unlink(node)),
+            (Need::Unanswered, Cursor::Unanswered { queue, .. }) => {
+                self.queues[queue as usize - 1].used += 1
+            }
+            _ => [at + 1, at + 1 + self.steps.len() as u32]
+                .into_iter()
+                .for_each(|node| self.unlink(node)),
         }
         self.cursor = Cursor::Looking(self.next[HEAD as usize]);
         if self.required_left == 0 {
@@ -318,12 +426,20 @@ impl<'a, S: Seen> Search<'a, S> {
     }
 
     fn take_back(&mut self) {
-        let Placed { step: at, mark, resume } = self.stack.pop().expect("a step is placed");
+        let Placed {
+            step: at,
+            mark,
+            resume,
+        } = self.stack.pop().expect("a step is placed");
         self.store.rewind(mark);
         self.count(at, 1);
         match (self.steps[at as usize].need, resume) {
-            (Need::Unanswered, Cursor::Unanswered { queue, .. }) => self.queues[queue as usize - 1].used -= 1,
-            _ => [at + 1 + self.steps.len() as u32, at + 1].into_iter().for_each(|node| self.relink(node)),
+            (Need::Unanswered, Cursor::Unanswered { queue, .. }) => {
+                self.queues[queue as usize - 1].used -= 1
+            }
+            _ => [at + 1 + self.steps.len() as u32, at + 1]
+                .into_iter()
+                .for_each(|node| self.relink(node)),
         }
         self.cursor = resume;
     }
@@ -332,7 +448,13 @@ impl<'a, S: Seen> Search<'a, S> {
         let step = &self.steps[at as usize];
         // No cell has this position, so a step never hashes like a cell.
         self.placed ^= scatter([at.into(), 0, u64::MAX]);
-        self.required_left = self.required_left.wrapping_add_signed(if step.need == Need::Required { change as isize } else { 0 });
+        self.required_left =
+            self.required_left
+                .wrapping_add_signed(if step.need == Need::Required {
+                    change as isize
+                } else {
+                    0
+                });
         if let Some(demand) = &mut self.demand {
             demand.count(self.problem, step, change);
         }
@@ -343,7 +465,9 @@ impl<'a, S: Seen> Search<'a, S> {
         if self.progress != Progress::Going {
             return;
         }
-        let last = self.last_unanswered().map_or(u64::MAX, |step| step.deed.into());
+        let last = self
+            .last_unanswered()
+            .map_or(u64::MAX, |step| step.deed.into());
         let fingerprint = self.placed ^ self.store.fingerprint() ^ scatter([last, 1, u64::MAX]);
         let mut seen = std::mem::take(&mut self.seen);
         let visit = seen.visit(fingerprint, || self.configuration(last), self.room);
@@ -357,9 +481,15 @@ impl<'a, S: Seen> Search<'a, S> {
 
     /// The open steps determine the placed ones: all others that were invoked before the first open one returns.
     fn configuration(&self, last: u64) -> Vec<u64> {
-        let cells = (0..).zip(self.store.cells()).flat_map(|(at, cell)| cell.words(at));
+        let cells = (0..)
+            .zip(self.store.cells())
+            .flat_map(|(at, cell)| cell.words(at));
         let used = self.queues.iter().map(|queue| queue.used as u64);
-        cells.chain(used).chain([last]).chain(self.open().map(u64::from)).collect()
+        cells
+            .chain(used)
+            .chain([last])
+            .chain(self.open().map(u64::from))
+            .collect()
     }
 
     fn unlink(&mut self, node: u32) {

@@ -10,24 +10,49 @@ use std::fmt;
 /// The first stale read of a value whose write was not yet invoked, or had no effect.
 pub fn invented(history: &History) -> Option<Broken> {
     let mut first: Table<(&str, &str), Nanos> = Table::default();
-    for operation in history.operations.iter().filter(|it| it.outcome != Outcome::Failed && !it.is_refused()) {
+    for operation in history
+        .operations
+        .iter()
+        .filter(|it| it.outcome != Outcome::Failed && !it.is_refused())
+    {
         for (key, value) in operation.puts() {
-            first.entry((key, value)).and_modify(|at| *at = operation.invoked.min(*at)).or_insert(operation.invoked);
+            first
+                .entry((key, value))
+                .and_modify(|at| *at = operation.invoked.min(*at))
+                .or_insert(operation.invoked);
         }
     }
-    let extended: BTreeSet<_> = history.operations.iter().flat_map(Operation::appends).map(|(key, _)| key).collect();
-    history.operations.iter().enumerate().filter(|(_, it)| !it.is_linearizable() && !extended.contains(&it.key)).find_map(
-        |(position, operation)| {
-            let Outcome::Read { at, found: Some(found), .. } = &operation.outcome else { return None };
-            first.get(&(&*operation.key, &*found.value)).is_none_or(|written| written > at).then(|| {
-                let says = format!(
-                    "client {}'s stale read of {} shows {}, which nobody had written",
-                    operation.client, operation.key, found.value
-                );
-                broken(history, position, Law::IndexHonesty, says)
-            })
-        },
-    )
+    let extended: BTreeSet<_> = history
+        .operations
+        .iter()
+        .flat_map(Operation::appends)
+        .map(|(key, _)| key)
+        .collect();
+    history
+        .operations
+        .iter()
+        .enumerate()
+        .filter(|(_, it)| !it.is_linearizable() && !extended.contains(&it.key))
+        .find_map(|(position, operation)| {
+            let Outcome::Read {
+                at,
+                found: Some(found),
+                ..
+            } = &operation.outcome
+            else {
+                return None;
+            };
+            first
+                .get(&(&*operation.key, &*found.value))
+                .is_none_or(|written| written > at)
+                .then(|| {
+                    let says = format!(
+                        "client {}'s stale read of {} shows {}, which nobody had written",
+                        operation.client, operation.key, found.value
+                    );
+                    broken(history, position, Law::IndexHonesty, says)
+                })
+        })
 }
 
 /// How far the stale reads of a history were out of date.
@@ -47,37 +72,89 @@ pub struct Staleness {
 impl Staleness {
     /// Measures the stale reads of a history.
     pub fn of(history: &History) -> Staleness {
-        let reads = || history.operations.iter().enumerate().filter(|(_, it)| !it.is_linearizable() && it.returned().is_some());
-        let mut keys: Table<&str, Evidence<'_>> = reads().map(|(_, read)| (&*read.key, Evidence::default())).collect();
-        for operation in history.operations.iter().filter(|it| it.outcome != Outcome::Failed && !it.is_refused()) {
+        let reads = || {
+            history
+                .operations
+                .iter()
+                .enumerate()
+                .filter(|(_, it)| !it.is_linearizable() && it.returned().is_some())
+        };
+        let mut keys: Table<&str, Evidence<'_>> = reads()
+            .map(|(_, read)| (&*read.key, Evidence::default()))
+            .collect();
+        for operation in history
+            .operations
+            .iter()
+            .filter(|it| it.outcome != Outcome::Failed && !it.is_refused())
+        {
             let of_clauses = operation.action.clauses().iter().map(|clause| &*clause.key);
-            for key in of_clauses.chain([&*operation.key]).collect::<BTreeSet<&str>>() {
-                keys.get_mut(key).into_iter().for_each(|evidence| evidence.add(key, operation));
+            for key in of_clauses
+                .chain([&*operation.key])
+                .collect::<BTreeSet<&str>>()
+            {
+                keys.get_mut(key)
+                    .into_iter()
+                    .for_each(|evidence| evidence.add(key, operation));
             }
         }
         keys.values_mut().for_each(Evidence::sort);
-        let age = |(at, read): (usize, &Operation)| Some((read.invoked.checked_sub(keys[&*read.key].replaced_at(read)?)?, at));
-        let mut outdated: Vec<(Nanos, usize)> = reads().filter_map(age).filter(|(age, _)| *age > 0).collect();
+        let age = |(at, read): (usize, &Operation)| {
+            Some((
+                read.invoked
+                    .checked_sub(keys[&*read.key].replaced_at(read)?)?,
+                at,
+            ))
+        };
+        let mut outdated: Vec<(Nanos, usize)> = reads()
+            .filter_map(age)
+            .filter(|(age, _)| *age > 0)
+            .collect();
         outdated.sort_unstable();
-        let worst_node = outdated.last().map(|(_, at)| printable(&history.operations[*at].asked)).unwrap_or_default();
-        Staleness { reads: reads().count(), outdated, worst_node }
+        let worst_node = outdated
+            .last()
+            .map(|(_, at)| printable(&history.operations[*at].asked))
+            .unwrap_or_default();
+        Staleness {
+            reads: reads().count(),
+            outdated,
+            worst_node,
+        }
     }
 
     /// How far this percentile of the outdated reads was out of date; 0 if none was.
     pub fn percentile(&self, percent: usize) -> Nanos {
-        self.outdated.get((self.outdated.len() * percent.min(100)).div_ceil(100).saturating_sub(1)).map_or(0, |(age, _)| *age)
+        self.outdated
+            .get(
+                (self.outdated.len() * percent.min(100))
+                    .div_ceil(100)
+                    .saturating_sub(1),
+            )
+            .map_or(0, |(age, _)| *age)
     }
 }
 
 impl fmt::Display for Staleness {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Out of date: {} of {}", self.outdated.len(), counted(self.reads, "stale read"))?;
-        let [median, p99, max] = [50, 99, 100].map(|percent| std::time::Duration::from_nanos(self.percentile(percent)));
-        let node = if self.worst_node.is_empty() { String::new() } else { format!(" at {}", self.worst_node) };
+        write!(
+            f,
+            "Out of date: {} of {}",
+            self.outdated.len(),
+            counted(self.reads, "stale read")
+        )?;
+        let [median, p99, max] =
+            [50, 99, 100].map(|percent| std::time::Duration::from_nanos(self.percentile(percent)));
+        let node = if self.worst_node.is_empty() {
+            String::new()
+        } else {
+            format!(" at {}", self.worst_node)
+        };
         if self.outdated.is_empty() {
             write!(f, ".")
         } else {
-            write!(f, ", by {median:.1?} (median), {p99:.1?} (99 %), {max:.1?} (worst{node}).")
+            write!(
+                f,
+                ", by {median:.1?} (median), {p99:.1?} (99 %), {max:.1?} (worst{node})."
+            )
         }
     }
 }
@@ -98,19 +175,34 @@ struct Evidence<'a> {
 impl<'a> Evidence<'a> {
     fn add(&mut self, key: &str, operation: &'a Operation) {
         let mut write = |value: Option<&'a str>| {
-            self.writers.entry(value).or_default().push((operation.invoked, operation.returned().unwrap_or(Nanos::MAX)));
-            self.writes.extend(operation.returned().map(|at| (operation.invoked, at)));
+            self.writers.entry(value).or_default().push((
+                operation.invoked,
+                operation.returned().unwrap_or(Nanos::MAX),
+            ));
+            self.writes
+                .extend(operation.returned().map(|at| (operation.invoked, at)));
         };
         match (&operation.action, &operation.outcome) {
             (Action::Put { value } | Action::Cas { value, .. }, _) => write(Some(value)),
             (Action::Delete | Action::DeleteCas { .. }, _) => write(None),
-            (_, Outcome::Read { at, found: Some(found), .. }) => self.versions.push((found.modify, *at)),
-            (action, _) => action.clauses().iter().filter(|clause| *clause.key == *key).for_each(|clause| match &clause.verb {
-                Verb::Put(value) => write(Some(value)),
-                Verb::Delete => write(None),
-                Verb::Append(_) | Verb::Acquire(_) => self.has_unnamed_values = true,
-                _ => {}
-            }),
+            (
+                _,
+                Outcome::Read {
+                    at,
+                    found: Some(found),
+                    ..
+                },
+            ) => self.versions.push((found.modify, *at)),
+            (action, _) => action
+                .clauses()
+                .iter()
+                .filter(|clause| *clause.key == *key)
+                .for_each(|clause| match &clause.verb {
+                    Verb::Put(value) => write(Some(value)),
+                    Verb::Delete => write(None),
+                    Verb::Append(_) | Verb::Acquire(_) => self.has_unnamed_values = true,
+                    _ => {}
+                }),
         }
     }
 
@@ -121,16 +213,28 @@ impl<'a> Evidence<'a> {
         }
         for list in [&mut self.writes, &mut self.versions] {
             list.sort_unstable();
-            (1..list.len()).rev().for_each(|at| list[at - 1].1 = list[at - 1].1.min(list[at].1));
+            (1..list.len())
+                .rev()
+                .for_each(|at| list[at - 1].1 = list[at - 1].1.min(list[at].1));
         }
     }
 
     /// When a client first learned of a later version, or of a write that followed every write of the read's result.
     fn replaced_at(&self, read: &Operation) -> Option<Nanos> {
-        let Outcome::Read { at, found, headers } = &read.outcome else { return None };
-        let first_above = |list: &[(u64, Nanos)], bound| list.get(list.partition_point(|(key, _)| Some(*key) <= bound)).map(|(_, at)| *at);
-        let writers = self.writers.get(&found.as_ref().map(|it| &*it.value)).map_or(&[][..], Vec::as_slice);
-        let written = writers[..writers.partition_point(|(invoked, _)| invoked <= at)].last().map(|(_, returned)| *returned);
+        let Outcome::Read { at, found, headers } = &read.outcome else {
+            return None;
+        };
+        let first_above = |list: &[(u64, Nanos)], bound| {
+            list.get(list.partition_point(|(key, _)| Some(*key) <= bound))
+                .map(|(_, at)| *at)
+        };
+        let writers = self
+            .writers
+            .get(&found.as_ref().map(|it| &*it.value))
+            .map_or(&[][..], Vec::as_slice);
+        let written = writers[..writers.partition_point(|(invoked, _)| invoked <= at)]
+            .last()
+            .map(|(_, returned)| *returned);
         let by_time = first_above(&self.writes, written).filter(|_| !self.has_unnamed_values);
         let index = found.as_ref().map_or(headers.index, |found| found.modify);
         let by_index = first_above(&self.versions, Some(index)).filter(|_| index > 0);

@@ -30,13 +30,27 @@ pub struct Cell {
 
 impl Cell {
     /// An absent key.
-    pub const EMPTY: Cell = Cell { value: ABSENT, version: 0, holder: NOBODY, is_delayed: false };
+    pub const EMPTY: Cell = Cell {
+        value: ABSENT,
+        version: 0,
+        holder: NOBODY,
+        is_delayed: false,
+    };
     /// A cell about which nothing is known.
-    pub const UNKNOWN: Cell = Cell { value: ANY, version: 0, holder: ANY, is_delayed: true };
+    pub const UNKNOWN: Cell = Cell {
+        value: ANY,
+        version: 0,
+        holder: ANY,
+        is_delayed: true,
+    };
 
     /// The cell and its position, packed for hashing.
     pub fn words(self, at: u32) -> [u64; 3] {
-        [u64::from(self.value) << 32 | u64::from(self.holder), self.version, u64::from(at) << 1 | u64::from(self.is_delayed)]
+        [
+            u64::from(self.value) << 32 | u64::from(self.holder),
+            self.version,
+            u64::from(at) << 1 | u64::from(self.is_delayed),
+        ]
     }
 }
 
@@ -46,7 +60,11 @@ pub enum Effect {
     /// Requires this value.
     Holds { value: u32, version: u64 },
     /// Requires this version, which readers saw with `value`; [`ANY`] if none did.
-    HasVersion { version: u64, value: u32, or_is_absent: bool },
+    HasVersion {
+        version: u64,
+        value: u32,
+        or_is_absent: bool,
+    },
     /// Requires that this session holds the key.
     HeldBy(u32),
     /// Stores this value.
@@ -69,12 +87,23 @@ pub type Appends = Vec<Vec<(u32, u32)>>;
 impl Effect {
     /// Whether it can change the cell, rather than only refine what is known.
     pub fn writes(self) -> bool {
-        !matches!(self, Effect::Holds { .. } | Effect::HasVersion { .. } | Effect::HeldBy(_))
+        !matches!(
+            self,
+            Effect::Holds { .. } | Effect::HasVersion { .. } | Effect::HeldBy(_)
+        )
     }
 
     /// The named value that it requires, if any.
     pub fn needs(self) -> Option<u32> {
-        let (Effect::Holds { value, .. } | Effect::HasVersion { value, or_is_absent: false, .. }) = self else { return None };
+        let (Effect::Holds { value, .. }
+        | Effect::HasVersion {
+            value,
+            or_is_absent: false,
+            ..
+        }) = self
+        else {
+            return None;
+        };
         is_named(value).then_some(value)
     }
 
@@ -85,7 +114,9 @@ impl Effect {
             Effect::Append(suffix) => (None, &appends[suffix as usize][..]),
             _ => (None, &[][..]),
         };
-        written.into_iter().chain(extended.iter().map(|(_, after)| *after))
+        written
+            .into_iter()
+            .chain(extended.iter().map(|(_, after)| *after))
     }
 }
 
@@ -107,7 +138,11 @@ impl Fit {
     }
 
     fn of_number(have: u32, want: u32) -> Fit {
-        if have == ANY || want == ANY { Fit::Maybe } else { Fit::of(have == want) }
+        if have == ANY || want == ANY {
+            Fit::Maybe
+        } else {
+            Fit::of(have == want)
+        }
     }
 }
 
@@ -124,7 +159,12 @@ pub struct Store {
 impl Store {
     /// A store that begins with these cells.
     pub fn new(cells: Vec<Cell>, appends: Arc<Appends>) -> Store {
-        Store { cells, appends, undo: Vec::new(), fingerprint: 0 }
+        Store {
+            cells,
+            appends,
+            undo: Vec::new(),
+            fingerprint: 0,
+        }
     }
 
     /// The current cells.
@@ -146,7 +186,10 @@ impl Store {
     pub fn differs_from(&self, mark: usize) -> bool {
         let changes = &self.undo[mark..];
         let is_first = |n: usize| changes[..n].iter().all(|(at, _)| *at != changes[n].0);
-        changes.iter().enumerate().any(|(n, (at, before))| is_first(n) && self.cells[*at as usize] != *before)
+        changes
+            .iter()
+            .enumerate()
+            .any(|(n, (at, before))| is_first(n) && self.cells[*at as usize] != *before)
     }
 
     /// Goes back to the state at `mark`.
@@ -197,19 +240,36 @@ impl Store {
 
     fn fit(&self, cell: Cell, effect: Effect) -> Fit {
         match effect {
-            Effect::Holds { version, .. } if version != 0 && cell.version != 0 && version != cell.version => Fit::No,
+            Effect::Holds { version, .. }
+                if version != 0 && cell.version != 0 && version != cell.version =>
+            {
+                Fit::No
+            }
             Effect::Holds { value, .. } => Fit::of_number(cell.value, value),
-            Effect::HasVersion { or_is_absent, .. } if cell.value == ABSENT => Fit::of(or_is_absent),
-            Effect::HasVersion { version, .. } if cell.version != 0 => Fit::of(cell.version == version),
+            Effect::HasVersion { or_is_absent, .. } if cell.value == ABSENT => {
+                Fit::of(or_is_absent)
+            }
+            Effect::HasVersion { version, .. } if cell.version != 0 => {
+                Fit::of(cell.version == version)
+            }
             // This write was never read, but it cannot be the one that was read under `version` with another value.
             Effect::HasVersion { value, .. } => Fit::of_number(cell.value, value).min(Fit::Maybe),
-            Effect::HeldBy(session) | Effect::Release(session) => Fit::of_number(cell.holder, session),
+            Effect::HeldBy(session) | Effect::Release(session) => {
+                Fit::of_number(cell.holder, session)
+            }
             Effect::Acquire(session) => {
                 let is_alive = Fit::of_number(self.cells[session as usize].value, NAMELESS);
-                let is_free = Fit::of_number(cell.holder, NOBODY).max(Fit::of_number(cell.holder, session));
-                is_alive.min(is_free).min(if cell.is_delayed { Fit::Maybe } else { Fit::Yes })
+                let is_free =
+                    Fit::of_number(cell.holder, NOBODY).max(Fit::of_number(cell.holder, session));
+                is_alive.min(is_free).min(if cell.is_delayed {
+                    Fit::Maybe
+                } else {
+                    Fit::Yes
+                })
             }
-            Effect::Write { .. } | Effect::Append(_) | Effect::Delete | Effect::Abandon { .. } => Fit::Yes,
+            Effect::Write { .. } | Effect::Append(_) | Effect::Delete | Effect::Abandon { .. } => {
+                Fit::Yes
+            }
         }
     }
 }
@@ -217,22 +277,51 @@ impl Store {
 /// The cell after an effect that fits. A condition also fills in unknowns.
 fn after(cell: Cell, effect: Effect, appends: &Appends) -> Cell {
     match effect {
-        Effect::Holds { value, version } => Cell { value, version: version.max(cell.version), ..cell },
-        Effect::HasVersion { version, .. } if cell.value != ABSENT && cell.value != ANY => Cell { version, ..cell },
+        Effect::Holds { value, version } => Cell {
+            value,
+            version: version.max(cell.version),
+            ..cell
+        },
+        Effect::HasVersion { version, .. } if cell.value != ABSENT && cell.value != ANY => {
+            Cell { version, ..cell }
+        }
         Effect::HasVersion { .. } => cell,
         Effect::HeldBy(holder) | Effect::Acquire(holder) => Cell { holder, ..cell },
-        Effect::Write { value, version } => Cell { value, version, ..cell },
+        Effect::Write { value, version } => Cell {
+            value,
+            version,
+            ..cell
+        },
         Effect::Append(_) if cell.value == ANY => Cell { version: 0, ..cell },
         Effect::Append(suffix) => {
             let pairs = &appends[suffix as usize];
-            let value = pairs.binary_search_by_key(&cell.value, |(before, _)| *before).map_or(NAMELESS, |at| pairs[at].1);
-            Cell { value, version: 0, ..cell }
+            let value = pairs
+                .binary_search_by_key(&cell.value, |(before, _)| *before)
+                .map_or(NAMELESS, |at| pairs[at].1);
+            Cell {
+                value,
+                version: 0,
+                ..cell
+            }
         }
-        Effect::Delete => Cell { is_delayed: cell.is_delayed, ..Cell::EMPTY },
-        Effect::Release(_) => Cell { holder: NOBODY, ..cell },
-        Effect::Abandon { deletes, .. } if cell.holder == ANY => Cell { value: if deletes { ANY } else { cell.value }, ..Cell::UNKNOWN },
+        Effect::Delete => Cell {
+            is_delayed: cell.is_delayed,
+            ..Cell::EMPTY
+        },
+        Effect::Release(_) => Cell {
+            holder: NOBODY,
+            ..cell
+        },
+        Effect::Abandon { deletes, .. } if cell.holder == ANY => Cell {
+            value: if deletes { ANY } else { cell.value },
+            ..Cell::UNKNOWN
+        },
         Effect::Abandon { session, .. } if cell.holder != session => cell,
-        Effect::Abandon { deletes, .. } => Cell { value: if deletes { ABSENT } else { cell.value }, is_delayed: true, ..Cell::EMPTY },
+        Effect::Abandon { deletes, .. } => Cell {
+            value: if deletes { ABSENT } else { cell.value },
+            is_delayed: true,
+            ..Cell::EMPTY
+        },
     }
 }
 

@@ -1,10 +1,18 @@
-use crate::oracle::{asks, is_linearizable, run_of_transactions, run_with_indexes, swap_times, transaction};
+use crate::oracle::{
+    asks, is_linearizable, run_of_transactions, run_with_indexes, swap_times, transaction,
+};
 use crate::rounds::Budget;
-use crate::{Action, History, Mode, Outcome, Recording, Report, Staleness, Verdict, check, read_lines};
+use crate::{
+    Action, History, Mode, Outcome, Recording, Report, Staleness, Verdict, check, read_lines,
+};
 use proptest::prelude::{Strategy, any, prop_assert, prop_assert_eq, proptest};
 
 fn judged(lines: &str) -> Report {
-    check(&read_lines(lines.as_bytes()).unwrap(), None, Budget::default())
+    check(
+        &read_lines(lines.as_bytes()).unwrap(),
+        None,
+        Budget::default(),
+    )
 }
 
 const PUT_A: &str = r#"{"client":1,"key":"k","op":"put","value":"a","invoked":10,"outcome":"ok","returned":20}
@@ -28,8 +36,16 @@ fn a_read_under_way_beside_a_write_may_see_either_value() {
 }
 
 #[test]
-fn reads_that_go_back_in_time_are_illegal_and_the_counterexample_is_those_reads_and_the_writes_they_saw() {
-    let lines = [PUT_A, PUT_B, &get(2, 35, 40, "b"), &get(3, 45, 50, "a"), &get(4, 12, 15, "a")].concat();
+fn reads_that_go_back_in_time_are_illegal_and_the_counterexample_is_those_reads_and_the_writes_they_saw()
+ {
+    let lines = [
+        PUT_A,
+        PUT_B,
+        &get(2, 35, 40, "b"),
+        &get(3, 45, 50, "a"),
+        &get(4, 12, 15, "a"),
+    ]
+    .concat();
     let report = judged(&lines);
     assert_eq!(report.verdict(), Verdict::Illegal);
     assert_eq!(report.exit_code(), 1);
@@ -43,7 +59,16 @@ fn reads_that_go_back_in_time_are_illegal_and_the_counterexample_is_those_reads_
 #[test]
 fn a_read_is_not_shown_where_the_write_that_it_saw_is_proof_enough() {
     let report = judged(&[PUT_A, PUT_B, &get(2, 65, 70, "b"), &get(3, 75, 80, "a")].concat());
-    assert_eq!(report.counterexample.unwrap().parts.iter().map(|part| part.at).collect::<Vec<_>>(), [0, 1, 3]);
+    assert_eq!(
+        report
+            .counterexample
+            .unwrap()
+            .parts
+            .iter()
+            .map(|part| part.at)
+            .collect::<Vec<_>>(),
+        [0, 1, 3]
+    );
 }
 
 #[test]
@@ -54,7 +79,14 @@ fn a_write_without_an_answer_may_happen_later_or_never() {
     assert_eq!(judged(&later).verdict(), Verdict::Linearizable);
     let never = [PUT_A, unanswered, &get(2, 70, 80, "a")].concat();
     assert_eq!(judged(&never).verdict(), Verdict::Linearizable);
-    let twice = [PUT_A, unanswered, &get(2, 70, 80, "c"), &get(2, 81, 82, "a"), &get(2, 83, 84, "c")].concat();
+    let twice = [
+        PUT_A,
+        unanswered,
+        &get(2, 70, 80, "c"),
+        &get(2, 81, 82, "a"),
+        &get(2, 83, 84, "c"),
+    ]
+    .concat();
     assert_eq!(judged(&twice).verdict(), Verdict::Illegal);
 }
 
@@ -64,7 +96,11 @@ fn a_value_read_before_its_unanswered_write_was_requested_is_illegal_and_stays_s
 "#;
     let report = judged(&[PUT_A, unanswered, &get(2, 65, 70, "c")].concat());
     assert_eq!(report.verdict(), Verdict::Illegal);
-    assert_eq!(report.counterexample.as_ref().unwrap().parts.len(), 2, "{report}");
+    assert_eq!(
+        report.counterexample.as_ref().unwrap().parts.len(),
+        2,
+        "{report}"
+    );
 }
 
 #[test]
@@ -73,15 +109,26 @@ fn the_longest_order_does_not_end_in_an_unanswered_write() {
 {"client":2,"key":"k","op":"get","invoked":70,"outcome":"ok","returned":75}
 {"client":4,"key":"k","op":"delete","invoked":25,"outcome":"ok","returned":30}
 "#;
-    let example = judged(&[PUT_A, idle, &get(3, 70, 80, "a")].concat()).counterexample.unwrap();
-    assert!(example.longest.iter().all(|at| example.parts[*at].operation.returned().is_some()), "{example}");
+    let example = judged(&[PUT_A, idle, &get(3, 70, 80, "a")].concat())
+        .counterexample
+        .unwrap();
+    assert!(
+        example
+            .longest
+            .iter()
+            .all(|at| example.parts[*at].operation.returned().is_some()),
+        "{example}"
+    );
 }
 
 #[test]
 fn a_request_that_failed_must_not_be_seen() {
     let failed = r#"{"client":5,"key":"k","op":"put","value":"c","invoked":5,"outcome":"failed"}
 "#;
-    assert_eq!(judged(&[failed, &get(2, 70, 80, "c")].concat()).verdict(), Verdict::Illegal);
+    assert_eq!(
+        judged(&[failed, &get(2, 70, 80, "c")].concat()).verdict(),
+        Verdict::Illegal
+    );
 }
 
 #[test]
@@ -97,8 +144,18 @@ fn a_lost_acknowledged_write_is_illegal() {
 fn a_spent_budget_is_unknown_and_never_illegal() {
     let lines = [PUT_A, PUT_B, &get(2, 35, 40, "b"), &get(3, 45, 50, "a")].concat();
     let history = read_lines(lines.as_bytes()).unwrap();
-    let starved = check(&history, None, Budget { steps: 3, ..Budget::default() });
-    assert_eq!((starved.verdict(), starved.exit_code()), (Verdict::Unknown, 6));
+    let starved = check(
+        &history,
+        None,
+        Budget {
+            steps: 3,
+            ..Budget::default()
+        },
+    );
+    assert_eq!(
+        (starved.verdict(), starved.exit_code()),
+        (Verdict::Unknown, 6)
+    );
     assert_eq!(starved.undecided.len(), 1);
 }
 
@@ -106,55 +163,112 @@ fn a_spent_budget_is_unknown_and_never_illegal() {
 fn stale_reads_are_no_part_of_the_claim() {
     let stale = r#"{"client":2,"key":"k","op":"get","mode":"stale","invoked":70,"outcome":"ok","returned":80}
 "#;
-    assert_eq!(judged(&[PUT_A, stale].concat()).verdict(), Verdict::Linearizable);
+    assert_eq!(
+        judged(&[PUT_A, stale].concat()).verdict(),
+        Verdict::Linearizable
+    );
 }
 
 #[test]
 fn a_stale_read_of_a_value_that_nobody_wrote_is_wrong_in_a_recording() {
     let verdict = |value| {
-        let lines = [PUT_A, PUT_B, &get(2, 70, 80, value).replace("\"get\"", "\"get\",\"mode\":\"stale\"")].concat();
-        Recording::parse(&lines).unwrap().check(Budget::default()).verdict()
+        let lines = [
+            PUT_A,
+            PUT_B,
+            &get(2, 70, 80, value).replace("\"get\"", "\"get\",\"mode\":\"stale\""),
+        ]
+        .concat();
+        Recording::parse(&lines)
+            .unwrap()
+            .check(Budget::default())
+            .verdict()
     };
-    assert_eq!([verdict("a"), verdict("z")], [Verdict::Linearizable, Verdict::Illegal]);
+    assert_eq!(
+        [verdict("a"), verdict("z")],
+        [Verdict::Linearizable, Verdict::Illegal]
+    );
 }
 
 /// The verdict on sequential operations, each given by its JSON fields.
 fn in_turn(fields: &[&str]) -> Verdict {
     let line = |(n, fields): (u64, &&str)| {
         let (fields, invoked, returned) = (fields.replace('\'', "\""), n * 10, n * 10 + 5);
-        format!("{{\"client\":1,\"key\":\"k\",{fields},\"invoked\":{invoked},\"outcome\":\"ok\",\"returned\":{returned}}}\n")
+        format!(
+            "{{\"client\":1,\"key\":\"k\",{fields},\"invoked\":{invoked},\"outcome\":\"ok\",\"returned\":{returned}}}\n"
+        )
     };
     judged(&(1..).zip(fields).map(line).collect::<String>()).verdict()
 }
 
 #[test]
 fn an_index_is_good_for_one_compare_and_set_even_if_nobody_reads_in_between() {
-    let (put, get) = ("'op':'put','value':'a'", "'op':'get','found':{'value':'a','modify':5}");
-    let (first, second) = ("'op':'cas','expect':5,'value':'b'", "'op':'cas','expect':5,'value':'c'");
-    assert_eq!(in_turn(&[put, get, first, &format!("{second},'took':false")]), Verdict::Linearizable);
+    let (put, get) = (
+        "'op':'put','value':'a'",
+        "'op':'get','found':{'value':'a','modify':5}",
+    );
+    let (first, second) = (
+        "'op':'cas','expect':5,'value':'b'",
+        "'op':'cas','expect':5,'value':'c'",
+    );
+    assert_eq!(
+        in_turn(&[put, get, first, &format!("{second},'took':false")]),
+        Verdict::Linearizable
+    );
     assert_eq!(in_turn(&[put, get, first, second]), Verdict::Illegal);
     let later = "'op':'cas','expect':9,'value':'d'";
     assert_eq!(in_turn(&[put, first, later]), Verdict::Linearizable);
-    assert_eq!([in_turn(&[put, first, second]), in_turn(&[put, later, first])], [Verdict::Illegal; 2]);
-    assert_eq!(in_turn(&[put, get, &format!("{first},'took':false")]), Verdict::Illegal);
-    assert_eq!(in_turn(&[put, get, "'op':'delete-cas','expect':4"]), Verdict::Illegal);
+    assert_eq!(
+        [
+            in_turn(&[put, first, second]),
+            in_turn(&[put, later, first])
+        ],
+        [Verdict::Illegal; 2]
+    );
+    assert_eq!(
+        in_turn(&[put, get, &format!("{first},'took':false")]),
+        Verdict::Illegal
+    );
+    assert_eq!(
+        in_turn(&[put, get, "'op':'delete-cas','expect':4"]),
+        Verdict::Illegal
+    );
 }
 
 #[test]
 fn a_lock_has_one_holder_until_it_is_released_or_its_session_ends() {
-    let (create, expiring) = ("'op':'create-session','session':'s'", "'op':'create-session','session':'s','expires':true");
-    let (first, second) = ("'op':'acquire','session':'s','value':'1'", "'op':'acquire','session':'t','value':'2'");
-    let (destroy, refused) = ("'op':'destroy-session','session':'s'", &format!("{second},'took':false"));
+    let (create, expiring) = (
+        "'op':'create-session','session':'s'",
+        "'op':'create-session','session':'s','expires':true",
+    );
+    let (first, second) = (
+        "'op':'acquire','session':'s','value':'1'",
+        "'op':'acquire','session':'t','value':'2'",
+    );
+    let (destroy, refused) = (
+        "'op':'destroy-session','session':'s'",
+        &format!("{second},'took':false"),
+    );
     for right in [
         &[create, first, "'op':'holder','session':'s'", refused][..],
-        &[create, first, "'op':'release','session':'s'", "'op':'holder'", second],
+        &[
+            create,
+            first,
+            "'op':'release','session':'s'",
+            "'op':'holder'",
+            second,
+        ],
         &[create, first, destroy, refused, second],
         &[expiring, first, second],
     ] {
         assert_eq!(in_turn(right), Verdict::Linearizable, "{right:?}");
     }
-    for wrong in [&[create, first, second][..], &[first, create], &[create, destroy, first], &[refused], &[expiring, first, second, first]]
-    {
+    for wrong in [
+        &[create, first, second][..],
+        &[first, create],
+        &[create, destroy, first],
+        &[refused],
+        &[expiring, first, second, first],
+    ] {
         assert_eq!(in_turn(wrong), Verdict::Illegal, "{wrong:?}");
     }
 }
@@ -165,20 +279,33 @@ fn an_unanswered_acquire_may_hold_its_key_although_its_value_was_overwritten_uns
 "#;
     let holder = r#"{"client":2,"key":"k","op":"holder","session":"s","invoked":70,"outcome":"ok","returned":80}
 "#;
-    assert_eq!(judged(&[acquire, PUT_A, holder, &get(2, 90, 95, "a")].concat()).verdict(), Verdict::Linearizable);
+    assert_eq!(
+        judged(&[acquire, PUT_A, holder, &get(2, 90, 95, "a")].concat()).verdict(),
+        Verdict::Linearizable
+    );
 }
 
 #[test]
 fn half_of_a_transaction_is_never_seen() {
     let write = "'op':'txn','parts':[{'op':'put','key':'x','value':'1'},{'op':'put','key':'y','value':'1'}]";
-    let read = |y: &str| format!("'op':'txn','parts':[{{'op':'get','key':'x','found':{{'value':'1'}}}},{{'op':'get','key':'y'{y}}}]");
-    assert_eq!(in_turn(&[write, &read(",'found':{'value':'1'}")]), Verdict::Linearizable);
+    let read = |y: &str| {
+        format!(
+            "'op':'txn','parts':[{{'op':'get','key':'x','found':{{'value':'1'}}}},{{'op':'get','key':'y'{y}}}]"
+        )
+    };
+    assert_eq!(
+        in_turn(&[write, &read(",'found':{'value':'1'}")]),
+        Verdict::Linearizable
+    );
     assert_eq!(in_turn(&[write, &read("")]), Verdict::Illegal);
 }
 
 fn transactions(most: usize) -> impl Strategy<Value = History> {
-    let runs = move |keys, locks, appends| asks(transaction(keys, locks, appends), most).prop_map(|asks| run_of_transactions(&asks));
-    (1..=2usize, any::<bool>(), any::<bool>()).prop_flat_map(move |(keys, locks, appends)| runs(keys, locks, appends))
+    let runs = move |keys, locks, appends| {
+        asks(transaction(keys, locks, appends), most).prop_map(|asks| run_of_transactions(&asks))
+    };
+    (1..=2usize, any::<bool>(), any::<bool>())
+        .prop_flat_map(move |(keys, locks, appends)| runs(keys, locks, appends))
 }
 
 proptest! {
@@ -226,13 +353,40 @@ proptest! {
 #[test]
 fn an_early_mistake_in_a_long_history_with_many_unknown_outcomes_is_found_and_reported_briefly() {
     let mut runner = proptest::test_runner::TestRunner::deterministic();
-    let runs = asks(transaction(1, false, false), 3_000).prop_filter("a long one", |asks| asks.len() > 2_000);
-    let mut history = run_of_transactions(&proptest::strategy::ValueTree::current(&runs.new_tree(&mut runner).unwrap()));
+    let runs = asks(transaction(1, false, false), 3_000)
+        .prop_filter("a long one", |asks| asks.len() > 2_000);
+    let mut history = run_of_transactions(&proptest::strategy::ValueTree::current(
+        &runs.new_tree(&mut runner).unwrap(),
+    ));
     let right = check(&history, None, Budget::default());
-    assert!(right.verdict() == Verdict::Linearizable && right.steps < 200_000, "{right}");
-    assert!(history.operations.iter().filter(|it| it.outcome == Outcome::Unknown).count() > 300);
+    assert!(
+        right.verdict() == Verdict::Linearizable && right.steps < 200_000,
+        "{right}"
+    );
+    assert!(
+        history
+            .operations
+            .iter()
+            .filter(|it| it.outcome == Outcome::Unknown)
+            .count()
+            > 300
+    );
     let at = history.operations[1_500].invoked;
-    history.operations.extend(read_lines(get(9, at, at + 1, "never").replace("\"k\"", "\"k0\"").as_bytes()).unwrap().operations);
+    history.operations.extend(
+        read_lines(
+            get(9, at, at + 1, "never")
+                .replace("\"k\"", "\"k0\"")
+                .as_bytes(),
+        )
+        .unwrap()
+        .operations,
+    );
     let wrong = check(&history, None, Budget::default());
-    assert!(wrong.counterexample.as_ref().is_some_and(|it| it.parts.len() <= 3), "{wrong}");
+    assert!(
+        wrong
+            .counterexample
+            .as_ref()
+            .is_some_and(|it| it.parts.len() <= 3),
+        "{wrong}"
+    );
 }

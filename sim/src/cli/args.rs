@@ -37,7 +37,11 @@ impl Args {
                 continue;
             };
             let dashed = dashed.strip_prefix('-').unwrap_or(dashed);
-            let (name, value) = dashed.split_once('=').map_or((dashed, None), |(name, value)| (name, Some(value.to_owned())));
+            let (name, value) = dashed
+                .split_once('=')
+                .map_or((dashed, None), |(name, value)| {
+                    (name, Some(value.to_owned()))
+                });
             let Some(flag) = flags.iter().find(|flag| flag.name == name) else {
                 return Err(format!("unknown flag {word:?}{}", nearest(name, flags)));
             };
@@ -45,7 +49,10 @@ impl Args {
                 ("", None) => String::new(),
                 ("", Some(_)) => return Err(format!("flag --{name} takes no value")),
                 (_, Some(value)) => value,
-                (what, None) => given.next().cloned().ok_or_else(|| format!("flag --{name} needs {what}"))?,
+                (what, None) => given
+                    .next()
+                    .cloned()
+                    .ok_or_else(|| format!("flag --{name} needs {what}"))?,
             };
             args.flags.entry(flag.name).or_default().push(value);
         }
@@ -64,12 +71,19 @@ impl Args {
 
     /// A flag's value, written as in a plan file.
     pub fn value<T: PlanSyntax>(&self, name: &str) -> Result<Option<T>, String> {
-        self.text(name).map(T::from_words).transpose().map_err(|rule| format!("--{name}: {rule}"))
+        self.text(name)
+            .map(T::from_words)
+            .transpose()
+            .map_err(|rule| format!("--{name}: {rule}"))
     }
 
     /// The values of a flag that may be repeated.
     pub fn texts(&self, name: &str) -> impl Iterator<Item = &str> {
-        self.flags.get(name).into_iter().flatten().map(String::as_str)
+        self.flags
+            .get(name)
+            .into_iter()
+            .flatten()
+            .map(String::as_str)
     }
 
     /// The values of a flag that may be repeated or comma-separated.
@@ -79,7 +93,9 @@ impl Args {
 
     /// [`items`](Self::items), parsed as in a plan file.
     pub fn list<T: PlanSyntax>(&self, name: &str) -> Result<Vec<T>, String> {
-        self.items(name).map(|text| T::from_words(text).map_err(|rule| format!("--{name}: {rule}"))).collect()
+        self.items(name)
+            .map(|text| T::from_words(text).map_err(|rule| format!("--{name}: {rule}")))
+            .collect()
     }
 
     /// The one of `choices` that a flag names. Default: the first.
@@ -94,7 +110,12 @@ impl Args {
 
     /// A flag's number.
     pub fn number<T: FromStr>(&self, name: &str) -> Result<Option<T>, String> {
-        self.text(name).map(|text| text.parse().map_err(|_| format!("--{name} {text:?} must be a number"))).transpose()
+        self.text(name)
+            .map(|text| {
+                text.parse()
+                    .map_err(|_| format!("--{name} {text:?} must be a number"))
+            })
+            .transpose()
     }
 
     /// A flag's range of seeds, `A..B` without B, or one seed.
@@ -107,32 +128,62 @@ impl Args {
 pub fn parse_seeds(text: &str) -> Result<Range<u64>, String> {
     let wrong = || format!("seeds {text:?} must be a number or a range such as 0..50");
     let (from, to) = match text.split_once("..") {
-        Some((from, to)) => (from.parse().map_err(|_| wrong())?, to.parse().map_err(|_| wrong())?),
+        Some((from, to)) => (
+            from.parse().map_err(|_| wrong())?,
+            to.parse().map_err(|_| wrong())?,
+        ),
         None => {
             let seed: u64 = text.parse().map_err(|_| wrong())?;
             (seed, seed.checked_add(1).ok_or_else(wrong)?)
         }
     };
-    if from < to { Ok(from..to) } else { Err(format!("the range of seeds {text:?} is empty: the end must be above the start")) }
+    if from < to {
+        Ok(from..to)
+    } else {
+        Err(format!(
+            "the range of seeds {text:?} is empty: the end must be above the start"
+        ))
+    }
 }
 
 fn nearest(name: &str, flags: &[Flag]) -> String {
-    muster::config::nearest(name, flags.iter().map(|flag| flag.name)).map_or_else(String::new, |best| format!("; did you mean --{best}?"))
+    muster::config::nearest(name, flags.iter().map(|flag| flag.name))
+        .map_or_else(String::new, |best| format!("; did you mean --{best}?"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::{Args, Flag, parse_seeds};
 
-    const FLAGS: &[Flag] = &[Flag { name: "seeds", value: "A..B", about: "" }, Flag { name: "trace", value: "", about: "" }];
+    const FLAGS: &[Flag] = &[
+        Flag {
+            name: "seeds",
+            value: "A..B",
+            about: "",
+        },
+        Flag {
+            name: "trace",
+            value: "",
+            about: "",
+        },
+    ];
 
     fn parse(words: &[&str]) -> Result<Args, String> {
-        Args::parse(&words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>(), FLAGS)
+        Args::parse(
+            &words
+                .iter()
+                .map(|word| (*word).to_owned())
+                .collect::<Vec<_>>(),
+            FLAGS,
+        )
     }
 
     #[test]
     fn flags_are_read_with_one_dash_or_two_and_either_form_of_value() {
-        for words in [&["--", "-seeds", "0..5", "--trace"][..], &["--seeds=0..5", "-trace"]] {
+        for words in [
+            &["--", "-seeds", "0..5", "--trace"][..],
+            &["--seeds=0..5", "-trace"],
+        ] {
             let args = parse(words).unwrap();
             assert_eq!(args.seeds("seeds"), Ok(Some(0..5)));
             assert!(args.has("trace"));
@@ -141,15 +192,25 @@ mod tests {
 
     #[test]
     fn an_unknown_flag_is_named_and_the_nearest_suggested() {
-        assert_eq!(parse(&["--seed", "1"]).unwrap_err(), "unknown flag \"--seed\"; did you mean --seeds?");
+        assert_eq!(
+            parse(&["--seed", "1"]).unwrap_err(),
+            "unknown flag \"--seed\"; did you mean --seeds?"
+        );
         assert_eq!(parse(&["--other"]).unwrap_err(), "unknown flag \"--other\"");
-        assert_eq!(parse(&["--trace=1"]).unwrap_err(), "flag --trace takes no value");
+        assert_eq!(
+            parse(&["--trace=1"]).unwrap_err(),
+            "flag --trace takes no value"
+        );
         assert_eq!(parse(&["--seeds"]).unwrap_err(), "flag --seeds needs A..B");
     }
 
     #[test]
     fn seeds_are_a_range_or_one() {
         assert_eq!(parse_seeds("7"), Ok(7..8));
-        assert!(parse_seeds("5..5").is_err() && parse_seeds("a..b").is_err() && parse_seeds("18446744073709551615").is_err());
+        assert!(
+            parse_seeds("5..5").is_err()
+                && parse_seeds("a..b").is_err()
+                && parse_seeds("18446744073709551615").is_err()
+        );
     }
 }

@@ -13,13 +13,23 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     if args.words.is_empty() {
         return Err("which file?".into());
     }
-    let failed_cas = if args.one_of("failed-cas", &["ignored", "refused"])? == "refused" { FailedCas::Refused } else { FailedCas::Ignored };
-    let (mut check, initial, mut are_all_read) = (HistoryChecker::new(args)?, initial_of(args)?, true);
+    let failed_cas = if args.one_of("failed-cas", &["ignored", "refused"])? == "refused" {
+        FailedCas::Refused
+    } else {
+        FailedCas::Ignored
+    };
+    let (mut check, initial, mut are_all_read) =
+        (HistoryChecker::new(args)?, initial_of(args)?, true);
     for name in &args.words {
-        let loaded = Recording::load(Path::new(name), failed_cas).map_err(|e| e.to_string()).and_then(|mut recording| {
-            initial.iter().try_for_each(|initial| recording.start_with(initial)).map_err(|e| format!("{name}: --initial: {e}"))?;
-            Ok(recording)
-        });
+        let loaded = Recording::load(Path::new(name), failed_cas)
+            .map_err(|e| e.to_string())
+            .and_then(|mut recording| {
+                initial
+                    .iter()
+                    .try_for_each(|initial| recording.start_with(initial))
+                    .map_err(|e| format!("{name}: --initial: {e}"))?;
+                Ok(recording)
+            });
         match loaded {
             Ok(recording) => {
                 check.check(name, recording, |recording, report, budget| match report.verdict() {
@@ -37,19 +47,28 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
             }
         }
     }
-    Ok(if are_all_read { check.ending() } else { Exit::Usage })
+    Ok(if are_all_read {
+        check.ending()
+    } else {
+        Exit::Usage
+    })
 }
 
 /// The values of `--initial`, each `VALUE` or `KEY=VALUE`.
 fn initial_of(args: &Args) -> Result<Option<InitialValues>, String> {
     let mut initial = InitialValues::default();
     for given in args.texts("initial") {
-        let earlier = match given.split_once('=').filter(|(key, _)| key.matches('"').count() % 2 == 0) {
+        let earlier = match given
+            .split_once('=')
+            .filter(|(key, _)| key.matches('"').count() % 2 == 0)
+        {
             Some((key, value)) => initial.keys.insert(key.to_owned(), value.to_owned()),
             None => initial.default.replace(given.to_owned()),
         };
         if let Some(earlier) = earlier {
-            return Err(format!("--initial {given:?} must not replace {earlier:?}; a key begins with one value"));
+            return Err(format!(
+                "--initial {given:?} must not replace {earlier:?}; a key begins with one value"
+            ));
         }
     }
     Ok(args.has("initial").then_some(initial))
@@ -58,16 +77,41 @@ fn initial_of(args: &Args) -> Result<Option<InitialValues>, String> {
 /// Remarks on the assumptions that a violation rests on. With a `budget`, it looks for initial values.
 fn assumptions(recording: &Recording, report: &Report, budget: Option<Budget>) -> String {
     let mut text = String::new();
-    if recording.has_assumed_refusals && report.counterexample.iter().flat_map(|it| &it.parts).any(|part| part.operation.is_refused()) {
+    if recording.has_assumed_refusals
+        && report
+            .counterexample
+            .iter()
+            .flat_map(|it| &it.parts)
+            .any(|part| part.operation.is_refused())
+    {
         text += "A :fail of a :cas counts as a failed comparison. If it may mean other failures too, give --failed-cas ignored.\n";
     }
-    if let Some(InitialValues { default, keys }) = budget.and_then(|budget| recording.missing_initial_values(budget)) {
-        let is_plain = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "=:/._-".contains(c));
-        let quoted =
-            |text: String| if is_plain(&text) { text } else { format!("'{}'", text.replace('\'', "'\\''").replace(char::is_control, "?")) };
-        let values = default.into_iter().chain(keys.iter().map(|(key, value)| format!("{key}={value}")));
-        let flags: String = values.map(|value| format!(" --initial {}", quoted(value))).collect();
-        text += &format!("This assumes that keys begin without a value. The history is linearizable with{flags}\n");
+    if let Some(InitialValues { default, keys }) =
+        budget.and_then(|budget| recording.missing_initial_values(budget))
+    {
+        let is_plain = |text: &str| {
+            text.chars()
+                .all(|c| c.is_ascii_alphanumeric() || "=:/._-".contains(c))
+        };
+        let quoted = |text: String| {
+            if is_plain(&text) {
+                text
+            } else {
+                format!(
+                    "'{}'",
+                    text.replace('\'', "'\\''").replace(char::is_control, "?")
+                )
+            }
+        };
+        let values = default
+            .into_iter()
+            .chain(keys.iter().map(|(key, value)| format!("{key}={value}")));
+        let flags: String = values
+            .map(|value| format!(" --initial {}", quoted(value)))
+            .collect();
+        text += &format!(
+            "This assumes that keys begin without a value. The history is linearizable with{flags}\n"
+        );
     }
     text
 }
@@ -84,9 +128,20 @@ pub struct HistoryChecker<'a> {
 impl<'a> HistoryChecker<'a> {
     /// Configured by `--format`, `--html`, `--budget` and `--stale-reads`.
     pub fn new(args: &'a Args) -> Result<HistoryChecker<'a>, String> {
-        let (json, html, budget) = (json_of(args)?, page_path(args)?, args.number("budget")?.map(Budget::of));
-        let has_strict_stale_reads = args.one_of("stale-reads", &["allowed", "strict"])? == "strict";
-        Ok(HistoryChecker { json, html, budget, has_strict_stale_reads, worst: None })
+        let (json, html, budget) = (
+            json_of(args)?,
+            page_path(args)?,
+            args.number("budget")?.map(Budget::of),
+        );
+        let has_strict_stale_reads =
+            args.one_of("stale-reads", &["allowed", "strict"])? == "strict";
+        Ok(HistoryChecker {
+            json,
+            html,
+            budget,
+            has_strict_stale_reads,
+            worst: None,
+        })
     }
 
     /// Checks the recording in the file `name`, and prints the verdict and the caller's `remarks` on it.
@@ -97,19 +152,35 @@ impl<'a> HistoryChecker<'a> {
         remarks: impl Fn(&Recording, &Report, Budget) -> String,
     ) -> Result<(), Failure> {
         recording.has_strict_stale_reads = self.has_strict_stale_reads;
-        let budget = self.budget.unwrap_or(Budget::for_recording(recording.history.operations.len()));
-        terminal::progress(&[format!("checking {} of {name}", counted(recording.history.operations.len(), "operation"))]);
+        let budget = self
+            .budget
+            .unwrap_or(Budget::for_recording(recording.history.operations.len()));
+        terminal::progress(&[format!(
+            "checking {} of {name}",
+            counted(recording.history.operations.len(), "operation")
+        )]);
         let (report, staleness) = (recording.check(budget), Staleness::of(&recording.history));
         let (verdict, mut text) = (report.verdict(), report.to_string());
         if verdict == Verdict::Unknown {
-            text += &format!("Try --budget {}, or record fewer clients for each key.\n", budget.steps.saturating_mul(4));
+            text += &format!(
+                "Try --budget {}, or record fewer clients for each key.\n",
+                budget.steps.saturating_mul(4)
+            );
         }
         if staleness.reads > 0 {
             let is_allowed = !self.has_strict_stale_reads && !staleness.outdated.is_empty();
-            text += &format!("{staleness}{}\n", if is_allowed { " That is allowed, unless you give --stale-reads strict." } else { "" });
+            text += &format!(
+                "{staleness}{}\n",
+                if is_allowed {
+                    " That is allowed, unless you give --stale-reads strict."
+                } else {
+                    ""
+                }
+            );
         }
         text += &remarks(&recording, &report, budget);
-        let [median, p99, max] = [50, 99, 100].map(|percent| staleness.percentile(percent) as f64 / 1e9);
+        let [median, p99, max] =
+            [50, 99, 100].map(|percent| staleness.percentile(percent) as f64 / 1e9);
         terminal::print(match self.json {
             false => format!("{name}: {text}"),
             true => json!({
@@ -120,10 +191,20 @@ impl<'a> HistoryChecker<'a> {
             })
             .to_string(),
         });
-        let is_worse = self.worst.is_none_or(|worst| worst != verdict && worst != Verdict::Illegal && verdict != Verdict::Linearizable);
+        let is_worse = self.worst.is_none_or(|worst| {
+            worst != verdict && worst != Verdict::Illegal && verdict != Verdict::Linearizable
+        });
         if is_worse {
             self.worst = Some(verdict);
-            self.html.map_or(Ok(()), |path| write_page(path, &Page { text, ..Page::of(name, &recording, &report) }))?;
+            self.html.map_or(Ok(()), |path| {
+                write_page(
+                    path,
+                    &Page {
+                        text,
+                        ..Page::of(name, &recording, &report)
+                    },
+                )
+            })?;
         }
         Ok(())
     }
@@ -140,13 +221,33 @@ impl<'a> HistoryChecker<'a> {
 
 /// The path of `--html`, validated before any work: it must be writable and not an input.
 pub fn page_path(args: &Args) -> Result<Option<&str>, String> {
-    let Some(path) = args.text("html") else { return Ok(None) };
-    let real = |path: &str| std::fs::canonicalize(path).or_else(|_| std::path::absolute(path)).unwrap_or_default();
-    if args.words.iter().map(String::as_str).chain(args.text("history")).any(|other| real(other) == real(path)) {
-        return Err(format!("--html {path} would overwrite what it is made from; name another file"));
+    let Some(path) = args.text("html") else {
+        return Ok(None);
+    };
+    let real = |path: &str| {
+        std::fs::canonicalize(path)
+            .or_else(|_| std::path::absolute(path))
+            .unwrap_or_default()
+    };
+    if args
+        .words
+        .iter()
+        .map(String::as_str)
+        .chain(args.text("history"))
+        .any(|other| real(other) == real(path))
+    {
+        return Err(format!(
+            "--html {path} would overwrite what it is made from; name another file"
+        ));
     }
     let is_in_folder = real(path).parent().is_some_and(Path::is_dir) && !real(path).is_dir();
-    if is_in_folder { Ok(Some(path)) } else { Err(format!("--html {path} must be a file in an existing directory")) }
+    if is_in_folder {
+        Ok(Some(path))
+    } else {
+        Err(format!(
+            "--html {path} must be a file in an existing directory"
+        ))
+    }
 }
 
 /// Writes the file of `--html`.

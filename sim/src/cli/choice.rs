@@ -17,20 +17,42 @@ pub fn scenarios_of(args: &Args) -> Result<Vec<Scenario>, String> {
         return Err(format!("--only and --without both name {}", kind.word()));
     }
     // A scripted scenario ignores the choice of faults.
-    let obeys = |it: &Scenario| only.iter().all(|kind| it.kinds().contains(kind)) && (without.is_empty() || it.profile.is_some());
+    let obeys = |it: &Scenario| {
+        only.iter().all(|kind| it.kinds().contains(kind))
+            && (without.is_empty() || it.profile.is_some())
+    };
     let fitting: Vec<Scenario> = scenarios::ALL.iter().copied().filter(obeys).collect();
-    let named = match args.text("scenario").unwrap_or(planted.map_or(DEFAULT_SCENARIO, |planted| planted.scenario)) {
-        _ if fitting.is_empty() => return Err("no scenario has all the faults of --only".to_owned()),
+    let named = match args
+        .text("scenario")
+        .unwrap_or(planted.map_or(DEFAULT_SCENARIO, |planted| planted.scenario))
+    {
+        _ if fitting.is_empty() => {
+            return Err("no scenario has all the faults of --only".to_owned());
+        }
         "all" => fitting.clone(),
-        names => names.split(',').map(Scenario::find).collect::<Result<_, _>>()?,
+        names => names
+            .split(',')
+            .map(Scenario::find)
+            .collect::<Result<_, _>>()?,
     };
     if let Some(other) = named.iter().find(|scenario| !obeys(scenario)) {
         let names: Vec<&str> = fitting.iter().map(|scenario| scenario.name).collect();
-        return Err(format!("these faults cannot be chosen in {}; give --scenario one of {}", other.name, names.join(", ")));
+        return Err(format!(
+            "these faults cannot be chosen in {}; give --scenario one of {}",
+            other.name,
+            names.join(", ")
+        ));
     }
     let with_overrides = |scenario: Scenario| {
         let mut scenario = planted.map_or(scenario, |planted| scenario.planting(planted));
-        (scenario.overrides.kinds, scenario.overrides.without) = (if only.is_empty() { scenario.overrides.kinds } else { only }, without);
+        (scenario.overrides.kinds, scenario.overrides.without) = (
+            if only.is_empty() {
+                scenario.overrides.kinds
+            } else {
+                only
+            },
+            without,
+        );
         scenario
     };
     Ok(named.into_iter().map(with_overrides).collect())
@@ -43,11 +65,16 @@ pub fn in_turn(scenarios: &[Scenario], seed: u64) -> &Scenario {
 
 /// The plan that `FILE|SEED` names, and its file. `--plant` overrides the file's planted fault.
 pub fn plan_of(args: &Args) -> Result<(Plan, Option<PathBuf>), Failure> {
-    let [word] = &args.words[..] else { return Err("name one plan file, or one seed".into()) };
+    let [word] = &args.words[..] else {
+        return Err("name one plan file, or one seed".into());
+    };
     if let Ok(seed) = word.parse() {
         return Ok((in_turn(&scenarios_of(args)?, seed).plan(seed), None));
     }
-    if let Some(flag) = ["scenario", "only", "without"].into_iter().find(|flag| args.has(flag)) {
+    if let Some(flag) = ["scenario", "only", "without"]
+        .into_iter()
+        .find(|flag| args.has(flag))
+    {
         return Err(format!("--{flag} needs a seed; to change a plan file, edit it").into());
     }
     let mut plan = Plan::load(Path::new(word), lookup).map_err(Failure::File)?;
@@ -59,7 +86,9 @@ pub fn plan_of(args: &Args) -> Result<(Plan, Option<PathBuf>), Failure> {
 
 /// The fault of `--plant`.
 pub fn planted_of(args: &Args) -> Result<Option<&'static Planted>, String> {
-    args.text("plant").filter(|name| *name != "none").map_or(Ok(None), Planted::find_unless_retired)
+    args.text("plant")
+        .filter(|name| *name != "none")
+        .map_or(Ok(None), Planted::find_unless_retired)
 }
 
 /// The directory for plan files.

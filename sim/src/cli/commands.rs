@@ -2,7 +2,8 @@
 
 use super::args::{Args, Flag};
 use super::{
-    Exit, Failure, check, determinism, etcd, gossip, live, mass_restart, planted, rare, regressions, replay, run, shrink, speed, what_if,
+    Exit, Failure, check, determinism, etcd, gossip, live, mass_restart, planted, rare,
+    regressions, replay, run, shrink, speed, what_if,
 };
 
 pub struct Command {
@@ -16,24 +17,87 @@ pub struct Command {
     pub run: fn(&Args) -> Result<Exit, Failure>,
 }
 
-const SEEDS: Flag = Flag { name: "seeds", value: "A..B", about: "Seeds to run, excluding B." };
-const SCENARIO: Flag = Flag { name: "scenario", value: "NAME", about: "Scenario to run. Several (a,b) or `all` alternate by seed." };
-const PLANT: Flag = Flag { name: "plant", value: "FAULT", about: "Enable a deliberate bug that the runs should detect, or `none`." };
-const ONLY: Flag = Flag { name: "only", value: "FAULT", about: "Inject only these kinds of faults (a,b). `help` lists them." };
-const WITHOUT: Flag = Flag { name: "without", value: "FAULT", about: "Omit these kinds of faults. The others keep their times." };
-const JOBS: Flag = Flag { name: "jobs", value: "N", about: "Parallel runs. Default: the number of CPUs." };
-const FORMAT: Flag = Flag { name: "format", value: "human|json", about: "Output format. json prints one object per line." };
-const OUT: Flag = Flag { name: "out", value: "DIR", about: "Directory for plan files. Default: target/plans." };
-const TRACE: Flag = Flag { name: "trace", value: "", about: "Print every packet, timer and disk operation." };
-const SEED: Flag = Flag { name: "seed", value: "N", about: "Run a single seed." };
-const FOR: Flag = Flag { name: "for", value: "TIME", about: "Stop after this much wall-clock time, such as 5m." };
-const UNTIL: Flag = Flag { name: "until", value: "TIME", about: "Stop at this simulated time, without the final checks." };
-const LOG: Flag = Flag { name: "log", value: "NODE=LEVEL", about: "Print the logs of these nodes, such as node3=debug,all=warn." };
+const SEEDS: Flag = Flag {
+    name: "seeds",
+    value: "A..B",
+    about: "Seeds to run, excluding B.",
+};
+const SCENARIO: Flag = Flag {
+    name: "scenario",
+    value: "NAME",
+    about: "Scenario to run. Several (a,b) or `all` alternate by seed.",
+};
+const PLANT: Flag = Flag {
+    name: "plant",
+    value: "FAULT",
+    about: "Enable a deliberate bug that the runs should detect, or `none`.",
+};
+const ONLY: Flag = Flag {
+    name: "only",
+    value: "FAULT",
+    about: "Inject only these kinds of faults (a,b). `help` lists them.",
+};
+const WITHOUT: Flag = Flag {
+    name: "without",
+    value: "FAULT",
+    about: "Omit these kinds of faults. The others keep their times.",
+};
+const JOBS: Flag = Flag {
+    name: "jobs",
+    value: "N",
+    about: "Parallel runs. Default: the number of CPUs.",
+};
+const FORMAT: Flag = Flag {
+    name: "format",
+    value: "human|json",
+    about: "Output format. json prints one object per line.",
+};
+const OUT: Flag = Flag {
+    name: "out",
+    value: "DIR",
+    about: "Directory for plan files. Default: target/plans.",
+};
+const TRACE: Flag = Flag {
+    name: "trace",
+    value: "",
+    about: "Print every packet, timer and disk operation.",
+};
+const SEED: Flag = Flag {
+    name: "seed",
+    value: "N",
+    about: "Run a single seed.",
+};
+const FOR: Flag = Flag {
+    name: "for",
+    value: "TIME",
+    about: "Stop after this much wall-clock time, such as 5m.",
+};
+const UNTIL: Flag = Flag {
+    name: "until",
+    value: "TIME",
+    about: "Stop at this simulated time, without the final checks.",
+};
+const LOG: Flag = Flag {
+    name: "log",
+    value: "NODE=LEVEL",
+    about: "Print the logs of these nodes, such as node3=debug,all=warn.",
+};
 
-const HTML: Flag = Flag { name: "html", value: "FILE", about: "Write an HTML timeline that marks the violation." };
-const BUDGET: Flag = Flag { name: "budget", value: "STEPS", about: "Step limit of the linearizability search. Default: about 250000000." };
-const STALE_READS: Flag =
-    Flag { name: "stale-reads", value: "allowed|strict", about: "strict: stale reads must be linearizable too. Default: allowed." };
+const HTML: Flag = Flag {
+    name: "html",
+    value: "FILE",
+    about: "Write an HTML timeline that marks the violation.",
+};
+const BUDGET: Flag = Flag {
+    name: "budget",
+    value: "STEPS",
+    about: "Step limit of the linearizability search. Default: about 250000000.",
+};
+const STALE_READS: Flag = Flag {
+    name: "stale-reads",
+    value: "allowed|strict",
+    about: "strict: stale reads must be linearizable too. Default: allowed.",
+};
 
 const OF_HISTORY: &[Flag] = &[
     HTML,
@@ -43,31 +107,109 @@ const OF_HISTORY: &[Flag] = &[
         value: "ignored|refused",
         about: "refused: Jepsen's :fail of a :cas means that the comparison failed. Default: ignored.",
     },
-    Flag { name: "initial", value: "[KEY=]VALUE", about: "The value that all keys, or one, begin with. May be repeated. Default: none." },
+    Flag {
+        name: "initial",
+        value: "[KEY=]VALUE",
+        about: "The value that all keys, or one, begin with. May be repeated. Default: none.",
+    },
     STALE_READS,
     FORMAT,
 ];
 
 const OF_LIVE: &[Flag] = &[
-    Flag { name: "http", value: "ADDRESS,...", about: "Agents of a running cluster: host:port or https://host:port." },
-    Flag { name: "start", value: "N", about: "Start a temporary cluster of N servers instead." },
-    Flag { name: "etcd", value: "", about: "Test etcd 3 instead of Consul's API." },
-    Flag { about: "Duration of the workload. Default: 1m.", ..FOR },
-    Flag { name: "nemesis", value: "FAULT,...", about: "Faults to inject in turn: kill, pause, or (with --start) partition." },
-    Flag { name: "pid", value: "ID,...", about: "With --http: the processes that may be killed or paused." },
-    Flag { name: "binary", value: "PATH", about: "With --start: the server binary. Default: this program, or etcd." },
-    Flag { about: "With --start: enable a deliberate bug, such as unproven-reads.", ..PLANT },
-    Flag { name: "workload", value: "NAME", about: "keys, transactions or locks. Default: keys." },
-    Flag { name: "clients", value: "N", about: "Concurrent clients. Default: five per agent, and at least 15." },
-    Flag { name: "keys", value: "N", about: "Number of keys. Default: 4." },
-    Flag { name: "rate", value: "N", about: "Requests per second, over all clients. Default: 500." },
-    Flag { name: "timeout", value: "TIME", about: "Request timeout. Default: 2s." },
-    Flag { name: "prefix", value: "KEY", about: "Each check writes under a new prefix below this one. Default: muster-check." },
-    Flag { name: "token", value: "SECRET", about: "ACL token. Default: CONSUL_HTTP_TOKEN." },
-    Flag { name: "ca-file", value: "FILE", about: "CA certificate for https addresses. Default: CONSUL_CACERT." },
-    Flag { name: "client-cert", value: "FILE", about: "Client certificate for mTLS. Default: CONSUL_CLIENT_CERT." },
-    Flag { name: "client-key", value: "FILE", about: "Key of the client certificate. Default: CONSUL_CLIENT_KEY." },
-    Flag { name: "history", value: "FILE", about: "File for the recorded history. Default: a new one in the temporary directory." },
+    Flag {
+        name: "http",
+        value: "ADDRESS,...",
+        about: "Agents of a running cluster: host:port or https://host:port.",
+    },
+    Flag {
+        name: "start",
+        value: "N",
+        about: "Start a temporary cluster of N servers instead.",
+    },
+    Flag {
+        name: "etcd",
+        value: "",
+        about: "Test etcd 3 instead of Consul's API.",
+    },
+    Flag {
+        about: "Duration of the workload. Default: 1m.",
+        ..FOR
+    },
+    Flag {
+        name: "nemesis",
+        value: "FAULT,...",
+        about: "Faults to inject in turn: kill, pause, or (with --start) partition.",
+    },
+    Flag {
+        name: "pid",
+        value: "ID,...",
+        about: "With --http: the processes that may be killed or paused.",
+    },
+    Flag {
+        name: "binary",
+        value: "PATH",
+        about: "With --start: the server binary. Default: this program, or etcd.",
+    },
+    Flag {
+        about: "With --start: enable a deliberate bug, such as unproven-reads.",
+        ..PLANT
+    },
+    Flag {
+        name: "workload",
+        value: "NAME",
+        about: "keys, transactions or locks. Default: keys.",
+    },
+    Flag {
+        name: "clients",
+        value: "N",
+        about: "Concurrent clients. Default: five per agent, and at least 15.",
+    },
+    Flag {
+        name: "keys",
+        value: "N",
+        about: "Number of keys. Default: 4.",
+    },
+    Flag {
+        name: "rate",
+        value: "N",
+        about: "Requests per second, over all clients. Default: 500.",
+    },
+    Flag {
+        name: "timeout",
+        value: "TIME",
+        about: "Request timeout. Default: 2s.",
+    },
+    Flag {
+        name: "prefix",
+        value: "KEY",
+        about: "Each check writes under a new prefix below this one. Default: muster-check.",
+    },
+    Flag {
+        name: "token",
+        value: "SECRET",
+        about: "ACL token. Default: CONSUL_HTTP_TOKEN.",
+    },
+    Flag {
+        name: "ca-file",
+        value: "FILE",
+        about: "CA certificate for https addresses. Default: CONSUL_CACERT.",
+    },
+    Flag {
+        name: "client-cert",
+        value: "FILE",
+        about: "Client certificate for mTLS. Default: CONSUL_CLIENT_CERT.",
+    },
+    Flag {
+        name: "client-key",
+        value: "FILE",
+        about: "Key of the client certificate. Default: CONSUL_CLIENT_KEY.",
+    },
+    Flag {
+        name: "history",
+        value: "FILE",
+        about: "File for the recorded history. Default: a new one in the temporary directory.",
+    },
     STALE_READS,
     HTML,
     BUDGET,
@@ -81,7 +223,22 @@ pub const COMMANDS: &[Command] = &[
         words: "",
         about: "Run simulations and check invariants. Without --seeds, uses fresh seeds.",
         example: "--for 5m --scenario locks --without power-loss",
-        flags: &[SEEDS, SEED, FOR, SCENARIO, ONLY, WITHOUT, PLANT, TRACE, JOBS, Flag { value: "human|json|junit", ..FORMAT }, OUT],
+        flags: &[
+            SEEDS,
+            SEED,
+            FOR,
+            SCENARIO,
+            ONLY,
+            WITHOUT,
+            PLANT,
+            TRACE,
+            JOBS,
+            Flag {
+                value: "human|json|junit",
+                ..FORMAT
+            },
+            OUT,
+        ],
         run: run::run,
     },
     Command {
@@ -97,7 +254,9 @@ pub const COMMANDS: &[Command] = &[
         words: "FILE|SEED",
         about: "Run one plan and print its faults, elections and requests.",
         example: "7 --until 5s --log node3=debug",
-        flags: &[UNTIL, LOG, TRACE, HTML, SCENARIO, ONLY, WITHOUT, PLANT, FORMAT],
+        flags: &[
+            UNTIL, LOG, TRACE, HTML, SCENARIO, ONLY, WITHOUT, PLANT, FORMAT,
+        ],
         run: replay::replay,
     },
     Command {
@@ -121,7 +280,16 @@ pub const COMMANDS: &[Command] = &[
         words: "",
         about: "Run the regression plans. Each must pass, and fail with its bug planted.",
         example: "--format json",
-        flags: &[Flag { name: "from", value: "DIR", about: "Directory of the plans. Default: sim/regressions." }, JOBS, FORMAT, OUT],
+        flags: &[
+            Flag {
+                name: "from",
+                value: "DIR",
+                about: "Directory of the plans. Default: sim/regressions.",
+            },
+            JOBS,
+            FORMAT,
+            OUT,
+        ],
         run: regressions::run,
     },
     Command {
@@ -132,7 +300,11 @@ pub const COMMANDS: &[Command] = &[
         flags: &[
             PLANT,
             SEEDS,
-            Flag { name: "page", value: "FILE", about: "Where to write the table after a full run." },
+            Flag {
+                name: "page",
+                value: "FILE",
+                about: "Where to write the table after a full run.",
+            },
             JOBS,
             FORMAT,
             OUT,
@@ -168,7 +340,15 @@ pub const COMMANDS: &[Command] = &[
         words: "",
         about: "Simulate gossip with up to 1,000 members and check detection time, convergence and traffic.",
         example: "--scenario detect-30",
-        flags: &[SEEDS, Flag { about: "Gossip scenario to run. Default: all of them.", ..SCENARIO }, JOBS, FORMAT],
+        flags: &[
+            SEEDS,
+            Flag {
+                about: "Gossip scenario to run. Default: all of them.",
+                ..SCENARIO
+            },
+            JOBS,
+            FORMAT,
+        ],
         run: gossip::run,
     },
     Command {
@@ -178,8 +358,15 @@ pub const COMMANDS: &[Command] = &[
         example: "zone-cut --seeds 0..50",
         flags: &[
             SEEDS,
-            Flag { name: "print", value: "", about: "Print the scenario file, as a template for your own." },
-            Flag { about: "Write an HTML timeline of the first seed.", ..HTML },
+            Flag {
+                name: "print",
+                value: "",
+                about: "Print the scenario file, as a template for your own.",
+            },
+            Flag {
+                about: "Write an HTML timeline of the first seed.",
+                ..HTML
+            },
             JOBS,
             FORMAT,
         ],

@@ -23,13 +23,20 @@ const AT_ONCE: usize = 4;
 type Prints = BTreeMap<u64, (String, u64)>;
 
 fn print_of(report: &Report) -> (String, u64) {
-    (format!("{:032x}", report.footprint.hash), report.footprint.events)
+    (
+        format!("{:032x}", report.footprint.hash),
+        report.footprint.events,
+    )
 }
 
 /// Prints the trace hashes of seeds, a line each.
 pub fn footprints(args: &Args) -> Result<Exit, Failure> {
     let scenarios = scenarios_of(args)?;
-    for seed in args.seeds("seeds")?.unwrap_or(DEFAULT_SEEDS).take_while(|_| terminal::should_continue()) {
+    for seed in args
+        .seeds("seeds")?
+        .unwrap_or(DEFAULT_SEEDS)
+        .take_while(|_| terminal::should_continue())
+    {
         let (hash, events) = print_of(&in_turn(&scenarios, seed).simulate(seed));
         terminal::print(format!("{seed} {hash} {events}"));
     }
@@ -42,19 +49,37 @@ const WHOLE: [&str; 4] = [DEFAULT_SCENARIO, "catalog", "locks", "changes"];
 pub fn run(args: &Args) -> Result<Exit, Failure> {
     let seeds = args.seeds("seeds")?.unwrap_or(DEFAULT_SEEDS);
     let mut repeats = true;
-    for name in args.text("scenario").map_or(WHOLE.to_vec(), |name| vec![name]) {
-        let scenarios = if args.has("scenario") { scenarios_of(args)? } else { vec![Scenario::find(name)?] };
+    for name in args
+        .text("scenario")
+        .map_or(WHOLE.to_vec(), |name| vec![name])
+    {
+        let scenarios = if args.has("scenario") {
+            scenarios_of(args)?
+        } else {
+            vec![Scenario::find(name)?]
+        };
         repeats &= compare(name, &scenarios, &seeds)?;
     }
-    Ok(if repeats { Exit::Success } else { Exit::Nondeterminism })
+    Ok(if repeats {
+        Exit::Success
+    } else {
+        Exit::Nondeterminism
+    })
 }
 
 fn compare(name: &str, scenarios: &[Scenario], seeds: &Range<u64>) -> Result<bool, String> {
     let (total, mut first, mut again) = (seeds.end - seeds.start, Prints::new(), Prints::new());
     let twice = |seed| {
         let report = in_turn(scenarios, seed).simulate(seed);
-        let replayed = Plan::parse(&report.plan.to_string(), lookup)
-            .map(|plan| simulate(plan, ViewOptions { requests: true, ..ViewOptions::default() }));
+        let replayed = Plan::parse(&report.plan.to_string(), lookup).map(|plan| {
+            simulate(
+                plan,
+                ViewOptions {
+                    requests: true,
+                    ..ViewOptions::default()
+                },
+            )
+        });
         (print_of(&report), replayed.as_ref().map(print_of).ok())
     };
     let here = || {
@@ -69,28 +94,58 @@ fn compare(name: &str, scenarios: &[Scenario], seeds: &Range<u64>) -> Result<boo
         scope.spawn(here);
         elsewhere(name, seeds)
     })?;
-    for (how, other) in [("again in this process, from its plan file, four at once", &again), ("in another process", &there)] {
-        let differing: Vec<u64> = first.iter().filter(|(seed, print)| other.get(seed) != Some(print)).map(|(seed, _)| *seed).collect();
-        terminal::print(format!("{name}, {how}: {} of {total} seeds identical", total - differing.len() as u64));
+    for (how, other) in [
+        (
+            "again in this process, from its plan file, four at once",
+            &again,
+        ),
+        ("in another process", &there),
+    ] {
+        let differing: Vec<u64> = first
+            .iter()
+            .filter(|(seed, print)| other.get(seed) != Some(print))
+            .map(|(seed, _)| *seed)
+            .collect();
+        terminal::print(format!(
+            "{name}, {how}: {} of {total} seeds identical",
+            total - differing.len() as u64
+        ));
         if let Some(&seed) = differing.first() {
-            terminal::print(format!("  seeds that differ: {differing:?}\n{}", first_difference(*in_turn(scenarios, seed), seed)));
+            terminal::print(format!(
+                "  seeds that differ: {differing:?}\n{}",
+                first_difference(*in_turn(scenarios, seed), seed)
+            ));
         }
     }
     // One number to compare with another build or host.
     let all = crate::record::trace::digest(format!("{first:?}").as_bytes());
     let events: u64 = first.values().map(|(_, events)| events).sum();
-    terminal::print(format!("{name}: {}, {events} events each time, hash of all {all:032x}", counted(total as usize, "seed")));
+    terminal::print(format!(
+        "{name}: {}, {events} events each time, hash of all {all:032x}",
+        counted(total as usize, "seed")
+    ));
     Ok(first == again && first == there)
 }
 
 fn elsewhere(name: &str, seeds: &Range<u64>) -> Result<Prints, String> {
     let program = std::env::current_exe().map_err(|e| format!("cannot find this program: {e}"))?;
     let mut command = Command::new(program);
-    command.args(["footprints", "--scenario", name, "--seeds", &format!("{}..{}", seeds.start, seeds.end)]);
-    let output = command.stderr(Stdio::inherit()).output().map_err(|e| format!("cannot start another process: {e}"))?;
+    command.args([
+        "footprints",
+        "--scenario",
+        name,
+        "--seeds",
+        &format!("{}..{}", seeds.start, seeds.end),
+    ]);
+    let output = command
+        .stderr(Stdio::inherit())
+        .output()
+        .map_err(|e| format!("cannot start another process: {e}"))?;
     let text = String::from_utf8_lossy(&output.stdout);
     let parsed: Option<Prints> = text.lines().map(parse_print).collect();
-    parsed.filter(|_| output.status.success()).ok_or_else(|| format!("the other process failed ({}): {text}", output.status))
+    parsed
+        .filter(|_| output.status.success())
+        .ok_or_else(|| format!("the other process failed ({}): {text}", output.status))
 }
 
 fn parse_print(line: &str) -> Option<(u64, (String, u64))> {
@@ -105,7 +160,10 @@ struct SharedBuffer(Arc<Mutex<Vec<u8>>>);
 
 impl Write for SharedBuffer {
     fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().expect("no panic while held").extend_from_slice(bytes);
+        self.0
+            .lock()
+            .expect("no panic while held")
+            .extend_from_slice(bytes);
         Ok(bytes.len())
     }
 
@@ -116,7 +174,10 @@ impl Write for SharedBuffer {
 
 fn text_of(scenario: Scenario, seed: u64) -> String {
     let page = SharedBuffer::default();
-    simulate(scenario.plan(seed), ViewOptions::of_all(Some(Box::new(page.clone()))));
+    simulate(
+        scenario.plan(seed),
+        ViewOptions::of_all(Some(Box::new(page.clone()))),
+    );
     let text = page.0.lock().expect("no panic while held");
     String::from_utf8_lossy(&text).into_owned()
 }
@@ -124,10 +185,18 @@ fn text_of(scenario: Scenario, seed: u64) -> String {
 /// Runs `seed` twice more with a trace, and shows where the two diverge.
 fn first_difference(scenario: Scenario, seed: u64) -> String {
     let (one, other) = (text_of(scenario, seed), text_of(scenario, seed));
-    let parting = one.lines().zip(other.lines()).enumerate().find(|(_, (a, b))| a != b);
+    let parting = one
+        .lines()
+        .zip(other.lines())
+        .enumerate()
+        .find(|(_, (a, b))| a != b);
     match parting {
         Some((n, (a, b))) => {
-            let before: Vec<&str> = one.lines().skip(n.saturating_sub(3)).take(n.min(3)).collect();
+            let before: Vec<&str> = one
+                .lines()
+                .skip(n.saturating_sub(3))
+                .take(n.min(3))
+                .collect();
             format!(
                 "  seed {seed} diverges at line {} of its trace, after\n    {}\n  one:   {a}\n  other: {b}",
                 n + 1,
@@ -135,7 +204,9 @@ fn first_difference(scenario: Scenario, seed: u64) -> String {
             )
         }
         None if one == other => {
-            format!("  seed {seed}: two more runs in this process had the same trace; compare `run --seed {seed} --trace` of two processes")
+            format!(
+                "  seed {seed}: two more runs in this process had the same trace; compare `run --seed {seed} --trace` of two processes"
+            )
         }
         None => format!("  seed {seed}: one trace is a prefix of the other"),
     }

@@ -24,7 +24,9 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         if !wrong.is_empty() {
             ending = Exit::Violation;
         }
-        wrong.iter_mut().for_each(|report| keep_if_failed(report, &out_of(args)));
+        wrong
+            .iter_mut()
+            .for_each(|report| keep_if_failed(report, &out_of(args)));
         match json {
             true => terminal::print(object(bug, &seeds, &wrong)),
             false => print!("{}", lines(bug, &seeds, &wrong)),
@@ -51,12 +53,20 @@ fn simulate(runs: &Runs, seeds: Range<u64>, jobs: usize) -> Vec<Report> {
 }
 
 fn lines(bug: &Bug, seeds: &Range<u64>, wrong: &[Report]) -> String {
-    let Bug { number, what, counterpart } = bug;
+    let Bug {
+        number,
+        what,
+        counterpart,
+    } = bug;
     let (verdict, against) = match counterpart {
         Counterpart::None(why) => ("none".to_owned(), (*why).to_owned()),
         Counterpart::Runs(runs) => {
             let (simulated, checks) = (seeds.end - seeds.start, runs.checked_by.join(", "));
-            let verdict = if wrong.is_empty() { format!("{simulated} right") } else { format!("{} WRONG", wrong.len()) };
+            let verdict = if wrong.is_empty() {
+                format!("{simulated} right")
+            } else {
+                format!("{} WRONG", wrong.len())
+            };
             (verdict, format!("{}, by {checks}", runs.about))
         }
     };
@@ -90,7 +100,10 @@ mod tests {
     fn a_bug_is_shown_with_what_stands_against_it_or_why_nothing_has_to() {
         let of = |number| RECORD.iter().find(|bug| bug.number == number).unwrap();
         let text = lines(of(15_271), &(0..3), &[]);
-        assert!(text.starts_with("#15271  3 right") && text.contains("W1-stream-by-the-log"), "{text}");
+        assert!(
+            text.starts_with("#15271  3 right") && text.contains("W1-stream-by-the-log"),
+            "{text}"
+        );
         assert!(lines(of(14_685), &(0..3), &[]).contains("nothing is defragmented"));
         assert_eq!(object(of(20_418), &(0..3), &[])["scenario"], "etcd-20418");
     }

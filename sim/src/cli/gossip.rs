@@ -17,8 +17,12 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     for scenario in chosen(args.text("scenario"))? {
         let report = simulate(scenario, seeds.clone(), jobs, json);
         if json {
-            report.samples.iter().for_each(|sample| terminal::print(sample_json(&report.scenario, sample.seed, &sample.values)));
-            terminal::print(json!({"scenario": scenario.name, "reached": report.verdict.reached, "summary": report.verdict.summary}));
+            report.samples.iter().for_each(|sample| {
+                terminal::print(sample_json(&report.scenario, sample.seed, &sample.values))
+            });
+            terminal::print(
+                json!({"scenario": scenario.name, "reached": report.verdict.reached, "summary": report.verdict.summary}),
+            );
         } else {
             println!("{report}");
         }
@@ -30,10 +34,19 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
 }
 
 fn chosen(name: Option<&str>) -> Result<&'static [GossipScenario], String> {
-    let Some(name) = name else { return Ok(scenarios()) };
-    let at = scenarios().iter().position(|scenario| scenario.name == name);
+    let Some(name) = name else {
+        return Ok(scenarios());
+    };
+    let at = scenarios()
+        .iter()
+        .position(|scenario| scenario.name == name);
     let names: Vec<&str> = scenarios().iter().map(|scenario| scenario.name).collect();
-    at.map(|at| &scenarios()[at..=at]).ok_or_else(|| format!("there is no gossip scenario {name:?}; there are {}", names.join(", ")))
+    at.map(|at| &scenarios()[at..=at]).ok_or_else(|| {
+        format!(
+            "there is no gossip scenario {name:?}; there are {}",
+            names.join(", ")
+        )
+    })
 }
 
 fn simulate(scenario: &GossipScenario, seeds: Range<u64>, jobs: usize, json: bool) -> GossipReport {
@@ -52,7 +65,11 @@ fn simulate(scenario: &GossipScenario, seeds: Range<u64>, jobs: usize, json: boo
         eprint!("\r{:60}\r", "");
     }
     let verdict = (scenario.check)(&samples);
-    GossipReport { scenario: *scenario, samples, verdict }
+    GossipReport {
+        scenario: *scenario,
+        samples,
+        verdict,
+    }
 }
 
 fn sample_json(scenario: &GossipScenario, seed: u64, values: &[f64]) -> Value {

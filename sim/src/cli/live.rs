@@ -4,7 +4,10 @@ use super::check::HistoryChecker;
 use super::choice::planted_of;
 use super::{Args, Exit, Failure, terminal};
 use crate::checker::{Outcome, Recording, counted};
-use crate::live::{self, Access, Api, Endpoint, GivenServer, Launch, LiveFault, Settings, StatusLine, Target, Workload};
+use crate::live::{
+    self, Access, Api, Endpoint, GivenServer, Launch, LiveFault, Settings, StatusLine, Target,
+    Workload,
+};
 use muster::config::TlsFiles;
 use muster::runtime::Runtime;
 use muster::runtime::tokio::Tokio;
@@ -18,28 +21,56 @@ use std::time::Duration;
 /// Runs the workload, saves its history and checks it.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
     let (seed, mut check) = (terminal::fresh_seed(), HistoryChecker::new(args)?);
-    let api = if args.has("etcd") { Api::Etcd } else { Api::Consul };
+    let api = if args.has("etcd") {
+        Api::Etcd
+    } else {
+        Api::Consul
+    };
     let faults: Vec<LiveFault> = args.list("nemesis")?;
-    let target = if args.has("start") { own(args, api, &faults, seed)? } else { running(args, api, &faults)? };
+    let target = if args.has("start") {
+        own(args, api, &faults, seed)?
+    } else {
+        running(args, api, &faults)?
+    };
     let settings = settings(args, api, faults, &target, seed)?;
     if settings.faults.contains(&LiveFault::Partition) {
         live::enter_own_network().map_err(Failure::File)?;
     }
     // Fail early on an unwritable file, but keep an old history until there is a new one.
-    let temporary = || std::env::temp_dir().join(format!("muster-history-{seed}.jsonl")).display().to_string();
+    let temporary = || {
+        std::env::temp_dir()
+            .join(format!("muster-history-{seed}.jsonl"))
+            .display()
+            .to_string()
+    };
     let path = args.text("history").map_or_else(temporary, str::to_owned);
-    let unwritable = |e: std::io::Error| Failure::File(format!("{path}: {e}; name another file with --history"));
+    let unwritable =
+        |e: std::io::Error| Failure::File(format!("{path}: {e}; name another file with --history"));
     let is_new = !std::path::Path::new(&path).exists();
     // Others may write to the temporary directory, so a file that is already there is not ours.
-    File::options().create(true).create_new(!args.has("history")).append(true).open(&path).map_err(unwritable)?;
+    File::options()
+        .create(true)
+        .create_new(!args.has("history"))
+        .append(true)
+        .open(&path)
+        .map_err(unwritable)?;
     let recording = live::record(&settings, target, &tell).map_err(|reason| {
         is_new.then(|| std::fs::remove_file(&path));
         Failure::File(reason)
     })?;
-    let kept = File::create(&path).map(BufWriter::new).and_then(|mut file| recording.write(&mut file).and_then(|()| file.flush()));
+    let kept = File::create(&path)
+        .map(BufWriter::new)
+        .and_then(|mut file| recording.write(&mut file).and_then(|()| file.flush()));
     tell(StatusLine::Remark(&summary(&recording)));
-    if recording.history.operations.iter().all(|operation| operation.returned().is_none()) {
-        return Err(Failure::File("no request was answered, so there is nothing to check".to_owned()));
+    if recording
+        .history
+        .operations
+        .iter()
+        .all(|operation| operation.returned().is_none())
+    {
+        return Err(Failure::File(
+            "no request was answered, so there is nothing to check".to_owned(),
+        ));
     }
     check.check(&path, recording, |_, _, _| String::new())?;
     kept.map_err(unwritable)?;
@@ -55,10 +86,17 @@ fn tell(update: StatusLine<'_>) {
 
 fn summary(recording: &Recording) -> String {
     let operations = &recording.history.operations;
-    let [failed, unknown] = [Outcome::Failed, Outcome::Unknown].map(|it| operations.iter().filter(|other| other.outcome == it).count());
+    let [failed, unknown] = [Outcome::Failed, Outcome::Unknown].map(|it| {
+        operations
+            .iter()
+            .filter(|other| other.outcome == it)
+            .count()
+    });
     let (all, faults) = (operations.len(), recording.faults.len());
     let (requests, answered) = (counted(all, "request"), all - failed - unknown);
-    format!("{requests}: {answered} answered, {failed} failed, {unknown} with an unknown outcome. Faults: {faults}")
+    format!(
+        "{requests}: {answered} answered, {failed} failed, {unknown} with an unknown outcome. Faults: {faults}"
+    )
 }
 
 fn count(args: &Args, flag: &str, usual: u32, allowed: RangeInclusive<u32>) -> Result<u32, String> {
@@ -66,28 +104,49 @@ fn count(args: &Args, flag: &str, usual: u32, allowed: RangeInclusive<u32>) -> R
     if allowed.contains(&given) {
         Ok(given)
     } else {
-        Err(format!("--{flag} {given} must be from {} to {}", allowed.start(), allowed.end()))
+        Err(format!(
+            "--{flag} {given} must be from {} to {}",
+            allowed.start(),
+            allowed.end()
+        ))
     }
 }
 
 fn own(args: &Args, api: Api, faults: &[LiveFault], seed: u64) -> Result<Target, String> {
     if let Some(flag) = ["http", "pid"].into_iter().find(|flag| args.has(flag)) {
-        return Err(format!("--{flag} names a running cluster, --start creates a new one; give one of them"));
+        return Err(format!(
+            "--{flag} names a running cluster, --start creates a new one; give one of them"
+        ));
     }
     let are_apart = faults.contains(&LiveFault::Partition);
     let count = count(args, "start", 3, if are_apart { 2..=9 } else { 1..=9 })? as u8;
     let planted = planted_of(args)?.map(|planted| planted.name);
     let program = match (args.text("binary"), api) {
-        (None, Api::Consul) => std::env::current_exe().map_err(|e| format!("this program was not found: {e}; give --binary"))?,
-        _ if planted.is_some() => return Err("--plant works only in this program's own agent, not with --binary or --etcd".to_owned()),
+        (None, Api::Consul) => std::env::current_exe()
+            .map_err(|e| format!("this program was not found: {e}; give --binary"))?,
+        _ if planted.is_some() => {
+            return Err(
+                "--plant works only in this program's own agent, not with --binary or --etcd"
+                    .to_owned(),
+            );
+        }
         (binary, _) => binary.unwrap_or("etcd").into(),
     };
-    Ok(Target::Own(Launch { count, program, planted, are_apart, seed }))
+    Ok(Target::Own(Launch {
+        count,
+        program,
+        planted,
+        are_apart,
+        seed,
+    }))
 }
 
 fn running(args: &Args, api: Api, faults: &[LiveFault]) -> Result<Target, Failure> {
     let port = if api == Api::Etcd { 2379 } else { 8500 };
-    let endpoints: Vec<Endpoint> = args.items("http").map(|text| Endpoint::parse(text, port)).collect::<Result<_, _>>()?;
+    let endpoints: Vec<Endpoint> = args
+        .items("http")
+        .map(|text| Endpoint::parse(text, port))
+        .collect::<Result<_, _>>()?;
     let refusal = match ["binary", "plant"].into_iter().find(|flag| args.has(flag)) {
         _ if endpoints.is_empty() => "which cluster? Name its agents with --http, or let --start 3 make one".to_owned(),
         Some(flag) => format!("--{flag} needs --start"),
@@ -110,34 +169,74 @@ fn running(args: &Args, api: Api, faults: &[LiveFault]) -> Result<Target, Failur
     Err(refusal.into())
 }
 
-fn settings(args: &Args, api: Api, faults: Vec<LiveFault>, target: &Target, seed: u64) -> Result<Settings, String> {
+fn settings(
+    args: &Args,
+    api: Api,
+    faults: Vec<LiveFault>,
+    target: &Target,
+    seed: u64,
+) -> Result<Settings, String> {
     let workload = args.value("workload")?.unwrap_or(Workload::Keys);
     if api == Api::Etcd && workload != Workload::Keys {
-        return Err(format!("--workload {} needs Consul's API; with --etcd it must be keys", workload.word()));
+        return Err(format!(
+            "--workload {} needs Consul's API; with --etcd it must be keys",
+            workload.word()
+        ));
     }
     let time = |flag, usual| match args.value::<Duration>(flag)? {
         Some(Duration::ZERO) => Err(format!("--{flag} must be longer than 0s")),
         given => Ok(given.unwrap_or(Duration::from_secs(usual))),
     };
-    let prefix = args.value::<std::sync::Arc<str>>("prefix")?.unwrap_or("muster-check".into());
+    let prefix = args
+        .value::<std::sync::Arc<str>>("prefix")?
+        .unwrap_or("muster-check".into());
     let (endpoints, agents) = match target {
         Target::Running(endpoints, _) => (&endpoints[..], endpoints.len() as u32),
         Target::Own(launch) => (&[][..], launch.count.into()),
     };
-    let given = |flag, variable| args.text(flag).map(str::to_owned).or_else(|| std::env::var(variable).ok().filter(|_| api == Api::Consul));
-    let token = given("token", "CONSUL_HTTP_TOKEN").filter(|token| !token.is_empty() && !endpoints.is_empty());
-    let token = token.map(|token| token.parse().map_err(|_| "--token must be printable ASCII")).transpose()?;
-    let identity =
-        given("client-cert", "CONSUL_CLIENT_CERT").map(PathBuf::from).zip(given("client-key", "CONSUL_CLIENT_KEY").map(PathBuf::from));
-    let files = TlsFiles { ca_file: given("ca-file", "CONSUL_CACERT").map(PathBuf::from), identity, ..TlsFiles::default() };
-    let tls = || Tokio::block_on(https_client::<Tokio>(&files, ServerTrust::Verified, &muster::agent::read_certificates));
-    let tls = endpoints.iter().any(|it| it.is_secure).then(tls).transpose().map_err(|e| e.to_string())?;
+    let given = |flag, variable| {
+        args.text(flag)
+            .map(str::to_owned)
+            .or_else(|| std::env::var(variable).ok().filter(|_| api == Api::Consul))
+    };
+    let token = given("token", "CONSUL_HTTP_TOKEN")
+        .filter(|token| !token.is_empty() && !endpoints.is_empty());
+    let token = token
+        .map(|token| token.parse().map_err(|_| "--token must be printable ASCII"))
+        .transpose()?;
+    let identity = given("client-cert", "CONSUL_CLIENT_CERT")
+        .map(PathBuf::from)
+        .zip(given("client-key", "CONSUL_CLIENT_KEY").map(PathBuf::from));
+    let files = TlsFiles {
+        ca_file: given("ca-file", "CONSUL_CACERT").map(PathBuf::from),
+        identity,
+        ..TlsFiles::default()
+    };
+    let tls = || {
+        Tokio::block_on(https_client::<Tokio>(
+            &files,
+            ServerTrust::Verified,
+            &muster::agent::read_certificates,
+        ))
+    };
+    let tls = endpoints
+        .iter()
+        .any(|it| it.is_secure)
+        .then(tls)
+        .transpose()
+        .map_err(|e| e.to_string())?;
     Ok(Settings {
         api,
-        access: Access { token, tls, timeout: time("timeout", 2)? },
+        access: Access {
+            token,
+            tls,
+            timeout: time("timeout", 2)?,
+        },
         workload,
         clients: count(args, "clients", (5 * agents).clamp(15, 200), 1..=200)?,
-        prefix: format!("{}/{seed}/", prefix.trim_matches('/')).trim_start_matches('/').to_owned(),
+        prefix: format!("{}/{seed}/", prefix.trim_matches('/'))
+            .trim_start_matches('/')
+            .to_owned(),
         keys: count(args, "keys", 4, 1..=100)?,
         rate: count(args, "rate", 500, 1..=100_000)?,
         duration: time("for", 60)?,

@@ -13,7 +13,12 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     for seed in args.seeds("seeds")?.unwrap_or(DEFAULT_SEEDS) {
         let simulated = simulate(seed, None, || mass_restart(FULL));
         let figures: Result<RestartStats, String> = simulated.value.and_then(|figures| figures);
-        let failures: Vec<String> = simulated.footprint.failures.iter().map(ToString::to_string).collect();
+        let failures: Vec<String> = simulated
+            .footprint
+            .failures
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         match &figures {
             Ok(figures) if json => terminal::print(figures.json()),
             Ok(figures) => print!("seed {seed}: {}", figures.text()),

@@ -46,7 +46,11 @@ pub enum Exit {
 
 impl Exit {
     fn of(has_passed: bool) -> Exit {
-        if has_passed { Exit::Success } else { Exit::Violation }
+        if has_passed {
+            Exit::Success
+        } else {
+            Exit::Violation
+        }
     }
 }
 
@@ -109,13 +113,20 @@ pub fn main(given: Vec<String>, muster: fn(&[String]) -> ExitCode) -> ExitCode {
         terminal::print(usage_of(command));
         return Exit::Success.into();
     }
-    let ended = Args::parse(rest, command.flags).map_err(Failure::Usage).and_then(|args| {
-        let unwanted = args.words.first().filter(|_| command.words.is_empty());
-        unwanted.map_or_else(|| (command.run)(&args), |word| Err(format!("unexpected {word:?}").into()))
-    });
+    let ended = Args::parse(rest, command.flags)
+        .map_err(Failure::Usage)
+        .and_then(|args| {
+            let unwanted = args.words.first().filter(|_| command.words.is_empty());
+            unwanted.map_or_else(
+                || (command.run)(&args),
+                |word| Err(format!("unexpected {word:?}").into()),
+            )
+        });
     match ended {
         Ok(ending) => return ending.into(),
-        Err(Failure::Usage(what)) => terminal::complain(format!("{}: {what}\n\n{}", command.name, usage_of(command))),
+        Err(Failure::Usage(what)) => {
+            terminal::complain(format!("{}: {what}\n\n{}", command.name, usage_of(command)))
+        }
         Err(Failure::File(what)) => terminal::complain(what),
     }
     Exit::Usage.into()
@@ -124,8 +135,19 @@ pub fn main(given: Vec<String>, muster: fn(&[String]) -> ExitCode) -> ExitCode {
 /// The command that the first words name, and the words after them. A history may be called `history` or `live`.
 fn find(given: &[String]) -> Option<(&'static Command, &[String])> {
     let is_only_a_file = matches!(given, [_, word] if std::path::Path::new(word).is_file());
-    let lengths = if is_only_a_file { 1..=1 } else { 1..=given.len().min(2) };
-    lengths.rev().find_map(|length| Some((COMMANDS.iter().find(|it| it.name == given[..length].join(" "))?, &given[length..])))
+    let lengths = if is_only_a_file {
+        1..=1
+    } else {
+        1..=given.len().min(2)
+    };
+    lengths.rev().find_map(|length| {
+        Some((
+            COMMANDS
+                .iter()
+                .find(|it| it.name == given[..length].join(" "))?,
+            &given[length..],
+        ))
+    })
 }
 
 /// Runs Muster's agent for real, as `muster agent` does, but with the fault of a leading `--plant NAME`.
@@ -156,9 +178,15 @@ fn usage() -> String {
     for scenario in scenarios::ALL {
         text.push_str(&format!("  {:<16} {}\n", scenario.name, scenario.about));
     }
-    text.push_str(&format!("\nFor speed:\n  {:<16} {}\n", scenarios::STEADY.name, scenarios::STEADY.about));
+    text.push_str(&format!(
+        "\nFor speed:\n  {:<16} {}\n",
+        scenarios::STEADY.name,
+        scenarios::STEADY.about
+    ));
     text.push_str("\nKinds of faults for --only and --without:\n");
-    FaultKind::WORDS.chunks(9).for_each(|kinds| text.push_str(&format!("  {}\n", kinds.join(" "))));
+    FaultKind::WORDS
+        .chunks(9)
+        .for_each(|kinds| text.push_str(&format!("  {}\n", kinds.join(" "))));
     text.push_str("\nPlanted faults (deliberate bugs) for --plant:\n");
     for planted in ALL {
         text.push_str(&format!("  {:<28} {}\n", planted.name, planted.about));
@@ -167,20 +195,40 @@ fn usage() -> String {
     for scenario in crate::scenarios::gossip_scale::scenarios() {
         text.push_str(&format!("  {:<16} {}\n", scenario.name, scenario.goal));
     }
-    format!("{text}\n`{} COMMAND -h` shows its flags and an example.\n{EXIT_CODES}", invocation())
+    format!(
+        "{text}\n`{} COMMAND -h` shows its flags and an example.\n{EXIT_CODES}",
+        invocation()
+    )
 }
 
 fn usage_of(command: &Command) -> String {
-    let mut text = format!("Usage: {} {} {}\n  {}\n\n", invocation(), command.name, command.words, command.about);
+    let mut text = format!(
+        "Usage: {} {} {}\n  {}\n\n",
+        invocation(),
+        command.name,
+        command.words,
+        command.about
+    );
     for flag in command.flags {
-        text.push_str(&format!("  --{:<26} {}\n", format!("{} {}", flag.name, flag.value), flag.about));
+        text.push_str(&format!(
+            "  --{:<26} {}\n",
+            format!("{} {}", flag.name, flag.value),
+            flag.about
+        ));
     }
     let program = invocation().replace("cargo sim", "cargo sim --");
     let codes = match command.name.split(' ').next() {
-        Some("check") => "Exit codes: 0 linearizable, 1 not linearizable, 2 bad flags, a bad file or no cluster, 6 undecided",
-        Some("play") => "Exit codes: 0 as expected, 1 an expectation is not met or a run failed, 2 bad flags or a bad file",
+        Some("check") => {
+            "Exit codes: 0 linearizable, 1 not linearizable, 2 bad flags, a bad file or no cluster, 6 undecided"
+        }
+        Some("play") => {
+            "Exit codes: 0 as expected, 1 an expectation is not met or a run failed, 2 bad flags or a bad file"
+        }
         Some("determinism") => "Exit codes: 0 identical, 2 bad flags, 3 nondeterminism",
         _ => "Exit codes: 0 passed, 1 a run failed, 2 bad flags or a bad file",
     };
-    format!("{text}\nExample: {program} {} {}\n{codes}", command.name, command.example)
+    format!(
+        "{text}\nExample: {program} {} {}\n{codes}",
+        command.name, command.example
+    )
 }

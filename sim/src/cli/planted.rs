@@ -35,20 +35,34 @@ struct FaultTrial {
 
 /// Runs every planted fault, or the one given, until it is detected. With `--seeds` it runs all of those seeds.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
-    let (jobs, json, seeds, one) = (jobs_of(args)?, json_of(args)?, args.seeds("seeds")?, planted_of(args)?);
+    let (jobs, json, seeds, one) = (
+        jobs_of(args)?,
+        json_of(args)?,
+        args.seeds("seeds")?,
+        planted_of(args)?,
+    );
     let (mut page, mut are_all_caught) = (HEAD.to_owned(), true);
     terminal::catch_interrupt();
     let faults = one.map_or(ALL, std::slice::from_ref);
-    let scenarios =
-        faults.iter().map(|planted| Ok(Scenario::find(planted.scenario)?.planting(planted))).collect::<Result<Vec<_>, Failure>>()?;
+    let scenarios = faults
+        .iter()
+        .map(|planted| Ok(Scenario::find(planted.scenario)?.planting(planted)))
+        .collect::<Result<Vec<_>, Failure>>()?;
     // Most faults are detected with their first seed, so parallelize over faults instead of seeds.
     let (jobs_for_faults, jobs_for_seeds) = if one.is_some() { (1, jobs) } else { (jobs, 1) };
     let out = out_of(args);
     let try_fault = |number: u64| {
-        let (planted, scenario, mut trial) = (&faults[number as usize], &scenarios[number as usize], FaultTrial::default());
+        let (planted, scenario, mut trial) = (
+            &faults[number as usize],
+            &scenarios[number as usize],
+            FaultTrial::default(),
+        );
         let note = |seed, mut report: Report| {
             trial.simulated += 1;
-            if let Some(id) = planted.catch(&report.violations).map(|violation| violation.id) {
+            if let Some(id) = planted
+                .catch(&report.violations)
+                .map(|violation| violation.id)
+            {
                 keep_if_failed(&mut report, &out);
                 trial.by.get_or_insert(id);
                 trial.caught.push(seed);
@@ -57,18 +71,35 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
             terminal::should_continue() && (trial.caught.is_empty() || seeds.is_some())
         };
         let given = seeds.clone().filter(|_| planted.seeds > 0 || one.is_some());
-        parallel::each(given.unwrap_or(0..planted.seeds), jobs_for_seeds, |seed| scenario.simulate(seed), note);
+        parallel::each(
+            given.unwrap_or(0..planted.seeds),
+            jobs_for_seeds,
+            |seed| scenario.simulate(seed),
+            note,
+        );
         trial
     };
-    parallel::each(0..faults.len() as u64, jobs_for_faults, try_fault, |number, FaultTrial { caught, simulated, by }| {
-        if !terminal::should_continue() {
-            return false;
-        }
-        let (planted, enough) = (&faults[number as usize], simulated == 0 || !caught.is_empty());
-        are_all_caught &= enough;
-        page += &row(planted, by, simulated);
-        let name = planted.name;
-        terminal::print(match by {
+    parallel::each(
+        0..faults.len() as u64,
+        jobs_for_faults,
+        try_fault,
+        |number,
+         FaultTrial {
+             caught,
+             simulated,
+             by,
+         }| {
+            if !terminal::should_continue() {
+                return false;
+            }
+            let (planted, enough) = (
+                &faults[number as usize],
+                simulated == 0 || !caught.is_empty(),
+            );
+            are_all_caught &= enough;
+            page += &row(planted, by, simulated);
+            let name = planted.name;
+            terminal::print(match by {
             _ if json => {
                 json!({"planted": name, "played": simulated, "caught": caught, "needed": simulated.min(1), "enough": enough}).to_string()
             }
@@ -76,26 +107,40 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
             None if enough => format!("{name}: covered by a regression plan; run `regressions`"),
             None => format!("{name}: MISSED in {simulated} runs"),
         });
-        true
-    });
+            true
+        },
+    );
     if !terminal::should_continue() {
         terminal::progress(&[]);
         return Ok(Exit::of(are_all_caught));
     }
     if one.is_none() && seeds.is_none() {
         let path = args.text("page").unwrap_or(PAGE);
-        std::fs::write(path, page).map_err(|e| Failure::File(format!("cannot write {path}: {e}; --page names another file")))?;
+        std::fs::write(path, page).map_err(|e| {
+            Failure::File(format!(
+                "cannot write {path}: {e}; --page names another file"
+            ))
+        })?;
         eprintln!("the table is in {path}");
     }
     Ok(Exit::of(are_all_caught))
 }
 
 fn row(planted: &Planted, by: Option<&str>, simulated: u64) -> String {
-    let kinds = planted.overrides.map(|overrides| format!(": {}", overrides.kinds.to_vec().words().replace(',', ", "))).unwrap_or_default();
+    let kinds = planted
+        .overrides
+        .map(|overrides| format!(": {}", overrides.kinds.to_vec().words().replace(',', ", ")))
+        .unwrap_or_default();
     let seeds = match by {
         Some(_) => planted.seeds.to_string(),
         None if simulated == 0 => "regression plan".to_owned(),
         None => format!("**missed** in {}", planted.seeds),
     };
-    format!("| `{}` | {} | {}{kinds} | {} | {seeds} |\n", planted.name, planted.about, planted.scenario, by.unwrap_or(planted.caught_by[0]))
+    format!(
+        "| `{}` | {} | {}{kinds} | {} | {seeds} |\n",
+        planted.name,
+        planted.about,
+        planted.scenario,
+        by.unwrap_or(planted.caught_by[0])
+    )
 }

@@ -14,32 +14,59 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     let (jobs, json, out) = (jobs_of(args)?, json_of(args)?, out_of(args));
     let (mut simulated, mut wrong, mut blunt) = (0, 0, 0);
     terminal::catch_interrupt();
-    let report = |number: u64, RegressionResult { mut repaired, still_fails }| {
+    let report = |number: u64,
+                  RegressionResult {
+                      mut repaired,
+                      still_fails,
+                  }| {
         if !terminal::should_continue() {
             return false;
         }
-        let (file, plan) = (plans[number as usize].0.display(), &plans[number as usize].1);
+        let (file, plan) = (
+            plans[number as usize].0.display(),
+            &plans[number as usize].1,
+        );
         keep_if_failed(&mut repaired, &out);
-        (simulated, wrong, blunt) =
-            (simulated + 1, wrong + u64::from(!repaired.has_passed()), blunt + u64::from(still_fails == Some(false)));
+        (simulated, wrong, blunt) = (
+            simulated + 1,
+            wrong + u64::from(!repaired.has_passed()),
+            blunt + u64::from(still_fails == Some(false)),
+        );
         if json {
             let mut object = repaired.json();
-            (object["regression"], object["fails_without_repair"]) = (file.to_string().into(), still_fails.into());
+            (object["regression"], object["fails_without_repair"]) =
+                (file.to_string().into(), still_fails.into());
             terminal::print(object);
         } else if !repaired.has_passed() {
-            terminal::print(format!("{file}: {}\n{}", repaired.line(), repaired.explanation()));
+            terminal::print(format!(
+                "{file}: {}\n{}",
+                repaired.line(),
+                repaired.explanation()
+            ));
         } else if let (Some(false), Some(planted)) = (still_fails, plan.planted) {
-            terminal::print(format!("{file}: NO LONGER FAILS without its fix; find another run: cargo sim run --plant {planted}"));
+            terminal::print(format!(
+                "{file}: NO LONGER FAILS without its fix; find another run: cargo sim run --plant {planted}"
+            ));
         } else if repaired.plan.seed != plan.seed {
-            terminal::print(format!("{file}: its timing has changed; with `seed {}` it fails on the first attempt", repaired.plan.seed));
+            terminal::print(format!(
+                "{file}: its timing has changed; with `seed {}` it fails on the first attempt",
+                repaired.plan.seed
+            ));
         }
         terminal::progress(&[format!("{simulated} of {} plans", plans.len())]);
         true
     };
-    parallel::each(0..plans.len() as u64, jobs, |number| check(&plans[number as usize].1, terminal::should_continue), report);
+    parallel::each(
+        0..plans.len() as u64,
+        jobs,
+        |number| check(&plans[number as usize].1, terminal::should_continue),
+        report,
+    );
     terminal::progress(&[]);
     if !json {
-        terminal::print(format!("{simulated} regression seeds, {wrong} failed, {blunt} that no longer fail without their fix"));
+        terminal::print(format!(
+            "{simulated} regression seeds, {wrong} failed, {blunt} that no longer fail without their fix"
+        ));
     }
     Ok(Exit::of(wrong + blunt == 0))
 }

@@ -31,19 +31,45 @@ pub fn replay(args: &Args) -> Result<Exit, Failure> {
     if traces && logs.0.is_empty() {
         logs.0.insert(None, Level::DEBUG);
     }
-    let options =
-        ViewOptions { requests: text.is_some(), text, traces, logs, timeline: page_path(args)?.is_some(), until: args.value("until")? };
-    let report = Report { file, ..simulate(plan, options) };
+    let options = ViewOptions {
+        requests: text.is_some(),
+        text,
+        traces,
+        logs,
+        timeline: page_path(args)?.is_some(),
+        until: args.value("until")?,
+    };
+    let report = Report {
+        file,
+        ..simulate(plan, options)
+    };
     match (json, report.has_passed()) {
         (true, _) => terminal::print(report.json()),
         (false, true) => terminal::print(report.line()),
-        (false, false) => terminal::print(format!("{}\n{}", report.line(), report.explanation().trim_end())),
+        (false, false) => terminal::print(format!(
+            "{}\n{}",
+            report.line(),
+            report.explanation().trim_end()
+        )),
     }
     if let Some(path) = args.text("html") {
-        let title = format!("Scenario {}, seed {}: {}", report.plan.scenario, report.plan.seed, report.verdict());
-        let text = report.main_violation().map_or_else(|| report.line(), ToString::to_string);
-        crate::world::timeline::page(report.footprint.timeline.as_ref(), &report.footprint.injected, title, text, report.main_violation())
-            .map_or(Ok(()), |page| write_page(path, &page))?;
+        let title = format!(
+            "Scenario {}, seed {}: {}",
+            report.plan.scenario,
+            report.plan.seed,
+            report.verdict()
+        );
+        let text = report
+            .main_violation()
+            .map_or_else(|| report.line(), ToString::to_string);
+        crate::world::timeline::page(
+            report.footprint.timeline.as_ref(),
+            &report.footprint.injected,
+            title,
+            text,
+            report.main_violation(),
+        )
+        .map_or(Ok(()), |page| write_page(path, &page))?;
     }
     Ok(Exit::of(report.has_passed()))
 }
@@ -52,18 +78,39 @@ pub fn replay(args: &Args) -> Result<Exit, Failure> {
 fn logs_of(args: &Args, plan: &Plan) -> Result<Capture, String> {
     let read = |text: &str| {
         let (node, level) = text.split_once('=').unwrap_or(("all", text));
-        let host = (node != "all").then(|| HostId::from_words(node)).transpose()?;
-        if let Some(host) = host.filter(|host| !plan.is_scripted() && !plan.agents().contains(host)) {
-            return Err(format!("{host} must be an agent of this plan: {}", plan.agents().words()));
+        let host = (node != "all")
+            .then(|| HostId::from_words(node))
+            .transpose()?;
+        if let Some(host) = host.filter(|host| !plan.is_scripted() && !plan.agents().contains(host))
+        {
+            return Err(format!(
+                "{host} must be an agent of this plan: {}",
+                plan.agents().words()
+            ));
         }
-        Ok((host, level.parse().map_err(|_| format!("{level:?} must be error, warn, info, debug or trace"))?))
+        Ok((
+            host,
+            level
+                .parse()
+                .map_err(|_| format!("{level:?} must be error, warn, info, debug or trace"))?,
+        ))
     };
-    args.items("log").map(read).collect::<Result<_, _>>().map(Capture).map_err(|rule| format!("--log: {rule}"))
+    args.items("log")
+        .map(read)
+        .collect::<Result<_, _>>()
+        .map(Capture)
+        .map_err(|rule| format!("--log: {rule}"))
 }
 
 /// Runs a plan and prints the first violation.
 pub fn explain(args: &Args) -> Result<Exit, Failure> {
-    let report = simulate(plan_of(args)?.0, ViewOptions { requests: true, ..ViewOptions::default() });
+    let report = simulate(
+        plan_of(args)?.0,
+        ViewOptions {
+            requests: true,
+            ..ViewOptions::default()
+        },
+    );
     terminal::print(crate::tools::explain::explain(&report).join("\n"));
     Ok(Exit::of(report.has_passed()))
 }

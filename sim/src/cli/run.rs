@@ -17,19 +17,47 @@ const DEFAULT_SEEDS: u64 = 20;
 
 /// Runs seeds and reports them, or prints the trace of one.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
-    let (scenarios, limit, out) = (scenarios_of(args)?, args.value::<Duration>("for")?, out_of(args));
-    let (format, jobs) = (args.one_of("format", &["human", "json", "junit"])?, jobs_of(args)?);
+    let (scenarios, limit, out) = (
+        scenarios_of(args)?,
+        args.value::<Duration>("for")?,
+        out_of(args),
+    );
+    let (format, jobs) = (
+        args.one_of("format", &["human", "json", "junit"])?,
+        jobs_of(args)?,
+    );
     let given = seeds_of(args)?;
     if args.has("trace") {
-        let seed = given.filter(|seeds| seeds.end - seeds.start == 1).ok_or("--trace needs one seed")?.start;
+        let seed = given
+            .filter(|seeds| seeds.end - seeds.start == 1)
+            .ok_or("--trace needs one seed")?
+            .start;
         let text = std::io::BufWriter::with_capacity(1 << 16, std::io::stdout());
-        let mut report = simulate(in_turn(&scenarios, seed).plan(seed), ViewOptions::of_all(Some(Box::new(text))));
+        let mut report = simulate(
+            in_turn(&scenarios, seed).plan(seed),
+            ViewOptions::of_all(Some(Box::new(text))),
+        );
         keep_if_failed(&mut report, &out);
-        eprint!("{}\n{}", report.line(), if report.has_passed() { String::new() } else { report.explanation() });
+        eprint!(
+            "{}\n{}",
+            report.line(),
+            if report.has_passed() {
+                String::new()
+            } else {
+                report.explanation()
+            }
+        );
         return Ok(Exit::of(report.has_passed()));
     }
     terminal::catch_interrupt();
-    let seeds = given.unwrap_or_else(|| fresh_seeds(limit.is_none().then_some(DEFAULT_SEEDS * scenarios.len() as u64), format));
+    let seeds = given.unwrap_or_else(|| {
+        fresh_seeds(
+            limit
+                .is_none()
+                .then_some(DEFAULT_SEEDS * scenarios.len() as u64),
+            format,
+        )
+    });
     let (mut tally, mut cases, passed) = (Tally::default(), String::new(), terminal::stopwatch());
     let report = |_, mut report: Report| {
         keep_if_failed(&mut report, &out);
@@ -41,10 +69,18 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
             _ => terminal::print(format!("{}\n{}", report.line(), report.explanation())),
         }
         let of_time = limit.map_or(0.0, |limit| passed().div_duration_f64(limit));
-        terminal::progress(&tally.progress(of_time.max(tally.done as f64 / (seeds.end - seeds.start) as f64), passed()));
+        terminal::progress(&tally.progress(
+            of_time.max(tally.done as f64 / (seeds.end - seeds.start) as f64),
+            passed(),
+        ));
         terminal::should_continue() && of_time < 1.0
     };
-    parallel::each(seeds.clone(), jobs, |seed| in_turn(&scenarios, seed).simulate(seed), report);
+    parallel::each(
+        seeds.clone(),
+        jobs,
+        |seed| in_turn(&scenarios, seed).simulate(seed),
+        report,
+    );
     let name = args.text("scenario").unwrap_or(scenarios[0].name);
     match format {
         "json" => terminal::progress(&[]),
@@ -52,8 +88,19 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         _ => terminal::print(tally.summary(name)),
     }
     if seeds.start + tally.done < seeds.end {
-        let why = if terminal::should_continue() { "time limit reached" } else { "interrupted" };
-        remark(format, &format!("{why}: ran --seeds {}..{}", seeds.start, seeds.start + tally.done));
+        let why = if terminal::should_continue() {
+            "time limit reached"
+        } else {
+            "interrupted"
+        };
+        remark(
+            format,
+            &format!(
+                "{why}: ran --seeds {}..{}",
+                seeds.start,
+                seeds.start + tally.done
+            ),
+        );
     }
     Ok(Exit::of(tally.wrong.is_empty()))
 }
@@ -61,20 +108,34 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
 fn seeds_of(args: &Args) -> Result<Option<Range<u64>>, Failure> {
     match (args.seeds("seeds")?, args.number::<u64>("seed")?) {
         (Some(_), Some(_)) => Err("--seed and --seeds exclude each other".into()),
-        (None, Some(seed)) => Ok(Some(seed..seed.checked_add(1).ok_or("--seed is too large")?)),
+        (None, Some(seed)) => Ok(Some(
+            seed..seed.checked_add(1).ok_or("--seed is too large")?,
+        )),
         (seeds, None) => Ok(seeds),
     }
 }
 
 fn fresh_seeds(count: Option<u64>, format: &str) -> Range<u64> {
     let first = terminal::fresh_seed();
-    remark(format, &format!("fresh seeds: {first}..{}", count.map(|count| (first + count).to_string()).unwrap_or_default()));
+    remark(
+        format,
+        &format!(
+            "fresh seeds: {first}..{}",
+            count
+                .map(|count| (first + count).to_string())
+                .unwrap_or_default()
+        ),
+    );
     first..count.map_or(u64::MAX, |count| first + count)
 }
 
 /// Prints a remark without disturbing machine-readable output.
 fn remark(format: &str, line: &str) {
-    if format == "human" { terminal::print(line) } else { eprintln!("{line}") }
+    if format == "human" {
+        terminal::print(line)
+    } else {
+        eprintln!("{line}")
+    }
 }
 
 /// Saves the plan of a failed run in `directory`. The run is reported even if saving fails.

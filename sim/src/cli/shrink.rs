@@ -18,41 +18,86 @@ const USUAL_LIMIT: Duration = Duration::from_secs(50);
 /// Shrinks a failing run, and writes the smallest plan that it finds.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
     let ((plan, file), jobs, json) = (plan_of(args)?, jobs_of(args)?, json_of(args)?);
-    let (limit, passed) = (args.value("for")?.unwrap_or(USUAL_LIMIT), terminal::stopwatch());
+    let (limit, passed) = (
+        args.value("for")?.unwrap_or(USUAL_LIMIT),
+        terminal::stopwatch(),
+    );
     terminal::catch_interrupt();
     let first = simulate(plan, ViewOptions::default());
     let Some(id) = first.main_violation().map(|violation| violation.id) else {
         terminal::print(if json {
             first.json().to_string()
         } else {
-            format!("{}\nThe run passes, so there is nothing to shrink.", first.line())
+            format!(
+                "{}\nThe run passes, so there is nothing to shrink.",
+                first.line()
+            )
         });
         return Ok(Exit::Success);
     };
-    let failing = |report: Report| Some(Failing { at: Duration::from_nanos(report.breaks(id)?.at), plan: report.plan });
+    let failing = |report: Report| {
+        Some(Failing {
+            at: Duration::from_nanos(report.breaks(id)?.at),
+            plan: report.plan,
+        })
+    };
     let should_continue = |plan: &Plan| {
         terminal::progress(&[format!("{id}, {} s: {}", passed().as_secs(), plan.size())]);
         terminal::should_continue() && passed() < limit
     };
-    let (best, fails) =
-        (failing(first.clone()).expect("it is what this run breaks"), |plan| failing(simulate(plan, ViewOptions::default())));
-    let small = Shrinker { best, fails: &fails, should_continue: &should_continue, jobs, idle_rounds: 0 }.shrink().plan;
+    let (best, fails) = (
+        failing(first.clone()).expect("it is what this run breaks"),
+        |plan| failing(simulate(plan, ViewOptions::default())),
+    );
+    let small = Shrinker {
+        best,
+        fails: &fails,
+        should_continue: &should_continue,
+        jobs,
+        idle_rounds: 0,
+    }
+    .shrink()
+    .plan;
     let is_finished = should_continue(&small);
-    let mut report = simulate(Plan { breaks: Some(id.to_owned()), ..small }, ViewOptions { requests: true, ..ViewOptions::default() });
-    let name = file.and_then(|file| Some(file.file_stem()?.to_string_lossy().into_owned())).unwrap_or_else(|| first.name());
+    let mut report = simulate(
+        Plan {
+            breaks: Some(id.to_owned()),
+            ..small
+        },
+        ViewOptions {
+            requests: true,
+            ..ViewOptions::default()
+        },
+    );
+    let name = file
+        .and_then(|file| Some(file.file_stem()?.to_string_lossy().into_owned()))
+        .unwrap_or_else(|| first.name());
     let path = out_of(args).join(format!("{name}-shrunk.plan"));
-    report.keep(&path).map_err(|why| Failure::File(format!("{why}; --out names another directory")))?;
+    report
+        .keep(&path)
+        .map_err(|why| Failure::File(format!("{why}; --out names another directory")))?;
     if json {
-        let size =
-            |plan: &Plan| json!({"agents": plan.agents().len(), "faults": plan.scheduled_faults.len(), "operations": plan.steps().count()});
+        let size = |plan: &Plan| json!({"agents": plan.agents().len(), "faults": plan.scheduled_faults.len(), "operations": plan.steps().count()});
         let mut object = report.json();
-        object["shrunk"] =
-            json!({"from": size(&first.plan), "to": size(&report.plan), "seconds": passed().as_secs_f64(), "finished": is_finished});
+        object["shrunk"] = json!({"from": size(&first.plan), "to": size(&report.plan), "seconds": passed().as_secs_f64(), "finished": is_finished});
         terminal::print(object);
     } else {
-        terminal::print(format!("{}\n\nbefore: {}\nafter:  {}", explain(&report).join("\n"), first.plan.size(), report.plan.size()));
-        let more = if is_finished { "" } else { "; shrink that file to continue" };
-        terminal::print(format!("written to {} after {} s{more}", path.display(), passed().as_secs()));
+        terminal::print(format!(
+            "{}\n\nbefore: {}\nafter:  {}",
+            explain(&report).join("\n"),
+            first.plan.size(),
+            report.plan.size()
+        ));
+        let more = if is_finished {
+            ""
+        } else {
+            "; shrink that file to continue"
+        };
+        terminal::print(format!(
+            "written to {} after {} s{more}",
+            path.display(),
+            passed().as_secs()
+        ));
         terminal::print(format!("page: {}", report.page_command()));
     }
     Ok(Exit::Violation)

@@ -20,7 +20,11 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         let virtual_seconds = report.footprint.lasted.as_secs_f64();
         if !json {
             let faults: u64 = report.footprint.by_kind.get("fault").copied().unwrap_or(0);
-            println!("seed {seed:>4}: {:>6.0} simulated s per CPU s, {faults} faults, {}", virtual_seconds / took, report.line());
+            println!(
+                "seed {seed:>4}: {:>6.0} simulated s per CPU s, {faults} faults, {}",
+                virtual_seconds / took,
+                report.line()
+            );
         }
         simulated += virtual_seconds;
         spent += took;
@@ -34,7 +38,14 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
             json!({"scenario": name, "simulated_seconds": simulated, "cpu_seconds": spent, "rate": rate, "events_per_cpu_second": event_rate})
         );
     } else {
-        println!("{}: {rate:.0} simulated seconds and {event_rate:.0} events per CPU second ({simulated:.0} s in {spent:.1} s)", name);
+        println!(
+            "{}: {rate:.0} simulated seconds and {event_rate:.0} events per CPU second ({simulated:.0} s in {spent:.1} s)",
+            name
+        );
     }
-    Ok(if wrong == 0 { Exit::Success } else { Exit::Violation })
+    Ok(if wrong == 0 {
+        Exit::Success
+    } else {
+        Exit::Violation
+    })
 }

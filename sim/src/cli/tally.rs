@@ -30,40 +30,75 @@ impl Tally {
         add(&mut self.counts, &report.counts);
         add(&mut self.faults, &report.faults());
         add(&mut self.reached, &report.footprint.reached);
-        self.wrong.extend((!report.has_passed()).then_some(report.plan.seed));
+        self.wrong
+            .extend((!report.has_passed()).then_some(report.plan.seed));
     }
 
     /// A bar that is filled to `share`, and the sums so far.
     pub fn progress(&self, share: f64, passed: Duration) -> [String; 3] {
-        let (bar, rate) = ("#".repeat((share.min(1.0) * 30.0) as usize), self.done as f64 * 60.0 / passed.as_secs_f64().max(0.001));
+        let (bar, rate) = (
+            "#".repeat((share.min(1.0) * 30.0) as usize),
+            self.done as f64 * 60.0 / passed.as_secs_f64().max(0.001),
+        );
         [
-            format!("[{bar:-<30}] {} runs, {} failed, {rate:.0} per minute", self.done, self.wrong.len()),
-            format!("operations checked: {}", self.counts.get("operations").unwrap_or(&0)),
+            format!(
+                "[{bar:-<30}] {} runs, {} failed, {rate:.0} per minute",
+                self.done,
+                self.wrong.len()
+            ),
+            format!(
+                "operations checked: {}",
+                self.counts.get("operations").unwrap_or(&0)
+            ),
             format!("faults: {}", by_count(&self.faults)),
         ]
     }
 
     /// The final summary.
     pub fn summary(&self, scenario: &str) -> String {
-        let counts: Vec<String> = self.counts.iter().map(|(name, n)| format!("{name} {n}")).collect();
-        let Tally { done, wrong, virtual_seconds, events, .. } = self;
+        let counts: Vec<String> = self
+            .counts
+            .iter()
+            .map(|(name, n)| format!("{name} {n}"))
+            .collect();
+        let Tally {
+            done,
+            wrong,
+            virtual_seconds,
+            events,
+            ..
+        } = self;
         let (right, counts) = (done - wrong.len() as u64, counts.join(", "));
-        let mut text = format!("{scenario}: {right} of {done} runs right; {virtual_seconds:.0} virtual seconds, {events} events; {counts}");
+        let mut text = format!(
+            "{scenario}: {right} of {done} runs right; {virtual_seconds:.0} virtual seconds, {events} events; {counts}"
+        );
         if !self.faults.is_empty() {
             text += &format!("\nfaults: {}", by_count(&self.faults));
         }
         if !self.reached.is_empty() {
-            text +=
-                &format!("\nrare paths, {} of {}: {}", self.reached.len(), BUGGIFY_POINTS.len() + PLACES.len(), by_count(&self.reached));
+            text += &format!(
+                "\nrare paths, {} of {}: {}",
+                self.reached.len(),
+                BUGGIFY_POINTS.len() + PLACES.len(),
+                by_count(&self.reached)
+            );
         }
-        if wrong.is_empty() { text } else { format!("{text}\nfailed seeds: {wrong:?}") }
+        if wrong.is_empty() {
+            text
+        } else {
+            format!("{text}\nfailed seeds: {wrong:?}")
+        }
     }
 
     /// The whole document around the [`junit_case`]s of all runs.
     pub fn junit(&self, scenario: &str, passed: Duration, cases: &str) -> String {
         let (tests, failures, time) = (self.done, self.wrong.len(), passed.as_secs_f64());
-        let suite = format!(r#"<testsuite name="{scenario}" tests="{tests}" failures="{failures}" errors="0" time="{time:.3}">"#);
-        format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n{suite}\n{cases}</testsuite>\n</testsuites>")
+        let suite = format!(
+            r#"<testsuite name="{scenario}" tests="{tests}" failures="{failures}" errors="0" time="{time:.3}">"#
+        );
+        format!(
+            "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites>\n{suite}\n{cases}</testsuite>\n</testsuites>"
+        )
     }
 }
 
@@ -71,7 +106,11 @@ impl Tally {
 pub fn junit_case(report: &Report) -> String {
     let failure = report.main_violation().map(|violation| {
         let message = escape(violation.message.lines().next().unwrap_or_default());
-        format!(r#"<failure type="{}" message="{message}">{}</failure>"#, violation.id, escape(&report.explanation()))
+        format!(
+            r#"<failure type="{}" message="{message}">{}</failure>"#,
+            violation.id,
+            escape(&report.explanation())
+        )
     });
     format!(
         "<testcase classname=\"{}\" name=\"seed {}\">{}</testcase>\n",
@@ -83,7 +122,10 @@ pub fn junit_case(report: &Report) -> String {
 
 fn escape(text: &str) -> String {
     let text = text.replace(|c: char| c.is_control() && c != '\n', " ");
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+    text.replace('&', "&amp;")
+        .replace('<', "&lt;")
+        .replace('>', "&gt;")
+        .replace('"', "&quot;")
 }
 
 fn add(sums: &mut Sums, more: &Sums) {
@@ -97,5 +139,8 @@ fn add(sums: &mut Sums, more: &Sums) {
 fn by_count(sums: &Sums) -> String {
     let mut all: Vec<_> = sums.iter().collect();
     all.sort_by_key(|(_, n)| std::cmp::Reverse(**n));
-    all.iter().map(|(name, n)| format!("{name} {n}")).collect::<Vec<_>>().join(", ")
+    all.iter()
+        .map(|(name, n)| format!("{name} {n}"))
+        .collect::<Vec<_>>()
+        .join(", ")
 }

@@ -30,7 +30,9 @@ pub fn print(line: impl std::fmt::Display) {
     progress(&[]);
     match writeln!(std::io::stdout(), "{line}") {
         Ok(()) => {}
-        Err(e) if e.kind() == std::io::ErrorKind::BrokenPipe => ENDED.store(true, Ordering::Relaxed),
+        Err(e) if e.kind() == std::io::ErrorKind::BrokenPipe => {
+            ENDED.store(true, Ordering::Relaxed)
+        }
         Err(e) => {
             complain(format!("cannot write the output: {e}"));
             std::process::exit(2);
@@ -47,8 +49,15 @@ pub fn complain(line: impl std::fmt::Display) {
 /// Replaces the progress display, if there is a terminal.
 pub fn progress(lines: &[String]) {
     if std::io::stderr().is_terminal() {
-        let text: String = lines.iter().flat_map(|line| line.chars().take(WIDTH).chain(['\n'])).collect();
-        let _ = write!(std::io::stderr(), "\r\x1b[J{text}{}", "\x1b[A".repeat(lines.len()));
+        let text: String = lines
+            .iter()
+            .flat_map(|line| line.chars().take(WIDTH).chain(['\n']))
+            .collect();
+        let _ = write!(
+            std::io::stderr(),
+            "\r\x1b[J{text}{}",
+            "\x1b[A".repeat(lines.len())
+        );
     }
 }
 
@@ -62,5 +71,8 @@ pub fn stopwatch() -> impl Fn() -> Duration {
 /// An unused seed: the microseconds since 1970, which JSON still holds exactly.
 #[expect(clippy::disallowed_methods, reason = "outside of any run")]
 pub fn fresh_seed() -> u64 {
-    SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_micros() as u64
+    SystemTime::now()
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap_or_default()
+        .as_micros() as u64
 }

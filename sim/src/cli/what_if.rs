@@ -12,10 +12,16 @@ use std::sync::Arc;
 /// Runs a file or a shipped scenario, and prints the distributions.
 pub fn run(args: &Args) -> Result<Exit, Failure> {
     let names = || SHIPPED.map(|(name, _)| name).join(", ");
-    let [word] = &args.words[..] else { return Err(format!("name one file, or one of {}", names()).into()) };
-    let text = match SHIPPED.iter().find(|(name, _)| name == word && !Path::new(word).is_file()) {
+    let [word] = &args.words[..] else {
+        return Err(format!("name one file, or one of {}", names()).into());
+    };
+    let text = match SHIPPED
+        .iter()
+        .find(|(name, _)| name == word && !Path::new(word).is_file())
+    {
         Some((_, text)) => (*text).to_owned(),
-        None => what_if::read_text(Path::new(word)).map_err(|e| Failure::File(format!("{e}. Shipped scenarios: {}", names())))?,
+        None => what_if::read_text(Path::new(word))
+            .map_err(|e| Failure::File(format!("{e}. Shipped scenarios: {}", names())))?,
     };
     if args.has("print") {
         terminal::print(text.trim_end());
@@ -23,21 +29,51 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
     }
     let story = WhatIf::parse(&text, Path::new(word).parent().unwrap_or(Path::new("")));
     let story = Arc::new(story.map_err(|rule| Failure::File(format!("{word}: {rule}")))?);
-    let (json, seeds) = (json_of(args)?, args.seeds("seeds")?.unwrap_or(0..story.seeds));
+    let (json, seeds) = (
+        json_of(args)?,
+        args.seeds("seeds")?.unwrap_or(0..story.seeds),
+    );
     let (mut figures, mut page) = (WhatIfStats::new(&story), None);
     let html = page_path(args)?;
     terminal::catch_interrupt();
     let simulate = |seed| what_if::simulate(&story, seed, html.is_some() && seed == seeds.start);
-    parallel::each(seeds.clone(), jobs_of(args)?, simulate, |seed, (measured, drawn)| {
-        page = page.take().or(drawn);
-        figures.add(seed, measured);
-        terminal::progress(&[format!("{} of {} seeds", seed + 1 - seeds.start, seeds.end - seeds.start)]);
-        terminal::should_continue()
+    parallel::each(
+        seeds.clone(),
+        jobs_of(args)?,
+        simulate,
+        |seed, (measured, drawn)| {
+            page = page.take().or(drawn);
+            figures.add(seed, measured);
+            terminal::progress(&[format!(
+                "{} of {} seeds",
+                seed + 1 - seeds.start,
+                seeds.end - seeds.start
+            )]);
+            terminal::should_continue()
+        },
+    );
+    terminal::print(if json {
+        figures.json().to_string()
+    } else {
+        figures.table()
     });
-    terminal::print(if json { figures.json().to_string() } else { figures.table() });
     if let Some((path, page)) = html.zip(page) {
-        let title = format!("{word}: {}", if figures.is_as_expected() { "as expected" } else { "NOT as expected" });
-        write_page(path, &Page { title, text: format!("{}\n\n{}", figures.table(), page.text), ..page })?;
+        let title = format!(
+            "{word}: {}",
+            if figures.is_as_expected() {
+                "as expected"
+            } else {
+                "NOT as expected"
+            }
+        );
+        write_page(
+            path,
+            &Page {
+                title,
+                text: format!("{}\n\n{}", figures.table(), page.text),
+                ..page
+            },
+        )?;
     }
     Ok(Exit::of(figures.is_as_expected()))
 }

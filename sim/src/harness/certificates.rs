@@ -18,7 +18,10 @@ pub fn read(path: &Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
     let is_next = world::with(|w| w.host(host).has_next_certificate);
     let text = match path.to_str() {
         Some(CA) => {
-            concat!(include_str!("../../../tests/tls/agents/authority.pem"), include_str!("../../../tests/tls/agents/next_authority.pem"))
+            concat!(
+                include_str!("../../../tests/tls/agents/authority.pem"),
+                include_str!("../../../tests/tls/agents/next_authority.pem")
+            )
         }
         Some(SERVER) if is_next => include_str!("../../../tests/tls/agents/next_server.pem"),
         Some(CLIENT) if is_next => include_str!("../../../tests/tls/agents/next_client.pem"),

@@ -43,7 +43,12 @@ pub struct Member {
 impl Member {
     /// Ends the agent's process, as `exit` would.
     pub fn exit(&self, why: &str) {
-        world::record(crate::record::trace::Entry::with("agent", 0, 0, why.as_bytes()));
+        world::record(crate::record::trace::Entry::with(
+            "agent",
+            0,
+            0,
+            why.as_bytes(),
+        ));
         let process = world::with(|w| {
             w.note(Topic::Cluster, format!("{} {why}", self.host));
             w.host(self.host).process
@@ -106,19 +111,38 @@ impl<A: Agent> Cluster<A> {
         let (exits, exited) = mpsc::unbounded_channel();
         drop(Sim::spawn(start_again(nodes.clone(), exited)));
         if current_plan().is_scripted() {
-            crate::harness::script::note(format!("servers {}, client agents {}", plan.servers.words(), plan.clients.words()));
+            crate::harness::script::note(format!(
+                "servers {}, client agents {}",
+                plan.servers.words(),
+                plan.clients.words()
+            ));
         }
         world::with(|w| w.network.links = plan.links.clone());
         for (host, settings) in &plan.agent_settings {
-            settings.iter().for_each(|(key, value)| crate::harness::script::configure(*host, key, value.clone()));
+            settings.iter().for_each(|(key, value)| {
+                crate::harness::script::configure(*host, key, value.clone())
+            });
         }
         for host in plan.agents() {
-            let role = if plan.servers.contains(&host) { Role::Server } else { Role::Client };
-            let member = Member { host, role, servers: plan.servers.clone(), exits: exits.clone() };
+            let role = if plan.servers.contains(&host) {
+                Role::Server
+            } else {
+                Role::Client
+            };
+            let member = Member {
+                host,
+                role,
+                servers: plan.servers.clone(),
+                exits: exits.clone(),
+            };
             let (running, sidecar, all) = (running.clone(), sidecar.clone(), nodes.clone());
             nodes.add(host, move || {
-                let (program, member, running, all) =
-                    (sidecar.as_ref().map(|sidecar| sidecar(host)), member.clone(), running.clone(), all.clone());
+                let (program, member, running, all) = (
+                    sidecar.as_ref().map(|sidecar| sidecar(host)),
+                    member.clone(),
+                    running.clone(),
+                    all.clone(),
+                );
                 async move {
                     drop(program.map(Sim::spawn));
                     live::<A>(member, running, all.signals(host)).await;
@@ -131,8 +155,18 @@ impl<A: Agent> Cluster<A> {
         for (host, ppm) in &plan.drifts {
             nodes.drift(*host, *ppm);
         }
-        let faults = Faults::new(nodes.clone(), NetworkConfig { latency: plan.latency.clone(), ..NetworkConfig::healthy() });
-        Cluster { nodes, faults, running }
+        let faults = Faults::new(
+            nodes.clone(),
+            NetworkConfig {
+                latency: plan.latency.clone(),
+                ..NetworkConfig::healthy()
+            },
+        );
+        Cluster {
+            nodes,
+            faults,
+            running,
+        }
     }
 
     /// The agent on `host`, if it is running and has finished startup.
@@ -144,25 +178,36 @@ impl<A: Agent> Cluster<A> {
     pub fn agents(&self) -> BTreeMap<HostId, A> {
         let running = self.running.lock().expect("no panic while held");
         let alive = |host: &HostId, process: u64| world::with(|w| w.host(*host).process == process);
-        running.iter().filter(|(host, (process, _))| alive(host, *process)).map(|(host, (_, agent))| (*host, agent.clone())).collect()
+        running
+            .iter()
+            .filter(|(host, (process, _))| alive(host, *process))
+            .map(|(host, (_, agent))| (*host, agent.clone()))
+            .collect()
     }
 
     /// The leader of the highest term.
     pub fn leader(&self) -> Option<HostId> {
         let is_local = |host: &HostId| world::with(|w| !w.seen_elsewhere.contains_key(host));
-        let leaders = self.agents().into_iter().filter(|(host, _)| is_local(host)).filter_map(|(host, agent)| Some((agent.leads()?, host)));
+        let leaders = self
+            .agents()
+            .into_iter()
+            .filter(|(host, _)| is_local(host))
+            .filter_map(|(host, agent)| Some((agent.leads()?, host)));
         leaders.max().map(|(_, host)| host)
     }
 
     /// Injects and heals the faults of `plan` on schedule. Returns after the last has ended.
     pub async fn inject_faults(&self, plan: &Plan) {
         let start = world::with(|w| w.now());
-        let mut active: BTreeMap<(Duration, usize), crate::harness::fault::ActiveFault> = BTreeMap::new();
+        let mut active: BTreeMap<(Duration, usize), crate::harness::fault::ActiveFault> =
+            BTreeMap::new();
         let mut coming = plan.scheduled_faults.iter().enumerate().peekable();
         loop {
             let next_fault = coming.peek().map(|(_, scheduled)| scheduled.at);
             let next_end = active.keys().next().map(|(end, _)| *end);
-            let Some(at) = next_fault.into_iter().chain(next_end).min() else { break };
+            let Some(at) = next_fault.into_iter().chain(next_end).min() else {
+                break;
+            };
             let passed = Duration::from_nanos(world::with(|w| w.now()) - start);
             KernelWait::after(at.saturating_sub(passed)).await;
             if next_end.is_some_and(|end| end <= at) {
@@ -177,9 +222,17 @@ impl<A: Agent> Cluster<A> {
         // A shutdown in progress counts as a fault that has not ended.
         let is_stopping = |w: &mut world::World| w.hosts.values().any(|host| host.is_stopping);
         if !crate::harness::script::until(STOPS_WITHIN, || !world::with(is_stopping)).await {
-            world::with(|w| w.fail("R12-liveness", format!("an agent has not stopped {STOPS_WITHIN:?} after the last fault")));
+            world::with(|w| {
+                w.fail(
+                    "R12-liveness",
+                    format!("an agent has not stopped {STOPS_WITHIN:?} after the last fault"),
+                )
+            });
         }
-        world::with(|w| w.seen.with(|record| record.injected = Some(w.injected.clone())));
+        world::with(|w| {
+            w.seen
+                .with(|record| record.injected = Some(w.injected.clone()))
+        });
     }
 }
 
@@ -190,14 +243,21 @@ async fn start_again(nodes: Arc<Nodes>, mut exited: mpsc::UnboundedReceiver<(Hos
     }
 }
 
-async fn live<A: Agent>(member: Member, running: RunningAgents<A>, signal: oneshot::Receiver<ShutdownMode>) {
+async fn live<A: Agent>(
+    member: Member,
+    running: RunningAgents<A>,
+    signal: oneshot::Receiver<ShutdownMode>,
+) {
     let host = member.host;
     let agent = match A::start(member.clone()).await {
         Ok(agent) => agent,
         Err(e) => return member.exit(&format!("did not start: {e}")),
     };
     let process = world::with(|w| w.host(host).process);
-    running.lock().expect("no panic while held").insert(host, (process, agent.clone()));
+    running
+        .lock()
+        .expect("no panic while held")
+        .insert(host, (process, agent.clone()));
     tokio::select! {
         biased;
         Ok(mode) = signal => {

@@ -14,16 +14,33 @@ use std::pin::Pin;
 
 fn programs() -> BTreeMap<Vec<String>, FakeProgram> {
     let named = |args: &[&str]| args.iter().map(|arg| (*arg).to_owned()).collect();
-    let program = |&(args, takes, exit, output): &suite::Program| (named(args), FakeProgram { takes, exit, output: output.to_vec() });
+    let program = |&(args, takes, exit, output): &suite::Program| {
+        (
+            named(args),
+            FakeProgram {
+                takes,
+                exit,
+                output: output.to_vec(),
+            },
+        )
+    };
     suite::PROGRAMS.iter().map(program).collect()
 }
 
-fn on_a_node(case: impl FnOnce(Place) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + 'static) {
+fn on_a_node(
+    case: impl FnOnce(Place) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + 'static,
+) {
     let simulated = simulate(1, None, || async {
         let nodes = Nodes::default();
         nodes.add_idle(HostId(1));
         world::with(|w| w.host(HostId(1)).programs = programs());
-        let running = nodes.spawn(HostId(1), case(Place { ip: HostId(1).ip(), root: "/data/case".into() }));
+        let running = nodes.spawn(
+            HostId(1),
+            case(Place {
+                ip: HostId(1).ip(),
+                root: "/data/case".into(),
+            }),
+        );
         running.await.expect("the node lives");
     });
     assert_eq!(simulated.value, Ok(()));
@@ -35,7 +52,9 @@ muster::runtime_suite!(Sim, on_a_node);
 #[test]
 fn openrafts_own_suite_passes() {
     let suite = std::thread::Builder::new().stack_size(16 << 20);
-    let suite = suite.spawn(openraft_rt::testing::Suite::<RaftRuntime<Sim>>::test_all).unwrap();
+    let suite = suite
+        .spawn(openraft_rt::testing::Suite::<RaftRuntime<Sim>>::test_all)
+        .unwrap();
     suite.join().unwrap();
 }
 
@@ -45,11 +64,18 @@ fn a_large_datagram_in_plaintext_and_a_socket_that_outlives_its_agent_are_notice
     let simulated = simulate(1, None, || async {
         world::with(|w| w.encrypted = true);
         let socket = Sim::udp_bind(SUPERVISOR.addr(8301)).await.unwrap();
-        muster::runtime::UdpSocket::send_to(&socket, &[0; 1_401], SUPERVISOR.addr(8301)).await.unwrap();
+        muster::runtime::UdpSocket::send_to(&socket, &[0; 1_401], SUPERVISOR.addr(8301))
+            .await
+            .unwrap();
         leftovers::check(SUPERVISOR).await;
     });
     assert_eq!(
-        simulated.footprint.failures.iter().map(|it| it.id).collect::<Vec<_>>(),
+        simulated
+            .footprint
+            .failures
+            .iter()
+            .map(|it| it.id)
+            .collect::<Vec<_>>(),
         ["G9-never-in-clear", "G10-packets-fit", "M3-nothing-left"]
     );
 }

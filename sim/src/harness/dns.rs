@@ -58,16 +58,40 @@ pub struct DnsResponse {
 }
 
 impl From<DnsResponse> for SrvResponse {
-    fn from(DnsResponse { rcode, truncated, services, .. }: DnsResponse) -> SrvResponse {
-        let mut targets: Vec<(String, u16)> = services.into_iter().map(|(target, port, _)| (target, port)).collect();
+    fn from(
+        DnsResponse {
+            rcode,
+            truncated,
+            services,
+            ..
+        }: DnsResponse,
+    ) -> SrvResponse {
+        let mut targets: Vec<(String, u16)> = services
+            .into_iter()
+            .map(|(target, port, _)| (target, port))
+            .collect();
         targets.sort();
-        SrvResponse { rcode, truncated, targets }
+        SrvResponse {
+            rcode,
+            truncated,
+            targets,
+        }
     }
 }
 
 /// Queries `at` for the SRV records of `name`. Returns `None` on timeout, and an error for a malformed response.
-pub async fn ask(at: SocketAddr, name: &str, over: DnsTransport, rng: &mut Prng, timeout: Duration) -> Result<Option<SrvResponse>, String> {
-    Ok(lookup(at, (name, SRV), over, rng.below(65_536) as u16, timeout).await?.map(SrvResponse::from))
+pub async fn ask(
+    at: SocketAddr,
+    name: &str,
+    over: DnsTransport,
+    rng: &mut Prng,
+    timeout: Duration,
+) -> Result<Option<SrvResponse>, String> {
+    Ok(
+        lookup(at, (name, SRV), over, rng.below(65_536) as u16, timeout)
+            .await?
+            .map(SrvResponse::from),
+    )
 }
 
 /// Like [`ask`], for a name and a record type, under the query ID `id`.
@@ -86,9 +110,9 @@ pub async fn lookup(
         }
     };
     match runtime::timeout::<Sim, _>(timeout, exchange).await {
-        Ok(Ok(reply)) => {
-            parse(&reply, id, name, kind).map(Some).ok_or_else(|| format!("{at} answered {name} with {}", reply.escape_ascii()))
-        }
+        Ok(Ok(reply)) => parse(&reply, id, name, kind)
+            .map(Some)
+            .ok_or_else(|| format!("{at} answered {name} with {}", reply.escape_ascii())),
         Ok(Err(_)) | Err(_) => Ok(None),
     }
 }
@@ -104,7 +128,9 @@ async fn over_udp(at: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
 
 async fn over_tcp(at: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = Sim::tcp_connect(at).await?;
-    stream.write_all(&[&(query.len() as u16).to_be_bytes()[..], query].concat()).await?;
+    stream
+        .write_all(&[&(query.len() as u16).to_be_bytes()[..], query].concat())
+        .await?;
     let mut reply = vec![0; usize::from(stream.read_u16().await?)];
     stream.read_exact(&mut reply).await?;
     Ok(reply)
@@ -141,24 +167,39 @@ fn parse(reply: &[u8], id: u16, name: &str, kind: u16) -> Option<DnsResponse> {
     if asked != name || number(reply, at)? != kind {
         return None;
     }
-    let mut response = DnsResponse { rcode: (flags & 0xf) as u8, truncated: flags & 0x0200 != 0, ..DnsResponse::default() };
+    let mut response = DnsResponse {
+        rcode: (flags & 0xf) as u8,
+        truncated: flags & 0x0200 != 0,
+        ..DnsResponse::default()
+    };
     let mut at = at + 4;
     for section in 0..3 {
         for _ in 0..number(reply, 6 + 2 * section)? {
             let (owner, head) = read_name(reply, at)?;
             let content = head + 10;
             at = content + usize::from(number(reply, head + 8)?);
-            let ttl = u32::from(number(reply, head + 4)?) << 16 | u32::from(number(reply, head + 6)?);
+            let ttl =
+                u32::from(number(reply, head + 4)?) << 16 | u32::from(number(reply, head + 6)?);
             if number(reply, head)? == A {
                 let ip = Ipv4Addr::from(<[u8; 4]>::try_from(reply.get(content..at)?).ok()?);
                 response.addresses.push((owner, ip, ttl));
-                response.answers.extend((section == 0).then(|| format!("{ttl} {ip}")));
+                response
+                    .answers
+                    .extend((section == 0).then(|| format!("{ttl} {ip}")));
             } else if section == 0 && number(reply, head)? == PTR {
-                response.answers.push(format!("{ttl} {}", read_name(reply, content)?.0));
+                response
+                    .answers
+                    .push(format!("{ttl} {}", read_name(reply, content)?.0));
             } else if section == 0 && number(reply, head)? == SRV {
                 let (target, end) = read_name(reply, content + 6)?;
-                let (priority, weight, port) = (number(reply, content)?, number(reply, content + 2)?, number(reply, content + 4)?);
-                response.answers.push(format!("{ttl} {priority} {weight} {port} {target}"));
+                let (priority, weight, port) = (
+                    number(reply, content)?,
+                    number(reply, content + 2)?,
+                    number(reply, content + 4)?,
+                );
+                response
+                    .answers
+                    .push(format!("{ttl} {priority} {weight} {port} {target}"));
                 response.services.push((target, port, ttl));
                 if end != at {
                     return None;
@@ -207,14 +248,23 @@ mod tests {
         let mut reply = question(7, "web.service.consul", SRV);
         reply.truncate(reply.len() - 11);
         (reply[2], reply[7], reply[11]) = (0x85, 1, 0);
-        reply.extend_from_slice(b"\xc0\x0c\0\x21\0\x01\0\0\0\0\0\x0b\0\x01\0\x01\x23\x28\x02n1\xc0\x10");
+        reply.extend_from_slice(
+            b"\xc0\x0c\0\x21\0\x01\0\0\0\0\0\x0b\0\x01\0\x01\x23\x28\x02n1\xc0\x10",
+        );
         reply
     }
 
     #[test]
     fn targets_and_ports_are_read_through_pointers() {
         let named = read(&reply(), 7, "web.service.consul").unwrap();
-        assert_eq!(named, SrvResponse { rcode: 0, truncated: false, targets: vec![("n1.service.consul".to_owned(), 9_000)] });
+        assert_eq!(
+            named,
+            SrvResponse {
+                rcode: 0,
+                truncated: false,
+                targets: vec![("n1.service.consul".to_owned(), 9_000)]
+            }
+        );
     }
 
     #[test]
@@ -222,8 +272,15 @@ mod tests {
         assert_eq!(read(&reply(), 8, "web.service.consul"), None);
         assert_eq!(read(&reply(), 7, "db.service.consul"), None);
         for length in 0..reply().len() {
-            assert_eq!(read(&reply()[..length], 7, "web.service.consul"), None, "{length}");
+            assert_eq!(
+                read(&reply()[..length], 7, "web.service.consul"),
+                None,
+                "{length}"
+            );
         }
-        assert_eq!(read(&[reply(), vec![0]].concat(), 7, "web.service.consul"), None);
+        assert_eq!(
+            read(&[reply(), vec![0]].concat(), 7, "web.service.consul"),
+            None
+        );
     }
 }

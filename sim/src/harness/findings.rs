@@ -17,8 +17,18 @@ impl Findings {
     /// The result of a script that tests the one invariant `id`: the number of cases tried, or a failure message.
     pub fn of_script(id: &'static str, ending: Result<u64, String>) -> Findings {
         match ending {
-            Ok(cases) => Findings { violations: Vec::new(), counts: BTreeMap::from([("cases", cases)]) },
-            Err(message) => Findings { violations: vec![Violation { id, message, at: now() }], counts: BTreeMap::new() },
+            Ok(cases) => Findings {
+                violations: Vec::new(),
+                counts: BTreeMap::from([("cases", cases)]),
+            },
+            Err(message) => Findings {
+                violations: vec![Violation {
+                    id,
+                    message,
+                    at: now(),
+                }],
+                counts: BTreeMap::new(),
+            },
         }
     }
 }

@@ -52,9 +52,22 @@ impl Nodes {
     where
         F: Future<Output = ()> + 'static,
     {
-        let node = Handle::current().create_node().name(host.to_string()).ip(host.ip()).init(main).build();
+        let node = Handle::current()
+            .create_node()
+            .name(host.to_string())
+            .ip(host.ip())
+            .init(main)
+            .build();
         world::with(|w| w.add_host(host, node.id()));
-        self.lock().insert(host, Node { id: node.id(), condition: Condition::Running, signal: None, holds: 0 });
+        self.lock().insert(
+            host,
+            Node {
+                id: node.id(),
+                condition: Condition::Running,
+                signal: None,
+                holds: 0,
+            },
+        );
     }
 
     /// Powers on a host without a process of its own.
@@ -63,13 +76,23 @@ impl Nodes {
     }
 
     /// Starts a task on a host.
-    pub fn spawn<T: Send + 'static>(&self, host: HostId, task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-        let node = Handle::current().get_node(self.id(host)).expect("a host of this run");
+    pub fn spawn<T: Send + 'static>(
+        &self,
+        host: HostId,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T> {
+        let node = Handle::current()
+            .get_node(self.id(host))
+            .expect("a host of this run");
         JoinHandle::spawn_on(&node, task)
     }
 
     /// Runs a plan's client, given by its number and its host.
-    pub fn spawn_client(&self, (number, host): (u32, HostId), task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    pub fn spawn_client(
+        &self,
+        (number, host): (u32, HostId),
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> JoinHandle<()> {
         self.spawn(host, super::workload::CLIENT.scope(number, task))
     }
 
@@ -110,7 +133,10 @@ impl Nodes {
         if is_at(process) {
             self.kill(host, Crash::Process);
             KernelWait::after(RESTART_PAUSE).await;
-            crate::harness::script::until(Duration::from_secs(86_400), || self.lock()[&host].holds == 0).await;
+            crate::harness::script::until(Duration::from_secs(86_400), || {
+                self.lock()[&host].holds == 0
+            })
+            .await;
             if is_at(process + 1) && !is_under(host, DEATHS) {
                 self.restart(host);
             }
@@ -119,8 +145,17 @@ impl Nodes {
 
     /// Kills a host's process or cuts its power. A host whose process is dead can still lose power.
     pub fn crash(&self, host: HostId, crash: Crash) {
-        if self.condition(host) != Condition::Dead || crash == Crash::Power && world::with(|w| w.host(host).power == Power::On) {
-            note_if_scripted(host, if crash == Crash::Power { "loses power" } else { "is killed" });
+        if self.condition(host) != Condition::Dead
+            || crash == Crash::Power && world::with(|w| w.host(host).power == Power::On)
+        {
+            note_if_scripted(
+                host,
+                if crash == Crash::Power {
+                    "loses power"
+                } else {
+                    "is killed"
+                },
+            );
             self.kill(host, crash);
         }
     }
@@ -165,11 +200,12 @@ impl Nodes {
             }
             if std::mem::take(&mut state.is_stopping) {
                 // A stop fault lasts until the agent restarts, even if the plan gave it less time.
-                let stop = w
-                    .injected
-                    .iter_mut()
-                    .rfind(|injected| matches!(injected.fault, Fault::Stop(_) | Fault::Leave(_)) && injected.hosts == [host]);
-                stop.into_iter().for_each(|stop| stop.to = stop.to.map(|_| now));
+                let stop = w.injected.iter_mut().rfind(|injected| {
+                    matches!(injected.fault, Fault::Stop(_) | Fault::Leave(_))
+                        && injected.hosts == [host]
+                });
+                stop.into_iter()
+                    .for_each(|stop| stop.to = stop.to.map(|_| now));
             }
             w.record(host, Entry::plain("fault.restart", 0, 0));
         });

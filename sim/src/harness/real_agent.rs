@@ -32,7 +32,11 @@ pub const TOKEN: &str = "simulated-token";
 /// A request builder with the ACL token, if the run has ACLs.
 pub fn user_request() -> hyper::http::request::Builder {
     let request = hyper::Request::builder();
-    if world::with(|w| w.with_acls) { request.header("x-consul-token", TOKEN) } else { request }
+    if world::with(|w| w.with_acls) {
+        request.header("x-consul-token", TOKEN)
+    } else {
+        request
+    }
 }
 
 /// [`muster::agent::Agent`] in a run.
@@ -69,7 +73,9 @@ impl Agent for RealAgent {
             docker: None,
             shell: "/bin/sh".to_owned(),
             log: LogStream::new(),
-            observer: Some(Arc::new(move |id| Arc::new(hook.clone().of_server(id)) as Arc<dyn Observer>)),
+            observer: Some(Arc::new(move |id| {
+                Arc::new(hook.clone().of_server(id)) as Arc<dyn Observer>
+            })),
         };
         let agent = muster::agent::start::<Sim>(configure(&member)?, env).await?;
         if let Some(raft) = agent.raft() {
@@ -97,7 +103,12 @@ const GOSSIP_KEY: &str = "c2ltdWxhdGVkIGdvc3NpcA==";
 /// The configuration that an operator would write for this agent.
 fn configure(member: &Member) -> Result<Config, ConfigError> {
     let host = member.host;
-    let others: Vec<String> = member.servers.iter().filter(|server| **server != host).map(|server| server.ip().to_string()).collect();
+    let others: Vec<String> = member
+        .servers
+        .iter()
+        .filter(|server| **server != host)
+        .map(|server| server.ip().to_string())
+        .collect();
     let mut text = json!({
         "node_name": host.to_string(),
         "data_dir": "/data",
@@ -115,7 +126,11 @@ fn configure(member: &Member) -> Result<Config, ConfigError> {
         text["encrypt"] = json!(GOSSIP_KEY);
     }
     if world::with(|w| w.in_tls) {
-        let identity = if member.role == Role::Server { certificates::SERVER } else { certificates::CLIENT };
+        let identity = if member.role == Role::Server {
+            certificates::SERVER
+        } else {
+            certificates::CLIENT
+        };
         text["ca_file"] = json!(certificates::CA);
         (text["cert_file"], text["key_file"]) = (json!(identity), json!(identity));
         (text["verify_incoming"], text["verify_server_hostname"]) = (json!(true), json!(true));
@@ -124,8 +139,16 @@ fn configure(member: &Member) -> Result<Config, ConfigError> {
         let tokens = json!({"initial_management": TOKEN, "agent": TOKEN,  "dns": TOKEN});
         text["acl"] = json!({"enabled": true, "default_policy": "deny", "tokens": tokens});
     }
-    let settings = world::with(|w| [current_plan().settings.clone(), w.settings.get(&host).cloned().unwrap_or_default()]);
-    settings.into_iter().flatten().for_each(|(key, value)| text[key] = value);
+    let settings = world::with(|w| {
+        [
+            current_plan().settings.clone(),
+            w.settings.get(&host).cloned().unwrap_or_default(),
+        ]
+    });
+    settings
+        .into_iter()
+        .flatten()
+        .for_each(|(key, value)| text[key] = value);
     let config = load(host, &text)?;
     Ok(match world::with(|w| w.tuned.get(&host).cloned()) {
         Some(users) => tune(config, &users),
@@ -136,7 +159,14 @@ fn configure(member: &Member) -> Result<Config, ConfigError> {
 /// A simulated host reports no hardware facts.
 fn unknown_host() -> HostReport {
     let (memory, host) = (MemoryShape::default(), HostFacts::default());
-    HostReport { memory, cpu: Vec::new(), host, disk: None, collection_time: 0, errors: None }
+    HostReport {
+        memory,
+        cpu: Vec::new(),
+        host,
+        disk: None,
+        collection_time: 0,
+        errors: None,
+    }
 }
 
 /// Exits after a failure of the Raft log. That is a violation unless the disk did fail.
@@ -152,7 +182,11 @@ fn fatal(member: &Member, why: &str) {
 impl Inspected for RealAgent {
     fn raft_status(&self) -> Option<RaftStatus> {
         let stats = self.0.raft()?.stats();
-        Some(RaftStatus { term: stats.term, leads: self.leads().is_some(), applied: stats.applied_index })
+        Some(RaftStatus {
+            term: stats.term,
+            leads: self.leads().is_some(),
+            applied: stats.applied_index,
+        })
     }
 
     fn state_digest(&self) -> Option<u128> {
@@ -161,9 +195,12 @@ impl Inspected for RealAgent {
 
     fn view(&self) -> BTreeMap<HostId, Liveness> {
         let members = self.0.lan().members();
-        let seen = members
-            .iter()
-            .filter_map(|member| Some((HostId::behind(member.addr().ip(), crate::record::SUPERVISOR)?, liveness(member.status))));
+        let seen = members.iter().filter_map(|member| {
+            Some((
+                HostId::behind(member.addr().ip(), crate::record::SUPERVISOR)?,
+                liveness(member.status),
+            ))
+        });
         // A renamed member appears twice under one address. The live entry wins.
         let mut seen: Vec<(HostId, Liveness)> = seen.collect();
         seen.sort();
@@ -182,8 +219,16 @@ fn liveness(status: MemberStatus) -> Liveness {
 /// The configuration of a simulated agent with the timing, limits and caches of the user's.
 fn tune(simulated: Config, users: &Config) -> Config {
     let users = users.clone();
-    let dns = config::DnsTuning { domain: simulated.dns.domain.clone(), recursors: Vec::new(), ..users.dns };
-    let acl = config::AclSettings { down_policy: users.acl.down_policy, token_ttl: users.acl.token_ttl, ..simulated.acl.clone() };
+    let dns = config::DnsTuning {
+        domain: simulated.dns.domain.clone(),
+        recursors: Vec::new(),
+        ..users.dns
+    };
+    let acl = config::AclSettings {
+        down_policy: users.acl.down_policy,
+        token_ttl: users.acl.token_ttl,
+        ..simulated.acl.clone()
+    };
     Config {
         gossip_lan: users.gossip_lan,
         raft: users.raft,
@@ -208,12 +253,24 @@ fn tune(simulated: Config, users: &Config) -> Config {
 pub fn final_states(cluster: &Cluster<RealAgent>) -> Vec<FinalState> {
     let end = |(server, agent): (HostId, RealAgent)| {
         let view = agent.0.raft()?.view();
-        Some(FinalState { server, log: view.log, model: StateModel::of(&view.state) })
+        Some(FinalState {
+            server,
+            log: view.log,
+            model: StateModel::of(&view.state),
+        })
     };
     cluster.agents().into_iter().filter_map(end).collect()
 }
 
 /// The state of the leader of the highest term.
 pub fn leader_state(cluster: &Cluster<RealAgent>) -> Option<State> {
-    Some(cluster.agent(cluster.leader()?)?.0.raft()?.view().state.clone())
+    Some(
+        cluster
+            .agent(cluster.leader()?)?
+            .0
+            .raft()?
+            .view()
+            .state
+            .clone(),
+    )
 }

@@ -15,7 +15,10 @@ pub struct Recorder<T> {
 
 impl<T> Clone for Recorder<T> {
     fn clone(&self) -> Recorder<T> {
-        Recorder { recording: self.recording.clone(), start: self.start }
+        Recorder {
+            recording: self.recording.clone(),
+            start: self.start,
+        }
     }
 }
 
@@ -28,7 +31,10 @@ impl<T: Default> Default for Recorder<T> {
 impl<T> Recorder<T> {
     /// Starts recording now.
     pub fn begin(recording: T) -> Recorder<T> {
-        Recorder { recording: Arc::new(Mutex::new(recording)), start: now() }
+        Recorder {
+            recording: Arc::new(Mutex::new(recording)),
+            start: now(),
+        }
     }
 
     /// Time since the run's start.

@@ -52,7 +52,11 @@ async fn until(condition: impl Fn() -> bool) -> Option<u64> {
 }
 
 /// Waits for the cluster to converge. `prove` sends requests to show that it is available.
-pub async fn settle<A: Inspected, F>(cluster: &Cluster<A>, plan: &Plan, prove: impl FnOnce() -> F) -> Recovery
+pub async fn settle<A: Inspected, F>(
+    cluster: &Cluster<A>,
+    plan: &Plan,
+    prove: impl FnOnce() -> F,
+) -> Recovery
 where
     F: Future<Output = Vec<LivenessProbe>>,
 {
@@ -71,25 +75,46 @@ where
         equal_states,
         trials,
         running: agents.keys().copied().collect(),
-        views: agents.into_iter().map(|(host, agent)| (host, agent.view())).collect(),
+        views: agents
+            .into_iter()
+            .map(|(host, agent)| (host, agent.view()))
+            .collect(),
     }
 }
 
 fn servers<A: Inspected>(cluster: &Cluster<A>, plan: &Plan) -> Option<Vec<A>> {
-    plan.servers.iter().map(|host| cluster.agent(*host)).collect()
+    plan.servers
+        .iter()
+        .map(|host| cluster.agent(*host))
+        .collect()
 }
 
 fn has_one_leader<A: Inspected>(cluster: &Cluster<A>, plan: &Plan) -> bool {
-    let Some(servers) = servers(cluster, plan) else { return false };
-    let Some(all): Option<Vec<RaftStatus>> = servers.iter().map(A::raft_status).collect() else { return false };
+    let Some(servers) = servers(cluster, plan) else {
+        return false;
+    };
+    let Some(all): Option<Vec<RaftStatus>> = servers.iter().map(A::raft_status).collect() else {
+        return false;
+    };
     let terms: BTreeSet<u64> = all.iter().map(|status| status.term).collect();
     terms.len() == 1 && all.iter().filter(|status| status.leads).count() == 1
 }
 
 fn states_are_equal<A: Inspected>(cluster: &Cluster<A>, plan: &Plan) -> bool {
-    let Some(servers) = servers(cluster, plan) else { return false };
-    let applied: BTreeSet<Option<u64>> = servers.iter().map(|server| Some(server.raft_status()?.applied)).collect();
-    applied.len() == 1 && servers.iter().map(A::state_digest).collect::<BTreeSet<_>>().len() == 1
+    let Some(servers) = servers(cluster, plan) else {
+        return false;
+    };
+    let applied: BTreeSet<Option<u64>> = servers
+        .iter()
+        .map(|server| Some(server.raft_status()?.applied))
+        .collect();
+    applied.len() == 1
+        && servers
+            .iter()
+            .map(A::state_digest)
+            .collect::<BTreeSet<_>>()
+            .len()
+            == 1
 }
 
 /// Whether every agent runs and sees all others as alive.
@@ -97,7 +122,16 @@ pub fn sees_everyone<A: Inspected>(cluster: &Cluster<A>, plan: &Plan) -> bool {
     let agents = cluster.agents();
     let everyone: BTreeSet<HostId> = plan.agents().into_iter().collect();
     let alive = |agent: &A| -> BTreeSet<HostId> {
-        agent.view().into_iter().filter(|(_, liveness)| *liveness == Liveness::Alive).map(|(host, _)| host).collect()
+        agent
+            .view()
+            .into_iter()
+            .filter(|(_, liveness)| *liveness == Liveness::Alive)
+            .map(|(host, _)| host)
+            .collect()
     };
-    everyone.iter().all(|host| agents.get(host).is_some_and(|agent| alive(agent) == everyone))
+    everyone.iter().all(|host| {
+        agents
+            .get(host)
+            .is_some_and(|agent| alive(agent) == everyone)
+    })
 }

@@ -16,7 +16,14 @@ const SHOWN: usize = 5;
 
 /// The command's name for messages: `cargo sim` in a checkout, `muster-sim` when installed.
 pub fn invocation() -> &'static str {
-    if std::env::args_os().next().is_some_and(|program| Path::new(&program).ends_with("muster-sim")) { "muster-sim" } else { "cargo sim" }
+    if std::env::args_os()
+        .next()
+        .is_some_and(|program| Path::new(&program).ends_with("muster-sim"))
+    {
+        "muster-sim"
+    } else {
+        "cargo sim"
+    }
 }
 
 /// A checked run.
@@ -41,13 +48,35 @@ impl Report {
     pub fn new(mut plan: Plan, simulated: FinishedRun<Option<Findings>>) -> Report {
         let FinishedRun { value, footprint } = simulated;
         let is_truncated = value == Ok(None);
-        let panic = |message| vec![Violation { id: "M1-no-panic", message, at: footprint.lasted.as_nanos() as u64 }];
-        let findings =
-            value.map_or_else(|message| Findings { violations: panic(message), ..Findings::default() }, Option::unwrap_or_default);
+        let panic = |message| {
+            vec![Violation {
+                id: "M1-no-panic",
+                message,
+                at: footprint.lasted.as_nanos() as u64,
+            }]
+        };
+        let findings = value.map_or_else(
+            |message| Findings {
+                violations: panic(message),
+                ..Findings::default()
+            },
+            Option::unwrap_or_default,
+        );
         let mut violations = [footprint.failures.clone(), findings.violations].concat();
         violations.sort_by_key(|violation| violation.at);
-        footprint.left_out.iter().rev().for_each(|(program, step)| drop(plan.programs[*program].steps.remove(*step)));
-        Report { plan, file: None, violations, is_truncated, counts: findings.counts, footprint }
+        footprint
+            .left_out
+            .iter()
+            .rev()
+            .for_each(|(program, step)| drop(plan.programs[*program].steps.remove(*step)));
+        Report {
+            plan,
+            file: None,
+            violations,
+            is_truncated,
+            counts: findings.counts,
+            footprint,
+        }
     }
 
     /// Whether no invariant was violated.
@@ -63,26 +92,50 @@ impl Report {
     /// The violation that the run is about: the first one, unless its plan or its planted fault names an invariant.
     pub fn main_violation(&self) -> Option<&Violation> {
         let named = self.plan.breaks.as_ref().and_then(|id| self.breaks(id));
-        named.or_else(|| Planted::find(self.plan.planted?).ok()?.catch(&self.violations)).or(self.violations.first())
+        named
+            .or_else(|| {
+                Planted::find(self.plan.planted?)
+                    .ok()?
+                    .catch(&self.violations)
+            })
+            .or(self.violations.first())
     }
 
     /// The name of the plan file, without the extension.
     pub fn name(&self) -> String {
-        let planted = self.plan.planted.map(|name| format!("-{name}")).unwrap_or_default();
+        let planted = self
+            .plan
+            .planted
+            .map(|name| format!("-{name}"))
+            .unwrap_or_default();
         format!("{}{planted}-{}", self.plan.scenario, self.plan.seed)
     }
 
     /// The arguments that select this run on the command line.
     fn arguments(&self) -> String {
-        let plant = self.plan.planted.map(|name| format!(" --plant {name}")).unwrap_or_default();
-        let by_seed = || format!("{} --scenario {}{plant}", self.plan.seed, self.plan.scenario);
-        self.file.as_ref().map_or_else(by_seed, |file| format!("{}{plant}", file.display()))
+        let plant = self
+            .plan
+            .planted
+            .map(|name| format!(" --plant {name}"))
+            .unwrap_or_default();
+        let by_seed = || {
+            format!(
+                "{} --scenario {}{plant}",
+                self.plan.seed, self.plan.scenario
+            )
+        };
+        self.file
+            .as_ref()
+            .map_or_else(by_seed, |file| format!("{}{plant}", file.display()))
     }
 
     /// The number of injected faults by kind.
     pub fn faults(&self) -> BTreeMap<&'static str, u64> {
         let mut faults = BTreeMap::new();
-        self.footprint.injected.iter().for_each(|injected| *faults.entry(injected.fault.word()).or_default() += 1);
+        self.footprint
+            .injected
+            .iter()
+            .for_each(|injected| *faults.entry(injected.fault.word()).or_default() += 1);
         faults
     }
 
@@ -97,21 +150,47 @@ impl Report {
 
     /// A one-line summary.
     pub fn line(&self) -> String {
-        let counts: Vec<String> = self.counts.iter().map(|(name, n)| format!("{name}={n}")).collect();
-        let Footprint { hash, events, lasted, .. } = &self.footprint;
+        let counts: Vec<String> = self
+            .counts
+            .iter()
+            .map(|(name, n)| format!("{name}={n}"))
+            .collect();
+        let Footprint {
+            hash,
+            events,
+            lasted,
+            ..
+        } = &self.footprint;
         let (verdict, seconds) = (self.verdict(), lasted.as_secs_f64());
-        format!("seed {:>5} {verdict} {seconds:.1} s, {events} events, hash {hash:032x} {}", self.plan.seed, counts.join(" "))
+        format!(
+            "seed {:>5} {verdict} {seconds:.1} s, {events} events, hash {hash:032x} {}",
+            self.plan.seed,
+            counts.join(" ")
+        )
     }
 
     /// The command that draws the run as a page.
     pub fn page_command(&self) -> String {
-        format!("{} replay {} --html {}.html", invocation(), self.arguments(), self.name())
+        format!(
+            "{} replay {} --html {}.html",
+            invocation(),
+            self.arguments(),
+            self.name()
+        )
     }
 
     /// The first violations, and the commands to replay, draw and shrink the run.
     pub fn explanation(&self) -> String {
-        let mut lines: Vec<String> = self.violations.iter().take(SHOWN).map(|it| format!("  seed {}: {it}\n", self.plan.seed)).collect();
-        lines.extend((self.violations.len() > SHOWN).then(|| format!("  and {} more\n", self.violations.len() - SHOWN)));
+        let mut lines: Vec<String> = self
+            .violations
+            .iter()
+            .take(SHOWN)
+            .map(|it| format!("  seed {}: {it}\n", self.plan.seed))
+            .collect();
+        lines.extend(
+            (self.violations.len() > SHOWN)
+                .then(|| format!("  and {} more\n", self.violations.len() - SHOWN)),
+        );
         format!(
             "{}  repeat: {sim} replay {run}\n  page:   {}\n  next:   {sim} shrink {run}\n",
             lines.concat(),

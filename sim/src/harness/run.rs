@@ -64,7 +64,13 @@ impl ViewOptions {
     /// Enables all text output if `text` is given.
     pub fn of_all(text: Option<Box<dyn Write + Send>>) -> ViewOptions {
         let logs = Capture(text.iter().map(|_| (None, tracing::Level::DEBUG)).collect());
-        ViewOptions { traces: text.is_some(), requests: text.is_some(), logs, text, ..ViewOptions::default() }
+        ViewOptions {
+            traces: text.is_some(),
+            requests: text.is_some(),
+            logs,
+            text,
+            ..ViewOptions::default()
+        }
     }
 }
 
@@ -91,7 +97,11 @@ thread_local! {
 ///
 /// # Panics
 /// If the operating system cannot spawn a thread.
-pub fn simulate<T, F>(seed: u64, text: Option<Box<dyn Write + Send>>, scenario: impl FnOnce() -> F + Send + 'static) -> FinishedRun<T>
+pub fn simulate<T, F>(
+    seed: u64,
+    text: Option<Box<dyn Write + Send>>,
+    scenario: impl FnOnce() -> F + Send + 'static,
+) -> FinishedRun<T>
 where
     T: Send + 'static,
     F: Future<Output = T>,
@@ -100,7 +110,11 @@ where
 }
 
 /// [`simulate`] with explicit output options.
-pub fn simulate_with<T, F>(seed: u64, options: ViewOptions, scenario: impl FnOnce() -> F + Send + 'static) -> FinishedRun<T>
+pub fn simulate_with<T, F>(
+    seed: u64,
+    options: ViewOptions,
+    scenario: impl FnOnce() -> F + Send + 'static,
+) -> FinishedRun<T>
 where
     T: Send + 'static,
     F: Future<Output = T>,
@@ -114,8 +128,12 @@ where
             }
         }));
     });
-    let thread = std::thread::Builder::new().name(format!("{THREAD}{seed}")).stack_size(STACK_BYTES);
-    let running = thread.spawn(move || simulate_on_this_thread(seed, options, scenario)).expect("the operating system gives threads");
+    let thread = std::thread::Builder::new()
+        .name(format!("{THREAD}{seed}"))
+        .stack_size(STACK_BYTES);
+    let running = thread
+        .spawn(move || simulate_on_this_thread(seed, options, scenario))
+        .expect("the operating system gives threads");
     running.join().expect("panics are caught within")
 }
 
@@ -137,9 +155,14 @@ const THREAD: &str = "seed ";
 
 /// Captures a run's panic for its report instead of printing it among other output.
 fn remember(panic: &PanicHookInfo<'_>) -> bool {
-    let run = std::thread::current().name().is_some_and(|name| name.starts_with(THREAD));
+    let run = std::thread::current()
+        .name()
+        .is_some_and(|name| name.starts_with(THREAD));
     if run {
-        let place = panic.location().map(|at| format!(" at {}:{}", at.file(), at.line())).unwrap_or_default();
+        let place = panic
+            .location()
+            .map(|at| format!(" at {}:{}", at.file(), at.line()))
+            .unwrap_or_default();
         PANIC.with_borrow_mut(|first| {
             first.get_or_insert_with(|| format!("panic{place}: {}", message(panic.payload())));
         });
@@ -154,10 +177,15 @@ pub fn caught_panic(payload: &(dyn Any + Send)) -> String {
 
 fn message(payload: &dyn Any) -> &str {
     let text = payload.downcast_ref::<&str>().copied();
-    text.or_else(|| payload.downcast_ref::<String>().map(String::as_str)).unwrap_or("of unknown kind")
+    text.or_else(|| payload.downcast_ref::<String>().map(String::as_str))
+        .unwrap_or("of unknown kind")
 }
 
-fn simulate_on_this_thread<T, F>(seed: u64, options: ViewOptions, scenario: impl FnOnce() -> F) -> FinishedRun<T>
+fn simulate_on_this_thread<T, F>(
+    seed: u64,
+    options: ViewOptions,
+    scenario: impl FnOnce() -> F,
+) -> FinishedRun<T>
 where
     F: Future<Output = T>,
 {
@@ -167,7 +195,9 @@ where
             runtime.block_on(async {
                 world::begin(seed, options.text);
                 set_plan(Arc::new(Plan::empty("", seed)));
-                world::with(|w| (w.trace.is_full, w.journals_requests) = (options.traces, options.requests));
+                world::with(|w| {
+                    (w.trace.is_full, w.journals_requests) = (options.traces, options.requests)
+                });
                 world::with(|w| w.timeline = options.timeline.then(Timeline::default));
                 scenario().await
             })
@@ -188,7 +218,9 @@ where
 fn clear(runtime: Runtime, nodes: Vec<NodeId>) {
     world::with(|w| w.trace = Trace::new(None));
     runtime.block_on(async move {
-        nodes.into_iter().for_each(|node| Handle::current().kill(node));
+        nodes
+            .into_iter()
+            .for_each(|node| Handle::current().kill(node));
         // Each task is dropped when it is next scheduled.
         madsim::time::sleep(Duration::from_millis(1)).await;
     });
@@ -231,7 +263,8 @@ mod tests {
                 bell.notified().await;
                 drop((bell, theirs));
             }));
-            muster::runtime::sleep::<crate::world::runtime::Sim>(std::time::Duration::from_secs(1)).await;
+            muster::runtime::sleep::<crate::world::runtime::Sim>(std::time::Duration::from_secs(1))
+                .await;
         });
         assert!(simulated.value.is_ok(), "{:?}", simulated.value);
         assert_eq!(Arc::strong_count(&held), 1);
@@ -242,10 +275,27 @@ mod tests {
         let simulated = simulate(1, None, || async move {
             let nodes = Nodes::default();
             nodes.add_idle(HostId(1));
-            let violations = || world::with(|w| w.failures.iter().map(|violation| violation.id).collect::<Vec<_>>());
-            nodes.spawn(HostId(1), async { tracing::warn!(target: "muster", "expected") }).await.unwrap();
+            let violations = || {
+                world::with(|w| {
+                    w.failures
+                        .iter()
+                        .map(|violation| violation.id)
+                        .collect::<Vec<_>>()
+                })
+            };
+            nodes
+                .spawn(HostId(1), async {
+                    tracing::warn!(target: "muster", "expected")
+                })
+                .await
+                .unwrap();
             let after_warning = violations();
-            nodes.spawn(HostId(1), async { tracing::error!(target: "muster", "unexpected") }).await.unwrap();
+            nodes
+                .spawn(HostId(1), async {
+                    tracing::error!(target: "muster", "unexpected")
+                })
+                .await
+                .unwrap();
             (after_warning, violations())
         });
         assert_eq!(simulated.value.unwrap(), (vec![], vec!["M2-no-errors"]));
@@ -263,7 +313,10 @@ mod tests {
 
     #[test]
     fn what_lies_in_a_nodes_memory_goes_while_there_is_a_world() {
-        for text in [None, Some(Box::new(std::io::sink()) as Box<dyn std::io::Write + Send>)] {
+        for text in [
+            None,
+            Some(Box::new(std::io::sink()) as Box<dyn std::io::Write + Send>),
+        ] {
             let simulated = simulate(1, text, || async move {
                 let kept = UsesWorldOnDrop;
                 Nodes::default().add(HostId(1), move || {

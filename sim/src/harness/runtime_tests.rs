@@ -65,7 +65,10 @@ async fn numbers_through(nodes: &Nodes, n: u32) -> Vec<u32> {
         let socket = Sim::udp_bind(A.addr(PORT)).await.unwrap();
         for i in 0..n {
             sleep::<Sim>(Duration::from_millis(1)).await;
-            socket.send_to(&i.to_le_bytes(), B.addr(PORT)).await.unwrap();
+            socket
+                .send_to(&i.to_le_bytes(), B.addr(PORT))
+                .await
+                .unwrap();
         }
     });
     mouth.await.unwrap();
@@ -84,7 +87,12 @@ fn datagrams_are_doubled() {
         change(|c| c.duplication = 500_000);
         let received = numbers_through(&nodes, 200).await;
         let distinct: std::collections::BTreeSet<&u32> = received.iter().collect();
-        assert!(distinct.len() == 200 && received.len() > 250, "{} {}", distinct.len(), received.len());
+        assert!(
+            distinct.len() == 200 && received.len() > 250,
+            "{} {}",
+            distinct.len(),
+            received.len()
+        );
     });
 }
 
@@ -118,14 +126,22 @@ fn datagrams_are_lost_and_a_one_way_cut_loses_all_of_that_way() {
 
 #[test]
 fn a_sleep_on_a_fast_clock_is_short_and_on_a_slow_one_long() {
-    for (ppm, expected) in [(10_000, 9_900_990), (-10_000, 10_101_010), (100_000, 9_090_909), (0, 10_000_000)] {
+    for (ppm, expected) in [
+        (10_000, 9_900_990),
+        (-10_000, 10_101_010),
+        (100_000, 9_090_909),
+        (0, 10_000_000),
+    ] {
         on_two(move |nodes| async move {
             world::with(|w| {
                 let now = w.now();
                 w.host(A).clock.set_drift(now, ppm);
             });
             let start = world_time();
-            nodes.spawn(A, async { sleep::<Sim>(secs(10)).await }).await.unwrap();
+            nodes
+                .spawn(A, async { sleep::<Sim>(secs(10)).await })
+                .await
+                .unwrap();
             assert_eq!((world_time() - start).as_micros(), expected, "{ppm} ppm");
         });
     }
@@ -169,11 +185,21 @@ fn a_syn_into_a_partition_times_out_after_127_seconds_and_gets_through_at_its_ne
         cut_both();
         let start = world_time();
         let error = nodes.spawn(A, dial()).await.unwrap().unwrap_err();
-        assert_eq!((error.kind(), (world_time() - start).as_secs()), (ErrorKind::TimedOut, 127));
+        assert_eq!(
+            (error.kind(), (world_time() - start).as_secs()),
+            (ErrorKind::TimedOut, 127)
+        );
 
         let start = world_time();
         let dialing = nodes.spawn(A, dial());
-        let listening = nodes.spawn(B, async { Sim::tcp_listen(B.addr(PORT)).await.unwrap().accept().await.map(drop) });
+        let listening = nodes.spawn(B, async {
+            Sim::tcp_listen(B.addr(PORT))
+                .await
+                .unwrap()
+                .accept()
+                .await
+                .map(drop)
+        });
         KernelWait::after(secs(5)).await;
         mend_both();
         dialing.await.unwrap().unwrap();
@@ -187,7 +213,10 @@ fn a_syn_to_a_host_without_power_is_silent_and_to_one_without_a_process_is_refus
     on_two(|nodes| async move {
         nodes.crash(B, Crash::Power);
         assert_eq!(world::with(|w| w.host(B).power), Power::Off);
-        let dialed = nodes.spawn(A, timeout::<Sim, _>(secs(20), dial())).await.unwrap();
+        let dialed = nodes
+            .spawn(A, timeout::<Sim, _>(secs(20), dial()))
+            .await
+            .unwrap();
         assert!(dialed.is_err(), "no answer at all");
         nodes.restart(B);
         nodes.crash(B, Crash::Process);
@@ -197,7 +226,9 @@ fn a_syn_to_a_host_without_power_is_silent_and_to_one_without_a_process_is_refus
 }
 
 /// B accepts a connection and holds it open. Returns the result of A's read, and when it completed.
-async fn a_reads_from_b(nodes: &Nodes) -> impl Future<Output = (Result<usize, ErrorKind>, Duration)> {
+async fn a_reads_from_b(
+    nodes: &Nodes,
+) -> impl Future<Output = (Result<usize, ErrorKind>, Duration)> {
     drop(nodes.spawn(B, async {
         let listener = Sim::tcp_listen(B.addr(PORT)).await.unwrap();
         let _held = listener.accept().await.unwrap();
@@ -226,7 +257,10 @@ fn a_killed_process_ends_its_streams_at_once_but_not_through_a_partition() {
         let died = world_time();
         let (read, at) = reading.await;
         // Unread data makes B's kernel reset the stream instead of closing it.
-        assert!(matches!(read, Ok(0) | Err(ErrorKind::ConnectionReset)), "{read:?}");
+        assert!(
+            matches!(read, Ok(0) | Err(ErrorKind::ConnectionReset)),
+            "{read:?}"
+        );
         assert!(at - died < Duration::from_millis(10));
     });
     on_two(|nodes| async move {
@@ -270,7 +304,9 @@ fn a_frozen_node_does_nothing_while_its_kernel_accepts_and_receives() {
         KernelWait::after(secs(1)).await;
         nodes.freeze(B);
         let echo = nodes.spawn(A, async {
-            let mut stream = Sim::tcp_connect(B.addr(PORT)).await.expect("the kernel completes the handshake");
+            let mut stream = Sim::tcp_connect(B.addr(PORT))
+                .await
+                .expect("the kernel completes the handshake");
             stream.write_all(b"x").await.unwrap();
             let mut byte = [0];
             stream.read_exact(&mut byte).await.unwrap();
@@ -289,7 +325,12 @@ fn a_stream_through_a_partition_resumes_where_it_was_after_its_retransmission() 
     on_two(|nodes| async move {
         let (tx, rx) = tokio::sync::oneshot::channel();
         drop(nodes.spawn(B, async {
-            let (mut stream, _) = Sim::tcp_listen(B.addr(PORT)).await.unwrap().accept().await.unwrap();
+            let (mut stream, _) = Sim::tcp_listen(B.addr(PORT))
+                .await
+                .unwrap()
+                .accept()
+                .await
+                .unwrap();
             let mut all = Vec::new();
             stream.read_to_end(&mut all).await.unwrap();
             tx.send((all, world_time())).unwrap();
@@ -326,11 +367,18 @@ async fn write_and_sync(disk: &impl Disk) {
 fn a_power_loss_keeps_what_was_synced_and_a_killed_process_loses_nothing_it_wrote() {
     for (crash, most_lost) in [(Crash::Power, 2000), (Crash::Process, 0)] {
         on_two(move |nodes| async move {
-            drop(nodes.spawn(A, async { write_and_sync(&Sim::disk(Path::new("/data")).unwrap()).await }));
+            drop(nodes.spawn(A, async {
+                write_and_sync(&Sim::disk(Path::new("/data")).unwrap()).await
+            }));
             KernelWait::after(secs(1)).await;
             nodes.crash(A, crash);
             nodes.restart(A);
-            let left = nodes.spawn(A, async { Sim::disk(Path::new("/data")).unwrap().read("log").unwrap() }).await.unwrap();
+            let left = nodes
+                .spawn(A, async {
+                    Sim::disk(Path::new("/data")).unwrap().read("log").unwrap()
+                })
+                .await
+                .unwrap();
             assert_eq!(left[..2000], [1; 2000]);
             let lost = 2000 - left[2000..].iter().filter(|byte| **byte == 2).count();
             assert!(lost <= most_lost, "{crash:?} lost {lost}");
@@ -348,8 +396,14 @@ fn a_full_disk_refuses_writes_until_space_returns_and_keeps_what_was_allocated()
             world::with(|w| w.host(A).disk_state.hardware.capacity = 4096);
             assert_eq!(disk.free_bytes().unwrap(), 0);
             file.write_at(0, &[1; 4096]).expect("was allocated");
-            assert_eq!(file.write_at(4096, &[1]).map_err(|e| e.kind()), Err(ErrorKind::StorageFull));
-            assert_eq!(file.allocate(8192).map_err(|e| e.kind()), Err(ErrorKind::StorageFull));
+            assert_eq!(
+                file.write_at(4096, &[1]).map_err(|e| e.kind()),
+                Err(ErrorKind::StorageFull)
+            );
+            assert_eq!(
+                file.allocate(8192).map_err(|e| e.kind()),
+                Err(ErrorKind::StorageFull)
+            );
             world::with(|w| w.host(A).disk_state.hardware.capacity = 8192);
             file.write_at(4096, &[1]).expect("there is space again");
         });
@@ -365,9 +419,15 @@ fn errors_of_a_disk_reach_who_writes_and_syncs() {
             let file = disk.create("log").unwrap();
             world::with(|w| w.host(A).disk_state.hardware.sync_errors = 1_000_000);
             file.write_at(0, b"abc").unwrap();
-            assert_eq!(file.sync().await.map_err(|e| e.raw_os_error()), Err(Some(5)));
+            assert_eq!(
+                file.sync().await.map_err(|e| e.raw_os_error()),
+                Err(Some(5))
+            );
             world::with(|w| w.host(A).disk_state.hardware.write_errors = 1_000_000);
-            assert_eq!(file.write_at(0, b"abc").map_err(|e| e.raw_os_error()), Err(Some(5)));
+            assert_eq!(
+                file.write_at(0, b"abc").map_err(|e| e.raw_os_error()),
+                Err(Some(5))
+            );
         });
         writing.await.unwrap();
     });

@@ -16,7 +16,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The plan of this run, with the script's hosts.
 pub fn plan(servers: &[HostId], clients: &[HostId], users: &[HostId]) -> Plan {
-    Plan { servers: servers.to_vec(), clients: clients.to_vec(), users: users.to_vec(), ..Plan::clone(&current_plan()) }
+    Plan {
+        servers: servers.to_vec(),
+        clients: clients.to_vec(),
+        users: users.to_vec(),
+        ..Plan::clone(&current_plan())
+    }
 }
 
 /// Like [`plan`], with hosts generated from the seed: at least two client agents and two users.
@@ -29,7 +34,12 @@ pub fn generated_plan() -> Plan {
 
 /// Writes a setting into the configuration that the agent of `host` starts with.
 pub fn configure(host: HostId, key: &str, value: Value) {
-    world::with(|w| w.settings.entry(host).or_default().insert(key.to_owned(), value));
+    world::with(|w| {
+        w.settings
+            .entry(host)
+            .or_default()
+            .insert(key.to_owned(), value)
+    });
 }
 
 /// Polls until `condition` holds. Returns false on timeout.
@@ -54,8 +64,17 @@ pub fn heal(one: HostId, others: &[HostId]) {
     relink(one, others, world::Network::heal, "is connected again to");
 }
 
-fn relink(one: HostId, others: &[HostId], change: fn(&mut world::Network, HostId, HostId), verb: &str) {
-    let others: Vec<HostId> = others.iter().copied().filter(|other| *other != one).collect();
+fn relink(
+    one: HostId,
+    others: &[HostId],
+    change: fn(&mut world::Network, HostId, HostId),
+    verb: &str,
+) {
+    let others: Vec<HostId> = others
+        .iter()
+        .copied()
+        .filter(|other| *other != one)
+        .collect();
     world::with(|w| {
         w.note(Topic::Script, format!("{one} {verb} {}", others.words()));
         for other in others {
@@ -71,26 +90,65 @@ pub fn note(text: String) {
 }
 
 /// Retries a request for up to 30 s until it returns 200, and returns its JSON body.
-pub async fn insist(agent: HostId, method: Method, path: &str, body: &Value) -> Result<Value, String> {
+pub async fn insist(
+    agent: HostId,
+    method: Method,
+    path: &str,
+    body: &Value,
+) -> Result<Value, String> {
     let end = now() + 30_000_000_000;
     loop {
-        match Connection::new(agent).ask(method.clone(), path, body.to_string().into(), Duration::from_secs(10)).await {
-            Ok(reply) if reply.status == 200 => return Ok(serde_json::from_slice(&reply.body).unwrap_or_default()),
-            other if now() > end => return Err(format!("{agent} answers {method} {path} with {:?}", other.map(|reply| reply.body))),
+        match Connection::new(agent)
+            .ask(
+                method.clone(),
+                path,
+                body.to_string().into(),
+                Duration::from_secs(10),
+            )
+            .await
+        {
+            Ok(reply) if reply.status == 200 => {
+                return Ok(serde_json::from_slice(&reply.body).unwrap_or_default());
+            }
+            other if now() > end => {
+                return Err(format!(
+                    "{agent} answers {method} {path} with {:?}",
+                    other.map(|reply| reply.body)
+                ));
+            }
             _ => KernelWait::after(Duration::from_millis(200)).await,
         }
     }
 }
 
 /// Sends one request for a path below `/v1/`. Returns the status and the body, which is a string unless it is JSON.
-pub async fn request(agent: HostId, method: Method, path: &str, body: &Value) -> Result<(u16, Value), String> {
-    let reply = Connection::new(agent).ask(method.clone(), &format!("/v1/{path}"), body.to_string().into(), Duration::from_secs(20)).await;
+pub async fn request(
+    agent: HostId,
+    method: Method,
+    path: &str,
+    body: &Value,
+) -> Result<(u16, Value), String> {
+    let reply = Connection::new(agent)
+        .ask(
+            method.clone(),
+            &format!("/v1/{path}"),
+            body.to_string().into(),
+            Duration::from_secs(20),
+        )
+        .await;
     let reply = reply.map_err(|_| format!("{agent} does not answer {method} {path}"))?;
-    Ok((reply.status, serde_json::from_slice(&reply.body).unwrap_or_else(|_| String::from_utf8_lossy(&reply.body).into())))
+    Ok((
+        reply.status,
+        serde_json::from_slice(&reply.body)
+            .unwrap_or_else(|_| String::from_utf8_lossy(&reply.body).into()),
+    ))
 }
 
 /// Repeats `check` every second until it passes. Returns its last error on timeout.
-pub async fn eventually(timeout: Duration, mut check: impl AsyncFnMut() -> Result<(), String>) -> Result<(), String> {
+pub async fn eventually(
+    timeout: Duration,
+    mut check: impl AsyncFnMut() -> Result<(), String>,
+) -> Result<(), String> {
     let end = now() + timeout.as_nanos() as u64;
     while let Err(why) = check().await {
         if now() > end {
@@ -109,13 +167,30 @@ pub fn respond_once(
     missing: usize,
     body: impl FnOnce(&str) -> Value + Send + 'static,
 ) {
-    drop(Sim::spawn(muster::runtime::timeout::<Sim, _>(Duration::from_secs(180), async move {
-        let (mut stream, mut request) = (BufReader::new(stream), String::new());
-        while stream.read_line(&mut request).await? > 2 {}
-        let length = request.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok()).unwrap_or(0);
-        (&mut stream).take(length).read_to_string(&mut request).await?;
-        let body = body(&request);
-        let body = body.as_str().map_or(body.to_string(), str::to_owned);
-        stream.write_all(format!("HTTP/1.1 {status} -\r\ncontent-length: {}\r\n\r\n{body}", body.len() + missing).as_bytes()).await
-    })));
+    drop(Sim::spawn(muster::runtime::timeout::<Sim, _>(
+        Duration::from_secs(180),
+        async move {
+            let (mut stream, mut request) = (BufReader::new(stream), String::new());
+            while stream.read_line(&mut request).await? > 2 {}
+            let length = request
+                .lines()
+                .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok())
+                .unwrap_or(0);
+            (&mut stream)
+                .take(length)
+                .read_to_string(&mut request)
+                .await?;
+            let body = body(&request);
+            let body = body.as_str().map_or(body.to_string(), str::to_owned);
+            stream
+                .write_all(
+                    format!(
+                        "HTTP/1.1 {status} -\r\ncontent-length: {}\r\n\r\n{body}",
+                        body.len() + missing
+                    )
+                    .as_bytes(),
+                )
+                .await
+        },
+    )));
 }

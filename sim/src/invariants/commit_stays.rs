@@ -6,7 +6,8 @@ use muster::model::Index;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(super) fn violations(record: &Record) -> Option<Violation> {
-    let mut logs: BTreeMap<(HostId, u32), (BTreeMap<Index, u64>, BTreeSet<OnDisk>)> = BTreeMap::new();
+    let mut logs: BTreeMap<(HostId, u32), (BTreeMap<Index, u64>, BTreeSet<OnDisk>)> =
+        BTreeMap::new();
     for event in &record.disks {
         let (log, seen) = logs.entry((event.server, event.disk)).or_default();
         let dropped = match event.what {
@@ -19,12 +20,27 @@ pub(super) fn violations(record: &Record) -> Option<Violation> {
             OnDisk::Truncate(_, from) => log.split_off(&from),
             OnDisk::Vote(..) | OnDisk::FailedSync => continue,
         };
-        let covered = record.installed.iter().filter(|snapshot| snapshot.server == event.server && snapshot.at <= event.at);
+        let covered = record
+            .installed
+            .iter()
+            .filter(|snapshot| snapshot.server == event.server && snapshot.at <= event.at);
         let covered = covered.map(|snapshot| snapshot.index).max().unwrap_or(0);
-        let mut applied = record.applied.iter().filter(|entry| entry.server == event.server && entry.at < event.at);
-        if let Some(entry) = applied.find(|entry| entry.index > covered && dropped.get(&entry.index) == Some(&entry.term)) {
-            let message = format!("{} dropped index {} from its log after it had applied it", event.server, entry.index);
-            return Some(Violation { id: "R7-commit-stays", message, at: event.at });
+        let mut applied = record
+            .applied
+            .iter()
+            .filter(|entry| entry.server == event.server && entry.at < event.at);
+        if let Some(entry) = applied
+            .find(|entry| entry.index > covered && dropped.get(&entry.index) == Some(&entry.term))
+        {
+            let message = format!(
+                "{} dropped index {} from its log after it had applied it",
+                event.server, entry.index
+            );
+            return Some(Violation {
+                id: "R7-commit-stays",
+                message,
+                at: event.at,
+            });
         }
     }
     None

@@ -25,9 +25,19 @@ pub(super) fn violations(roles: &[RoleChange], applied: &[Applied]) -> Vec<Viola
         {
             let message = format!(
                 "{} leads term {} with a log that ends at {} of term {}, but {} had applied {} of term {}",
-                change.server, change.term, change.last.1, change.last.0, entry.server, entry.index, entry.term
+                change.server,
+                change.term,
+                change.last.1,
+                change.last.0,
+                entry.server,
+                entry.index,
+                entry.term
             );
-            found.push(Violation { id: "R4-leader-completeness", message, at: change.at });
+            found.push(Violation {
+                id: "R4-leader-completeness",
+                message,
+                at: change.at,
+            });
         }
     }
     found

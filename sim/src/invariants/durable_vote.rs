@@ -7,22 +7,57 @@ use std::collections::BTreeMap;
 const ID: &str = "F6-vote-is-durable";
 
 pub(super) fn violations(record: &Record) -> Vec<Violation> {
-    let votes: Vec<_> = record.disks.iter().filter(|event| matches!(event.what, OnDisk::Vote(1.., _))).collect();
+    let votes: Vec<_> = record
+        .disks
+        .iter()
+        .filter(|event| matches!(event.what, OnDisk::Vote(1.., _)))
+        .collect();
     let mut found = Vec::new();
-    for vote in record.votes.iter().filter(|vote| record.identities.contains_key(&(vote.voter, vote.disk))) {
-        let wanted = (vote.voter, vote.disk, OnDisk::Vote(vote.term, vote.candidate));
-        if !votes.iter().any(|event| (event.server, event.disk, event.what) == wanted && event.at <= vote.at) {
-            let message = format!("{} granted its vote in term {} before it was on its disk", vote.voter, vote.term);
-            found.push(Violation { id: ID, message, at: vote.at });
+    for vote in record
+        .votes
+        .iter()
+        .filter(|vote| record.identities.contains_key(&(vote.voter, vote.disk)))
+    {
+        let wanted = (
+            vote.voter,
+            vote.disk,
+            OnDisk::Vote(vote.term, vote.candidate),
+        );
+        if !votes
+            .iter()
+            .any(|event| (event.server, event.disk, event.what) == wanted && event.at <= vote.at)
+        {
+            let message = format!(
+                "{} granted its vote in term {} before it was on its disk",
+                vote.voter, vote.term
+            );
+            found.push(Violation {
+                id: ID,
+                message,
+                at: vote.at,
+            });
         }
     }
     // Two writes would first pair the new term with the old candidate.
     let mut first = BTreeMap::new();
     for event in &votes {
-        let OnDisk::Vote(term, candidate) = event.what else { continue };
-        if *first.entry((event.server, event.disk, term)).or_insert(candidate) != candidate {
-            let message = format!("the disk of {} had term {term} with one candidate, and then with another", event.server);
-            found.push(Violation { id: ID, message, at: event.at });
+        let OnDisk::Vote(term, candidate) = event.what else {
+            continue;
+        };
+        if *first
+            .entry((event.server, event.disk, term))
+            .or_insert(candidate)
+            != candidate
+        {
+            let message = format!(
+                "the disk of {} had term {term} with one candidate, and then with another",
+                event.server
+            );
+            found.push(Violation {
+                id: ID,
+                message,
+                at: event.at,
+            });
         }
     }
     found

@@ -10,8 +10,15 @@ pub(super) fn violations(roles: &[RoleChange]) -> Vec<Violation> {
     for change in roles {
         let first = leaders.entry(change.term).or_insert(change.server);
         if *first != change.server {
-            let message = format!("{} and {} both led term {}", first, change.server, change.term);
-            found.push(Violation { id: "R1-election-safety", message, at: change.at });
+            let message = format!(
+                "{} and {} both led term {}",
+                first, change.server, change.term
+            );
+            found.push(Violation {
+                id: "R1-election-safety",
+                message,
+                at: change.at,
+            });
         }
     }
     found

@@ -12,8 +12,15 @@ pub(super) fn violations(events: &[DiskEvent]) -> Option<Violation> {
         if event.what == OnDisk::FailedSync {
             failed.insert(file);
         } else if failed.contains(&file) {
-            let message = format!("{} went on with its log after a sync of it had failed", event.server);
-            return Some(Violation { id: "F7-failed-sync-stops", message, at: event.at });
+            let message = format!(
+                "{} went on with its log after a sync of it had failed",
+                event.server
+            );
+            return Some(Violation {
+                id: "F7-failed-sync-stops",
+                message,
+                at: event.at,
+            });
         }
     }
     None

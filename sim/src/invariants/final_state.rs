@@ -23,7 +23,11 @@ pub(super) fn violations(ends: &[FinalState], applied: &[Applied], at: Nanos) ->
         for end in ends.iter().filter(|end| end.log == entry.index) {
             if let Some(differs) = model.difference(&end.model) {
                 let message = format!("at entry {} of {}: {differs}", end.log, end.server);
-                found.push(Violation { id: "S3-state-by-the-log", message, at });
+                found.push(Violation {
+                    id: "S3-state-by-the-log",
+                    message,
+                    at,
+                });
             }
         }
     });

@@ -14,8 +14,17 @@ pub async fn check(host: HostId) {
     KernelWait::after(Duration::from_millis(1)).await;
     world::with(|w| {
         let state = w.host(host);
-        if let Some(addr) = state.listeners.keys().chain(state.mailboxes.keys()).copied().find(|addr| PORTS.contains(&addr.port())) {
-            w.fail("M3-nothing-left", format!("{host} has stopped, and still listens at {addr}"));
+        if let Some(addr) = state
+            .listeners
+            .keys()
+            .chain(state.mailboxes.keys())
+            .copied()
+            .find(|addr| PORTS.contains(&addr.port()))
+        {
+            w.fail(
+                "M3-nothing-left",
+                format!("{host} has stopped, and still listens at {addr}"),
+            );
         }
     });
 }

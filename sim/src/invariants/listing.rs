@@ -5,18 +5,30 @@ use crate::record::Violation;
 use crate::record::observation::Listed;
 
 pub(super) fn violations(listings: &[Listed], reference: &Reference) -> Vec<Violation> {
-    listings.iter().filter_map(|listed| mixed(listed, reference)).collect()
+    listings
+        .iter()
+        .filter_map(|listed| mixed(listed, reference))
+        .collect()
 }
 
 fn mixed(listed: &Listed, reference: &Reference) -> Option<Violation> {
     let was = reference.below(&listed.prefix, listed.headers.index);
     let same = was.len() == listed.keys.len()
-        && was.iter().zip(&listed.keys).all(|((key, entry), (shown, found))| key == shown && found.as_ref().is_none_or(|f| f == entry));
+        && was
+            .iter()
+            .zip(&listed.keys)
+            .all(|((key, entry), (shown, found))| {
+                key == shown && found.as_ref().is_none_or(|f| f == entry)
+            });
     (!same).then(|| {
         let message = format!(
             "reading {}* shows {:?} under X-Consul-Index {}, where it was {was:?}",
             listed.prefix, listed.keys, listed.headers.index
         );
-        Violation { id: "B4-one-snapshot", message, at: listed.returned }
+        Violation {
+            id: "B4-one-snapshot",
+            message,
+            at: listed.returned,
+        }
     })
 }

@@ -7,17 +7,29 @@ pub(super) fn violations(recovery: &Recovery) -> Vec<Violation> {
     let mut found = Vec::new();
     for options in &recovery.running {
         let Some(view) = recovery.views.get(options) else {
-            found.push(violation(recovery, format!("{options} runs but has no view of the members")));
+            found.push(violation(
+                recovery,
+                format!("{options} runs but has no view of the members"),
+            ));
             continue;
         };
         for other in &recovery.running {
             if view.get(other) != Some(&Liveness::Alive) {
-                found.push(violation(recovery, format!("{options} sees {other} as {:?}, which runs", view.get(other))));
+                found.push(violation(
+                    recovery,
+                    format!(
+                        "{options} sees {other} as {:?}, which runs",
+                        view.get(other)
+                    ),
+                ));
             }
         }
         for (other, liveness) in view {
             if *liveness == Liveness::Alive && !recovery.running.contains(other) {
-                found.push(violation(recovery, format!("{options} sees {other} alive, which does not run")));
+                found.push(violation(
+                    recovery,
+                    format!("{options} sees {other} alive, which does not run"),
+                ));
             }
         }
     }
@@ -25,5 +37,9 @@ pub(super) fn violations(recovery: &Recovery) -> Vec<Violation> {
 }
 
 fn violation(recovery: &Recovery, message: String) -> Violation {
-    Violation { id: "G7-membership-converges", message, at: recovery.from }
+    Violation {
+        id: "G7-membership-converges",
+        message,
+        at: recovery.from,
+    }
 }

@@ -47,17 +47,40 @@ use crate::record::{Record, Violation};
 impl Violation {
     /// The checker's finding as a violation; `None` if the history is linearizable.
     pub fn of_history(report: &Report) -> Option<Violation> {
-        let picture = report.counterexample.as_ref().map(|example| format!("\n{example}")).unwrap_or_default();
+        let picture = report
+            .counterexample
+            .as_ref()
+            .map(|example| format!("\n{example}"))
+            .unwrap_or_default();
         let (id, message, at) = match (&report.broken, &report.counterexample) {
-            (Some(broken), _) => (broken.law.id(), format!("{}\n{}", broken.says, broken.listing().trim_end()), broken.at),
+            (Some(broken), _) => (
+                broken.law.id(),
+                format!("{}\n{}", broken.says, broken.listing().trim_end()),
+                broken.at,
+            ),
             (None, Some(example)) => {
                 let stuck = &example.parts[example.stuck].operation;
-                let message = format!("the operations on {} are NOT linearizable: no order explains their answers", example.key);
-                ("K1-linearizable", message, stuck.returned().unwrap_or(stuck.invoked))
+                let message = format!(
+                    "the operations on {} are NOT linearizable: no order explains their answers",
+                    example.key
+                );
+                (
+                    "K1-linearizable",
+                    message,
+                    stuck.returned().unwrap_or(stuck.invoked),
+                )
             }
-            (None, None) => ("K7-decided", format!("the search gave up on {}", report.undecided.first()?), crate::world::now()),
+            (None, None) => (
+                "K7-decided",
+                format!("the search gave up on {}", report.undecided.first()?),
+                crate::world::now(),
+            ),
         };
-        Some(Violation { id, message: message + picture.trim_end(), at })
+        Some(Violation {
+            id,
+            message: message + picture.trim_end(),
+            at,
+        })
     }
 }
 
@@ -73,7 +96,11 @@ pub struct CheckResult {
 impl CheckResult {
     /// Illegal on any violation, otherwise the checker's verdict.
     pub fn verdict(&self) -> Verdict {
-        if self.violations.is_empty() { self.report.verdict() } else { Verdict::Illegal }
+        if self.violations.is_empty() {
+            self.report.verdict()
+        } else {
+            Verdict::Illegal
+        }
     }
 }
 
@@ -98,7 +125,11 @@ pub fn check(record: &Record, history: &History) -> CheckResult {
     violations.extend(new_disk::violations(record));
     violations.extend(blocking::restore::violations(record));
     violations.extend(stale::violations(history, record, &reference));
-    let shapes = record.malformed.iter().map(|m| Violation { id: "A1-answer-shape", message: m.message.clone(), at: m.at });
+    let shapes = record.malformed.iter().map(|m| Violation {
+        id: "A1-answer-shape",
+        message: m.message.clone(),
+        at: m.at,
+    });
     violations.extend(shapes);
     violations.extend(listing::violations(&record.listings, &reference));
     violations.extend(blocking::violations(record, &reference));

@@ -10,11 +10,19 @@ pub(super) fn violations(gauges: &[Gauge], wipes: &[(u64, HostId)]) -> Vec<Viola
     let mut found = Vec::new();
     // A server that has just started does not know its term for a moment.
     for gauge in gauges.iter().filter(|gauge| gauge.term > 0) {
-        let is_same_disk = |before: &Gauge| !wipes.iter().any(|(at, host)| *host == gauge.server && (before.at..=gauge.at).contains(at));
+        let is_same_disk = |before: &Gauge| {
+            !wipes
+                .iter()
+                .any(|(at, host)| *host == gauge.server && (before.at..=gauge.at).contains(at))
+        };
         let before = last.insert(gauge.server, *gauge).filter(is_same_disk);
         if let Some(rule) = broken_rule(before.as_ref(), gauge) {
             let message = format!("{} {rule}: {gauge:?} after {before:?}", gauge.server);
-            found.push(Violation { id: "R8-monotonic", message, at: gauge.at });
+            found.push(Violation {
+                id: "R8-monotonic",
+                message,
+                at: gauge.at,
+            });
         }
     }
     found
@@ -32,5 +40,6 @@ fn broken_rule(before: Option<&Gauge>, now: &Gauge) -> Option<&'static str> {
         return Some("went back to an older snapshot");
     }
     let same = now.process == before.process;
-    (same && (now.applied < before.applied || now.committed < before.committed)).then_some("went back to an older index")
+    (same && (now.applied < before.applied || now.committed < before.committed))
+        .then_some("went back to an older index")
 }

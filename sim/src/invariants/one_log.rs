@@ -17,27 +17,54 @@ pub(super) fn violations(applied: &[Applied], installed: &[Installed]) -> Vec<Vi
     let mut log: BTreeMap<Index, First> = BTreeMap::new();
     let mut found = Vec::new();
     for entry in applied {
-        let first = First { server: entry.server, term: entry.term, command: Some(entry.command), state: entry.state };
+        let first = First {
+            server: entry.server,
+            term: entry.term,
+            command: Some(entry.command),
+            state: entry.state,
+        };
         if let Some((id, what)) = compare(&mut log, entry.index, first) {
-            found.push(Violation { id, message: what, at: entry.at });
+            found.push(Violation {
+                id,
+                message: what,
+                at: entry.at,
+            });
         }
     }
     for snapshot in installed {
-        let first = First { server: snapshot.server, term: snapshot.term, command: None, state: Some(snapshot.state) };
+        let first = First {
+            server: snapshot.server,
+            term: snapshot.term,
+            command: None,
+            state: Some(snapshot.state),
+        };
         if let Some((id, what)) = compare(&mut log, snapshot.index, first) {
-            found.push(Violation { id, message: what, at: snapshot.at });
+            found.push(Violation {
+                id,
+                message: what,
+                at: snapshot.at,
+            });
         }
     }
     found.extend(gaps(applied, installed));
     found
 }
 
-fn compare(log: &mut BTreeMap<Index, First>, index: Index, now: First) -> Option<(&'static str, String)> {
+fn compare(
+    log: &mut BTreeMap<Index, First>,
+    index: Index,
+    now: First,
+) -> Option<(&'static str, String)> {
     let Some(first) = log.get_mut(&index) else {
         log.insert(index, now);
         return None;
     };
-    let differs = |what: &str| format!("{} and {} have another {what} at index {index}", first.server, now.server);
+    let differs = |what: &str| {
+        format!(
+            "{} and {} have another {what} at index {index}",
+            first.server, now.server
+        )
+    };
     if first.term != now.term {
         return Some(("R3-log-matching", differs("term")));
     }
@@ -59,11 +86,23 @@ fn gaps(applied: &[Applied], installed: &[Installed]) -> Vec<Violation> {
     for entry in applied {
         let before = last.insert((entry.server, entry.process), entry.index);
         let next = before.is_none_or(|before| entry.index == before + 1);
-        let brought = |s: &Installed| (s.server, s.process, s.index + 1) == (entry.server, entry.process, entry.index) && s.at <= entry.at;
+        let brought = |s: &Installed| {
+            (s.server, s.process, s.index + 1) == (entry.server, entry.process, entry.index)
+                && s.at <= entry.at
+        };
         let jumped = || installed.iter().any(brought);
         if !next && !jumped() {
-            let message = format!("{} applied {} after {}", entry.server, entry.index, before.unwrap_or_default());
-            found.push(Violation { id: "R8-monotonic", message, at: entry.at });
+            let message = format!(
+                "{} applied {} after {}",
+                entry.server,
+                entry.index,
+                before.unwrap_or_default()
+            );
+            found.push(Violation {
+                id: "R8-monotonic",
+                message,
+                at: entry.at,
+            });
         }
     }
     found

@@ -8,10 +8,19 @@ pub(super) fn violations(votes: &[Granted]) -> Vec<Violation> {
     let mut granted = BTreeMap::new();
     let mut found = Vec::new();
     for vote in votes {
-        let first = granted.entry((vote.voter, vote.disk, vote.term)).or_insert(vote.candidate);
+        let first = granted
+            .entry((vote.voter, vote.disk, vote.term))
+            .or_insert(vote.candidate);
         if *first != vote.candidate {
-            let message = format!("{} voted for {} and for {} in term {}", vote.voter, first, vote.candidate, vote.term);
-            found.push(Violation { id: "R2-one-vote", message, at: vote.at });
+            let message = format!(
+                "{} voted for {} and for {} in term {}",
+                vote.voter, first, vote.candidate, vote.term
+            );
+            found.push(Violation {
+                id: "R2-one-vote",
+                message,
+                at: vote.at,
+            });
         }
     }
     found

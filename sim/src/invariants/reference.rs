@@ -25,17 +25,25 @@ impl Reference {
             let Some(command) = &entry.whole else { return };
             let index = after.index_of(entry.index);
             written.extend(after.touched().iter().map(|key| changed(index, key, after)));
-            written.extend(asked(command).filter(|(key, _)| !after.touched().contains(*key)).map(|(key, change)| Written {
-                index,
-                key: text(key),
-                change,
-                took: false,
-            }));
+            written.extend(
+                asked(command)
+                    .filter(|(key, _)| !after.touched().contains(*key))
+                    .map(|(key, change)| Written {
+                        index,
+                        key: text(key),
+                        change,
+                        took: false,
+                    }),
+            );
             if let Some(expected) = expected.filter(|_| is_checked(command)) {
                 replies.insert(entry.index, expected);
             }
         });
-        Reference { log: Log::whole(&written), replies, first_applied: state_model::first_applied(applied) }
+        Reference {
+            log: Log::whole(&written),
+            replies,
+            first_applied: state_model::first_applied(applied),
+        }
     }
 
     /// The log for the checker.
@@ -46,13 +54,18 @@ impl Reference {
     /// The entry of `key` at `index`; `None` if absent.
     pub fn at(&self, key: &str, index: Index) -> Option<Found> {
         let version = self.log.at(key, index)?;
-        Some(Found { value: version.value.clone()?, modify: version.modify, create: version.create })
+        Some(Found {
+            value: version.value.clone()?,
+            modify: version.modify,
+            create: version.create,
+        })
     }
 
     /// Every key below `prefix` at `index`, in byte order.
     pub fn below(&self, prefix: &str, index: Index) -> Vec<(Arc<str>, Found)> {
         let keys = self.log.keys().filter(|key| key.starts_with(prefix));
-        keys.filter_map(|key| Some((key.clone(), self.at(key, index)?))).collect()
+        keys.filter_map(|key| Some((key.clone(), self.at(key, index)?)))
+            .collect()
     }
 
     /// The first change of `key` after `index`.
@@ -69,11 +82,20 @@ impl Reference {
     pub(super) fn disagreements(&self, applied: &[Applied]) -> Vec<Violation> {
         let mut found = Vec::new();
         for entry in applied {
-            let Some(expected) = self.replies.get(&entry.index) else { continue };
+            let Some(expected) = self.replies.get(&entry.index) else {
+                continue;
+            };
             if !expected.is(&entry.reply) {
                 let (server, reply, index) = (entry.server, &entry.reply, entry.index);
-                let message = format!("{server} answered {reply:?} at {index}, the reference {expected:?}: {:?}", entry.whole);
-                found.push(Violation { id: "K4-index-honesty", message, at: entry.at });
+                let message = format!(
+                    "{server} answered {reply:?} at {index}, the reference {expected:?}: {:?}",
+                    entry.whole
+                );
+                found.push(Violation {
+                    id: "K4-index-honesty",
+                    message,
+                    at: entry.at,
+                });
             }
         }
         found
@@ -82,8 +104,15 @@ impl Reference {
 
 /// The effect of a command on a key.
 fn changed(index: Index, key: &Key, after: &StateModel) -> Written {
-    let change = after.row(key).map_or(Change::Delete, |row| Change::Put(text(&row.value)));
-    Written { index, key: text(key), change, took: true }
+    let change = after
+        .row(key)
+        .map_or(Change::Delete, |row| Change::Put(text(&row.value)));
+    Written {
+        index,
+        key: text(key),
+        change,
+        took: true,
+    }
 }
 
 /// The one key that a plain write or deletion is about, whether it takes effect or not.
@@ -91,9 +120,15 @@ fn asked(command: &Command) -> impl Iterator<Item = (&Key, Change)> {
     let asked = match command {
         Command::Kv(KvCommand::Put { key, value, .. }) => Some((key, Change::Put(text(value)))),
         Command::Kv(KvCommand::Delete { key, .. }) => Some((key, Change::Delete)),
-        Command::Kv(KvCommand::DeleteTree { .. } | KvCommand::PutFor { .. } | KvCommand::ReapTombstones) => None,
+        Command::Kv(
+            KvCommand::DeleteTree { .. } | KvCommand::PutFor { .. } | KvCommand::ReapTombstones,
+        ) => None,
         Command::Kv(KvCommand::Lock { .. } | KvCommand::Unlock { .. }) => None,
-        Command::Nothing | Command::Catalog(_) | Command::Ordered { .. } | Command::Autopilot { .. } | Command::Locate(_) => None,
+        Command::Nothing
+        | Command::Catalog(_)
+        | Command::Ordered { .. }
+        | Command::Autopilot { .. }
+        | Command::Locate(_) => None,
         Command::Session(_) | Command::Expire(_) | Command::Txn(_) | Command::Fenced { .. } => None,
         Command::Restore(_)
         | Command::Query(_)
@@ -110,10 +145,21 @@ fn asked(command: &Command) -> impl Iterator<Item = (&Key, Change)> {
 /// Whether its reply is checked here. [`super::locks`] checks those of locks.
 fn is_checked(command: &Command) -> bool {
     match command {
-        Command::Kv(KvCommand::Put { .. } | KvCommand::PutFor { .. } | KvCommand::Delete { .. } | KvCommand::DeleteTree { .. }) => true,
+        Command::Kv(
+            KvCommand::Put { .. }
+            | KvCommand::PutFor { .. }
+            | KvCommand::Delete { .. }
+            | KvCommand::DeleteTree { .. },
+        ) => true,
         Command::Txn(_) | Command::Restore(_) => true,
-        Command::Kv(KvCommand::Lock { .. } | KvCommand::Unlock { .. } | KvCommand::ReapTombstones) => false,
-        Command::Nothing | Command::Catalog(_) | Command::Ordered { .. } | Command::Autopilot { .. } | Command::Locate(_) => false,
+        Command::Kv(
+            KvCommand::Lock { .. } | KvCommand::Unlock { .. } | KvCommand::ReapTombstones,
+        ) => false,
+        Command::Nothing
+        | Command::Catalog(_)
+        | Command::Ordered { .. }
+        | Command::Autopilot { .. }
+        | Command::Locate(_) => false,
         Command::Session(_)
         | Command::Expire(_)
         | Command::Fenced { .. }

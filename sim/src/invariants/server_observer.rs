@@ -3,7 +3,9 @@
 use super::rows::Rows;
 use super::snapshot_equality::acl_rows;
 use crate::checker::Nanos;
-use crate::record::observation::{Applied, Boot, Gauge, Granted, Installed, RoleChange, Tables, VoterChange};
+use crate::record::observation::{
+    Applied, Boot, Gauge, Granted, Installed, RoleChange, Tables, VoterChange,
+};
 use crate::record::trace::digest;
 use crate::record::{HostId, Record, Records};
 use crate::world::runtime::Sim;
@@ -40,12 +42,19 @@ impl ServerObserver {
     pub fn take(host: HostId, records: &Records) -> ServerObserver {
         let (process, at) = world::with(|w| (w.host(host).process, w.now()));
         records.with(|r| r.boots.push(Boot { at, agent: host }));
-        ServerObserver { host, process, disk: world::with(|w| w.host(host).disk), records: records.clone(), rows: Arc::default() }
+        ServerObserver {
+            host,
+            process,
+            disk: world::with(|w| w.host(host).disk),
+            records: records.clone(),
+            rows: Arc::default(),
+        }
     }
 
     /// Records the server's node ID.
     pub fn of_server(self, id: NodeId) -> ServerObserver {
-        self.records.with(|r| r.identities.insert((self.host, self.disk), id));
+        self.records
+            .with(|r| r.identities.insert((self.host, self.disk), id));
         self
     }
 
@@ -53,22 +62,39 @@ impl ServerObserver {
         let agent = match command {
             _ if state.services().len() > MAX_INSTANCES => return,
             Command::Kv(KvCommand::Put { .. } | KvCommand::Delete { .. }) => return,
-            Command::Ordered { order, command: CatalogCommand::Register { node, .. } } => Some((order.node, node.name.as_str())),
             Command::Ordered {
                 order,
-                command: CatalogCommand::DeregisterService { node, .. } | CatalogCommand::DeregisterCheck { node, .. },
+                command: CatalogCommand::Register { node, .. },
+            } => Some((order.node, node.name.as_str())),
+            Command::Ordered {
+                order,
+                command:
+                    CatalogCommand::DeregisterService { node, .. }
+                    | CatalogCommand::DeregisterCheck { node, .. },
             } => Some((order.node, node.as_str())),
             _ => None,
         };
-        let (rows, mut before) = (Rows::of(state), self.rows.lock().expect("no panic while held"));
+        let (rows, mut before) = (
+            Rows::of(state),
+            self.rows.lock().expect("no panic while held"),
+        );
         for (id, message) in rows.violations(&before, agent) {
             world::try_with(|w| w.fail(id, format!("at index {index} {message}")));
         }
         if world::try_with(|w| w.journals_requests) == Some(true) {
-            for session in before.sessions.keys().filter(|session| !rows.sessions.contains_key(session)) {
+            for session in before
+                .sessions
+                .keys()
+                .filter(|session| !rows.sessions.contains_key(session))
+            {
                 let text = format!("session {session} ends at index {index}");
                 // Every server applies it, so journal it once.
-                world::with(|w| w.journal.iter().all(|reported| reported.text != text).then(|| w.note(Topic::Cluster, text)));
+                world::with(|w| {
+                    w.journal
+                        .iter()
+                        .all(|reported| reported.text != text)
+                        .then(|| w.note(Topic::Cluster, text))
+                });
             }
         }
         *before = rows;
@@ -76,8 +102,13 @@ impl ServerObserver {
 
     fn note_change(&self, index: Index, voters: &[BTreeSet<NodeId>]) {
         if let [before, after] = voters {
-            let change = VoterChange { at: now(), before: before.clone(), after: after.clone() };
-            self.records.with(|r| _ = r.voter_changes.entry(index).or_insert(change));
+            let change = VoterChange {
+                at: now(),
+                before: before.clone(),
+                after: after.clone(),
+            };
+            self.records
+                .with(|r| _ = r.voter_changes.entry(index).or_insert(change));
         }
     }
 
@@ -86,11 +117,16 @@ impl ServerObserver {
         let last = |r: &mut Record| {
             // The servers of several datacenters may share one record.
             let id = r.identities.get(&(self.host, self.disk))?;
-            r.voters.range(..=snapshot).rfind(|(_, sets)| sets.iter().any(|set| set.contains(id))).map(|(index, _)| *index)
+            r.voters
+                .range(..=snapshot)
+                .rfind(|(_, sets)| sets.iter().any(|set| set.contains(id)))
+                .map(|(index, _)| *index)
         };
         if let Some(covered) = self.records.with(last).filter(|it| *it > known) {
-            let message =
-                format!("{} has a snapshot of index {snapshot}, but the configuration of {known} and not of {covered}", self.host);
+            let message = format!(
+                "{} has a snapshot of index {snapshot}, but the configuration of {known} and not of {covered}",
+                self.host
+            );
             world::with(|w| w.fail("R16-configuration-kept", message));
         }
     }
@@ -128,7 +164,12 @@ impl ServerObserver {
         };
         let leads = stats.role == RaftRole::Leader && *led != stats.term;
         if leads {
-            world::with(|w| w.note(Topic::Cluster, format!("{} leads term {}", self.host, stats.term)));
+            world::with(|w| {
+                w.note(
+                    Topic::Cluster,
+                    format!("{} leads term {}", self.host, stats.term),
+                )
+            });
         }
         let configuration = raft.configuration();
         if stats.role == RaftRole::Leader {
@@ -141,7 +182,12 @@ impl ServerObserver {
             r.gauges.push(gauge);
             if leads {
                 *led = stats.term;
-                r.roles.push(RoleChange { at, server: self.host, term: stats.term, last });
+                r.roles.push(RoleChange {
+                    at,
+                    server: self.host,
+                    term: stats.term,
+                    last,
+                });
             }
         });
     }
@@ -150,12 +196,29 @@ impl ServerObserver {
 impl Observer for ServerObserver {
     fn applied(&self, entry: AppliedEntry<'_>) {
         let at = world::try_with(|w| w.now()).unwrap_or_default();
-        self.records.with(|r| r.states.iter_mut().for_each(|states| states.push((self.host, at, entry.index, entry.state.clone()))));
-        let command = entry.command.map_or(0, |stamped| digest(&codec::encode(1, stamped)));
-        let changes = entry.command.filter(|stamped| !matches!(stamped.command, Command::Nothing));
-        changes.into_iter().for_each(|stamped| self.check_rows(entry.index, &stamped.command, entry.state));
-        if changes.is_some_and(|stamped| matches!(stamped.command, Command::Acl(_) | Command::Restore(_))) {
-            self.records.with(|r| _ = r.acls.entry(entry.index).or_insert_with(|| acl_rows(entry.state)));
+        self.records.with(|r| {
+            r.states
+                .iter_mut()
+                .for_each(|states| states.push((self.host, at, entry.index, entry.state.clone())))
+        });
+        let command = entry
+            .command
+            .map_or(0, |stamped| digest(&codec::encode(1, stamped)));
+        let changes = entry
+            .command
+            .filter(|stamped| !matches!(stamped.command, Command::Nothing));
+        changes
+            .into_iter()
+            .for_each(|stamped| self.check_rows(entry.index, &stamped.command, entry.state));
+        if changes
+            .is_some_and(|stamped| matches!(stamped.command, Command::Acl(_) | Command::Restore(_)))
+        {
+            self.records.with(|r| {
+                _ = r
+                    .acls
+                    .entry(entry.index)
+                    .or_insert_with(|| acl_rows(entry.state))
+            });
         }
         let whole = changes.map(|stamped| Arc::new(stamped.command.clone()));
         let state = entry.index.is_multiple_of(DIGEST_EVERY).then(|| {
@@ -163,10 +226,24 @@ impl Observer for ServerObserver {
             digest(&entry.state.encode())
         });
         let (at, server, process) = (now(), self.host, self.process);
-        let tables = world::try_with(|w| w.archives).is_some_and(|archives| archives == Archives::Checked).then(|| tables(entry.state));
+        let tables = world::try_with(|w| w.archives)
+            .is_some_and(|archives| archives == Archives::Checked)
+            .then(|| tables(entry.state));
         let (index, term, reply) = (entry.index, entry.term, entry.reply.clone());
         let stamp = entry.command.map(|stamped| stamped.at).unwrap_or_default();
-        let applied = Applied { at, server, process, index, term, command, state, tables, whole, stamp, reply };
+        let applied = Applied {
+            at,
+            server,
+            process,
+            index,
+            term,
+            command,
+            state,
+            tables,
+            whole,
+            stamp,
+            reply,
+        };
         if let Some(catalog) = applied.catalog() {
             trace_line(server, format_args!("applied {index} {catalog:?}"));
         }
@@ -174,15 +251,29 @@ impl Observer for ServerObserver {
     }
 
     fn configured(&self, index: Index, voters: &[BTreeSet<NodeId>]) {
-        self.records.with(|r| r.voters.insert(index, voters.to_vec()));
+        self.records
+            .with(|r| r.voters.insert(index, voters.to_vec()));
         self.note_change(index, voters);
     }
 
     fn installed(&self, term: u64, index: Index, state: &State) {
         *self.rows.lock().expect("no panic while held") = Rows::of(state);
-        world::try_with(|w| w.note(Topic::Cluster, format!("{} loads a snapshot of index {index}", self.host)));
-        self.records.with(|r| r.loaded.push((now(), self.host, index, state.clone())));
-        let installed = Installed { at: now(), server: self.host, process: self.process, index, term, state: digest(&state.encode()) };
+        world::try_with(|w| {
+            w.note(
+                Topic::Cluster,
+                format!("{} loads a snapshot of index {index}", self.host),
+            )
+        });
+        self.records
+            .with(|r| r.loaded.push((now(), self.host, index, state.clone())));
+        let installed = Installed {
+            at: now(),
+            server: self.host,
+            process: self.process,
+            index,
+            term,
+            state: digest(&state.encode()),
+        };
         self.records.with(|r| r.installed.push(installed));
     }
 
@@ -191,13 +282,29 @@ impl Observer for ServerObserver {
     }
 
     fn voted(&self, term: u64, candidate: NodeId) {
-        world::try_with(|w| w.note(Topic::Vote, format!("{} grants its vote in term {term}", self.host)));
-        self.records.with(|r| r.votes.push(Granted { at: now(), voter: self.host, disk: self.disk, term, candidate }));
+        world::try_with(|w| {
+            w.note(
+                Topic::Vote,
+                format!("{} grants its vote in term {term}", self.host),
+            )
+        });
+        self.records.with(|r| {
+            r.votes.push(Granted {
+                at: now(),
+                voter: self.host,
+                disk: self.disk,
+                term,
+                candidate,
+            })
+        });
     }
 }
 
 fn tables(state: &State) -> Tables {
-    Tables { last_change: state.last_change(), digest: digest(&state.archived().collect::<Vec<_>>().concat()) }
+    Tables {
+        last_change: state.last_change(),
+        digest: digest(&state.archived().collect::<Vec<_>>().concat()),
+    }
 }
 
 /// Adds a line to a full trace.

@@ -22,7 +22,11 @@ struct StaleRead<'a> {
     headers: Headers,
 }
 
-pub(super) fn violations(history: &History, record: &Record, reference: &Reference) -> Vec<Violation> {
+pub(super) fn violations(
+    history: &History,
+    record: &Record,
+    reference: &Reference,
+) -> Vec<Violation> {
     let mut reads: Vec<StaleRead<'_>> = history.operations.iter().filter_map(stale_read).collect();
     reads.sort_by_key(|read| read.at);
     let mut found = Vec::new();
@@ -41,7 +45,12 @@ pub(super) fn violations(history: &History, record: &Record, reference: &Referen
 fn stale_read(operation: &Operation) -> Option<StaleRead<'_>> {
     match (&operation.action, &operation.outcome) {
         (Action::Get { mode: Mode::Stale }, Outcome::Read { at, found, headers }) => {
-            Some(StaleRead { operation, at: *at, found: found.as_ref(), headers: *headers })
+            Some(StaleRead {
+                operation,
+                at: *at,
+                found: found.as_ref(),
+                headers: *headers,
+            })
         }
         _ => None,
     }
@@ -54,13 +63,21 @@ fn unreal(read: &StaleRead<'_>, reference: &Reference) -> Option<Violation> {
             "a stale read of {} at {} shows {:?} under X-Consul-Index {}, where it was {was:?}",
             read.operation.key, read.operation.asked, read.found, read.headers.index
         );
-        Violation { id: "K3-stale-honesty", message, at: read.at }
+        Violation {
+            id: "K3-stale-honesty",
+            message,
+            at: read.at,
+        }
     })
 }
 
 /// The result must include every change committed before the last contact that the header reports.
 fn staler_than_reported(read: &StaleRead<'_>, reference: &Reference) -> Option<Violation> {
-    let age = read.headers.last_contact_ms?.saturating_mul(1_000_000).saturating_add(SLACK);
+    let age = read
+        .headers
+        .last_contact_ms?
+        .saturating_mul(1_000_000)
+        .saturating_add(SLACK);
     // The age refers to some moment during the request. Its start is the conservative choice.
     let reported = read.operation.invoked.checked_sub(age)?;
     let missed = reference.changed_after(&read.operation.key, read.headers.index)?;
@@ -71,7 +88,11 @@ fn staler_than_reported(read: &StaleRead<'_>, reference: &Reference) -> Option<V
             read.operation.asked,
             read.headers.last_contact_ms.unwrap_or_default()
         );
-        Violation { id: "K3-stale-honesty", message, at: read.at }
+        Violation {
+            id: "K3-stale-honesty",
+            message,
+            at: read.at,
+        }
     })
 }
 
@@ -83,19 +104,35 @@ fn backwards(reads: &[StaleRead<'_>], boots: &[Boot]) -> Vec<Violation> {
     let mut answered: BTreeMap<ReadStream<'_>, Vec<(Nanos, Index)>> = BTreeMap::new();
     let mut found = Vec::new();
     for read in reads {
-        let process = |at: Nanos| boots.iter().filter(|b| b.agent.to_string() == *read.operation.asked && b.at <= at).count();
+        let process = |at: Nanos| {
+            boots
+                .iter()
+                .filter(|b| b.agent.to_string() == *read.operation.asked && b.at <= at)
+                .count()
+        };
         let (before, after) = (process(read.operation.invoked), process(read.at));
         if before != after {
             continue;
         }
-        let earlier = answered.entry((&read.operation.asked, &read.operation.key, after)).or_default();
-        let floor = earlier.iter().filter(|(at, _)| *at < read.operation.invoked).map(|(_, index)| *index).max().unwrap_or(0);
+        let earlier = answered
+            .entry((&read.operation.asked, &read.operation.key, after))
+            .or_default();
+        let floor = earlier
+            .iter()
+            .filter(|(at, _)| *at < read.operation.invoked)
+            .map(|(_, index)| *index)
+            .max()
+            .unwrap_or(0);
         if read.headers.index < floor {
             let message = format!(
                 "a stale read of {} at {} went back from index {floor} to {}",
                 read.operation.key, read.operation.asked, read.headers.index
             );
-            found.push(Violation { id: "K3-stale-order", message, at: read.at });
+            found.push(Violation {
+                id: "K3-stale-order",
+                message,
+                at: read.at,
+            });
         }
         earlier.push((read.at, read.headers.index));
     }

@@ -6,16 +6,36 @@ use std::collections::BTreeSet;
 
 pub(super) fn violations(record: &Record) -> Option<Violation> {
     let injected = record.injected.as_ref()?;
-    record.roles.windows(2).filter(|pair| pair[1].at > ELECTION).find_map(|pair| {
-        let (old, new) = (pair[0], pair[1]);
-        let near: Vec<&InjectedFault> = injected.iter().filter(|injected| injected.disturbs(new.at - ELECTION, new.at)).collect();
-        let hosts: BTreeSet<_> = near.iter().flat_map(|injected| &injected.hosts).collect();
-        let is_one_deaf = near.iter().all(|injected| matches!(injected.fault, Fault::Deafen(_))) && hosts.len() <= 1;
-        // After a server has left or was removed, the cluster may be degraded for a long time.
-        let is_whole = !injected.iter().any(|injected| injected.fault.removes_voter()) && record.servers().len() >= 3;
-        (is_one_deaf && is_whole && !hosts.contains(&old.server)).then(|| {
-            let message = format!("{} was elected for term {}, although nothing troubled the leader {}", new.server, new.term, old.server);
-            Violation { id: "R14-leader-stays", message, at: new.at }
+    record
+        .roles
+        .windows(2)
+        .filter(|pair| pair[1].at > ELECTION)
+        .find_map(|pair| {
+            let (old, new) = (pair[0], pair[1]);
+            let near: Vec<&InjectedFault> = injected
+                .iter()
+                .filter(|injected| injected.disturbs(new.at - ELECTION, new.at))
+                .collect();
+            let hosts: BTreeSet<_> = near.iter().flat_map(|injected| &injected.hosts).collect();
+            let is_one_deaf = near
+                .iter()
+                .all(|injected| matches!(injected.fault, Fault::Deafen(_)))
+                && hosts.len() <= 1;
+            // After a server has left or was removed, the cluster may be degraded for a long time.
+            let is_whole = !injected
+                .iter()
+                .any(|injected| injected.fault.removes_voter())
+                && record.servers().len() >= 3;
+            (is_one_deaf && is_whole && !hosts.contains(&old.server)).then(|| {
+                let message = format!(
+                    "{} was elected for term {}, although nothing troubled the leader {}",
+                    new.server, new.term, old.server
+                );
+                Violation {
+                    id: "R14-leader-stays",
+                    message,
+                    at: new.at,
+                }
+            })
         })
-    })
 }

@@ -50,7 +50,11 @@ thread_local! {
 }
 
 pub fn begin(names: BTreeMap<HostId, String>, pulse: Arc<Pulse>) -> Rc<RunContext> {
-    let context = Rc::new(RunContext { names, pulse, ..RunContext::default() });
+    let context = Rc::new(RunContext {
+        names,
+        pulse,
+        ..RunContext::default()
+    });
     CONTEXT.set(Some(context.clone()));
     context
 }
@@ -58,7 +62,9 @@ pub fn begin(names: BTreeMap<HostId, String>, pulse: Arc<Pulse>) -> Rc<RunContex
 /// The context of this thread's run.
 #[track_caller]
 pub fn current() -> Rc<RunContext> {
-    CONTEXT.with_borrow(Clone::clone).expect("this function must be called by a program, `setup` or `finally` of a Simulation")
+    CONTEXT
+        .with_borrow(Clone::clone)
+        .expect("this function must be called by a program, `setup` or `finally` of a Simulation")
 }
 
 /// The host of the running task.
@@ -77,21 +83,40 @@ pub fn agent() -> HostId {
 /// The host with this name or address.
 pub fn resolve(name: &str) -> std::result::Result<HostId, String> {
     let (context, agents) = (current(), current_plan().agents());
-    let named = || context.names.iter().find(|(_, known)| *known == name).map(|(host, _)| *host);
+    let named = || {
+        context
+            .names
+            .iter()
+            .find(|(_, known)| *known == name)
+            .map(|(host, _)| *host)
+    };
     let found = match name.parse::<IpAddr>() {
         Ok(ip) => HostId::behind(ip, me()),
         Err(_) if name == "localhost" => Some(me()),
         Err(_) => named().or_else(|| HostId::from_words(name).ok()),
     };
-    found.filter(|host| context.names.contains_key(host) || agents.contains(host)).ok_or_else(|| {
-        let all: Vec<String> = context.names.values().cloned().chain(agents.iter().map(HostId::to_string)).collect();
-        format!("the host {name:?} must be the name or the address of one of {}", all.join(", "))
-    })
+    found
+        .filter(|host| context.names.contains_key(host) || agents.contains(host))
+        .ok_or_else(|| {
+            let all: Vec<String> = context
+                .names
+                .values()
+                .cloned()
+                .chain(agents.iter().map(HostId::to_string))
+                .collect();
+            format!(
+                "the host {name:?} must be the name or the address of one of {}",
+                all.join(", ")
+            )
+        })
 }
 
 impl RunContext {
     pub fn name(&self, host: HostId) -> String {
-        self.names.get(&host).cloned().unwrap_or_else(|| host.to_string())
+        self.names
+            .get(&host)
+            .cloned()
+            .unwrap_or_else(|| host.to_string())
     }
 
     pub fn beat(&self) {
@@ -102,7 +127,11 @@ impl RunContext {
     /// Ends the run. `message` has the form `WHO: WHAT`.
     pub fn fail(&self, id: &'static str, message: String) {
         if !self.is_over.replace(true) {
-            self.failure.set(Some(Violation { id, message, at: world::now() }));
+            self.failure.set(Some(Violation {
+                id,
+                message,
+                at: world::now(),
+            }));
             self.has_failed.notify_one();
         }
     }
@@ -111,9 +140,19 @@ impl RunContext {
 /// Ends the run if a program's result is an error.
 pub fn require<T>(result: Result<T>) -> Option<T> {
     let fail = |error: Box<dyn std::error::Error>| {
-        let causes: Vec<String> = std::iter::successors(Some(&*error), |error| error.source()).take(10).map(ToString::to_string).collect();
+        let causes: Vec<String> = std::iter::successors(Some(&*error), |error| error.source())
+            .take(10)
+            .map(ToString::to_string)
+            .collect();
         let context = current();
-        context.fail("error", format!("{}: returned an error: {}", context.name(me()), causes.join(": ")));
+        context.fail(
+            "error",
+            format!(
+                "{}: returned an error: {}",
+                context.name(me()),
+                causes.join(": ")
+            ),
+        );
     };
     result.map_err(fail).ok()
 }
@@ -124,7 +163,13 @@ pub async fn guarded<T>(task: impl Future<Output = T>) -> T {
     poll_fn(|cx| {
         if context.polls.replace(context.polls.get() + 1) == MAX_POLLS {
             let rule = "a loop must wait for something that takes time, such as time::sleep";
-            context.fail("spin", format!("{}: spins: tasks were polled {MAX_POLLS} times within 100 ms; {rule}", context.name(host)));
+            context.fail(
+                "spin",
+                format!(
+                    "{}: spins: tasks were polled {MAX_POLLS} times within 100 ms; {rule}",
+                    context.name(host)
+                ),
+            );
         }
         if context.is_over.get() {
             return Poll::Pending;
@@ -134,7 +179,10 @@ pub async fn guarded<T>(task: impl Future<Output = T>) -> T {
         context.pulse.polled.store(0, Ordering::Relaxed);
         polled.unwrap_or_else(|payload| {
             let panic = caught_panic(&*payload);
-            context.fail("panic", format!("{}: {panic}{}", context.name(host), advice(&panic)));
+            context.fail(
+                "panic",
+                format!("{}: {panic}{}", context.name(host), advice(&panic)),
+            );
             Poll::Pending
         })
     })
@@ -147,7 +195,9 @@ fn advice(panic: &str) -> &'static str {
     if panic.contains("Tokio 1.x") {
         "\nThere is no tokio runtime in a simulation. Use sim::spawn, sim::time, sim::http, sim::net and sim::fs instead of \
          tokio's tasks, timers and I/O, and of clients that are built on them."
-    } else if panic.contains("failed to spawn thread") || place.contains("/std/src/sys/") && place.contains("thread") {
+    } else if panic.contains("failed to spawn thread")
+        || place.contains("/std/src/sys/") && place.contains("thread")
+    {
         "\nA thread would not be deterministic, so a simulation cannot start one. Use sim::spawn."
     } else {
         ""

@@ -11,7 +11,12 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 /// How many of the last events of each topic a report shows.
-const SHOWN: [(Topic, usize); 4] = [(Topic::Fault, 10), (Topic::Log, 8), (Topic::Request, 6), (Topic::Cluster, 3)];
+const SHOWN: [(Topic, usize); 4] = [
+    (Topic::Fault, 10),
+    (Topic::Log, 8),
+    (Topic::Request, 6),
+    (Topic::Cluster, 3),
+];
 
 /// A seed that has failed. It is displayed as the whole report, with the commands that replay it.
 #[derive(Clone)]
@@ -47,8 +52,13 @@ fn with_names(text: &str, names: &BTreeMap<HostId, String>) -> String {
     let is_separator = |c: char| " ,\n".contains(c);
     let named = |part: &str| {
         let word = part.trim_end_matches(is_separator);
-        let name = HostId::from_words(word).ok().and_then(|host| names.get(&host));
-        name.map_or_else(|| part.to_owned(), |name| format!("{name}{}", &part[word.len()..]))
+        let name = HostId::from_words(word)
+            .ok()
+            .and_then(|host| names.get(&host));
+        name.map_or_else(
+            || part.to_owned(),
+            |name| format!("{name}{}", &part[word.len()..]),
+        )
     };
     text.split_inclusive(is_separator).map(named).collect()
 }
@@ -58,32 +68,62 @@ fn seconds(at: Nanos) -> String {
 }
 
 fn event_line(entry: &JournalEntry, names: &BTreeMap<HostId, String>) -> String {
-    format!("{:>11}  {}", seconds(entry.until), with_names(&entry.text, names))
+    format!(
+        "{:>11}  {}",
+        seconds(entry.until),
+        with_names(&entry.text, names)
+    )
 }
 
 /// How a run has ended, as the predicate of a sentence.
 pub fn verdict(run: &Report) -> String {
-    run.main_violation()
-        .map_or_else(|| "passed".to_owned(), |violation| format!("failed at {}: {}", seconds(violation.at), violation.message))
+    run.main_violation().map_or_else(
+        || "passed".to_owned(),
+        |violation| format!("failed at {}: {}", seconds(violation.at), violation.message),
+    )
 }
 
 /// The last events before the failure. Empty if there are none.
 pub fn causes(run: &Report, names: &BTreeMap<HostId, String>) -> String {
-    let end = run.main_violation().map_or(Nanos::MAX, |violation| violation.at);
+    let end = run
+        .main_violation()
+        .map_or(Nanos::MAX, |violation| violation.at);
     let last = |(topic, count): (Topic, usize)| {
-        run.footprint.journal.iter().enumerate().rev().filter(move |(_, entry)| entry.topic == topic && entry.at <= end).take(count)
+        run.footprint
+            .journal
+            .iter()
+            .enumerate()
+            .rev()
+            .filter(move |(_, entry)| entry.topic == topic && entry.at <= end)
+            .take(count)
     };
     let mut entries: Vec<(usize, &JournalEntry)> = SHOWN.into_iter().flat_map(last).collect();
     entries.sort_by_key(|(number, entry)| (entry.until, *number));
     let lines = entries.iter().map(|(_, entry)| event_line(entry, names));
-    Vec::from_iter(entries.first().map(|_| "The last faults, log lines and requests:".to_owned()).into_iter().chain(lines)).join("\n")
+    Vec::from_iter(
+        entries
+            .first()
+            .map(|_| "The last faults, log lines and requests:".to_owned())
+            .into_iter()
+            .chain(lines),
+    )
+    .join("\n")
 }
 
 /// Where two runs of one plan part, and what to look for.
 pub fn divergence(first: &Report, second: &Report, names: &BTreeMap<HostId, String>) -> String {
-    let same = first.footprint.journal.iter().zip(&second.footprint.journal).take_while(|(one, other)| one == other).count();
+    let same = first
+        .footprint
+        .journal
+        .iter()
+        .zip(&second.footprint.journal)
+        .take_while(|(one, other)| one == other)
+        .count();
     let side = |run: &Report| {
-        let event = run.footprint.journal.get(same).map_or_else(|| "no further event".to_owned(), |entry| event_line(entry, names));
+        let event = run.footprint.journal.get(same).map_or_else(
+            || "no further event".to_owned(),
+            |entry| event_line(entry, names),
+        );
         format!("{}\n    and then it {}", event.trim_start(), verdict(run))
     };
     format!(
@@ -97,20 +137,53 @@ pub fn divergence(first: &Report, second: &Report, names: &BTreeMap<HostId, Stri
 }
 
 /// Writes the page of a run that has recorded its timeline.
-pub fn write_page(run: &Report, names: &BTreeMap<HostId, String>, path: &Path) -> Result<(), String> {
-    let title = format!("Seed {}: {}", run.plan.seed, if run.has_passed() { "passed" } else { "failed" });
+pub fn write_page(
+    run: &Report,
+    names: &BTreeMap<HostId, String>,
+    path: &Path,
+) -> Result<(), String> {
+    let title = format!(
+        "Seed {}: {}",
+        run.plan.seed,
+        if run.has_passed() { "passed" } else { "failed" }
+    );
     let text = format!("The run {}\n{}", verdict(run), causes(run, names));
-    let page = timeline::page(run.footprint.timeline.as_ref(), &run.footprint.injected, title, text, run.main_violation());
+    let page = timeline::page(
+        run.footprint.timeline.as_ref(),
+        &run.footprint.injected,
+        title,
+        text,
+        run.main_violation(),
+    );
     let mut page = page.expect("the run has recorded its timeline");
-    let logs = run.footprint.journal.iter().filter(|entry| entry.topic == Topic::Log).map(|entry| (entry.at, &entry.text, Shade::Answered));
-    let failure = run.main_violation().map(|violation| (violation.at, &violation.message, Shade::Violation));
+    let logs = run
+        .footprint
+        .journal
+        .iter()
+        .filter(|entry| entry.topic == Topic::Log)
+        .map(|entry| (entry.at, &entry.text, Shade::Answered));
+    let failure = run
+        .main_violation()
+        .map(|violation| (violation.at, &violation.message, Shade::Violation));
     for (at, text, shade) in logs.chain(failure) {
-        if let Some((host, text)) = text.split_once(": ").filter(|(host, _)| names.values().any(|name| name == host)) {
-            page.bars.push(Bar { lane: Lane::Node(host.to_owned()), asked: None, from: at, to: Some(at), shade, text: text.to_owned() });
+        if let Some((host, text)) = text
+            .split_once(": ")
+            .filter(|(host, _)| names.values().any(|name| name == host))
+        {
+            page.bars.push(Bar {
+                lane: Lane::Node(host.to_owned()),
+                asked: None,
+                from: at,
+                to: Some(at),
+                shade,
+                text: text.to_owned(),
+            });
         }
     }
     let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-    directory.and_then(|()| std::fs::write(path, page.html())).map_err(|error| format!("cannot write {}: {error}", path.display()))
+    directory
+        .and_then(|()| std::fs::write(path, page.html()))
+        .map_err(|error| format!("cannot write {}: {error}", path.display()))
 }
 
 /// Prints the events of a replay line by line, with `print!`, which the test harness captures.
@@ -121,7 +194,10 @@ pub struct Printer {
 
 impl Printer {
     pub fn new(names: BTreeMap<HostId, String>) -> Printer {
-        Printer { names, line: Vec::new() }
+        Printer {
+            names,
+            line: Vec::new(),
+        }
     }
 }
 
@@ -135,7 +211,13 @@ impl Write for Printer {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        print!("{}", with_names(&String::from_utf8_lossy(&std::mem::take(&mut self.line)), &self.names));
+        print!(
+            "{}",
+            with_names(
+                &String::from_utf8_lossy(&std::mem::take(&mut self.line)),
+                &self.names
+            )
+        );
         Ok(())
     }
 }

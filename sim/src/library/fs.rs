@@ -27,16 +27,32 @@ const LATENCY: Duration = Duration::from_micros(100);
 
 /// The working directory is the root.
 fn normalize(path: &str) -> io::Result<String> {
-    let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
-    if parts.contains(&"..") { Err(io::Error::new(io::ErrorKind::InvalidInput, "a path must not contain ..")) } else { Ok(parts.join("/")) }
+    let parts: Vec<&str> = path
+        .split('/')
+        .filter(|part| !matches!(*part, "" | "."))
+        .collect();
+    if parts.contains(&"..") {
+        Err(io::Error::new(
+            io::ErrorKind::InvalidInput,
+            "a path must not contain ..",
+        ))
+    } else {
+        Ok(parts.join("/"))
+    }
 }
 
 /// Runs `operation` on this host's disk, and adds the path to its error.
-async fn on_disk<T, F: Future<Output = io::Result<T>>>(path: &str, operation: impl FnOnce(SimDisk, String) -> F) -> io::Result<T> {
+async fn on_disk<T, F: Future<Output = io::Result<T>>>(
+    path: &str,
+    operation: impl FnOnce(SimDisk, String) -> F,
+) -> io::Result<T> {
     context::me();
     KernelWait::after(LATENCY).await;
-    let result = async { operation(SimDisk::mount(Path::new("/program"))?, normalize(path)?).await };
-    result.await.map_err(|error| io::Error::new(error.kind(), format!("{path}: {error}")))
+    let result =
+        async { operation(SimDisk::mount(Path::new("/program"))?, normalize(path)?).await };
+    result
+        .await
+        .map_err(|error| io::Error::new(error.kind(), format!("{path}: {error}")))
 }
 
 /// The content of a file.
@@ -46,19 +62,28 @@ pub async fn read(path: &str) -> io::Result<Vec<u8>> {
 
 /// The content of a file, which must be UTF-8.
 pub async fn read_to_string(path: &str) -> io::Result<String> {
-    String::from_utf8(read(path).await?).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, format!("{path}: {error}")))
+    String::from_utf8(read(path).await?)
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, format!("{path}: {error}")))
 }
 
 /// Creates or truncates a file, and writes `content`.
 pub async fn write(path: &str, content: impl AsRef<[u8]>) -> io::Result<()> {
-    on_disk(path, |disk, path| async move { disk.create(&path)?.write_at(0, content.as_ref()) }).await
+    on_disk(path, |disk, path| async move {
+        disk.create(&path)?.write_at(0, content.as_ref())
+    })
+    .await
 }
 
 /// Adds `content` to the end of a file, which is created if it is missing.
 pub async fn append(path: &str, content: impl AsRef<[u8]>) -> io::Result<()> {
     on_disk(path, |disk, path| async move {
-        let file =
-            disk.open(&path).or_else(|error| if error.kind() == io::ErrorKind::NotFound { disk.create(&path) } else { Err(error) })?;
+        let file = disk.open(&path).or_else(|error| {
+            if error.kind() == io::ErrorKind::NotFound {
+                disk.create(&path)
+            } else {
+                Err(error)
+            }
+        })?;
         file.write_at(file.size()?, content.as_ref())
     })
     .await
@@ -66,7 +91,10 @@ pub async fn append(path: &str, content: impl AsRef<[u8]>) -> io::Result<()> {
 
 /// Renames a file, replacing any file called `to`.
 pub async fn rename(from: &str, to: &str) -> io::Result<()> {
-    on_disk(from, |disk, from| async move { disk.rename(&from, &normalize(to)?) }).await
+    on_disk(from, |disk, from| async move {
+        disk.rename(&from, &normalize(to)?)
+    })
+    .await
 }
 
 /// Removes a file.
@@ -86,7 +114,11 @@ pub async fn list(path: &str) -> io::Result<Vec<String>> {
 
 /// Makes the content of a file durable, but not its name.
 pub async fn sync(path: &str) -> io::Result<()> {
-    on_disk(path, |disk, path| async move { disk.open(&path)?.sync().await }).await
+    on_disk(
+        path,
+        |disk, path| async move { disk.open(&path)?.sync().await },
+    )
+    .await
 }
 
 /// Makes the names in a directory durable. `"."` is the top one.

@@ -28,7 +28,9 @@ use std::time::Duration;
 /// Starts a user's program.
 type Launcher = Arc<dyn Fn() -> Pin<Box<dyn Future<Output = Result>>> + Send + Sync>;
 
-fn launcher<F: Future<Output = Result> + 'static>(program: impl Fn() -> F + Send + Sync + 'static) -> Launcher {
+fn launcher<F: Future<Output = Result> + 'static>(
+    program: impl Fn() -> F + Send + Sync + 'static,
+) -> Launcher {
     Arc::new(move || Box::pin(program()))
 }
 
@@ -125,7 +127,10 @@ impl Simulation {
     ///
     /// Hosts are assigned in turn to the client agents, or to the servers if there are none.
     pub fn client_agents(self, client_agents: usize) -> Simulation {
-        Simulation { client_agents, ..self }
+        Simulation {
+            client_agents,
+            ..self
+        }
     }
 
     /// Sets a top-level key of every agent's configuration.
@@ -138,16 +143,29 @@ impl Simulation {
     ///
     /// When the program returns `Ok`, the tasks that it has spawned continue. Other programs reach the host by its
     /// name, which consists of lower-case letters, digits, `-` and `_`.
-    pub fn host<F>(mut self, name: &str, program: impl Fn() -> F + Send + Sync + 'static) -> Simulation
+    pub fn host<F>(
+        mut self,
+        name: &str,
+        program: impl Fn() -> F + Send + Sync + 'static,
+    ) -> Simulation
     where
         F: Future<Output = Result> + 'static,
     {
-        self.hosts.push(ProgramHost { name: name.to_owned(), launcher: launcher(program), is_struck: true });
+        self.hosts.push(ProgramHost {
+            name: name.to_owned(),
+            launcher: launcher(program),
+            is_struck: true,
+        });
         self
     }
 
     /// Adds `count` [hosts](Self::host) with the same program, named `{name}-1`, `{name}-2` and so on.
-    pub fn hosts<F>(mut self, name: &str, count: usize, program: impl Fn() -> F + Send + Sync + 'static) -> Simulation
+    pub fn hosts<F>(
+        mut self,
+        name: &str,
+        count: usize,
+        program: impl Fn() -> F + Send + Sync + 'static,
+    ) -> Simulation
     where
         F: Future<Output = Result> + 'static,
     {
@@ -164,11 +182,19 @@ impl Simulation {
 
     /// Adds a [host](Self::host) that no fault is aimed at: for a monitor of your invariant, or a stand-in for a
     /// database. Its requests still suffer from the faults of the network and of other hosts.
-    pub fn reliable_host<F>(mut self, name: &str, program: impl Fn() -> F + Send + Sync + 'static) -> Simulation
+    pub fn reliable_host<F>(
+        mut self,
+        name: &str,
+        program: impl Fn() -> F + Send + Sync + 'static,
+    ) -> Simulation
     where
         F: Future<Output = Result> + 'static,
     {
-        self.hosts.push(ProgramHost { name: name.to_owned(), launcher: launcher(program), is_struck: false });
+        self.hosts.push(ProgramHost {
+            name: name.to_owned(),
+            launcher: launcher(program),
+            is_struck: false,
+        });
         self
     }
 
@@ -198,7 +224,11 @@ impl Simulation {
     /// `Leave`, `Wipe`, `Rename`, `Removal`, `Autopilot` and `Crowd` are only for the simulator's own scenarios.
     pub fn faults(self, kinds: impl IntoIterator<Item = FaultKind>) -> Simulation {
         let faults = Vec::from_iter(kinds).leak();
-        Simulation { faults_of_hosts: plans::of_hosts(faults), faults, ..self }
+        Simulation {
+            faults_of_hosts: plans::of_hosts(faults),
+            faults,
+            ..self
+        }
     }
 
     /// The simulated time at which the last fault is healed; by default 30 s, at most an hour. The first fault comes
@@ -222,18 +252,27 @@ impl Simulation {
     /// Runs a plan file instead of seeds: one that a failure has left, or faults that you wrote down. The file decides
     /// the agents, their configuration, the faults and the duration. `MUSTER_SIM_PLAN` replaces it.
     pub fn plan(self, file: impl Into<PathBuf>) -> Simulation {
-        Simulation { plan: Some(file.into()), ..self }
+        Simulation {
+            plan: Some(file.into()),
+            ..self
+        }
     }
 
     /// The real time after which a failure is not shrunk further; by default 30 s. Zero turns shrinking off.
     pub fn shrink_timeout(self, shrink_timeout: Duration) -> Simulation {
-        Simulation { shrink_timeout, ..self }
+        Simulation {
+            shrink_timeout,
+            ..self
+        }
     }
 
     /// The real time for which simulated time may stand still before the seed fails; by default 30 s. Raise it to stop
     /// in a debugger.
     pub fn stall_timeout(self, stall_timeout: Duration) -> Simulation {
-        Simulation { stall_timeout, ..self }
+        Simulation {
+            stall_timeout,
+            ..self
+        }
     }
 
     /// Runs the seeds.
@@ -253,7 +292,11 @@ impl Simulation {
     /// If a setting, an environment variable or a plan file is invalid, so that this does not pass for a bug found.
     #[track_caller]
     pub fn try_run(&self) -> std::result::Result<(), FailedRun> {
-        match self.validate().and_then(|()| Environment::read()).and_then(|environment| search::search(self, &environment)) {
+        match self
+            .validate()
+            .and_then(|()| Environment::read())
+            .and_then(|environment| search::search(self, &environment))
+        {
             Ok(failed) => failed.map_or(Ok(()), Err),
             Err(rule) => panic!("invalid simulation: {rule}"),
         }

@@ -15,9 +15,14 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
     // So that a loop which retries an immediate error does not spin.
     time::sleep(Duration::from_micros(100)).await;
     let invalid = |rule| io::Error::new(io::ErrorKind::InvalidInput, rule);
-    let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
-    let (host, port) = parts.ok_or_else(|| invalid(format!("the address {address:?} must be HOST:PORT")))?;
-    Sim::tcp_connect(context::resolve(host).map_err(invalid)?.addr(port)).await.map(TcpStream)
+    let parts = address
+        .rsplit_once(':')
+        .and_then(|(host, port)| Some((host, port.parse().ok()?)));
+    let (host, port) =
+        parts.ok_or_else(|| invalid(format!("the address {address:?} must be HOST:PORT")))?;
+    Sim::tcp_connect(context::resolve(host).map_err(invalid)?.addr(port))
+        .await
+        .map(TcpStream)
 }
 
 /// Listens on a port of this host.
@@ -34,7 +39,10 @@ pub struct TcpListener(tcp::Listener);
 impl TcpListener {
     /// Waits for a connection, and returns it with the peer's address.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
-        self.0.accept().await.map(|(stream, peer)| (TcpStream(stream), peer))
+        self.0
+            .accept()
+            .await
+            .map(|(stream, peer)| (TcpStream(stream), peer))
     }
 }
 
@@ -43,13 +51,21 @@ impl TcpListener {
 pub struct TcpStream(tcp::Stream);
 
 impl AsyncRead for TcpStream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         Pin::new(&mut self.0).poll_read(cx, buf)
     }
 }
 
 impl AsyncWrite for TcpStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(cx, bytes)
     }
 

@@ -18,8 +18,20 @@ const MAX_DURATION: Duration = Duration::from_secs(3600);
 pub const MAX_SEED: u64 = i64::MAX as u64;
 
 pub const DEFAULT_FAULTS: &[FaultKind] = {
-    use FaultKind::{Clock, Delay, Freeze, Loss, OneWay, Partition, PowerLoss, ProcessCrash, Reset};
-    &[Partition, OneWay, Loss, Delay, Reset, ProcessCrash, PowerLoss, Freeze, Clock]
+    use FaultKind::{
+        Clock, Delay, Freeze, Loss, OneWay, Partition, PowerLoss, ProcessCrash, Reset,
+    };
+    &[
+        Partition,
+        OneWay,
+        Loss,
+        Delay,
+        Reset,
+        ProcessCrash,
+        PowerLoss,
+        Freeze,
+        Clock,
+    ]
 };
 
 /// The kinds that are aimed at a host and need no agent on it.
@@ -60,12 +72,26 @@ const PROFILE: FaultProfile = FaultProfile {
 
 /// The agent that a host talks to when its program starts.
 pub fn agent_of(plan: &Plan, host: HostId) -> HostId {
-    let agents = if plan.clients.is_empty() { &plan.servers } else { &plan.clients };
+    let agents = if plan.clients.is_empty() {
+        &plan.servers
+    } else {
+        &plan.clients
+    };
     agents[usize::from(host.0.saturating_sub(TEST_HOST.0 + 1)) % agents.len()]
 }
 
-fn within<T: PartialOrd + std::fmt::Debug>(what: &str, value: T, range: RangeInclusive<T>) -> Result<(), String> {
-    let rule = || format!("{what} is {value:?} and must be from {:?} to {:?}", range.start(), range.end());
+fn within<T: PartialOrd + std::fmt::Debug>(
+    what: &str,
+    value: T,
+    range: RangeInclusive<T>,
+) -> Result<(), String> {
+    let rule = || {
+        format!(
+            "{what} is {value:?} and must be from {:?} to {:?}",
+            range.start(),
+            range.end()
+        )
+    };
     range.contains(&value).then_some(()).ok_or_else(rule)
 }
 
@@ -75,24 +101,45 @@ impl Simulation {
         within("`client_agents`", self.client_agents, 0..=50)?;
         within("`duration`", self.duration, Duration::ZERO..=MAX_DURATION)?;
         within("`recovery`", self.recovery, Duration::ZERO..=MAX_DURATION)?;
-        within("`stall_timeout`", self.stall_timeout, Duration::from_secs(1)..=24 * MAX_DURATION)?;
+        within(
+            "`stall_timeout`",
+            self.stall_timeout,
+            Duration::from_secs(1)..=24 * MAX_DURATION,
+        )?;
         if self.seeds.is_empty() || self.seeds.end > MAX_SEED {
-            return Err(format!("`seeds` is {:?} and must be a range that is not empty and ends by {MAX_SEED}", self.seeds));
+            return Err(format!(
+                "`seeds` is {:?} and must be a range that is not empty and ends by {MAX_SEED}",
+                self.seeds
+            ));
         }
         if self.hosts.len() > MAX_HOSTS || self.hosts.is_empty() && self.finally.is_empty() {
-            return Err(format!("a simulation must have a `host` or `finally`, and at most {MAX_HOSTS} hosts"));
+            return Err(format!(
+                "a simulation must have a `host` or `finally`, and at most {MAX_HOSTS} hosts"
+            ));
         }
-        if let Some(kind) = self.faults.iter().find(|kind| FaultKind::MEMBERSHIP.contains(kind) || **kind == FaultKind::Crowd) {
-            return Err(format!("`faults` has {kind:?}, which only the simulator's own scenarios draw"));
+        if let Some(kind) = self
+            .faults
+            .iter()
+            .find(|kind| FaultKind::MEMBERSHIP.contains(kind) || **kind == FaultKind::Crowd)
+        {
+            return Err(format!(
+                "`faults` has {kind:?}, which only the simulator's own scenarios draw"
+            ));
         }
         let mut taken = BTreeSet::from(["test", "localhost"]);
         for name in self.hosts.iter().map(|host| host.name.as_str()) {
-            let is_plain = name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c));
+            let is_plain = name
+                .chars()
+                .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c));
             if !is_plain || !name.starts_with(|c: char| c.is_ascii_lowercase()) || name.len() > 63 {
-                return Err(format!("the host name {name:?} must be a lower-case letter and up to 62 more, or digits, - and _"));
+                return Err(format!(
+                    "the host name {name:?} must be a lower-case letter and up to 62 more, or digits, - and _"
+                ));
             }
             if HostId::from_words(name).is_ok() || !taken.insert(name) {
-                return Err(format!("the host name {name:?} must be unique, and not test, localhost or a node's such as n1"));
+                return Err(format!(
+                    "the host name {name:?} must be unique, and not test, localhost or a node's such as n1"
+                ));
             }
         }
         agent_config::check_settings(&self.config).map_err(|rule| format!("`config`: {rule}"))
@@ -105,20 +152,31 @@ impl Simulation {
 
     /// The names of all hosts without an agent.
     pub(super) fn names(&self) -> BTreeMap<HostId, String> {
-        self.host_ids().zip(self.hosts.iter().map(|host| host.name.clone())).chain([(TEST_HOST, "test".to_owned())]).collect()
+        self.host_ids()
+            .zip(self.hosts.iter().map(|host| host.name.clone()))
+            .chain([(TEST_HOST, "test".to_owned())])
+            .collect()
     }
 
     pub(super) fn generate(&self, seed: u64) -> Plan {
         let mut plan = Plan {
             servers: (1..).map(HostId).take(self.servers).collect(),
-            clients: (FIRST_CLIENT..).map(HostId).take(self.client_agents).collect(),
+            clients: (FIRST_CLIENT..)
+                .map(HostId)
+                .take(self.client_agents)
+                .collect(),
             settings: self.config.clone(),
             storm: self.duration,
             ..Plan::empty(SCENARIO, seed)
         };
-        let profile = FaultProfile { lasts: self.duration, ..PROFILE };
+        let profile = FaultProfile {
+            lasts: self.duration,
+            ..PROFILE
+        };
         plan.generate_faults(&profile, &ScenarioOverrides::only(self.faults));
-        plan.scheduled_faults.retain(|scheduled| !matches!(scheduled.fault, Fault::Unlink(one, other) if one == other));
+        plan.scheduled_faults.retain(
+            |scheduled| !matches!(scheduled.fault, Fault::Unlink(one, other) if one == other),
+        );
         plan.users = self.names().into_keys().collect();
         self.strike_hosts(&mut plan, &profile);
         plan
@@ -126,15 +184,26 @@ impl Simulation {
 
     /// The generator aims at agents. So the programs' hosts stand in as the servers of a second plan.
     fn strike_hosts(&self, plan: &mut Plan, profile: &FaultProfile) {
-        let servers: Vec<HostId> = self.host_ids().zip(&self.hosts).filter(|(_, host)| host.is_struck).map(|(id, _)| id).collect();
+        let servers: Vec<HostId> = self
+            .host_ids()
+            .zip(&self.hosts)
+            .filter(|(_, host)| host.is_struck)
+            .map(|(id, _)| id)
+            .collect();
         if servers.is_empty() {
             return;
         }
-        let mut second = Plan { servers, storm: plan.storm, ..Plan::empty(SCENARIO, Prng::new(plan.seed, "hosts", 0).bits()) };
+        let mut second = Plan {
+            servers,
+            storm: plan.storm,
+            ..Plan::empty(SCENARIO, Prng::new(plan.seed, "hosts", 0).bits())
+        };
         second.generate_faults(profile, &ScenarioOverrides::only(self.faults_of_hosts));
         for mut scheduled in second.scheduled_faults {
             scheduled.fault = match scheduled.fault.resolved(None) {
-                Fault::Unlink(host, same) if host == same => Fault::Unlink(host, agent_of(plan, host)),
+                Fault::Unlink(host, same) if host == same => {
+                    Fault::Unlink(host, agent_of(plan, host))
+                }
                 fault => fault,
             };
             plan.scheduled_faults.push(scheduled);
@@ -150,14 +219,21 @@ impl Simulation {
         })?;
         let (file, users) = (file.display(), Vec::from_iter(self.names().into_keys()));
         if plan.users != users {
-            let legend = Vec::from_iter(self.names().iter().map(|(host, name)| format!("{host} is {name}"))).join(", ");
+            let legend = Vec::from_iter(
+                self.names()
+                    .iter()
+                    .map(|(host, name)| format!("{host} is {name}")),
+            )
+            .join(", ");
             let (found, needed) = (plan.users.words(), users.words());
             return Err(format!(
                 "{file}: `users` is {found} and must be {needed}, the hosts of this test. Renumber its faults too: {legend}"
             ));
         }
         if plan.planted.is_some() || !plan.rare.is_empty() || !plan.protection.is_empty() {
-            return Err(format!("{file}: `plant`, `rare` and `protection` are only for the simulator's own scenarios"));
+            return Err(format!(
+                "{file}: `plant`, `rare` and `protection` are only for the simulator's own scenarios"
+            ));
         }
         Ok(plan)
     }
@@ -165,7 +241,13 @@ impl Simulation {
 
 /// Those of `kinds` that can strike a program's host.
 pub fn of_hosts(kinds: &[FaultKind]) -> &'static [FaultKind] {
-    Vec::from_iter(kinds.iter().copied().filter(|kind| OF_ANY_HOST.contains(kind))).leak()
+    Vec::from_iter(
+        kinds
+            .iter()
+            .copied()
+            .filter(|kind| OF_ANY_HOST.contains(kind)),
+    )
+    .leak()
 }
 
 #[cfg(test)]
@@ -175,18 +257,39 @@ mod tests {
     use std::collections::BTreeSet;
 
     fn three_hosts() -> Simulation {
-        Simulation::new().hosts("worker", 2, || async { Ok(()) }).reliable_host("monitor", || async { Ok(()) })
+        Simulation::new()
+            .hosts("worker", 2, || async { Ok(()) })
+            .reliable_host("monitor", || async { Ok(()) })
     }
 
     #[test]
     fn the_default_faults_strike_agents_and_programs_but_no_reliable_host() {
         let plans: Vec<Plan> = (0..50).map(|seed| three_hosts().generate(seed)).collect();
         let struck = |host: u8| -> BTreeSet<&str> {
-            let faults = plans.iter().flat_map(|plan| &plan.scheduled_faults).map(|scheduled| &scheduled.fault);
-            faults.filter(|fault| fault.hosts(None).contains(&HostId(host))).map(|fault| fault.word()).collect()
+            let faults = plans
+                .iter()
+                .flat_map(|plan| &plan.scheduled_faults)
+                .map(|scheduled| &scheduled.fault);
+            faults
+                .filter(|fault| fault.hosts(None).contains(&HostId(host)))
+                .map(|fault| fault.word())
+                .collect()
         };
         for host in [1, 101, 102] {
-            assert!(struck(host).is_superset(&["crash", "blackout", "freeze", "isolate", "drift", "wall-step"].into()), "n{host}");
+            assert!(
+                struck(host).is_superset(
+                    &[
+                        "crash",
+                        "blackout",
+                        "freeze",
+                        "isolate",
+                        "drift",
+                        "wall-step"
+                    ]
+                    .into()
+                ),
+                "n{host}"
+            );
         }
         assert!(struck(100).is_empty() && struck(103).is_empty());
         assert!(plans.iter().all(|plan| plan.drifts.len() == 5));
@@ -194,10 +297,22 @@ mod tests {
 
     #[test]
     fn every_generated_plan_is_read_back_as_it_was() {
-        let all = [FaultKind::COMMON, FaultKind::SELDOM, &[FaultKind::HighDrift]].concat();
+        let all = [
+            FaultKind::COMMON,
+            FaultKind::SELDOM,
+            &[FaultKind::HighDrift],
+        ]
+        .concat();
         for seed in 0..100 {
-            let plan = three_hosts().servers(1 + seed as usize % 5).client_agents(seed as usize % 2).faults(all.clone()).generate(seed);
-            assert_eq!(Plan::parse(&plan.to_string(), |_| Ok((SCENARIO, Some(&PROFILE)))), Ok(plan));
+            let plan = three_hosts()
+                .servers(1 + seed as usize % 5)
+                .client_agents(seed as usize % 2)
+                .faults(all.clone())
+                .generate(seed);
+            assert_eq!(
+                Plan::parse(&plan.to_string(), |_| Ok((SCENARIO, Some(&PROFILE)))),
+                Ok(plan)
+            );
         }
     }
 }

@@ -44,9 +44,19 @@ pub fn state<T: Default + 'static, R>(access: impl FnOnce(&mut T) -> R) -> R {
     // `T::default` may use another state.
     let known = context.states.borrow().get(&TypeId::of::<T>()).cloned();
     let any = known.unwrap_or_else(|| Rc::new(RefCell::new(T::default())));
-    context.states.borrow_mut().insert(TypeId::of::<T>(), any.clone());
-    let Ok(mut value) = any.downcast_ref::<RefCell<T>>().expect("stored under its type").try_borrow_mut() else {
-        panic!("sim::state must not be nested for one type: {}", type_name::<T>());
+    context
+        .states
+        .borrow_mut()
+        .insert(TypeId::of::<T>(), any.clone());
+    let Ok(mut value) = any
+        .downcast_ref::<RefCell<T>>()
+        .expect("stored under its type")
+        .try_borrow_mut()
+    else {
+        panic!(
+            "sim::state must not be nested for one type: {}",
+            type_name::<T>()
+        );
     };
     access(&mut value)
 }
@@ -54,7 +64,10 @@ pub fn state<T: Default + 'static, R>(access: impl FnOnce(&mut T) -> R) -> R {
 /// Writes a line to the run's log. A failure's report has the last lines, and its page has them in the host's lane.
 #[track_caller]
 pub fn log(line: impl Display) {
-    let line: String = format!("{}: {line}", name()).chars().take(MAX_LINE_LEN).collect();
+    let line: String = format!("{}: {line}", name())
+        .chars()
+        .take(MAX_LINE_LEN)
+        .collect();
     world::record(Entry::with("log", 0, 0, line.as_bytes()));
     world::with(|w| w.note(Topic::Log, line));
 }
@@ -76,7 +89,10 @@ pub fn random(range: impl RangeBounds<u64>) -> u64 {
         Bound::Excluded(end) => u128::from(*end),
         Bound::Unbounded => 1 << 64,
     };
-    assert!(start < end, "the range of sim::random is {start}..{end} and must not be empty");
+    assert!(
+        start < end,
+        "the range of sim::random is {start}..{end} and must not be empty"
+    );
     (start + ((u128::from(Sim::random()) * (end - start)) >> 64)) as u64
 }
 
@@ -102,7 +118,11 @@ pub fn agent() -> String {
 #[track_caller]
 pub fn agents() -> Vec<String> {
     context::me();
-    current_plan().agents().iter().map(HostId::to_string).collect()
+    current_plan()
+        .agents()
+        .iter()
+        .map(HostId::to_string)
+        .collect()
 }
 
 /// Changes this host's [`agent`] until its program starts again.
@@ -112,7 +132,11 @@ pub fn agents() -> Vec<String> {
 #[track_caller]
 pub fn use_agent(name: &str) {
     let me = context::me();
-    let Some(agent) = current_plan().agents().into_iter().find(|agent| agent.to_string() == name) else {
+    let Some(agent) = current_plan()
+        .agents()
+        .into_iter()
+        .find(|agent| agent.to_string() == name)
+    else {
         panic!("the agent {name:?} must be one of {}", agents().join(", "));
     };
     context::current().agents.borrow_mut().insert(me, agent);
@@ -149,6 +173,8 @@ impl<T> Future for Task<T> {
     type Output = T;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
-        Pin::new(&mut self.0).poll(cx).map(|result| result.expect("a Task must be awaited on its own host, and this one has crashed"))
+        Pin::new(&mut self.0).poll(cx).map(|result| {
+            result.expect("a Task must be awaited on its own host, and this one has crashed")
+        })
     }
 }

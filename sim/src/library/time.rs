@@ -19,7 +19,9 @@ pub async fn sleep(duration: Duration) {
 /// Runs `future` for at most `duration`, and then drops it.
 pub async fn timeout<F: IntoFuture>(duration: Duration, future: F) -> Result<F::Output, Elapsed> {
     context::me();
-    runtime::timeout::<Sim, _>(duration.min(FOREVER), future.into_future()).await.map_err(|_| Elapsed)
+    runtime::timeout::<Sim, _>(duration.min(FOREVER), future.into_future())
+        .await
+        .map_err(|_| Elapsed)
 }
 
 /// A [`timeout`] has expired.

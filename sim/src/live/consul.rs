@@ -14,29 +14,99 @@ use std::sync::Arc;
 const SESSION: &str = r#"{"Name":"muster-sim check live","TTL":"600s","LockDelay":"1ms","Checks":[],"NodeChecks":[]}"#;
 
 /// Sends one request. The returned action includes a transaction's reads, or a new session's ID.
-pub async fn ask(connection: &mut LiveConnection, key: &Arc<str>, action: Action) -> Result<(Action, LiveResponse), RequestError> {
+pub async fn ask(
+    connection: &mut LiveConnection,
+    key: &Arc<str>,
+    action: Action,
+) -> Result<(Action, LiveResponse), RequestError> {
     let answer = match &action {
-        Action::Put { value } => write(connection, Method::PUT, &format!("kv/{key}"), value).await?,
-        Action::Cas { value, expect } => write(connection, Method::PUT, &format!("kv/{key}?cas={expect}"), value).await?,
+        Action::Put { value } => {
+            write(connection, Method::PUT, &format!("kv/{key}"), value).await?
+        }
+        Action::Cas { value, expect } => {
+            write(
+                connection,
+                Method::PUT,
+                &format!("kv/{key}?cas={expect}"),
+                value,
+            )
+            .await?
+        }
         Action::Delete => write(connection, Method::DELETE, &format!("kv/{key}"), "").await?,
-        Action::DeleteCas { expect } => write(connection, Method::DELETE, &format!("kv/{key}?cas={expect}"), "").await?,
+        Action::DeleteCas { expect } => {
+            write(
+                connection,
+                Method::DELETE,
+                &format!("kv/{key}?cas={expect}"),
+                "",
+            )
+            .await?
+        }
         Action::Get { mode } => {
             let (row, index) = read(connection, key, *mode).await?;
-            LiveResponse::Found(row.as_ref().map(entry).transpose()?, Headers { index, ..Headers::default() })
+            LiveResponse::Found(
+                row.as_ref().map(entry).transpose()?,
+                Headers {
+                    index,
+                    ..Headers::default()
+                },
+            )
         }
-        Action::Transaction(clauses) => match &clauses.iter().map(|clause| &clause.verb).collect::<Vec<_>>()[..] {
-            [Verb::Acquire(id), Verb::Put(value)] => write(connection, Method::PUT, &format!("kv/{key}?acquire={id}"), value).await?,
-            [Verb::Release(id), Verb::Put(value)] => write(connection, Method::PUT, &format!("kv/{key}?release={id}"), value).await?,
-            [Verb::DestroySession] => write(connection, Method::PUT, &format!("session/destroy/{key}"), "").await?,
+        Action::Transaction(clauses) => match &clauses
+            .iter()
+            .map(|clause| &clause.verb)
+            .collect::<Vec<_>>()[..]
+        {
+            [Verb::Acquire(id), Verb::Put(value)] => {
+                write(
+                    connection,
+                    Method::PUT,
+                    &format!("kv/{key}?acquire={id}"),
+                    value,
+                )
+                .await?
+            }
+            [Verb::Release(id), Verb::Put(value)] => {
+                write(
+                    connection,
+                    Method::PUT,
+                    &format!("kv/{key}?release={id}"),
+                    value,
+                )
+                .await?
+            }
+            [Verb::DestroySession] => {
+                write(
+                    connection,
+                    Method::PUT,
+                    &format!("session/destroy/{key}"),
+                    "",
+                )
+                .await?
+            }
             [create @ Verb::CreateSession(_)] => {
-                let made = document(&send(connection, Method::PUT, "session/create", SESSION, &[200]).await?)?;
-                let id = made["ID"].as_str().ok_or_else(|| RequestError::unknown("a new session has no ID"))?;
-                return Ok((Action::on_key(&id.into(), [Verb::clone(create)]), LiveResponse::Took(true)));
+                let made = document(
+                    &send(connection, Method::PUT, "session/create", SESSION, &[200]).await?,
+                )?;
+                let id = made["ID"]
+                    .as_str()
+                    .ok_or_else(|| RequestError::unknown("a new session has no ID"))?;
+                return Ok((
+                    Action::on_key(&id.into(), [Verb::clone(create)]),
+                    LiveResponse::Took(true),
+                ));
             }
             [Verb::Read(_), Verb::ReadHolder(_)] => {
                 let (row, _) = read(connection, key, Mode::Default).await?;
-                let holder = row.as_ref().and_then(|row| row["Session"].as_str()).filter(|id| !id.is_empty()).map(Arc::from);
-                let verbs = [Verb::Read(row.as_ref().map(entry).transpose()?), Verb::ReadHolder(holder)];
+                let holder = row
+                    .as_ref()
+                    .and_then(|row| row["Session"].as_str())
+                    .filter(|id| !id.is_empty())
+                    .map(Arc::from);
+                let verbs = [
+                    Verb::Read(row.as_ref().map(entry).transpose()?),
+                    Verb::ReadHolder(holder),
+                ];
                 return Ok((Action::on_key(key, verbs), LiveResponse::Took(true)));
             }
             _ => return transaction(connection, clauses).await,
@@ -48,7 +118,11 @@ pub async fn ask(connection: &mut LiveConnection, key: &Arc<str>, action: Action
 /// Whether the agent reports itself as the leader.
 pub async fn leads(connection: &mut LiveConnection) -> bool {
     let leader = send(connection, Method::GET, "status/leader", "", &[200]).await;
-    leader.is_ok_and(|leader| leader.body().starts_with(format!("\"{}:", connection.host()).as_bytes()))
+    leader.is_ok_and(|leader| {
+        leader
+            .body()
+            .starts_with(format!("\"{}:", connection.host()).as_bytes())
+    })
 }
 
 async fn send(
@@ -58,7 +132,14 @@ async fn send(
     body: &str,
     good: &[u16],
 ) -> Result<Response<Bytes>, RequestError> {
-    let answer = connection.ask(method, &format!("/v1/{path}"), "x-consul-token", body.to_owned()).await?;
+    let answer = connection
+        .ask(
+            method,
+            &format!("/v1/{path}"),
+            "x-consul-token",
+            body.to_owned(),
+        )
+        .await?;
     match answer.status().as_u16() {
         status if good.contains(&status) => Ok(answer),
         400 | 401 | 403 | 404 | 405 | 413 => Err(RequestError::failed(in_short(&answer))),
@@ -67,26 +148,48 @@ async fn send(
 }
 
 fn document(answer: &Response<Bytes>) -> Result<Value, RequestError> {
-    serde_json::from_slice(answer.body()).map_err(|_| RequestError::unknown(format!("no JSON: {}", in_short(answer))))
+    serde_json::from_slice(answer.body())
+        .map_err(|_| RequestError::unknown(format!("no JSON: {}", in_short(answer))))
 }
 
-async fn write(connection: &mut LiveConnection, method: Method, path: &str, body: &str) -> Result<LiveResponse, RequestError> {
+async fn write(
+    connection: &mut LiveConnection,
+    method: Method,
+    path: &str,
+    body: &str,
+) -> Result<LiveResponse, RequestError> {
     let answer = send(connection, method, path, body, &[200]).await?;
     document(&answer)?
         .as_bool()
         .map(LiveResponse::Took)
-        .ok_or_else(|| RequestError::unknown(format!("neither true nor false: {}", in_short(&answer))))
+        .ok_or_else(|| {
+            RequestError::unknown(format!("neither true nor false: {}", in_short(&answer)))
+        })
 }
 
 /// The row of a key, and the index of the response.
-async fn read(connection: &mut LiveConnection, key: &str, mode: Mode) -> Result<(Option<Value>, u64), RequestError> {
+async fn read(
+    connection: &mut LiveConnection,
+    key: &str,
+    mode: Mode,
+) -> Result<(Option<Value>, u64), RequestError> {
     let mode = match mode {
         Mode::Default => "",
         Mode::Consistent => "?consistent",
         Mode::Stale => "?stale",
     };
-    let answer = send(connection, Method::GET, &format!("kv/{key}{mode}"), "", &[200, 404]).await?;
-    let index = answer.headers().get("x-consul-index").and_then(|index| index.to_str().ok()?.parse().ok());
+    let answer = send(
+        connection,
+        Method::GET,
+        &format!("kv/{key}{mode}"),
+        "",
+        &[200, 404],
+    )
+    .await?;
+    let index = answer
+        .headers()
+        .get("x-consul-index")
+        .and_then(|index| index.to_str().ok()?.parse().ok());
     match (answer.status().as_u16(), index) {
         // A 404 from a proxy says nothing about the key.
         (404, None) => Err(RequestError::failed("404 without X-Consul-Index")),
@@ -96,32 +199,73 @@ async fn read(connection: &mut LiveConnection, key: &str, mode: Mode) -> Result<
 }
 
 fn entry(row: &Value) -> Result<Found, RequestError> {
-    let value = STANDARD.decode(row["Value"].as_str().unwrap_or_default()).ok().filter(|_| row.is_object());
+    let value = STANDARD
+        .decode(row["Value"].as_str().unwrap_or_default())
+        .ok()
+        .filter(|_| row.is_object());
     let value = value.ok_or_else(|| RequestError::unknown(format!("no entry: {row}")))?;
-    let [modify, create] = ["ModifyIndex", "CreateIndex"].map(|field| row[field].as_u64().unwrap_or(0));
-    Ok(Found { value: String::from_utf8_lossy(&value).into(), modify, create })
+    let [modify, create] =
+        ["ModifyIndex", "CreateIndex"].map(|field| row[field].as_u64().unwrap_or(0));
+    Ok(Found {
+        value: String::from_utf8_lossy(&value).into(),
+        modify,
+        create,
+    })
 }
 
 /// A transaction that either only reads, or checks one key first and then writes.
-async fn transaction(connection: &mut LiveConnection, clauses: &[Clause]) -> Result<(Action, LiveResponse), RequestError> {
+async fn transaction(
+    connection: &mut LiveConnection,
+    clauses: &[Clause],
+) -> Result<(Action, LiveResponse), RequestError> {
     let part = |Clause { key, verb }: &Clause| match verb {
-        Verb::Put(value) => json!({"KV": {"Verb": "set", "Key": key, "Value": STANDARD.encode(&**value)}}),
+        Verb::Put(value) => {
+            json!({"KV": {"Verb": "set", "Key": key, "Value": STANDARD.encode(&**value)}})
+        }
         Verb::CheckIndex(0) => json!({"KV": {"Verb": "check-not-exists", "Key": key}}),
-        Verb::CheckIndex(index) => json!({"KV": {"Verb": "check-index", "Key": key, "Index": index}}),
+        Verb::CheckIndex(index) => {
+            json!({"KV": {"Verb": "check-index", "Key": key, "Index": index}})
+        }
         // `get` would fail the transaction if the key is not there.
         Verb::Read(_) => json!({"KV": {"Verb": "get-tree", "Key": key}}),
         other => unreachable!("no client puts {other:?} into a transaction"),
     };
-    let answer = send(connection, Method::PUT, "txn", &Value::from_iter(clauses.iter().map(part)).to_string(), &[200, 409]).await?;
+    let answer = send(
+        connection,
+        Method::PUT,
+        "txn",
+        &Value::from_iter(clauses.iter().map(part)).to_string(),
+        &[200, 409],
+    )
+    .await?;
     let (results, took) = (document(&answer)?, answer.status() == 200);
-    let is_check_failed = matches!(clauses[0].verb, Verb::CheckIndex(_)) && results["Errors"][0]["OpIndex"] == 0;
+    let is_check_failed =
+        matches!(clauses[0].verb, Verb::CheckIndex(_)) && results["Errors"][0]["OpIndex"] == 0;
     if !took && !is_check_failed {
         return Err(RequestError::failed(in_short(&answer)));
     }
     let reported = |clause: &Clause| {
-        let Verb::Read(_) = clause.verb else { return Ok(clause.clone()) };
-        let row = results["Results"].as_array().into_iter().flatten().map(|result| &result["KV"]).find(|row| row["Key"] == *clause.key);
-        Ok(Clause { key: clause.key.clone(), verb: Verb::Read(row.map(entry).transpose()?) })
+        let Verb::Read(_) = clause.verb else {
+            return Ok(clause.clone());
+        };
+        let row = results["Results"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|result| &result["KV"])
+            .find(|row| row["Key"] == *clause.key);
+        Ok(Clause {
+            key: clause.key.clone(),
+            verb: Verb::Read(row.map(entry).transpose()?),
+        })
     };
-    Ok((Action::Transaction(clauses.iter().map(reported).collect::<Result<_, RequestError>>()?), LiveResponse::Took(took)))
+    Ok((
+        Action::Transaction(
+            clauses
+                .iter()
+                .map(reported)
+                .collect::<Result<_, RequestError>>()?,
+        ),
+        LiveResponse::Took(took),
+    ))
 }

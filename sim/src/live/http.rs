@@ -34,14 +34,34 @@ pub struct Endpoint {
 impl Endpoint {
     /// Parses `host` or `host:port`, optionally prefixed with `http://` or `https://`.
     pub fn parse(text: &str, usual_port: u16) -> Result<Endpoint, String> {
-        let rule = || format!("--http {text:?} must be host:port, perhaps behind http:// or https://");
-        let uri: Uri = if text.contains("://") { text.to_owned() } else { format!("http://{text}") }.parse().map_err(|_| rule())?;
-        let (Some(scheme @ ("http" | "https")), Some(authority), "/") = (uri.scheme_str(), uri.authority(), uri.path()) else {
+        let rule =
+            || format!("--http {text:?} must be host:port, perhaps behind http:// or https://");
+        let uri: Uri = if text.contains("://") {
+            text.to_owned()
+        } else {
+            format!("http://{text}")
+        }
+        .parse()
+        .map_err(|_| rule())?;
+        let (Some(scheme @ ("http" | "https")), Some(authority), "/") =
+            (uri.scheme_str(), uri.authority(), uri.path())
+        else {
             return Err(rule());
         };
-        let port = if authority.as_str() == authority.host() { Some(usual_port) } else { authority.port_u16() };
-        let port = port.filter(|_| !authority.host().is_empty() && !authority.as_str().contains('@')).ok_or_else(rule)?;
-        Ok(Endpoint { name: authority.as_str().into(), host: authority.host().to_owned(), port, is_secure: scheme == "https" })
+        let port = if authority.as_str() == authority.host() {
+            Some(usual_port)
+        } else {
+            authority.port_u16()
+        };
+        let port = port
+            .filter(|_| !authority.host().is_empty() && !authority.as_str().contains('@'))
+            .ok_or_else(rule)?;
+        Ok(Endpoint {
+            name: authority.as_str().into(),
+            host: authority.host().to_owned(),
+            port,
+            is_secure: scheme == "https",
+        })
     }
 }
 
@@ -66,7 +86,11 @@ pub struct LiveConnection {
 impl LiveConnection {
     /// Does not connect until the first request.
     pub fn new(to: Endpoint, access: Access) -> LiveConnection {
-        LiveConnection { to, access, open: None }
+        LiveConnection {
+            to,
+            access,
+            open: None,
+        }
     }
 
     /// The agent's name in the history.
@@ -80,13 +104,24 @@ impl LiveConnection {
     }
 
     /// Sends a request with the token in the header `token_in`. Without a response the connection is closed.
-    pub async fn ask(&mut self, method: Method, path: &str, token_in: &'static str, body: String) -> Result<Response<Bytes>, RequestError> {
+    pub async fn ask(
+        &mut self,
+        method: Method,
+        path: &str,
+        token_in: &'static str,
+        body: String,
+    ) -> Result<Response<Bytes>, RequestError> {
         let timeout = self.access.timeout;
-        let mut request = Request::builder().method(method).uri(path).header("host", format!("{}:{}", self.to.host, self.to.port));
+        let mut request = Request::builder()
+            .method(method)
+            .uri(path)
+            .header("host", format!("{}:{}", self.to.host, self.to.port));
         if let Some(token) = &self.access.token {
             request = request.header(token_in, token);
         }
-        let request = request.body(Full::from(body)).map_err(RequestError::failed)?;
+        let request = request
+            .body(Full::from(body))
+            .map_err(RequestError::failed)?;
         let mut http = match self.open.take().filter(|http| !http.is_closed()) {
             Some(http) => http,
             None => time::timeout(timeout, self.connect())
@@ -95,28 +130,48 @@ impl LiveConnection {
         };
         let exchange = async {
             http.ready().await.map_err(RequestError::failed)?;
-            let (head, body) = http.send_request(request).await.map_err(RequestError::unknown)?.into_parts();
-            Ok(Response::from_parts(head, Limited::new(body, MAX_ANSWER_BYTES).collect().await.map_err(RequestError::unknown)?.to_bytes()))
+            let (head, body) = http
+                .send_request(request)
+                .await
+                .map_err(RequestError::unknown)?
+                .into_parts();
+            Ok(Response::from_parts(
+                head,
+                Limited::new(body, MAX_ANSWER_BYTES)
+                    .collect()
+                    .await
+                    .map_err(RequestError::unknown)?
+                    .to_bytes(),
+            ))
         };
-        let answer =
-            time::timeout(timeout, exchange).await.map_err(|_| RequestError::unknown(format!("no answer within {timeout:?}")))??;
+        let answer = time::timeout(timeout, exchange)
+            .await
+            .map_err(|_| RequestError::unknown(format!("no answer within {timeout:?}")))??;
         self.open = Some(http);
         Ok(answer)
     }
 
     async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, RequestError> {
         let host = self.to.host.trim_matches(['[', ']']);
-        let stream = TcpStream::connect((host, self.to.port)).await.map_err(RequestError::failed)?;
+        let stream = TcpStream::connect((host, self.to.port))
+            .await
+            .map_err(RequestError::failed)?;
         stream.set_nodelay(true).map_err(RequestError::failed)?;
         let stream = match self.access.tls.clone().filter(|_| self.to.is_secure) {
             None => MaybeTls::Plain(stream),
             Some(config) => {
                 let name = ServerName::try_from(host.to_owned()).map_err(RequestError::failed)?;
                 let secured = TlsConnector::from(config).connect(name, stream).await;
-                MaybeTls::Tls(Box::new(secured.map_err(|e| RequestError::failed(muster::tls::handshake_text(&e)))?.into()))
+                MaybeTls::Tls(Box::new(
+                    secured
+                        .map_err(|e| RequestError::failed(muster::tls::handshake_text(&e)))?
+                        .into(),
+                ))
             }
         };
-        let (http, connection) = handshake(TokioIo::new(stream)).await.map_err(RequestError::failed)?;
+        let (http, connection) = handshake(TokioIo::new(stream))
+            .await
+            .map_err(RequestError::failed)?;
         drop(tokio::spawn(connection));
         Ok(http)
     }
@@ -124,7 +179,13 @@ impl LiveConnection {
 
 /// A one-line summary of an unexpected response.
 pub fn in_short(answer: &Response<Bytes>) -> String {
-    format!("{} {}", answer.status().as_u16(), answer.body()[..answer.body().len().min(200)].trim_ascii().escape_ascii())
+    format!(
+        "{} {}",
+        answer.status().as_u16(),
+        answer.body()[..answer.body().len().min(200)]
+            .trim_ascii()
+            .escape_ascii()
+    )
 }
 
 #[cfg(test)]
@@ -137,7 +198,10 @@ mod tests {
         assert_eq!(parse("a"), Ok(("a".to_owned(), 8500, false)));
         assert_eq!(parse("https://[::1]:1/"), Ok(("[::1]".to_owned(), 1, true)));
         for bad in ["", "a:99999", "ftp://a", "a:1/v1", ":1", "me@a:1", "a b"] {
-            assert!(parse(bad).is_err_and(|rule| rule.contains("must be host:port")), "{bad}");
+            assert!(
+                parse(bad).is_err_and(|rule| rule.contains("must be host:port")),
+                "{bad}"
+            );
         }
     }
 }

@@ -1,7 +1,10 @@
 //! `check live`: a Jepsen-style test. Clients record a history on a real cluster while a nemesis injects faults.
 //!
 //! Nothing here is simulated. All clients run on one thread, so they share one clock.
-#![allow(clippy::disallowed_methods, reason = "it lives on the real clock and on real sockets, outside of any run")]
+#![allow(
+    clippy::disallowed_methods,
+    reason = "it lives on the real clock and on real sockets, outside of any run"
+)]
 
 mod clients;
 mod consul;
@@ -39,10 +42,17 @@ pub enum Api {
 
 impl Api {
     /// Sends one request. The returned action includes a transaction's reads.
-    async fn ask(self, connection: &mut LiveConnection, key: &Arc<str>, action: Action) -> Result<(Action, LiveResponse), RequestError> {
+    async fn ask(
+        self,
+        connection: &mut LiveConnection,
+        key: &Arc<str>,
+        action: Action,
+    ) -> Result<(Action, LiveResponse), RequestError> {
         match self {
             Api::Consul => consul::ask(connection, key, action).await,
-            Api::Etcd => etcd::ask(connection, key, &action).await.map(|answer| (action, answer)),
+            Api::Etcd => etcd::ask(connection, key, &action)
+                .await
+                .map(|answer| (action, answer)),
         }
     }
 }
@@ -63,11 +73,17 @@ struct RequestError {
 
 impl RequestError {
     fn unknown(reason: impl ToString) -> RequestError {
-        RequestError { is_unknown: true, reason: reason.to_string() }
+        RequestError {
+            is_unknown: true,
+            reason: reason.to_string(),
+        }
     }
 
     fn failed(reason: impl ToString) -> RequestError {
-        RequestError { is_unknown: false, reason: reason.to_string() }
+        RequestError {
+            is_unknown: false,
+            reason: reason.to_string(),
+        }
     }
 }
 
@@ -133,8 +149,15 @@ pub enum StatusLine<'a> {
 }
 
 /// Runs the workload. An error means that no client has started; later failures end the run with a remark.
-pub fn record(settings: &Settings, target: Target, tell: &dyn Fn(StatusLine<'_>)) -> Result<Recording, String> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
+pub fn record(
+    settings: &Settings,
+    target: Target,
+    tell: &dyn Fn(StatusLine<'_>),
+) -> Result<Recording, String> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|e| e.to_string())?;
     runtime.block_on(async {
         // Catch signals from here on: dying from one would leave servers paused or running.
         let kinds = [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup(), SignalKind::quit()];
@@ -174,7 +197,10 @@ impl LiveRun<'_> {
     }
 
     fn connect(&self, to: usize) -> LiveConnection {
-        LiveConnection::new(self.endpoints[to % self.endpoints.len()].clone(), self.settings.access.clone())
+        LiveConnection::new(
+            self.endpoints[to % self.endpoints.len()].clone(),
+            self.settings.access.clone(),
+        )
     }
 
     fn key(&self, number: u64) -> Arc<str> {
@@ -191,44 +217,103 @@ impl LiveRun<'_> {
     }
 
     /// Sends a request, records it, and returns the recorded operation.
-    async fn perform(&self, client: u32, connection: &mut LiveConnection, key: Arc<str>, action: Action) -> Operation {
+    async fn perform(
+        &self,
+        client: u32,
+        connection: &mut LiveConnection,
+        key: Arc<str>,
+        action: Action,
+    ) -> Operation {
         let invoked = self.now();
-        let answered = self.settings.api.ask(connection, &key, action.clone()).await;
+        let answered = self
+            .settings
+            .api
+            .ask(connection, &key, action.clone())
+            .await;
         let at = self.now();
         let (action, outcome) = match answered {
             Ok((action, LiveResponse::Took(took))) => (action, Outcome::Wrote { at, took }),
-            Ok((action, LiveResponse::Found(found, headers))) => (action, Outcome::Read { at, found, headers }),
+            Ok((action, LiveResponse::Found(found, headers))) => {
+                (action, Outcome::Read { at, found, headers })
+            }
             Err(RequestError { is_unknown, reason }) => {
-                self.last_failure.replace(format!("{}: {reason}", connection.name()));
-                let outcome = if is_unknown && action.writes() { Outcome::Unknown } else { Outcome::Failed };
+                self.last_failure
+                    .replace(format!("{}: {reason}", connection.name()));
+                let outcome = if is_unknown && action.writes() {
+                    Outcome::Unknown
+                } else {
+                    Outcome::Failed
+                };
                 (action, outcome)
             }
         };
-        let key = action.clauses().first().map_or(key, |first| first.key.clone());
-        let operation = Operation { client, asked: connection.name(), key, action, invoked, outcome };
+        let key = action
+            .clauses()
+            .first()
+            .map_or(key, |first| first.key.clone());
+        let operation = Operation {
+            client,
+            asked: connection.name(),
+            key,
+            action,
+            invoked,
+            outcome,
+        };
         if operation.returned().is_some() && operation.is_linearizable() {
             self.answers.set((at, self.answers.get().1 + 1));
         }
-        let Recording { history, abandoned, .. } = &mut *self.recording.borrow_mut();
-        abandoned.extend(operation.returned().is_none().then_some((history.operations.len(), at)));
+        let Recording {
+            history, abandoned, ..
+        } = &mut *self.recording.borrow_mut();
+        abandoned.extend(
+            operation
+                .returned()
+                .is_none()
+                .then_some((history.operations.len(), at)),
+        );
         history.operations.push(operation.clone());
         operation
     }
 
     fn begin_fault(&self, fault: String) {
-        self.remark(&format!("{:>7.1} s  {fault}", self.began.elapsed().as_secs_f64()));
-        self.recording.borrow_mut().faults.push(FaultSpan { fault, from: self.now(), to: None });
+        self.remark(&format!(
+            "{:>7.1} s  {fault}",
+            self.began.elapsed().as_secs_f64()
+        ));
+        self.recording.borrow_mut().faults.push(FaultSpan {
+            fault,
+            from: self.now(),
+            to: None,
+        });
     }
 
     /// Probes each permission that the workload needs.
-    async fn try_out(&self, connection: &mut LiveConnection, key: &Arc<str>) -> Result<(), RequestError> {
+    async fn try_out(
+        &self,
+        connection: &mut LiveConnection,
+        key: &Arc<str>,
+    ) -> Result<(), RequestError> {
         let api = self.settings.api;
         api.ask(connection, key, Action::Delete).await?;
-        api.ask(connection, key, Action::Get { mode: Mode::Consistent }).await?;
+        api.ask(
+            connection,
+            key,
+            Action::Get {
+                mode: Mode::Consistent,
+            },
+        )
+        .await?;
         if self.settings.workload == Workload::Locks {
-            let (created, _) = api.ask(connection, key, Action::on_key(key, [Verb::CreateSession(Default::default())])).await?;
+            let (created, _) = api
+                .ask(
+                    connection,
+                    key,
+                    Action::on_key(key, [Verb::CreateSession(Default::default())]),
+                )
+                .await?;
             let id = &created.clauses()[0].key;
-            api.ask(connection, id, Action::on_key(id, [Verb::DestroySession])).await?;
+            api.ask(connection, id, Action::on_key(id, [Verb::DestroySession]))
+                .await?;
         }
         Ok(())
     }
@@ -238,23 +323,39 @@ impl LiveRun<'_> {
         loop {
             let tries = (0..self.endpoints.len()).map(|to| async move {
                 // A probe that times out may still take effect during the run, so no client uses its key.
-                let (mut connection, key) = (self.connect(to), format!("{}probe", self.settings.prefix).into());
-                self.try_out(&mut connection, &key).await.map_err(|failure| format!("{}: {}", connection.name(), failure.reason))
+                let (mut connection, key) = (
+                    self.connect(to),
+                    format!("{}probe", self.settings.prefix).into(),
+                );
+                self.try_out(&mut connection, &key)
+                    .await
+                    .map_err(|failure| format!("{}: {}", connection.name(), failure.reason))
             });
-            let problems: Vec<String> = join_all(tries).await.into_iter().filter_map(Result::err).collect();
+            let problems: Vec<String> = join_all(tries)
+                .await
+                .into_iter()
+                .filter_map(Result::err)
+                .collect();
             let Victims::Own(servers) = victims else {
                 if problems.len() == self.endpoints.len() {
                     let advice = "Check --http, and --etcd if it is etcd. HTTPS may need --ca-file, --client-cert and --client-key. \
                                   --token has to write the keys of --prefix, and for locks sessions.";
-                    return Err(format!("the cluster does not serve:\n  {}\n{advice}", problems.join("\n  ")));
+                    return Err(format!(
+                        "the cluster does not serve:\n  {}\n{advice}",
+                        problems.join("\n  ")
+                    ));
                 }
-                problems.iter().for_each(|problem| self.remark(&format!("going on although one does not serve: {problem}")));
+                problems.iter().for_each(|problem| {
+                    self.remark(&format!("going on although one does not serve: {problem}"))
+                });
                 return Ok(());
             };
             servers.all_run()?;
             match problems.first() {
                 None => return Ok(()),
-                Some(problem) if self.began.elapsed() > FORMS_WITHIN => return Err(format!("the servers formed no cluster: {problem}")),
+                Some(problem) if self.began.elapsed() > FORMS_WITHIN => {
+                    return Err(format!("the servers formed no cluster: {problem}"));
+                }
                 Some(_) => sleep(4 * TICK).await,
             }
         }
@@ -263,9 +364,17 @@ impl LiveRun<'_> {
     /// Shows the progress, and ends the run.
     async fn oversee(&self, mut interrupted: impl Future + Unpin) {
         while !self.is_over.get() && self.began.elapsed() < self.settings.duration {
-            let ((answered_at, answers), operations) = (self.answers.get(), self.recording.borrow().history.operations.len());
-            let (passed, all) = (self.began.elapsed().as_secs(), self.settings.duration.as_secs());
-            (self.tell)(StatusLine::Progress(&format!("{passed} of {all} s, {operations} requests, {answers} responses to check")));
+            let ((answered_at, answers), operations) = (
+                self.answers.get(),
+                self.recording.borrow().history.operations.len(),
+            );
+            let (passed, all) = (
+                self.began.elapsed().as_secs(),
+                self.settings.duration.as_secs(),
+            );
+            (self.tell)(StatusLine::Progress(&format!(
+                "{passed} of {all} s, {operations} requests, {answers} responses to check"
+            )));
             let reason = tokio::select! {
                 biased;
                 _ = &mut interrupted => "interrupted".to_owned(),
@@ -284,13 +393,23 @@ impl LiveRun<'_> {
     async fn remove_keys(&self) {
         for to in 0..self.endpoints.len() {
             let (mut connection, mut left) = (self.connect(to), 0..u64::from(self.settings.keys));
-            while !left.is_empty() && self.settings.api.ask(&mut connection, &self.key(left.start), Action::Delete).await.is_ok() {
+            while !left.is_empty()
+                && self
+                    .settings
+                    .api
+                    .ask(&mut connection, &self.key(left.start), Action::Delete)
+                    .await
+                    .is_ok()
+            {
                 left.start += 1;
             }
             if left.is_empty() {
                 return;
             }
         }
-        self.remark(&format!("the keys below {} could not be removed; delete them when the cluster serves", self.settings.prefix));
+        self.remark(&format!(
+            "the keys below {} could not be removed; delete them when the cluster serves",
+            self.settings.prefix
+        ));
     }
 }

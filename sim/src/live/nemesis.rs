@@ -7,7 +7,9 @@ use crate::record::syntax::words;
 use futures_util::future::join_all;
 use rustix::fd::OwnedFd;
 use rustix::io::Errno;
-use rustix::process::{Pid, PidfdFlags, Signal, getpid, pidfd_open, pidfd_send_signal, test_kill_process};
+use rustix::process::{
+    Pid, PidfdFlags, Signal, getpid, pidfd_open, pidfd_send_signal, test_kill_process,
+};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -40,10 +42,22 @@ pub struct GivenServer {
 impl GivenServer {
     /// Opens a process that may be signalled.
     pub fn open(text: &str) -> Result<GivenServer, String> {
-        let id = text.parse().ok().filter(|id| *id > 1).and_then(Pid::from_raw).filter(|id| *id != getpid());
-        let id = id.ok_or_else(|| format!("--pid {text:?} must be the ID of a server's process"))?;
-        let handle = test_kill_process(id).and_then(|()| pidfd_open(id, PidfdFlags::empty())).map_err(|e| refusal(id, e))?;
-        Ok(GivenServer { id, handle, is_paused: false })
+        let id = text
+            .parse()
+            .ok()
+            .filter(|id| *id > 1)
+            .and_then(Pid::from_raw)
+            .filter(|id| *id != getpid());
+        let id =
+            id.ok_or_else(|| format!("--pid {text:?} must be the ID of a server's process"))?;
+        let handle = test_kill_process(id)
+            .and_then(|()| pidfd_open(id, PidfdFlags::empty()))
+            .map_err(|e| refusal(id, e))?;
+        Ok(GivenServer {
+            id,
+            handle,
+            is_paused: false,
+        })
     }
 
     fn signal(&mut self, signal: Signal) -> Result<(), String> {
@@ -63,7 +77,9 @@ impl Drop for GivenServer {
 
 fn refusal(id: Pid, error: Errno) -> String {
     match error {
-        Errno::PERM => format!("process {id} may not be signalled; run this as the user who owns it"),
+        Errno::PERM => {
+            format!("process {id} may not be signalled; run this as the user who owns it")
+        }
         Errno::SRCH => format!("there is no process {id} on this host"),
         other => format!("process {id}: {other}"),
     }
@@ -74,13 +90,19 @@ pub enum Victims {
     /// Servers that were started for this check.
     Own(Servers),
     /// Processes that the user has named, and how many of them were killed.
-    Given { processes: Vec<GivenServer>, killed: usize },
+    Given {
+        processes: Vec<GivenServer>,
+        killed: usize,
+    },
 }
 
 impl Victims {
     /// Wraps user-supplied processes, none killed yet.
     pub fn given(processes: Vec<GivenServer>) -> Victims {
-        Victims::Given { processes, killed: 0 }
+        Victims::Given {
+            processes,
+            killed: 0,
+        }
     }
 }
 
@@ -93,7 +115,9 @@ pub async fn inject(run: &LiveRun<'_>, victims: &mut Victims) {
         }
         let injected = match victims {
             Victims::Own(servers) => strike_own(run, servers, *harm, turn, &mut rng).await,
-            Victims::Given { processes, killed } => strike_given(run, processes, killed, *harm, &mut rng).await,
+            Victims::Given { processes, killed } => {
+                strike_given(run, processes, killed, *harm, &mut rng).await
+            }
         };
         if let Err(reason) = injected {
             run.remark(&format!("{reason}: checking the history so far"));
@@ -119,23 +143,58 @@ async fn leader_among(run: &LiveRun<'_>, servers: impl Iterator<Item = usize>) -
 async fn last(run: &LiveRun<'_>, fault: String, spared: &[usize], rng: &mut Prng) {
     run.begin_fault(fault);
     if spared.len() > run.endpoints.len() / 2 {
-        let election = async { while leader_among(run, spared.iter().copied()).await.is_none() && run.pause(POLL_INTERVAL).await {} };
+        let election = async {
+            while leader_among(run, spared.iter().copied()).await.is_none()
+                && run.pause(POLL_INTERVAL).await
+            {}
+        };
         let _ = tokio::time::timeout(MAX_ELECTION, election).await;
     }
     run.pause(rng.millis(FAULT_MS)).await;
-    run.recording.borrow_mut().faults.last_mut().expect("it was begun").to = Some(run.now());
+    run.recording
+        .borrow_mut()
+        .faults
+        .last_mut()
+        .expect("it was begun")
+        .to = Some(run.now());
 }
 
-async fn strike_own(run: &LiveRun<'_>, servers: &mut Servers, harm: LiveFault, turn: usize, rng: &mut Prng) -> Result<(), String> {
+async fn strike_own(
+    run: &LiveRun<'_>,
+    servers: &mut Servers,
+    harm: LiveFault,
+    turn: usize,
+    rng: &mut Prng,
+) -> Result<(), String> {
     servers.all_run()?;
     let count = run.endpoints.len();
     let leader = leader_among(run, 0..count).await;
-    let first = leader.filter(|_| turn == 0 || rng.chance(500_000)).unwrap_or_else(|| rng.below(count as u64) as usize);
-    let minority: Vec<usize> = (first..=first + rng.below((count as u64 - 1).max(2) / 2) as usize).map(|at| at % count).collect();
-    let name = |at: &usize| format!("{}{}", run.endpoints[*at].name, if Some(*at) == leader { " (leader)" } else { "" });
+    let first = leader
+        .filter(|_| turn == 0 || rng.chance(500_000))
+        .unwrap_or_else(|| rng.below(count as u64) as usize);
+    let minority: Vec<usize> = (first..=first + rng.below((count as u64 - 1).max(2) / 2) as usize)
+        .map(|at| at % count)
+        .collect();
+    let name = |at: &usize| {
+        format!(
+            "{}{}",
+            run.endpoints[*at].name,
+            if Some(*at) == leader { " (leader)" } else { "" }
+        )
+    };
     let spared: Vec<usize> = (0..count).filter(|at| !minority.contains(at)).collect();
     servers.harm(harm, &minority)?;
-    last(run, format!("{} {}", harm.word(), minority.iter().map(name).collect::<Vec<_>>().join(", ")), &spared, rng).await;
+    last(
+        run,
+        format!(
+            "{} {}",
+            harm.word(),
+            minority.iter().map(name).collect::<Vec<_>>().join(", ")
+        ),
+        &spared,
+        rng,
+    )
+    .await;
     servers.heal(harm, &minority)
 }
 
@@ -147,7 +206,9 @@ async fn strike_given(
     rng: &mut Prng,
 ) -> Result<(), String> {
     // We cannot restart these processes, so leave a quorum alive.
-    if processes.is_empty() || (harm == LiveFault::Kill && *killed >= (run.endpoints.len() - 1).max(2) / 2) {
+    if processes.is_empty()
+        || (harm == LiveFault::Kill && *killed >= (run.endpoints.len() - 1).max(2) / 2)
+    {
         return Ok(());
     }
     let at = rng.below(processes.len() as u64) as usize;

@@ -1,20 +1,36 @@
 //! Loads the configuration of a simulated agent.
 
 use crate::record::HostId;
-use muster::config::{self, Config, ConfigError, ConfigSource, Host, HostAddress, SourceFormat, Sources};
+use muster::config::{
+    self, Config, ConfigError, ConfigSource, Host, HostAddress, SourceFormat, Sources,
+};
 use serde_json::{Map, Value, json};
 
 /// Whether an agent would accept these settings of a plan.
 pub fn check_settings(settings: &Map<String, Value>) -> Result<(), String> {
     let mut text = json!({"data_dir": "/data"});
-    settings.iter().for_each(|(key, value)| text[key] = value.clone());
-    load(HostId(1), &text).map(drop).map_err(|e| format!("agents refuse this setting: {e}"))
+    settings
+        .iter()
+        .for_each(|(key, value)| text[key] = value.clone());
+    load(HostId(1), &text)
+        .map(drop)
+        .map_err(|e| format!("agents refuse this setting: {e}"))
 }
 
 /// Loads `text` as the only configuration file on the host.
 pub fn load(host: HostId, text: &Value) -> Result<Config, ConfigError> {
-    let file = ConfigSource { name: "agent.json".to_owned(), format: SourceFormat::Json, text: text.to_string() };
-    config::load(&Sources { files: vec![file], ..Sources::default() }, &host_of(host))
+    let file = ConfigSource {
+        name: "agent.json".to_owned(),
+        format: SourceFormat::Json,
+        text: text.to_string(),
+    };
+    config::load(
+        &Sources {
+            files: vec![file],
+            ..Sources::default()
+        },
+        &host_of(host),
+    )
 }
 
 /// The name and interfaces that an agent detects on its simulated host.
@@ -27,5 +43,9 @@ pub fn host_of(host: HostId) -> Host {
         on_default_route: true,
         interface_flags: None,
     }];
-    Host { name: host.to_string(), addresses, ..Host::default() }
+    Host {
+        name: host.to_string(),
+        addresses,
+        ..Host::default()
+    }
 }

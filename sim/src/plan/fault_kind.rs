@@ -156,17 +156,36 @@ impl FaultKind {
     /// Faults that only the KV invariants tolerate: the others measure time, or account for the whole state.
     pub const ROUGH: &[FaultKind] = &[FaultKind::HighDrift, FaultKind::Crowd];
     /// Faults that change the cluster's membership.
-    pub const MEMBERSHIP: &[FaultKind] = &[FaultKind::Leave, FaultKind::Wipe, FaultKind::Rename, FaultKind::Removal, FaultKind::Autopilot];
+    pub const MEMBERSHIP: &[FaultKind] = &[
+        FaultKind::Leave,
+        FaultKind::Wipe,
+        FaultKind::Rename,
+        FaultKind::Removal,
+        FaultKind::Autopilot,
+    ];
 
     /// Generates a fault of this kind on the hosts of `plan`, starting at `at`.
     pub fn generate(self, plan: &Plan, at: Duration, rng: &mut Prng) -> Vec<ScheduledFault> {
         let (server, agent) = (*rng.pick(&plan.servers), *rng.pick(&plan.agents()));
-        let target = if rng.chance(500_000) { FaultTarget::AtLeaderOr(server) } else { FaultTarget::At(agent) };
-        let mut dice = FaultGenerator { plan, at, rng, server, agent, target };
+        let target = if rng.chance(500_000) {
+            FaultTarget::AtLeaderOr(server)
+        } else {
+            FaultTarget::At(agent)
+        };
+        let mut dice = FaultGenerator {
+            plan,
+            at,
+            rng,
+            server,
+            agent,
+            target,
+        };
         match self {
             FaultKind::Bridge | FaultKind::Ring => dice.unlinked(self),
             FaultKind::Flapping => dice.repeated(Fault::Isolate(target), 100..3_000),
-            FaultKind::CrashLoop => dice.repeated(Fault::Crash(FaultTarget::At(agent), Crash::Process), 2..400),
+            FaultKind::CrashLoop => {
+                dice.repeated(Fault::Crash(FaultTarget::At(agent), Crash::Process), 2..400)
+            }
             FaultKind::Swizzle => dice.swizzle(),
             FaultKind::PowerLoss if dice.rng.chance(400_000) => dice.loss_of_unsynced(),
             FaultKind::LateStart => {
@@ -177,9 +196,19 @@ impl FaultKind {
                 }]
             }
             _ => {
-                let (lasts, choices) = dice.of_network(self).or_else(|| dice.of_hosts(self)).expect("each kind has a generator");
+                let (lasts, choices) = dice
+                    .of_network(self)
+                    .or_else(|| dice.of_hosts(self))
+                    .expect("each kind has a generator");
                 let fault = (!choices.is_empty()).then(|| rng.pick(&choices).clone());
-                fault.map(|fault| ScheduledFault { at, lasts: rng.millis(lasts), fault }).into_iter().collect()
+                fault
+                    .map(|fault| ScheduledFault {
+                        at,
+                        lasts: rng.millis(lasts),
+                        fault,
+                    })
+                    .into_iter()
+                    .collect()
             }
         }
     }
@@ -208,24 +237,64 @@ impl FaultGenerator<'_> {
     }
 
     fn of_network(&mut self, kind: FaultKind) -> Choices {
-        let FaultGenerator { server, agent, target, .. } = *self;
+        let FaultGenerator {
+            server,
+            agent,
+            target,
+            ..
+        } = *self;
         Some(match kind {
             FaultKind::Partition => {
-                let other = self.shuffled(self.plan.agents()).into_iter().find(|host| *host != server).unwrap_or(server);
-                (CUT, vec![Fault::Isolate(target), Fault::Isolate(target), Fault::Split(self.side()), Fault::Unlink(server, other)])
+                let other = self
+                    .shuffled(self.plan.agents())
+                    .into_iter()
+                    .find(|host| *host != server)
+                    .unwrap_or(server);
+                (
+                    CUT,
+                    vec![
+                        Fault::Isolate(target),
+                        Fault::Isolate(target),
+                        Fault::Split(self.side()),
+                        Fault::Unlink(server, other),
+                    ],
+                )
             }
             FaultKind::Minority => {
-                let servers = self.shuffled(self.plan.servers.clone()).into_iter().take(self.plan.servers.len().saturating_sub(3) / 2);
-                (CUT, vec![Fault::Minority(FaultTarget::AtLeaderOr(server), servers.chain(self.plan.clients.first().copied()).collect())])
+                let servers = self
+                    .shuffled(self.plan.servers.clone())
+                    .into_iter()
+                    .take(self.plan.servers.len().saturating_sub(3) / 2);
+                (
+                    CUT,
+                    vec![Fault::Minority(
+                        FaultTarget::AtLeaderOr(server),
+                        servers.chain(self.plan.clients.first().copied()).collect(),
+                    )],
+                )
             }
             FaultKind::OneWay => (CUT, vec![Fault::Deafen(target), Fault::Mute(target)]),
             FaultKind::Protocol => {
-                let all = [Traffic::Udp, Traffic::Syn, Traffic::Port(8300), Traffic::Port(8300), Traffic::Port(8500)];
-                (CUT, all.map(|traffic| Fault::Block(target, traffic)).to_vec())
+                let all = [
+                    Traffic::Udp,
+                    Traffic::Syn,
+                    Traffic::Port(8300),
+                    Traffic::Port(8300),
+                    Traffic::Port(8500),
+                ];
+                (
+                    CUT,
+                    all.map(|traffic| Fault::Block(target, traffic)).to_vec(),
+                )
             }
-            FaultKind::Clog => {
-                (CUT, vec![Fault::ClogIn(target), Fault::ClogOut(target), Fault::ClogLink(agent, FaultTarget::AtLeaderOr(server))])
-            }
+            FaultKind::Clog => (
+                CUT,
+                vec![
+                    Fault::ClogIn(target),
+                    Fault::ClogOut(target),
+                    Fault::ClogLink(agent, FaultTarget::AtLeaderOr(server)),
+                ],
+            ),
             FaultKind::Loss => (SPELL, vec![Fault::Loss(self.number(5_000..300_000))]),
             FaultKind::Duplication => (SPELL, vec![Fault::Duplicate(self.number(5_000..500_000))]),
             FaultKind::Echo => (SPELL, vec![Fault::Echo(self.number(5_000..500_000))]),
@@ -235,7 +304,13 @@ impl FaultGenerator<'_> {
                 let from = self.rng.millis(5..60);
                 (CUT, vec![Fault::Slow(from..from + self.rng.millis(5..150))])
             }
-            FaultKind::Jitter => (CUT, vec![Fault::Jitter(self.rng.millis(2..60)), Fault::HeavyTail(self.rng.millis(200..1_500))]),
+            FaultKind::Jitter => (
+                CUT,
+                vec![
+                    Fault::Jitter(self.rng.millis(2..60)),
+                    Fault::HeavyTail(self.rng.millis(200..1_500)),
+                ],
+            ),
             FaultKind::Bandwidth => (SPELL, vec![Fault::Bandwidth(self.number(20_000..500_000))]),
             FaultKind::Reset => (MOMENT, vec![Fault::Reset(target), Fault::HalfOpen(target)]),
             _ => return None,
@@ -243,39 +318,97 @@ impl FaultGenerator<'_> {
     }
 
     fn of_hosts(&mut self, kind: FaultKind) -> Choices {
-        let FaultGenerator { server, agent, target, .. } = *self;
+        let FaultGenerator {
+            server,
+            agent,
+            target,
+            ..
+        } = *self;
         Some(match kind {
             FaultKind::ProcessCrash => (DOWN, vec![Fault::Crash(target, Crash::Process)]),
-            FaultKind::PowerLoss if self.rng.chance(150_000) => (DOWN, vec![Fault::Blackout(self.plan.servers.clone())]),
+            FaultKind::PowerLoss if self.rng.chance(150_000) => {
+                (DOWN, vec![Fault::Blackout(self.plan.servers.clone())])
+            }
             FaultKind::PowerLoss => (DOWN, vec![Fault::Crash(target, Crash::Power)]),
             FaultKind::Stop => (DOWN, vec![Fault::Stop(target)]),
             FaultKind::Leave => (SPELL, vec![Fault::Leave(target)]),
             FaultKind::Wipe => (DOWN, vec![Fault::Wipe(target)]),
-            FaultKind::Rename => (DOWN, self.plan.clients.iter().copied().map(Fault::Rename).collect()),
+            FaultKind::Rename => (
+                DOWN,
+                self.plan
+                    .clients
+                    .iter()
+                    .copied()
+                    .map(Fault::Rename)
+                    .collect(),
+            ),
             FaultKind::Freeze => (100..5_000, vec![Fault::Freeze(target)]),
             FaultKind::LongFreeze => (5_000..60_000, vec![Fault::Freeze(target)]),
             FaultKind::Suspension => (100..5_000, vec![Fault::Suspend(target)]),
             FaultKind::SlowCpu => (SPELL, vec![Fault::SlowCpu(target, self.number(2..101))]),
             FaultKind::Descriptors => (CUT, vec![Fault::NoDescriptors(target)]),
-            FaultKind::Clock if self.rng.chance(200_000) => {
-                (SPELL, vec![Fault::WallRate(target, -12), Fault::WallRate(target, -1_000_000)])
-            }
-            FaultKind::Clock => (SPELL, vec![Fault::Drift(agent, self.signed(30_000)), Fault::WallStep(target, self.signed(3_600_000))]),
-            FaultKind::HighDrift => (SPELL, vec![Fault::Drift(server, 50_000), Fault::Drift(server, -50_000)]),
-            FaultKind::DiskFull => (SPELL, vec![Fault::FillDisk(target, 0), Fault::FillDisk(target, self.rng.below(64 * 1024))]),
+            FaultKind::Clock if self.rng.chance(200_000) => (
+                SPELL,
+                vec![
+                    Fault::WallRate(target, -12),
+                    Fault::WallRate(target, -1_000_000),
+                ],
+            ),
+            FaultKind::Clock => (
+                SPELL,
+                vec![
+                    Fault::Drift(agent, self.signed(30_000)),
+                    Fault::WallStep(target, self.signed(3_600_000)),
+                ],
+            ),
+            FaultKind::HighDrift => (
+                SPELL,
+                vec![Fault::Drift(server, 50_000), Fault::Drift(server, -50_000)],
+            ),
+            FaultKind::DiskFull => (
+                SPELL,
+                vec![
+                    Fault::FillDisk(target, 0),
+                    Fault::FillDisk(target, self.rng.below(64 * 1024)),
+                ],
+            ),
             FaultKind::DiskErrors => {
                 let share = self.number(10_000..300_000);
-                (DOWN, vec![Fault::SyncErrors(target, share), Fault::WriteErrors(target, share), Fault::ReadOnly(target)])
+                (
+                    DOWN,
+                    vec![
+                        Fault::SyncErrors(target, share),
+                        Fault::WriteErrors(target, share),
+                        Fault::ReadOnly(target),
+                    ],
+                )
             }
-            FaultKind::SlowDisk if self.rng.chance(300_000) => (1_000..30_000, vec![Fault::StallDisk(target)]),
-            FaultKind::SlowDisk => (SPELL, vec![Fault::SlowDisk(target, self.rng.millis(20..1_000))]),
+            FaultKind::SlowDisk if self.rng.chance(300_000) => {
+                (1_000..30_000, vec![Fault::StallDisk(target)])
+            }
+            FaultKind::SlowDisk => (
+                SPELL,
+                vec![Fault::SlowDisk(target, self.rng.millis(20..1_000))],
+            ),
             FaultKind::Transfer => (MOMENT, vec![Fault::TransferLeader(agent)]),
             FaultKind::Reload => (MOMENT, vec![Fault::Reload(target)]),
-            FaultKind::Removal => (MOMENT, vec![Fault::ForceLeave(agent, server), Fault::RemovePeer(server, agent)]),
-            FaultKind::Autopilot => (MOMENT, vec![Fault::Autopilot(agent, self.rng.millis(1_000..15_000))]),
-            FaultKind::Crowd => {
-                (500..3_000, Crowd::ALL.map(|crowd| Fault::Crowd(self.number(1..crowd.max_generated()), crowd, target)).to_vec())
-            }
+            FaultKind::Removal => (
+                MOMENT,
+                vec![
+                    Fault::ForceLeave(agent, server),
+                    Fault::RemovePeer(server, agent),
+                ],
+            ),
+            FaultKind::Autopilot => (
+                MOMENT,
+                vec![Fault::Autopilot(agent, self.rng.millis(1_000..15_000))],
+            ),
+            FaultKind::Crowd => (
+                500..3_000,
+                Crowd::ALL
+                    .map(|crowd| Fault::Crowd(self.number(1..crowd.max_generated()), crowd, target))
+                    .to_vec(),
+            ),
             _ => return None,
         })
     }
@@ -288,26 +421,49 @@ impl FaultGenerator<'_> {
     /// A random non-empty proper subset of the agents.
     fn side(&mut self) -> Vec<HostId> {
         let agents = self.plan.agents();
-        let side: Vec<HostId> = agents.iter().copied().filter(|_| self.rng.chance(500_000)).collect();
-        if side.is_empty() || side.len() == agents.len() { vec![self.agent] } else { side }
+        let side: Vec<HostId> = agents
+            .iter()
+            .copied()
+            .filter(|_| self.rng.chance(500_000))
+            .collect();
+        if side.is_empty() || side.len() == agents.len() {
+            vec![self.agent]
+        } else {
+            side
+        }
     }
 
     /// A bridge or a ring. A ring of three would cut nothing, so it is left open.
     fn unlinked(&mut self, kind: FaultKind) -> Vec<ScheduledFault> {
-        let (servers, lasts) = (self.shuffled(self.plan.servers.clone()), self.rng.millis(CUT));
+        let (servers, lasts) = (
+            self.shuffled(self.plan.servers.clone()),
+            self.rng.millis(CUT),
+        );
         let count = servers.len();
         let is_cut = |(a, b): &(usize, usize)| match kind {
             FaultKind::Ring if count > 3 => b - a > 1 && b - a < count - 1,
             _ => *a < count / 2 && *b > count / 2,
         };
-        let pairs = (0..count).flat_map(|b| (0..b).map(move |a| (a, b))).filter(is_cut);
-        pairs.map(|(a, b)| ScheduledFault { at: self.at, lasts, fault: Fault::Unlink(servers[a], servers[b]) }).collect()
+        let pairs = (0..count)
+            .flat_map(|b| (0..b).map(move |a| (a, b)))
+            .filter(is_cut);
+        pairs
+            .map(|(a, b)| ScheduledFault {
+                at: self.at,
+                lasts,
+                fault: Fault::Unlink(servers[a], servers[b]),
+            })
+            .collect()
     }
 
     fn repeated(&mut self, fault: Fault, phase: Range<u64>) -> Vec<ScheduledFault> {
         let times = self.rng.within(3..8);
         let once = |_| {
-            let scheduled = ScheduledFault { at: self.at, lasts: self.rng.millis(phase.clone()), fault: fault.clone() };
+            let scheduled = ScheduledFault {
+                at: self.at,
+                lasts: self.rng.millis(phase.clone()),
+                fault: fault.clone(),
+            };
             self.at += scheduled.lasts + self.rng.millis(phase.clone());
             scheduled
         };
@@ -317,8 +473,19 @@ impl FaultGenerator<'_> {
     /// A sync takes a few milliseconds, so a power loss rarely finds anything to tear. Here the disk stalls first.
     fn loss_of_unsynced(&mut self) -> Vec<ScheduledFault> {
         let (at, hangs) = (self.at, self.rng.millis(100..1_500));
-        let stall = ScheduledFault { at, lasts: hangs + Duration::from_millis(1), fault: Fault::StallDisk(self.target) };
-        vec![stall, ScheduledFault { at: at + hangs, lasts: self.rng.millis(DOWN), fault: Fault::Crash(self.target, Crash::Power) }]
+        let stall = ScheduledFault {
+            at,
+            lasts: hangs + Duration::from_millis(1),
+            fault: Fault::StallDisk(self.target),
+        };
+        vec![
+            stall,
+            ScheduledFault {
+                at: at + hangs,
+                lasts: self.rng.millis(DOWN),
+                fault: Fault::Crash(self.target, Crash::Power),
+            },
+        ]
     }
 
     fn swizzle(&mut self) -> Vec<ScheduledFault> {

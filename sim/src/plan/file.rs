@@ -13,36 +13,88 @@ use std::sync::Arc;
 /// Far larger than the plan of any run.
 const MAX_BYTES: u64 = 64 << 20;
 /// Statements that may appear at most once.
-const SINGLE: [&str; 11] = ["scenario", "seed", "plant", "breaks", "latency", "protection", "rare", "servers", "clients", "users", "storm"];
+const SINGLE: [&str; 11] = [
+    "scenario",
+    "seed",
+    "plant",
+    "breaks",
+    "latency",
+    "protection",
+    "rare",
+    "servers",
+    "clients",
+    "users",
+    "storm",
+];
 
 /// Resolves the name of a scenario to its static name and its fault profile, or to an error message.
 pub type FindScenario = fn(&str) -> Result<(&'static str, Option<&'static FaultProfile>), String>;
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.notes.iter().try_for_each(|note| writeln!(f, "{}", format!("# {note}").trim_end()))?;
+        self.notes
+            .iter()
+            .try_for_each(|note| writeln!(f, "{}", format!("# {note}").trim_end()))?;
         writeln!(f, "scenario {}\nseed {}", self.scenario, self.seed)?;
-        self.planted.iter().try_for_each(|name| writeln!(f, "plant {name}"))?;
-        self.breaks.iter().try_for_each(|id| writeln!(f, "breaks {id}"))?;
+        self.planted
+            .iter()
+            .try_for_each(|name| writeln!(f, "plant {name}"))?;
+        self.breaks
+            .iter()
+            .try_for_each(|id| writeln!(f, "breaks {id}"))?;
         let rare: Vec<Arc<str>> = self.rare.iter().map(|name| Arc::from(*name)).collect();
-        writeln!(f, "\nlatency {}\nprotection {}\nrare {}", self.latency.words(), self.protection.words(), rare.words())?;
-        self.settings.iter().try_for_each(|(key, value)| writeln!(f, "set {key} {value}"))?;
+        writeln!(
+            f,
+            "\nlatency {}\nprotection {}\nrare {}",
+            self.latency.words(),
+            self.protection.words(),
+            rare.words()
+        )?;
+        self.settings
+            .iter()
+            .try_for_each(|(key, value)| writeln!(f, "set {key} {value}"))?;
         if self.is_scripted() {
             return Ok(());
         }
-        writeln!(f, "\nservers {}\nclients {}\nusers {}", self.servers.words(), self.clients.words(), self.users.words())?;
-        self.links.iter().try_for_each(|((one, other), link)| writeln!(f, "link {one} {other} {}", link.words()))?;
+        writeln!(
+            f,
+            "\nservers {}\nclients {}\nusers {}",
+            self.servers.words(),
+            self.clients.words(),
+            self.users.words()
+        )?;
+        self.links.iter().try_for_each(|((one, other), link)| {
+            writeln!(f, "link {one} {other} {}", link.words())
+        })?;
         for (host, settings) in &self.agent_settings {
-            settings.iter().try_for_each(|(key, value)| writeln!(f, "set-on {host} {key} {value}"))?;
+            settings
+                .iter()
+                .try_for_each(|(key, value)| writeln!(f, "set-on {host} {key} {value}"))?;
         }
-        self.drifts.iter().try_for_each(|(host, ppm)| writeln!(f, "drift {host} {ppm} ppm"))?;
+        self.drifts
+            .iter()
+            .try_for_each(|(host, ppm)| writeln!(f, "drift {host} {ppm} ppm"))?;
         writeln!(f, "\nstorm {}", self.storm.words())?;
         for ScheduledFault { at, lasts, fault } in &self.scheduled_faults {
-            writeln!(f, "fault {} for {} {}", at.words(), lasts.words(), fault.words())?;
+            writeln!(
+                f,
+                "fault {} for {} {}",
+                at.words(),
+                lasts.words(),
+                fault.words()
+            )?;
         }
-        for Program { number, machine, job, steps } in &self.programs {
+        for Program {
+            number,
+            machine,
+            job,
+            steps,
+        } in &self.programs
+        {
             writeln!(f, "\nprogram {number} on {machine} {}", job.words())?;
-            steps.iter().try_for_each(|Step { at, agent, op }| writeln!(f, "  at {} {agent} {}", at.words(), op.words()))?;
+            steps.iter().try_for_each(|Step { at, agent, op }| {
+                writeln!(f, "  at {} {agent} {}", at.words(), op.words())
+            })?;
         }
         Ok(())
     }
@@ -52,9 +104,13 @@ impl Plan {
     /// Reads a file. An error names file, line and rule.
     pub fn load(path: &Path, find: FindScenario) -> Result<Plan, String> {
         let (name, mut bytes) = (path.display(), Vec::new());
-        let read = std::fs::File::open(path).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut bytes));
+        let read =
+            std::fs::File::open(path).and_then(|file| file.take(MAX_BYTES).read_to_end(&mut bytes));
         if read.map_err(|e| format!("{name}: {e}"))? as u64 == MAX_BYTES {
-            return Err(format!("{name}: a plan must be smaller than {} MiB", MAX_BYTES >> 20));
+            return Err(format!(
+                "{name}: a plan must be smaller than {} MiB",
+                MAX_BYTES >> 20
+            ));
         }
         let text = muster::model::decode_text(bytes).map_err(|e| format!("{name}: {e}"))?;
         Plan::parse(&text, find).map_err(|(line, rule)| format!("{name}:{line}: {rule}"))
@@ -63,74 +119,135 @@ impl Plan {
     /// Writes the plan to `path`, creating parent directories.
     pub fn save(&self, path: &Path) -> Result<(), String> {
         let directory = path.parent().map_or(Ok(()), std::fs::create_dir_all);
-        directory.and_then(|()| std::fs::write(path, self.to_string())).map_err(|e| format!("cannot write {}: {e}", path.display()))
+        directory
+            .and_then(|()| std::fs::write(path, self.to_string()))
+            .map_err(|e| format!("cannot write {}: {e}", path.display()))
     }
 
     /// Parses a plan. An error has the line number and a message.
     pub fn parse(text: &str, find: FindScenario) -> Result<Plan, (usize, String)> {
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
-        let mut lines = (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+        let mut lines = (1..)
+            .zip(text.lines().map(str::trim))
+            .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
         let (first, head) = lines.next().unwrap_or((1, ""));
-        let name = without_comment(head).strip_prefix("scenario").ok_or("a plan must begin with `scenario NAME`".to_owned());
-        let (scenario, profile) = name.and_then(|name| find(name.trim())).map_err(|rule| (first, rule))?;
+        let name = without_comment(head)
+            .strip_prefix("scenario")
+            .ok_or("a plan must begin with `scenario NAME`".to_owned());
+        let (scenario, profile) = name
+            .and_then(|name| find(name.trim()))
+            .map_err(|rule| (first, rule))?;
         let mut plan = Plan::empty(scenario, 0);
         let notes = text.lines().map_while(|line| line.strip_prefix('#'));
-        plan.notes = notes.map(|note| note.strip_prefix(' ').unwrap_or(note).to_owned()).collect();
+        plan.notes = notes
+            .map(|note| note.strip_prefix(' ').unwrap_or(note).to_owned())
+            .collect();
         let mut single = std::collections::BTreeMap::from([("scenario", first)]);
         for (number, line) in lines {
             let (word, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
-            if let Some(earlier) = single.insert(word, number).filter(|_| SINGLE.contains(&word)) {
-                return Err((number, format!("`{word}` must stand once, and stands in line {earlier} too")));
+            if let Some(earlier) = single
+                .insert(word, number)
+                .filter(|_| SINGLE.contains(&word))
+            {
+                return Err((
+                    number,
+                    format!("`{word}` must stand once, and stands in line {earlier} too"),
+                ));
             }
-            plan.statement(profile, word, rest.trim()).map_err(|rule| (number, rule))?;
+            plan.statement(profile, word, rest.trim())
+                .map_err(|rule| (number, rule))?;
         }
         if profile.is_some() && (plan.servers.is_empty() || plan.users.is_empty()) {
-            return Err((first, format!("a plan of {} must name `servers` and `users`, at least one of each", plan.scenario)));
+            return Err((
+                first,
+                format!(
+                    "a plan of {} must name `servers` and `users`, at least one of each",
+                    plan.scenario
+                ),
+            ));
         }
         plan.scheduled_faults.sort_by_key(|scheduled| scheduled.at);
-        plan.programs.iter_mut().for_each(|program| program.steps.sort_by_key(|step| step.at));
+        plan.programs
+            .iter_mut()
+            .for_each(|program| program.steps.sort_by_key(|step| step.at));
         Ok(plan)
     }
 
-    fn statement(&mut self, profile: Option<&FaultProfile>, word: &str, rest: &str) -> Result<(), String> {
+    fn statement(
+        &mut self,
+        profile: Option<&FaultProfile>,
+        word: &str,
+        rest: &str,
+    ) -> Result<(), String> {
         let line = &mut Line::new(without_comment(rest));
         match word {
             "seed" => self.seed = line.read()?,
-            "plant" => self.planted = Planted::find_unless_retired(line.word("a fault to plant")?)?.map(|planted| planted.name),
+            "plant" => {
+                self.planted = Planted::find_unless_retired(line.word("a fault to plant")?)?
+                    .map(|planted| planted.name)
+            }
             "breaks" => self.breaks = Some(line.word("an invariant")?.to_owned()),
             "latency" => self.latency = line.read()?,
             "protection" => self.protection = line.read()?,
-            "rare" => self.rare = line.read::<Vec<Arc<str>>>()?.iter().map(|name| rare::find(name)).collect::<Result<_, _>>()?,
+            "rare" => {
+                self.rare = line
+                    .read::<Vec<Arc<str>>>()?
+                    .iter()
+                    .map(|name| rare::find(name))
+                    .collect::<Result<_, _>>()?
+            }
             "set" => return set(&mut self.settings, rest),
             "set-on" if profile.is_some() => {
                 let host = rules::agent(self, line.read()?)?;
                 return set(
                     self.agent_settings.entry(host).or_default(),
-                    rest.split_once(char::is_whitespace).map_or("", |(_, rest)| rest.trim()),
+                    rest.split_once(char::is_whitespace)
+                        .map_or("", |(_, rest)| rest.trim()),
                 );
             }
-            "servers" | "clients" | "users" | "link" | "set-on" | "drift" | "storm" | "fault" | "program" | "at" => {
-                let script =
-                    || format!("`{word}` cannot stand here: {} has a script that decides nodes, faults and programs", self.scenario);
+            "servers" | "clients" | "users" | "link" | "set-on" | "drift" | "storm" | "fault"
+            | "program" | "at" => {
+                let script = || {
+                    format!(
+                        "`{word}` cannot stand here: {} has a script that decides nodes, faults and programs",
+                        self.scenario
+                    )
+                };
                 self.statement_of_profile(profile.ok_or_else(script)?, word, line)?;
             }
-            _ => return Err(format!("{word:?} must be a statement: {}, set, set-on, link, drift, fault, program, at", SINGLE.join(", "))),
+            _ => {
+                return Err(format!(
+                    "{word:?} must be a statement: {}, set, set-on, link, drift, fault, program, at",
+                    SINGLE.join(", ")
+                ));
+            }
         }
         line.end()
     }
 
-    fn statement_of_profile(&mut self, profile: &FaultProfile, word: &str, line: &mut Line<'_>) -> Result<(), String> {
+    fn statement_of_profile(
+        &mut self,
+        profile: &FaultProfile,
+        word: &str,
+        line: &mut Line<'_>,
+    ) -> Result<(), String> {
         match word {
             "servers" => self.servers = rules::new_machines(self, line.read()?)?,
             "clients" => self.clients = rules::new_machines(self, line.read()?)?,
             "users" => self.users = rules::new_machines(self, line.read()?)?,
             "storm" => self.storm = line.read()?,
             "link" => {
-                let (one, other) = (rules::agent(self, line.read()?)?, rules::agent(self, line.read()?)?);
+                let (one, other) = (
+                    rules::agent(self, line.read()?)?,
+                    rules::agent(self, line.read()?)?,
+                );
                 if one == other {
-                    return Err(format!("a link must join two agents, not {one} with itself"));
+                    return Err(format!(
+                        "a link must join two agents, not {one} with itself"
+                    ));
                 }
-                self.links.insert((one.min(other), one.max(other)), rules::link(line.read()?)?);
+                self.links
+                    .insert((one.min(other), one.max(other)), rules::link(line.read()?)?);
             }
             "drift" => {
                 let (host, ppm, ()) = (line.read()?, line.read()?, line.expect("ppm")?);
@@ -138,20 +255,36 @@ impl Plan {
                 self.drifts.push((host, ppm));
             }
             "fault" => {
-                let scheduled =
-                    ScheduledFault { at: line.read()?, lasts: line.expect("for").and_then(|()| line.read())?, fault: line.read()? };
+                let scheduled = ScheduledFault {
+                    at: line.read()?,
+                    lasts: line.expect("for").and_then(|()| line.read())?,
+                    fault: line.read()?,
+                };
                 rules::scheduled_fault(self, profile, &scheduled)?;
                 self.scheduled_faults.push(scheduled);
             }
             "program" => {
                 let (number, (), machine) = (line.read()?, line.expect("on")?, line.read()?);
-                let program = Program { number, machine, job: line.read()?, steps: Vec::new() };
+                let program = Program {
+                    number,
+                    machine,
+                    job: line.read()?,
+                    steps: Vec::new(),
+                };
                 rules::program(self, profile, &program)?;
                 self.programs.push(program);
             }
             _ => {
-                let step = Step { at: line.read()?, agent: line.read()?, op: line.read()? };
-                let last = self.programs.len().checked_sub(1).ok_or("an operation must stand below a `program`")?;
+                let step = Step {
+                    at: line.read()?,
+                    agent: line.read()?,
+                    op: line.read()?,
+                };
+                let last = self
+                    .programs
+                    .len()
+                    .checked_sub(1)
+                    .ok_or("an operation must stand below a `program`")?;
                 rules::step(self, profile, &self.programs[last].job, &step)?;
                 self.programs[last].steps.push(step);
             }
@@ -161,11 +294,17 @@ impl Plan {
 }
 
 /// Reads `KEY VALUE` into `settings`.
-fn set(settings: &mut serde_json::Map<String, serde_json::Value>, statement: &str) -> Result<(), String> {
+fn set(
+    settings: &mut serde_json::Map<String, serde_json::Value>,
+    statement: &str,
+) -> Result<(), String> {
     let key = Line::new(without_comment(statement)).word("a key of the configuration")?;
     let text = statement[key.len()..].trim();
     let value = serde_json::from_str(text).or_else(|_| serde_json::from_str(without_comment(text)));
-    settings.insert(key.to_owned(), value.map_err(|_| format!("{text:?} must be a JSON value such as 32 or \"5s\""))?);
+    settings.insert(
+        key.to_owned(),
+        value.map_err(|_| format!("{text:?} must be a JSON value such as 32 or \"5s\""))?,
+    );
     agent_config::check_settings(settings)
 }
 

@@ -38,10 +38,18 @@ pub struct FaultProfile {
 
 impl Plan {
     /// The plan of `seed`. Without a profile, only the agents' settings are generated; the script does the rest.
-    pub fn generate(scenario: &'static str, seed: u64, profile: Option<&FaultProfile>, overrides: &ScenarioOverrides) -> Plan {
+    pub fn generate(
+        scenario: &'static str,
+        seed: u64,
+        profile: Option<&FaultProfile>,
+        overrides: &ScenarioOverrides,
+    ) -> Plan {
         let mut plan = Plan::empty(scenario, seed);
         let is_on = |what: &Protection| Prng::new(seed, what.word(), 0).chance(500_000);
-        plan.protection = [Protection::GossipKey, Protection::Tls, Protection::Acls].into_iter().filter(is_on).collect();
+        plan.protection = [Protection::GossipKey, Protection::Tls, Protection::Acls]
+            .into_iter()
+            .filter(is_on)
+            .collect();
         plan.generate_logs(overrides.logs);
         if let Some(profile) = profile {
             plan.storm = profile.lasts;
@@ -55,12 +63,28 @@ impl Plan {
 
     fn generate_logs(&mut self, logs: Logs) {
         let settings = [
-            ("raft_snapshot_threshold", [json!(32), json!(200), json!(16_384)], json!(16)),
-            ("raft_snapshot_interval", [json!("500ms"), json!("3s"), json!("30s")], json!("500ms")),
-            ("raft_trailing_logs", [json!(8), json!(100), json!(10_240)], json!(4)),
+            (
+                "raft_snapshot_threshold",
+                [json!(32), json!(200), json!(16_384)],
+                json!(16),
+            ),
+            (
+                "raft_snapshot_interval",
+                [json!("500ms"), json!("3s"), json!("30s")],
+                json!("500ms"),
+            ),
+            (
+                "raft_trailing_logs",
+                [json!(8), json!(100), json!(10_240)],
+                json!(4),
+            ),
         ];
         for (key, drawn, short) in settings {
-            let value = if logs == Logs::Short { short } else { Prng::new(self.seed, key, 0).pick(&drawn).clone() };
+            let value = if logs == Logs::Short {
+                short
+            } else {
+                Prng::new(self.seed, key, 0).pick(&drawn).clone()
+            };
             self.settings.insert(key.to_owned(), value);
         }
     }
@@ -68,21 +92,48 @@ impl Plan {
     /// Generates hosts, and the latency between them.
     pub fn generate_nodes(&mut self, servers: Option<u8>, min_clients: u8) {
         let mut rng = Prng::new(self.seed, "shape", 0);
-        self.servers = (1..=servers.unwrap_or(*rng.pick(&[3, 3, 5]))).map(HostId).collect();
-        self.clients = (0..rng.within(min_clients.into()..6) as u8).map(|n| HostId(FIRST_CLIENT + n)).collect();
-        self.users = (0..rng.within(2..6) as u8).map(|n| HostId(FIRST_USER + n)).collect();
+        self.servers = (1..=servers.unwrap_or(*rng.pick(&[3, 3, 5])))
+            .map(HostId)
+            .collect();
+        self.clients = (0..rng.within(min_clients.into()..6) as u8)
+            .map(|n| HostId(FIRST_CLIENT + n))
+            .collect();
+        self.users = (0..rng.within(2..6) as u8)
+            .map(|n| HostId(FIRST_USER + n))
+            .collect();
         self.latency = Duration::from_micros(100)..Duration::from_micros(rng.within(500..5_000));
     }
 
     /// Generates a link for each pair of agents. Half of them are at the limit, since that is where deadlines break.
     pub fn generate_links(&mut self, max_round_trip: Duration, are_narrow: bool) {
         let agents = self.agents();
-        for (one, other) in agents.iter().flat_map(|one| agents.iter().filter(move |other| one < other).map(move |other| (*one, *other))) {
-            let mut rng = Prng::new(self.seed, "link", u64::from(one.0) << 8 | u64::from(other.0));
+        for (one, other) in agents.iter().flat_map(|one| {
+            agents
+                .iter()
+                .filter(move |other| one < other)
+                .map(move |other| (*one, *other))
+        }) {
+            let mut rng = Prng::new(
+                self.seed,
+                "link",
+                u64::from(one.0) << 8 | u64::from(other.0),
+            );
             let limit = max_round_trip.as_millis() as u64;
-            let round_trip = if rng.chance(500_000) { max_round_trip } else { rng.millis(0..limit.max(1)) };
-            let megabits = if are_narrow { *rng.pick(&[1, 1, 2, 5, 10, 100]) } else { 1_000 };
-            let link = LinkConfig { round_trip, bandwidth: megabits * LinkConfig::MIN_BANDWIDTH, queue: rng.millis(50..1_000) };
+            let round_trip = if rng.chance(500_000) {
+                max_round_trip
+            } else {
+                rng.millis(0..limit.max(1))
+            };
+            let megabits = if are_narrow {
+                *rng.pick(&[1, 1, 2, 5, 10, 100])
+            } else {
+                1_000
+            };
+            let link = LinkConfig {
+                round_trip,
+                bandwidth: megabits * LinkConfig::MIN_BANDWIDTH,
+                queue: rng.millis(50..1_000),
+            };
             self.links.insert((one, other), link);
         }
     }
@@ -93,18 +144,36 @@ impl Plan {
             let mut rng = Prng::new(self.seed, "agent-settings", host.0.into());
             let performance = json!({"raft_multiplier": rng.pick(&[1, 5, 6, 10]), "rpc_hold_timeout": rng.pick(&["7s", "7s", "9s"])});
             let max_query_time = json!(rng.pick(&["10m", "10m", "30s"]));
-            let settings = [("performance".to_owned(), performance), ("max_query_time".to_owned(), max_query_time)];
-            self.agent_settings.insert(host, settings.into_iter().collect());
+            let settings = [
+                ("performance".to_owned(), performance),
+                ("max_query_time".to_owned(), max_query_time),
+            ];
+            self.agent_settings
+                .insert(host, settings.into_iter().collect());
         }
     }
 
     /// Two independent lanes of faults with pauses, so that some faults overlap and the cluster sometimes recovers.
     pub fn generate_faults(&mut self, profile: &FaultProfile, overrides: &ScenarioOverrides) {
-        let kinds = if overrides.kinds.is_empty() { generate_kinds(self.seed, profile.kinds) } else { overrides.kinds.to_vec() };
+        let kinds = if overrides.kinds.is_empty() {
+            generate_kinds(self.seed, profile.kinds)
+        } else {
+            overrides.kinds.to_vec()
+        };
         if kinds.contains(&FaultKind::Clock) && !overrides.without.contains(&FaultKind::Clock) {
             // Up to 1 % fast or slow: inside the 5 % that leases allow for.
-            let drift = |host: HostId| (host, Prng::new(self.seed, "drift", host.0.into()).below(20_000) as i64 - 10_000);
-            self.drifts = self.agents().into_iter().chain(self.users.iter().copied()).map(drift).collect();
+            let drift = |host: HostId| {
+                (
+                    host,
+                    Prng::new(self.seed, "drift", host.0.into()).below(20_000) as i64 - 10_000,
+                )
+            };
+            self.drifts = self
+                .agents()
+                .into_iter()
+                .chain(self.users.iter().copied())
+                .map(drift)
+                .collect();
         }
         for lane in (0..2).filter(|_| !kinds.is_empty()) {
             let lane = Prng::new(self.seed, "faults", lane);
@@ -114,13 +183,19 @@ impl Plan {
                 let mut rng = lane.of(number);
                 let kind = *rng.pick(&kinds);
                 let scheduled_faults = kind.generate(self, at, &mut rng);
-                at = scheduled_faults.iter().map(|scheduled| scheduled.at + scheduled.lasts).fold(at, Duration::max)
+                at = scheduled_faults
+                    .iter()
+                    .map(|scheduled| scheduled.at + scheduled.lasts)
+                    .fold(at, Duration::max)
                     + rng.millis(profile.pause.clone());
                 // An omitted fault keeps its slot in the lane, so that the other faults keep their times.
-                for scheduled in
-                    scheduled_faults.into_iter().filter(|scheduled| scheduled.at < profile.lasts && !overrides.without.contains(&kind))
-                {
-                    self.add_if_survivable(ScheduledFault { lasts: scheduled.lasts.min(self.storm - scheduled.at), ..scheduled });
+                for scheduled in scheduled_faults.into_iter().filter(|scheduled| {
+                    scheduled.at < profile.lasts && !overrides.without.contains(&kind)
+                }) {
+                    self.add_if_survivable(ScheduledFault {
+                        lasts: scheduled.lasts.min(self.storm - scheduled.at),
+                        ..scheduled
+                    });
                 }
             }
         }
@@ -129,9 +204,17 @@ impl Plan {
 
     /// A cluster that loses one server's disk, and another server's disk or vote, may lose its quorum for good.
     fn add_if_survivable(&mut self, scheduled: ScheduledFault) {
-        let takes_server = |fault: &Fault| fault.removes_voter() && fault.hosts(None).iter().any(|host| self.servers.contains(host));
+        let takes_server = |fault: &Fault| {
+            fault.removes_voter()
+                && fault
+                    .hosts(None)
+                    .iter()
+                    .any(|host| self.servers.contains(host))
+        };
         let wipes = |fault: &Fault| matches!(fault, Fault::Wipe(_));
-        let clashes = |other: &ScheduledFault| takes_server(&other.fault) && (wipes(&other.fault) || wipes(&scheduled.fault));
+        let clashes = |other: &ScheduledFault| {
+            takes_server(&other.fault) && (wipes(&other.fault) || wipes(&scheduled.fault))
+        };
         if !takes_server(&scheduled.fault) || !self.scheduled_faults.iter().any(clashes) {
             self.scheduled_faults.push(scheduled);
         }
@@ -139,14 +222,31 @@ impl Plan {
 
     /// Adds a client under the next number.
     pub fn add_program(&mut self, job: Job, steps: Vec<Step>) {
-        let (number, machine) = (self.programs.len() as u32 + 1, self.users[self.programs.len() % self.users.len()]);
-        self.programs.push(Program { number, machine, job, steps });
+        let (number, machine) = (
+            self.programs.len() as u32 + 1,
+            self.users[self.programs.len() % self.users.len()],
+        );
+        self.programs.push(Program {
+            number,
+            machine,
+            job,
+            steps,
+        });
     }
 
     /// Adds a client whose operations `op` generates one by one.
-    pub fn generate_program(&mut self, job: Job, pacing: &Pacing, mut op: impl FnMut(&mut Prng) -> Op) {
-        let (agents, all) = (self.agents(), Prng::new(self.seed, "operations", self.programs.len() as u64));
-        let (mut steps, mut at, mut agent, mut moves_at) = (Vec::new(), Duration::ZERO, agents[0], Duration::ZERO);
+    pub fn generate_program(
+        &mut self,
+        job: Job,
+        pacing: &Pacing,
+        mut op: impl FnMut(&mut Prng) -> Op,
+    ) {
+        let (agents, all) = (
+            self.agents(),
+            Prng::new(self.seed, "operations", self.programs.len() as u64),
+        );
+        let (mut steps, mut at, mut agent, mut moves_at) =
+            (Vec::new(), Duration::ZERO, agents[0], Duration::ZERO);
         loop {
             let mut rng = all.of(steps.len() as u64);
             at += rng.millis(pacing.think.clone());
@@ -156,7 +256,11 @@ impl Plan {
             if at >= moves_at {
                 (agent, moves_at) = (*rng.pick(&agents), at + rng.millis(200..4_000));
             }
-            steps.push(Step { at, agent, op: op(&mut rng) });
+            steps.push(Step {
+                at,
+                agent,
+                op: op(&mut rng),
+            });
         }
     }
 }
@@ -174,7 +278,13 @@ pub struct Pacing {
 /// faults mask one another (swarm testing).
 fn generate_kinds(seed: u64, groups: &[&[FaultKind]]) -> Vec<FaultKind> {
     let (mut rng, all) = (Prng::new(seed, "kinds", 0), groups.concat());
-    let is_on = |kind: &FaultKind| Prng::new(seed, kind.word(), 0).chance(if groups[0].contains(kind) { 500_000 } else { 150_000 });
+    let is_on = |kind: &FaultKind| {
+        Prng::new(seed, kind.word(), 0).chance(if groups[0].contains(kind) {
+            500_000
+        } else {
+            150_000
+        })
+    };
     match rng.below(10) {
         0 => Vec::new(),
         1 if !all.is_empty() => vec![*rng.pick(&all)],

@@ -131,7 +131,8 @@ impl Plan {
 
     /// The keys that operations name, sorted.
     pub fn keys(&self) -> Vec<std::sync::Arc<str>> {
-        let keys: std::collections::BTreeSet<_> = self.steps().flat_map(|step| step.op.keys()).collect();
+        let keys: std::collections::BTreeSet<_> =
+            self.steps().flat_map(|step| step.op.keys()).collect();
         keys.into_iter().cloned().collect()
     }
 
@@ -145,7 +146,14 @@ impl Plan {
         if self.is_scripted() {
             return "nodes, faults and operations are those of its script".to_owned();
         }
-        let (agents, faults, programs) = (self.agents().len(), self.scheduled_faults.len(), self.programs.len());
-        format!("agents {agents}, faults {faults}, programs {programs}, operations {}", self.steps().count())
+        let (agents, faults, programs) = (
+            self.agents().len(),
+            self.scheduled_faults.len(),
+            self.programs.len(),
+        );
+        format!(
+            "agents {agents}, faults {faults}, programs {programs}, operations {}",
+            self.steps().count()
+        )
     }
 }

@@ -26,10 +26,18 @@ pub enum Logs {
 
 impl ScenarioOverrides {
     /// No overrides.
-    pub const NONE: ScenarioOverrides = ScenarioOverrides { servers: None, kinds: &[], without: &[], logs: Logs::Drawn };
+    pub const NONE: ScenarioOverrides = ScenarioOverrides {
+        servers: None,
+        kinds: &[],
+        without: &[],
+        logs: Logs::Drawn,
+    };
 
     /// Only these kinds of faults.
     pub const fn only(kinds: &'static [FaultKind]) -> ScenarioOverrides {
-        ScenarioOverrides { kinds, ..ScenarioOverrides::NONE }
+        ScenarioOverrides {
+            kinds,
+            ..ScenarioOverrides::NONE
+        }
     }
 }

@@ -72,15 +72,42 @@ impl Job {
     /// The names of the operations that it supports.
     pub fn ops(&self) -> &'static [&'static str] {
         match self {
-            Job::User(_) => &["put", "cas", "get", "get-consistent", "get-stale", "delete", "delete-cas", "list", "keys", "watch"],
-            Job::Writer => {
-                &["put", "cas", "get", "delete", "delete-cas", "write-together", "read-together", "clear", "put-brief", "put-rare"]
-            }
+            Job::User(_) => &[
+                "put",
+                "cas",
+                "get",
+                "get-consistent",
+                "get-stale",
+                "delete",
+                "delete-cas",
+                "list",
+                "keys",
+                "watch",
+            ],
+            Job::Writer => &[
+                "put",
+                "cas",
+                "get",
+                "delete",
+                "delete-cas",
+                "write-together",
+                "read-together",
+                "clear",
+                "put-brief",
+                "put-rare",
+            ],
             Job::Tuple => &["put", "cas", "get", "delete", "delete-cas"],
             Job::Keeper => &["save", "save-stale", "restore", "restore-damaged"],
             Job::Contender => &["lock"],
             Job::Beacon(_) => &["keep-alive"],
-            Job::Instance(..) => &["register", "deregister", "maintenance-on", "maintenance-off", "fail", "remove-from-catalog"],
+            Job::Instance(..) => &[
+                "register",
+                "deregister",
+                "maintenance-on",
+                "maintenance-off",
+                "fail",
+                "remove-from-catalog",
+            ],
             Job::Meddler => &["external-passing", "external-critical", "external-gone"],
             Job::Client => &["request", "follow", "resolve"],
             Job::Follower(_) | Job::Waiter(_) | Job::Watcher(..) | Job::Resolver(_) => &[],
@@ -176,8 +203,12 @@ impl Op {
     /// The keys that the operation names.
     pub fn keys(&self) -> &[Arc<str>] {
         match self {
-            Op::Put(key) | Op::Cas(key) | Op::Delete(key) | Op::DeleteCas(key) => std::slice::from_ref(key),
-            Op::Get(key) | Op::GetConsistent(key) | Op::GetStale(key) | Op::Watch(key, _) => std::slice::from_ref(key),
+            Op::Put(key) | Op::Cas(key) | Op::Delete(key) | Op::DeleteCas(key) => {
+                std::slice::from_ref(key)
+            }
+            Op::Get(key) | Op::GetConsistent(key) | Op::GetStale(key) | Op::Watch(key, _) => {
+                std::slice::from_ref(key)
+            }
             Op::WriteTogether(keys) | Op::ReadTogether(keys) => keys,
             _ => &[],
         }

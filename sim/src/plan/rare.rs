@@ -6,45 +6,105 @@ use std::ops::Range;
 /// Buggify points, most of which lower a limit: the name, and the path that it makes likely.
 pub const BUGGIFY_POINTS: &[(&str, &str)] = &[
     ("append-bytes", "a follower gets the log in several appends"),
-    ("apply-batch", "committed entries are applied in several batches"),
+    (
+        "apply-batch",
+        "committed entries are applied in several batches",
+    ),
     ("call-buffer", "RPCs wait for buffer space"),
-    ("catalog-writes", "anti-entropy waits for a write before it sends the next"),
-    ("change-history", "the change history evicts its oldest entry"),
+    (
+        "catalog-writes",
+        "anti-entropy waits for a write before it sends the next",
+    ),
+    (
+        "change-history",
+        "the change history evicts its oldest entry",
+    ),
     ("expiry-batch", "an entry of expiries is full"),
-    ("large-delete", "a prefix is deleted as a whole, and its rows are cleared later"),
+    (
+        "large-delete",
+        "a prefix is deleted as a whole, and its rows are cleared later",
+    ),
     ("late-apply", "committed entries are applied late"),
     ("late-sync", "the log is synced late"),
-    ("late-watch", "a blocking query is delayed between its read and its wait"),
-    ("lingering-commit", "the commit index is sent with the next entries"),
-    ("log-cache", "entries leave the log's cache, and have to be read from the disk"),
+    (
+        "late-watch",
+        "a blocking query is delayed between its read and its wait",
+    ),
+    (
+        "lingering-commit",
+        "the commit index is sent with the next entries",
+    ),
+    (
+        "log-cache",
+        "entries leave the log's cache, and have to be read from the disk",
+    ),
     ("log-segment", "the log rolls over to a new segment"),
-    ("long-answer", "a response is encoded outside its connection's task"),
+    (
+        "long-answer",
+        "a response is encoded outside its connection's task",
+    ),
     ("reply-buffer", "RPC replies wait for buffer space"),
     ("restore-piece", "an archive is restored in several entries"),
-    ("reused-proof", "a default read reuses an earlier leadership check"),
-    ("shared-answer", "a list is encoded once for all callers, and offered to other agents"),
+    (
+        "reused-proof",
+        "a default read reuses an earlier leadership check",
+    ),
+    (
+        "shared-answer",
+        "a list is encoded once for all callers, and offered to other agents",
+    ),
     ("snapshot-part", "a snapshot is sent in several parts"),
-    ("snapshot-section", "a table takes several sections of a snapshot"),
-    ("stream-batch", "a follower of changes gets them in several batches"),
+    (
+        "snapshot-section",
+        "a table takes several sections of a snapshot",
+    ),
+    (
+        "stream-batch",
+        "a follower of changes gets them in several batches",
+    ),
     ("unsettled-leader", "a leader rejects a write once"),
-    ("view-batch", "a subscription's changes take several responses"),
-    ("view-count", "a client agent's cache is full, and evicts a view"),
+    (
+        "view-batch",
+        "a subscription's changes take several responses",
+    ),
+    (
+        "view-count",
+        "a client agent's cache is full, and evicts a view",
+    ),
     ("view-names", "a subscription's request is full"),
 ];
 
 /// Rare paths without a buggify point of their own, reached through faults or other points.
 pub const PLACES: &[(&str, &str)] = &[
-    ("follower-read", "a follower answers a linearizable read from its own state"),
-    ("lagging-follower-read", "a follower does not reach a read index in time, and forwards the read"),
-    ("log-truncated", "a follower drops entries that its leader does not have"),
-    ("snapshot-installed", "a follower installs its leader's snapshot"),
+    (
+        "follower-read",
+        "a follower answers a linearizable read from its own state",
+    ),
+    (
+        "lagging-follower-read",
+        "a follower does not reach a read index in time, and forwards the read",
+    ),
+    (
+        "log-truncated",
+        "a follower drops entries that its leader does not have",
+    ),
+    (
+        "snapshot-installed",
+        "a follower installs its leader's snapshot",
+    ),
     ("superseded-write", "a late write of an agent is rejected"),
     ("torn-log-end", "startup finds a torn log tail"),
-    ("updated-answer", "a list is built from an earlier one and the changes since"),
+    (
+        "updated-answer",
+        "a list is built from an earlier one and the changes since",
+    ),
 ];
 
 /// The runs that must together reach every path in `cargo sim -- rare`, which stops as soon as they have.
-pub const RUNS: (&[&str], Range<u64>) = (&["catalog", "changes", "locks", "chaos", "everything"], 0..250);
+pub const RUNS: (&[&str], Range<u64>) = (
+    &["catalog", "changes", "locks", "chaos", "everything"],
+    0..250,
+);
 
 /// With this point a follower may apply an entry before its leader. K3 and K6 date an entry by the first server that
 /// applies it, so only `everything`, whose laws go by the leader, and `follower-reads` enable it.
@@ -52,11 +112,19 @@ pub const LATE_APPLY: &str = "late-apply";
 
 /// The buggify points of a seed: each is enabled in one run of four.
 pub fn generate(seed: u64) -> Vec<&'static str> {
-    BUGGIFY_POINTS.iter().map(|(name, _)| *name).filter(|name| *name != LATE_APPLY && Prng::new(seed, name, 0).chance(250_000)).collect()
+    BUGGIFY_POINTS
+        .iter()
+        .map(|(name, _)| *name)
+        .filter(|name| *name != LATE_APPLY && Prng::new(seed, name, 0).chance(250_000))
+        .collect()
 }
 
 /// The buggify point called `name`.
 pub fn find(name: &str) -> Result<&'static str, String> {
     let names: Vec<&str> = BUGGIFY_POINTS.iter().map(|(name, _)| *name).collect();
-    names.iter().copied().find(|known| *known == name).ok_or_else(|| format!("{name:?} must be a rare turn: {}", names.join(", ")))
+    names
+        .iter()
+        .copied()
+        .find(|known| *known == name)
+        .ok_or_else(|| format!("{name:?} must be a rare turn: {}", names.join(", ")))
 }

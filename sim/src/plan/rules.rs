@@ -11,14 +11,30 @@ const DRIFT: RangeInclusive<i64> = -500_000..=500_000;
 const METHODS: &[&str] = &["GET", "PUT", "POST", "DELETE"];
 const SECOND: Duration = Duration::from_secs(1);
 
-fn within<T: PlanSyntax + PartialOrd>(what: &str, value: T, range: RangeInclusive<T>) -> Result<(), String> {
-    let rule = || format!("{what} is {} and must be from {} to {}", value.words(), range.start().words(), range.end().words());
+fn within<T: PlanSyntax + PartialOrd>(
+    what: &str,
+    value: T,
+    range: RangeInclusive<T>,
+) -> Result<(), String> {
+    let rule = || {
+        format!(
+            "{what} is {} and must be from {} to {}",
+            value.words(),
+            range.start().words(),
+            range.end().words()
+        )
+    };
     range.contains(&value).then_some(()).ok_or_else(rule)
 }
 
 fn among(what: &str, named: &[HostId], known: &[HostId]) -> Result<(), String> {
     let stranger = named.iter().find(|host| !known.contains(host));
-    stranger.map_or(Ok(()), |host| Err(format!("{host} must be one of the {what} named above: {}", known.to_vec().words())))
+    stranger.map_or(Ok(()), |host| {
+        Err(format!(
+            "{host} must be one of the {what} named above: {}",
+            known.to_vec().words()
+        ))
+    })
 }
 
 fn machines(plan: &Plan) -> Vec<HostId> {
@@ -27,8 +43,13 @@ fn machines(plan: &Plan) -> Vec<HostId> {
 
 pub(super) fn new_machines(plan: &Plan, new: Vec<HostId>) -> Result<Vec<HostId>, String> {
     let all = [machines(plan), new.clone()].concat();
-    match new.iter().find(|host| all.iter().filter(|other| other == host).count() > 1) {
-        Some(host) => Err(format!("{host} must be named once among servers, clients and users")),
+    match new
+        .iter()
+        .find(|host| all.iter().filter(|other| other == host).count() > 1)
+    {
+        Some(host) => Err(format!(
+            "{host} must be named once among servers, clients and users"
+        )),
         None => Ok(new),
     }
 }
@@ -38,7 +59,11 @@ pub(super) fn agent(plan: &Plan, host: HostId) -> Result<HostId, String> {
 }
 
 pub(super) fn link(link: LinkConfig) -> Result<LinkConfig, String> {
-    within("the round trip", link.round_trip, Duration::ZERO..=60 * SECOND)?;
+    within(
+        "the round trip",
+        link.round_trip,
+        Duration::ZERO..=60 * SECOND,
+    )?;
     within("the queue", link.queue, Duration::ZERO..=60 * SECOND)?;
     within("the bandwidth", link.bandwidth, 1_000..=u32::MAX).map(|()| link)
 }
@@ -48,23 +73,46 @@ pub(super) fn drift(plan: &Plan, host: HostId, ppm: i64) -> Result<(), String> {
     within("the drift", ppm, DRIFT)
 }
 
-pub(super) fn scheduled_fault(plan: &Plan, profile: &FaultProfile, scheduled_fault: &ScheduledFault) -> Result<(), String> {
+pub(super) fn scheduled_fault(
+    plan: &Plan,
+    profile: &FaultProfile,
+    scheduled_fault: &ScheduledFault,
+) -> Result<(), String> {
     let is_checked = match scheduled_fault.fault {
         Fault::Wipe(_) | Fault::Rename(_) | Fault::Crowd(..) => profile.jobs == ["user"],
-        ref fault => !fault.removes_voter() || profile.jobs == ["user"] || profile.jobs == ["client"],
+        ref fault => {
+            !fault.removes_voter() || profile.jobs == ["user"] || profile.jobs == ["client"]
+        }
     };
     if !is_checked {
-        return Err(format!("{:?} needs the scenario chaos or turnover: {} cannot check it", scheduled_fault.fault.word(), plan.scenario));
+        return Err(format!(
+            "{:?} needs the scenario chaos or turnover: {} cannot check it",
+            scheduled_fault.fault.word(),
+            plan.scenario
+        ));
     }
     // The library's programs are written in Rust, and faults strike their hosts too.
-    let (what, targets) = if profile.jobs == ["rust"] { ("machines", machines(plan)) } else { ("agents", plan.agents()) };
+    let (what, targets) = if profile.jobs == ["rust"] {
+        ("machines", machines(plan))
+    } else {
+        ("agents", plan.agents())
+    };
     among(what, &scheduled_fault.fault.named_hosts(), &targets)?;
-    within("the end of the fault", scheduled_fault.at + scheduled_fault.lasts, Duration::ZERO..=plan.storm).map_err(longer_storm)?;
+    within(
+        "the end of the fault",
+        scheduled_fault.at + scheduled_fault.lasts,
+        Duration::ZERO..=plan.storm,
+    )
+    .map_err(longer_storm)?;
     match scheduled_fault.fault {
-        Fault::Loss(ppm) | Fault::Duplicate(ppm) | Fault::Reorder(ppm) | Fault::Echo(ppm) | Fault::Corrupt(ppm) => {
+        Fault::Loss(ppm)
+        | Fault::Duplicate(ppm)
+        | Fault::Reorder(ppm)
+        | Fault::Echo(ppm)
+        | Fault::Corrupt(ppm) => within("the share", ppm, 0..=1_000_000),
+        Fault::SyncErrors(_, ppm) | Fault::WriteErrors(_, ppm) => {
             within("the share", ppm, 0..=1_000_000)
         }
-        Fault::SyncErrors(_, ppm) | Fault::WriteErrors(_, ppm) => within("the share", ppm, 0..=1_000_000),
         Fault::Drift(_, ppm) => within("the drift", ppm, DRIFT),
         Fault::WallRate(_, ppm) => within("the rate", ppm, -1_000_000..=1_000_000),
         Fault::WallStep(_, millis) => within("the step", millis, -86_400_000..=86_400_000),
@@ -79,53 +127,120 @@ fn longer_storm(rule: String) -> String {
     format!("{rule}; a longer `storm` above allows more")
 }
 
-pub(super) fn program(plan: &Plan, profile: &FaultProfile, program: &Program) -> Result<(), String> {
-    let Program { number, machine, job, .. } = program;
+pub(super) fn program(
+    plan: &Plan,
+    profile: &FaultProfile,
+    program: &Program,
+) -> Result<(), String> {
+    let Program {
+        number,
+        machine,
+        job,
+        ..
+    } = program;
     within("the number", *number, 1..=10_000)?;
     among("users", &[*machine], &plan.users)?;
     among("agents", &job.named_hosts(), &plan.agents())?;
     if plan.programs.iter().any(|other| other.number == *number) {
-        return Err(format!("each program must have a number of its own, and {number} is taken"));
+        return Err(format!(
+            "each program must have a number of its own, and {number} is taken"
+        ));
     }
     if !profile.jobs.contains(&job.word()) {
-        return Err(format!("{:?} must be a program of {}, which has: {}", job.word(), plan.scenario, list(profile.jobs)));
+        return Err(format!(
+            "{:?} must be a program of {}, which has: {}",
+            job.word(),
+            plan.scenario,
+            list(profile.jobs)
+        ));
     }
     match job {
-        Job::Beacon(ttl) | Job::Instance(.., Probe::Ttl(ttl)) => within("the TTL", *ttl, SECOND..=15 * SECOND),
-        Job::Instance(.., Probe::Http { interval, .. }) => within("the interval", *interval, SECOND..=60 * SECOND),
+        Job::Beacon(ttl) | Job::Instance(.., Probe::Ttl(ttl)) => {
+            within("the TTL", *ttl, SECOND..=15 * SECOND)
+        }
+        Job::Instance(.., Probe::Http { interval, .. }) => {
+            within("the interval", *interval, SECOND..=60 * SECOND)
+        }
         _ => Ok(()),
     }
 }
 
 fn list(words: &[&str]) -> String {
-    if words.is_empty() { "none".to_owned() } else { words.join(", ") }
+    if words.is_empty() {
+        "none".to_owned()
+    } else {
+        words.join(", ")
+    }
 }
 
-pub(super) fn step(plan: &Plan, profile: &FaultProfile, job: &Job, step: &Step) -> Result<(), String> {
-    within("the time", step.at, Duration::ZERO..=plan.storm + profile.afterwards).map_err(longer_storm)?;
+pub(super) fn step(
+    plan: &Plan,
+    profile: &FaultProfile,
+    job: &Job,
+    step: &Step,
+) -> Result<(), String> {
+    within(
+        "the time",
+        step.at,
+        Duration::ZERO..=plan.storm + profile.afterwards,
+    )
+    .map_err(longer_storm)?;
     if !job.ops().contains(&step.op.word()) {
-        return Err(format!("{:?} must be an operation of a {}, which has: {}", step.op.word(), job.word(), list(job.ops())));
+        return Err(format!(
+            "{:?} must be an operation of a {}, which has: {}",
+            step.op.word(),
+            job.word(),
+            list(job.ops())
+        ));
     }
     match job {
         Job::Instance(_, _, own, _) if step.op != Op::RemoveFromCatalog && step.agent != *own => {
-            return Err(format!("{} must be {own}, the agent of this instance", step.agent));
+            return Err(format!(
+                "{} must be {own}, the agent of this instance",
+                step.agent
+            ));
         }
         _ => among("agents", &[step.agent], &plan.agents())?,
     }
-    if let Some(key) = step.op.keys().iter().find(|key| key.strip_prefix(profile.prefix).is_none_or(|rest| rest.contains('/'))) {
-        return Err(format!("key {key:?} must lie right below {:?}, where {} looks", profile.prefix, plan.scenario));
+    if let Some(key) = step.op.keys().iter().find(|key| {
+        key.strip_prefix(profile.prefix)
+            .is_none_or(|rest| rest.contains('/'))
+    }) {
+        return Err(format!(
+            "key {key:?} must lie right below {:?}, where {} looks",
+            profile.prefix, plan.scenario
+        ));
     }
     match step.op {
-        Op::Request(ref method, ..) if !METHODS.contains(&&*method.0) => Err(format!("{:?} must be a method: {}", method.0, list(METHODS))),
-        Op::Request(ref method, ref path, _) if &*method.0 == "GET" && path.0.starts_with("/ui/") => Ok(()),
+        Op::Request(ref method, ..) if !METHODS.contains(&&*method.0) => Err(format!(
+            "{:?} must be a method: {}",
+            method.0,
+            list(METHODS)
+        )),
+        Op::Request(ref method, ref path, _)
+            if &*method.0 == "GET" && path.0.starts_with("/ui/") =>
+        {
+            Ok(())
+        }
         Op::Request(_, ref path, _) | Op::Follow(ref path, _) if !path.0.starts_with("/v1/") => {
             Err(format!("{:?} must be a path that begins with /v1/", path.0))
         }
-        Op::Resolve(ref name) if name.0.len() > 250 || name.0.split('.').any(|label| !(1..64).contains(&label.len())) => {
-            Err(format!("{:?} must be a DNS name such as web.service.consul", name.0))
+        Op::Resolve(ref name)
+            if name.0.len() > 250
+                || name
+                    .0
+                    .split('.')
+                    .any(|label| !(1..64).contains(&label.len())) =>
+        {
+            Err(format!(
+                "{:?} must be a DNS name such as web.service.consul",
+                name.0
+            ))
         }
         Op::Lock(_, ttl, ..) | Op::PutBrief(_, ttl) => within("the TTL", ttl, SECOND..=8 * SECOND),
-        Op::Watch(_, wait) | Op::Follow(_, wait) => within("the wait", wait, SECOND / 1_000..=600 * SECOND),
+        Op::Watch(_, wait) | Op::Follow(_, wait) => {
+            within("the wait", wait, SECOND / 1_000..=600 * SECOND)
+        }
         _ => Ok(()),
     }
 }

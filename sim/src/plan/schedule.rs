@@ -21,7 +21,11 @@ pub struct Schedule {
 impl Schedule {
     /// One schedule for each client of `plan`.
     pub fn all(plan: &Arc<Plan>) -> impl Iterator<Item = Schedule> {
-        (0..plan.programs.len()).map(|program| Schedule { plan: plan.clone(), program, next: 0 })
+        (0..plan.programs.len()).map(|program| Schedule {
+            plan: plan.clone(),
+            program,
+            next: 0,
+        })
     }
 
     /// The client whose operations these are.
@@ -42,7 +46,10 @@ impl Schedule {
     /// Waits for the next operation. Its random stream is independent of earlier operations.
     pub async fn next(&mut self) -> Option<(Step, Prng)> {
         loop {
-            let (step, passed) = (self.program().steps.get(self.next)?.clone(), Duration::from_nanos(now()));
+            let (step, passed) = (
+                self.program().steps.get(self.next)?.clone(),
+                Duration::from_nanos(now()),
+            );
             self.next += 1;
             if step.at + OVERDUE < passed {
                 // Skipping consumes no time and no randomness, so the plan without this operation runs identically.

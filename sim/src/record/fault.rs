@@ -157,7 +157,15 @@ impl Fault {
             (Some(_), Some(leader)) => leader.words(),
             (other, _) => other.unwrap_or(word).to_owned(),
         };
-        Fault::from_words(&self.words().split(' ').map(host).collect::<Vec<_>>().join(" ")).expect("a host is a target")
+        Fault::from_words(
+            &self
+                .words()
+                .split(' ')
+                .map(host)
+                .collect::<Vec<_>>()
+                .join(" "),
+        )
+        .expect("a host is a target")
     }
 
     /// The hosts that it hits, given the current `leader`. Empty if it affects the whole network.
@@ -171,13 +179,31 @@ impl Fault {
 
     /// Whether the fault suspends any invariant. Clock faults, duplicated or reordered datagrams and reloads do not.
     pub fn harms(&self) -> bool {
-        let of_clocks = matches!(self, Fault::Drift(..) | Fault::WallStep(..) | Fault::WallRate(..));
-        !of_clocks && !matches!(self, Fault::Duplicate(_) | Fault::Echo(_) | Fault::Reorder(_) | Fault::Reload(_) | Fault::Autopilot(..))
+        let of_clocks = matches!(
+            self,
+            Fault::Drift(..) | Fault::WallStep(..) | Fault::WallRate(..)
+        );
+        !of_clocks
+            && !matches!(
+                self,
+                Fault::Duplicate(_)
+                    | Fault::Echo(_)
+                    | Fault::Reorder(_)
+                    | Fault::Reload(_)
+                    | Fault::Autopilot(..)
+            )
     }
 
     /// Whether an affected server stops being a voter.
     pub fn removes_voter(&self) -> bool {
-        matches!(self, Fault::Wipe(_) | Fault::Leave(_) | Fault::ForceLeave(..) | Fault::RemovePeer(..) | Fault::Rename(_))
+        matches!(
+            self,
+            Fault::Wipe(_)
+                | Fault::Leave(_)
+                | Fault::ForceLeave(..)
+                | Fault::RemovePeer(..)
+                | Fault::Rename(_)
+        )
     }
 }
 
@@ -197,7 +223,9 @@ pub struct InjectedFault {
 impl InjectedFault {
     /// Whether it affects `host`. A partition affects the hosts on both sides.
     pub fn concerns(&self, host: HostId) -> bool {
-        self.hosts.is_empty() || self.hosts.contains(&host) || matches!(self.fault, Fault::Split(_) | Fault::Minority(..))
+        self.hosts.is_empty()
+            || self.hosts.contains(&host)
+            || matches!(self.fault, Fault::Split(_) | Fault::Minority(..))
     }
 
     /// Whether an agent was shutting down between `from` and `to`, which ends its blocking queries at once.

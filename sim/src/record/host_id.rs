@@ -46,9 +46,15 @@ mod tests {
 
     #[test]
     fn loopback_is_oneself_and_foreign_networks_are_nobody() {
-        assert_eq!(HostId::behind("127.0.0.1".parse().unwrap(), HostId(3)), Some(HostId(3)));
+        assert_eq!(
+            HostId::behind("127.0.0.1".parse().unwrap(), HostId(3)),
+            Some(HostId(3))
+        );
         assert_eq!(HostId::behind(HostId(4).ip(), HostId(3)), Some(HostId(4)));
-        assert_eq!(HostId::behind("192.168.0.4".parse().unwrap(), HostId(3)), None);
+        assert_eq!(
+            HostId::behind("192.168.0.4".parse().unwrap(), HostId(3)),
+            None
+        );
         assert_eq!(HostId::behind("::1".parse().unwrap(), HostId(3)), None);
     }
 }

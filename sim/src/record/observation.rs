@@ -57,8 +57,12 @@ impl Record {
     /// When time limits start to apply: [`SETTLING`] after the last fault has ended and there is a leader. `Nanos::MAX`
     /// if that never happened.
     pub fn settled_from(&self) -> Nanos {
-        let one_leader = |recovery: &Recovery| Some(recovery.from.max(recovery.one_leader?) + SETTLING);
-        self.recovery.as_ref().and_then(one_leader).unwrap_or(Nanos::MAX)
+        let one_leader =
+            |recovery: &Recovery| Some(recovery.from.max(recovery.one_leader?) + SETTLING);
+        self.recovery
+            .as_ref()
+            .and_then(one_leader)
+            .unwrap_or(Nanos::MAX)
     }
 
     /// The hosts that were seen applying entries.
@@ -152,9 +156,16 @@ impl Applied {
             return None;
         }
         match self.whole.as_deref()? {
-            Command::Catalog(catalog) | Command::Ordered { command: catalog, .. } => Some(catalog),
-            Command::Nothing | Command::Kv(_) | Command::Autopilot { .. } | Command::Locate(_) => None,
-            Command::Session(_) | Command::Expire(_) | Command::Txn(_) | Command::Fenced { .. } => None,
+            Command::Catalog(catalog)
+            | Command::Ordered {
+                command: catalog, ..
+            } => Some(catalog),
+            Command::Nothing | Command::Kv(_) | Command::Autopilot { .. } | Command::Locate(_) => {
+                None
+            }
+            Command::Session(_) | Command::Expire(_) | Command::Txn(_) | Command::Fenced { .. } => {
+                None
+            }
             Command::Restore(_)
             | Command::Query(_)
             | Command::Identity(_)

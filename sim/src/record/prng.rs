@@ -26,13 +26,22 @@ impl Prng {
         for byte in purpose.bytes() {
             state = mix(state.wrapping_add(u64::from(byte) + 1));
         }
-        Prng { state, origin: state, slot: 0 }.of(number)
+        Prng {
+            state,
+            origin: state,
+            slot: 0,
+        }
+        .of(number)
     }
 
     /// The `n`th substream, such as that of one fault in a lane. It does not advance this stream.
     pub fn of(&self, n: u64) -> Prng {
         let state = mix(self.origin ^ mix(n.wrapping_add(0x9e37_79b9_7f4a_7c15)));
-        Prng { state, origin: state, slot: 0 }
+        Prng {
+            state,
+            origin: state,
+            slot: 0,
+        }
     }
 
     /// The stream at `now`, which must not decrease. It is reseeded in each time slot, so one packet less on a link
@@ -53,12 +62,19 @@ impl Prng {
     /// Picks one of `choices` with probability proportional to its weight.
     pub fn weighted<T>(&mut self, choices: impl IntoIterator<Item = (u64, T)>) -> T {
         let choices: Vec<(u64, T)> = choices.into_iter().collect();
-        let (drawn, mut passed) = (self.below(choices.iter().map(|(weight, _)| weight).sum()), 0);
+        let (drawn, mut passed) = (
+            self.below(choices.iter().map(|(weight, _)| weight).sum()),
+            0,
+        );
         let reaches = |(weight, _): &(u64, T)| {
             passed += weight;
             drawn < passed
         };
-        choices.into_iter().find(reaches).expect("the pick is below the sum").1
+        choices
+            .into_iter()
+            .find(reaches)
+            .expect("the pick is below the sum")
+            .1
     }
 
     /// 64 random bits.
@@ -84,7 +100,11 @@ impl Prng {
     /// A random duration in `range`, with nanosecond resolution.
     pub fn duration(&mut self, range: &Range<Duration>) -> Duration {
         let (from, to) = (range.start.as_nanos() as u64, range.end.as_nanos() as u64);
-        Duration::from_nanos(if from < to { self.within(from..to) } else { from })
+        Duration::from_nanos(if from < to {
+            self.within(from..to)
+        } else {
+            from
+        })
     }
 
     /// True with a probability of `per_million` in a million.

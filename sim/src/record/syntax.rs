@@ -20,12 +20,17 @@ pub struct Line<'a> {
 impl<'a> Line<'a> {
     /// Starts at the beginning of `text`.
     pub fn new(text: &'a str) -> Line<'a> {
-        Line { words: text.split_whitespace(), hosts: Vec::new() }
+        Line {
+            words: text.split_whitespace(),
+            hosts: Vec::new(),
+        }
     }
 
     /// The next word. `what` describes it in the error.
     pub fn word(&mut self, what: &str) -> Result<&'a str, String> {
-        self.words.next().ok_or_else(|| format!("the line ends where {what} must follow"))
+        self.words
+            .next()
+            .ok_or_else(|| format!("the line ends where {what} must follow"))
     }
 
     /// The next value.
@@ -36,12 +41,18 @@ impl<'a> Line<'a> {
     /// Consumes a required keyword.
     pub fn expect(&mut self, wanted: &str) -> Result<(), String> {
         let word = self.word(&format!("{wanted:?}"))?;
-        if word == wanted { Ok(()) } else { Err(format!("{word:?} must be {wanted:?}")) }
+        if word == wanted {
+            Ok(())
+        } else {
+            Err(format!("{word:?} must be {wanted:?}"))
+        }
     }
 
     /// Fails if any word is left.
     pub fn end(&mut self) -> Result<(), String> {
-        self.words.next().map_or(Ok(()), |word| Err(format!("{word:?} is one word too many")))
+        self.words
+            .next()
+            .map_or(Ok(()), |word| Err(format!("{word:?} is one word too many")))
     }
 
     /// Parses a value from a part of a word.
@@ -72,7 +83,9 @@ pub trait PlanSyntax: Sized {
     fn named_hosts(&self) -> Vec<HostId> {
         let text = self.words();
         let mut line = Line::new(&text);
-        Self::read(&mut line).map(|_| line.hosts).unwrap_or_default()
+        Self::read(&mut line)
+            .map(|_| line.hosts)
+            .unwrap_or_default()
     }
 }
 
@@ -140,8 +153,12 @@ impl PlanSyntax for Duration {
 
     fn read(line: &mut Line<'_>) -> Result<Duration, String> {
         let word = line.word("a time")?;
-        let time = duration::parse(word).ok().filter(|time| *time <= MAX_DURATION);
-        time.ok_or_else(|| format!("{word:?} must be a time such as 250ms, 1.5s or 5m, and at most 24h"))
+        let time = duration::parse(word)
+            .ok()
+            .filter(|time| *time <= MAX_DURATION);
+        time.ok_or_else(|| {
+            format!("{word:?} must be a time such as 250ms, 1.5s or 5m, and at most 24h")
+        })
     }
 }
 
@@ -152,9 +169,12 @@ impl PlanSyntax for Range<Duration> {
 
     fn read(line: &mut Line<'_>) -> Result<Self, String> {
         let word = line.word("a range of times")?;
-        let rule = || format!("{word:?} must be a range of times such as 1ms..5ms, the shorter one first");
+        let rule =
+            || format!("{word:?} must be a range of times such as 1ms..5ms, the shorter one first");
         let (from, to) = word.split_once("..").ok_or_else(rule)?;
-        Some(line.part(from)?..line.part(to)?).filter(|range: &Self| range.start <= range.end).ok_or_else(rule)
+        Some(line.part(from)?..line.part(to)?)
+            .filter(|range: &Self| range.start <= range.end)
+            .ok_or_else(rule)
     }
 }
 
@@ -165,8 +185,13 @@ impl PlanSyntax for HostId {
 
     fn read(line: &mut Line<'_>) -> Result<HostId, String> {
         let word = line.word("a node")?;
-        let number = word.strip_prefix("node").or_else(|| word.strip_prefix('n')).and_then(|number| number.parse().ok());
-        let host = number.filter(|number| (1..=250).contains(number)).map(HostId);
+        let number = word
+            .strip_prefix("node")
+            .or_else(|| word.strip_prefix('n'))
+            .and_then(|number| number.parse().ok());
+        let host = number
+            .filter(|number| (1..=250).contains(number))
+            .map(HostId);
         line.hosts.extend(host);
         host.ok_or_else(|| format!("{word:?} must be a node from n1 to n250"))
     }
@@ -175,14 +200,25 @@ impl PlanSyntax for HostId {
 /// A name that needs no URL escaping. The empty name is written `""`.
 impl PlanSyntax for Arc<str> {
     fn words(&self) -> String {
-        if self.is_empty() { "\"\"".to_owned() } else { self.to_string() }
+        if self.is_empty() {
+            "\"\"".to_owned()
+        } else {
+            self.to_string()
+        }
     }
 
     fn read(line: &mut Line<'_>) -> Result<Self, String> {
         match line.word("a name")? {
             "\"\"" => Ok("".into()),
-            word if word.chars().all(|c| c.is_ascii_alphanumeric() || "-_/".contains(c)) => Ok(word.into()),
-            word => Err(format!("{word:?} must be a name of letters, digits, -, _ and /")),
+            word if word
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-_/".contains(c)) =>
+            {
+                Ok(word.into())
+            }
+            word => Err(format!(
+                "{word:?} must be a name of letters, digits, -, _ and /"
+            )),
         }
     }
 }
@@ -204,20 +240,30 @@ impl PlanSyntax for Verbatim {
 
     fn read(line: &mut Line<'_>) -> Result<Self, String> {
         let word = line.word("a word")?;
-        if word.bytes().all(|byte| byte.is_ascii_graphic()) { Ok(word.into()) } else { Err(format!("{word:?} must be printable ASCII")) }
+        if word.bytes().all(|byte| byte.is_ascii_graphic()) {
+            Ok(word.into())
+        } else {
+            Err(format!("{word:?} must be printable ASCII"))
+        }
     }
 }
 
 /// One word: `n1,n2,n3`, or `none`.
 impl<T: PlanSyntax> PlanSyntax for Vec<T> {
     fn words(&self) -> String {
-        if self.is_empty() { "none".to_owned() } else { self.iter().map(T::words).collect::<Vec<_>>().join(",") }
+        if self.is_empty() {
+            "none".to_owned()
+        } else {
+            self.iter().map(T::words).collect::<Vec<_>>().join(",")
+        }
     }
 
     fn read(line: &mut Line<'_>) -> Result<Self, String> {
         match line.word("a list")? {
             "none" => Ok(Vec::new()),
-            list if list.split(',').any(str::is_empty) => Err(format!("{list:?} must be a list with commas and without spaces")),
+            list if list.split(',').any(str::is_empty) => Err(format!(
+                "{list:?} must be a list with commas and without spaces"
+            )),
             list => list.split(',').map(|text| line.part(text)).collect(),
         }
     }

@@ -24,7 +24,10 @@ fn fold_word(hash: u128, word: u64) -> u128 {
 fn fold(mut hash: u128, bytes: &[u8]) -> u128 {
     let mut words = bytes.chunks_exact(8);
     for word in &mut words {
-        hash = fold_word(hash, u64::from_le_bytes(word.try_into().expect("eight bytes")));
+        hash = fold_word(
+            hash,
+            u64::from_le_bytes(word.try_into().expect("eight bytes")),
+        );
     }
     for byte in words.remainder() {
         hash = (hash ^ u128::from(*byte)).wrapping_mul(PRIME);
@@ -48,12 +51,22 @@ pub struct Entry {
 impl Entry {
     /// An event without content.
     pub fn plain(kind: &'static str, a: u64, b: u64) -> Entry {
-        Entry { kind, numbers: [a, b], len: 0, digest: 0 }
+        Entry {
+            kind,
+            numbers: [a, b],
+            len: 0,
+            digest: 0,
+        }
     }
 
     /// An event with content.
     pub fn with(kind: &'static str, a: u64, b: u64, content: &[u8]) -> Entry {
-        Entry { kind, numbers: [a, b], len: content.len(), digest: digest(content) }
+        Entry {
+            kind,
+            numbers: [a, b],
+            len: content.len(),
+            digest: digest(content),
+        }
     }
 }
 
@@ -70,21 +83,41 @@ pub struct Trace {
 impl Trace {
     /// An empty trace; lines go to `text`.
     pub fn new(text: Option<Box<dyn Write + Send>>) -> Trace {
-        Trace { hash: BASIS, events: 0, by_kind: BTreeMap::new(), is_full: text.is_some(), text }
+        Trace {
+            hash: BASIS,
+            events: 0,
+            by_kind: BTreeMap::new(),
+            is_full: text.is_some(),
+            text,
+        }
     }
 
     /// Folds in an event of node `host_id` at `now` nanoseconds of virtual time.
     pub fn record(&mut self, now: u64, host_id: u8, entry: Entry) {
         let mut hash = fold(self.hash, entry.kind.as_bytes());
         let [a, b] = entry.numbers;
-        for word in [now, u64::from(host_id), a, b, entry.digest as u64, (entry.digest >> 64) as u64] {
+        for word in [
+            now,
+            u64::from(host_id),
+            a,
+            b,
+            entry.digest as u64,
+            (entry.digest >> 64) as u64,
+        ] {
             hash = fold_word(hash, word);
         }
         self.hash = hash;
         self.events += 1;
         *self.by_kind.entry(entry.kind).or_default() += 1;
         if self.is_full {
-            self.line(now, host_id, format_args!("{} {a} {b} len={} {:016x}", entry.kind, entry.len, entry.digest as u64));
+            self.line(
+                now,
+                host_id,
+                format_args!(
+                    "{} {a} {b} len={} {:016x}",
+                    entry.kind, entry.len, entry.digest as u64
+                ),
+            );
         }
     }
 
@@ -99,8 +132,17 @@ impl Trace {
     pub fn print(&mut self, now: u64, host_id: u8, line: fmt::Arguments<'_>) {
         if let Some(text) = &mut self.text {
             // A closed output (`| head`) must not affect the run.
-            let host = if host_id == crate::record::SUPERVISOR.0 { String::new() } else { format!("n{host_id} ") };
-            let _ = writeln!(text, "{:>4}.{:09} {host}{line}", now / 1_000_000_000, now % 1_000_000_000);
+            let host = if host_id == crate::record::SUPERVISOR.0 {
+                String::new()
+            } else {
+                format!("n{host_id} ")
+            };
+            let _ = writeln!(
+                text,
+                "{:>4}.{:09} {host}{line}",
+                now / 1_000_000_000,
+                now % 1_000_000_000
+            );
         }
     }
 

@@ -16,7 +16,15 @@ pub struct Violation {
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (sentence, picture) = self.message.split_at(self.message.find('\n').unwrap_or(self.message.len()));
-        write!(f, "{}: {sentence} (t={}.{:03} s){picture}", self.id, self.at / 1_000_000_000, self.at / 1_000_000 % 1_000)
+        let (sentence, picture) = self
+            .message
+            .split_at(self.message.find('\n').unwrap_or(self.message.len()));
+        write!(
+            f,
+            "{}: {sentence} (t={}.{:03} s){picture}",
+            self.id,
+            self.at / 1_000_000_000,
+            self.at / 1_000_000 % 1_000
+        )
     }
 }

@@ -43,15 +43,24 @@ pub const PROFILE: FaultProfile = FaultProfile {
 };
 
 /// Like `PROFILE`, but agents also leave, and are removed, renamed and wiped.
-pub const TURNOVER: FaultProfile =
-    FaultProfile { lasts: Duration::from_secs(25), clients: 1, kinds: &[FaultKind::MEMBERSHIP, FaultKind::COMMON], ..PROFILE };
+pub const TURNOVER: FaultProfile = FaultProfile {
+    lasts: Duration::from_secs(25),
+    clients: 1,
+    kinds: &[FaultKind::MEMBERSHIP, FaultKind::COMMON],
+    ..PROFILE
+};
 
 /// The simulator's benchmark: three servers under a steady load, without faults.
 pub const STEADY: FaultProfile = FaultProfile {
     kinds: &[],
     finish: |plan, _| {
         let (servers, users) = (plan.servers[..3].to_vec(), plan.users.clone());
-        *plan = Plan { servers, users, storm: plan.storm, ..Plan::empty(plan.scenario, plan.seed) };
+        *plan = Plan {
+            servers,
+            users,
+            storm: plan.storm,
+            ..Plan::empty(plan.scenario, plan.seed)
+        };
         workload::generate_steady_users(plan, plan.storm + PROFILE.afterwards);
     },
     ..PROFILE
@@ -64,7 +73,11 @@ const SEATED_WITHIN: Duration = Duration::from_secs(120);
 /// Runs a plan.
 pub async fn chaos(plan: Arc<Plan>) -> Findings {
     let cluster = Cluster::<RealAgent>::start(&plan);
-    for host in plan.agents().into_iter().filter(|_| is_planted("lying-fsync")) {
+    for host in plan
+        .agents()
+        .into_iter()
+        .filter(|_| is_planted("lying-fsync"))
+    {
         world::with(|w| w.host(host).disk_state.hardware.fsync_mode = FsyncMode::Lying);
     }
     let recorder = HistoryRecorder::new();
@@ -83,25 +96,44 @@ pub async fn chaos(plan: Arc<Plan>) -> Findings {
     let mut counts = counts(&history.operations, &record.roles.len(), &plan);
     counts.insert("operations", history.operations.len() as u64);
     counts.insert("undecided-keys", checked.report.undecided.len() as u64);
-    Findings { violations: violations(&checked), counts }
+    Findings {
+        violations: violations(&checked),
+        counts,
+    }
 }
 
 /// Runs the liveness trials on a user's host.
-pub(super) async fn prove(nodes: &Nodes, plan: &Plan, recorder: &HistoryRecorder) -> Vec<LivenessProbe> {
+pub(super) async fn prove(
+    nodes: &Nodes,
+    plan: &Plan,
+    recorder: &HistoryRecorder,
+) -> Vec<LivenessProbe> {
     let (agents, recorder) = (plan.agents(), recorder.clone());
-    let trying = nodes.spawn(plan.users[0], async move { workload::trials(&agents, &recorder).await });
+    let trying = nodes.spawn(plan.users[0], async move {
+        workload::trials(&agents, &recorder).await
+    });
     trying.await.expect("users' hosts have no faults")
 }
 
 /// Waits for the agents that have left or were removed.
 pub(super) async fn await_returns(cluster: &Cluster<RealAgent>, plan: &Plan) {
-    if !plan.scheduled_faults.iter().any(|scheduled| scheduled.fault.removes_voter() || scheduled.lasts > DEAD_GRACE) {
+    if !plan
+        .scheduled_faults
+        .iter()
+        .any(|scheduled| scheduled.fault.removes_voter() || scheduled.lasts > DEAD_GRACE)
+    {
         return;
     }
     // An operator's last request may still be waiting for a leader.
     crate::world::runtime::KernelWait::after(Duration::from_secs(8)).await;
-    if !until(SEATED_WITHIN, || is_one_cluster(cluster, &plan.servers) && crate::harness::recovery::sees_everyone(cluster, plan)).await {
-        let message = format!("{SEATED_WITHIN:?} after the faults an agent or a vote is still missing");
+    if !until(SEATED_WITHIN, || {
+        is_one_cluster(cluster, &plan.servers)
+            && crate::harness::recovery::sees_everyone(cluster, plan)
+    })
+    .await
+    {
+        let message =
+            format!("{SEATED_WITHIN:?} after the faults an agent or a vote is still missing");
         world::with(|w| w.fail("J4-everyone-comes-back", message));
     }
 }
@@ -110,16 +142,38 @@ pub(super) fn violations(checked: &CheckResult) -> Vec<Violation> {
     // The servers' apply order was verified against every response and against real time, so a legal order exists. If
     // the search gives up, only the cross-check is missing.
     let counts = checked.report.verdict() != Verdict::Unknown;
-    checked.violations.iter().cloned().chain(Violation::of_history(&checked.report).filter(|_| counts)).collect()
+    checked
+        .violations
+        .iter()
+        .cloned()
+        .chain(Violation::of_history(&checked.report).filter(|_| counts))
+        .collect()
 }
 
 fn counts(operations: &[Operation], leaders: &usize, plan: &Plan) -> BTreeMap<&'static str, u64> {
-    let count = |wanted: fn(&Operation) -> bool| operations.iter().filter(|operation| wanted(operation)).count() as u64;
+    let count = |wanted: fn(&Operation) -> bool| {
+        operations
+            .iter()
+            .filter(|operation| wanted(operation))
+            .count() as u64
+    };
     BTreeMap::from([
-        ("acknowledged", count(|o| matches!(o.outcome, Outcome::Wrote { .. }))),
-        ("read", count(|o| matches!(o.outcome, Outcome::Read { .. }) && !is_stale(o))),
-        ("stale", count(|o| matches!(o.outcome, Outcome::Read { .. }) && is_stale(o))),
-        ("unknown", count(|o| o.action.writes() && o.outcome == Outcome::Unknown)),
+        (
+            "acknowledged",
+            count(|o| matches!(o.outcome, Outcome::Wrote { .. })),
+        ),
+        (
+            "read",
+            count(|o| matches!(o.outcome, Outcome::Read { .. }) && !is_stale(o)),
+        ),
+        (
+            "stale",
+            count(|o| matches!(o.outcome, Outcome::Read { .. }) && is_stale(o)),
+        ),
+        (
+            "unknown",
+            count(|o| o.action.writes() && o.outcome == Outcome::Unknown),
+        ),
         ("elections", *leaders as u64),
         ("faults", plan.scheduled_faults.len() as u64),
     ])
@@ -140,9 +194,22 @@ mod tests {
     #[test]
     fn a_search_that_gives_up_counts_only_where_the_log_was_not_verified() {
         let simulated = simulate(0, None, || async {
-            let report = Report { operations: 1, keys: 1, steps: 1, broken: None, counterexample: None, undecided: vec!["w/0".into()] };
+            let report = Report {
+                operations: 1,
+                keys: 1,
+                steps: 1,
+                broken: None,
+                counterexample: None,
+                undecided: vec!["w/0".into()],
+            };
             let alone = Violation::of_history(&report).map(|violation| violation.id);
-            (alone, violations(&CheckResult { violations: Vec::new(), report }))
+            (
+                alone,
+                violations(&CheckResult {
+                    violations: Vec::new(),
+                    report,
+                }),
+            )
         });
         assert_eq!(simulated.value, Ok((Some("K7-decided"), Vec::new())));
     }

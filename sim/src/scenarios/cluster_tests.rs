@@ -23,7 +23,10 @@ impl Agent for Toy {
 
     async fn start(member: Member) -> Result<Toy, std::io::Error> {
         let listener = Sim::tcp_listen(member.host.addr(8300)).await?;
-        Ok(Toy { host: member.host, _listener: listener.into() })
+        Ok(Toy {
+            host: member.host,
+            _listener: listener.into(),
+        })
     }
 
     async fn stopped(&self) {
@@ -45,14 +48,22 @@ fn plan(seed: u64) -> Plan {
         "chaos",
         seed,
         Some(&crate::scenarios::chaos::PROFILE),
-        &ScenarioOverrides::only(&[FaultKind::PowerLoss, FaultKind::Partition, FaultKind::Clog, FaultKind::Loss]),
+        &ScenarioOverrides::only(&[
+            FaultKind::PowerLoss,
+            FaultKind::Partition,
+            FaultKind::Clog,
+            FaultKind::Loss,
+        ]),
     )
 }
 
 #[test]
 fn a_killed_agent_is_gone_until_its_restart_and_one_that_stopped_comes_back_by_itself() {
     let simulated = simulate(1, None, || async {
-        let cluster = Cluster::<Toy>::start(&Plan { scheduled_faults: Vec::new(), ..plan(1) });
+        let cluster = Cluster::<Toy>::start(&Plan {
+            scheduled_faults: Vec::new(),
+            ..plan(1)
+        });
         KernelWait::after(Duration::from_secs(1)).await;
         assert_eq!(cluster.leader(), Some(HostId(1)));
         cluster.nodes.crash(HostId(1), Crash::Power);
@@ -63,7 +74,10 @@ fn a_killed_agent_is_gone_until_its_restart_and_one_that_stopped_comes_back_by_i
         KernelWait::after(Duration::from_millis(8_500)).await;
         assert!(cluster.agent(HostId(2)).is_none(), "it has stopped");
         KernelWait::after(Duration::from_secs(1)).await;
-        assert!(cluster.agent(HostId(2)).is_some(), "its supervisor has started it again");
+        assert!(
+            cluster.agent(HostId(2)).is_some(),
+            "its supervisor has started it again"
+        );
     });
     assert_eq!(simulated.value, Ok(()));
 }
@@ -76,17 +90,35 @@ fn a_fault_phase_leaves_everyone_running_every_way_open_and_the_network_config_a
             let cluster = Cluster::<Toy>::start(&plan);
             cluster.inject_faults(&plan).await;
             // The agent that exits by itself may be waiting for its restart.
-            KernelWait::after(Duration::from_secs(u64::from(cluster.agent(HostId(2)).is_none()))).await;
+            KernelWait::after(Duration::from_secs(u64::from(
+                cluster.agent(HostId(2)).is_none(),
+            )))
+            .await;
             for host in cluster.nodes.everyone() {
                 assert_eq!(cluster.nodes.condition(host), Condition::Running);
-                let all_open = |w: &mut world::World| cluster.nodes.everyone().into_iter().all(|to| w.reaches(host, to));
+                let all_open = |w: &mut world::World| {
+                    cluster
+                        .nodes
+                        .everyone()
+                        .into_iter()
+                        .all(|to| w.reaches(host, to))
+                };
                 assert!(world::with(all_open), "{host} is cut off");
             }
             world::with(|w| {
-                assert_eq!(w.network.config, world::NetworkConfig { latency: plan.latency.clone(), ..world::NetworkConfig::healthy() })
+                assert_eq!(
+                    w.network.config,
+                    world::NetworkConfig {
+                        latency: plan.latency.clone(),
+                        ..world::NetworkConfig::healthy()
+                    }
+                )
             });
         });
         assert_eq!(simulated.value, Ok(()), "seed {seed}");
-        assert_eq!(simulated.footprint.by_kind["fault"] as usize, plan(seed).scheduled_faults.len());
+        assert_eq!(
+            simulated.footprint.by_kind["fault"] as usize,
+            plan(seed).scheduled_faults.len()
+        );
     }
 }

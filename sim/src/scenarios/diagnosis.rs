@@ -42,17 +42,39 @@ pub async fn diagnosis() -> Findings {
 async fn simulate() -> Result<u64, String> {
     let plan = plan(&SERVERS, &[ASKED, WORKER], &[]);
     // A removed server is another fault than an unreachable one.
-    SERVERS.into_iter().for_each(|host| configure(host, "autopilot", json!({"cleanup_dead_servers": false})));
+    SERVERS
+        .into_iter()
+        .for_each(|host| configure(host, "autopilot", json!({"cleanup_dead_servers": false})));
     configure(ASKED, "ui_config", json!({"enabled": true}));
-    let (cluster, mut rng) = (Cluster::<RealAgent>::start(&plan), Prng::new(plan.seed, "diagnosis", 0));
+    let (cluster, mut rng) = (
+        Cluster::<RealAgent>::start(&plan),
+        Prng::new(plan.seed, "diagnosis", 0),
+    );
     let service = json!({"Name": "web", "Port": 80, "Tags": ["blue"], "Check": {"CheckID": "up", "TTL": "24h", "Status": "passing"}});
     insist(WORKER, Method::PUT, "/v1/agent/service/register", &service).await?;
-    eventually(TIMEOUT, async || match explained("cluster").await?["Servers"].as_array() {
-        Some(servers) if servers.iter().filter(|server| server["Voter"] == true).count() == SERVERS.len() => Ok(()),
-        _ => Err("the cluster has not formed".to_owned()),
-    })
+    eventually(
+        TIMEOUT,
+        async || match explained("cluster").await?["Servers"].as_array() {
+            Some(servers)
+                if servers
+                    .iter()
+                    .filter(|server| server["Voter"] == true)
+                    .count()
+                    == SERVERS.len() =>
+            {
+                Ok(())
+            }
+            _ => Err("the cluster has not formed".to_owned()),
+        },
+    )
     .await?;
-    insist(ASKED, Method::POST, "/v1/query", &json!({"Name": "web", "Service": {"Service": "web"}})).await?;
+    insist(
+        ASKED,
+        Method::POST,
+        "/v1/query",
+        &json!({"Name": "web", "Service": {"Service": "web"}}),
+    )
+    .await?;
     for _ in 0..ROUNDS {
         finds("cluster", None).await?;
         strike_host(&cluster, &mut rng).await?;
@@ -66,7 +88,14 @@ async fn simulate() -> Result<u64, String> {
 }
 
 async fn explained(subject: &str) -> Result<Value, String> {
-    match request(ASKED, Method::GET, &format!("explain/{subject}"), &Value::Null).await? {
+    match request(
+        ASKED,
+        Method::GET,
+        &format!("explain/{subject}"),
+        &Value::Null,
+    )
+    .await?
+    {
         (200, diagnosis) => Ok(diagnosis),
         other => Err(format!("{subject} is answered with {other:?}")),
     }
@@ -77,42 +106,102 @@ async fn finds(subject: &str, expected: Option<(&str, &str)>) -> Result<(), Stri
     eventually(TIMEOUT, async || {
         let diagnosis = explained(subject).await?;
         let findings = diagnosis["Findings"].as_array().into_iter().flatten();
-        let mut problems = findings.filter(|one| one["Severity"] != "ok" && OPEN_PORTS.iter().all(|code| one["Code"] != *code));
+        let mut problems = findings.filter(|one| {
+            one["Severity"] != "ok" && OPEN_PORTS.iter().all(|code| one["Code"] != *code)
+        });
         let is_right = match expected {
-            Some((code, text)) => problems.any(|one| one["Code"] == code && one["Summary"].to_string().contains(text)),
+            Some((code, text)) => {
+                problems.any(|one| one["Code"] == code && one["Summary"].to_string().contains(text))
+            }
             None => problems.count() == 0 && diagnosis["NotAsked"] == json!([]),
         };
-        if is_right { Ok(()) } else { Err(format!("{subject} should show {expected:?}, and shows {diagnosis}")) }
+        if is_right {
+            Ok(())
+        } else {
+            Err(format!(
+                "{subject} should show {expected:?}, and shows {diagnosis}"
+            ))
+        }
     })
     .await
 }
 
 /// Checks whether a page of the web UI has `text`. Its reads are linearizable, so there is no retry.
 async fn page_has(page: &str, text: &str, expected: bool) -> Result<(), String> {
-    let reply = Connection::new(ASKED).ask(Method::GET, &format!("/ui/dc1/{page}"), Default::default(), TIMEOUT).await;
-    match reply.map(|reply| (reply.status, String::from_utf8_lossy(&reply.body).contains(text))) {
+    let reply = Connection::new(ASKED)
+        .ask(
+            Method::GET,
+            &format!("/ui/dc1/{page}"),
+            Default::default(),
+            TIMEOUT,
+        )
+        .await;
+    match reply.map(|reply| {
+        (
+            reply.status,
+            String::from_utf8_lossy(&reply.body).contains(text),
+        )
+    }) {
         Ok((200, found)) if found == expected => Ok(()),
-        other => Err(format!("the page {page} should have {text:?}: {expected}; its status and whether it has: {other:?}")),
+        other => Err(format!(
+            "the page {page} should have {text:?}: {expected}; its status and whether it has: {other:?}"
+        )),
     }
 }
 
 async fn strike_host(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Result<(), String> {
     let one = *rng.pick(&SERVERS);
-    let (other, at, slow) = (HostId(one.0 % 3 + 1), FaultTarget::At(one), Duration::from_millis(150));
-    let follower = if cluster.leader() == Some(one) { other } else { one };
+    let (other, at, slow) = (
+        HostId(one.0 % 3 + 1),
+        FaultTarget::At(one),
+        Duration::from_millis(150),
+    );
+    let follower = if cluster.leader() == Some(one) {
+        other
+    } else {
+        one
+    };
     let leader = cluster.leader().unwrap_or(one);
     let faults = [
-        (Fault::Crash(at, Crash::Power), "server-unreachable", one.to_string()),
+        (
+            Fault::Crash(at, Crash::Power),
+            "server-unreachable",
+            one.to_string(),
+        ),
         (Fault::Freeze(at), "no-tolerance", String::new()),
-        (Fault::Blackout(vec![one, other]), "no-quorum", "1 of 3".to_owned()),
-        (Fault::Blackout(SERVERS.to_vec()), "no-servers", "0 of 3".to_owned()),
+        (
+            Fault::Blackout(vec![one, other]),
+            "no-quorum",
+            "1 of 3".to_owned(),
+        ),
+        (
+            Fault::Blackout(SERVERS.to_vec()),
+            "no-servers",
+            "0 of 3".to_owned(),
+        ),
         (Fault::StallDisk(at), "slow-disk", one.to_string()),
-        (Fault::Unlink(ASKED, follower), "link-down", "although the leader can".to_owned()),
-        (Fault::Unlink(ASKED, leader), "link-down", format!("This agent cannot reach server {leader}")),
+        (
+            Fault::Unlink(ASKED, follower),
+            "link-down",
+            "although the leader can".to_owned(),
+        ),
+        (
+            Fault::Unlink(ASKED, leader),
+            "link-down",
+            format!("This agent cannot reach server {leader}"),
+        ),
         (Fault::Unlink(one, other), "link-down", other.to_string()),
-        (Fault::Slow(slow..slow + slow / 10), "slow-link", one.to_string()),
+        (
+            Fault::Slow(slow..slow + slow / 10),
+            "slow-link",
+            one.to_string(),
+        ),
         (Fault::SlowDisk(at, slow * 3), "slow-disk", one.to_string()),
-        (Fault::Isolate(FaultTarget::At(WORKER)), "node-dead", WORKER.to_string()),
+        (
+            Fault::Isolate(FaultTarget::At(WORKER)),
+            "node-dead",
+            WORKER.to_string(),
+        ),
     ];
     let Some((fault, code, text)) = faults.get(rng.below(faults.len() as u64 + 1) as usize) else {
         cluster.nodes.step_wall(WORKER, HOUR_NANOS);
@@ -125,7 +214,10 @@ async fn strike_host(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Result<(),
     match *code {
         "node-dead" => finds(&format!("node/{WORKER}"), Some((code, text))).await?,
         "link-down" if matches!(fault, Fault::Unlink(ASKED, _)) => {
-            eventually(TIMEOUT, async || page_has("servers", "3 responding", true).await).await?;
+            eventually(TIMEOUT, async || {
+                page_has("servers", "3 responding", true).await
+            })
+            .await?;
         }
         "no-servers" => finds("service/web", Some(("no-evidence", ""))).await?,
         _ => {}
@@ -138,10 +230,24 @@ async fn strike_instance(rng: &mut Prng) -> Result<(), String> {
     let (begin, end, code) = *rng.pick(&[
         ("check/fail/up?note=drawn", "check/pass/up", "check-failing"),
         ("check/warn/up?note=drawn", "check/pass/up", "check-warning"),
-        ("maintenance?enable=true&reason=drawn", "maintenance?enable=false", "node-maintenance"),
-        ("service/maintenance/web?enable=true&reason=drawn", "service/maintenance/web?enable=false", "service-maintenance"),
+        (
+            "maintenance?enable=true&reason=drawn",
+            "maintenance?enable=false",
+            "node-maintenance",
+        ),
+        (
+            "service/maintenance/web?enable=true&reason=drawn",
+            "service/maintenance/web?enable=false",
+            "service-maintenance",
+        ),
     ]);
-    insist(WORKER, Method::PUT, &format!("/v1/agent/{begin}"), &Value::Null).await?;
+    insist(
+        WORKER,
+        Method::PUT,
+        &format!("/v1/agent/{begin}"),
+        &Value::Null,
+    )
+    .await?;
     for subject in ["service/web".to_owned(), format!("node/{WORKER}")] {
         finds(&subject, Some((code, "(drawn)"))).await?;
     }
@@ -149,9 +255,17 @@ async fn strike_instance(rng: &mut Prng) -> Result<(), String> {
         ("services?filter=tag:blue", "services/web", true),
         ("services?status=passing", "services/web", false),
         ("services/web/instances", "drawn", true),
-        (&format!("services/web/instances/{WORKER}/web"), "drawn", true),
+        (
+            &format!("services/web/instances/{WORKER}/web"),
+            "drawn",
+            true,
+        ),
         (&format!("nodes/{WORKER}"), "drawn", true),
-        (&format!("nodes?filter={ASKED}"), &format!("nodes/{WORKER}"), false),
+        (
+            &format!("nodes?filter={ASKED}"),
+            &format!("nodes/{WORKER}"),
+            false,
+        ),
         ("overview", "3 of 3 servers", true),
     ] {
         page_has(page, text, expected).await?;
@@ -159,24 +273,69 @@ async fn strike_instance(rng: &mut Prng) -> Result<(), String> {
     for (name, kind) in NAMES {
         // DNS may be stale for a moment.
         eventually(Duration::from_secs(10), async || {
-            let answer = dns::lookup(ASKED.addr(DNS), (name, kind), DnsTransport::Udp, 1, Duration::from_secs(5)).await?;
-            let (resolves, verdict) =
-                (answer.is_some_and(|answer| !answer.answers.is_empty()), explained(&format!("dns/{name}")).await?["Verdict"].to_string());
-            if resolves == verdict.contains("resolves to") { Ok(()) } else { Err(format!("DNS contradicts {verdict}")) }
+            let answer = dns::lookup(
+                ASKED.addr(DNS),
+                (name, kind),
+                DnsTransport::Udp,
+                1,
+                Duration::from_secs(5),
+            )
+            .await?;
+            let (resolves, verdict) = (
+                answer.is_some_and(|answer| !answer.answers.is_empty()),
+                explained(&format!("dns/{name}")).await?["Verdict"].to_string(),
+            );
+            if resolves == verdict.contains("resolves to") {
+                Ok(())
+            } else {
+                Err(format!("DNS contradicts {verdict}"))
+            }
         })
         .await?;
     }
-    insist(WORKER, Method::PUT, &format!("/v1/agent/{end}"), &Value::Null).await.map(drop)
+    insist(
+        WORKER,
+        Method::PUT,
+        &format!("/v1/agent/{end}"),
+        &Value::Null,
+    )
+    .await
+    .map(drop)
 }
 
 /// Revokes the token with which an instance was registered, and then changes its check.
 async fn strike_token() -> Result<(), String> {
-    let token = insist(WORKER, Method::PUT, "/v1/acl/token", &json!({"ServiceIdentities": [{"ServiceName": "db"}]})).await?;
-    let [secret, accessor] = ["SecretID", "AccessorID"].map(|field| token[field].as_str().unwrap_or_default());
+    let token = insist(
+        WORKER,
+        Method::PUT,
+        "/v1/acl/token",
+        &json!({"ServiceIdentities": [{"ServiceName": "db"}]}),
+    )
+    .await?;
+    let [secret, accessor] =
+        ["SecretID", "AccessorID"].map(|field| token[field].as_str().unwrap_or_default());
     let service = json!({"Name": "db", "Check": {"TTL": "24h"}});
-    insist(WORKER, Method::PUT, &format!("/v1/agent/service/register?token={secret}"), &service).await?;
-    insist(WORKER, Method::DELETE, &format!("/v1/acl/token/{accessor}"), &Value::Null).await?;
-    insist(WORKER, Method::PUT, "/v1/agent/check/pass/service:db", &Value::Null).await?;
+    insist(
+        WORKER,
+        Method::PUT,
+        &format!("/v1/agent/service/register?token={secret}"),
+        &service,
+    )
+    .await?;
+    insist(
+        WORKER,
+        Method::DELETE,
+        &format!("/v1/acl/token/{accessor}"),
+        &Value::Null,
+    )
+    .await?;
+    insist(
+        WORKER,
+        Method::PUT,
+        "/v1/agent/check/pass/service:db",
+        &Value::Null,
+    )
+    .await?;
     finds("service/db", Some(("sync-denied", "service:write on db"))).await?;
     finds("cluster", Some(("sync-denied", "service:write on db"))).await
 }
@@ -184,14 +343,29 @@ async fn strike_token() -> Result<(), String> {
 /// A lock that is called free must be available.
 async fn strike_lock() -> Result<(), String> {
     let acquire = async || {
-        let session = insist(ASKED, Method::PUT, "/v1/session/create", &json!({"TTL": "60s", "LockDelay": "20s"})).await?;
+        let session = insist(
+            ASKED,
+            Method::PUT,
+            "/v1/session/create",
+            &json!({"TTL": "60s", "LockDelay": "20s"}),
+        )
+        .await?;
         let id = session["ID"].as_str().unwrap_or_default().to_owned();
-        let is_held = insist(ASKED, Method::PUT, &format!("/v1/kv/job?acquire={id}"), &Value::Null).await? == true;
+        let is_held = insist(
+            ASKED,
+            Method::PUT,
+            &format!("/v1/kv/job?acquire={id}"),
+            &Value::Null,
+        )
+        .await?
+            == true;
         let verdict = explained("lock/job").await?["Verdict"].to_string();
         if is_held && verdict.contains(&id) {
             Ok(())
         } else {
-            Err(format!("session {id} holds the free lock: {is_held}; the verdict is {verdict}"))
+            Err(format!(
+                "session {id} holds the free lock: {is_held}; the verdict is {verdict}"
+            ))
         }
     };
     acquire().await?;

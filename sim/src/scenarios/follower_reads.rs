@@ -23,17 +23,33 @@ const TIMEOUT: Duration = Duration::from_millis(400);
 pub async fn follower_reads() -> History {
     let mut plan = on_three();
     let mut rng = Prng::new(plan.seed, "follower-reads", 0);
-    let mut link = |millis| LinkConfig { round_trip: rng.millis(millis), bandwidth: 1_000 * LinkConfig::MIN_BANDWIDTH, queue: TIMEOUT };
-    plan.links =
-        [(1, 2, 1..6), (1, 3, 10..60), (2, 3, 10..60)].map(|(one, other, millis)| ((HostId(one), HostId(other)), link(millis))).into();
+    let mut link = |millis| LinkConfig {
+        round_trip: rng.millis(millis),
+        bandwidth: 1_000 * LinkConfig::MIN_BANDWIDTH,
+        queue: TIMEOUT,
+    };
+    plan.links = [(1, 2, 1..6), (1, 3, 10..60), (2, 3, 10..60)]
+        .map(|(one, other, millis)| ((HostId(one), HostId(other)), link(millis)))
+        .into();
     switches(|run| run.rare.insert(LATE_APPLY));
     let (cluster, recorder) = (Cluster::<RealAgent>::start(&plan), HistoryRecorder::new());
-    let leader = settled_leader(&cluster, &plan, &recorder, 0).await.expect("a healthy cluster elects a leader");
+    let leader = settled_leader(&cluster, &plan, &recorder, 0)
+        .await
+        .expect("a healthy cluster elects a leader");
     let until = now() + 3 * PHASE.as_nanos() as u64;
-    let mut users = vec![cluster.nodes.spawn(WRITER, write(leader, recorder.clone(), until))];
-    let readers = plan.servers.iter().flat_map(|server| [Mode::Default, Mode::Default, Mode::Consistent].map(|mode| (*server, mode)));
+    let mut users = vec![
+        cluster
+            .nodes
+            .spawn(WRITER, write(leader, recorder.clone(), until)),
+    ];
+    let readers = plan.servers.iter().flat_map(|server| {
+        [Mode::Default, Mode::Default, Mode::Consistent].map(|mode| (*server, mode))
+    });
     for (client, (server, mode)) in (3..).zip(readers) {
-        let (recorder, mut rng) = (recorder.clone(), Prng::new(plan.seed, "reader", u64::from(client)));
+        let (recorder, mut rng) = (
+            recorder.clone(),
+            Prng::new(plan.seed, "reader", u64::from(client)),
+        );
         users.push(cluster.nodes.spawn(READER, async move {
             let mut reader = kv_client(client, server, &recorder, TIMEOUT);
             while now() < until {
@@ -56,7 +72,14 @@ pub async fn follower_reads() -> History {
 async fn write(server: HostId, recorder: HistoryRecorder, until: Nanos) {
     let mut writer = kv_client(2, server, &recorder, TIMEOUT);
     for number in (0..).take_while(|_| now() < until) {
-        writer.single(&KEY.into(), Action::Put { value: format!("value-{number}").into() }).await;
+        writer
+            .single(
+                &KEY.into(),
+                Action::Put {
+                    value: format!("value-{number}").into(),
+                },
+            )
+            .await;
         KernelWait::after(Duration::from_millis(15)).await;
     }
 }

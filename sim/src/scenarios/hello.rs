@@ -31,11 +31,17 @@ async fn agent(host: HostId) {
         let answer = service_fn(move |request: Request<hyper::body::Incoming>| async move {
             let path = request.uri().path().to_owned();
             let _ = request.into_body().collect().await;
-            Ok::<_, hyper::Error>(Response::new(Full::new(Bytes::from(format!("{host} {path} {}", Sim::random())))))
+            Ok::<_, hyper::Error>(Response::new(Full::new(Bytes::from(format!(
+                "{host} {path} {}",
+                Sim::random()
+            )))))
         });
         drop(Sim::spawn(async move {
             let mut http = hyper::server::conn::http1::Builder::new();
-            let _ = http.auto_date_header(false).serve_connection(TokioIo::new(stream), answer).await;
+            let _ = http
+                .auto_date_header(false)
+                .serve_connection(TokioIo::new(stream), answer)
+                .await;
         }));
     }
 }
@@ -50,17 +56,23 @@ async fn chatter(host: HostId) {
     loop {
         sleep::<Sim>(Duration::from_millis(50 + Sim::random() % 50)).await;
         for peer in SERVERS {
-            let _ = socket.send_to(&Sim::random().to_le_bytes(), peer.addr(GOSSIP)).await;
+            let _ = socket
+                .send_to(&Sim::random().to_le_bytes(), peer.addr(GOSSIP))
+                .await;
         }
     }
 }
 
 async fn journal() {
     let disk = Sim::disk(Path::new("/data")).expect("mounts");
-    let file = disk.open("journal").or_else(|_| disk.create("journal")).expect("opens");
+    let file = disk
+        .open("journal")
+        .or_else(|_| disk.create("journal"))
+        .expect("opens");
     loop {
         let end = file.size().expect("has a size");
-        file.write_at(end, &Sim::random().to_le_bytes()).expect("writes");
+        file.write_at(end, &Sim::random().to_le_bytes())
+            .expect("writes");
         file.sync().await.expect("syncs");
         sleep::<Sim>(Duration::from_millis(20)).await;
     }
@@ -69,12 +81,29 @@ async fn journal() {
 async fn ask(to: HostId, path: String) -> Option<Bytes> {
     let exchange = async {
         let stream = tcp::connect(to.addr(HTTP)).await.ok()?;
-        let (mut http, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.ok()?;
+        let (mut http, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
+            .await
+            .ok()?;
         drop(Sim::spawn(async move { drop(connection.await) }));
-        let request = Request::get(path).header("host", "x").body(Full::new(Bytes::new())).ok()?;
-        Some(http.send_request(request).await.ok()?.into_body().collect().await.ok()?.to_bytes())
+        let request = Request::get(path)
+            .header("host", "x")
+            .body(Full::new(Bytes::new()))
+            .ok()?;
+        Some(
+            http.send_request(request)
+                .await
+                .ok()?
+                .into_body()
+                .collect()
+                .await
+                .ok()?
+                .to_bytes(),
+        )
     };
-    timeout::<Sim, _>(Duration::from_secs(2), exchange).await.ok().flatten()
+    timeout::<Sim, _>(Duration::from_secs(2), exchange)
+        .await
+        .ok()
+        .flatten()
 }
 
 /// Sends requests under loss, duplication, a partition, a power loss and a freeze. Returns how many of [`REQUESTS`]
@@ -86,7 +115,11 @@ pub async fn scenario() -> u64 {
     }
     nodes.add_idle(CLIENT);
     world::with(|w| {
-        (w.network.config.loss, w.network.config.duplication, w.network.config.reordering) = (10_000, 20_000, 20_000);
+        (
+            w.network.config.loss,
+            w.network.config.duplication,
+            w.network.config.reordering,
+        ) = (10_000, 20_000, 20_000);
         let now = w.now();
         w.host(HostId(2)).clock.set_drift(now, 7_000);
     });
@@ -122,11 +155,24 @@ mod tests {
     #[test]
     fn a_hello_world_agent_answers_through_faults_and_each_seed_goes_its_own_way() {
         let (one, other) = (run(1), run(2));
-        assert!(one.value.as_ref().is_ok_and(|answered| *answered > 150), "{:?}", one.value);
+        assert!(
+            one.value.as_ref().is_ok_and(|answered| *answered > 150),
+            "{:?}",
+            one.value
+        );
         assert_ne!(one.footprint.hash, other.footprint.hash);
-        for kind in
-            ["udp.send", "udp.arrive", "udp.lost", "tcp.syn", "tcp.write", "tcp.arrive", "timer", "disk.write", "disk.sync", "fault.freeze"]
-        {
+        for kind in [
+            "udp.send",
+            "udp.arrive",
+            "udp.lost",
+            "tcp.syn",
+            "tcp.write",
+            "tcp.arrive",
+            "timer",
+            "disk.write",
+            "disk.sync",
+            "fault.freeze",
+        ] {
             assert!(
                 (1..10).any(|seed| run(seed).footprint.by_kind.contains_key(kind)),
                 "{kind} is missing from {:?}",
@@ -140,7 +186,13 @@ mod tests {
         let first: Vec<_> = (0..20).map(|seed| run(seed).footprint).collect();
         let mut again = Vec::new();
         for some in [0..4u64, 4..8, 8..12, 12..16, 16..20] {
-            let threads: Vec<_> = some.map(|seed| std::thread::Builder::new().spawn(move || run(seed).footprint).unwrap()).collect();
+            let threads: Vec<_> = some
+                .map(|seed| {
+                    std::thread::Builder::new()
+                        .spawn(move || run(seed).footprint)
+                        .unwrap()
+                })
+                .collect();
             again.extend(threads.into_iter().map(|thread| thread.join().unwrap()));
         }
         assert_eq!(first, again);

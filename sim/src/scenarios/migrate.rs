@@ -38,7 +38,8 @@ pub async fn migrate() -> Findings {
     let has_acls = !plan.seed.is_multiple_of(3);
     world::with(|w| {
         (w.encrypted, w.with_acls) = (false, has_acls);
-        w.seen_elsewhere.extend(OLD.map(|host| (host, Default::default())));
+        w.seen_elsewhere
+            .extend(OLD.map(|host| (host, Default::default())));
     });
     for host in SERVERS {
         configure(host, "bootstrap_expect", json!(3));
@@ -46,23 +47,54 @@ pub async fn migrate() -> Findings {
     }
     for host in CLIENTS {
         let check = json!({"tcp": host.addr(8500).to_string(), "interval": "4s"});
-        configure(host, "services", json!([{"name": host.to_string(), "token": crate::harness::real_agent::TOKEN, "check": check}]));
+        configure(
+            host,
+            "services",
+            json!([{"name": host.to_string(), "token": crate::harness::real_agent::TOKEN, "check": check}]),
+        );
         assign(host, OLD);
     }
-    let run = MigrationRun { cluster: Cluster::start(&plan), seed: plan.seed, has_acls, recorder: HistoryRecorder::new() };
+    let run = MigrationRun {
+        cluster: Cluster::start(&plan),
+        seed: plan.seed,
+        has_acls,
+        recorder: HistoryRecorder::new(),
+    };
     let failed = run.operate().await.err();
     let history = run.recorder.take().history;
     let report = checker::check(&history, None, Budget::default());
     world::timeline::history(&history, &report);
     // After a failed step, writes that are still in flight are missing from the history.
-    let violations = failed.map_or_else(|| Violation::of_history(&report).into_iter().collect(), |failed| vec![failed]);
-    Findings { violations, counts: BTreeMap::from([("operations", history.operations.len() as u64)]) }
+    let violations = failed.map_or_else(
+        || Violation::of_history(&report).into_iter().collect(),
+        |failed| vec![failed],
+    );
+    Findings {
+        violations,
+        counts: BTreeMap::from([("operations", history.operations.len() as u64)]),
+    }
 }
 
 /// The gossip keys differ, because the two clusters could otherwise merge.
 fn assign(host: HostId, servers: [HostId; 3]) {
-    configure(host, "retry_join", servers.iter().filter(|server| **server != host).map(|server| server.ip().to_string()).collect());
-    configure(host, "encrypt", json!(if servers == OLD { "b2xkIG9sZCBvbGQgb2xkIA==" } else { "bmV3IG5ldyBuZXcgbmV3IA==" }));
+    configure(
+        host,
+        "retry_join",
+        servers
+            .iter()
+            .filter(|server| **server != host)
+            .map(|server| server.ip().to_string())
+            .collect(),
+    );
+    configure(
+        host,
+        "encrypt",
+        json!(if servers == OLD {
+            "b2xkIG9sZCBvbGQgb2xkIA=="
+        } else {
+            "bmV3IG5ldyBuZXcgbmV3IA=="
+        }),
+    );
 }
 
 struct MigrationRun {
@@ -75,12 +107,19 @@ struct MigrationRun {
 impl MigrationRun {
     async fn operate(&self) -> Result<(), Violation> {
         for host in CLIENTS {
-            self.insist(OLD, &lookup(host), json!({}), |found| found[0].is_object()).await?;
+            self.insist(OLD, &lookup(host), json!({}), |found| found[0].is_object())
+                .await?;
         }
         let mut source = json!({"Addresses": OLD.map(|host| host.addr(8500).to_string())});
         if self.has_acls {
-            source["Token"] =
-                self.must(OLD, "PUT acl/token", json!({"Policies": [{"Name": "global-management"}]})).await?["SecretID"].take();
+            source["Token"] = self
+                .must(
+                    OLD,
+                    "PUT acl/token",
+                    json!({"Policies": [{"Name": "global-management"}]}),
+                )
+                .await?["SecretID"]
+                .take();
         }
         self.under_faults(0, self.start(&source)).await?;
         let running = Arc::new(());
@@ -88,7 +127,15 @@ impl MigrationRun {
         let users = (1..).zip([NEW, NEW].into_iter().chain(self.has_acls.then_some(OLD)));
         let users: Vec<_> = users
             .map(|(client, servers)| {
-                self.cluster.nodes.spawn(USER, count(client, servers, self.recorder.clone(), Arc::downgrade(&running)))
+                self.cluster.nodes.spawn(
+                    USER,
+                    count(
+                        client,
+                        servers,
+                        self.recorder.clone(),
+                        Arc::downgrade(&running),
+                    ),
+                )
             })
             .collect();
         tokio::select! {
@@ -106,36 +153,67 @@ impl MigrationRun {
     }
 
     async fn start(&self, source: &Value) -> Result<(), Violation> {
-        self.must(NEW, "PUT operator/migration/start", source.clone()).await?;
-        self.insist(NEW, STATUS, json!({}), |status| status["LagMillis"].is_u64()).await.map(drop)
+        self.must(NEW, "PUT operator/migration/start", source.clone())
+            .await?;
+        self.insist(NEW, STATUS, json!({}), |status| {
+            status["LagMillis"].is_u64()
+        })
+        .await
+        .map(drop)
     }
 
     async fn move_and_switch(&self, source: &Value) -> Result<(), Violation> {
-        self.under_faults(1, self.move_host(CLIENTS[0], NEW)).await?;
+        self.under_faults(1, self.move_host(CLIENTS[0], NEW))
+            .await?;
         let session = async || {
-            let created = self.must(NEW, "PUT session/create", json!({"Node": CLIENTS[0].to_string()})).await?;
-            Ok(format!("PUT kv/lock?acquire={}", created["ID"].as_str().unwrap_or_default()))
+            let created = self
+                .must(
+                    NEW,
+                    "PUT session/create",
+                    json!({"Node": CLIENTS[0].to_string()}),
+                )
+                .await?;
+            Ok(format!(
+                "PUT kv/lock?acquire={}",
+                created["ID"].as_str().unwrap_or_default()
+            ))
         };
         let (holder, rival) = (session().await?, session().await?);
-        self.insist(NEW, &holder, json!({}), |took| *took == true).await?;
+        self.insist(NEW, &holder, json!({}), |took| *took == true)
+            .await?;
         let compete = async {
             while self.must(NEW, &rival, json!({})).await? != true {
                 KernelWait::after(POLL_INTERVAL).await;
             }
-            Err(violation("V2-lock-stays", "a rival has acquired the held lock".to_owned()))
+            Err(violation(
+                "V2-lock-stays",
+                "a rival has acquired the held lock".to_owned(),
+            ))
         };
         let switch = format!("PUT operator/migration/switch?force={}", !self.has_acls);
         let rest = async {
-            self.under_faults(2, self.move_host(CLIENTS[1], NEW)).await?;
-            if self.seed.is_multiple_of(2) && self.under_faults(3, self.abort_switch(&switch)).await? {
+            self.under_faults(2, self.move_host(CLIENTS[1], NEW))
+                .await?;
+            if self.seed.is_multiple_of(2)
+                && self.under_faults(3, self.abort_switch(&switch)).await?
+            {
                 self.must(OLD, "PUT kv/rights", json!({})).await?;
-                self.under_faults(4, self.move_host(CLIENTS[1], OLD)).await?;
+                self.under_faults(4, self.move_host(CLIENTS[1], OLD))
+                    .await?;
                 self.start(source).await?;
                 self.move_host(CLIENTS[1], NEW).await?;
             }
-            self.under_faults(5, self.switch_under_load(&switch)).await?;
-            let is_held = |entry: &Value| entry[0]["LockIndex"] == 1 && entry[0]["Session"].as_str().is_some_and(|id| holder.ends_with(id));
-            self.insist(NEW, "GET kv/lock", json!({}), is_held).await.map(drop)
+            self.under_faults(5, self.switch_under_load(&switch))
+                .await?;
+            let is_held = |entry: &Value| {
+                entry[0]["LockIndex"] == 1
+                    && entry[0]["Session"]
+                        .as_str()
+                        .is_some_and(|id| holder.ends_with(id))
+            };
+            self.insist(NEW, "GET kv/lock", json!({}), is_held)
+                .await
+                .map(drop)
         };
         tokio::select! {
             biased;
@@ -148,8 +226,14 @@ impl MigrationRun {
     async fn switch_under_load(&self, switch: &str) -> Result<(), Violation> {
         let write = async |server| {
             let mut acknowledged = Vec::new();
-            for key in (0..if self.has_acls { DIRECT_WRITES } else { 0 }).map(|number| format!("direct/{server}/{number}")) {
-                if !self.ask(server, &format!("PUT kv/{key}"), &json!({})).await.0 {
+            for key in (0..if self.has_acls { DIRECT_WRITES } else { 0 })
+                .map(|number| format!("direct/{server}/{number}"))
+            {
+                if !self
+                    .ask(server, &format!("PUT kv/{key}"), &json!({}))
+                    .await
+                    .0
+                {
                     break;
                 }
                 acknowledged.push(json!(key));
@@ -157,14 +241,31 @@ impl MigrationRun {
             acknowledged
         };
         // A write then takes longer to commit than the request for the snapshot takes to arrive.
-        let slowed = OLD.map(|host| self.cluster.faults.inject(&Fault::SlowDisk(FaultTarget::At(host), Duration::from_millis(30)), None));
-        let switched = self.insist(NEW, switch, json!({}), |status| status["Phase"] == "switched");
-        let (switched, first, second, third) = tokio::join!(biased; switched, write(OLD[0]), write(OLD[1]), write(OLD[2]));
-        slowed.into_iter().for_each(|fault| self.cluster.faults.heal(fault));
+        let slowed = OLD.map(|host| {
+            self.cluster.faults.inject(
+                &Fault::SlowDisk(FaultTarget::At(host), Duration::from_millis(30)),
+                None,
+            )
+        });
+        let switched = self.insist(NEW, switch, json!({}), |status| {
+            status["Phase"] == "switched"
+        });
+        let (switched, first, second, third) =
+            tokio::join!(biased; switched, write(OLD[0]), write(OLD[1]), write(OLD[2]));
+        slowed
+            .into_iter()
+            .for_each(|fault| self.cluster.faults.heal(fault));
         switched?;
         let kept = self.must(NEW, "GET kv/?keys", json!({})).await?;
-        match [first, second, third].concat().iter().find(|key| kept.as_array().is_none_or(|kept| !kept.contains(key))) {
-            Some(lost) => Err(violation("V4-fence-loses-nothing", format!("the old cluster acknowledged {lost}, and it is lost"))),
+        match [first, second, third]
+            .concat()
+            .iter()
+            .find(|key| kept.as_array().is_none_or(|kept| !kept.contains(key)))
+        {
+            Some(lost) => Err(violation(
+                "V4-fence-loses-nothing",
+                format!("the old cluster acknowledged {lost}, and it is lost"),
+            )),
             None => Ok(()),
         }
     }
@@ -174,9 +275,17 @@ impl MigrationRun {
         self.must(NEW, switch, json!({})).await?;
         KernelWait::after(pause(&mut Prng::new(self.seed, "migrate-abort", 0)) / 50).await;
         loop {
-            self.ask(self.cluster.leader().unwrap_or(NEW[0]), "PUT operator/migration/abort", &json!({})).await;
-            let status =
-                self.insist(NEW, STATUS, json!({}), |status| status["Phase"] == "following" || status["Phase"] == "switched").await?;
+            self.ask(
+                self.cluster.leader().unwrap_or(NEW[0]),
+                "PUT operator/migration/abort",
+                &json!({}),
+            )
+            .await;
+            let status = self
+                .insist(NEW, STATUS, json!({}), |status| {
+                    status["Phase"] == "following" || status["Phase"] == "switched"
+                })
+                .await?;
             if status["Aborted"] == true || status["Phase"] == "switched" {
                 return Ok(status["Aborted"] == true);
             }
@@ -184,8 +293,16 @@ impl MigrationRun {
     }
 
     async fn move_host(&self, host: HostId, to: [HostId; 3]) -> Result<(), Violation> {
-        self.must(NEW, &format!("PUT operator/migration/host/{host}?back={}", to == OLD), json!({})).await?;
-        let (nodes, mut rng) = (&self.cluster.nodes, Prng::new(self.seed, "migrate-move", now()));
+        self.must(
+            NEW,
+            &format!("PUT operator/migration/host/{host}?back={}", to == OLD),
+            json!({}),
+        )
+        .await?;
+        let (nodes, mut rng) = (
+            &self.cluster.nodes,
+            Prng::new(self.seed, "migrate-move", now()),
+        );
         // Sometimes the old agent is killed before it has left.
         nodes.stop(host, ShutdownMode::Leave);
         until(pause(&mut rng), || self.cluster.agent(host).is_none()).await;
@@ -196,12 +313,31 @@ impl MigrationRun {
         nodes.release(host);
         nodes.restart(host);
         // A session that the new agent creates at once must outlive the removal of the old one.
-        let session = self.must([host; 3], "PUT session/create", json!({"NodeChecks": []})).await?;
-        let arrived =
-            json!({"Node": host.to_string(), "Agent": if to == OLD { "consul" } else { "muster" }, "Server": false, "Services": 1});
-        self.insist(NEW, STATUS, json!({}), |status| status["Hosts"].as_array().is_some_and(|hosts| hosts.contains(&arrived))).await?;
-        match self.must(to, &format!("GET session/info/{}", session["ID"].as_str().unwrap_or_default()), json!({})).await? {
-            gone if gone == json!([]) && to == NEW => Err(violation("V2-lock-stays", format!("the first session of {host} has ended"))),
+        let session = self
+            .must([host; 3], "PUT session/create", json!({"NodeChecks": []}))
+            .await?;
+        let arrived = json!({"Node": host.to_string(), "Agent": if to == OLD { "consul" } else { "muster" }, "Server": false, "Services": 1});
+        self.insist(NEW, STATUS, json!({}), |status| {
+            status["Hosts"]
+                .as_array()
+                .is_some_and(|hosts| hosts.contains(&arrived))
+        })
+        .await?;
+        match self
+            .must(
+                to,
+                &format!(
+                    "GET session/info/{}",
+                    session["ID"].as_str().unwrap_or_default()
+                ),
+                json!({}),
+            )
+            .await?
+        {
+            gone if gone == json!([]) && to == NEW => Err(violation(
+                "V2-lock-stays",
+                format!("the first session of {host} has ended"),
+            )),
             _ => Ok(()),
         }
     }
@@ -211,10 +347,19 @@ impl MigrationRun {
             let mut rng = Prng::new(self.seed, "migrate-faults", phase);
             for _ in 0..2 {
                 KernelWait::after(pause(&mut rng)).await;
-                let host = self.cluster.leader().filter(|_| rng.chance(500_000)).unwrap_or(*rng.pick(&SERVERS));
-                let (crash, others) =
-                    (*rng.pick(&[Some(Crash::Power), Some(Crash::Process), None, None]), *rng.pick(&[&OLD[..], &NEW, &SERVERS]));
-                crash.map_or_else(|| cut(host, others), |crash| self.cluster.nodes.crash(host, crash));
+                let host = self
+                    .cluster
+                    .leader()
+                    .filter(|_| rng.chance(500_000))
+                    .unwrap_or(*rng.pick(&SERVERS));
+                let (crash, others) = (
+                    *rng.pick(&[Some(Crash::Power), Some(Crash::Process), None, None]),
+                    *rng.pick(&[&OLD[..], &NEW, &SERVERS]),
+                );
+                crash.map_or_else(
+                    || cut(host, others),
+                    |crash| self.cluster.nodes.crash(host, crash),
+                );
                 KernelWait::after(pause(&mut rng)).await;
                 crash.map_or_else(|| heal(host, others), |_| self.cluster.nodes.restart(host));
             }
@@ -228,7 +373,10 @@ impl MigrationRun {
             KernelWait::after(POLL_INTERVAL / 2).await;
             let (server, host) = (*rng.pick(&servers), *rng.pick(&CLIENTS));
             if self.ask(server, &lookup(host), &json!({})).await == (true, json!([])) {
-                return violation("V1-instances-stay", format!("{server} has no healthy instance of {host}"));
+                return violation(
+                    "V1-instances-stay",
+                    format!("{server} has no healthy instance of {host}"),
+                );
             }
         }
     }
@@ -236,15 +384,33 @@ impl MigrationRun {
     /// Whether the request succeeded, and the body. `line` is a method and a path below `/v1/`.
     async fn ask(&self, server: HostId, line: &str, body: &Value) -> (bool, Value) {
         let (method, path) = line.split_once(' ').expect("a method and a path");
-        let body = if method == "GET" { String::new() } else { body.to_string() };
+        let body = if method == "GET" {
+            String::new()
+        } else {
+            body.to_string()
+        };
         let (method, path) = (method.parse().expect("a method"), format!("/v1/{path}"));
-        let asked =
-            self.cluster.nodes.spawn(USER, async move { Connection::new(server).ask(method, &path, body.into(), REQUEST_TIMEOUT).await });
-        let Ok(Ok(reply)) = asked.await else { return (false, Value::Null) };
-        (reply.status == 200, serde_json::from_slice(&reply.body).unwrap_or_else(|_| String::from_utf8_lossy(&reply.body).into()))
+        let asked = self.cluster.nodes.spawn(USER, async move {
+            Connection::new(server)
+                .ask(method, &path, body.into(), REQUEST_TIMEOUT)
+                .await
+        });
+        let Ok(Ok(reply)) = asked.await else {
+            return (false, Value::Null);
+        };
+        (
+            reply.status == 200,
+            serde_json::from_slice(&reply.body)
+                .unwrap_or_else(|_| String::from_utf8_lossy(&reply.body).into()),
+        )
     }
 
-    async fn must(&self, servers: [HostId; 3], line: &str, body: Value) -> Result<Value, Violation> {
+    async fn must(
+        &self,
+        servers: [HostId; 3],
+        line: &str,
+        body: Value,
+    ) -> Result<Value, Violation> {
         self.insist(servers, line, body, |_| true).await
     }
 
@@ -266,7 +432,10 @@ impl MigrationRun {
                     return Ok(json);
                 }
                 (_, last) if now() > end => {
-                    return Err(violation("V3-migration-makes-progress", format!("{line} after {TIMEOUT:?}: {last}")));
+                    return Err(violation(
+                        "V3-migration-makes-progress",
+                        format!("{line} after {TIMEOUT:?}: {last}"),
+                    ));
                 }
                 _ => servers.rotate_left(1),
             }
@@ -280,16 +449,41 @@ fn lookup(host: HostId) -> String {
 }
 
 /// Reads and swaps one key. The old cluster is only written, because its reads are stale after the switch.
-async fn count(client: u32, mut servers: [HostId; 3], recorder: HistoryRecorder, running: Weak<()>) {
+async fn count(
+    client: u32,
+    mut servers: [HostId; 3],
+    recorder: HistoryRecorder,
+    running: Weak<()>,
+) {
     let (key, is_direct) = ("counter".into(), servers == OLD);
-    let mut user = KvClient { client, connection: Connection::new(servers[0]), recorder, timeout: REQUEST_TIMEOUT };
+    let mut user = KvClient {
+        client,
+        connection: Connection::new(servers[0]),
+        recorder,
+        timeout: REQUEST_TIMEOUT,
+    };
     for number in (0_u64..).take_while(|_| running.strong_count() > 0) {
         let value = format!("{client}-{number}").into();
         let result = match is_direct {
             true => user.single(&key, Action::Put { value }).await,
-            false => match user.single(&key, Action::Get { mode: Mode::Default }).await {
+            false => match user
+                .single(
+                    &key,
+                    Action::Get {
+                        mode: Mode::Default,
+                    },
+                )
+                .await
+            {
                 RequestResult::Answered(found, _) => {
-                    user.single(&key, Action::Cas { value, expect: found.map_or(0, |found| found.modify) }).await
+                    user.single(
+                        &key,
+                        Action::Cas {
+                            value,
+                            expect: found.map_or(0, |found| found.modify),
+                        },
+                    )
+                    .await
                 }
                 failed => failed,
             },

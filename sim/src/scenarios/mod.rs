@@ -72,11 +72,21 @@ pub struct Scenario {
 }
 
 const fn with_script(name: &'static str, run: RunFn) -> Scenario {
-    Scenario { name, about: "", planted: None, overrides: ScenarioOverrides::NONE, profile: None, run }
+    Scenario {
+        name,
+        about: "",
+        planted: None,
+        overrides: ScenarioOverrides::NONE,
+        profile: None,
+        run,
+    }
 }
 
 const fn with_profile(name: &'static str, profile: &'static FaultProfile, run: RunFn) -> Scenario {
-    Scenario { profile: Some(profile), ..with_script(name, run) }
+    Scenario {
+        profile: Some(profile),
+        ..with_script(name, run)
+    }
 }
 
 /// The scenarios of `--scenario all`.
@@ -183,15 +193,22 @@ pub const ALL: &[Scenario] = &[
 ];
 
 // `all` picks a scenario by the seed's remainder, and scenarios pick their cases by its remainders of 2, 3, 4 and 8.
-const _: () = assert!(!ALL.len().is_multiple_of(2) && !ALL.len().is_multiple_of(3), "some cases would never run");
+const _: () = assert!(
+    !ALL.len().is_multiple_of(2) && !ALL.len().is_multiple_of(3),
+    "some cases would never run"
+);
 
 /// The benchmark of `speed`.
-pub const STEADY: Scenario = with_profile("steady", &chaos::STEADY, |plan| Box::pin(chaos::chaos(plan)))
-    .about("three servers at 100 operations per second without faults: the benchmark of `speed`");
+pub const STEADY: Scenario = with_profile("steady", &chaos::STEADY, |plan| {
+    Box::pin(chaos::chaos(plan))
+})
+.about("three servers at 100 operations per second without faults: the benchmark of `speed`");
 
 /// Too long to be among [`ALL`].
-const PRIMARY_GONE: Scenario = with_script("primary-gone", |_| Box::pin(federation(Some(WanFault::PrimaryGone(60)))))
-    .about("a federation whose primary is cut off for an hour");
+const PRIMARY_GONE: Scenario = with_script("primary-gone", |_| {
+    Box::pin(federation(Some(WanFault::PrimaryGone(60))))
+})
+.about("a federation whose primary is cut off for an hour");
 
 impl Scenario {
     const fn about(self, about: &'static str) -> Scenario {
@@ -204,38 +221,78 @@ impl Scenario {
 
     /// The scenario called `name`, excluding those of [`etcd`].
     pub fn named(name: &str) -> Option<Scenario> {
-        ALL.iter().copied().chain([STEADY, PRIMARY_GONE]).find(|scenario| scenario.name == name)
+        ALL.iter()
+            .copied()
+            .chain([STEADY, PRIMARY_GONE])
+            .find(|scenario| scenario.name == name)
     }
 
     /// Any scenario by its name.
     pub fn find(name: &str) -> Result<Scenario, String> {
         let names: Vec<&str> = ALL.iter().map(|scenario| scenario.name).collect();
-        etcd::find(name).ok_or_else(|| format!("there is no scenario {name:?}; there are {}", names.join(", ")))
+        etcd::find(name).ok_or_else(|| {
+            format!(
+                "there is no scenario {name:?}; there are {}",
+                names.join(", ")
+            )
+        })
     }
 
     /// The same scenario with a planted fault. In the fault's own scenario, its overrides apply too.
     pub fn planting(self, planted: &'static Planted) -> Scenario {
-        let overrides = planted.overrides.filter(|_| planted.scenario == self.name).unwrap_or(self.overrides);
-        Scenario { planted: Some(planted), overrides, ..self }
+        let overrides = planted
+            .overrides
+            .filter(|_| planted.scenario == self.name)
+            .unwrap_or(self.overrides);
+        Scenario {
+            planted: Some(planted),
+            overrides,
+            ..self
+        }
     }
 
     /// A variant with another name and other overrides.
-    pub fn under(self, name: &'static str, about: &'static str, overrides: ScenarioOverrides) -> Scenario {
-        Scenario { name, about, overrides, ..self }
+    pub fn under(
+        self,
+        name: &'static str,
+        about: &'static str,
+        overrides: ScenarioOverrides,
+    ) -> Scenario {
+        Scenario {
+            name,
+            about,
+            overrides,
+            ..self
+        }
     }
 
     /// The kinds of faults that its plans may have.
     pub fn kinds(&self) -> Vec<FaultKind> {
-        self.profile.map_or_else(Vec::new, |profile| profile.kinds.concat())
+        self.profile
+            .map_or_else(Vec::new, |profile| profile.kinds.concat())
     }
 
     /// The plan of a seed.
     pub fn plan(&self, seed: u64) -> Plan {
         let plan = Plan::generate(self.name, seed, self.profile, &self.overrides);
-        let Some(planted) = self.planted else { return plan };
+        let Some(planted) = self.planted else {
+            return plan;
+        };
         // The requests of these clients were generated for the plan's protections.
-        let protection = if plan.programs.iter().any(|program| program.job == Job::Client) { plan.protection } else { Vec::new() };
-        Plan { planted: Some(planted.name), protection, ..plan }
+        let protection = if plan
+            .programs
+            .iter()
+            .any(|program| program.job == Job::Client)
+        {
+            plan.protection
+        } else {
+            Vec::new()
+        };
+        Plan {
+            planted: Some(planted.name),
+            protection,
+            ..plan
+        }
     }
 
     /// Runs the plan of a seed.
@@ -249,13 +306,20 @@ impl Scenario {
 /// # Panics
 /// If it names a scenario or a planted fault that does not exist. Plans that were generated or parsed do not.
 pub fn simulate(plan: Plan, options: ViewOptions) -> Report {
-    let run = Scenario::find(plan.scenario).expect("a plan names a scenario").run;
-    let switch = plan.planted.map(|name| Planted::find(name).expect("a plan names a planted fault").switch);
+    let run = Scenario::find(plan.scenario)
+        .expect("a plan names a scenario")
+        .run;
+    let switch = plan.planted.map(|name| {
+        Planted::find(name)
+            .expect("a plan names a planted fault")
+            .switch
+    });
     let (shared, until) = (Arc::new(plan.clone()), options.until);
     let simulated = simulate_with(plan.seed, options, move || async move {
         switches(|run| (run.planted, run.rare) = (switch, shared.rare.iter().copied().collect()));
         switches(|run| run.audits = shared.seed.is_multiple_of(2));
-        let protection = [Protection::GossipKey, Protection::Tls, Protection::Acls].map(|what| shared.protection.contains(&what));
+        let protection = [Protection::GossipKey, Protection::Tls, Protection::Acls]
+            .map(|what| shared.protection.contains(&what));
         world::with(|w| [w.encrypted, w.in_tls, w.with_acls] = protection);
         set_plan(shared.clone());
         let findings = tokio::select! {
@@ -286,9 +350,22 @@ fn second_leaders(history: &History) -> Findings {
     let report = checker::check(history, None, Budget::default());
     crate::world::timeline::history(history, &report);
     let violations = Violation::of_history(&report).into_iter().collect();
-    let after = |o: &&Operation| matches!(&o.action, Action::Put { value } if value.starts_with("after")) && o.returned().is_some();
-    let (all, second) = (history.operations.len() as u64, history.operations.iter().filter(after).count() as u64);
-    Findings { violations, counts: BTreeMap::from([("operations", all), ("requests", all), ("second-leader-writes", second)]) }
+    let after = |o: &&Operation| {
+        matches!(&o.action, Action::Put { value } if value.starts_with("after"))
+            && o.returned().is_some()
+    };
+    let (all, second) = (
+        history.operations.len() as u64,
+        history.operations.iter().filter(after).count() as u64,
+    );
+    Findings {
+        violations,
+        counts: BTreeMap::from([
+            ("operations", all),
+            ("requests", all),
+            ("second-leader-writes", second),
+        ]),
+    }
 }
 
 /// At least half of the requests must be answered despite the faults.
@@ -296,9 +373,19 @@ async fn greetings() -> Findings {
     // The stub agents have no encryption keys.
     world::with(|w| (w.encrypted, w.in_tls) = (false, false));
     let answered = hello::scenario().await;
-    let message = format!("only {answered} of {} requests were answered", hello::REQUESTS);
-    let few = (answered < hello::REQUESTS / 2).then(|| Violation { id: "R12-liveness", message, at: crate::world::now() });
-    Findings { violations: few.into_iter().collect(), counts: BTreeMap::from([("answered", answered)]) }
+    let message = format!(
+        "only {answered} of {} requests were answered",
+        hello::REQUESTS
+    );
+    let few = (answered < hello::REQUESTS / 2).then(|| Violation {
+        id: "R12-liveness",
+        message,
+        at: crate::world::now(),
+    });
+    Findings {
+        violations: few.into_iter().collect(),
+        counts: BTreeMap::from([("answered", answered)]),
+    }
 }
 
 /// The [`FindScenario`](crate::plan::FindScenario) of all scenarios.

@@ -20,7 +20,10 @@ program 1 on n101 user 5s patience
 ";
 
 fn chaos(seed: u64, overrides: ScenarioOverrides) -> Plan {
-    Scenario::find("chaos").unwrap().under("chaos", "", overrides).plan(seed)
+    Scenario::find("chaos")
+        .unwrap()
+        .under("chaos", "", overrides)
+        .plan(seed)
 }
 
 #[test]
@@ -28,45 +31,108 @@ fn drawn_plans_read_back_as_they_are_and_use_every_word() {
     let mut used = BTreeSet::new();
     let of_kinds = FaultKind::WORDS.iter().flat_map(|word| {
         let overrides = ScenarioOverrides::only(vec![FaultKind::from_words(word).unwrap()].leak());
-        (0..3).map(move |seed| Plan { programs: Vec::new(), ..chaos(seed, overrides) })
+        (0..3).map(move |seed| Plan {
+            programs: Vec::new(),
+            ..chaos(seed, overrides)
+        })
     });
-    for plan in scenarios::ALL.iter().flat_map(|scenario| (0..6).map(|seed| scenario.plan(seed))).chain(of_kinds) {
+    for plan in scenarios::ALL
+        .iter()
+        .flat_map(|scenario| (0..6).map(|seed| scenario.plan(seed)))
+        .chain(of_kinds)
+    {
         assert_eq!(Plan::parse(&plan.to_string(), lookup).as_ref(), Ok(&plan));
-        used.extend(plan.scheduled_faults.iter().map(|scheduled| scheduled.fault.word()));
-        used.extend(plan.programs.iter().map(|program| program.job.word()).chain(plan.steps().map(|step| step.op.word())));
+        used.extend(
+            plan.scheduled_faults
+                .iter()
+                .map(|scheduled| scheduled.fault.word()),
+        );
+        used.extend(
+            plan.programs
+                .iter()
+                .map(|program| program.job.word())
+                .chain(plan.steps().map(|step| step.op.word())),
+        );
     }
-    let unused: Vec<&str> = [Fault::WORDS, Job::WORDS, Op::WORDS].concat().into_iter().filter(|word| !used.contains(word)).collect();
+    let unused: Vec<&str> = [Fault::WORDS, Job::WORDS, Op::WORDS]
+        .concat()
+        .into_iter()
+        .filter(|word| !used.contains(word))
+        .collect();
     assert_eq!(unused, [""; 0]);
 }
 
 #[test]
 fn the_manual_has_every_word() {
     let page = include_str!("../../../docs/plans.md");
-    let is_missing = |word: &&str| !page.contains(&format!("`{word}`")) && !page.contains(&format!("`{word} "));
+    let is_missing =
+        |word: &&str| !page.contains(&format!("`{word}`")) && !page.contains(&format!("`{word} "));
     assert_eq!(
-        [Fault::WORDS, Job::WORDS, Op::WORDS, FaultKind::WORDS].concat().into_iter().filter(is_missing).collect::<Vec<_>>(),
+        [Fault::WORDS, Job::WORDS, Op::WORDS, FaultKind::WORDS]
+            .concat()
+            .into_iter()
+            .filter(is_missing)
+            .collect::<Vec<_>>(),
         [""; 0]
     );
     let example = page.split("```").nth(1).unwrap().trim_start_matches("text");
-    assert_eq!(simulate(Plan::parse(example, lookup).unwrap(), ViewOptions::default()).main_violation().unwrap().id, "K2-real-time-order");
+    assert_eq!(
+        simulate(
+            Plan::parse(example, lookup).unwrap(),
+            ViewOptions::default()
+        )
+        .main_violation()
+        .unwrap()
+        .id,
+        "K2-real-time-order"
+    );
 }
 
 #[test]
 fn without_one_kind_of_fault_everything_else_stays_where_it_was() {
-    let overrides = ScenarioOverrides::only(&[FaultKind::Freeze, FaultKind::Partition, FaultKind::Loss]);
+    let overrides =
+        ScenarioOverrides::only(&[FaultKind::Freeze, FaultKind::Partition, FaultKind::Loss]);
     for seed in 0..5 {
         let mut all = chaos(seed, overrides);
-        assert!(all.scheduled_faults.extract_if(.., |scheduled| matches!(scheduled.fault, Fault::Freeze(_))).count() > 0);
-        assert_eq!(chaos(seed, ScenarioOverrides { without: &[FaultKind::Freeze], ..overrides }), all);
+        assert!(
+            all.scheduled_faults
+                .extract_if(.., |scheduled| matches!(scheduled.fault, Fault::Freeze(_)))
+                .count()
+                > 0
+        );
+        assert_eq!(
+            chaos(
+                seed,
+                ScenarioOverrides {
+                    without: &[FaultKind::Freeze],
+                    ..overrides
+                }
+            ),
+            all
+        );
     }
 }
 
 #[test]
 fn a_plan_with_a_wiped_server_takes_no_other_vote() {
-    for plan in (0..30).map(|seed| chaos(seed, ScenarioOverrides::only(&[FaultKind::Wipe, FaultKind::Leave]))) {
-        let of_servers: Vec<_> =
-            plan.scheduled_faults.iter().filter(|scheduled| plan.servers.contains(&scheduled.fault.hosts(None)[0])).collect();
-        assert!(of_servers.len() == 1 || of_servers.iter().all(|scheduled| scheduled.fault.word() == "leave"), "{plan}");
+    for plan in (0..30).map(|seed| {
+        chaos(
+            seed,
+            ScenarioOverrides::only(&[FaultKind::Wipe, FaultKind::Leave]),
+        )
+    }) {
+        let of_servers: Vec<_> = plan
+            .scheduled_faults
+            .iter()
+            .filter(|scheduled| plan.servers.contains(&scheduled.fault.hosts(None)[0]))
+            .collect();
+        assert!(
+            of_servers.len() == 1
+                || of_servers
+                    .iter()
+                    .all(|scheduled| scheduled.fault.word() == "leave"),
+            "{plan}"
+        );
     }
 }
 
@@ -74,10 +140,23 @@ fn a_plan_with_a_wiped_server_takes_no_other_vote() {
 fn an_overdue_operation_is_left_out_and_the_plan_without_it_runs_the_same() {
     let first = simulate(Plan::parse(SMALL, lookup).unwrap(), ViewOptions::default());
     assert_eq!(first.violations, []);
-    assert_eq!(first.plan.steps().map(|step| step.op.word()).collect::<Vec<_>>(), ["put", "get", "get"]);
-    let watched = simulate(first.plan.clone(), ViewOptions::of_all(Some(Box::new(std::io::sink()))));
+    assert_eq!(
+        first
+            .plan
+            .steps()
+            .map(|step| step.op.word())
+            .collect::<Vec<_>>(),
+        ["put", "get", "get"]
+    );
+    let watched = simulate(
+        first.plan.clone(),
+        ViewOptions::of_all(Some(Box::new(std::io::sink()))),
+    );
     assert_eq!(watched.footprint.hash, first.footprint.hash);
-    let edited = simulate(Plan::parse(&SMALL.replace("3.5s", "3.6s"), lookup).unwrap(), ViewOptions::default());
+    let edited = simulate(
+        Plan::parse(&SMALL.replace("3.5s", "3.6s"), lookup).unwrap(),
+        ViewOptions::default(),
+    );
     assert_ne!(edited.footprint.hash, first.footprint.hash);
 }
 
@@ -90,7 +169,12 @@ fn a_mistake_is_reported_with_its_line_and_its_rule() {
         ("seed 3", "sead 3", 3, "\"sead\" must be a statement"),
         ("seed 3", "storm 1s", 6, "stands in line 3 too"),
         ("seed 3", "plant weeds", 3, "no fault \"weeds\" to plant"),
-        ("seed 3", "set raft_trailing_logs \"x\"", 3, "raft_trailing_logs"),
+        (
+            "seed 3",
+            "set raft_trailing_logs \"x\"",
+            3,
+            "raft_trailing_logs",
+        ),
         ("seed 3", "latency 5ms..1ms", 3, "the shorter one first"),
         ("n1,n2,n3", "n1, n2", 4, "without spaces"),
         ("users n101", "users n3", 5, "n3 must be named once"),
@@ -99,15 +183,26 @@ fn a_mistake_is_reported_with_its_line_and_its_rule() {
         ("freeze n2", "freeze n2 n3", 7, "one word too many"),
         ("freeze n2", "loss 1000001 ppm", 7, "from 0 to 1000000"),
         ("for 1s", "for 2s", 7, "a longer `storm`"),
-        ("user 5s patience", "keeper", 8, "must be a program of chaos"),
+        (
+            "user 5s patience",
+            "keeper",
+            8,
+            "must be a program of chaos",
+        ),
         ("put w/0", "save", 9, "must be an operation of a user"),
         ("put w/0", "put x", 9, "right below \"w/\""),
     ];
     for (right, wrong, line, rule) in cases {
         let reported = Plan::parse(&SMALL.replace(right, wrong), lookup).unwrap_err();
-        assert!(reported.0 == line && reported.1.contains(rule), "{wrong}: {reported:?}");
+        assert!(
+            reported.0 == line && reported.1.contains(rule),
+            "{wrong}: {reported:?}"
+        );
     }
-    assert_eq!(Plan::parse(&SMALL.replace('\n', "\r\n"), lookup), Plan::parse(SMALL, lookup));
+    assert_eq!(
+        Plan::parse(&SMALL.replace('\n', "\r\n"), lookup),
+        Plan::parse(SMALL, lookup)
+    );
 }
 
 proptest! {
@@ -123,12 +218,25 @@ proptest! {
 
 #[test]
 fn every_planted_fault_names_a_scenario() {
-    assert!(crate::plan::planted::ALL.iter().all(|planted| Scenario::find(planted.scenario).is_ok()));
+    assert!(
+        crate::plan::planted::ALL
+            .iter()
+            .all(|planted| Scenario::find(planted.scenario).is_ok())
+    );
 }
 
 #[test]
 fn a_planted_fault_leaves_acls_on_for_the_requests_that_need_them() {
     let scenario = Scenario::find("everything").unwrap();
-    let plan = (0..).map(|seed| scenario.plan(seed)).find(|plan| plan.protection.contains(&Protection::Acls)).unwrap();
-    assert_eq!(scenario.planting(&crate::plan::planted::ALL[0]).plan(plan.seed).protection, plan.protection);
+    let plan = (0..)
+        .map(|seed| scenario.plan(seed))
+        .find(|plan| plan.protection.contains(&Protection::Acls))
+        .unwrap();
+    assert_eq!(
+        scenario
+            .planting(&crate::plan::planted::ALL[0])
+            .plan(plan.seed)
+            .protection,
+        plan.protection
+    );
 }

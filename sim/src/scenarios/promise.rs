@@ -43,7 +43,11 @@ pub async fn forgotten_promise<A: Agent>() -> History {
 pub async fn mixed_timers<A: Agent>() -> History {
     let mut plan = on_three();
     plan.generate_agent_settings();
-    let promiser = if plan.seed.is_multiple_of(4) { Promiser::RestartsFaster } else { Promiser::Stays };
+    let promiser = if plan.seed.is_multiple_of(4) {
+        Promiser::RestartsFaster
+    } else {
+        Promiser::Stays
+    };
     rounds::<A>(plan, promiser).await
 }
 
@@ -60,25 +64,58 @@ async fn rounds<A: Agent>(plan: Plan, promiser: Promiser) -> History {
     let cluster = Cluster::<A>::start(&plan);
     let recorder = HistoryRecorder::new();
     for round in 0..ROUNDS {
-        let Some(leader) = settled_leader(&cluster, &plan, &recorder, round).await else { break };
-        let followers: Vec<HostId> = plan.servers.iter().copied().filter(|host| *host != leader).collect();
-        simulate(&cluster, &recorder, (round, promiser), leader, [followers[0], followers[1]]).await;
+        let Some(leader) = settled_leader(&cluster, &plan, &recorder, round).await else {
+            break;
+        };
+        let followers: Vec<HostId> = plan
+            .servers
+            .iter()
+            .copied()
+            .filter(|host| *host != leader)
+            .collect();
+        simulate(
+            &cluster,
+            &recorder,
+            (round, promiser),
+            leader,
+            [followers[0], followers[1]],
+        )
+        .await;
     }
     recorder.take().history
 }
 
 /// A leader whose followers have all caught up: a write was acknowledged and had time to replicate.
-pub(super) async fn settled_leader<A: Agent>(cluster: &Cluster<A>, plan: &Plan, recorder: &HistoryRecorder, round: u32) -> Option<HostId> {
+pub(super) async fn settled_leader<A: Agent>(
+    cluster: &Cluster<A>,
+    plan: &Plan,
+    recorder: &HistoryRecorder,
+    round: u32,
+) -> Option<HostId> {
     let given_up = now() + LEADER_WITHIN.as_nanos() as u64;
     for attempt in 0.. {
         KernelWait::after(Duration::from_millis(500)).await;
         if now() > given_up {
             return None;
         }
-        let Some(leader) = cluster.leader().filter(|_| cluster.agents().len() == plan.servers.len()) else { continue };
+        let Some(leader) = cluster
+            .leader()
+            .filter(|_| cluster.agents().len() == plan.servers.len())
+        else {
+            continue;
+        };
         let value = format!("before-{round}-{attempt}");
         let mut kv_client = kv_client(1, leader, recorder, Duration::from_secs(2));
-        let put = cluster.nodes.spawn(WRITER, async move { kv_client.single(&KEY.into(), Action::Put { value: value.into() }).await });
+        let put = cluster.nodes.spawn(WRITER, async move {
+            kv_client
+                .single(
+                    &KEY.into(),
+                    Action::Put {
+                        value: value.into(),
+                    },
+                )
+                .await
+        });
         if matches!(put.await, Ok(RequestResult::Answered(..))) {
             KernelWait::after(Duration::from_secs(1)).await;
             if cluster.leader() == Some(leader) {
@@ -100,15 +137,23 @@ async fn simulate<A: Agent>(
     KernelWait::after(DEAF).await;
     cut(leader, &[promiser]);
     if outcome == Promiser::RestartsFaster {
-        configure(promiser, "performance", serde_json::json!({"raft_multiplier": 1}));
+        configure(
+            promiser,
+            "performance",
+            serde_json::json!({"raft_multiplier": 1}),
+        );
     }
     if outcome != Promiser::Stays {
         cluster.nodes.crash(promiser, Crash::Process);
         cluster.nodes.restart(promiser);
     }
     let until = now() + WATCHED.as_nanos() as u64;
-    let reading = cluster.nodes.spawn(READER, read(2, leader, recorder.clone(), until));
-    let writing = cluster.nodes.spawn(WRITER, write(rival, recorder.clone(), round, until));
+    let reading = cluster
+        .nodes
+        .spawn(READER, read(2, leader, recorder.clone(), until));
+    let writing = cluster
+        .nodes
+        .spawn(WRITER, write(rival, recorder.clone(), round, until));
     for user in [reading, writing] {
         user.await.expect("users' hosts have no faults");
     }
@@ -120,7 +165,14 @@ async fn simulate<A: Agent>(
 pub(super) async fn read(client: u32, leader: HostId, recorder: HistoryRecorder, until: Nanos) {
     let mut kv_client = kv_client(client, leader, &recorder, Duration::from_millis(300));
     while now() < until {
-        kv_client.single(&KEY.into(), Action::Get { mode: Mode::Default }).await;
+        kv_client
+            .single(
+                &KEY.into(),
+                Action::Get {
+                    mode: Mode::Default,
+                },
+            )
+            .await;
         sleep::<Sim>(Duration::from_millis(3)).await;
     }
 }
@@ -134,11 +186,28 @@ pub(super) async fn write(rival: HostId, recorder: HistoryRecorder, round: u32, 
             return;
         }
         let value = format!("after-{round}-{number}");
-        kv_client.single(&KEY.into(), Action::Put { value: value.into() }).await;
+        kv_client
+            .single(
+                &KEY.into(),
+                Action::Put {
+                    value: value.into(),
+                },
+            )
+            .await;
         sleep::<Sim>(Duration::from_millis(5)).await;
     }
 }
 
-pub(super) fn kv_client(client: u32, to: HostId, recorder: &HistoryRecorder, timeout: Duration) -> KvClient {
-    KvClient { client, connection: Connection::new(to), recorder: recorder.clone(), timeout }
+pub(super) fn kv_client(
+    client: u32,
+    to: HostId,
+    recorder: &HistoryRecorder,
+    timeout: Duration,
+) -> KvClient {
+    KvClient {
+        client,
+        connection: Connection::new(to),
+        recorder: recorder.clone(),
+        timeout,
+    }
 }

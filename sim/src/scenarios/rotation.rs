@@ -28,7 +28,11 @@ const TROUBLE: std::ops::Range<Duration> = Duration::from_secs(1)..Duration::fro
 
 /// Rotates the gossip key a few times.
 pub async fn new_keys() -> Findings {
-    let plan = plan(&[HostId(1), HostId(2), HostId(3)], &[HostId(11), HostId(12)], &[]);
+    let plan = plan(
+        &[HostId(1), HostId(2), HostId(3)],
+        &[HostId(11), HostId(12)],
+        &[],
+    );
     world::with(|w| w.encrypted = true);
     let cluster = Cluster::<RealAgent>::start(&plan);
     let mut rng = Prng::new(plan.seed, "rotation", 0);
@@ -41,9 +45,16 @@ pub async fn new_keys() -> Findings {
             break;
         }
         let new = GossipKey::of(&[round; 32]).expect("a length that AES has");
-        let old = cluster.agent(HostId(1)).and_then(|agent| agent.0.lan().encryption().keyring()).map(|ring| ring.primary().clone());
+        let old = cluster
+            .agent(HostId(1))
+            .and_then(|agent| agent.0.lan().encryption().keyring())
+            .map(|ring| ring.primary().clone());
         let Some(old) = old else { break };
-        for change in [KeyringChange::Install(new.clone()), KeyringChange::Use(new.clone()), KeyringChange::Remove(old)] {
+        for change in [
+            KeyringChange::Install(new.clone()),
+            KeyringChange::Use(new.clone()),
+            KeyringChange::Remove(old),
+        ] {
             let broken = trouble(&cluster, &plan, &mut rng).await;
             let done = everywhere(&cluster, &plan, &mut rng, &change, TROUBLE.end).await;
             broken.heal(&cluster, &plan);
@@ -53,13 +64,29 @@ pub async fn new_keys() -> Findings {
                 break;
             }
         }
-        let is_new = |agent: &RealAgent| agent.0.lan().encryption().keyring().is_some_and(|ring| ring.keys().eq([&new]));
-        if !until(TIMEOUT, || everyone_alive(&cluster, &plan) && cluster.agents().values().all(is_new)).await {
-            violations.push(violation(format!("after change {round} somebody is missing or has another key")));
+        let is_new = |agent: &RealAgent| {
+            agent
+                .0
+                .lan()
+                .encryption()
+                .keyring()
+                .is_some_and(|ring| ring.keys().eq([&new]))
+        };
+        if !until(TIMEOUT, || {
+            everyone_alive(&cluster, &plan) && cluster.agents().values().all(is_new)
+        })
+        .await
+        {
+            violations.push(violation(format!(
+                "after change {round} somebody is missing or has another key"
+            )));
         }
         changed += 1;
     }
-    Findings { violations, counts: BTreeMap::from([("keys-changed", changed)]) }
+    Findings {
+        violations,
+        counts: BTreeMap::from([("keys-changed", changed)]),
+    }
 }
 
 /// The crashed and the partitioned agent.
@@ -72,9 +99,20 @@ struct Trouble {
 async fn trouble(cluster: &Cluster<RealAgent>, plan: &Plan, rng: &mut Prng) -> Trouble {
     let agents = plan.agents();
     let down = *rng.pick(&agents);
-    let others: Vec<HostId> = agents.iter().copied().filter(|host| *host != down).collect();
+    let others: Vec<HostId> = agents
+        .iter()
+        .copied()
+        .filter(|host| *host != down)
+        .collect();
     let cut_off = *rng.pick(&others);
-    cluster.nodes.crash(down, if rng.chance(500_000) { Crash::Power } else { Crash::Process });
+    cluster.nodes.crash(
+        down,
+        if rng.chance(500_000) {
+            Crash::Power
+        } else {
+            Crash::Process
+        },
+    );
     cut(cut_off, &agents);
     KernelWait::after(rng.duration(&TROUBLE)).await;
     Trouble { down, cut_off }
@@ -88,13 +126,28 @@ impl Trouble {
 }
 
 /// Repeats a keyring change until every agent confirms it.
-async fn everywhere(cluster: &Cluster<RealAgent>, plan: &Plan, rng: &mut Prng, change: &KeyringChange, timeout: Duration) -> bool {
+async fn everywhere(
+    cluster: &Cluster<RealAgent>,
+    plan: &Plan,
+    rng: &mut Prng,
+    change: &KeyringChange,
+    timeout: Duration,
+) -> bool {
     let end = now() + timeout.as_nanos() as u64;
     while now() < end {
         let server = *rng.pick(&plan.servers);
         if let Some(agent) = cluster.agent(server) {
-            let call = KeyringCall { request: KeyringRequest::Change(change.clone()), relays: 2, local_only: true };
-            let asked = cluster.nodes.spawn(server, async move { agent.0.keyring(&Requester::Server, call).await }).await;
+            let call = KeyringCall {
+                request: KeyringRequest::Change(change.clone()),
+                relays: 2,
+                local_only: true,
+            };
+            let asked = cluster
+                .nodes
+                .spawn(server, async move {
+                    agent.0.keyring(&Requester::Server, call).await
+                })
+                .await;
             if let Ok(Ok(rings)) = asked
                 && complaint(&rings).is_none()
                 && rings.iter().all(|ring| ring.members == plan.agents().len())
@@ -113,10 +166,20 @@ fn everyone_runs(cluster: &Cluster<RealAgent>, plan: &Plan) -> bool {
 
 fn everyone_alive(cluster: &Cluster<RealAgent>, plan: &Plan) -> bool {
     let all = plan.agents().len();
-    let alive = |agent: &RealAgent| agent.view().values().filter(|liveness| **liveness == Liveness::Alive).count();
+    let alive = |agent: &RealAgent| {
+        agent
+            .view()
+            .values()
+            .filter(|liveness| **liveness == Liveness::Alive)
+            .count()
+    };
     everyone_runs(cluster, plan) && cluster.agents().values().all(|agent| alive(agent) == all)
 }
 
 fn violation(message: String) -> Violation {
-    Violation { id: "G8-new-keys-part-nobody", message, at: now() }
+    Violation {
+        id: "G8-new-keys-part-nobody",
+        message,
+        at: now(),
+    }
 }

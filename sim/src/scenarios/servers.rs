@@ -48,14 +48,29 @@ pub async fn servers() -> Findings {
 async fn simulate() -> Result<u64, String> {
     let mut rng = Prng::new(world::with(|w| w.seed), "servers", 0);
     let hosts: Vec<HostId> = (1..=*rng.pick(&[3, 3, 4, 5])).map(HostId).collect();
-    let (cluster, running) = (Cluster::start(&plan(&hosts, &[], &[])), hosts.iter().copied().collect());
-    let mut operator = ServerOperator { cluster, rng, running, down: [].into(), retired: [].into(), replicas: [].into(), keys: Vec::new() };
+    let (cluster, running) = (
+        Cluster::start(&plan(&hosts, &[], &[])),
+        hosts.iter().copied().collect(),
+    );
+    let mut operator = ServerOperator {
+        cluster,
+        rng,
+        running,
+        down: [].into(),
+        retired: [].into(),
+        replicas: [].into(),
+        keys: Vec::new(),
+    };
     operator.converge().await?;
-    hosts.iter().for_each(|host| configure(*host, "bootstrap_expect", json!(0)));
+    hosts
+        .iter()
+        .for_each(|host| configure(*host, "bootstrap_expect", json!(0)));
     for _ in 0..STEPS {
         // Mostly a server that an earlier step has changed, so that steps combine.
         let changed = Vec::from_iter(operator.down.keys().chain(&operator.replicas).copied());
-        let host = *operator.rng.pick(&[&hosts[..], &changed, &changed].concat());
+        let host = *operator
+            .rng
+            .pick(&[&hosts[..], &changed, &changed].concat());
         if operator.running.contains(&host) {
             operator.disturb(host).await
         } else {
@@ -70,7 +85,9 @@ async fn simulate() -> Result<u64, String> {
         }
     }
     // Recovery rewrites the log, so Raft's invariants end here.
-    for violation in crate::invariants::check(&world::with(|w| w.seen.take()), &History::default()).violations {
+    for violation in
+        crate::invariants::check(&world::with(|w| w.seen.take()), &History::default()).violations
+    {
         world::with(|w| w.fail(violation.id, violation.message));
     }
     operator.recover()?;
@@ -79,54 +96,115 @@ async fn simulate() -> Result<u64, String> {
 
 /// Returns when a server's own keys have changed since `index`.
 async fn watch(host: HostId, index: u64) {
-    drop(Connection::new(host).ask(Method::GET, &format!("/v1/kv/?keys&stale&index={index}"), Default::default(), WITHIN * 2).await);
+    drop(
+        Connection::new(host)
+            .ask(
+                Method::GET,
+                &format!("/v1/kv/?keys&stale&index={index}"),
+                Default::default(),
+                WITHIN * 2,
+            )
+            .await,
+    );
 }
 
 /// A report must agree with itself at any time, not only once the cluster has converged.
 fn check_tolerance(report: &Value) {
     let voters = || list(&report["Servers"]).filter(|server| server["Voter"] == true);
     // A joint configuration may tolerate less.
-    let most = voters().filter(|server| server["Healthy"] == true).count().saturating_sub(voters().count() / 2 + 1);
+    let most = voters()
+        .filter(|server| server["Healthy"] == true)
+        .count()
+        .saturating_sub(voters().count() / 2 + 1);
     if report["FailureTolerance"].as_u64() > Some(most as u64) {
-        world::with(|w| w.fail(ID, format!("autopilot's healthy voters tolerate {most} failures, but it reports {report}")));
+        world::with(|w| {
+            w.fail(
+                ID,
+                format!(
+                    "autopilot's healthy voters tolerate {most} failures, but it reports {report}"
+                ),
+            )
+        });
     }
 }
 
 impl ServerOperator {
     /// The leader's configuration: whether each server votes.
     fn configuration(&self) -> BTreeMap<HostId, bool> {
-        let leader = self.cluster.leader().and_then(|leader| self.cluster.agent(leader));
-        let servers = leader.and_then(|agent| Some(agent.0.raft()?.configuration().servers.clone())).unwrap_or_default();
+        let leader = self
+            .cluster
+            .leader()
+            .and_then(|leader| self.cluster.agent(leader));
+        let servers = leader
+            .and_then(|agent| Some(agent.0.raft()?.configuration().servers.clone()))
+            .unwrap_or_default();
         let host = |ip| HostId::behind(ip, crate::record::SUPERVISOR);
-        servers.values().filter_map(|it| Some((host(it.server.addr.ip())?, it.suffrage == Suffrage::Voter))).collect()
+        servers
+            .values()
+            .filter_map(|it| Some((host(it.server.addr.ip())?, it.suffrage == Suffrage::Voter)))
+            .collect()
     }
 
     /// How many voters run, and how many there are.
     fn votes(&self) -> (usize, usize) {
-        let voters = Vec::from_iter(self.configuration().into_iter().filter_map(|(host, votes)| votes.then_some(host)));
-        (voters.iter().filter(|host| self.running.contains(host)).count(), voters.len())
+        let voters = Vec::from_iter(
+            self.configuration()
+                .into_iter()
+                .filter_map(|(host, votes)| votes.then_some(host)),
+        );
+        (
+            voters
+                .iter()
+                .filter(|host| self.running.contains(host))
+                .count(),
+            voters.len(),
+        )
     }
 
     fn term(&self) -> Option<u64> {
-        Some(self.cluster.agent(self.cluster.leader()?)?.0.raft()?.leadership().term)
+        Some(
+            self.cluster
+                .agent(self.cluster.leader()?)?
+                .0
+                .raft()?
+                .leadership()
+                .term,
+        )
     }
 
     async fn disturb(&mut self, host: HostId) {
         let ((live, voters), at) = (self.votes(), FaultTarget::At(host));
         // Autopilot may yet demote a replica that votes.
-        let is_spare = 2 * live.saturating_sub(1 + self.replicas.len()) > voters || self.configuration().get(&host) == Some(&false);
+        let is_spare = 2 * live.saturating_sub(1 + self.replicas.len()) > voters
+            || self.configuration().get(&host) == Some(&false);
         if is_spare && self.rng.chance(750_000) {
             let fault = self
                 .rng
-                .pick(&[Fault::Crash(at, Crash::Power), Fault::Stop(at), Fault::Leave(at), Fault::Isolate(at), Fault::Isolate(at)])
+                .pick(&[
+                    Fault::Crash(at, Crash::Power),
+                    Fault::Stop(at),
+                    Fault::Leave(at),
+                    Fault::Isolate(at),
+                    Fault::Isolate(at),
+                ])
                 .clone();
-            self.retired.extend((fault == Fault::Leave(at)).then_some(host));
+            self.retired
+                .extend((fault == Fault::Leave(at)).then_some(host));
             self.running.remove(&host);
-            self.down.insert(host, self.cluster.faults.inject(&fault, None));
-            until(WITHIN, || self.cluster.agent(host).is_none() || fault == Fault::Isolate(at)).await;
+            self.down
+                .insert(host, self.cluster.faults.inject(&fault, None));
+            until(WITHIN, || {
+                self.cluster.agent(host).is_none() || fault == Fault::Isolate(at)
+            })
+            .await;
             return;
         }
-        let host = self.replicas.first().copied().filter(|replica| self.running.contains(replica)).unwrap_or(host);
+        let host = self
+            .replicas
+            .first()
+            .copied()
+            .filter(|replica| self.running.contains(replica))
+            .unwrap_or(host);
         let is_replica = !self.replicas.remove(&host) && self.replicas.insert(host);
         note(format!("read_replica of {host} is {is_replica}"));
         configure(host, "read_replica", json!(is_replica));
@@ -139,22 +217,36 @@ impl ServerOperator {
             // Autopilot removes it unaided.
             0 if self.retired.insert(host) => return Ok(()),
             1 if self.retired.insert(host) => {
-                let path = format!("/v1/agent/force-leave/{host}{}", self.rng.pick(&["", "?prune"]));
+                let path = format!(
+                    "/v1/agent/force-leave/{host}{}",
+                    self.rng.pick(&["", "?prune"])
+                );
                 let via = self.any();
-                let is_shown = |status| {
-                    self.cluster.agent(via).is_some_and(|agent| {
-                        agent.0.lan().members().iter().any(|it| it.name().as_str() == host.to_string() && it.status == status)
-                    })
-                };
+                let is_shown =
+                    |status| {
+                        self.cluster.agent(via).is_some_and(|agent| {
+                            agent.0.lan().members().iter().any(|it| {
+                                it.name().as_str() == host.to_string() && it.status == status
+                            })
+                        })
+                    };
                 until(WITHIN, || !is_shown(MemberStatus::Alive)).await;
                 insist(via, Method::PUT, &path, &Value::Null).await?;
-                let has_left = until(Duration::from_secs(5), || !is_shown(MemberStatus::Failed)).await;
-                return if has_left { Ok(()) } else { Err(format!("{via} shows {host} as failed after its force-leave")) };
+                let has_left =
+                    until(Duration::from_secs(5), || !is_shown(MemberStatus::Failed)).await;
+                return if has_left {
+                    Ok(())
+                } else {
+                    Err(format!(
+                        "{via} shows {host} as failed after its force-leave"
+                    ))
+                };
             }
             2 if self.cluster.agent(host).is_none() => world::with(|w| w.replace_disk(host)),
             3 if !self.retired.contains(&host) => {
                 self.set_cleanup(false).await?;
-                self.stays(host, "although CleanupDeadServers is off").await?;
+                self.stays(host, "although CleanupDeadServers is off")
+                    .await?;
                 return self.set_cleanup(true).await;
             }
             _ => {}
@@ -163,21 +255,41 @@ impl ServerOperator {
         let term = self.term();
         KernelWait::after(STABILIZATION * 3 / 2).await;
         let is_new = !self.configuration().contains_key(&host);
-        let watcher = self.cluster.agent(host).and_then(|agent| Some(Sim::spawn(watch(host, agent.0.raft()?.view().index))));
+        let watcher = self
+            .cluster
+            .agent(host)
+            .and_then(|agent| Some(Sim::spawn(watch(host, agent.0.raft()?.view().index))));
         self.retired.remove(&host);
         self.running.insert(host);
-        self.down.remove(&host).into_iter().for_each(|fault| self.cluster.faults.heal(fault));
-        let is_early = is_new && until(STABILIZATION * 9 / 10, || self.configuration().get(&host) == Some(&true)).await;
+        self.down
+            .remove(&host)
+            .into_iter()
+            .for_each(|fault| self.cluster.faults.heal(fault));
+        let is_early = is_new
+            && until(STABILIZATION * 9 / 10, || {
+                self.configuration().get(&host) == Some(&true)
+            })
+            .await;
         if is_early && self.term() == term {
-            return Err(format!("{host} votes before it was healthy for {STABILIZATION:?}"));
+            return Err(format!(
+                "{host} votes before it was healthy for {STABILIZATION:?}"
+            ));
         }
         eventually(WITHIN, async || self.compare(host).await).await?;
         if let Some(watcher) = watcher
-            && timeout::<Sim, _>(Duration::from_secs(1), watcher).await.is_err()
+            && timeout::<Sim, _>(Duration::from_secs(1), watcher)
+                .await
+                .is_err()
         {
-            return Err(format!("{host} has caught up, but a blocking query there waits on"));
+            return Err(format!(
+                "{host} has caught up, but a blocking query there waits on"
+            ));
         }
-        if is_new { Ok(()) } else { self.stays(host, "after it has returned").await }
+        if is_new {
+            Ok(())
+        } else {
+            self.stays(host, "after it has returned").await
+        }
     }
 
     async fn set_cleanup(&mut self, is_on: bool) -> Result<(), String> {
@@ -192,24 +304,47 @@ impl ServerOperator {
 
     /// Requires that a server is not removed from the configuration.
     async fn stays(&self, host: HostId, why: &str) -> Result<(), String> {
-        let is_removed = || self.cluster.leader().is_some() && !self.configuration().contains_key(&host);
-        if !is_removed() && until(DEAD_GRACE, is_removed).await { Err(format!("autopilot removes {host} {why}")) } else { Ok(()) }
+        let is_removed =
+            || self.cluster.leader().is_some() && !self.configuration().contains_key(&host);
+        if !is_removed() && until(DEAD_GRACE, is_removed).await {
+            Err(format!("autopilot removes {host} {why}"))
+        } else {
+            Ok(())
+        }
     }
 
     fn recover(&mut self) -> Result<(), String> {
         let agents = self.cluster.agents();
-        let survivors = Vec::from_iter(self.running.iter().copied().take(self.rng.within(1..4) as usize));
+        let survivors = Vec::from_iter(
+            self.running
+                .iter()
+                .copied()
+                .take(self.rng.within(1..4) as usize),
+        );
         let peers: Value =
             survivors.iter().map(|host| json!({"id": agents[host].0.node_id().to_string(), "address": host.addr(8300)})).collect();
-        self.running.iter().for_each(|host| self.cluster.nodes.crash(*host, Crash::Power));
+        self.running
+            .iter()
+            .for_each(|host| self.cluster.nodes.crash(*host, Crash::Power));
         note(format!("peers.json is {peers}"));
         for host in &survivors {
-            world::with(|w| w.host(*host).disk_state.put("data/raft", "peers.json", peers.to_string().as_bytes()))
-                .map_err(|e| e.to_string())?;
+            world::with(|w| {
+                w.host(*host).disk_state.put(
+                    "data/raft",
+                    "peers.json",
+                    peers.to_string().as_bytes(),
+                )
+            })
+            .map_err(|e| e.to_string())?;
             configure(*host, "read_replica", json!(false));
             self.cluster.nodes.restart(*host);
         }
-        self.retired.extend(self.running.iter().chain(self.down.keys()).filter(|host| !survivors.contains(host)));
+        self.retired.extend(
+            self.running
+                .iter()
+                .chain(self.down.keys())
+                .filter(|host| !survivors.contains(host)),
+        );
         (self.running, self.replicas) = (survivors.into_iter().collect(), BTreeSet::new());
         Ok(())
     }
@@ -224,7 +359,13 @@ impl ServerOperator {
         insist(host, Method::PUT, &format!("/v1/kv/{key}"), &Value::Null).await?;
         // Often enough other entries that a server which lags gets the key only in a snapshot.
         for number in 0..*self.rng.pick(&[0, 20, 20]) {
-            insist(host, Method::PUT, "/v1/catalog/register", &json!({"Node": "filler", "Address": format!("192.0.2.{number}")})).await?;
+            insist(
+                host,
+                Method::PUT,
+                "/v1/catalog/register",
+                &json!({"Node": "filler", "Address": format!("192.0.2.{number}")}),
+            )
+            .await?;
         }
         self.keys.push(key);
         // Followers apply an entry before it is on their own disks.
@@ -233,35 +374,72 @@ impl ServerOperator {
     }
 
     async fn compare(&self, via: HostId) -> Result<(), String> {
-        let (configuration, (live, voters), leader) = (self.configuration(), self.votes(), self.cluster.leader());
+        let (configuration, (live, voters), leader) =
+            (self.configuration(), self.votes(), self.cluster.leader());
         // Autopilot waits ten minutes for a server that gossip does not know, such as a pruned one.
-        let known = leader.and_then(|leader| self.cluster.agent(leader)).map(|agent| agent.view()).unwrap_or_default();
-        let listed: BTreeSet<_> =
-            configuration.keys().filter(|host| !self.retired.contains(host) || !known.contains_key(host)).chain(&self.running).collect();
+        let known = leader
+            .and_then(|leader| self.cluster.agent(leader))
+            .map(|agent| agent.view())
+            .unwrap_or_default();
+        let listed: BTreeSet<_> = configuration
+            .keys()
+            .filter(|host| !self.retired.contains(host) || !known.contains_key(host))
+            .chain(&self.running)
+            .collect();
         let row = |host: &&HostId| {
             // A replica keeps its vote while it leads, is down, or is needed for the quorum.
             let (runs, leads) = (self.running.contains(host), leader == Some(**host));
-            let keeps_vote = configuration.get(host) == Some(&true) && (leads || !runs || 2 * live <= voters + 1);
+            let keeps_vote = configuration.get(host) == Some(&true)
+                && (leads || !runs || 2 * live <= voters + 1);
             json!({"Name": host.to_string(), "Healthy": runs, "Leader": leads, "Voter": !self.replicas.contains(host) || keeps_vote})
         };
         let rows: Value = listed.iter().map(row).collect();
-        let peers: Value = list(&rows).map(|row| json!({"Node": row["Name"], "Leader": row["Leader"], "Voter": row["Voter"]})).collect();
-        let healthy: Value = self.running.iter().map(|host| json!({"Node": {"Node": host.to_string()}})).collect();
-        let (is_whole, tolerance) = (listed.len() == self.running.len(), live.saturating_sub(voters / 2 + 1));
+        let peers: Value = list(&rows)
+            .map(|row| json!({"Node": row["Name"], "Leader": row["Leader"], "Voter": row["Voter"]}))
+            .collect();
+        let healthy: Value = self
+            .running
+            .iter()
+            .map(|host| json!({"Node": {"Node": host.to_string()}}))
+            .collect();
+        let (is_whole, tolerance) = (
+            listed.len() == self.running.len(),
+            live.saturating_sub(voters / 2 + 1),
+        );
         let reports = [
-            (via, "operator/autopilot/health", json!({"Healthy": is_whole, "FailureTolerance": tolerance, "Servers": rows})),
-            (via, "operator/autopilot/state", json!({"Healthy": is_whole, "FailureTolerance": tolerance})),
+            (
+                via,
+                "operator/autopilot/health",
+                json!({"Healthy": is_whole, "FailureTolerance": tolerance, "Servers": rows}),
+            ),
+            (
+                via,
+                "operator/autopilot/state",
+                json!({"Healthy": is_whole, "FailureTolerance": tolerance}),
+            ),
             (via, "health/service/consul?passing", healthy),
         ];
         let copies = self.running.iter().flat_map(|host| {
-            [(*host, "operator/raft/configuration?stale", json!({"Servers": peers})), (*host, "kv/?keys&stale", json!(self.keys))]
+            [
+                (
+                    *host,
+                    "operator/raft/configuration?stale",
+                    json!({"Servers": peers}),
+                ),
+                (*host, "kv/?keys&stale", json!(self.keys)),
+            ]
         });
         for (host, path, pattern) in reports.into_iter().chain(copies) {
             let (_, actual) = request(host, Method::GET, path, &Value::Null).await?;
             if path.ends_with("/health") {
                 check_tolerance(&actual);
             }
-            Expectation { host, observable: Observable::Http(path.into()), pattern }.check(&actual)?;
+            Expectation {
+                host,
+                observable: Observable::Http(path.into()),
+                pattern,
+            }
+            .check(&actual)?;
         }
         Ok(())
     }

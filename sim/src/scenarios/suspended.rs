@@ -26,22 +26,50 @@ pub async fn suspended_leader<A: Agent>() -> History {
     let recorder = HistoryRecorder::new();
     let mut rng = Prng::new(world::with(|w| w.seed), "asleep", 0);
     for round in 0..ROUNDS {
-        let Some(leader) = settled_leader(&cluster, &plan, &recorder, round).await else { break };
-        let other = plan.servers.iter().copied().find(|host| *host != leader).expect("there are three");
-        simulate(&cluster, &recorder, round, [leader, other], Duration::from_millis(rng.within(ASLEEP))).await;
+        let Some(leader) = settled_leader(&cluster, &plan, &recorder, round).await else {
+            break;
+        };
+        let other = plan
+            .servers
+            .iter()
+            .copied()
+            .find(|host| *host != leader)
+            .expect("there are three");
+        simulate(
+            &cluster,
+            &recorder,
+            round,
+            [leader, other],
+            Duration::from_millis(rng.within(ASLEEP)),
+        )
+        .await;
     }
     recorder.take().history
 }
 
-async fn simulate<A: Agent>(cluster: &Cluster<A>, recorder: &HistoryRecorder, round: u32, [leader, other]: [HostId; 2], asleep: Duration) {
+async fn simulate<A: Agent>(
+    cluster: &Cluster<A>,
+    recorder: &HistoryRecorder,
+    round: u32,
+    [leader, other]: [HostId; 2],
+    asleep: Duration,
+) {
     let until = now() + (asleep + WATCHED).as_nanos() as u64;
     // A client on the leader's host is suspended with it, and already has its connection. A remote one arrives as soon
     // as it gets through.
-    let beside = cluster.nodes.spawn(leader, read(2, leader, recorder.clone(), until));
-    let outside = cluster.nodes.spawn(READER, read(4, leader, recorder.clone(), until));
+    let beside = cluster
+        .nodes
+        .spawn(leader, read(2, leader, recorder.clone(), until));
+    let outside = cluster
+        .nodes
+        .spawn(READER, read(4, leader, recorder.clone(), until));
     KernelWait::after(Duration::from_millis(50)).await;
-    let suspended = cluster.faults.inject(&Fault::Suspend(FaultTarget::At(leader)), None);
-    let writing = cluster.nodes.spawn(WRITER, write(other, recorder.clone(), round, until));
+    let suspended = cluster
+        .faults
+        .inject(&Fault::Suspend(FaultTarget::At(leader)), None);
+    let writing = cluster
+        .nodes
+        .spawn(WRITER, write(other, recorder.clone(), round, until));
     KernelWait::after(asleep).await;
     cluster.faults.heal(suspended);
     for user in [beside, outside, writing] {

@@ -18,8 +18,14 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 /// Faults that delay updates to an agent. Wall clocks stay correct, since token expiry depends on them.
-const KINDS: &[FaultKind] =
-    &[FaultKind::Partition, FaultKind::OneWay, FaultKind::ProcessCrash, FaultKind::PowerLoss, FaultKind::Freeze, FaultKind::Suspension];
+const KINDS: &[FaultKind] = &[
+    FaultKind::Partition,
+    FaultKind::OneWay,
+    FaultKind::ProcessCrash,
+    FaultKind::PowerLoss,
+    FaultKind::Freeze,
+    FaultKind::Suspension,
+];
 /// Every run has all of these kinds.
 pub const OVERRIDES: ScenarioOverrides = ScenarioOverrides::only(KINDS);
 
@@ -82,7 +88,11 @@ struct TokenState {
 impl TokenState {
     fn blame(&mut self, id: &'static str, message: String) {
         if self.violations.iter().all(|known| known.id != id) {
-            self.violations.push(Violation { id, message, at: now() });
+            self.violations.push(Violation {
+                id,
+                message,
+                at: now(),
+            });
         }
     }
 }
@@ -99,25 +109,50 @@ struct TokenUser {
 /// Runs the scenario.
 pub async fn tokens(plan: Arc<Plan>) -> Findings {
     let seed = plan.seed;
-    let down_policy = *Prng::new(seed, "down policy", 0).pick(&["deny", "deny", "extend-cache", "async-cache"]);
+    let down_policy =
+        *Prng::new(seed, "down policy", 0).pick(&["deny", "deny", "extend-cache", "async-cache"]);
     let acl = json!({"enabled": true, "default_policy": "deny", "down_policy": down_policy, "token_ttl": format!("{TTL}s")});
-    plan.agents().into_iter().for_each(|host| configure(host, "acl", acl.clone()));
+    plan.agents()
+        .into_iter()
+        .for_each(|host| configure(host, "acl", acl.clone()));
     // The users of this scenario bring tokens of their own.
     world::with(|w| w.with_acls = false);
-    let (cluster, shared) = (Cluster::<RealAgent>::start(&plan), Arc::new(Mutex::new(TokenState::default())));
+    let (cluster, shared) = (
+        Cluster::<RealAgent>::start(&plan),
+        Arc::new(Mutex::new(TokenState::default())),
+    );
     let user = |host: HostId, agents| TokenUser {
         shared: shared.clone(),
         agents,
         rng: Prng::new(seed, "tokens", host.0.into()),
         denies_in_outage: down_policy == "deny",
     };
-    let mut tasks: Vec<_> = plan.users.iter().map(|host| cluster.nodes.spawn(*host, user(*host, plan.agents()).operate(*host))).collect();
-    tasks.extend(plan.agents().into_iter().map(|agent| cluster.nodes.spawn(plan.users[0], user(agent, vec![agent]).probe())));
+    let mut tasks: Vec<_> = plan
+        .users
+        .iter()
+        .map(|host| {
+            cluster
+                .nodes
+                .spawn(*host, user(*host, plan.agents()).operate(*host))
+        })
+        .collect();
+    tasks.extend(plan.agents().into_iter().map(|agent| {
+        cluster
+            .nodes
+            .spawn(plan.users[0], user(agent, vec![agent]).probe())
+    }));
     cluster.inject_faults(&plan).await;
     let mut rng = Prng::new(seed, "cut off", 0);
-    let minority: Vec<HostId> =
-        [&plan.servers, &plan.clients].into_iter().filter(|all| !all.is_empty()).map(|all| *rng.pick(all)).collect();
-    let others: Vec<HostId> = plan.agents().into_iter().filter(|host| !minority.contains(host)).collect();
+    let minority: Vec<HostId> = [&plan.servers, &plan.clients]
+        .into_iter()
+        .filter(|all| !all.is_empty())
+        .map(|all| *rng.pick(all))
+        .collect();
+    let others: Vec<HostId> = plan
+        .agents()
+        .into_iter()
+        .filter(|host| !minority.contains(host))
+        .collect();
     minority.iter().for_each(|host| cut(*host, &others));
     KernelWait::after(CUT_OFF).await;
     minority.iter().for_each(|host| heal(*host, &others));
@@ -128,20 +163,42 @@ pub async fn tokens(plan: Arc<Plan>) -> Findings {
     for task in tasks {
         task.await.expect("users' hosts have no faults");
     }
-    let state = cluster.leader().and_then(|leader| Some(cluster.agent(leader)?.0.raft()?.view().state.clone())).unwrap_or_default();
-    let manager = shared.lock().expect("no panic while held").managers.first().map(|host| secret(host.0.into()));
+    let state = cluster
+        .leader()
+        .and_then(|leader| Some(cluster.agent(leader)?.0.raft()?.view().state.clone()))
+        .unwrap_or_default();
+    let manager = shared
+        .lock()
+        .expect("no panic while held")
+        .managers
+        .first()
+        .map(|host| secret(host.0.into()));
     let in_outage = outage(&plan, &manager.unwrap_or_default(), down_policy == "deny").await;
     let mut shared = shared.lock().expect("no panic while held");
-    let stored = state.acl().tokens().filter(|token| token.spec.description.starts_with("Bootstrap")).count();
+    let stored = state
+        .acl()
+        .tokens()
+        .filter(|token| token.spec.description.starts_with("Bootstrap"))
+        .count();
     if shared.managers.len() != 1 || stored != 1 {
-        let message = format!("{stored} management tokens are stored, and those of {:?} work", shared.managers);
+        let message = format!(
+            "{stored} management tokens are stored, and those of {:?} work",
+            shared.managers
+        );
         shared.blame("T1-one-bootstrap", message);
     }
     in_outage.unwrap_or_else(|message| shared.blame("T8-down-policy", message));
     let record = world::with(|w| w.seen.take());
-    shared.counts.insert("snapshots", record.loaded.len() as u64);
-    shared.violations.extend(snapshot_equality::violations(&record));
-    Findings { violations: shared.violations.clone(), counts: shared.counts.clone() }
+    shared
+        .counts
+        .insert("snapshots", record.loaded.len() as u64);
+    shared
+        .violations
+        .extend(snapshot_equality::violations(&record));
+    Findings {
+        violations: shared.violations.clone(),
+        counts: shared.counts.clone(),
+    }
 }
 
 /// Every agent uses two tokens, one of which is then revoked. Cut off from all others, it must treat the living one as
@@ -150,12 +207,33 @@ async fn outage(plan: &Plan, manager: &str, denies: bool) -> Result<(), String> 
     let (agents, living, revoked) = (&plan.agents(), 900, 901);
     let path = |number| format!("agent/self?token={}", secret(number));
     for number in [living, revoked] {
-        insist(agents[0], Method::PUT, &format!("/v1/acl/token?token={manager}"), &spec(number)).await?;
+        insist(
+            agents[0],
+            Method::PUT,
+            &format!("/v1/acl/token?token={manager}"),
+            &spec(number),
+        )
+        .await?;
         for agent in agents {
-            insist(*agent, Method::GET, &format!("/v1/{}", path(number)), &Value::Null).await?;
+            insist(
+                *agent,
+                Method::GET,
+                &format!("/v1/{}", path(number)),
+                &Value::Null,
+            )
+            .await?;
         }
     }
-    insist(agents[0], Method::DELETE, &format!("/v1/acl/token/{}?token={manager}", AclId::from_u128(revoked)), &Value::Null).await?;
+    insist(
+        agents[0],
+        Method::DELETE,
+        &format!(
+            "/v1/acl/token/{}?token={manager}",
+            AclId::from_u128(revoked)
+        ),
+        &Value::Null,
+    )
+    .await?;
     KernelWait::after(Duration::from_secs(1)).await;
     agents.iter().for_each(|agent| cut(*agent, agents));
     KernelWait::after(Duration::from_secs(TTL + 1)).await;
@@ -163,9 +241,12 @@ async fn outage(plan: &Plan, manager: &str, denies: bool) -> Result<(), String> 
         for (number, kind, works) in [(living, "living", !denies), (revoked, "revoked", false)] {
             let (status, _) = request(*agent, Method::GET, &path(number), &Value::Null).await?;
             // A full cache would miss a revocation, so it extends no token.
-            let is_full = status == 500 && plan.clients.contains(agent) && plan.rare.contains(&"view-count");
+            let is_full =
+                status == 500 && plan.clients.contains(agent) && plan.rare.contains(&"view-count");
             if (status == 200) != works && !is_full {
-                return Err(format!("in an outage {agent} answers a {kind} token with {status}"));
+                return Err(format!(
+                    "in an outage {agent} answers a {kind} token with {status}"
+                ));
             }
         }
         Ok(())
@@ -193,13 +274,20 @@ impl TokenUser {
     }
 
     async fn ask(&mut self, method: Method, path: &str, body: &Value) -> Option<Reply> {
-        Connection::new(*self.rng.pick(&self.agents)).ask(method, path, body.to_string().into(), TIMEOUT).await.ok()
+        Connection::new(*self.rng.pick(&self.agents))
+            .ask(method, path, body.to_string().into(), TIMEOUT)
+            .await
+            .ok()
     }
 
     /// Retries a request until it is allowed or denied. Returns whether it was allowed.
     async fn insist(&mut self, method: Method, path: &str, body: &Value) -> bool {
         while self.pause(1..200).await {
-            if let Some(status @ (200 | 403)) = self.ask(method.clone(), path, body).await.map(|reply| reply.status) {
+            if let Some(status @ (200 | 403)) = self
+                .ask(method.clone(), path, body)
+                .await
+                .map(|reply| reply.status)
+            {
                 return status == 200;
             }
         }
@@ -208,27 +296,60 @@ impl TokenUser {
 
     async fn operate(mut self, host: HostId) {
         // All at the same moment, which may be before the first leader or in the middle of a fault.
-        KernelWait::after(Prng::new(world::with(|w| w.seed), "bootstrap", 0).duration(&(Duration::ZERO..PROFILE.lasts / 3))).await;
+        KernelWait::after(
+            Prng::new(world::with(|w| w.seed), "bootstrap", 0)
+                .duration(&(Duration::ZERO..PROFILE.lasts / 3)),
+        )
+        .await;
         let own = secret(host.0.into());
-        let won = self.insist(Method::PUT, "/v1/acl/bootstrap", &json!({"BootstrapSecret": own})).await;
+        let won = self
+            .insist(
+                Method::PUT,
+                "/v1/acl/bootstrap",
+                &json!({"BootstrapSecret": own}),
+            )
+            .await;
         // The response to an earlier attempt may have been lost.
-        if !won && !self.insist(Method::GET, &format!("/v1/acl/tokens?token={own}"), &Value::Null).await {
+        if !won
+            && !self
+                .insist(
+                    Method::GET,
+                    &format!("/v1/acl/tokens?token={own}"),
+                    &Value::Null,
+                )
+                .await
+        {
             return;
         }
         self.shared().managers.push(host);
         let (create, mut number) = (format!("/v1/acl/token?token={own}"), 1_000);
         let brief = json!({"SecretID": secret(number), "ExpirationTTL": "1m"});
-        let brief_since = self.ask(Method::PUT, &create, &brief).await.filter(|reply| reply.status == 200).map(|_| now());
+        let brief_since = self
+            .ask(Method::PUT, &create, &brief)
+            .await
+            .filter(|reply| reply.status == 200)
+            .map(|_| now());
         while self.pause(1..200).await {
             number += 1;
             self.change_hidden_rows(&own, number).await;
-            if self.ask(Method::PUT, &create, &spec(number)).await.is_none_or(|reply| reply.status != 200) {
+            if self
+                .ask(Method::PUT, &create, &spec(number))
+                .await
+                .is_none_or(|reply| reply.status != 200)
+            {
                 continue;
             }
             self.shared().tokens.push((number, None, None));
             self.pause(500..3_000).await;
             self.shared().tokens.last_mut().expect("just made").1 = Some(now());
-            if self.insist(Method::DELETE, &format!("/v1/acl/token/{}?token={own}", AclId::from_u128(number)), &Value::Null).await {
+            if self
+                .insist(
+                    Method::DELETE,
+                    &format!("/v1/acl/token/{}?token={own}", AclId::from_u128(number)),
+                    &Value::Null,
+                )
+                .await
+            {
                 self.shared().tokens.last_mut().expect("just made").2 = Some(now());
             }
         }
@@ -240,37 +361,91 @@ impl TokenUser {
     async fn change_hidden_rows(&mut self, manager: &str, number: u128) {
         if self.shared().narrow.is_none() {
             let spec = json!({"SecretID": secret(number << 20), "NodeIdentities": [{"NodeName": "open", "Datacenter": "dc1"}]});
-            let made = self.ask(Method::PUT, &format!("/v1/acl/token?token={manager}"), &spec).await;
-            self.shared().narrow = made.filter(|reply| reply.status == 200).map(|_| (secret(number << 20), BTreeMap::new()));
+            let made = self
+                .ask(
+                    Method::PUT,
+                    &format!("/v1/acl/token?token={manager}"),
+                    &spec,
+                )
+                .await;
+            self.shared().narrow = made
+                .filter(|reply| reply.status == 200)
+                .map(|_| (secret(number << 20), BTreeMap::new()));
             return;
         }
         let meta = json!({"pin": if number.is_multiple_of(2) { "even" } else { "odd" }});
-        let (service, check) = (json!({"Service": "db", "Meta": meta}), json!({"Name": "c", "Output": meta["pin"]}));
+        let (service, check) = (
+            json!({"Service": "db", "Meta": meta}),
+            json!({"Name": "c", "Output": meta["pin"]}),
+        );
         let row = json!({"Node": "vault", "Address": "10.7.7.7", "NodeMeta": meta, "Service": service, "Check": check});
-        let verb = if number.is_multiple_of(3) { "deregister" } else { "register" };
-        let body = if verb == "register" { row } else { json!({"Node": "vault"}) };
-        self.ask(Method::PUT, &format!("/v1/catalog/{verb}?token={manager}"), &body).await;
+        let verb = if number.is_multiple_of(3) {
+            "deregister"
+        } else {
+            "register"
+        };
+        let body = if verb == "register" {
+            row
+        } else {
+            json!({"Node": "vault"})
+        };
+        self.ask(
+            Method::PUT,
+            &format!("/v1/catalog/{verb}?token={manager}"),
+            &body,
+        )
+        .await;
     }
 
     async fn guess(&mut self) {
-        let Some(token) = self.shared().narrow.as_ref().map(|(token, _)| token.clone()) else { return };
+        let Some(token) = self
+            .shared()
+            .narrow
+            .as_ref()
+            .map(|(token, _)| token.clone())
+        else {
+            return;
+        };
         let path = *self.rng.pick(&GUESSES);
-        let reply = self.ask(Method::GET, &format!("{path}token={token}"), &Value::Null).await;
-        let Some(reply) = reply.filter(|reply| matches!(reply.status, 200 | 404)) else { return };
+        let reply = self
+            .ask(Method::GET, &format!("{path}token={token}"), &Value::Null)
+            .await;
+        let Some(reply) = reply.filter(|reply| matches!(reply.status, 200 | 404)) else {
+            return;
+        };
         let mut shared = self.shared();
         *shared.counts.entry("guesses").or_default() += 1;
-        let first = shared.narrow.as_mut().expect("it stays").1.entry(path).or_insert_with(|| reply.clone());
+        let first = shared
+            .narrow
+            .as_mut()
+            .expect("it stays")
+            .1
+            .entry(path)
+            .or_insert_with(|| reply.clone());
         if (first.status, &first.body) != (reply.status, &reply.body) {
-            let message = format!("{} answered {path} with {:?}, and earlier it was {:?}", self.agents[0], reply.body, first.body);
+            let message = format!(
+                "{} answered {path} with {:?}, and earlier it was {:?}",
+                self.agents[0], reply.body, first.body
+            );
             shared.blame("T6-hidden-rows-change-nothing", message);
         }
     }
 
     async fn check_expired(&mut self, expired: &str, manager: &str) {
         for (token, word, expected) in [(expired, "expired at", true), (manager, expired, false)] {
-            let reply = self.ask(Method::GET, &format!("/v1/acl/tokens?token={token}"), &Value::Null).await;
-            if reply.as_ref().is_none_or(|reply| String::from_utf8_lossy(&reply.body).contains(word) != expected) {
-                self.shared().blame("T5-expired-tokens-go", format!("{reply:?}"));
+            let reply = self
+                .ask(
+                    Method::GET,
+                    &format!("/v1/acl/tokens?token={token}"),
+                    &Value::Null,
+                )
+                .await;
+            if reply
+                .as_ref()
+                .is_none_or(|reply| String::from_utf8_lossy(&reply.body).contains(word) != expected)
+            {
+                self.shared()
+                    .blame("T5-expired-tokens-go", format!("{reply:?}"));
             }
         }
     }
@@ -285,12 +460,20 @@ impl TokenUser {
             let back = *self.rng.pick(&[1, 1, 1, 2, 2, 3, 4, 5, usize::MAX]);
             let place = self.shared().tokens.len().checked_sub(back);
             let stranger = *self.rng.pick(&["", "made-up"]);
-            let token = place.map_or_else(|| stranger.to_owned(), |place| secret(self.shared().tokens[place].0));
+            let token = place.map_or_else(
+                || stranger.to_owned(),
+                |place| secret(self.shared().tokens[place].0),
+            );
             let (sent, path) = (now(), format!("{path}token={token}"));
-            let Some(reply) = self.ask(method, &path, &Value::Null).await else { continue };
+            let Some(reply) = self.ask(method, &path, &Value::Null).await else {
+                continue;
+            };
             let honoured = matches!(reply.status, 200 | 404) && reply.body != "[]";
             let mut shared = self.shared();
-            *shared.counts.entry(if honoured { "honoured" } else { "refused" }).or_default() += 1;
+            *shared
+                .counts
+                .entry(if honoured { "honoured" } else { "refused" })
+                .or_default() += 1;
             let is_calm = shared.healed_since.is_some_and(|since| since < sent);
             let bound = match (by_leader, is_calm, self.denies_in_outage) {
                 (true, ..) => 0,
@@ -298,13 +481,26 @@ impl TokenUser {
                 (_, _, true) => (TTL + 1) * SECOND,
                 _ => u64::MAX,
             };
-            let message = format!("{} answered {path} with {} {:.80}", self.agents[0], reply.status, reply.body.escape_ascii().to_string());
+            let message = format!(
+                "{} answered {path} with {} {:.80}",
+                self.agents[0],
+                reply.status,
+                reply.body.escape_ascii().to_string()
+            );
             match place.map(|place| shared.tokens[place]) {
                 None if honoured => shared.blame("T3-closed-stays-closed", message),
                 Some((.., Some(revoked))) if honoured && sent.saturating_sub(revoked) > bound => {
-                    shared.blame("T2-revoked-tokens-end", format!("{} ms after its revocation {message}", (sent - revoked) / 1_000_000));
+                    shared.blame(
+                        "T2-revoked-tokens-end",
+                        format!(
+                            "{} ms after its revocation {message}",
+                            (sent - revoked) / 1_000_000
+                        ),
+                    );
                 }
-                Some((_, None, _)) if reply.body.starts_with(b"ACL not found") || is_calm && !honoured => {
+                Some((_, None, _))
+                    if reply.body.starts_with(b"ACL not found") || is_calm && !honoured =>
+                {
                     shared.blame("T4-living-tokens-work", message)
                 }
                 Some(_) | None => {}

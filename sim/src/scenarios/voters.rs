@@ -36,20 +36,31 @@ pub async fn half_made_change() -> Findings {
         if !trial.until(POLL_INTERVAL, VoterTest::everyone_votes).await {
             break;
         }
-        let Some(leader) = trial.cluster.leader() else { break };
-        let [outvoted, staying] = trial.others(leader)[..] else { break };
+        let Some(leader) = trial.cluster.leader() else {
+            break;
+        };
+        let [outvoted, staying] = trial.others(leader)[..] else {
+            break;
+        };
         let Some(id) = trial.id(outvoted) else { break };
         let agent = trial.cluster.agent(leader).expect("it leads");
         let removing = async move {
             let raft = agent.0.raft().expect("a server");
             // A leader that was just elected commits the configuration that it found before it changes it.
-            while matches!(raft.remove_server(id).await, Err(ChangeError::InProgress { .. })) {
+            while matches!(
+                raft.remove_server(id).await,
+                Err(ChangeError::InProgress { .. })
+            ) {
                 sleep::<Sim>(POLL_INTERVAL).await;
             }
         };
         drop(trial.cluster.nodes.spawn(leader, removing));
         // The new voters are the leader and this server, so the change cannot commit without its response.
-        let begun = trial.until(FAST_POLL_INTERVAL, |trial| trial.voter_sets(staying) == Some(2)).await;
+        let begun = trial
+            .until(FAST_POLL_INTERVAL, |trial| {
+                trial.voter_sets(staying) == Some(2)
+            })
+            .await;
         trial.cluster.nodes.crash(leader, Crash::Process);
         trial.cluster.nodes.restart(leader);
         trial.cases += u64::from(begun);
@@ -71,9 +82,17 @@ pub async fn second_death() -> Findings {
         if !formed || !trial.until(POLL_INTERVAL, VoterTest::everyone_votes).await {
             break;
         }
-        let Some(leader) = trial.cluster.leader() else { break };
-        let [one, other] = trial.others(leader)[..] else { break };
-        let (first, second) = if round % 2 == 0 { (one, other) } else { (leader, one) };
+        let Some(leader) = trial.cluster.leader() else {
+            break;
+        };
+        let [one, other] = trial.others(leader)[..] else {
+            break;
+        };
+        let (first, second) = if round % 2 == 0 {
+            (one, other)
+        } else {
+            (leader, one)
+        };
         trial.cluster.nodes.crash(first, Crash::Power);
         trial.cluster.nodes.restart(spare);
         trial.cases += 1;
@@ -98,8 +117,18 @@ struct VoterTest {
 
 impl VoterTest {
     fn begin(servers: u8) -> VoterTest {
-        let plan = crate::harness::script::plan(&(1..=servers).map(HostId).collect::<Vec<_>>(), &[], &[WRITER]);
-        VoterTest { cluster: Cluster::start(&plan), recorder: HistoryRecorder::new(), cases: 0, written: 0, violations: Vec::new() }
+        let plan = crate::harness::script::plan(
+            &(1..=servers).map(HostId).collect::<Vec<_>>(),
+            &[],
+            &[WRITER],
+        );
+        VoterTest {
+            cluster: Cluster::start(&plan),
+            recorder: HistoryRecorder::new(),
+            cases: 0,
+            written: 0,
+            violations: Vec::new(),
+        }
     }
 
     async fn until(&self, backoff: Duration, condition: impl Fn(&VoterTest) -> bool) -> bool {
@@ -119,13 +148,21 @@ impl VoterTest {
 
     /// The running servers other than `host`.
     fn others(&self, host: HostId) -> Vec<HostId> {
-        self.cluster.agents().into_keys().filter(|other| *other != host).collect()
+        self.cluster
+            .agents()
+            .into_keys()
+            .filter(|other| *other != host)
+            .collect()
     }
 
     /// The number of voter sets in a server's configuration: 2 during joint consensus.
     fn voter_sets(&self, host: HostId) -> Option<usize> {
         let configuration = self.cluster.agent(host)?.0.raft()?.configuration();
-        Some(if configuration.voter_sets.is_joint() { 2 } else { 1 })
+        Some(if configuration.voter_sets.is_joint() {
+            2
+        } else {
+            1
+        })
     }
 
     /// Whether exactly the running servers are voters, and all know each other.
@@ -133,8 +170,15 @@ impl VoterTest {
         let agents = self.cluster.agents();
         let running: BTreeSet<NodeId> = agents.keys().filter_map(|host| self.id(*host)).collect();
         let agrees = |agent: &RealAgent| {
-            let alive = agent.view().values().filter(|liveness| **liveness == Liveness::Alive).count();
-            let voters = agent.0.raft().map(|raft| raft.configuration().voter_sets.everyone());
+            let alive = agent
+                .view()
+                .values()
+                .filter(|liveness| **liveness == Liveness::Alive)
+                .count();
+            let voters = agent
+                .0
+                .raft()
+                .map(|raft| raft.configuration().voter_sets.everyone());
             alive == running.len() && voters.as_ref() == Some(&running)
         };
         running.len() >= 3 && agents.values().all(agrees) && self.cluster.leader().is_some()
@@ -146,9 +190,22 @@ impl VoterTest {
         self.cluster.nodes.crash(dies, Crash::Power);
         let should_continue = self.writes_go_on(died + FAILOVER.as_nanos() as u64).await;
         if !should_continue {
-            let living: Vec<String> = self.cluster.agents().into_keys().map(|host| host.to_string()).collect();
-            let message = format!("no write for {} s after {dies} died, although {} live", FAILOVER.as_secs(), living.join(" and "));
-            self.violations.push(Violation { id: "R13-one-may-die", message, at: died });
+            let living: Vec<String> = self
+                .cluster
+                .agents()
+                .into_keys()
+                .map(|host| host.to_string())
+                .collect();
+            let message = format!(
+                "no write for {} s after {dies} died, although {} live",
+                FAILOVER.as_secs(),
+                living.join(" and ")
+            );
+            self.violations.push(Violation {
+                id: "R13-one-may-die",
+                message,
+                at: died,
+            });
         }
         self.cluster.nodes.restart(dies);
         should_continue
@@ -160,9 +217,26 @@ impl VoterTest {
                 self.written += 1;
                 let value = self.written.to_string();
                 let (connection, recorder) = (Connection::new(to), self.recorder.clone());
-                let mut kv_client = KvClient { client: 1, connection, recorder, timeout: Duration::from_secs(2) };
-                let put = async move { kv_client.single(&"voters".into(), Action::Put { value: value.into() }).await };
-                if matches!(self.cluster.nodes.spawn(WRITER, put).await, Ok(RequestResult::Answered(..))) {
+                let mut kv_client = KvClient {
+                    client: 1,
+                    connection,
+                    recorder,
+                    timeout: Duration::from_secs(2),
+                };
+                let put = async move {
+                    kv_client
+                        .single(
+                            &"voters".into(),
+                            Action::Put {
+                                value: value.into(),
+                            },
+                        )
+                        .await
+                };
+                if matches!(
+                    self.cluster.nodes.spawn(WRITER, put).await,
+                    Ok(RequestResult::Answered(..))
+                ) {
                     return true;
                 }
             }
@@ -173,8 +247,14 @@ impl VoterTest {
 
     fn end(self) -> Findings {
         let mut violations = self.violations;
-        violations.extend(crate::invariants::check(&world::with(|w| w.seen.take()), &Default::default()).violations);
-        Findings { violations, counts: BTreeMap::from([("cases", self.cases), ("writes", self.written)]) }
+        violations.extend(
+            crate::invariants::check(&world::with(|w| w.seen.take()), &Default::default())
+                .violations,
+        );
+        Findings {
+            violations,
+            counts: BTreeMap::from([("cases", self.cases), ("writes", self.written)]),
+        }
     }
 }
 
@@ -188,9 +268,18 @@ mod tests {
         let planted = Planted::find(planted).expect("it is listed");
         let scenario = Scenario::named(planted.scenario).expect("it is listed");
         let right = scenario.simulate(1);
-        assert!(right.has_passed() && right.counts["cases"] > 0, "{:?} {:?}", right.violations, right.counts);
+        assert!(
+            right.has_passed() && right.counts["cases"] > 0,
+            "{:?} {:?}",
+            right.violations,
+            right.counts
+        );
         let wrong = scenario.planting(planted).simulate(1);
-        assert!(planted.catch(&wrong.violations).is_some(), "{:?}", wrong.violations);
+        assert!(
+            planted.catch(&wrong.violations).is_some(),
+            "{:?}",
+            wrong.violations
+        );
     }
 
     #[test]

@@ -10,7 +10,12 @@ use std::sync::mpsc;
 ///
 /// # Panics
 /// If `work` panics, or the operating system cannot spawn a thread.
-pub fn each<T: Send>(seeds: Range<u64>, jobs: usize, work: impl Fn(u64) -> T + Sync, mut done: impl FnMut(u64, T) -> bool) {
+pub fn each<T: Send>(
+    seeds: Range<u64>,
+    jobs: usize,
+    work: impl Fn(u64) -> T + Sync,
+    mut done: impl FnMut(u64, T) -> bool,
+) {
     if jobs <= 1 {
         // A worker thread would start the next seed before `done` could stop it.
         seeds.into_iter().all(|seed| done(seed, work(seed)));

@@ -16,14 +16,21 @@ const SEED_STEP: u64 = 840;
 
 /// The plans in `directory`, by the names of their files.
 pub fn load(directory: &Path) -> Result<Vec<(PathBuf, Plan)>, String> {
-    let entries = std::fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let entries = std::fs::read_dir(directory)
+        .and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
     let mut files: Vec<PathBuf> = entries.map_err(|e| format!("{}: {e}", directory.display()))?;
     files.retain(|file| file.extension().is_some_and(|ending| ending == "plan"));
     files.sort();
     if files.is_empty() {
-        return Err(format!("{}: holds no file that ends in .plan", directory.display()));
+        return Err(format!(
+            "{}: holds no file that ends in .plan",
+            directory.display()
+        ));
     }
-    files.into_iter().map(|file| Plan::load(&file, lookup).map(|plan| (file, plan))).collect()
+    files
+        .into_iter()
+        .map(|file| Plan::load(&file, lookup).map(|plan| (file, plan)))
+        .collect()
 }
 
 /// The result of a regression plan.
@@ -38,11 +45,29 @@ pub struct RegressionResult {
 /// Runs a plan with its planted fault until it fails, and then without it under the same seed.
 pub fn check(plan: &Plan, should_continue: impl Fn() -> bool) -> RegressionResult {
     let fails = |seed: &u64| {
-        let report = simulate(Plan { seed: *seed, ..plan.clone() }, ViewOptions::default());
-        plan.breaks.as_ref().map_or(!report.has_passed(), |id| report.breaks(id).is_some())
+        let report = simulate(
+            Plan {
+                seed: *seed,
+                ..plan.clone()
+            },
+            ViewOptions::default(),
+        );
+        plan.breaks
+            .as_ref()
+            .map_or(!report.has_passed(), |id| report.breaks(id).is_some())
     };
     let seeds = (0..=OTHER_SEEDS).map(|n| plan.seed.wrapping_add(n * SEED_STEP));
-    let seed = plan.planted.map(|_| seeds.take_while(|_| should_continue()).find(fails));
-    let repaired = Plan { seed: seed.flatten().unwrap_or(plan.seed), planted: None, breaks: None, ..plan.clone() };
-    RegressionResult { repaired: simulate(repaired, ViewOptions::default()), still_fails: seed.map(|seed| seed.is_some()) }
+    let seed = plan
+        .planted
+        .map(|_| seeds.take_while(|_| should_continue()).find(fails));
+    let repaired = Plan {
+        seed: seed.flatten().unwrap_or(plan.seed),
+        planted: None,
+        breaks: None,
+        ..plan.clone()
+    };
+    RegressionResult {
+        repaired: simulate(repaired, ViewOptions::default()),
+        still_fails: seed.map(|seed| seed.is_some()),
+    }
 }

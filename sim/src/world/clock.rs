@@ -25,14 +25,31 @@ pub struct NodeClock {
 impl NodeClock {
     /// A clock that shows `reading` at virtual time `now`.
     pub fn new(now: u64, reading: u64) -> NodeClock {
-        NodeClock { since: now, reading, drift_ppm: 0, wall_step: 0, wall_rate: (now, 0), suspended: None, slept: 0 }
+        NodeClock {
+            since: now,
+            reading,
+            drift_ppm: 0,
+            wall_step: 0,
+            wall_rate: (now, 0),
+            suspended: None,
+            slept: 0,
+        }
     }
 
     /// The monotonic reading at virtual time `now`.
     pub fn monotonic(&self, now: u64) -> u64 {
-        let passed = u128::from(self.suspended.map_or(now, |since| since.min(now)).saturating_sub(self.since));
+        let passed = u128::from(
+            self.suspended
+                .map_or(now, |since| since.min(now))
+                .saturating_sub(self.since),
+        );
         // Most clocks do not drift, and dividing 128 bits is slow.
-        self.reading + if self.rate() == 1_000_000 { passed } else { passed * self.rate() / 1_000_000 } as u64
+        self.reading
+            + if self.rate() == 1_000_000 {
+                passed
+            } else {
+                passed * self.rate() / 1_000_000
+            } as u64
     }
 
     /// The boot clock at virtual time `now`: the monotonic clock plus the time spent suspended.
@@ -63,14 +80,22 @@ impl NodeClock {
     pub fn world_time_of(&self, reading: u64, now: u64) -> u64 {
         let wait = u128::from(reading.saturating_sub(self.reading));
         let wait = (wait * 1_000_000).div_ceil(self.rate());
-        u64::try_from(u128::from(self.since) + wait).unwrap_or(u64::MAX).max(now)
+        u64::try_from(u128::from(self.since) + wait)
+            .unwrap_or(u64::MAX)
+            .max(now)
     }
 
     /// The wall clock at virtual time `now`: it drifts with the monotonic one and keeps its steps.
     pub fn wall(&self, now: u64) -> u64 {
-        let drifted = self.monotonic(now).wrapping_sub(self.reading).wrapping_add(self.since);
-        let gained = (now.saturating_sub(self.wall_rate.0) / 1_000) as i64 * self.wall_rate.1 / 1_000;
-        EPOCH_NANOS.saturating_add(drifted + self.nap(now)).saturating_add_signed(self.wall_step + gained)
+        let drifted = self
+            .monotonic(now)
+            .wrapping_sub(self.reading)
+            .wrapping_add(self.since);
+        let gained =
+            (now.saturating_sub(self.wall_rate.0) / 1_000) as i64 * self.wall_rate.1 / 1_000;
+        EPOCH_NANOS
+            .saturating_add(drifted + self.nap(now))
+            .saturating_add_signed(self.wall_step + gained)
     }
 
     /// The wall clock alone runs fast by `ppm` from `now` on.
@@ -82,7 +107,10 @@ impl NodeClock {
 
     /// Runs at another rate from `now` on. The monotonic clock goes on from its reading.
     pub fn set_drift(&mut self, now: u64, drift_ppm: i64) {
-        assert!(drift_ppm.abs() < 1_000_000, "a clock that stands still or runs backwards is not a drift");
+        assert!(
+            drift_ppm.abs() < 1_000_000,
+            "a clock that stands still or runs backwards is not a drift"
+        );
         let wall = self.wall(now);
         self.reading = self.monotonic(now);
         self.since = now;
@@ -145,14 +173,23 @@ mod tests {
         let slept_in = clock.monotonic(10 * SECOND);
         for now in [12 * SECOND, 70 * SECOND] {
             let passed = now - 10 * SECOND;
-            assert_eq!((clock.monotonic(now), clock.boot_time(now), clock.wall(now)), (slept_in, slept_in + passed, wall + passed));
+            assert_eq!(
+                (clock.monotonic(now), clock.boot_time(now), clock.wall(now)),
+                (slept_in, slept_in + passed, wall + passed)
+            );
         }
         clock.wake(70 * SECOND);
         let passed = clock.monotonic(80 * SECOND) - slept_in;
         assert_eq!(passed, 10 * SECOND + SECOND / 10);
-        assert_eq!(clock.boot_time(80 * SECOND), slept_in + 60 * SECOND + passed);
+        assert_eq!(
+            clock.boot_time(80 * SECOND),
+            slept_in + 60 * SECOND + passed
+        );
         assert_eq!(clock.wall(80 * SECOND), wall + 60 * SECOND + passed);
-        assert!(clock.world_time_of(slept_in + SECOND, 70 * SECOND) > 70 * SECOND, "who slept sleeps on");
+        assert!(
+            clock.world_time_of(slept_in + SECOND, 70 * SECOND) > 70 * SECOND,
+            "who slept sleeps on"
+        );
     }
 
     #[test]

@@ -95,7 +95,12 @@ pub async fn drive() {
             if w.events.armed.is_some_and(|at| at <= now) {
                 w.events.armed = None;
             }
-            while let Some(first) = w.events.queue.first_entry().filter(|first| first.key().0 <= now) {
+            while let Some(first) = w
+                .events
+                .queue
+                .first_entry()
+                .filter(|first| first.key().0 <= now)
+            {
                 let event = first.remove();
                 w.happen(event);
             }
@@ -132,7 +137,9 @@ impl World {
 
     /// Replaces the waker of a sleep. Returns false if it has already fired.
     pub fn rewake(&mut self, key: EventKey, waker: &Waker) -> bool {
-        let Some(Event::Timer { waker: present, .. }) = self.events.queue.get_mut(&key) else { return false };
+        let Some(Event::Timer { waker: present, .. }) = self.events.queue.get_mut(&key) else {
+            return false;
+        };
         if !present.will_wake(waker) {
             let old = std::mem::replace(present, waker.clone());
             self.discard(Some(old));
@@ -143,7 +150,13 @@ impl World {
     /// Wakes all sleeps of a host after its clock changed rate, so that they recompute their deadlines.
     pub fn wake_sleepers(&mut self, host_id: HostId) {
         let mine = |event: &Event| matches!(event, Event::Timer { host_id: sleeper, .. } if *sleeper == host_id);
-        let sleepers: Vec<EventKey> = self.events.queue.iter().filter(|(_, e)| mine(e)).map(|(key, _)| *key).collect();
+        let sleepers: Vec<EventKey> = self
+            .events
+            .queue
+            .iter()
+            .filter(|(_, e)| mine(e))
+            .map(|(key, _)| *key)
+            .collect();
         for key in sleepers {
             if let Some(Event::Timer { waker, .. }) = self.events.queue.remove(&key) {
                 self.wake(waker);
@@ -154,15 +167,25 @@ impl World {
     /// Changes the network's configuration. Packets that are no longer held arrive at once, in order.
     pub fn reconfigure_network(&mut self, config: NetworkConfig) {
         self.network.config = config;
-        std::mem::take(&mut self.events.held).into_iter().for_each(|event| self.happen(event));
+        std::mem::take(&mut self.events.held)
+            .into_iter()
+            .for_each(|event| self.happen(event));
     }
 
     fn is_clogged(&mut self, event: &Event) -> bool {
         let way = match event {
             _ if self.network.config.clogged.is_empty() => None,
-            Event::Datagram { to, from, .. } => HostId::behind(from.ip(), *to).map(|from| (from, *to)),
-            Event::Segment { id, side, .. } => self.connections.find(*id).map(|connection| connection.way(side.other())),
-            Event::Timer { .. } | Event::Refusal { .. } | Event::Acknowledgement { .. } | Event::Retransmission { .. } => None,
+            Event::Datagram { to, from, .. } => {
+                HostId::behind(from.ip(), *to).map(|from| (from, *to))
+            }
+            Event::Segment { id, side, .. } => self
+                .connections
+                .find(*id)
+                .map(|connection| connection.way(side.other())),
+            Event::Timer { .. }
+            | Event::Refusal { .. }
+            | Event::Acknowledgement { .. }
+            | Event::Retransmission { .. } => None,
         };
         way.is_some_and(|(from, to)| self.network.is_clogged(from, to))
     }
@@ -176,7 +199,12 @@ impl World {
                 self.record(host_id, Entry::plain("timer", 0, 0));
                 self.wake(waker);
             }
-            Event::Datagram { to, addr, from, content } => udp::arrive(self, to, addr, from, content),
+            Event::Datagram {
+                to,
+                addr,
+                from,
+                content,
+            } => udp::arrive(self, to, addr, from, content),
             Event::Refusal { to, addr, peer } => udp::refusal(self, to, addr, peer),
             Event::Segment { id, side, segment } => tcp::arrive(self, id, side, segment),
             Event::Acknowledgement { id, side, bytes } => tcp::widen(self, id, side, bytes),
@@ -186,8 +214,12 @@ impl World {
 
     /// Sets a madsim timer for the first event, unless one is set for then or before.
     fn arm(&mut self) {
-        let Some(at) = self.events.queue.first_key_value().map(|(key, _)| key.0) else { return };
-        let Some(driver) = &self.events.driver else { return };
+        let Some(at) = self.events.queue.first_key_value().map(|(key, _)| key.0) else {
+            return;
+        };
+        let Some(driver) = &self.events.driver else {
+            return;
+        };
         if self.events.armed.is_some_and(|armed| armed <= at) {
             return;
         }
@@ -195,7 +227,11 @@ impl World {
         let wait = Duration::from_nanos(at.saturating_sub(self.now()));
         let mut timer = pin!(self.time.sleep(wait));
         timer.as_mut().reset(self.time.now_instant() + wait);
-        if timer.as_mut().poll(&mut Context::from_waker(driver)).is_ready() {
+        if timer
+            .as_mut()
+            .poll(&mut Context::from_waker(driver))
+            .is_ready()
+        {
             driver.wake_by_ref();
         }
     }

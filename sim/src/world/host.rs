@@ -94,7 +94,11 @@ impl Host {
     /// EMFILE, if the process is out of file descriptors.
     pub fn take_descriptor(&mut self) -> std::io::Result<()> {
         self.has_met_failure |= self.lacks_descriptors;
-        if self.lacks_descriptors { Err(std::io::Error::from_raw_os_error(24)) } else { Ok(()) }
+        if self.lacks_descriptors {
+            Err(std::io::Error::from_raw_os_error(24))
+        } else {
+            Ok(())
+        }
     }
 
     /// Allocates a port for a socket bound to port 0.
@@ -121,7 +125,11 @@ mod tests {
 
     #[test]
     fn a_wildcard_socket_takes_every_address_and_collides_with_each() {
-        let (any, one, other) = ("0.0.0.0:80".parse().unwrap(), HostId(1).addr(80), "127.0.0.1:80".parse().unwrap());
+        let (any, one, other) = (
+            "0.0.0.0:80".parse().unwrap(),
+            HostId(1).addr(80),
+            "127.0.0.1:80".parse().unwrap(),
+        );
         assert!(takes(any, one) && takes(one, one) && !takes(one, other));
         assert!(collide(one, any) && collide(any, one) && !collide(one, other));
     }

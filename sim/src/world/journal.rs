@@ -44,17 +44,27 @@ impl World {
 
     /// Adds an entry for something that began at `at` and ends now.
     pub fn note_since(&mut self, at: u64, topic: Topic, text: String) {
-        self.trace.print(self.now(), SUPERVISOR.0, format_args!("{text}"));
+        self.trace
+            .print(self.now(), SUPERVISOR.0, format_args!("{text}"));
         if topic == Topic::Script {
             super::timeline::scripted(self, at, &text);
         }
-        self.journal.push(JournalEntry { at, until: self.now(), topic, text });
+        self.journal.push(JournalEntry {
+            at,
+            until: self.now(),
+            topic,
+            text,
+        });
     }
 
     /// Records a violation of the invariant `id`.
     pub fn fail(&mut self, id: &'static str, message: String) {
         if self.failures.iter().filter(|known| known.id == id).count() < MAX_ALIKE {
-            self.failures.push(Violation { id, message, at: self.now() });
+            self.failures.push(Violation {
+                id,
+                message,
+                at: self.now(),
+            });
         }
     }
 }

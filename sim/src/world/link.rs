@@ -24,19 +24,30 @@ impl LinkConfig {
 
     /// The maximum bytes in flight per connection: the bandwidth-delay product plus the queue.
     pub fn max_window(&self) -> usize {
-        (((self.round_trip + self.queue).as_micros() * u128::from(self.bandwidth) / 1_000_000) as usize).max(INITIAL_WINDOW)
+        (((self.round_trip + self.queue).as_micros() * u128::from(self.bandwidth) / 1_000_000)
+            as usize)
+            .max(INITIAL_WINDOW)
     }
 }
 
 impl PlanSyntax for LinkConfig {
     fn words(&self) -> String {
-        format!("round-trip {} bandwidth {} queue {}", self.round_trip.words(), self.bandwidth, self.queue.words())
+        format!(
+            "round-trip {} bandwidth {} queue {}",
+            self.round_trip.words(),
+            self.bandwidth,
+            self.queue.words()
+        )
     }
 
     fn read(line: &mut Line<'_>) -> Result<LinkConfig, String> {
         let round_trip = line.expect("round-trip").and_then(|()| line.read())?;
         let bandwidth = line.expect("bandwidth").and_then(|()| line.read())?;
-        Ok(LinkConfig { round_trip, bandwidth, queue: line.expect("queue").and_then(|()| line.read())? })
+        Ok(LinkConfig {
+            round_trip,
+            bandwidth,
+            queue: line.expect("queue").and_then(|()| line.read())?,
+        })
     }
 }
 
@@ -51,14 +62,21 @@ pub struct Congestion {
 
 impl Default for Congestion {
     fn default() -> Congestion {
-        Congestion { window: INITIAL_WINDOW, in_flight: 0, last_active: 0 }
+        Congestion {
+            window: INITIAL_WINDOW,
+            in_flight: 0,
+            last_active: 0,
+        }
     }
 }
 
 impl Congestion {
     /// Puts up to `wanted` bytes in flight, and returns how many.
     pub fn send(&mut self, now: u64, link: &LinkConfig, wanted: usize) -> usize {
-        if self.in_flight == 0 && now - self.last_active > (link.round_trip + super::FIRST_RETRANSMISSION).as_nanos() as u64 {
+        if self.in_flight == 0
+            && now - self.last_active
+                > (link.round_trip + super::FIRST_RETRANSMISSION).as_nanos() as u64
+        {
             self.window = INITIAL_WINDOW;
         }
         let sent = self.window.saturating_sub(self.in_flight).min(wanted);
@@ -82,14 +100,21 @@ mod tests {
 
     #[test]
     fn a_window_doubles_each_round_trip_up_to_what_the_link_holds_and_restarts_after_a_pause() {
-        let link = LinkConfig { round_trip: Duration::from_millis(100), bandwidth: 500_000, queue: Duration::from_millis(100) };
+        let link = LinkConfig {
+            round_trip: Duration::from_millis(100),
+            bandwidth: 500_000,
+            queue: Duration::from_millis(100),
+        };
         let mut tcp = Congestion::default();
         let mut round = |at_millis: u64| {
             let sent = tcp.send(at_millis * 1_000_000, &link, usize::MAX);
             tcp.acknowledged((at_millis + 100) * 1_000_000, &link, sent);
             sent
         };
-        assert_eq!([0, 100, 200, 300, 400].map(&mut round), [14_600, 29_200, 58_400, 100_000, 100_000]);
+        assert_eq!(
+            [0, 100, 200, 300, 400].map(&mut round),
+            [14_600, 29_200, 58_400, 100_000, 100_000]
+        );
         assert_eq!(round(1_000), INITIAL_WINDOW);
     }
 }

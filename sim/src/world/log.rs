@@ -34,7 +34,11 @@ impl Capture {
 impl Subscriber for Capture {
     fn register_callsite(&self, metadata: &'static Metadata<'static>) -> Interest {
         // Runs in other threads may want other levels, so the interest must not be cached.
-        if metadata.is_event() { Interest::sometimes() } else { Interest::never() }
+        if metadata.is_event() {
+            Interest::sometimes()
+        } else {
+            Interest::never()
+        }
     }
 
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
@@ -56,13 +60,22 @@ impl Subscriber for Capture {
         event.record(&mut text);
         world::with(|w| {
             let now = w.now();
-            if *metadata.level() <= *self.0.get(&Some(host_id)).or(self.0.get(&None)).unwrap_or(&Level::ERROR) {
-                w.trace.print(now, host_id.0, format_args!("log {}", text.0));
+            if *metadata.level()
+                <= *self
+                    .0
+                    .get(&Some(host_id))
+                    .or(self.0.get(&None))
+                    .unwrap_or(&Level::ERROR)
+            {
+                w.trace
+                    .print(now, host_id.0, format_args!("log {}", text.0));
             }
             let host = w.host(host_id);
             // The agent's own log omits echoed errors.
-            let is_excused =
-                host.has_met_failure || [ECHOED_ERRORS, LATE_HEARTBEATS].iter().any(|target| metadata.target().starts_with(target));
+            let is_excused = host.has_met_failure
+                || [ECHOED_ERRORS, LATE_HEARTBEATS]
+                    .iter()
+                    .any(|target| metadata.target().starts_with(target));
             if *metadata.level() == Level::ERROR && !is_excused {
                 w.fail("M2-no-errors", format!("{host_id} logged {}", text.0));
             }

@@ -156,7 +156,10 @@ pub fn try_with<T>(f: impl FnOnce(&mut World) -> T) -> Option<T> {
     let (value, has_wakers) = WORLD.with_borrow_mut(|world| {
         let world = world.as_mut()?;
         let value = f(world);
-        Some((value, !world.wakes.is_empty() || !world.discarded.is_empty()))
+        Some((
+            value,
+            !world.wakes.is_empty() || !world.discarded.is_empty(),
+        ))
     })?;
     if has_wakers {
         release_wakers();
@@ -167,8 +170,15 @@ pub fn try_with<T>(f: impl FnOnce(&mut World) -> T) -> Option<T> {
 /// Out of line, because most calls of [`try_with`] only read a clock.
 #[inline(never)]
 fn release_wakers() {
-    let take = |world: &mut World| (std::mem::take(&mut world.wakes), std::mem::take(&mut world.discarded));
-    let (wakes, discarded) = WORLD.with_borrow_mut(|world| world.as_mut().map(take)).unwrap_or_default();
+    let take = |world: &mut World| {
+        (
+            std::mem::take(&mut world.wakes),
+            std::mem::take(&mut world.discarded),
+        )
+    };
+    let (wakes, discarded) = WORLD
+        .with_borrow_mut(|world| world.as_mut().map(take))
+        .unwrap_or_default();
     wakes.into_iter().for_each(Waker::wake);
     drop(discarded);
 }
@@ -205,7 +215,11 @@ pub fn record(entry: Entry) {
 impl World {
     /// The hosts' nodes, apart from the supervisor's.
     pub fn nodes(&self) -> Vec<NodeId> {
-        self.ids.iter().filter(|(_, host_id)| **host_id != SUPERVISOR).map(|(node, _)| *node).collect()
+        self.ids
+            .iter()
+            .filter(|(_, host_id)| **host_id != SUPERVISOR)
+            .map(|(node, _)| *node)
+            .collect()
     }
 
     /// Virtual time in nanoseconds, the same for all.
@@ -224,7 +238,10 @@ impl World {
     /// If the number is taken.
     pub fn add_host(&mut self, host_id: HostId, id: NodeId) {
         let host = Host::new(host_id, self.seed, self.now());
-        assert!(self.hosts.insert(host_id, host).is_none(), "{host_id} exists");
+        assert!(
+            self.hosts.insert(host_id, host).is_none(),
+            "{host_id} exists"
+        );
         self.ids.insert(id, host_id);
     }
 
@@ -238,7 +255,11 @@ impl World {
 
     /// Whether a packet from `from` would now reach `to`, and `to` is powered on.
     pub fn reaches(&self, from: HostId, to: HostId) -> bool {
-        self.network.is_open(from, to) && self.hosts.get(&to).is_some_and(|host| host.power == Power::On)
+        self.network.is_open(from, to)
+            && self
+                .hosts
+                .get(&to)
+                .is_some_and(|host| host.power == Power::On)
     }
 
     /// The network, with its random streams advanced to the current time.
@@ -253,7 +274,10 @@ impl World {
         self.seen.with(|record| record.wipes.push((at, host_id)));
         let host = self.host(host_id);
         host.disk += 1;
-        let old = std::mem::replace(&mut host.disk_state, DiskState::new(rng.of(host.disk.into())));
+        let old = std::mem::replace(
+            &mut host.disk_state,
+            DiskState::new(rng.of(host.disk.into())),
+        );
         host.disk_state.hardware = old.hardware;
     }
 

@@ -37,7 +37,10 @@ pub struct NetworkConfig {
 impl NetworkConfig {
     /// A quiet local network.
     pub fn healthy() -> NetworkConfig {
-        NetworkConfig { latency: Duration::from_micros(100)..Duration::from_millis(2), ..NetworkConfig::default() }
+        NetworkConfig {
+            latency: Duration::from_micros(100)..Duration::from_millis(2),
+            ..NetworkConfig::default()
+        }
     }
 }
 
@@ -105,7 +108,15 @@ impl Network {
     /// A healthy network.
     pub fn new(rng: Prng) -> Network {
         let (wan_configs, links, cuts, ways) = Default::default();
-        Network { config: NetworkConfig::healthy(), wan_configs, links, cuts, ways, now: 0, rng }
+        Network {
+            config: NetworkConfig::healthy(),
+            wan_configs,
+            links,
+            cuts,
+            ways,
+            now: 0,
+            rng,
+        }
     }
 
     /// The link between two hosts, unless they share a LAN.
@@ -115,11 +126,17 @@ impl Network {
 
     /// The link's one-way latency in nanoseconds.
     pub fn distance(&self, from: HostId, to: HostId) -> u64 {
-        self.link(from, to).map_or(0, |link| link.round_trip.as_nanos() as u64 / 2)
+        self.link(from, to)
+            .map_or(0, |link| link.round_trip.as_nanos() as u64 / 2)
     }
 
     fn bandwidth(&self, from: HostId, to: HostId) -> Option<u32> {
-        self.config.bandwidth.into_iter().chain(self.link(from, to).map(|link| link.bandwidth)).min().filter(|_| from != to)
+        self.config
+            .bandwidth
+            .into_iter()
+            .chain(self.link(from, to).map(|link| link.bandwidth))
+            .min()
+            .filter(|_| from != to)
     }
 
     /// Cuts a directed link. Cuts are counted, so that faults can overlap.
@@ -129,7 +146,10 @@ impl Network {
 
     /// Undoes one [`cut`](Network::cut). The link is open when all are undone.
     pub fn heal(&mut self, from: HostId, to: HostId) {
-        let cuts = self.cuts.get_mut(&(from, to)).expect("a link is healed as often as it was cut");
+        let cuts = self
+            .cuts
+            .get_mut(&(from, to))
+            .expect("a link is healed as often as it was cut");
         *cuts -= 1;
         if *cuts == 0 {
             self.cuts.remove(&(from, to));
@@ -143,27 +163,48 @@ impl Network {
 
     /// Whether a firewall at either end drops such traffic.
     pub fn blocks(&self, from: HostId, to: HostId, traffic: Traffic) -> bool {
-        from != to && [from, to].iter().any(|host_id| self.config.blocked.contains(&(*host_id, traffic)))
+        from != to
+            && [from, to]
+                .iter()
+                .any(|host_id| self.config.blocked.contains(&(*host_id, traffic)))
     }
 
     /// Whether packets on this directed link are held.
     pub fn is_clogged(&self, from: HostId, to: HostId) -> bool {
-        from != to && self.config.clogged.iter().any(|(a, b)| a.is_none_or(|a| a == from) && b.is_none_or(|b| b == to))
+        from != to
+            && self
+                .config
+                .clogged
+                .iter()
+                .any(|(a, b)| a.is_none_or(|a| a == from) && b.is_none_or(|b| b == to))
     }
 
     fn way(&mut self, from: HostId, to: HostId) -> (&mut Link, &NetworkConfig) {
-        let rng = |protocol| self.rng.of(u64::from_le_bytes([from.0, to.0, protocol, 0, 0, 0, 0, 0]));
-        let way = self.ways.entry((from, to)).or_insert_with(|| Link { datagrams: rng(0), segments: rng(1), latest: 0, free_at: 0 });
+        let rng = |protocol| {
+            self.rng
+                .of(u64::from_le_bytes([from.0, to.0, protocol, 0, 0, 0, 0, 0]))
+        };
+        let way = self.ways.entry((from, to)).or_insert_with(|| Link {
+            datagrams: rng(0),
+            segments: rng(1),
+            latest: 0,
+            free_at: 0,
+        });
         way.datagrams.at(self.now);
         way.segments.at(self.now);
-        (way, self.wan_configs.get(&(from, to)).unwrap_or(&self.config))
+        (
+            way,
+            self.wan_configs.get(&(from, to)).unwrap_or(&self.config),
+        )
     }
 
     /// Latency of a TCP segment: one that is lost is sent again, 15 times at most.
     pub fn segment_latency(&mut self, from: HostId, to: HostId) -> u64 {
         let latency = self.latency(from, to);
         let (way, config) = self.way(from, to);
-        let lost = (0..15).take_while(|_| from != to && way.segments.chance(config.loss)).count();
+        let lost = (0..15)
+            .take_while(|_| from != to && way.segments.chance(config.loss))
+            .count();
         latency + FIRST_RETRANSMISSION.as_nanos() as u64 * ((1 << lost) - 1)
     }
 
@@ -171,12 +212,18 @@ impl Network {
     pub fn latency(&mut self, from: HostId, to: HostId) -> u64 {
         let distance = self.distance(from, to);
         let (way, config) = self.way(from, to);
-        if from == to { way.segments.duration(&LOOPBACK).as_nanos() as u64 } else { distance + config.generate_latency(&mut way.segments) }
+        if from == to {
+            way.segments.duration(&LOOPBACK).as_nanos() as u64
+        } else {
+            distance + config.generate_latency(&mut way.segments)
+        }
     }
 
     /// When `bytes` that are sent at `now` have left their host.
     pub fn departure(&mut self, now: u64, from: HostId, to: HostId, bytes: usize) -> u64 {
-        let Some(rate) = self.bandwidth(from, to) else { return now };
+        let Some(rate) = self.bandwidth(from, to) else {
+            return now;
+        };
         let way = self.way(from, to).0;
         way.free_at = way.free_at.max(now) + bytes as u64 * 1_000_000_000 / u64::from(rate);
         way.free_at
@@ -184,8 +231,12 @@ impl Network {
 
     /// [`departure`](Network::departure) of a datagram; `None` if the link's queue is too long for it.
     pub fn queue(&mut self, now: u64, from: HostId, to: HostId, bytes: usize) -> Option<u64> {
-        let room = MAX_QUEUE.max(self.link(from, to).map_or(0, |link| link.queue.as_nanos() as u64));
-        let is_full = self.bandwidth(from, to).is_some() && self.way(from, to).0.free_at > now + room;
+        let room = MAX_QUEUE.max(
+            self.link(from, to)
+                .map_or(0, |link| link.queue.as_nanos() as u64),
+        );
+        let is_full =
+            self.bandwidth(from, to).is_some() && self.way(from, to).0.free_at > now + room;
         (!is_full).then(|| self.departure(now, from, to, bytes))
     }
 
@@ -193,8 +244,21 @@ impl Network {
     pub fn fly(&mut self, now: u64, from: HostId, to: HostId) -> Flight {
         let is_open = self.is_open(from, to) && !self.blocks(from, to, Traffic::Udp);
         let now = now + self.distance(from, to);
-        let (mut flight, loopback) = (Flight::default(), NetworkConfig { latency: LOOPBACK, ..NetworkConfig::default() });
-        let (Link { datagrams: rng, latest, .. }, config) = self.way(from, to);
+        let (mut flight, loopback) = (
+            Flight::default(),
+            NetworkConfig {
+                latency: LOOPBACK,
+                ..NetworkConfig::default()
+            },
+        );
+        let (
+            Link {
+                datagrams: rng,
+                latest,
+                ..
+            },
+            config,
+        ) = self.way(from, to);
         let config = if from == to { &loopback } else { config };
         if !is_open || rng.chance(config.loss) {
             return flight;
@@ -202,13 +266,18 @@ impl Network {
         for _ in 0..=u8::from(rng.chance(config.duplication)) {
             let straight = now + config.generate_latency(rng);
             if rng.chance(config.reordering) {
-                flight.arrivals.push(straight + rng.duration(&STRAGGLE).as_nanos() as u64);
+                flight
+                    .arrivals
+                    .push(straight + rng.duration(&STRAGGLE).as_nanos() as u64);
                 continue;
             }
             *latest = straight.max(*latest + 1);
             flight.arrivals.push(*latest);
         }
-        flight.arrivals.extend(rng.chance(config.echoes).then(|| now + rng.duration(&ECHO).as_nanos() as u64));
+        flight.arrivals.extend(
+            rng.chance(config.echoes)
+                .then(|| now + rng.duration(&ECHO).as_nanos() as u64),
+        );
         flight
     }
 
@@ -223,7 +292,8 @@ impl Network {
     /// Occasionally returns a small limit, to make a read or write of a stream a short one.
     pub fn short_transfer(&mut self, host_id: HostId, peer: HostId) -> Option<usize> {
         let roll = self.way(host_id, peer).0.segments.bits();
-        roll.is_multiple_of(16).then_some(1 + (roll >> 8) as usize % 64)
+        roll.is_multiple_of(16)
+            .then_some(1 + (roll >> 8) as usize % 64)
     }
 }
 
@@ -239,12 +309,17 @@ mod tests {
     }
 
     fn arrivals(network: &mut Network, datagrams: u64) -> Vec<Vec<u64>> {
-        (0..datagrams).map(|n| network.fly(n * 10_000, HostId(1), HostId(2)).arrivals).collect()
+        (0..datagrams)
+            .map(|n| network.fly(n * 10_000, HostId(1), HostId(2)).arrivals)
+            .collect()
     }
 
     #[test]
     fn calm_weather_keeps_every_datagram_once_and_in_line() {
-        let all: Vec<u64> = arrivals(&mut network(|_| ()), 1000).into_iter().flatten().collect();
+        let all: Vec<u64> = arrivals(&mut network(|_| ()), 1000)
+            .into_iter()
+            .flatten()
+            .collect();
         assert_eq!(all.len(), 1000);
         assert!(all.is_sorted());
     }
@@ -255,7 +330,10 @@ mod tests {
         assert!((60..140).contains(&doubled.iter().filter(|a| a.len() == 2).count()));
         let lossy = arrivals(&mut network(|c| c.loss = 100_000), 1000);
         assert!((60..140).contains(&lossy.iter().filter(|a| a.is_empty()).count()));
-        let mixed: Vec<u64> = arrivals(&mut network(|c| c.reordering = 100_000), 1000).into_iter().flatten().collect();
+        let mixed: Vec<u64> = arrivals(&mut network(|c| c.reordering = 100_000), 1000)
+            .into_iter()
+            .flatten()
+            .collect();
         assert!((60..140).contains(&mixed.windows(2).filter(|w| w[0] > w[1]).count()));
     }
 

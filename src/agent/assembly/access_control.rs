@@ -11,8 +11,13 @@ impl<R: Runtime> Agent<R> {
     pub(crate) fn start_access_control(&self) {
         let access = self.router().access();
         if !access.is_enabled() {
-            if self.raft().is_some_and(|raft| raft.view().state.acl().is_bootstrapped()) {
-                tracing::warn!("this cluster has ACL tokens, but acl.enabled is not set here: this server allows everything");
+            if self
+                .raft()
+                .is_some_and(|raft| raft.view().state.acl().is_bootstrapped())
+            {
+                tracing::warn!(
+                    "this cluster has ACL tokens, but acl.enabled is not set here: this server allows everything"
+                );
             }
         } else if !access.has_tasks.swap(true, Ordering::Relaxed) {
             let (confirming, leading) = (self.0.router.clone(), self.0.router.clone());
@@ -31,7 +36,11 @@ impl<R: Runtime> Agent<R> {
         access.configure(new).await;
         self.start_access_control();
         if **access.settings() != *old {
-            tracing::info!(enabled = new.enabled, default_policy = new.default_policy.as_str(), "the ACL settings changed");
+            tracing::info!(
+                enabled = new.enabled,
+                default_policy = new.default_policy.as_str(),
+                "the ACL settings changed"
+            );
             self.local().sync_soon();
         }
     }

@@ -32,21 +32,32 @@ pub(crate) async fn load_certificates<R: Runtime>(
     config: &Config,
     hooks: &AgentHooks,
 ) -> Result<(TlsSetup, CertificatesDigest), TlsFileError> {
-    let (settings, server, read) = (config.tls.clone(), config.server, hooks.certificates.clone());
+    let (settings, server, read) = (
+        config.tls.clone(),
+        config.server,
+        hooks.certificates.clone(),
+    );
     let path = settings.rpc.ca_file.clone().unwrap_or_default();
     let loaded = R::spawn_blocking(move || {
         let seen = Arc::new(Mutex::new(Context::new(&SHA256)));
         let digest = seen.clone();
         let read_and_note = move |path: &Path| {
             let files = read(path)?;
-            files.iter().for_each(|(_, bytes)| seen.lock().expect("no panic while held").update(bytes));
+            files
+                .iter()
+                .for_each(|(_, bytes)| seen.lock().expect("no panic while held").update(bytes));
             Ok(files)
         };
         let setup = TlsSetup::load::<R>(&settings, server, &read_and_note)?;
         let digest = digest.lock().expect("no panic while held").clone().finish();
         Ok((setup, digest.as_ref().to_vec()))
     });
-    loaded.await.unwrap_or_else(|error| Err(TlsFileError::Authority { path, why: error.to_string() }))
+    loaded.await.unwrap_or_else(|error| {
+        Err(TlsFileError::Authority {
+            path,
+            why: error.to_string(),
+        })
+    })
 }
 
 /// How long before a certificate expires the daily warning begins.
@@ -75,26 +86,60 @@ impl<R: Runtime> Agent<R> {
     /// the problem until the next restart.
     pub(crate) async fn try_certificates(&self, setup: &TlsSetup) -> Result<(), String> {
         // A server cannot dial itself the way others do.
-        self.0.tls.refusal_of::<R>(setup).filter(|_| self.is_called_by_others()).map_or(Ok(()), Err)?;
-        let Err(Some(refusal)) = self.call_servers(Arc::new(AgentTls::new(setup.clone()))).await else { return Ok(()) };
-        self.call_servers(self.0.tls.clone()).await.map_or(Ok(()), |()| Err(refusal))
+        self.0
+            .tls
+            .refusal_of::<R>(setup)
+            .filter(|_| self.is_called_by_others())
+            .map_or(Ok(()), Err)?;
+        let Err(Some(refusal)) = self
+            .call_servers(Arc::new(AgentTls::new(setup.clone())))
+            .await
+        else {
+            return Ok(());
+        };
+        self.call_servers(self.0.tls.clone())
+            .await
+            .map_or(Ok(()), |()| Err(refusal))
     }
 
     pub(crate) fn is_called_by_others(&self) -> bool {
-        self.config().server && self.lan().members().iter().filter(|member| member.status == MemberStatus::Alive).count() > 1
+        self.config().server
+            && self
+                .lan()
+                .members()
+                .iter()
+                .filter(|member| member.status == MemberStatus::Alive)
+                .count()
+                > 1
     }
 
     /// Dials the other live servers with `tls` until one answers. The error holds the reason for a rejection, if any.
     async fn call_servers(&self, tls: Arc<AgentTls>) -> Result<(), Option<String>> {
-        let (pool, servers) = (RpcPool::<R>::new(hello_of(self.config()), rpc_limits(self.config()), tls), self.router().directory().all());
-        let others = servers.iter().filter(|server| server.is_alive() && server.id != self.node_id());
-        let call = |addr| pool.call(addr, wire::AGENT, wire::encode_request(&AgentRequest::Peers), pool.limits().dial * 2);
-        let mut calls: FuturesUnordered<_> = others.map(|server| call(server.addr).map(move |reply| (server, reply))).collect();
+        let (pool, servers) = (
+            RpcPool::<R>::new(hello_of(self.config()), rpc_limits(self.config()), tls),
+            self.router().directory().all(),
+        );
+        let others = servers
+            .iter()
+            .filter(|server| server.is_alive() && server.id != self.node_id());
+        let call = |addr| {
+            pool.call(
+                addr,
+                wire::AGENT,
+                wire::encode_request(&AgentRequest::Peers),
+                pool.limits().dial * 2,
+            )
+        };
+        let mut calls: FuturesUnordered<_> = others
+            .map(|server| call(server.addr).map(move |reply| (server, reply)))
+            .collect();
         let mut refusal = None;
         while let Some((server, reply)) = calls.next().await {
             match reply {
                 Ok(_) => return Ok(()),
-                Err(CallError::NotSent(Cause::Tls(why) | Cause::Hello(why))) => refusal = Some(format!("server {}: {why}", server.name)),
+                Err(CallError::NotSent(Cause::Tls(why) | Cause::Hello(why))) => {
+                    refusal = Some(format!("server {}: {why}", server.name))
+                }
                 Err(_) => {}
             }
         }
@@ -103,22 +148,33 @@ impl<R: Runtime> Agent<R> {
 }
 
 fn time_left<R: Runtime>(tls: &AgentTls) -> Option<Duration> {
-    Some(Duration::from_nanos(tls.expires()?.as_unix_nanos().saturating_sub(R::wall().as_unix_nanos())))
+    Some(Duration::from_nanos(
+        tls.expires()?
+            .as_unix_nanos()
+            .saturating_sub(R::wall().as_unix_nanos()),
+    ))
 }
 
 fn warn_of_expiry<R: Runtime>(tls: &AgentTls) {
     for fault in tls.outside_dates::<R>() {
-        tracing::error!("{fault}. TLS connections that need it fail: replace it, and run 'muster reload'");
+        tracing::error!(
+            "{fault}. TLS connections that need it fail: replace it, and run 'muster reload'"
+        );
     }
-    if let Some(left) = time_left::<R>(tls).filter(|left| !left.is_zero() && *left < EXPIRY_NOTICE) {
+    if let Some(left) = time_left::<R>(tls).filter(|left| !left.is_zero() && *left < EXPIRY_NOTICE)
+    {
         let days = left.as_secs() / DAY.as_secs();
-        tracing::warn!("cert_file: the certificate of this agent expires in {days} days: replace it, and run 'muster reload'");
+        tracing::warn!(
+            "cert_file: the certificate of this agent expires in {days} days: replace it, and run 'muster reload'"
+        );
     }
 }
 
 /// Reads the file at `path`, or all files below that directory in name order. Symlinks to directories are not followed.
 pub fn read_certificates(path: &Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
-    let (mut dirs, mut files): (Vec<_>, Vec<_>) = [path.to_owned()].into_iter().partition(|path| path.is_dir());
+    let (mut dirs, mut files): (Vec<_>, Vec<_>) = [path.to_owned()]
+        .into_iter()
+        .partition(|path| path.is_dir());
     while let Some(dir) = dirs.pop() {
         for entry in std::fs::read_dir(dir)? {
             let entry = entry?;
@@ -129,15 +185,30 @@ pub fn read_certificates(path: &Path) -> io::Result<Vec<(PathBuf, Vec<u8>)>> {
             }
         }
         if files.len() + dirs.len() > MAX_FILES {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("it has more than {MAX_FILES} files and directories")));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!("it has more than {MAX_FILES} files and directories"),
+            ));
         }
     }
     files.sort();
-    files.into_iter().map(|file| Ok((file.clone(), read_file(&file)?))).collect()
+    files
+        .into_iter()
+        .map(|file| Ok((file.clone(), read_file(&file)?)))
+        .collect()
 }
 
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {
-    let reported = |error: io::Error| io::Error::new(error.kind(), format!("open {}: {}", path.display(), crate::runtime::os_text(&error)));
+    let reported = |error: io::Error| {
+        io::Error::new(
+            error.kind(),
+            format!(
+                "open {}: {}",
+                path.display(),
+                crate::runtime::os_text(&error)
+            ),
+        )
+    };
     let length = std::fs::metadata(path).map_err(reported)?.len();
     if length > MAX_FILE_BYTES {
         return Err(io::Error::new(

@@ -20,7 +20,13 @@ pub fn check_start<R: Runtime>(config: &Config) -> Result<(), StartError> {
     check_filters(config).map_err(StartError::Watch)?;
     check_scripts(config, config.check_tuning.scripts)?;
     let settings = LocalSettings::of(config.node_name.clone());
-    let resumed = Local::resume(settings, Timestamp::default(), Vec::new(), config.services.clone(), config.checks.clone());
+    let resumed = Local::resume(
+        settings,
+        Timestamp::default(),
+        Vec::new(),
+        config.services.clone(),
+        config.checks.clone(),
+    );
     resumed.map_err(|why| DefinitionRefused::of(config, why))?;
     dns::SharedDns::new::<R>(config)?;
     wan_name(config)?;

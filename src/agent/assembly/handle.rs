@@ -173,7 +173,12 @@ impl<R: Runtime> Agent<R> {
 
     /// The error that made the agent stop by itself, if any.
     pub fn failure(&self) -> Result<(), StartError> {
-        if let Some(why) = self.0.identity.as_ref().and_then(|identity| identity.revoked.get()) {
+        if let Some(why) = self
+            .0
+            .identity
+            .as_ref()
+            .and_then(|identity| identity.revoked.get())
+        {
             return Err(StartError::Identity(why.clone()));
         }
         match self.0.gave_up.get() {
@@ -209,7 +214,12 @@ impl<R: Runtime> Agent<R> {
         }
         self.0.changes.finished::<R>(WRITE_DRAIN_TIMEOUT).await;
         self.0.status.send(ServerStatus::Closing);
-        let rpc_server = self.0.rpc_server.lock().expect("no panic while held").take();
+        let rpc_server = self
+            .0
+            .rpc_server
+            .lock()
+            .expect("no panic while held")
+            .take();
         tokio::join!(biased; self.local().rest(), OptionFuture::from(rpc_server));
         if let Some(raft) = self.raft() {
             raft.shutdown().await;
@@ -229,7 +239,10 @@ impl<R: Runtime> Agent<R> {
         let mut tag = |key: &str, value: String| tags.insert(key.to_owned(), value);
         tag("dc", config.datacenter.to_string());
         tag("id", node_id.to_string());
-        tag("build", format!("{}:{}", crate::CONSUL_VERSION, crate::VERSION));
+        tag(
+            "build",
+            format!("{}:{}", crate::CONSUL_VERSION, crate::VERSION),
+        );
         tag("vsn", "2".to_owned());
         tag("vsn_min", "2".to_owned());
         tag("vsn_max", "3".to_owned());
@@ -249,12 +262,26 @@ impl<R: Runtime> Agent<R> {
                 if config.tls.rpc.identity.is_some() || config.tls.rpc.verify_incoming {
                     tag("use_tls", "1".to_owned());
                 }
-                tag("wan_join_port", config.listen.serf_wan.map_or_else(|| "-1".to_owned(), |wan| wan.port().to_string()));
+                tag(
+                    "wan_join_port",
+                    config
+                        .listen
+                        .serf_wan
+                        .map_or_else(|| "-1".to_owned(), |wan| wan.port().to_string()),
+                );
                 let (expect, read_replica) = (config.bootstrap_expect, config.read_replica);
-                ServerTags { port: rpc.port(), expect, read_replica, format: FormatLevel::NEWEST }.write(&mut tags);
+                ServerTags {
+                    port: rpc.port(),
+                    expect,
+                    read_replica,
+                    format: FormatLevel::NEWEST,
+                }
+                .write(&mut tags);
             }
             Some(_) | None => drop(tag("role", "node".to_owned())),
         }
-        Tags::parse(tags).expect("names of datacenters and numbers are short, and member tags leave room for them")
+        Tags::parse(tags).expect(
+            "names of datacenters and numbers are short, and member tags leave room for them",
+        )
     }
 }

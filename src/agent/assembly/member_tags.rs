@@ -16,7 +16,10 @@ pub(crate) struct MemberTagState {
 
 impl MemberTagState {
     pub fn new(configured: &MemberTags) -> MemberTagState {
-        MemberTagState { configured: configured.clone(), current: configured.clone() }
+        MemberTagState {
+            configured: configured.clone(),
+            current: configured.clone(),
+        }
     }
 }
 
@@ -58,7 +61,11 @@ impl<R: Runtime> Agent<R> {
 
     async fn announce_tags(&self, member_tags: &MemberTags) {
         let acl = AclSettings::clone(&self.router().access().settings());
-        let mut config = Config { acl, member_tags: member_tags.clone(), ..self.config().clone() };
+        let mut config = Config {
+            acl,
+            member_tags: member_tags.clone(),
+            ..self.config().clone()
+        };
         config.identity.root_in_use = self.root_in_use();
         let tags = Agent::<R>::tags(&config, self.node_id());
         self.lan().set_tags(tags.clone()).await;

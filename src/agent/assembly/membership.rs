@@ -59,7 +59,9 @@ impl<R: Runtime> Agent<R> {
     /// Joins the LAN pool through any of `hosts` (`host` or `host:port`). Returns how many answered.
     pub async fn join_lan(&self, hosts: &[String]) -> Result<usize, JoinRefused> {
         let port = self.config().listen.serf_lan.port();
-        join::<R>(self.lan(), hosts, port).await.map(|(reached, _)| reached)
+        join::<R>(self.lan(), hosts, port)
+            .await
+            .map(|(reached, _)| reached)
     }
 
     /// The hosts that the configured `entries` stand for. Joins over HTTP never come here: `exec=` runs commands.
@@ -69,7 +71,12 @@ impl<R: Runtime> Agent<R> {
         for entry in entries {
             match JoinEntry::parse(entry) {
                 Ok(JoinEntry::Host(host)) => targets.hosts.push(host),
-                Ok(entry) => lookups.push(Box::pin(async move { (entry.label(), hosts_of::<R>(&entry, &self.0.hooks.shell).await) })),
+                Ok(entry) => lookups.push(Box::pin(async move {
+                    (
+                        entry.label(),
+                        hosts_of::<R>(&entry, &self.0.hooks.shell).await,
+                    )
+                })),
                 Err(rule) => targets.failures.push(format!("an entry {rule}")),
             }
         }
@@ -77,7 +84,11 @@ impl<R: Runtime> Agent<R> {
         for (source, found) in join_all(lookups).await {
             match found {
                 Ok(hosts) => {
-                    tracing::info!(source, hosts = hosts[..hosts.len().min(MAX_LOGGED_HOSTS)].join(" "), "discovered agents to join");
+                    tracing::info!(
+                        source,
+                        hosts = hosts[..hosts.len().min(MAX_LOGGED_HOSTS)].join(" "),
+                        "discovered agents to join"
+                    );
                     targets.hosts.extend(hosts);
                 }
                 Err(why) => targets.failures.push(format!("{source}: {why}")),
@@ -86,31 +97,57 @@ impl<R: Runtime> Agent<R> {
         targets
     }
 
-    async fn join_targets(&self, pool: PoolKind, targets: &JoinTargets) -> Result<usize, JoinRefused> {
+    async fn join_targets(
+        &self,
+        pool: PoolKind,
+        targets: &JoinTargets,
+    ) -> Result<usize, JoinRefused> {
         if targets.hosts.is_empty() {
             return Err(JoinRefused(targets.failures.join("; ")));
         }
-        targets.failures.iter().for_each(|why| tracing::warn!(why, "cannot discover agents to join"));
-        if pool == PoolKind::Lan { self.join_lan(&targets.hosts).await } else { self.join_wan(&targets.hosts).await }
+        targets
+            .failures
+            .iter()
+            .for_each(|why| tracing::warn!(why, "cannot discover agents to join"));
+        if pool == PoolKind::Lan {
+            self.join_lan(&targets.hosts).await
+        } else {
+            self.join_wan(&targets.hosts).await
+        }
     }
 
     /// Joins a pool through configured entries, once.
-    pub(crate) async fn join_entries(&self, pool: PoolKind, entries: &[String]) -> Result<usize, JoinRefused> {
+    pub(crate) async fn join_entries(
+        &self,
+        pool: PoolKind,
+        entries: &[String],
+    ) -> Result<usize, JoinRefused> {
         self.join_targets(pool, &self.look_up(entries).await).await
     }
 
     fn pool_of(&self, pool: PoolKind) -> &GossipPool<R> {
-        self.wan().filter(|_| pool == PoolKind::Wan).unwrap_or(self.lan())
+        self.wan()
+            .filter(|_| pool == PoolKind::Wan)
+            .unwrap_or(self.lan())
     }
 
     /// Whether one of `targets` is this agent. Consul counts that as a successful join, which lets all servers share
     /// one list.
     async fn is_among(&self, pool: PoolKind, targets: &JoinTargets) -> bool {
-        let (bound, advertised) = (self.pool_of(pool).local_addr(), self.pool_of(pool).local().addr());
+        let (bound, advertised) = (
+            self.pool_of(pool).local_addr(),
+            self.pool_of(pool).local().addr(),
+        );
         for host in &targets.hosts {
-            for addr in addresses_of::<R>(host, bound.port()).await.unwrap_or_default() {
+            for addr in addresses_of::<R>(host, bound.port())
+                .await
+                .unwrap_or_default()
+            {
                 let may_be_bound = bound.ip().is_unspecified() && addr.port() == bound.port();
-                if addr == bound || addr == advertised || (may_be_bound && is_local::<R>(addr).await) {
+                if addr == bound
+                    || addr == advertised
+                    || (may_be_bound && is_local::<R>(addr).await)
+                {
                     return true;
                 }
             }
@@ -123,23 +160,31 @@ impl<R: Runtime> Agent<R> {
     ///
     /// An agent that reaches only itself starts, and keeps trying the others.
     pub(crate) async fn join_at_start(&self, pool: PoolKind) -> Result<(), JoinRefused> {
-        let entries = if pool == PoolKind::Lan { &self.config().start_join } else { &self.config().federation.start_join };
+        let entries = if pool == PoolKind::Lan {
+            &self.config().start_join
+        } else {
+            &self.config().federation.start_join
+        };
         let targets = self.look_up(entries).await;
         let end = R::now() + NAME_TIMEOUT;
         loop {
             match self.join_targets(pool, &targets).await {
                 Ok(_) if !self.expects_more(pool, &targets) => return Ok(()),
                 Ok(_) => break,
-                Err(why) if IdentityConflict::is_of_a_name(&why.0) => match pool == PoolKind::Lan && R::now() < end {
-                    true => tracing::warn!(%why, "waiting for the node's name"),
-                    false => return Err(why),
-                },
+                Err(why) if IdentityConflict::is_of_a_name(&why.0) => {
+                    match pool == PoolKind::Lan && R::now() < end {
+                        true => tracing::warn!(%why, "waiting for the node's name"),
+                        false => return Err(why),
+                    }
+                }
                 Err(_) if self.is_among(pool, &targets).await => break,
                 Err(why) => return Err(why),
             }
             sleep::<R>(NAME_AGAIN).await;
         }
-        tracing::info!("the join at startup reached only this agent itself: it keeps trying the others");
+        tracing::info!(
+            "the join at startup reached only this agent itself: it keeps trying the others"
+        );
         let (agent, entries) = (self.clone(), entries.clone());
         self.keep(async move { _ = agent.join_with_retries(pool, &entries, 0).await });
         Ok(())
@@ -162,7 +207,10 @@ impl<R: Runtime> Agent<R> {
             (true, PoolKind::Lan) => self.join_when_stranded().await,
             (true, PoolKind::Wan) => self.warn_if_still_alone(),
             (false, _) => {
-                tracing::error!(attempt = attempts, "no more attempts to join (retry_max{suffix}): stopping");
+                tracing::error!(
+                    attempt = attempts,
+                    "no more attempts to join (retry_max{suffix}): stopping"
+                );
                 let _ = self.0.gave_up.set((attempts, suffix));
                 Box::pin(self.shutdown(super::handle::ShutdownMode::Vanish)).await;
             }
@@ -174,7 +222,11 @@ impl<R: Runtime> Agent<R> {
     /// The first retries are quick, so that agents started together do not wait `retry_interval` for one that is a
     /// moment late. All attempts within the first interval count as one.
     async fn join_with_retries(&self, pool: PoolKind, entries: &[String], mut max: u32) -> bool {
-        let interval = if pool == PoolKind::Lan { self.config().retry_interval } else { self.config().federation.retry_interval };
+        let interval = if pool == PoolKind::Lan {
+            self.config().retry_interval
+        } else {
+            self.config().federation.retry_interval
+        };
         let (mut attempt, mut pause, began) = (1_u32, FIRST_RETRY.min(interval), R::now());
         loop {
             let targets = self.look_up(entries).await;
@@ -195,7 +247,9 @@ impl<R: Runtime> Agent<R> {
                 {
                     tracing::info!(%why, again_in = ?pause, "no join target is listening yet");
                 }
-                Err(why) if pool == PoolKind::Wan => tracing::warn!(%why, attempt, again_in = ?pause, "(WAN) couldn't join"),
+                Err(why) if pool == PoolKind::Wan => {
+                    tracing::warn!(%why, attempt, again_in = ?pause, "(WAN) couldn't join")
+                }
                 Ok(reached) => {
                     tracing::info!(reached, "joined the cluster");
                     return true;
@@ -217,21 +271,35 @@ impl<R: Runtime> Agent<R> {
     /// members, and a server that left remembers no members, so they would never reconnect.
     async fn join_when_stranded(&self) {
         let config = self.config();
-        let serves = |member: &Member| member.status != MemberStatus::Left && ServerEntry::of(member, &config.datacenter).is_some();
+        let serves = |member: &Member| {
+            member.status != MemberStatus::Left
+                && ServerEntry::of(member, &config.datacenter).is_some()
+        };
         if_planted!("stranded-client" => return);
         while self.raft().is_none() {
             sleep::<R>(config.retry_interval.max(FIRST_RETRY)).await;
-            if self.lan().local().status == MemberStatus::Alive && !self.lan().members().iter().any(serves) {
+            if self.lan().local().status == MemberStatus::Alive
+                && !self.lan().members().iter().any(serves)
+            {
                 let reached = self.join_entries(PoolKind::Lan, &config.retry_join).await;
-                tracing::info!(?reached, "no server is left in the pool: tried retry_join again");
+                tracing::info!(
+                    ?reached,
+                    "no server is left in the pool: tried retry_join again"
+                );
             }
         }
     }
 
     /// Transfers leadership, leaves the Raft configuration, then announces the leave by gossip.
     pub(crate) async fn leave_cluster(&self) {
-        if self.raft().is_some() && timeout::<R, _>(LEAVE_TRANSFER_TIMEOUT, self.give_up_seat()).await.is_err() {
-            tracing::warn!("left while still in the Raft configuration; autopilot will remove this server");
+        if self.raft().is_some()
+            && timeout::<R, _>(LEAVE_TRANSFER_TIMEOUT, self.give_up_seat())
+                .await
+                .is_err()
+        {
+            tracing::warn!(
+                "left while still in the Raft configuration; autopilot will remove this server"
+            );
         }
         if self.raft().is_some() {
             let lan = async {
@@ -264,7 +332,12 @@ impl<R: Runtime> Agent<R> {
     /// Transfers leadership before stopping, so that in-flight writes complete and new ones need not wait for an
     /// election.
     pub(crate) async fn hand_over(&self) {
-        let Some(raft) = self.raft().filter(|raft| raft.leadership().is_us() && raft.configuration().voters() > 1) else { return };
+        let Some(raft) = self
+            .raft()
+            .filter(|raft| raft.leadership().is_us() && raft.configuration().voters() > 1)
+        else {
+            return;
+        };
         match timeout::<R, _>(STOP_TRANSFER_TIMEOUT, raft.transfer_leadership(None)).await {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => tracing::warn!(%error, "leadership transfer failed"),
@@ -284,7 +357,11 @@ impl<R: Runtime> Agent<R> {
         }
         match self
             .router()
-            .operate(&self.router().access().itself(), Operation::RemoveServer(PeerSelector::Id(self.node_id().to_string())), None)
+            .operate(
+                &self.router().access().itself(),
+                Operation::RemoveServer(PeerSelector::Id(self.node_id().to_string())),
+                None,
+            )
             .await
         {
             Ok(_) => tracing::info!("removed from the Raft configuration"),
@@ -314,31 +391,60 @@ pub(crate) async fn join<R: Runtime>(
         failures.push(others.to_string());
     }
     let refused = JoinRefused(failures.join("; "));
-    if reached > 0 { Ok((reached, (!failures.is_empty()).then_some(refused))) } else { Err(refused) }
+    if reached > 0 {
+        Ok((reached, (!failures.is_empty()).then_some(refused)))
+    } else {
+        Err(refused)
+    }
 }
 
 /// Whether `addr` is on this host: the route to it then has it as its source. Nothing is sent.
 async fn is_local<R: Runtime>(addr: SocketAddr) -> bool {
-    let any = if addr.is_ipv4() { IpAddr::from([0_u8; 4]) } else { IpAddr::from([0_u8; 16]) };
-    let Ok(socket) = R::udp_bind(SocketAddr::new(any, 0)).await else { return false };
-    addr.ip().is_loopback() || (socket.connect(addr).await.is_ok() && socket.local_addr().is_ok_and(|source| source.ip() == addr.ip()))
+    let any = if addr.is_ipv4() {
+        IpAddr::from([0_u8; 4])
+    } else {
+        IpAddr::from([0_u8; 16])
+    };
+    let Ok(socket) = R::udp_bind(SocketAddr::new(any, 0)).await else {
+        return false;
+    };
+    addr.ip().is_loopback()
+        || (socket.connect(addr).await.is_ok()
+            && socket
+                .local_addr()
+                .is_ok_and(|source| source.ip() == addr.ip()))
 }
 
 /// Resolves `host`, `host:port`, `[v6]` or `[v6]:port`.
-pub(crate) async fn addresses_of<R: Runtime>(text: &str, port: u16) -> std::io::Result<Vec<SocketAddr>> {
+pub(crate) async fn addresses_of<R: Runtime>(
+    text: &str,
+    port: u16,
+) -> std::io::Result<Vec<SocketAddr>> {
     if let Ok(addr) = text.parse::<SocketAddr>() {
         return Ok(vec![addr]);
     }
-    if let Ok(ip) = text.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
+    if let Ok(ip) = text
+        .trim_start_matches('[')
+        .trim_end_matches(']')
+        .parse::<IpAddr>()
+    {
         return Ok(vec![SocketAddr::new(ip, port)]);
     }
     let (host, port) = match text.rsplit_once(':') {
         Some((host, given)) => match given.parse() {
             Ok(given) => (host, given),
-            Err(_) => return Err(std::io::Error::new(std::io::ErrorKind::InvalidInput, format!("port {given:?} must be 0 to 65535"))),
+            Err(_) => {
+                return Err(std::io::Error::new(
+                    std::io::ErrorKind::InvalidInput,
+                    format!("port {given:?} must be 0 to 65535"),
+                ));
+            }
         },
         None => (text, port),
     };
     let found = R::resolve(host).await?;
-    Ok(found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
+    Ok(found
+        .into_iter()
+        .map(|ip| SocketAddr::new(ip, port))
+        .collect())
 }

@@ -22,33 +22,64 @@ impl<R: Runtime> Handler for Agent<R> {
                 let meters = self.router().meters();
                 meters.count(AgentCount::CallServed);
                 let decoded = match asked {
-                    wire::AGENT => wire::decode_request(&body).map(|request| (None, Requester::Anonymous, request)),
-                    wire::AGENT_WITH_TOKEN => wire::decode_with_token(&body).map(|(requester, request)| (None, requester, request)),
-                    _ => wire::decode_for_datacenter(&body).map(|(dc, requester, request)| (Some(dc), requester, request)),
+                    wire::AGENT => wire::decode_request(&body)
+                        .map(|request| (None, Requester::Anonymous, request)),
+                    wire::AGENT_WITH_TOKEN => wire::decode_with_token(&body)
+                        .map(|(requester, request)| (None, requester, request)),
+                    _ => wire::decode_for_datacenter(&body)
+                        .map(|(dc, requester, request)| (Some(dc), requester, request)),
                 };
-                let (dc, requester, request) = decoded.inspect_err(|_| meters.count(AgentCount::CallRefused)).map_err(|e| e.to_string())?;
-                if (request.access() == CallAccess::Servers || requester == Requester::Server) && caller.role != PeerRole::Server {
+                let (dc, requester, request) = decoded
+                    .inspect_err(|_| meters.count(AgentCount::CallRefused))
+                    .map_err(|e| e.to_string())?;
+                if (request.access() == CallAccess::Servers || requester == Requester::Server)
+                    && caller.role != PeerRole::Server
+                {
                     meters.count(AgentCount::CallRefused);
                     return Err(SERVERS_ONLY.to_owned());
                 }
-                let changes = matches!(request, AgentRequest::Write { .. } | AgentRequest::Renew { .. } | AgentRequest::Operate { .. });
+                let changes = matches!(
+                    request,
+                    AgentRequest::Write { .. }
+                        | AgentRequest::Renew { .. }
+                        | AgentRequest::Operate { .. }
+                );
                 // Counted before shutdown is checked, so that the write is either awaited or refused.
                 let _under_way = changes.then(|| self.0.changes.begin());
                 if changes && self.0.lifecycle.is_draining() {
-                    return Ok(wire::encode_response(&AgentResponse::Refused(Refusal::NotLeader(None))));
+                    return Ok(wire::encode_response(&AgentResponse::Refused(
+                        Refusal::NotLeader(None),
+                    )));
                 }
                 let response = match self.router().federation().other_datacenter(dc.as_deref()) {
-                    Some(datacenter) => self.router().federation().ask_datacenter(datacenter, &requester, request).await,
+                    Some(datacenter) => {
+                        self.router()
+                            .federation()
+                            .ask_datacenter(datacenter, &requester, request)
+                            .await
+                    }
                     None => self.respond(requester, request).await,
                 };
-                Ok(wire::encode_response(&response.unwrap_or_else(AgentResponse::Refused)))
+                Ok(wire::encode_response(
+                    &response.unwrap_or_else(AgentResponse::Refused),
+                ))
             }
             wire::SERVER_VITALS => self.answer_vitals_rpc(body).await,
             wire::DISTANT_SERVER => Ok(self.router().distant_server().unwrap_or_default().into()),
-            method::APPEND | method::VOTE | method::PRE_VOTE | method::SNAPSHOT | method::TRANSFER if caller.role != PeerRole::Server => {
+            method::APPEND
+            | method::VOTE
+            | method::PRE_VOTE
+            | method::SNAPSHOT
+            | method::TRANSFER
+                if caller.role != PeerRole::Server =>
+            {
                 Err(SERVERS_ONLY.to_owned())
             }
-            method::APPEND | method::VOTE | method::PRE_VOTE | method::SNAPSHOT | method::TRANSFER => match self.raft() {
+            method::APPEND
+            | method::VOTE
+            | method::PRE_VOTE
+            | method::SNAPSHOT
+            | method::TRANSFER => match self.raft() {
                 Some(raft) => raft.handle_rpc(asked, body).await,
                 None => Err("not a server".to_owned()),
             },
@@ -56,7 +87,12 @@ impl<R: Runtime> Handler for Agent<R> {
         }
     }
 
-    async fn enroll(&self, peer: SocketAddr, key: PublicPoint, body: Bytes) -> Result<Bytes, String> {
+    async fn enroll(
+        &self,
+        peer: SocketAddr,
+        key: PublicPoint,
+        body: Bytes,
+    ) -> Result<Bytes, String> {
         self.answer_enrollment(peer, key, body).await
     }
 
@@ -66,22 +102,57 @@ impl<R: Runtime> Handler for Agent<R> {
 }
 
 impl<R: Runtime> Agent<R> {
-    async fn respond(&self, requester: Requester, request: AgentRequest) -> Result<AgentResponse, Refusal> {
+    async fn respond(
+        &self,
+        requester: Requester,
+        request: AgentRequest,
+    ) -> Result<AgentResponse, Refusal> {
         let router = self.router();
         if let CallAccess::Needs(permission, name) = request.access() {
-            self.subscriptions().rights(&requester).await?.require(permission, name)?;
+            self.subscriptions()
+                .rights(&requester)
+                .await?
+                .require(permission, name)?;
         }
         match request {
-            AgentRequest::Read { query, options, relay } => {
-                let answered = router.read(&query, &ReadOptions { requester, ..options }, Some(relay)).await?;
+            AgentRequest::Read {
+                query,
+                options,
+                relay,
+            } => {
+                let answered = router
+                    .read(
+                        &query,
+                        &ReadOptions {
+                            requester,
+                            ..options
+                        },
+                        Some(relay),
+                    )
+                    .await?;
                 Ok(answered.into())
             }
-            AgentRequest::ReadOrOffer { query, options, relay } => {
-                let answered = router.read(&query, &ReadOptions { requester, ..options }, Some(relay)).await?;
+            AgentRequest::ReadOrOffer {
+                query,
+                options,
+                relay,
+            } => {
+                let answered = router
+                    .read(
+                        &query,
+                        &ReadOptions {
+                            requester,
+                            ..options
+                        },
+                        Some(relay),
+                    )
+                    .await?;
                 Box::pin(router.offer(answered)).await
             }
             AgentRequest::Federation(request) => {
-                Box::pin(self.respond_for_federation(&requester, request)).await.map(AgentResponse::Federation)
+                Box::pin(self.respond_for_federation(&requester, request))
+                    .await
+                    .map(AgentResponse::Federation)
             }
             AgentRequest::ReadIndex(request) => router.grant_read_index(request).await,
             AgentRequest::OfferedRows(number) => router.offered_rows(number),
@@ -89,16 +160,33 @@ impl<R: Runtime> Agent<R> {
                 let written = router.write(&requester, command, Some(relay)).await;
                 written.map(|(index, reply)| AgentResponse::Written { index, reply })
             }
-            AgentRequest::Renew { timer, relay } => router.renew(&requester, &timer, Some(relay)).await.map(AgentResponse::Renewed),
-            AgentRequest::Operate { operation, relay } => router.operate(&requester, operation, Some(relay)).await,
-            AgentRequest::Subscribe(ask) => Ok(AgentResponse::Subscription(self.subscriptions().publish(ask).await)),
-            AgentRequest::ChangeSubscription(ask) => Ok(self.subscriptions().change_subscription(ask).await),
-            AgentRequest::WanCoordinates => Ok(AgentResponse::WanCoordinates(self.servers_in_wan_here().await)),
-            AgentRequest::SaveSnapshot { mode } => Box::pin(self.0.archives.offer_snapshot(mode)).await,
+            AgentRequest::Renew { timer, relay } => router
+                .renew(&requester, &timer, Some(relay))
+                .await
+                .map(AgentResponse::Renewed),
+            AgentRequest::Operate { operation, relay } => {
+                router.operate(&requester, operation, Some(relay)).await
+            }
+            AgentRequest::Subscribe(ask) => Ok(AgentResponse::Subscription(
+                self.subscriptions().publish(ask).await,
+            )),
+            AgentRequest::ChangeSubscription(ask) => {
+                Ok(self.subscriptions().change_subscription(ask).await)
+            }
+            AgentRequest::WanCoordinates => Ok(AgentResponse::WanCoordinates(
+                self.servers_in_wan_here().await,
+            )),
+            AgentRequest::SaveSnapshot { mode } => {
+                Box::pin(self.0.archives.offer_snapshot(mode)).await
+            }
             AgentRequest::SnapshotPart { id, offset } => self.0.archives.snapshot_part(id, offset),
             AgentRequest::Peers => Ok(AgentResponse::Peers(router.peers_here())),
-            AgentRequest::ClaimStands { servers } => Ok(AgentResponse::Claimed(self.0.bootstrap.claim_stands(&servers).await)),
-            AgentRequest::Claim { by, servers } => Ok(AgentResponse::Claimed(self.0.bootstrap.grant_claim(by, &servers).await)),
+            AgentRequest::ClaimStands { servers } => Ok(AgentResponse::Claimed(
+                self.0.bootstrap.claim_stands(&servers).await,
+            )),
+            AgentRequest::Claim { by, servers } => Ok(AgentResponse::Claimed(
+                self.0.bootstrap.grant_claim(by, &servers).await,
+            )),
         }
     }
 }

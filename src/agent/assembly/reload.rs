@@ -8,7 +8,9 @@ use crate::agent::support::definition_warnings::advice;
 use crate::agent::support::hooks::AgentNotice;
 use crate::agent::support::logging::configured_level;
 use crate::agent::support::meters::AgentCount;
-use crate::agent::support::start_error::{DefinitionRefused, HeaderRefused, ScriptsRefused, check_scripts};
+use crate::agent::support::start_error::{
+    DefinitionRefused, HeaderRefused, ScriptsRefused, check_scripts,
+};
 use crate::api::monitor::Level;
 use crate::api::reload::CERTIFICATES;
 use crate::config::{ChangedKeys, Config};
@@ -68,23 +70,38 @@ impl<R: Runtime> Agent<R> {
         let agent = self.clone();
         let reloading = R::run_to_end(async move {
             let reloaded = agent.read_and_take_over().await;
-            agent.router().meters().count(if reloaded.is_ok() { AgentCount::Reload } else { AgentCount::ReloadRefused });
+            agent.router().meters().count(if reloaded.is_ok() {
+                AgentCount::Reload
+            } else {
+                AgentCount::ReloadRefused
+            });
             reloaded
         });
-        reloading.await.unwrap_or_else(|error| Err(ReloadError::Unreadable(format!("the agent is stopping: {error}"))))
+        reloading.await.unwrap_or_else(|error| {
+            Err(ReloadError::Unreadable(format!(
+                "the agent is stopping: {error}"
+            )))
+        })
     }
 
     async fn read_and_take_over(&self) -> Result<ChangedKeys, ReloadError> {
         let mut certificates_in_use = self.0.reloads.lock().await;
         let _told = ReloadNotice::begin(&*self.0.hooks.notify);
         let reread = self.0.hooks.reread.clone();
-        let read = R::spawn_blocking(move || reread()).await.unwrap_or_else(|error| Err(error.to_string()));
-        let config = Arc::new(read.and_then(|config| self.with_credentials(config)).map_err(ReloadError::Unreadable)?);
+        let read = R::spawn_blocking(move || reread())
+            .await
+            .unwrap_or_else(|error| Err(error.to_string()));
+        let config = Arc::new(
+            read.and_then(|config| self.with_credentials(config))
+                .map_err(ReloadError::Unreadable)?,
+        );
         if config.server && config.federation.primary != self.config().federation.primary {
-            return Err(ReloadError::Unreadable(crate::agent::cluster::federation::primary_changed(
-                &quote(self.config().primary_datacenter().as_str()),
-                &config,
-            )));
+            return Err(ReloadError::Unreadable(
+                crate::agent::cluster::federation::primary_changed(
+                    &quote(self.config().primary_datacenter().as_str()),
+                    &config,
+                ),
+            ));
         }
         check_filters(&config).map_err(ReloadError::Unreadable)?;
         check_scripts(&config, self.config().check_tuning.scripts)?;
@@ -93,14 +110,24 @@ impl<R: Runtime> Agent<R> {
         let mut tls = self.0.tls.with_issued(tls);
         self.0.tls.check_replacement::<R>(&tls)?;
         if *certificates_in_use != certificates || config.tls != self.0.reloaded.load().tls {
-            Box::pin(self.try_certificates(&tls)).await.map_err(ReloadError::CutOff)?;
+            Box::pin(self.try_certificates(&tls))
+                .await
+                .map_err(ReloadError::CutOff)?;
         }
         if self.is_called_by_others() && self.0.tls.would_refuse_its_like(&tls) {
             tls.warnings.push("verify_incoming: agents without verify_outgoing are refused from their next connection on".to_owned());
         }
-        let proxies = self.0.proxies.bind::<R>(&config.proxies).await.map_err(ReloadError::Unreadable)?;
+        let proxies = self
+            .0
+            .proxies
+            .bind::<R>(&config.proxies)
+            .await
+            .map_err(ReloadError::Unreadable)?;
         // The last step that can fail, and the first that changes anything.
-        let applied = self.local().apply_definitions(config.services.clone(), config.checks.clone()).await;
+        let applied = self
+            .local()
+            .apply_definitions(config.services.clone(), config.checks.clone())
+            .await;
         applied.map_err(|why| DefinitionRefused::of(&config, why))?;
 
         let before = self.0.reloaded.swap(config.clone());
@@ -110,10 +137,21 @@ impl<R: Runtime> Agent<R> {
             *certificates_in_use = certificates;
             changes.live.push(CERTIFICATES);
         }
-        tls.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        let of_files = config.warnings.iter().filter(|warning| !config.is_remark(warning)).cloned();
-        changes.warnings = of_files.chain(tls.warnings.clone()).chain(tls.outside_dates::<R>()).collect();
-        changes.warnings.extend(advice(&config.services, &config.checks));
+        tls.warnings
+            .iter()
+            .for_each(|warning| tracing::warn!("{warning}"));
+        let of_files = config
+            .warnings
+            .iter()
+            .filter(|warning| !config.is_remark(warning))
+            .cloned();
+        changes.warnings = of_files
+            .chain(tls.warnings.clone())
+            .chain(tls.outside_dates::<R>())
+            .collect();
+        changes
+            .warnings
+            .extend(advice(&config.services, &config.checks));
         self.0.tls.replace(tls);
         self.watch_expiry();
         self.0.http_settings.store(Arc::new(http));
@@ -125,7 +163,9 @@ impl<R: Runtime> Agent<R> {
         self.0.dns.reload(self.config(), &config);
         self.take_over_tuning(&before, &config);
         // A reload also resets a level that was set over HTTP.
-        if self.current_log_level() != configured_level(&config) && !changes.live.contains(&"log_level") {
+        if self.current_log_level() != configured_level(&config)
+            && !changes.live.contains(&"log_level")
+        {
             changes.live.push("log_level");
         }
         changes.live.sort_unstable();
@@ -136,29 +176,45 @@ impl<R: Runtime> Agent<R> {
     /// These modes imply settings that a reload would apply, so dropping one could open the agent.
     fn with_credentials(&self, mut config: Config) -> Result<Config, String> {
         if config.identity.mode != self.config().identity.mode {
-            return Err("secure, auto_encrypt.tls and auto_config.enabled change only with a restart".to_owned());
+            return Err(
+                "secure, auto_encrypt.tls and auto_config.enabled change only with a restart"
+                    .to_owned(),
+            );
         }
-        self.0.identity.iter().for_each(|identity| identity.configure(&mut config));
+        self.0
+            .identity
+            .iter()
+            .for_each(|identity| identity.configure(&mut config));
         Ok(config)
     }
 
     pub(crate) fn current_log_level(&self) -> Level {
-        self.0.hooks.log.level().unwrap_or_else(|| configured_level(self.config()))
+        self.0
+            .hooks
+            .log
+            .level()
+            .unwrap_or_else(|| configured_level(self.config()))
     }
 
     /// `say` runs at the more verbose of the two levels, or the change itself would not be logged.
     pub(crate) fn change_log_level(&self, level: Level, say: impl FnOnce()) {
-        self.0.hooks.log.set_level(level.max(self.current_log_level()));
+        self.0
+            .hooks
+            .log
+            .set_level(level.max(self.current_log_level()));
         say();
         self.0.hooks.log.set_level(level);
     }
 
     fn take_over_tuning(&self, before: &Config, config: &Config) {
         if config.node_meta != before.node_meta {
-            self.local().set_node_meta(self.config(), self.node_id(), &config.node_meta);
+            self.local()
+                .set_node_meta(self.config(), self.node_id(), &config.node_meta);
         }
         self.0.rpc_limits.replace(rpc_limits(config));
-        if (config.limits.rpc_interval, config.limits.rpc_burst) != (before.limits.rpc_interval, before.limits.rpc_burst) {
+        if (config.limits.rpc_interval, config.limits.rpc_burst)
+            != (before.limits.rpc_interval, before.limits.rpc_burst)
+        {
             self.router().limit_rpc_rate(&config.limits);
         }
         self.subscriptions().limit_fetches(&config.cache);
@@ -170,7 +226,11 @@ impl<R: Runtime> Agent<R> {
 
 /// Logs settings that are valid but probably unintended.
 pub(crate) fn log_warnings(config: &Config) {
-    for warning in config.warnings.iter().chain(&advice(&config.services, &config.checks)) {
+    for warning in config
+        .warnings
+        .iter()
+        .chain(&advice(&config.services, &config.checks))
+    {
         match config.is_remark(warning) {
             true => tracing::info!("{warning}"),
             false => tracing::warn!("{warning}"),
@@ -180,7 +240,11 @@ pub(crate) fn log_warnings(config: &Config) {
 
 fn log_reload(config: &Config, changes: &ChangedKeys) {
     tracing::info!(
-        changed = if changes.live.is_empty() { "nothing".to_owned() } else { changes.live.join(", ") },
+        changed = if changes.live.is_empty() {
+            "nothing".to_owned()
+        } else {
+            changes.live.join(", ")
+        },
         log_level = config.log_level,
         services = config.services.len(),
         checks = config.checks.len(),
@@ -188,9 +252,15 @@ fn log_reload(config: &Config, changes: &ChangedKeys) {
     );
     log_warnings(config);
     if !changes.at_restart.is_empty() {
-        tracing::warn!(keys = changes.at_restart.join(", "), "these keys were changed and take effect when the agent is started again");
+        tracing::warn!(
+            keys = changes.at_restart.join(", "),
+            "these keys were changed and take effect when the agent is started again"
+        );
     }
     if !changes.ignored.is_empty() {
-        tracing::warn!(keys = changes.ignored.join(", "), "these keys were changed and have no effect in this release");
+        tracing::warn!(
+            keys = changes.ignored.join(", "),
+            "these keys were changed and have no effect in this release"
+        );
     }
 }

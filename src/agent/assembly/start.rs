@@ -61,7 +61,10 @@ pub(super) const LAN_KEYRING: &str = "serf/local.keyring";
 pub(super) const WAN_KEYRING: &str = "serf/remote.keyring";
 
 /// Starts an agent and returns once it serves requests.
-pub async fn start<R: Runtime>(mut config: Config, hooks: AgentHooks) -> Result<Agent<R>, StartError> {
+pub async fn start<R: Runtime>(
+    mut config: Config,
+    hooks: AgentHooks,
+) -> Result<Agent<R>, StartError> {
     let path = config.data_dir.clone().ok_or(StartError::NoDataDir)?;
     let settings = HttpSettings::from_config(&config)?;
     let DataDir { disk, node_id } = data_dir::open::<R>(path.clone(), &config).await?;
@@ -69,8 +72,17 @@ pub async fn start<R: Runtime>(mut config: Config, hooks: AgentHooks) -> Result<
     crate::agent::cluster::federation::check_primary(&config, &disk).await?;
     check_filters(&config).map_err(StartError::Watch)?;
     check_scripts(&config, config.check_tuning.scripts)?;
-    let identity = Box::pin(AgentIdentity::open(&mut config, &disk, &hooks)).await.map_err(StartError::Identity)?;
-    assemble(config, hooks, settings, (path, DataDir { disk, node_id }), identity).await
+    let identity = Box::pin(AgentIdentity::open(&mut config, &disk, &hooks))
+        .await
+        .map_err(StartError::Identity)?;
+    assemble(
+        config,
+        hooks,
+        settings,
+        (path, DataDir { disk, node_id }),
+        identity,
+    )
+    .await
 }
 
 async fn assemble<R: Runtime>(
@@ -80,9 +92,15 @@ async fn assemble<R: Runtime>(
     (path, DataDir { disk, node_id }): (PathBuf, DataDir<R::Disk>),
     identity: Option<AgentIdentity<R>>,
 ) -> Result<Agent<R>, StartError> {
-    let temp_files = TemporaryFiles::open(disk.clone()).map_err(|source| DataDirError::Io { path: path.clone(), source })?;
+    let temp_files = TemporaryFiles::open(disk.clone()).map_err(|source| DataDirError::Io {
+        path: path.clone(),
+        source,
+    })?;
     let (tls, certificates, local) = open_local::<R>(&config, node_id, &disk, &hooks).await?;
-    identity.iter().try_for_each(|identity| identity.install(&tls)).map_err(StartError::Identity)?;
+    identity
+        .iter()
+        .try_for_each(|identity| identity.install(&tls))
+        .map_err(StartError::Identity)?;
     let listeners = Listeners::<R>::open(&config).await?;
     let dns = Arc::new(dns::SharedDns::new::<R>(&config)?);
     let hello = hello_of(&config);
@@ -93,17 +111,35 @@ async fn assemble<R: Runtime>(
         true => Some(open_raft::<R>(&config, node_id, &path, &calls, &directory, &hooks).await?),
         false => None,
     };
-    let ((public, events), (of_wan, heard_in_wan)) = (UserEventStore::new(), mpsc::channel(WAN_EVENTS));
+    let ((public, events), (of_wan, heard_in_wan)) =
+        (UserEventStore::new(), mpsc::channel(WAN_EVENTS));
     let (lan, wan) = match start_gossip::<R>(&config, node_id, &disk, [public, of_wan]).await {
         Ok(pools) => pools,
         Err(e) => return Err(give_up(raft, e).await),
     };
-    let (config, lifecycle, leader) = (Arc::new(config), Lifecycle::new(), Arc::new(LeaderState::default()));
+    let (config, lifecycle, leader) = (
+        Arc::new(config),
+        Lifecycle::new(),
+        Arc::new(LeaderState::default()),
+    );
     let access = AccessControl::open(config.clone(), disk.clone());
-    let router = Arc::new(Router::new(config.clone(), raft, (calls, directory), access, leader.clone(), lifecycle.clone()));
+    let router = Arc::new(Router::new(
+        config.clone(),
+        raft,
+        (calls, directory),
+        access,
+        leader.clone(),
+        lifecycle.clone(),
+    ));
     let subscriptions = Arc::new(Subscriptions::new(router.clone()));
     let events = Arc::new(events);
-    let watches = ConfiguredWatches::new(subscriptions.clone(), events.clone(), lan.clone(), hooks.docker.clone(), hooks.shell.clone());
+    let watches = ConfiguredWatches::new(
+        subscriptions.clone(),
+        events.clone(),
+        lan.clone(),
+        hooks.docker.clone(),
+        hooks.shell.clone(),
+    );
     let agent = Agent(Arc::new(AgentInner {
         member_tags: MemberTagState::new(&config.member_tags).into(),
         reloaded: ArcSwap::new(config.clone()),
@@ -151,7 +187,11 @@ impl<R: Runtime> Agent<R> {
         disk: &R::Disk,
         of_wan: mpsc::Receiver<gossip::PublicPool>,
     ) -> Result<Agent<R>, StartError> {
-        if let Err(e) = self.enter_cluster(leader, disk).and_then(|()| self.enter_wan(of_wan)).await {
+        if let Err(e) = self
+            .enter_cluster(leader, disk)
+            .and_then(|()| self.enter_wan(of_wan))
+            .await
+        {
             self.shutdown(ShutdownMode::Vanish).await;
             return Err(e);
         }
@@ -165,19 +205,38 @@ impl<R: Runtime> Agent<R> {
         self.start_identity();
         if let Some(listener) = listeners.rpc {
             let served = self.0.rpc_served.clone();
-            let serving = rpc::serve::<R, _>(listener, hello, self.clone(), (self.0.rpc_limits.clone(), self.0.tls.clone()), served);
+            let serving = rpc::serve::<R, _>(
+                listener,
+                hello,
+                self.clone(),
+                (self.0.rpc_limits.clone(), self.0.tls.clone()),
+                served,
+            );
             *self.0.rpc_server.lock().expect("no panic while held") = Some(R::spawn(serving));
         }
-        self.0.proxies.apply(listeners.proxies, &self.0.subscriptions);
+        self.0
+            .proxies
+            .apply(listeners.proxies, &self.0.subscriptions);
         let http = Http::<R, Agent<R>>::new(settings, self.clone());
         self.0.http.get_or_init(|| Box::new(http.downgrade()));
         let config = self.config();
         let engine = docker_socket(config, &self.0.hooks).unwrap_or_else(|| USUAL_SOCKET.into());
-        let containers = config.docker.dns.then(|| ContainerDns { engine, elsewhere: config.listen.dns.clone() });
-        let dns = Dns::start(self.0.subscriptions.clone(), self.0.dns.clone(), listeners.dns, containers);
+        let containers = config.docker.dns.then(|| ContainerDns {
+            engine,
+            elsewhere: config.listen.dns.clone(),
+        });
+        let dns = Dns::start(
+            self.0.subscriptions.clone(),
+            self.0.dns.clone(),
+            listeners.dns,
+            containers,
+        );
         let mut servers = self.0.servers.lock().expect("no panic while held");
         let plain = listeners.http.into_iter().map(|listener| (listener, None));
-        let secured = listeners.https.into_iter().map(|listener| (listener, Some(self.0.tls.clone())));
+        let secured = listeners
+            .https
+            .into_iter()
+            .map(|listener| (listener, Some(self.0.tls.clone())));
         for (listener, tls) in plain.chain(secured) {
             let http = http.clone();
             servers.push(R::spawn(async move { http.serve(listener, tls).await }));
@@ -195,7 +254,11 @@ impl<R: Runtime> Agent<R> {
     }
 
     /// Starts joining, bootstrap and the leader's duties.
-    async fn enter_cluster(&self, leader: Arc<LeaderState>, disk: &R::Disk) -> Result<(), StartError> {
+    async fn enter_cluster(
+        &self,
+        leader: Arc<LeaderState>,
+        disk: &R::Disk,
+    ) -> Result<(), StartError> {
         let agent = self.clone();
         self.keep(async move { agent.follow_members().await });
         let agent = self.clone();
@@ -213,7 +276,12 @@ impl<R: Runtime> Agent<R> {
             self.keep(send_coordinates(self.lan().clone(), self.0.router.clone()));
         }
         let agent = self.clone();
-        self.keep(async move { agent.local().resolve_alias_tokens(agent.router(), agent.subscriptions()).await });
+        self.keep(async move {
+            agent
+                .local()
+                .resolve_alias_tokens(agent.router(), agent.subscriptions())
+                .await
+        });
         let registrations = RegistrationDriver {
             local: self.local().clone(),
             router: self.0.router.clone(),
@@ -227,7 +295,10 @@ impl<R: Runtime> Agent<R> {
         }
         let agent = self.clone();
         self.keep(async move {
-            tokio::join!(agent.subscriptions().watch_for_outages(agent.local()), agent.router().report_majority());
+            tokio::join!(
+                agent.subscriptions().watch_for_outages(agent.local()),
+                agent.router().report_majority()
+            );
         });
         let (subscriptions, router) = (self.0.subscriptions.clone(), self.0.router.clone());
         match self.raft() {
@@ -287,7 +358,10 @@ impl<R: Runtime> Agent<R> {
         };
         ContainerRegistrar {
             socket: docker_socket(config, &self.0.hooks).unwrap_or_else(|| USUAL_SOCKET.into()),
-            registry: LocalRegistry { local: self.local().clone(), registrar: registrar.clone() },
+            registry: LocalRegistry {
+                local: self.local().clone(),
+                registrar: registrar.clone(),
+            },
             options: RegistrarOptions {
                 rules: config.docker.rules.clone(),
                 host: config.node_name.to_string(),
@@ -302,7 +376,9 @@ impl<R: Runtime> Agent<R> {
     async fn follow_members(&self) {
         let mut events = self.lan().events();
         loop {
-            self.router().directory().learn(self.lan().members(), &self.config().datacenter);
+            self.router()
+                .directory()
+                .learn(self.lan().members(), &self.config().datacenter);
             if events.next().await.is_none() {
                 return;
             }
@@ -312,7 +388,11 @@ impl<R: Runtime> Agent<R> {
 
 /// The Docker socket, if one is configured.
 pub(crate) fn docker_socket(config: &Config, hooks: &AgentHooks) -> Option<PathBuf> {
-    config.docker.socket.clone().or_else(|| hooks.docker.clone())
+    config
+        .docker
+        .socket
+        .clone()
+        .or_else(|| hooks.docker.clone())
 }
 
 /// Loads the certificates, then the registrations, whose checks may use them.
@@ -357,9 +437,17 @@ async fn start_gossip<R: Runtime>(
     disk: &R::Disk,
     [public, of_wan]: [mpsc::Sender<gossip::PublicPool>; 2],
 ) -> Result<GossipPools<R>, StartError> {
-    let rejoin_after_leave = if config.rejoin_after_leave { RejoinAfterLeave::Yes } else { RejoinAfterLeave::No };
+    let rejoin_after_leave = if config.rejoin_after_leave {
+        RejoinAfterLeave::Yes
+    } else {
+        RejoinAfterLeave::No
+    };
     let tags = Agent::<R>::tags(config, node_id);
-    let setup = |name: NodeName, tags: Tags, bind: SocketAddr, memory: &str, encryption: PoolEncryption<R>| gossip::PoolSetup::<R> {
+    let setup = |name: NodeName,
+                 tags: Tags,
+                 bind: SocketAddr,
+                 memory: &str,
+                 encryption: PoolEncryption<R>| gossip::PoolSetup::<R> {
         name,
         tags,
         bind,
@@ -374,13 +462,27 @@ async fn start_gossip<R: Runtime>(
     };
     let bind = config.listen.serf_lan;
     let keys = keyring::<R>(config, disk, LAN_KEYRING).await?;
-    let mut lan = setup(config.node_name.clone(), tags.clone(), bind, "serf/local.snapshot", keys);
+    let mut lan = setup(
+        config.node_name.clone(),
+        tags.clone(),
+        bind,
+        "serf/local.snapshot",
+        keys,
+    );
     lan.public = Some(public);
     if_planted!("free-names" => lan.tuning.dead_node_reclaim = Duration::ZERO);
     let lan = gossip::start(lan).await;
-    let lan =
-        lan.map_err(|source| StartError::Port { addr: bind, what: "LAN gossip", setting: "-serf-lan-port or ports.serf_lan", source })?;
-    match start_wan::<R>(config, disk, of_wan, |name, bind, keys| setup(name, tags, bind, "serf/remote.snapshot", keys)).await {
+    let lan = lan.map_err(|source| StartError::Port {
+        addr: bind,
+        what: "LAN gossip",
+        setting: "-serf-lan-port or ports.serf_lan",
+        source,
+    })?;
+    match start_wan::<R>(config, disk, of_wan, |name, bind, keys| {
+        setup(name, tags, bind, "serf/remote.snapshot", keys)
+    })
+    .await
+    {
         Ok(wan) => Ok((lan, wan)),
         Err(error) => {
             lan.shutdown().await;
@@ -396,36 +498,64 @@ async fn start_wan<R: Runtime>(
     public: mpsc::Sender<gossip::PublicPool>,
     setup: impl FnOnce(NodeName, SocketAddr, PoolEncryption<R>) -> gossip::PoolSetup<R>,
 ) -> Result<Option<gossip::GossipPool<R>>, StartError> {
-    let Some(bind) = config.listen.serf_wan.filter(|_| config.server) else { return Ok(None) };
+    let Some(bind) = config.listen.serf_wan.filter(|_| config.server) else {
+        return Ok(None);
+    };
     let keys = keyring::<R>(config, disk, WAN_KEYRING).await?;
 
     let mut wan = setup(wan_name(config)?, bind, keys);
     wan.advertise = SocketAddr::new(config.advertise_addr_wan, bind.port());
     (wan.datacenter, wan.tuning) = (None, config.gossip_wan.clone());
     (wan.public, wan.reconnect_timeout) = (Some(public), config.federation.reconnect_timeout);
-    let refused = |source| StartError::Port { addr: bind, what: "WAN gossip", setting: "-serf-wan-port or ports.serf_wan", source };
+    let refused = |source| StartError::Port {
+        addr: bind,
+        what: "WAN gossip",
+        setting: "-serf-wan-port or ports.serf_wan",
+        source,
+    };
     gossip::start(wan).await.map(Some).map_err(refused)
 }
 
 /// The keyring of one pool, stored in `file`.
-async fn keyring<R: Runtime>(config: &Config, disk: &R::Disk, file: &str) -> Result<PoolEncryption<R>, StartError> {
-    PoolEncryption::open(&config.encryption, Some((disk.clone(), file.to_owned()))).await.map_err(StartError::Keyring)
+async fn keyring<R: Runtime>(
+    config: &Config,
+    disk: &R::Disk,
+    file: &str,
+) -> Result<PoolEncryption<R>, StartError> {
+    PoolEncryption::open(&config.encryption, Some((disk.clone(), file.to_owned())))
+        .await
+        .map_err(StartError::Keyring)
 }
 
 /// The name in the WAN pool: `node.datacenter`.
 pub(crate) fn wan_name(config: &Config) -> Result<NodeName, StartError> {
-    NodeName::parse(&format!("{}.{}", config.node_name, config.datacenter)).map_err(StartError::WanName)
+    NodeName::parse(&format!("{}.{}", config.node_name, config.datacenter))
+        .map_err(StartError::WanName)
 }
 
 pub(crate) fn hello_of(config: &Config) -> rpc::Hello {
-    let role = if config.server { rpc::PeerRole::Server } else { rpc::PeerRole::Client };
-    rpc::Hello { role, datacenter: config.datacenter.clone(), node: config.node_name.clone() }
+    let role = if config.server {
+        rpc::PeerRole::Server
+    } else {
+        rpc::PeerRole::Client
+    };
+    rpc::Hello {
+        role,
+        datacenter: config.datacenter.clone(),
+        node: config.node_name.clone(),
+    }
 }
 
 pub(crate) fn rpc_limits(config: &Config) -> rpc::RpcLimits {
     let usual = rpc::RpcLimits::default();
     // A client agent that waited longer for one server would be slow to fail over to the next.
-    let scaled = |time| if config.server { config.raft.scaled(time) } else { time };
+    let scaled = |time| {
+        if config.server {
+            config.raft.scaled(time)
+        } else {
+            time
+        }
+    };
     rpc::RpcLimits {
         dial: scaled(usual.dial),
         connections_per_address: config.limits.rpc_max_conns_per_client,
@@ -472,8 +602,22 @@ async fn open_raft<R: Runtime>(
 /// could vote twice in a term, or lead without writes that it acknowledged. The log's first segment is durable before
 /// any claim or snapshot is written.
 fn log_is_there<D: Disk>(disk: &D) -> Result<(), StartError> {
-    let missing = |source| StartError::RaftFolder { path: "raft".into(), source };
-    let (log, snapshots) = (disk.list("wal").map_err(missing)?, disk.list("snapshots").map_err(missing)?);
-    let claimed = disk.list("").map_err(missing)?.iter().any(|name| name == CLAIM_NAME);
-    if log.is_empty() && (claimed || !snapshots.is_empty()) { Err(StartError::LogGone) } else { Ok(()) }
+    let missing = |source| StartError::RaftFolder {
+        path: "raft".into(),
+        source,
+    };
+    let (log, snapshots) = (
+        disk.list("wal").map_err(missing)?,
+        disk.list("snapshots").map_err(missing)?,
+    );
+    let claimed = disk
+        .list("")
+        .map_err(missing)?
+        .iter()
+        .any(|name| name == CLAIM_NAME);
+    if log.is_empty() && (claimed || !snapshots.is_empty()) {
+        Err(StartError::LogGone)
+    } else {
+        Ok(())
+    }
 }

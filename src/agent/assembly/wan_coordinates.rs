@@ -17,7 +17,16 @@ impl<R: Runtime> Agent<R> {
         match self.router().route_to_any()? {
             RouteTarget::Here(_) => Ok(self.servers_in_wan_here().await),
             RouteTarget::There { addr, .. } => {
-                match self.router().ask(addr, &AgentRequest::WanCoordinates, Repeat::Always, RPC_TIMEOUT).await {
+                match self
+                    .router()
+                    .ask(
+                        addr,
+                        &AgentRequest::WanCoordinates,
+                        Repeat::Always,
+                        RPC_TIMEOUT,
+                    )
+                    .await
+                {
                     AttemptEnd::Done(Ok(AgentResponse::WanCoordinates(servers))) => Ok(servers),
                     AttemptEnd::Done(Ok(other)) => {
                         tracing::error!(?other, "unexpected response type from a server");
@@ -32,15 +41,30 @@ impl<R: Runtime> Agent<R> {
     }
 
     pub(crate) async fn servers_in_wan_here(&self) -> Vec<(String, Located)> {
-        let Some(wan) = self.wan() else { return Vec::new() };
+        let Some(wan) = self.wan() else {
+            return Vec::new();
+        };
         let coordinates = wan.coordinates().await;
         let members = wan.members();
-        let located = members.iter().filter(|member| member.status != MemberStatus::Left).filter_map(|member| {
-            let coordinate = *coordinates.get(member.name())?;
-            let datacenter = member.tag("dc")?;
-            let node = member.name().as_str().strip_suffix(datacenter)?.strip_suffix('.')?;
-            Some((datacenter.to_owned(), Located { node: NodeName::parse(node).ok()?, coordinate }))
-        });
+        let located = members
+            .iter()
+            .filter(|member| member.status != MemberStatus::Left)
+            .filter_map(|member| {
+                let coordinate = *coordinates.get(member.name())?;
+                let datacenter = member.tag("dc")?;
+                let node = member
+                    .name()
+                    .as_str()
+                    .strip_suffix(datacenter)?
+                    .strip_suffix('.')?;
+                Some((
+                    datacenter.to_owned(),
+                    Located {
+                        node: NodeName::parse(node).ok()?,
+                        coordinate,
+                    },
+                ))
+            });
         located.collect()
     }
 }

@@ -7,7 +7,9 @@ use crate::agent::node::keyring;
 use crate::agent::support::start_error::StartError;
 use crate::agent::wire::PoolKind;
 use crate::config::{Config, JoinEntry};
-use crate::gossip::{CLUSTER_TAG, Member, MemberStatus, Prune, QuestionReply, Scope, Tags, UserEvent};
+use crate::gossip::{
+    CLUSTER_TAG, Member, MemberStatus, Prune, QuestionReply, Scope, Tags, UserEvent,
+};
 use crate::logic::federation::{KnownServers, SECONDARY_TAG, WanServer};
 use crate::logic::reconcile::WAN_ADDR_TAG;
 use crate::model::NodeName;
@@ -43,12 +45,22 @@ pub(crate) struct WanMemory<R: Runtime> {
 
 impl<R: Runtime> WanMemory<R> {
     pub fn open(disk: R::Disk) -> WanMemory<R> {
-        let read = disk.read(FILE).and_then(|bytes| Ok(serde_json::from_slice::<KnownServers>(&bytes)?));
-        if let Some(error) = read.as_ref().err().filter(|error| error.kind() != io::ErrorKind::NotFound) {
+        let read = disk
+            .read(FILE)
+            .and_then(|bytes| Ok(serde_json::from_slice::<KnownServers>(&bytes)?));
+        if let Some(error) = read
+            .as_ref()
+            .err()
+            .filter(|error| error.kind() != io::ErrorKind::NotFound)
+        {
             tracing::warn!(file = FILE, %error, "cannot read the saved servers of other datacenters: join them again if they do not reconnect");
         }
         let known = read.unwrap_or_default();
-        WanMemory { disk, written: known.clone().into(), known: known.into() }
+        WanMemory {
+            disk,
+            written: known.clone().into(),
+            known: known.into(),
+        }
     }
 
     fn known(&self) -> MutexGuard<'_, KnownServers> {
@@ -57,11 +69,23 @@ impl<R: Runtime> WanMemory<R> {
 
     async fn save(&self, keeps_any: bool) {
         let mut written = self.written.lock().await;
-        let known = if keeps_any { self.known().clone() } else { KnownServers::default() };
+        let known = if keeps_any {
+            self.known().clone()
+        } else {
+            KnownServers::default()
+        };
         if *written != known {
-            match replace_file(&self.disk, FILE, &serde_json::to_vec(&known).unwrap_or_default()).await {
+            match replace_file(
+                &self.disk,
+                FILE,
+                &serde_json::to_vec(&known).unwrap_or_default(),
+            )
+            .await
+            {
                 Ok(()) => *written = known,
-                Err(error) => tracing::warn!(file = FILE, %error, "cannot save the servers of other datacenters"),
+                Err(error) => {
+                    tracing::warn!(file = FILE, %error, "cannot save the servers of other datacenters")
+                }
             }
         }
     }
@@ -69,11 +93,17 @@ impl<R: Runtime> WanMemory<R> {
 
 impl<R: Runtime> Agent<R> {
     /// Starts the WAN tasks. `heard` receives the pool's events and queries.
-    pub(crate) async fn enter_wan(&self, heard: mpsc::Receiver<PublicPool>) -> Result<(), StartError> {
+    pub(crate) async fn enter_wan(
+        &self,
+        heard: mpsc::Receiver<PublicPool>,
+    ) -> Result<(), StartError> {
         let settings = &self.config().federation;
         let Some(wan) = self.wan().cloned() else {
             if !settings.retry_join.is_empty() || !settings.start_join.is_empty() {
-                tracing::warn!("retry_join_wan and start_join_wan have no effect here: {}", self.why_no_wan());
+                tracing::warn!(
+                    "retry_join_wan and start_join_wan have no effect here: {}",
+                    self.why_no_wan()
+                );
             }
             return Ok(());
         };
@@ -89,9 +119,15 @@ impl<R: Runtime> Agent<R> {
             );
         });
         if !settings.start_join.is_empty() {
-            self.join_at_start(PoolKind::Wan).await.map_err(|why| StartError::Join(format!("start_join_wan: {why}")))?;
+            self.join_at_start(PoolKind::Wan)
+                .await
+                .map_err(|why| StartError::Join(format!("start_join_wan: {why}")))?;
         }
-        if let Some(wan) = self.wan().cloned().filter(|_| !settings.retry_join.is_empty()) {
+        if let Some(wan) = self
+            .wan()
+            .cloned()
+            .filter(|_| !settings.retry_join.is_empty())
+        {
             let agent = self.clone();
             self.keep(async move {
                 // Without its cluster's ID, a second cluster of a datacenter's name could not be refused.
@@ -105,9 +141,21 @@ impl<R: Runtime> Agent<R> {
 
     /// Logs the entries of `retry_join_wan` that are this server. Not as a warning: all servers often share one list.
     async fn log_own_entries(&self, wan: &GossipPool<R>) {
-        for entry in self.config().federation.retry_join.iter().filter(|entry| matches!(JoinEntry::parse(entry), Ok(JoinEntry::Host(_)))) {
-            if addresses_of::<R>(entry, wan.local_addr().port()).await.is_ok_and(|found| found.contains(&wan.local().addr())) {
-                tracing::info!(entry, "retry_join_wan names this server itself, which is skipped");
+        for entry in self
+            .config()
+            .federation
+            .retry_join
+            .iter()
+            .filter(|entry| matches!(JoinEntry::parse(entry), Ok(JoinEntry::Host(_))))
+        {
+            if addresses_of::<R>(entry, wan.local_addr().port())
+                .await
+                .is_ok_and(|found| found.contains(&wan.local().addr()))
+            {
+                tracing::info!(
+                    entry,
+                    "retry_join_wan names this server itself, which is skipped"
+                );
             }
         }
     }
@@ -115,20 +163,30 @@ impl<R: Runtime> Agent<R> {
     /// Warns if `retry_join_wan` reached no server of another datacenter.
     pub(crate) fn warn_if_still_alone(&self) {
         if self.0.wan_memory.known().datacenters().is_empty() {
-            tracing::warn!("retry_join_wan reached only this server itself or its own datacenter: it should name servers of another one");
+            tracing::warn!(
+                "retry_join_wan reached only this server itself or its own datacenter: it should name servers of another one"
+            );
         }
     }
 
     fn why_no_wan(&self) -> &'static str {
-        if self.config().server { "WAN Federation is disabled" } else { "Must be a server to join WAN cluster" }
+        if self.config().server {
+            "WAN Federation is disabled"
+        } else {
+            "Must be a server to join WAN cluster"
+        }
     }
 
     /// Joins the WAN pool through any of `hosts`. Returns how many answered.
     pub async fn join_wan(&self, hosts: &[String]) -> Result<usize, JoinRefused> {
-        let wan = self.wan().ok_or_else(|| JoinRefused(self.why_no_wan().to_owned()))?;
+        let wan = self
+            .wan()
+            .ok_or_else(|| JoinRefused(self.why_no_wan().to_owned()))?;
         let _ = timeout::<R, _>(CLUSTER_TIMEOUT, self.name_cluster(wan)).await;
         let (reached, others) =
-            crate::agent::assembly::membership::join::<R>(wan, hosts, wan.local_addr().port()).await.map_err(with_hint)?;
+            crate::agent::assembly::membership::join::<R>(wan, hosts, wan.local_addr().port())
+                .await
+                .map_err(with_hint)?;
         // One address may be the only route to a datacenter.
         if let Some(why) = others.map(with_hint) {
             tracing::warn!(%why, "(WAN) couldn't join all addresses");
@@ -141,19 +199,51 @@ impl<R: Runtime> Agent<R> {
     /// Announces this server's cluster ID as soon as it is known.
     async fn name_cluster(&self, wan: &GossipPool<R>) {
         let Some(raft) = self.raft() else { return };
-        if raft.view_when(|view| view.state.cluster().is_some()).await.is_ok() && wan.local().tag(CLUSTER_TAG).is_none() {
+        if raft
+            .view_when(|view| view.state.cluster().is_some())
+            .await
+            .is_ok()
+            && wan.local().tag(CLUSTER_TAG).is_none()
+        {
             wan.set_tags(self.wan_tags(self.lan().local().tags())).await;
         }
     }
 
     /// This server's tags in the WAN pool.
     pub(crate) fn wan_tags(&self, lan: &Tags) -> Tags {
-        let cluster = self.raft().and_then(|raft| raft.view().state.cluster()).map(|id| (CLUSTER_TAG.to_owned(), format!("{id:016x}")));
-        let secondary = self.config().federation.primary.as_ref().map(|_| (SECONDARY_TAG.to_owned(), "1".to_owned()));
-        let with = |tags: &Tags| Tags::parse(tags.as_map().clone().into_iter().chain(cluster.clone()).chain(secondary.clone()).collect());
+        let cluster = self
+            .raft()
+            .and_then(|raft| raft.view().state.cluster())
+            .map(|id| (CLUSTER_TAG.to_owned(), format!("{id:016x}")));
+        let secondary = self
+            .config()
+            .federation
+            .primary
+            .as_ref()
+            .map(|_| (SECONDARY_TAG.to_owned(), "1".to_owned()));
+        let with = |tags: &Tags| {
+            Tags::parse(
+                tags.as_map()
+                    .clone()
+                    .into_iter()
+                    .chain(cluster.clone())
+                    .chain(secondary.clone())
+                    .collect(),
+            )
+        };
         // The operator's tags are dropped if both do not fit.
-        let bare = || Self::tags(&Config { member_tags: Default::default(), ..self.config().clone() }, self.node_id());
-        with(lan).or_else(|_| with(&bare())).expect("an agent's own tags are short")
+        let bare = || {
+            Self::tags(
+                &Config {
+                    member_tags: Default::default(),
+                    ..self.config().clone()
+                },
+                self.node_id(),
+            )
+        };
+        with(lan)
+            .or_else(|_| with(&bare()))
+            .expect("an agent's own tags are short")
     }
 
     async fn follow_wan(&self, wan: &GossipPool<R>) {
@@ -164,7 +254,10 @@ impl<R: Runtime> Agent<R> {
                 Ok(None) => return,
                 // A pruned member disappears from the list before its leave can be seen there.
                 Ok(Some(PoolNotice::Event(event))) if event.member.status == MemberStatus::Left => {
-                    self.0.wan_memory.known().forget(event.member.name().as_str());
+                    self.0
+                        .wan_memory
+                        .known()
+                        .forget(event.member.name().as_str());
                 }
                 Ok(Some(_)) | Err(_) => {}
             }
@@ -173,26 +266,46 @@ impl<R: Runtime> Agent<R> {
 
     async fn learn_wan(&self, wan: &GossipPool<R>) {
         let (coordinates, own) = (wan.coordinates().await, wan.local());
-        let distance = |member: &Member| Some(coordinates.get(own.name())?.distance(coordinates.get(member.name())?));
+        let distance = |member: &Member| {
+            Some(
+                coordinates
+                    .get(own.name())?
+                    .distance(coordinates.get(member.name())?),
+            )
+        };
         let clusters = {
             let (mut known, members) = (self.0.wan_memory.known(), wan.members());
             known.learn(R::wall(), &members, &self.config().datacenter);
-            let servers: Vec<WanServer> =
-                members.iter().filter_map(|member| WanServer::of(member, distance(member))).filter(|server| known.has(server)).collect();
-            self.router().federation().links().learn(&servers, &known.datacenters());
+            let servers: Vec<WanServer> = members
+                .iter()
+                .filter_map(|member| WanServer::of(member, distance(member)))
+                .filter(|server| known.has(server))
+                .collect();
+            self.router()
+                .federation()
+                .links()
+                .learn(&servers, &known.datacenters());
             known.clusters()
         };
         wan.set_known_clusters(clusters).await;
-        self.0.wan_memory.save(own.status == MemberStatus::Alive || self.config().rejoin_after_leave).await;
+        self.0
+            .wan_memory
+            .save(own.status == MemberStatus::Alive || self.config().rejoin_after_leave)
+            .await;
     }
 
     async fn receive_wan_events(&self, wan: &GossipPool<R>, mut heard: mpsc::Receiver<PublicPool>) {
         while let Some(next) = heard.recv().await {
             match next {
-                PublicPool::Question(query) if query.name == keyring::QUESTION => keyring::answer(wan, query).await,
+                PublicPool::Question(query) if query.name == keyring::QUESTION => {
+                    keyring::answer(wan, query).await
+                }
                 PublicPool::Question(query) => wan.say(query, QuestionReply::Nothing).await,
                 PublicPool::Event(event) if event.name == FORGET => {
-                    self.0.wan_memory.known().forget(&String::from_utf8_lossy(&event.payload));
+                    self.0
+                        .wan_memory
+                        .known()
+                        .forget(&String::from_utf8_lossy(&event.payload));
                     self.learn_wan(wan).await;
                 }
                 PublicPool::Event(_) => {}
@@ -201,35 +314,75 @@ impl<R: Runtime> Agent<R> {
     }
 
     /// `force-leave` in the WAN pool, also of a server that only the disk remembers.
-    pub(crate) async fn force_leave_wan(&self, name: &NodeName, prune: Prune) -> Result<(), String> {
-        let wan = self.wan().ok_or("this agent has no WAN pool: ask a server")?;
+    pub(crate) async fn force_leave_wan(
+        &self,
+        name: &NodeName,
+        prune: Prune,
+    ) -> Result<(), String> {
+        let wan = self
+            .wan()
+            .ok_or("this agent has no WAN pool: ask a server")?;
         let in_pool = wan.force_leave(name, prune).await;
         let was_known = prune == Prune::Forget && self.0.wan_memory.known().forget(name.as_str());
         if was_known {
             let (id, payload) = (u128::from(R::random()), Bytes::from(name.to_string()));
-            wan.fire(UserEvent { id, at: 0, name: FORGET.to_owned(), payload, scope: Scope::default(), after: Vec::new() }).await;
+            wan.fire(UserEvent {
+                id,
+                at: 0,
+                name: FORGET.to_owned(),
+                payload,
+                scope: Scope::default(),
+                after: Vec::new(),
+            })
+            .await;
         }
         self.learn_wan(wan).await;
-        in_pool.or_else(|unknown| if was_known { Ok(()) } else { Err(unknown.to_string()) })
+        in_pool.or_else(|unknown| {
+            if was_known {
+                Ok(())
+            } else {
+                Err(unknown.to_string())
+            }
+        })
     }
 
     async fn flood_join(&self, wan: &GossipPool<R>) {
         let (mut events, mut pause) = (self.lan().events(), INITIAL_BACKOFF);
         loop {
             let (neighbours, members) = (self.lan().members(), wan.members());
-            let is_in =
-                |server: &Member| members.iter().any(|member| member.status == MemberStatus::Alive && member.tag("id") == server.tag("id"));
-            let living = neighbours.iter().filter(|member| member.status == MemberStatus::Alive);
-            let outside: Vec<SocketAddr> = living.filter_map(|server| wan_address(server).filter(|_| !is_in(server))).collect();
-            let joined = if outside.is_empty() { Ok(0) } else { wan.join(&outside).await };
+            let is_in = |server: &Member| {
+                members.iter().any(|member| {
+                    member.status == MemberStatus::Alive && member.tag("id") == server.tag("id")
+                })
+            };
+            let living = neighbours
+                .iter()
+                .filter(|member| member.status == MemberStatus::Alive);
+            let outside: Vec<SocketAddr> = living
+                .filter_map(|server| wan_address(server).filter(|_| !is_in(server)))
+                .collect();
+            let joined = if outside.is_empty() {
+                Ok(0)
+            } else {
+                wan.join(&outside).await
+            };
             if let Some(why) = joined.err().filter(|_| pause == INITIAL_BACKOFF * 16) {
                 tracing::warn!(%why, "servers of this datacenter cannot be reached on their WAN port, which federation needs");
             }
-            let wait = if outside.is_empty() { SEARCH_EVERY } else { pause };
-            pause = if outside.is_empty() { INITIAL_BACKOFF } else { (pause * 2).min(SEARCH_EVERY) };
+            let wait = if outside.is_empty() {
+                SEARCH_EVERY
+            } else {
+                pause
+            };
+            pause = if outside.is_empty() {
+                INITIAL_BACKOFF
+            } else {
+                (pause * 2).min(SEARCH_EVERY)
+            };
             let news_of_server = async {
                 while let Some(notice) = events.next().await {
-                    if !matches!(notice, PoolNotice::Event(event) if wan_address(&event.member).is_none()) {
+                    if !matches!(notice, PoolNotice::Event(event) if wan_address(&event.member).is_none())
+                    {
                         return true;
                     }
                 }
@@ -248,7 +401,10 @@ impl<R: Runtime> Agent<R> {
         let mut searches = FuturesUnordered::new();
         loop {
             searches.push(self.search(wan));
-            let mut next = pin!(timeout::<R, _>(SEARCH_EVERY, self.router().federation().links().healed.notified()));
+            let mut next = pin!(timeout::<R, _>(
+                SEARCH_EVERY,
+                self.router().federation().links().healed.notified()
+            ));
             tokio::select! {
                 biased;
                 _ = &mut next => continue,
@@ -262,18 +418,27 @@ impl<R: Runtime> Agent<R> {
         let mut missing = self.0.wan_memory.known().missing();
         if_planted!("forgotten-datacenter" => missing.clear());
         let stay_away = !missing.is_empty() && wan.join(&missing).await.is_err();
-        let is_alone = wan.local().tag(CLUSTER_TAG).is_some() && self.0.wan_memory.known().datacenters().is_empty();
+        let is_alone = wan.local().tag(CLUSTER_TAG).is_some()
+            && self.0.wan_memory.known().datacenters().is_empty();
         if (stay_away || is_alone) && !self.config().federation.retry_join.is_empty() {
             // The names may resolve to new addresses by now, or have resolved only to this datacenter so far.
-            let _ = self.join_entries(PoolKind::Wan, &self.config().federation.retry_join).await;
+            let _ = self
+                .join_entries(PoolKind::Wan, &self.config().federation.retry_join)
+                .await;
         }
     }
 }
 
 /// The WAN gossip address of a LAN member, if it has one.
 fn wan_address(member: &Member) -> Option<SocketAddr> {
-    let ip = member.tag(WAN_ADDR_TAG).and_then(|ip| ip.parse().ok()).unwrap_or(member.addr().ip());
-    Some(SocketAddr::new(ip, member.tag("wan_join_port")?.parse().ok()?))
+    let ip = member
+        .tag(WAN_ADDR_TAG)
+        .and_then(|ip| ip.parse().ok())
+        .unwrap_or(member.addr().ip());
+    Some(SocketAddr::new(
+        ip,
+        member.tag("wan_join_port")?.parse().ok()?,
+    ))
 }
 
 fn with_hint(JoinRefused(why): JoinRefused) -> JoinRefused {

@@ -21,56 +21,133 @@ impl<R: Runtime> Agent<R> {
     ) -> Result<FederationResponse, Refusal> {
         let router = self.router();
         Ok(match request {
-            FederationRequest::Datacenters => FederationResponse::Datacenters(router.federation().links().routes().nearest_first()),
-            FederationRequest::FailOver { name, execution, mode } => {
-                FederationResponse::FailedOver(router.federation().fail_over_here(name, execution, mode, requester).await?)
-            }
-            FederationRequest::AclChanges(from) => {
-                FederationResponse::AclChanges(router.federation().await_acl_changes(requester, from).await?)
-            }
+            FederationRequest::Datacenters => FederationResponse::Datacenters(
+                router.federation().links().routes().nearest_first(),
+            ),
+            FederationRequest::FailOver {
+                name,
+                execution,
+                mode,
+            } => FederationResponse::FailedOver(
+                router
+                    .federation()
+                    .fail_over_here(name, execution, mode, requester)
+                    .await?,
+            ),
+            FederationRequest::AclChanges(from) => FederationResponse::AclChanges(
+                router
+                    .federation()
+                    .await_acl_changes(requester, from)
+                    .await?,
+            ),
             FederationRequest::Fire(event) => {
                 check_size(&event.name, &event.payload, &event.scope)?;
-                self.lan().fire(UserEvent { after: Vec::new(), ..event }).await;
+                self.lan()
+                    .fire(UserEvent {
+                        after: Vec::new(),
+                        ..event
+                    })
+                    .await;
                 FederationResponse::Fired
             }
             FederationRequest::AskEverybody(ask) => {
                 check_size(&ask.name, &ask.payload, &ask.scope)?;
-                FederationResponse::Answers(ask_for(&self.subscriptions().rights(requester).await?, self.lan(), ask).await?)
+                FederationResponse::Answers(
+                    ask_for(
+                        &self.subscriptions().rights(requester).await?,
+                        self.lan(),
+                        ask,
+                    )
+                    .await?,
+                )
             }
-            FederationRequest::Keyring { sealed, relays } => {
-                FederationResponse::Keyring(self.answer_for_keyring(requester, &sealed, relays).await?)
-            }
+            FederationRequest::Keyring { sealed, relays } => FederationResponse::Keyring(
+                self.answer_for_keyring(requester, &sealed, relays).await?,
+            ),
         })
     }
 
-    async fn answer_for_keyring(&self, requester: &Requester, sealed: &[u8], relays: u8) -> Result<Vec<u8>, Refusal> {
+    async fn answer_for_keyring(
+        &self,
+        requester: &Requester,
+        sealed: &[u8],
+        relays: u8,
+    ) -> Result<Vec<u8>, Refusal> {
         let keys = self.wan().ok_or_else(no_key)?.encryption();
-        let request = keys.open_secret(sealed).and_then(|words| parse(str::from_utf8(&words).ok()?)).ok_or_else(no_key)?;
-        let needed = if request == KeyringRequest::List { Resource::Keyring.read() } else { Resource::Keyring.write() };
-        self.subscriptions().rights(requester).await?.require(needed, "")?;
-        let report = ask_ring(self.lan(), &KeyringCall { request, relays: relays.min(5), local_only: true }).await;
-        Ok(keys.seal_secret(&serde_json::to_vec(&report).unwrap_or_default()).ok_or_else(no_key)?.to_vec())
+        let request = keys
+            .open_secret(sealed)
+            .and_then(|words| parse(str::from_utf8(&words).ok()?))
+            .ok_or_else(no_key)?;
+        let needed = if request == KeyringRequest::List {
+            Resource::Keyring.read()
+        } else {
+            Resource::Keyring.write()
+        };
+        self.subscriptions()
+            .rights(requester)
+            .await?
+            .require(needed, "")?;
+        let report = ask_ring(
+            self.lan(),
+            &KeyringCall {
+                request,
+                relays: relays.min(5),
+                local_only: true,
+            },
+        )
+        .await;
+        Ok(keys
+            .seal_secret(&serde_json::to_vec(&report).unwrap_or_default())
+            .ok_or_else(no_key)?
+            .to_vec())
     }
 
     /// Runs a keyring operation on the WAN pool and on every datacenter's LAN pool. An unreachable one is reported as
     /// failed.
-    pub(crate) async fn ask_all_rings(&self, requester: &Requester, call: &KeyringCall) -> Vec<RingReport> {
+    pub(crate) async fn ask_all_rings(
+        &self,
+        requester: &Requester,
+        call: &KeyringCall,
+    ) -> Vec<RingReport> {
         let datacenter = self.config().datacenter.to_string();
-        let lan = async { RingReport { datacenter: datacenter.clone(), ..ask_ring(self.lan(), call).await } };
-        let Some(wan) = self.wan().filter(|_| !call.local_only) else { return vec![lan.await] };
-        let others = self.router().federation().links().routes().nearest_first().into_iter();
+        let lan = async {
+            RingReport {
+                datacenter: datacenter.clone(),
+                ..ask_ring(self.lan(), call).await
+            }
+        };
+        let Some(wan) = self.wan().filter(|_| !call.local_only) else {
+            return vec![lan.await];
+        };
+        let others = self
+            .router()
+            .federation()
+            .links()
+            .routes()
+            .nearest_first()
+            .into_iter();
         let others = others.map(|KnownDatacenter { name, .. }| async move {
             let failed = |why: Refusal| RingReport {
                 members: 1,
                 errors: [(wan.local().name().clone(), why.to_string())].into(),
                 ..RingReport::default()
             };
-            let report = self.ask_ring_of(&name, wan, requester, call).await.unwrap_or_else(failed);
-            RingReport { datacenter: name, ..report }
+            let report = self
+                .ask_ring_of(&name, wan, requester, call)
+                .await
+                .unwrap_or_else(failed);
+            RingReport {
+                datacenter: name,
+                ..report
+            }
         });
         let (lan, others) = join(lan, join_all(others)).await;
         // Last, because the RPCs above are encrypted with the WAN key.
-        let wan = RingReport { wan: true, datacenter, ..ask_ring(wan, call).await };
+        let wan = RingReport {
+            wan: true,
+            datacenter,
+            ..ask_ring(wan, call).await
+        };
         [wan, lan].into_iter().chain(others).collect()
     }
 
@@ -81,16 +158,30 @@ impl<R: Runtime> Agent<R> {
         requester: &Requester,
         call: &KeyringCall,
     ) -> Result<RingReport, Refusal> {
-        let sealed = wan.encryption().seal_secret(in_words(&call.request).as_bytes()).ok_or_else(no_key)?.to_vec();
+        let sealed = wan
+            .encryption()
+            .seal_secret(in_words(&call.request).as_bytes())
+            .ok_or_else(no_key)?
+            .to_vec();
         match self
             .router()
             .federation()
-            .ask_datacenter(datacenter, requester, FederationRequest::Keyring { sealed, relays: call.relays }.into())
+            .ask_datacenter(
+                datacenter,
+                requester,
+                FederationRequest::Keyring {
+                    sealed,
+                    relays: call.relays,
+                }
+                .into(),
+            )
             .await?
         {
-            AgentResponse::Federation(FederationResponse::Keyring(sealed)) => {
-                wan.encryption().open_secret(&sealed).and_then(|report| serde_json::from_slice(&report).ok()).ok_or_else(no_key)
-            }
+            AgentResponse::Federation(FederationResponse::Keyring(sealed)) => wan
+                .encryption()
+                .open_secret(&sealed)
+                .and_then(|report| serde_json::from_slice(&report).ok())
+                .ok_or_else(no_key),
             other => Err(other.unexpected()),
         }
     }
@@ -102,6 +193,13 @@ fn no_key() -> Refusal {
 
 /// The caller's HTTP server has checked this, but gossip must not trust a remote caller.
 fn check_size(name: &str, payload: &[u8], scope: &Scope) -> Result<(), Refusal> {
-    let bytes = name.len() + payload.len() + scope.node.len() + scope.service.len() + scope.tag.len();
-    if bytes <= MAX_SAID { Ok(()) } else { Err(Refusal::Refused(format!("an event takes {bytes} bytes; the limit is {MAX_SAID}"))) }
+    let bytes =
+        name.len() + payload.len() + scope.node.len() + scope.service.len() + scope.tag.len();
+    if bytes <= MAX_SAID {
+        Ok(())
+    } else {
+        Err(Refusal::Refused(format!(
+            "an event takes {bytes} bytes; the limit is {MAX_SAID}"
+        )))
+    }
 }

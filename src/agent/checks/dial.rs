@@ -29,10 +29,18 @@ impl fmt::Display for DialError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let network = self.network;
         match &self.cause {
-            DialFailure::MissingPort(addr) => write!(f, "dial {network}: address {addr}: missing port in address"),
-            DialFailure::UnknownPort(port) => write!(f, "dial {network}: lookup {network}/{port}: unknown port"),
-            DialFailure::UnknownHost(host) => write!(f, "dial {network}: lookup {host}: no such host"),
-            DialFailure::NotConnected { to, cause } => write!(f, "dial {network} {to}: connect: {}", os_text(cause)),
+            DialFailure::MissingPort(addr) => {
+                write!(f, "dial {network}: address {addr}: missing port in address")
+            }
+            DialFailure::UnknownPort(port) => {
+                write!(f, "dial {network}: lookup {network}/{port}: unknown port")
+            }
+            DialFailure::UnknownHost(host) => {
+                write!(f, "dial {network}: lookup {host}: no such host")
+            }
+            DialFailure::NotConnected { to, cause } => {
+                write!(f, "dial {network} {to}: connect: {}", os_text(cause))
+            }
         }
     }
 }
@@ -53,7 +61,10 @@ pub fn split(addr: &str) -> Option<(&str, &str)> {
 pub async fn tcp<R: Runtime>(addr: &str) -> Result<R::TcpStream, DialError> {
     let mut addrs = addresses::<R>("tcp", addr).await?;
     let Some(last) = addrs.pop() else {
-        return Err(DialError { network: "tcp", cause: DialFailure::UnknownHost(addr.to_owned()) });
+        return Err(DialError {
+            network: "tcp",
+            cause: DialFailure::UnknownHost(addr.to_owned()),
+        });
     };
     if addrs.is_empty() {
         return one::<R>(last).await;
@@ -63,13 +74,19 @@ pub async fn tcp<R: Runtime>(addr: &str) -> Result<R::TcpStream, DialError> {
 }
 
 /// Resolves `addr` to at least one address.
-pub async fn addresses<R: Runtime>(network: &'static str, addr: &str) -> Result<Vec<SocketAddr>, DialError> {
+pub async fn addresses<R: Runtime>(
+    network: &'static str,
+    addr: &str,
+) -> Result<Vec<SocketAddr>, DialError> {
     if let Ok(addr) = addr.parse::<SocketAddr>() {
         return Ok(vec![addr]);
     }
     let failed = |cause| DialError { network, cause };
-    let (host, port) = split(addr).ok_or_else(|| failed(DialFailure::MissingPort(addr.to_owned())))?;
-    let port: u16 = port.parse().map_err(|_| failed(DialFailure::UnknownPort(port.to_owned())))?;
+    let (host, port) =
+        split(addr).ok_or_else(|| failed(DialFailure::MissingPort(addr.to_owned())))?;
+    let port: u16 = port
+        .parse()
+        .map_err(|_| failed(DialFailure::UnknownPort(port.to_owned())))?;
     if host.is_empty() {
         return Ok(vec![(Ipv4Addr::LOCALHOST, port).into()]);
     }
@@ -77,11 +94,17 @@ pub async fn addresses<R: Runtime>(network: &'static str, addr: &str) -> Result<
     if found.is_empty() {
         return Err(failed(DialFailure::UnknownHost(host.to_owned())));
     }
-    Ok(found.into_iter().map(|ip| SocketAddr::new(ip, port)).collect())
+    Ok(found
+        .into_iter()
+        .map(|ip| SocketAddr::new(ip, port))
+        .collect())
 }
 
 async fn one<R: Runtime>(to: SocketAddr) -> Result<R::TcpStream, DialError> {
-    R::tcp_connect(to).await.map_err(|cause| DialError { network: "tcp", cause: DialFailure::NotConnected { to, cause } })
+    R::tcp_connect(to).await.map_err(|cause| DialError {
+        network: "tcp",
+        cause: DialFailure::NotConnected { to, cause },
+    })
 }
 
 /// Tries the addresses in order. Returns the first error if all fail.
@@ -99,7 +122,9 @@ async fn in_turn<R: Runtime>(addrs: Vec<SocketAddr>) -> Result<R::TcpStream, Dia
 /// Tries the family of the first address, and the other one after [`HEAD_START`] or once the first has failed.
 async fn race<R: Runtime>(addrs: Vec<SocketAddr>) -> Result<R::TcpStream, DialError> {
     let is_first_family = addrs[0].is_ipv6();
-    let (first, second): (Vec<SocketAddr>, Vec<SocketAddr>) = addrs.into_iter().partition(|addr| addr.is_ipv6() == is_first_family);
+    let (first, second): (Vec<SocketAddr>, Vec<SocketAddr>) = addrs
+        .into_iter()
+        .partition(|addr| addr.is_ipv6() == is_first_family);
     let mut leading = pin!(in_turn::<R>(first));
     if second.is_empty() {
         return leading.await;
@@ -139,13 +164,25 @@ mod tests {
         assert_eq!(split("web:80"), Some(("web", "80")));
         assert_eq!(split("[::1]:80"), Some(("::1", "80")));
         assert_eq!(split(":80"), Some(("", "80")));
-        assert_eq!((split("::1:80"), split("fd00::1:443")), (Some(("::1", "80")), Some(("fd00::1", "443"))));
-        assert_eq!((split("a:b:80"), split("web"), split("[::1]")), (None, None, None));
+        assert_eq!(
+            (split("::1:80"), split("fd00::1:443")),
+            (Some(("::1", "80")), Some(("fd00::1", "443")))
+        );
+        assert_eq!(
+            (split("a:b:80"), split("web"), split("[::1]")),
+            (None, None, None)
+        );
     }
 
     #[test]
     fn errors_of_the_system_read_as_go_prints_them() {
-        assert_eq!(os_text(&io::Error::from_raw_os_error(111)), "connection refused");
-        assert_eq!(os_text(&io::ErrorKind::ConnectionRefused.into()), "connection refused");
+        assert_eq!(
+            os_text(&io::Error::from_raw_os_error(111)),
+            "connection refused"
+        );
+        assert_eq!(
+            os_text(&io::ErrorKind::ConnectionRefused.into()),
+            "connection refused"
+        );
     }
 }

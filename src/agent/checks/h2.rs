@@ -33,7 +33,10 @@ impl<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin> Http2Connection<S>
             .initial_window_size(WINDOW)
             .initial_connection_window_size(WINDOW);
         let (requests, connection) = builder.handshake(wire).await?;
-        Ok(Http2Connection { requests, connection })
+        Ok(Http2Connection {
+            requests,
+            connection,
+        })
     }
 
     fn pings(&mut self) -> PingPong {
@@ -67,20 +70,40 @@ enum PingError {
 }
 
 /// Sends a PING and waits for its acknowledgement.
-pub async fn run<R: Runtime>(addr: &str, tls: Option<&TlsProbe>, bounds: RunLimits, setting: &ProbeSetting) -> CheckResult {
+pub async fn run<R: Runtime>(
+    addr: &str,
+    tls: Option<&TlsProbe>,
+    bounds: RunLimits,
+    setting: &ProbeSetting,
+) -> CheckResult {
     match timeout::<R, _>(bounds.timeout, ping::<R>(addr, tls, setting)).await {
         Ok(Ok(())) => passing("HTTP2 ping was successful"),
-        Ok(Err(PingError::Connect(cause))) => critical(format!("Failed to dial to {addr}: {cause}")),
-        Ok(Err(PingError::Begin(cause))) => critical(format!("Failed to create client connection {}", Http2Error(&cause))),
-        Ok(Err(PingError::Ping(cause))) => critical(format!("HTTP2 ping failed: {}", Http2Error(&cause))),
+        Ok(Err(PingError::Connect(cause))) => {
+            critical(format!("Failed to dial to {addr}: {cause}"))
+        }
+        Ok(Err(PingError::Begin(cause))) => critical(format!(
+            "Failed to create client connection {}",
+            Http2Error(&cause)
+        )),
+        Ok(Err(PingError::Ping(cause))) => {
+            critical(format!("HTTP2 ping failed: {}", Http2Error(&cause)))
+        }
         Ok(Err(PingError::Ended)) => critical("HTTP2 ping failed: EOF"),
         Err(_) => critical("HTTP2 ping failed: context deadline exceeded"),
     }
 }
 
-async fn ping<R: Runtime>(addr: &str, tls: Option<&TlsProbe>, setting: &ProbeSetting) -> Result<(), PingError> {
-    let wire = tls::connect::<R>(addr, tls, ApplicationProtocol::Http2, &setting.tls).await.map_err(PingError::Connect)?;
-    let mut spoken = Http2Connection::begin(wire).await.map_err(PingError::Begin)?;
+async fn ping<R: Runtime>(
+    addr: &str,
+    tls: Option<&TlsProbe>,
+    setting: &ProbeSetting,
+) -> Result<(), PingError> {
+    let wire = tls::connect::<R>(addr, tls, ApplicationProtocol::Http2, &setting.tls)
+        .await
+        .map_err(PingError::Connect)?;
+    let mut spoken = Http2Connection::begin(wire)
+        .await
+        .map_err(PingError::Begin)?;
     let mut pings = spoken.pings();
     match spoken.during(pings.ping(Ping::opaque())).await {
         Some(Ok(_)) => Ok(()),
@@ -111,7 +134,10 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     fn ping(tls: Option<TlsProbe>) -> impl FnOnce(SocketAddr) -> Probe {
-        move |at| Probe::H2Ping { addr: at.to_string(), tls }
+        move |at| Probe::H2Ping {
+            addr: at.to_string(),
+            tls,
+        }
     }
 
     /// A minimal HTTP/2 server.
@@ -123,29 +149,68 @@ mod tests {
     #[test]
     fn an_acknowledged_ping_passes_in_plaintext_and_in_tls() {
         let plain = found(answer, ping(None), seconds(10));
-        assert_eq!((plain.status, plain.output.as_str()), (CheckStatus::Passing, "HTTP2 ping was successful"));
+        assert_eq!(
+            (plain.status, plain.output.as_str()),
+            (CheckStatus::Passing, "HTTP2 ping was successful")
+        );
         for tls in [verified("localhost"), unverified()] {
             let acceptor = acceptor(SERVER, &[b"h2"]);
             let serve = move |stream| {
                 let acceptor = acceptor.clone();
                 async move { answer(acceptor.accept(stream).await.expect("agrees")).await }
             };
-            assert_eq!(found(serve, ping(Some(tls)), seconds(10)).output, "HTTP2 ping was successful");
+            assert_eq!(
+                found(serve, ping(Some(tls)), seconds(10)).output,
+                "HTTP2 ping was successful"
+            );
         }
     }
 
     #[test]
     fn no_acknowledgement_is_critical() {
-        let garbage = |mut stream: tokio::net::TcpStream| async move { drop(stream.write_all(&[0x55; 64]).await) };
+        let garbage = |mut stream: tokio::net::TcpStream| async move {
+            drop(stream.write_all(&[0x55; 64]).await)
+        };
         let verdict = found(garbage, ping(None), seconds(10));
         assert_eq!(verdict.status, CheckStatus::Critical);
-        assert!(verdict.output.starts_with("HTTP2 ping failed: "), "{}", verdict.output);
-        let hangs_up = found(|stream| async move { drop(stream) }, ping(None), seconds(10));
-        assert!(hangs_up.status == CheckStatus::Critical && hangs_up.output.starts_with("HTTP2 ping failed: "), "{}", hangs_up.output);
-        let silence = |mut stream: tokio::net::TcpStream| async move { while stream.read(&mut [0; 512]).await.is_ok_and(|n| n > 0) {} };
+        assert!(
+            verdict.output.starts_with("HTTP2 ping failed: "),
+            "{}",
+            verdict.output
+        );
+        let hangs_up = found(
+            |stream| async move { drop(stream) },
+            ping(None),
+            seconds(10),
+        );
+        assert!(
+            hangs_up.status == CheckStatus::Critical
+                && hangs_up.output.starts_with("HTTP2 ping failed: "),
+            "{}",
+            hangs_up.output
+        );
+        let silence = |mut stream: tokio::net::TcpStream| async move {
+            while stream.read(&mut [0; 512]).await.is_ok_and(|n| n > 0) {}
+        };
         let verdict = found(silence, ping(None), Duration::from_millis(200));
-        assert_eq!((verdict.status, verdict.output.as_str()), (CheckStatus::Critical, "HTTP2 ping failed: context deadline exceeded"));
-        let refused = super::super::tests::on_tokio(&Probe::H2Ping { addr: "127.0.0.1:1".into(), tls: None }, seconds(5), 4096);
-        assert_eq!(refused.output, "Failed to dial to 127.0.0.1:1: dial tcp 127.0.0.1:1: connect: connection refused");
+        assert_eq!(
+            (verdict.status, verdict.output.as_str()),
+            (
+                CheckStatus::Critical,
+                "HTTP2 ping failed: context deadline exceeded"
+            )
+        );
+        let refused = super::super::tests::on_tokio(
+            &Probe::H2Ping {
+                addr: "127.0.0.1:1".into(),
+                tls: None,
+            },
+            seconds(5),
+            4096,
+        );
+        assert_eq!(
+            refused.output,
+            "Failed to dial to 127.0.0.1:1: dial tcp 127.0.0.1:1: connect: connection refused"
+        );
     }
 }

@@ -37,8 +37,16 @@ pub struct RunLimits {
 /// processes.
 ///
 /// TTL, alias, maintenance and composite checks belong to the health state machine, and are critical here.
-pub async fn run<R: Runtime>(probe: &Probe, timeout: Duration, output_limit: usize, setting: &ProbeSetting) -> CheckResult {
-    let bounds = RunLimits { timeout, output: output_limit };
+pub async fn run<R: Runtime>(
+    probe: &Probe,
+    timeout: Duration,
+    output_limit: usize,
+    setting: &ProbeSetting,
+) -> CheckResult {
+    let bounds = RunLimits {
+        timeout,
+        output: output_limit,
+    };
     let verdict = match probe {
         Probe::Script { args } => script::run::<R>(args, bounds).await,
         Probe::Http(probe) => http::run::<R>(probe, bounds, setting).await,
@@ -46,7 +54,11 @@ pub async fn run<R: Runtime>(probe: &Probe, timeout: Duration, output_limit: usi
         Probe::Udp { addr } => udp::run::<R>(addr, bounds).await,
         Probe::Grpc { target, tls } => grpc::run::<R>(target, tls.as_ref(), bounds, setting).await,
         Probe::H2Ping { addr, tls } => h2::run::<R>(addr, tls.as_ref(), bounds, setting).await,
-        Probe::Docker { container, shell: _, args } => docker::run::<R>(Exec { container, args }, bounds, setting).await,
+        Probe::Docker {
+            container,
+            shell: _,
+            args,
+        } => docker::run::<R>(Exec { container, args }, bounds, setting).await,
         Probe::Native(probe) => native::run::<R>(probe, bounds, setting).await,
         Probe::Ttl { .. } | Probe::Alias { .. } | Probe::Maintenance | Probe::Tree(_) => {
             critical("this kind of check is not run by itself")
@@ -63,16 +75,25 @@ pub async fn run<R: Runtime>(probe: &Probe, timeout: Duration, output_limit: usi
         | Probe::Ttl { .. }
         | Probe::Alias { .. }
         | Probe::Maintenance
-        | Probe::Tree(_) => CheckResult { output: capped(verdict.output, output_limit), ..verdict },
+        | Probe::Tree(_) => CheckResult {
+            output: capped(verdict.output, output_limit),
+            ..verdict
+        },
     }
 }
 
 fn passing(output: impl Into<String>) -> CheckResult {
-    CheckResult { status: CheckStatus::Passing, output: output.into() }
+    CheckResult {
+        status: CheckStatus::Passing,
+        output: output.into(),
+    }
 }
 
 fn critical(output: impl Into<String>) -> CheckResult {
-    CheckResult { status: CheckStatus::Critical, output: output.into() }
+    CheckResult {
+        status: CheckStatus::Critical,
+        output: output.into(),
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,10 @@ use super::dial::{self, DialError};
 use crate::model::{CertificateTrust, TlsProbe};
 use crate::runtime::Runtime;
 pub use crate::tls::MaybeTls;
-use crate::tls::{AcceptAny, AgentTls, Authorities, CertificateNames, CheckCredentials, WallClock, crypto_provider, handshake_text};
+use crate::tls::{
+    AcceptAny, AgentTls, Authorities, CertificateNames, CheckCredentials, WallClock,
+    crypto_provider, handshake_text,
+};
 use rustls::client::Resumption;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::SingleCertAndKey;
@@ -83,20 +86,35 @@ pub async fn secure<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     inside: ApplicationProtocol,
     clients: &TlsClients,
 ) -> Result<MaybeTls<S>, TlsError> {
-    let host = if tls.server_name.is_empty() { dial::split(addr).map_or(addr, |(host, _)| host) } else { &tls.server_name };
+    let host = if tls.server_name.is_empty() {
+        dial::split(addr).map_or(addr, |(host, _)| host)
+    } else {
+        &tls.server_name
+    };
     let host = if host.is_empty() { "localhost" } else { host };
-    let name = ServerName::try_from(host.to_owned()).map_err(|_| TlsError::Name(host.to_owned()))?;
+    let name =
+        ServerName::try_from(host.to_owned()).map_err(|_| TlsError::Name(host.to_owned()))?;
     let connector = TlsConnector::from(clients.config::<R>(tls.trust, inside).await);
-    let stream = connector.connect(name, stream).await.map_err(TlsError::Handshake)?;
+    let stream = connector
+        .connect(name, stream)
+        .await
+        .map_err(TlsError::Handshake)?;
     Ok(MaybeTls::Tls(Box::new(stream.into())))
 }
 
 impl TlsClients {
     pub(super) fn of(agent: Arc<AgentTls>) -> TlsClients {
-        TlsClients { agent, made: Default::default() }
+        TlsClients {
+            agent,
+            made: Default::default(),
+        }
     }
 
-    async fn config<R: Runtime>(&self, trust: CertificateTrust, inside: ApplicationProtocol) -> Arc<ClientConfig> {
+    async fn config<R: Runtime>(
+        &self,
+        trust: CertificateTrust,
+        inside: ApplicationProtocol,
+    ) -> Arc<ClientConfig> {
         let (generation, made) = &mut *self.made.lock().await;
         if std::mem::replace(generation, self.agent.generation()) != *generation {
             made.clear();
@@ -106,7 +124,11 @@ impl TlsClients {
         }
         let of_agent = self.agent.for_checks();
         let needs_machines = trust == CertificateTrust::Verified && of_agent.authorities.is_none();
-        let machines = if needs_machines { R::trusted_authorities().await } else { Vec::new() };
+        let machines = if needs_machines {
+            R::trusted_authorities().await
+        } else {
+            Vec::new()
+        };
         let config = Arc::new(new_config::<R>(trust, inside, machines, of_agent));
         made.push((trust, inside, config.clone()));
         config
@@ -116,11 +138,20 @@ impl TlsClients {
     #[cfg(test)]
     pub async fn trust<R: Runtime>(&self, authorities: Vec<Vec<u8>>) {
         let mut made = self.made.lock().await;
-        for inside in [ApplicationProtocol::Unnamed, ApplicationProtocol::Http1, ApplicationProtocol::Http2] {
+        for inside in [
+            ApplicationProtocol::Unnamed,
+            ApplicationProtocol::Http1,
+            ApplicationProtocol::Http2,
+        ] {
             made.1.push((
                 CertificateTrust::Verified,
                 inside,
-                Arc::new(new_config::<R>(CertificateTrust::Verified, inside, authorities.clone(), CheckCredentials::default())),
+                Arc::new(new_config::<R>(
+                    CertificateTrust::Verified,
+                    inside,
+                    authorities.clone(),
+                    CheckCredentials::default(),
+                )),
             ));
         }
     }
@@ -133,19 +164,33 @@ fn new_config<R: Runtime>(
     of_agent: CheckCredentials,
 ) -> ClientConfig {
     let provider = Arc::new(crypto_provider::<R>());
-    let builder = ClientConfig::builder_with_details(provider.clone(), Arc::new(WallClock::<R>::new()));
-    let builder = builder.with_safe_default_protocol_versions().expect("ring's suites cover both versions");
-    let trusted = of_agent.authorities.or_else(|| Authorities::new(machines.into_iter().map(CertificateDer::from).collect(), provider));
+    let builder =
+        ClientConfig::builder_with_details(provider.clone(), Arc::new(WallClock::<R>::new()));
+    let builder = builder
+        .with_safe_default_protocol_versions()
+        .expect("ring's suites cover both versions");
+    let trusted = of_agent.authorities.or_else(|| {
+        Authorities::new(
+            machines.into_iter().map(CertificateDer::from).collect(),
+            provider,
+        )
+    });
     let builder = match (trust, trusted) {
-        (CertificateTrust::Verified, Some(trusted)) => {
-            builder.dangerous().with_custom_certificate_verifier(trusted.for_servers(CertificateNames::Called))
-        }
+        (CertificateTrust::Verified, Some(trusted)) => builder
+            .dangerous()
+            .with_custom_certificate_verifier(trusted.for_servers(CertificateNames::Called)),
         // Without a CA no certificate is trusted.
-        (CertificateTrust::Verified, None) => builder.with_root_certificates(RootCertStore::empty()),
-        (CertificateTrust::Any, _) => builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAny)),
+        (CertificateTrust::Verified, None) => {
+            builder.with_root_certificates(RootCertStore::empty())
+        }
+        (CertificateTrust::Any, _) => builder
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(AcceptAny)),
     };
     let mut config = match of_agent.identity {
-        Some(identity) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity))),
+        Some(identity) => {
+            builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
+        }
         None => builder.with_no_client_auth(),
     };
     // A resumed session presents no certificate, so the check would miss its expiry.
@@ -161,7 +206,10 @@ fn new_config<R: Runtime>(
 #[cfg(test)]
 mod tests {
     use super::super::tests::seconds;
-    use super::super::tests::servers::{AUTHORITY, EXPIRED, SELF_SIGNED, SERVER, acceptor, acceptor_with_any, found, unverified, verified};
+    use super::super::tests::servers::{
+        AUTHORITY, EXPIRED, SELF_SIGNED, SERVER, acceptor, acceptor_with_any, found, unverified,
+        verified,
+    };
     use crate::health::CheckResult;
     use crate::model::{CheckStatus, Probe, TlsProbe};
     use crate::runtime::tokio::Tokio;
@@ -173,13 +221,24 @@ mod tests {
             let acceptor = acceptor.clone();
             async move { drop(acceptor.accept(stream).await) }
         };
-        found(serve, |at| Probe::Tcp { addr: at.to_string(), tls: Some(tls) }, seconds(10))
+        found(
+            serve,
+            |at| Probe::Tcp {
+                addr: at.to_string(),
+                tls: Some(tls),
+            },
+            seconds(10),
+        )
     }
 
     #[test]
     fn a_certificate_of_a_trusted_ca_for_the_right_name_passes() {
         for name in ["", "web.test", "localhost", "127.0.0.1"] {
-            assert_eq!(agreed(SERVER, verified(name)).output, "TCP connect SERVER: Success", "{name}");
+            assert_eq!(
+                agreed(SERVER, verified(name)).output,
+                "TCP connect SERVER: Success",
+                "{name}"
+            );
         }
         assert_eq!(agreed(EXPIRED, unverified()).status, CheckStatus::Passing);
     }
@@ -192,8 +251,19 @@ mod tests {
                 let acceptor = acceptor.clone();
                 async move { drop(acceptor.accept(stream).await) }
             };
-            let wanted = if tls == unverified() { CheckStatus::Passing } else { CheckStatus::Critical };
-            let verdict = found(serve, |at| Probe::Tcp { addr: at.to_string(), tls: Some(tls) }, seconds(10));
+            let wanted = if tls == unverified() {
+                CheckStatus::Passing
+            } else {
+                CheckStatus::Critical
+            };
+            let verdict = found(
+                serve,
+                |at| Probe::Tcp {
+                    addr: at.to_string(),
+                    tls: Some(tls),
+                },
+                seconds(10),
+            );
             assert_eq!(verdict.status, wanted, "{}", verdict.output);
         }
     }
@@ -201,9 +271,16 @@ mod tests {
     #[test]
     fn a_certificate_that_is_not_good_is_told_in_gos_words() {
         let said = |certificate, name| agreed(certificate, verified(name)).output;
-        assert_eq!(said(EXPIRED, ""), "x509: certificate has expired or is not yet valid");
+        assert_eq!(
+            said(EXPIRED, ""),
+            "x509: certificate has expired or is not yet valid"
+        );
         let wrong = said(SERVER, "other.test");
-        assert!(wrong.starts_with("x509: certificate is valid for ") && wrong.ends_with(", not other.test"), "{wrong}");
+        assert!(
+            wrong.starts_with("x509: certificate is valid for ")
+                && wrong.ends_with(", not other.test"),
+            "{wrong}"
+        );
         let verdict = super::super::tests::servers::served(
             {
                 let acceptor = acceptor(SERVER, &[]);
@@ -213,12 +290,27 @@ mod tests {
                 }
             },
             async |at| {
-                let probe = Probe::Tcp { addr: at.to_string(), tls: Some(verified("")) };
+                let probe = Probe::Tcp {
+                    addr: at.to_string(),
+                    tls: Some(verified("")),
+                };
                 let setting = super::super::ProbeSetting::default();
-                super::super::run::<crate::runtime::tokio::Tokio>(&probe, seconds(10), 4096, &setting).await
+                super::super::run::<crate::runtime::tokio::Tokio>(
+                    &probe,
+                    seconds(10),
+                    4096,
+                    &setting,
+                )
+                .await
             },
         );
-        assert_eq!((verdict.status, verdict.output.as_str()), (CheckStatus::Critical, "x509: certificate signed by unknown authority"));
+        assert_eq!(
+            (verdict.status, verdict.output.as_str()),
+            (
+                CheckStatus::Critical,
+                "x509: certificate signed by unknown authority"
+            )
+        );
     }
 
     #[test]
@@ -226,8 +318,16 @@ mod tests {
         for (trusted, name, said) in [
             (SELF_SIGNED, "", "TCP connect SERVER: Success"),
             (SELF_SIGNED, "localhost", "TCP connect SERVER: Success"),
-            (SELF_SIGNED, "other.test", "x509: certificate is valid for localhost, 127.0.0.1, not other.test"),
-            (AUTHORITY, "", "x509: the certificate is a CA certificate, not a server certificate"),
+            (
+                SELF_SIGNED,
+                "other.test",
+                "x509: certificate is valid for localhost, 127.0.0.1, not other.test",
+            ),
+            (
+                AUTHORITY,
+                "",
+                "x509: the certificate is a CA certificate, not a server certificate",
+            ),
         ] {
             let acceptor = acceptor(SELF_SIGNED, &[]);
             let serve = move |stream| {
@@ -237,8 +337,14 @@ mod tests {
             let output = super::super::tests::servers::served(serve, async |at| {
                 let setting = super::super::ProbeSetting::default();
                 setting.tls.trust::<Tokio>(vec![trusted.to_vec()]).await;
-                let probe = Probe::Tcp { addr: at.to_string(), tls: Some(verified(name)) };
-                super::super::run::<Tokio>(&probe, seconds(10), 4096, &setting).await.output.replace(&at.to_string(), "SERVER")
+                let probe = Probe::Tcp {
+                    addr: at.to_string(),
+                    tls: Some(verified(name)),
+                };
+                super::super::run::<Tokio>(&probe, seconds(10), 4096, &setting)
+                    .await
+                    .output
+                    .replace(&at.to_string(), "SERVER")
             });
             assert_eq!(output, said, "{name}");
         }
@@ -246,11 +352,29 @@ mod tests {
 
     #[test]
     fn what_does_not_speak_tls_is_critical() {
-        let serve = |mut stream: tokio::net::TcpStream| async move { drop(stream.write_all(b"220 mail.test ESMTP\r\n").await) };
-        let verdict = found(serve, |at| Probe::Tcp { addr: at.to_string(), tls: Some(unverified()) }, seconds(10));
-        assert_eq!(verdict.output, "tls: first record does not look like a TLS handshake");
-        let silent =
-            found(|stream| async move { drop(stream) }, |at| Probe::Tcp { addr: at.to_string(), tls: Some(unverified()) }, seconds(10));
+        let serve = |mut stream: tokio::net::TcpStream| async move {
+            drop(stream.write_all(b"220 mail.test ESMTP\r\n").await)
+        };
+        let verdict = found(
+            serve,
+            |at| Probe::Tcp {
+                addr: at.to_string(),
+                tls: Some(unverified()),
+            },
+            seconds(10),
+        );
+        assert_eq!(
+            verdict.output,
+            "tls: first record does not look like a TLS handshake"
+        );
+        let silent = found(
+            |stream| async move { drop(stream) },
+            |at| Probe::Tcp {
+                addr: at.to_string(),
+                tls: Some(unverified()),
+            },
+            seconds(10),
+        );
         assert_eq!(silent.status, CheckStatus::Critical);
     }
 }

@@ -10,8 +10,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 pub async fn run<R: Runtime>(addr: &str, bounds: RunLimits) -> CheckResult {
     let success = || passing(format!("UDP connect {addr}: Success"));
     let asking = async {
-        let to = dial::addresses::<R>("udp", addr).await.map_err(|cause| cause.to_string())?;
-        ask::<R>(to[0]).await.map_err(|cause| format!("read udp {}: {}", to[0], dial::os_text(&cause)))
+        let to = dial::addresses::<R>("udp", addr)
+            .await
+            .map_err(|cause| cause.to_string())?;
+        ask::<R>(to[0])
+            .await
+            .map_err(|cause| format!("read udp {}: {}", to[0], dial::os_text(&cause)))
     };
     match timeout::<R, _>(bounds.timeout, asking).await {
         Ok(Ok(())) | Err(_) => success(),
@@ -44,19 +48,37 @@ mod tests {
         let addr = socket.local_addr().expect("bound").to_string();
         let probe = Probe::Udp { addr: addr.clone() };
         let verdict = on_tokio(&probe, Duration::from_millis(100), limit());
-        assert_eq!((verdict.status, verdict.output), (CheckStatus::Passing, format!("UDP connect {addr}: Success")));
+        assert_eq!(
+            (verdict.status, verdict.output),
+            (CheckStatus::Passing, format!("UDP connect {addr}: Success"))
+        );
         // A connected socket keeps the port reserved, and looks closed to every other peer.
         socket.connect("127.0.0.1:1").expect("connects");
         let verdict = on_tokio(&probe, seconds(20), limit());
-        assert_eq!((verdict.status, verdict.output), (CheckStatus::Critical, format!("read udp {addr}: connection refused")));
+        assert_eq!(
+            (verdict.status, verdict.output),
+            (
+                CheckStatus::Critical,
+                format!("read udp {addr}: connection refused")
+            )
+        );
     }
 
     #[test]
     fn a_name_nobody_has_is_critical() {
-        let verdict = on_tokio(&Probe::Udp { addr: "no-such-host.invalid:1".into() }, seconds(20), limit());
+        let verdict = on_tokio(
+            &Probe::Udp {
+                addr: "no-such-host.invalid:1".into(),
+            },
+            seconds(20),
+            limit(),
+        );
         assert_eq!(
             (verdict.status, verdict.output.as_str()),
-            (CheckStatus::Critical, "dial udp: lookup no-such-host.invalid: no such host")
+            (
+                CheckStatus::Critical,
+                "dial udp: lookup no-such-host.invalid: no such host"
+            )
         );
     }
 }

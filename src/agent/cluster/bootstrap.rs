@@ -39,13 +39,20 @@ pub(crate) struct Bootstrap<R: Runtime> {
 
 impl<R: Runtime> Bootstrap<R> {
     pub fn new(router: Arc<Router<R>>, node_id: NodeId, disk: R::Disk) -> Bootstrap<R> {
-        Bootstrap { router, node_id, disk, claims: tokio::sync::Mutex::default() }
+        Bootstrap {
+            router,
+            node_id,
+            disk,
+            claims: tokio::sync::Mutex::default(),
+        }
     }
 
     /// Waits for the expected servers and bootstraps the cluster, unless this server already belongs to one or is added
     /// to one meanwhile.
     pub(crate) async fn form_cluster(&self) {
-        let Some(raft) = self.router.raft() else { return };
+        let Some(raft) = self.router.raft() else {
+            return;
+        };
         let expect = self.router.config().bootstrap_expect;
         if expect == 0 || self.router.config().read_replica {
             return;
@@ -79,25 +86,52 @@ impl<R: Runtime> Bootstrap<R> {
     async fn gather(&self, expect: u32) -> Result<BTreeMap<NodeId, Server>, BootstrapObstacle> {
         let known = self.router.directory().all();
         let founders = match founders(&known, self.node_id, expect) {
-            Err(BootstrapObstacle::TooFew { .. }) if is_planted("early-founders") => {
-                known.iter().filter(|server| server.id == self.node_id).collect()
-            }
+            Err(BootstrapObstacle::TooFew { .. }) if is_planted("early-founders") => known
+                .iter()
+                .filter(|server| server.id == self.node_id)
+                .collect(),
             found => found?,
         };
         self.check_free(&founders).await?;
         self.claim_all(&founders).await?;
-        Ok(founders.into_iter().map(|s| (s.id, Server { name: s.name.clone(), addr: s.addr })).collect())
+        Ok(founders
+            .into_iter()
+            .map(|s| {
+                (
+                    s.id,
+                    Server {
+                        name: s.name.clone(),
+                        addr: s.addr,
+                    },
+                )
+            })
+            .collect())
     }
 
     /// Checks that none of the others already belongs to a cluster.
     async fn check_free(&self, founders: &[&ServerEntry]) -> Result<(), BootstrapObstacle> {
         for server in founders.iter().filter(|server| server.id != self.node_id) {
-            match self.router.ask(server.addr, &AgentRequest::Peers, Repeat::Always, RPC_TIMEOUT).await {
+            match self
+                .router
+                .ask(
+                    server.addr,
+                    &AgentRequest::Peers,
+                    Repeat::Always,
+                    RPC_TIMEOUT,
+                )
+                .await
+            {
                 AttemptEnd::Done(Ok(AgentResponse::Peers(peers))) if peers.voters.is_empty() => {}
                 AttemptEnd::Done(Ok(AgentResponse::Peers(_))) => {
-                    return Err(BootstrapObstacle::ClusterExists { server: server.name.clone() });
+                    return Err(BootstrapObstacle::ClusterExists {
+                        server: server.name.clone(),
+                    });
                 }
-                AttemptEnd::Done(_) | AttemptEnd::Again => return Err(BootstrapObstacle::Silent { server: server.name.clone() }),
+                AttemptEnd::Done(_) | AttemptEnd::Again => {
+                    return Err(BootstrapObstacle::Silent {
+                        server: server.name.clone(),
+                    });
+                }
             }
         }
         Ok(())
@@ -110,14 +144,21 @@ impl<R: Runtime> Bootstrap<R> {
             let granted = if server.id == self.node_id {
                 self.grant_claim(self.node_id, &set).await
             } else {
-                let claim = AgentRequest::Claim { by: self.node_id, servers: set.clone() };
+                let claim = AgentRequest::Claim {
+                    by: self.node_id,
+                    servers: set.clone(),
+                };
                 matches!(
-                    self.router.ask(server.addr, &claim, Repeat::Always, RPC_TIMEOUT).await,
+                    self.router
+                        .ask(server.addr, &claim, Repeat::Always, RPC_TIMEOUT)
+                        .await,
                     AttemptEnd::Done(Ok(AgentResponse::Claimed(true)))
                 )
             };
             if !granted {
-                return Err(BootstrapObstacle::NoClaim { server: server.name.clone() });
+                return Err(BootstrapObstacle::NoClaim {
+                    server: server.name.clone(),
+                });
             }
         }
         Ok(())
@@ -127,14 +168,31 @@ impl<R: Runtime> Bootstrap<R> {
 /// The initial servers, proposer first, if enough are known and `us` is the proposer: the server with the lowest ID
 /// among those with `bootstrap_expect`. Servers without it count too, as in Consul, but a server that expects only
 /// itself starts alone.
-fn founders(known: &[ServerEntry], us: NodeId, expect: u32) -> Result<Vec<&ServerEntry>, BootstrapObstacle> {
-    let here = || known.iter().filter(|server| server.is_alive() && !server.read_replica);
+fn founders(
+    known: &[ServerEntry],
+    us: NodeId,
+    expect: u32,
+) -> Result<Vec<&ServerEntry>, BootstrapObstacle> {
+    let here = || {
+        known
+            .iter()
+            .filter(|server| server.is_alive() && !server.read_replica)
+    };
     if let Some(other) = here().find(|server| server.expect != 0 && server.expect != expect) {
-        return Err(BootstrapObstacle::Disagreement { server: other.name.clone(), theirs: other.expect, ours: expect });
+        return Err(BootstrapObstacle::Disagreement {
+            server: other.name.clone(),
+            theirs: other.expect,
+            ours: expect,
+        });
     }
-    let mut founders: Vec<&ServerEntry> = here().filter(|server| server.expect == expect || expect > 1).collect();
+    let mut founders: Vec<&ServerEntry> = here()
+        .filter(|server| server.expect == expect || expect > 1)
+        .collect();
     if founders.len() < expect as usize {
-        return Err(BootstrapObstacle::TooFew { here: founders.len(), expect });
+        return Err(BootstrapObstacle::TooFew {
+            here: founders.len(),
+            expect,
+        });
     }
     founders.sort_by_key(|server| (server.expect == 0, server.id));
     if founders.first().map(|server| server.id) != Some(us) {
@@ -175,14 +233,28 @@ impl BootstrapObstacle {
             return;
         }
         match self {
-            BootstrapObstacle::TooFew { here, expect } => tracing::info!(here, expect, "waiting for servers to form a cluster with"),
-            BootstrapObstacle::NotOurs => tracing::info!("enough servers are here: waiting for the first of them to form the cluster"),
-            BootstrapObstacle::Disagreement { server, theirs, ours } => {
+            BootstrapObstacle::TooFew { here, expect } => {
+                tracing::info!(here, expect, "waiting for servers to form a cluster with")
+            }
+            BootstrapObstacle::NotOurs => tracing::info!(
+                "enough servers are here: waiting for the first of them to form the cluster"
+            ),
+            BootstrapObstacle::Disagreement {
+                server,
+                theirs,
+                ours,
+            } => {
                 tracing::error!(%server, theirs, ours, "servers disagree on bootstrap_expect: no cluster is formed until they agree");
             }
-            BootstrapObstacle::ClusterExists { server } => tracing::info!(%server, "belongs to a cluster: waiting to be added to it"),
-            BootstrapObstacle::Silent { server } => tracing::info!(%server, "does not answer yet: waiting to form a cluster with it"),
-            BootstrapObstacle::NoClaim { server } => tracing::warn!(%server, "did not agree to form the cluster"),
+            BootstrapObstacle::ClusterExists { server } => {
+                tracing::info!(%server, "belongs to a cluster: waiting to be added to it")
+            }
+            BootstrapObstacle::Silent { server } => {
+                tracing::info!(%server, "does not answer yet: waiting to form a cluster with it")
+            }
+            BootstrapObstacle::NoClaim { server } => {
+                tracing::warn!(%server, "did not agree to form the cluster")
+            }
         }
     }
 }

@@ -49,7 +49,11 @@ pub(crate) struct CloudClient<R> {
 
 impl<R: Runtime> CloudClient<R> {
     pub fn new() -> CloudClient<R> {
-        CloudClient { tls: None, server_name: None, runtime: PhantomData }
+        CloudClient {
+            tls: None,
+            server_name: None,
+            runtime: PhantomData,
+        }
     }
 
     /// A client with its own CAs or certificate. `contents` has the bytes of each path in `files`.
@@ -60,7 +64,11 @@ impl<R: Runtime> CloudClient<R> {
         server_name: Option<String>,
     ) -> Result<CloudClient<R>, String> {
         let tls = tls_from_memory::<R>(files, contents, trust).await?;
-        Ok(CloudClient { tls: Some(tls), server_name, runtime: PhantomData })
+        Ok(CloudClient {
+            tls: Some(tls),
+            server_name,
+            runtime: PhantomData,
+        })
     }
 
     /// A client that trusts the CAs in `pem`, or the host's if that is empty.
@@ -68,8 +76,17 @@ impl<R: Runtime> CloudClient<R> {
         if pem.is_empty() {
             return Ok(CloudClient::new());
         }
-        let files = TlsFiles { ca_file: Some("CACert".into()), ..TlsFiles::default() };
-        CloudClient::with_tls(&files, vec![("CACert", pem.into())], ServerTrust::Verified, None).await
+        let files = TlsFiles {
+            ca_file: Some("CACert".into()),
+            ..TlsFiles::default()
+        };
+        CloudClient::with_tls(
+            &files,
+            vec![("CACert", pem.into())],
+            ServerTrust::Verified,
+            None,
+        )
+        .await
     }
 
     /// The body of a successful response, with only one retry, because a client is waiting.
@@ -85,10 +102,16 @@ impl<R: Runtime> CloudClient<R> {
     ) -> Result<Vec<String>, String> {
         let (mut items, mut cursor) = (Vec::new(), None);
         for _ in 0..MAX_PAGES {
-            let page = self.fetch(&sign(list.request(cursor.as_deref())?), |body| list.parse(body)).await?;
+            let page = self
+                .fetch(&sign(list.request(cursor.as_deref())?), |body| {
+                    list.parse(body)
+                })
+                .await?;
             items.extend(page.items);
             if items.len() > MAX_ITEMS {
-                return Err(format!("the list has more than {MAX_ITEMS} items: narrow the query"));
+                return Err(format!(
+                    "the list has more than {MAX_ITEMS} items: narrow the query"
+                ));
             }
             match page.next {
                 None => return Ok(items),
@@ -96,7 +119,9 @@ impl<R: Runtime> CloudClient<R> {
                 next => cursor = next,
             }
         }
-        Err(format!("the list has more than {MAX_PAGES} pages: narrow the query"))
+        Err(format!(
+            "the list has more than {MAX_PAGES} pages: narrow the query"
+        ))
     }
 
     pub async fn list(&mut self, list: CloudList) -> Result<Vec<String>, String> {
@@ -104,45 +129,81 @@ impl<R: Runtime> CloudClient<R> {
     }
 
     /// Sends `request` and parses the body of a successful response. Failures that may pass are retried.
-    pub async fn fetch<T>(&mut self, request: &CloudRequest, parse: impl FnOnce(&[u8]) -> Result<T, String>) -> Result<T, String> {
+    pub async fn fetch<T>(
+        &mut self,
+        request: &CloudRequest,
+        parse: impl FnOnce(&[u8]) -> Result<T, String>,
+    ) -> Result<T, String> {
         let body = self.send(request, REQUEST_TIMEOUT, MAX_ATTEMPTS).await?;
         parse(&body).map_err(|why| format!("{}: {why}", place(request)))
     }
 
     /// The text of a successful response from a metadata service, which may not exist.
     pub async fn probe(&mut self, request: &CloudRequest) -> Result<String, String> {
-        Ok(String::from_utf8_lossy(&self.send(request, METADATA_TIMEOUT, 2).await?).trim().to_owned())
+        Ok(
+            String::from_utf8_lossy(&self.send(request, METADATA_TIMEOUT, 2).await?)
+                .trim()
+                .to_owned(),
+        )
     }
 
-    async fn send(&mut self, request: &CloudRequest, limit: Duration, attempts: u32) -> Result<Bytes, String> {
+    async fn send(
+        &mut self,
+        request: &CloudRequest,
+        limit: Duration,
+        attempts: u32,
+    ) -> Result<Bytes, String> {
         let (mut attempt, mut backoff) = (1, FIRST_BACKOFF);
         loop {
             let sent = timeout::<R, _>(limit, Box::pin(self.exchange(request))).await;
-            let (why, pause) = match sent.unwrap_or_else(|_| Err(format!("no response within {limit:?}"))) {
+            let (why, pause) = match sent
+                .unwrap_or_else(|_| Err(format!("no response within {limit:?}")))
+            {
                 Ok(response) if response.status().is_success() => return Ok(response.into_body()),
                 Ok(response) => {
-                    let (why, may_pass) = request.refusal(response.status().as_u16(), response.body());
-                    let asked = response.headers().get("retry-after").and_then(|value| value.to_str().ok()?.parse().ok());
-                    (why, may_pass.then(|| asked.map_or(backoff, Duration::from_secs)))
+                    let (why, may_pass) =
+                        request.refusal(response.status().as_u16(), response.body());
+                    let asked = response
+                        .headers()
+                        .get("retry-after")
+                        .and_then(|value| value.to_str().ok()?.parse().ok());
+                    (
+                        why,
+                        may_pass.then(|| asked.map_or(backoff, Duration::from_secs)),
+                    )
                 }
                 Err(why) => (why, Some(backoff)),
             };
-            let Some(pause) = pause.filter(|pause| attempt < attempts && *pause <= MAX_BACKOFF) else {
+            let Some(pause) = pause.filter(|pause| attempt < attempts && *pause <= MAX_BACKOFF)
+            else {
                 return Err(format!("{}: {why}", place(request)));
             };
-            tracing::debug!(request = place(request), why, attempt, "retrying a request to a provider");
+            tracing::debug!(
+                request = place(request),
+                why,
+                attempt,
+                "retrying a request to a provider"
+            );
             sleep::<R>(pause + backoff * (R::random() % 100) as u32 / 100).await;
             (attempt, backoff) = (attempt + 1, backoff * 2);
         }
     }
 
     async fn exchange(&mut self, request: &CloudRequest) -> Result<Response<Bytes>, String> {
-        let (uri, (is_secure, host, port)) = request.url.parse::<Uri>().ok().zip(request.origin()).ok_or("the URL is invalid")?;
+        let (uri, (is_secure, host, port)) = request
+            .url
+            .parse::<Uri>()
+            .ok()
+            .zip(request.origin())
+            .ok_or("the URL is invalid")?;
         let content = request.content();
         let mut head = Request::builder()
             .method(request.method.clone())
             .uri(uri.path_and_query().map_or("/", |target| target.as_str()))
-            .header("host", uri.authority().map_or("", |authority| authority.as_str()))
+            .header(
+                "host",
+                uri.authority().map_or("", |authority| authority.as_str()),
+            )
             .header("user-agent", format!("muster/{}", crate::VERSION));
         if request.method != http::Method::GET {
             head = head.header("content-length", content.len());
@@ -150,14 +211,26 @@ impl<R: Runtime> CloudClient<R> {
         for (name, value) in &request.headers {
             head = head.header(*name, value);
         }
-        let request = head.body(Full::new(Bytes::from(content))).map_err(|_| "a credential has characters that a header cannot hold")?;
-        let connected = timeout::<R, _>(CONNECT_TIMEOUT, self.connect(is_secure, &host, port)).await;
-        let stream = connected.map_err(|_| format!("no connection within {CONNECT_TIMEOUT:?}"))??;
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
+        let request = head
+            .body(Full::new(Bytes::from(content)))
+            .map_err(|_| "a credential has characters that a header cannot hold")?;
+        let connected =
+            timeout::<R, _>(CONNECT_TIMEOUT, self.connect(is_secure, &host, port)).await;
+        let stream =
+            connected.map_err(|_| format!("no connection within {CONNECT_TIMEOUT:?}"))??;
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
+            .await
+            .map_err(|error| error.to_string())?;
         let response = async {
-            let (head, body) = sender.send_request(request).await.map_err(|error| error.to_string())?.into_parts();
-            let body = Limited::new(body, MAX_BODY_BYTES).collect().await.map_err(|error| error.to_string())?;
+            let (head, body) = sender
+                .send_request(request)
+                .await
+                .map_err(|error| error.to_string())?
+                .into_parts();
+            let body = Limited::new(body, MAX_BODY_BYTES)
+                .collect()
+                .await
+                .map_err(|error| error.to_string())?;
             Ok(Response::from_parts(head, body.to_bytes()))
         };
         // The connection's errors reach `response` too.
@@ -172,23 +245,56 @@ impl<R: Runtime> CloudClient<R> {
         }
     }
 
-    async fn connect(&mut self, is_secure: bool, host: &str, port: u16) -> Result<MaybeTls<R::TcpStream>, String> {
-        let (address, exceptions) = (format!("{host}:{port}"), setting::<R>(None, &["NO_PROXY", "no_proxy"]).unwrap_or_default());
-        let stream = match proxy_for(host, port, setting::<R>(None, &["HTTPS_PROXY", "https_proxy"]).filter(|_| is_secure), &exceptions) {
-            Some(proxy) => tunnel::<R>(&proxy, &address).await.map_err(|why| format!("HTTPS_PROXY: {why}"))?,
-            None => dial::tcp::<R>(&address).await.map_err(|error| error.to_string())?,
+    async fn connect(
+        &mut self,
+        is_secure: bool,
+        host: &str,
+        port: u16,
+    ) -> Result<MaybeTls<R::TcpStream>, String> {
+        let (address, exceptions) = (
+            format!("{host}:{port}"),
+            setting::<R>(None, &["NO_PROXY", "no_proxy"]).unwrap_or_default(),
+        );
+        let stream = match proxy_for(
+            host,
+            port,
+            setting::<R>(None, &["HTTPS_PROXY", "https_proxy"]).filter(|_| is_secure),
+            &exceptions,
+        ) {
+            Some(proxy) => tunnel::<R>(&proxy, &address)
+                .await
+                .map_err(|why| format!("HTTPS_PROXY: {why}"))?,
+            None => dial::tcp::<R>(&address)
+                .await
+                .map_err(|error| error.to_string())?,
         };
         if !is_secure {
             return Ok(MaybeTls::Plain(stream));
         }
         if self.tls.is_none() {
-            let usual = Self::with_tls(&TlsFiles::default(), Vec::new(), ServerTrust::Verified, None).await;
+            let usual = Self::with_tls(
+                &TlsFiles::default(),
+                Vec::new(),
+                ServerTrust::Verified,
+                None,
+            )
+            .await;
             self.tls = usual.ok().and_then(|client| client.tls);
         }
-        let tls = self.tls.clone().ok_or("this host has no root CAs: install ca-certificates, or set SSL_CERT_FILE")?;
-        let name = self.server_name.as_deref().unwrap_or(host.trim_matches(['[', ']']));
-        let name = ServerName::try_from(name.to_owned()).map_err(|_| format!("{name:?} is not a server's name"))?;
-        let stream = TlsConnector::from(tls).connect(name, stream).await.map_err(|error| handshake_text(&error))?;
+        let tls = self
+            .tls
+            .clone()
+            .ok_or("this host has no root CAs: install ca-certificates, or set SSL_CERT_FILE")?;
+        let name = self
+            .server_name
+            .as_deref()
+            .unwrap_or(host.trim_matches(['[', ']']));
+        let name = ServerName::try_from(name.to_owned())
+            .map_err(|_| format!("{name:?} is not a server's name"))?;
+        let stream = TlsConnector::from(tls)
+            .connect(name, stream)
+            .await
+            .map_err(|error| handshake_text(&error))?;
         Ok(MaybeTls::Tls(Box::new(stream.into())))
     }
 }
@@ -200,14 +306,25 @@ pub(crate) async fn tls_from_memory<R: Runtime>(
     trust: ServerTrust,
 ) -> Result<Arc<ClientConfig>, String> {
     let read: Box<ReadFiles> = Box::new(move |path| {
-        Ok(contents.iter().filter(|(name, _)| Path::new(name) == path).map(|(_, bytes)| (path.to_owned(), bytes.clone())).collect())
+        Ok(contents
+            .iter()
+            .filter(|(name, _)| Path::new(name) == path)
+            .map(|(_, bytes)| (path.to_owned(), bytes.clone()))
+            .collect())
     });
-    https_client::<R>(files, trust, &*read).await.map_err(|error| error.to_string())
+    https_client::<R>(files, trust, &*read)
+        .await
+        .map_err(|error| error.to_string())
 }
 
 /// The value of a key, or else of the first of `variables` that is set.
 pub(crate) fn setting<R: Runtime>(value: Option<&str>, variables: &[&str]) -> Option<String> {
-    value.map(str::to_owned).or_else(|| variables.iter().find_map(|name| R::variable(name)).map(|value| value.trim().to_owned()))
+    value.map(str::to_owned).or_else(|| {
+        variables
+            .iter()
+            .find_map(|name| R::variable(name))
+            .map(|value| value.trim().to_owned())
+    })
 }
 
 /// A request's URL for errors, without its query.
@@ -217,23 +334,51 @@ fn place(request: &CloudRequest) -> String {
 
 /// Connects to `address` through an HTTP proxy (RFC 9110, section 9.3.6).
 async fn tunnel<R: Runtime>(proxy: &str, address: &str) -> Result<R::TcpStream, String> {
-    let uri = proxy.parse::<Uri>().ok().filter(|uri| uri.scheme_str() == Some("http")).ok_or("it must be an http:// URL")?;
-    let user = uri.authority().and_then(|authority| authority.as_str().rsplit_once('@'));
-    let login =
-        user.map(|(user, _)| format!("Proxy-Authorization: Basic {}\r\n", STANDARD.encode(percent_decode_str(user).collect::<Vec<u8>>())));
-    let proxy = format!("{}:{}", uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(80));
-    let mut stream = dial::tcp::<R>(&proxy).await.map_err(|error| error.to_string())?;
-    let request = format!("CONNECT {address} HTTP/1.1\r\nHost: {address}\r\n{}\r\n", login.unwrap_or_default());
-    stream.write_all(request.as_bytes()).await.map_err(|error| os_text(&error))?;
+    let uri = proxy
+        .parse::<Uri>()
+        .ok()
+        .filter(|uri| uri.scheme_str() == Some("http"))
+        .ok_or("it must be an http:// URL")?;
+    let user = uri
+        .authority()
+        .and_then(|authority| authority.as_str().rsplit_once('@'));
+    let login = user.map(|(user, _)| {
+        format!(
+            "Proxy-Authorization: Basic {}\r\n",
+            STANDARD.encode(percent_decode_str(user).collect::<Vec<u8>>())
+        )
+    });
+    let proxy = format!(
+        "{}:{}",
+        uri.host().unwrap_or_default(),
+        uri.port_u16().unwrap_or(80)
+    );
+    let mut stream = dial::tcp::<R>(&proxy)
+        .await
+        .map_err(|error| error.to_string())?;
+    let request = format!(
+        "CONNECT {address} HTTP/1.1\r\nHost: {address}\r\n{}\r\n",
+        login.unwrap_or_default()
+    );
+    stream
+        .write_all(request.as_bytes())
+        .await
+        .map_err(|error| os_text(&error))?;
     // Byte by byte, so that nothing of the tunnel is consumed.
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         if head.len() == MAX_PROXY_HEAD_BYTES {
-            return Err(format!("its response is longer than {MAX_PROXY_HEAD_BYTES} bytes"));
+            return Err(format!(
+                "its response is longer than {MAX_PROXY_HEAD_BYTES} bytes"
+            ));
         }
         head.push(stream.read_u8().await.map_err(|error| os_text(&error))?);
     }
-    match String::from_utf8_lossy(&head).split_whitespace().nth(1).and_then(|status| status.parse::<u16>().ok()) {
+    match String::from_utf8_lossy(&head)
+        .split_whitespace()
+        .nth(1)
+        .and_then(|status| status.parse::<u16>().ok())
+    {
         Some(200..=299) => Ok(stream),
         Some(status) => Err(format!("status {status}")),
         None => Err("its response is not HTTP".to_owned()),

@@ -40,15 +40,26 @@ impl GatheredCoordinates {
 
     /// Drains the queue into commands, sorted by node name.
     pub fn batches(&self) -> Vec<Command> {
-        let said: Vec<Located> = std::mem::take(&mut *self.said.lock().expect("no panic while held")).into_values().collect();
-        said.chunks(BATCH).map(|batch| Command::Locate(batch.to_vec())).collect()
+        let said: Vec<Located> =
+            std::mem::take(&mut *self.said.lock().expect("no panic while held"))
+                .into_values()
+                .collect();
+        said.chunks(BATCH)
+            .map(|batch| Command::Locate(batch.to_vec()))
+            .collect()
     }
 }
 
 impl<R: Runtime> Router<R> {
     /// Sends a coordinate update to the leader.
-    pub(crate) async fn locate(&self, requester: &Requester, located: Located) -> Result<(), Refusal> {
-        self.operate(requester, Operation::Locate(located), None).await.map(drop)
+    pub(crate) async fn locate(
+        &self,
+        requester: &Requester,
+        located: Located,
+    ) -> Result<(), Refusal> {
+        self.operate(requester, Operation::Locate(located), None)
+            .await
+            .map(drop)
     }
 }
 
@@ -56,13 +67,22 @@ impl<R: Runtime> Router<R> {
 /// rate.
 pub(crate) async fn send_coordinates<R: Runtime>(lan: GossipPool<R>, router: Arc<Router<R>>) {
     loop {
-        let alive = lan.members().iter().filter(|member| member.status == MemberStatus::Alive).count();
+        let alive = lan
+            .members()
+            .iter()
+            .filter(|member| member.status == MemberStatus::Alive)
+            .count();
         let interval = INTERVAL_MIN.max(Duration::from_secs_f64(alive as f64 / RATE));
         sleep::<R>(interval + interval.mul_f64(R::random() as f64 / u64::MAX as f64)).await;
         let coordinates = lan.coordinates().await;
         let node = router.config().node_name.clone();
-        let Some(coordinate) = coordinates.get(&node).copied() else { continue };
-        if let Err(error) = router.locate(&router.access().itself(), Located { node, coordinate }).await {
+        let Some(coordinate) = coordinates.get(&node).copied() else {
+            continue;
+        };
+        if let Err(error) = router
+            .locate(&router.access().itself(), Located { node, coordinate })
+            .await
+        {
             tracing::debug!(%error, "coordinate update failed");
         }
     }
@@ -75,8 +95,16 @@ mod tests {
     use crate::state::Command;
 
     fn located(n: usize, height: f64) -> Located {
-        let coordinate = Coordinate { vec: [0.0; 8], error: 1.5, adjustment: 0.0, height };
-        Located { node: NodeName::parse(&format!("n{n:04}")).unwrap(), coordinate }
+        let coordinate = Coordinate {
+            vec: [0.0; 8],
+            error: 1.5,
+            adjustment: 0.0,
+            height,
+        };
+        Located {
+            node: NodeName::parse(&format!("n{n:04}")).unwrap(),
+            coordinate,
+        }
     }
 
     #[test]
@@ -85,7 +113,16 @@ mod tests {
         (0..200).for_each(|n| gathered.take(located(n, 1.0)));
         gathered.take(located(7, 2.0));
         let batches = gathered.batches();
-        let sizes: Vec<usize> = batches.iter().map(|one| if let Command::Locate(said) = one { said.len() } else { 0 }).collect();
+        let sizes: Vec<usize> = batches
+            .iter()
+            .map(|one| {
+                if let Command::Locate(said) = one {
+                    said.len()
+                } else {
+                    0
+                }
+            })
+            .collect();
         assert_eq!(sizes, [BATCH, 200 - BATCH]);
         assert!(matches!(&batches[0], Command::Locate(said) if said[7] == located(7, 2.0)));
         assert!(gathered.batches().is_empty());
@@ -96,7 +133,17 @@ mod tests {
         let gathered = GatheredCoordinates::default();
         (0..BATCH * BATCHES + 9).for_each(|n| gathered.take(located(n, 1.0)));
         gathered.take(located(0, 3.0));
-        let said: usize = gathered.batches().iter().map(|one| if let Command::Locate(said) = one { said.len() } else { 0 }).sum();
+        let said: usize = gathered
+            .batches()
+            .iter()
+            .map(|one| {
+                if let Command::Locate(said) = one {
+                    said.len()
+                } else {
+                    0
+                }
+            })
+            .sum();
         assert_eq!(said, BATCH * BATCHES);
     }
 }

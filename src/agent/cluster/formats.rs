@@ -12,15 +12,31 @@ impl<R: Runtime> Router<R> {
     /// The format level that every server of this datacenter reads. A server takes it from the replicated state, a
     /// client agent from the servers' gossip tags.
     pub(crate) fn format_in_force(&self) -> FormatLevel {
-        self.raft().map_or_else(|| self.directory().format(), |raft| raft.view().state.format())
+        self.raft().map_or_else(
+            || self.directory().format(),
+            |raft| raft.view().state.format(),
+        )
     }
 
     /// Encodes `request` for the server at `to`. A release without ACLs gets no token, which it would ignore.
-    pub(crate) fn call_for(&self, to: SocketAddr, requester: &Requester, request: &AgentRequest) -> Result<(Method, Bytes), Refusal> {
+    pub(crate) fn call_for(
+        &self,
+        to: SocketAddr,
+        requester: &Requester,
+        request: &AgentRequest,
+    ) -> Result<(Method, Bytes), Refusal> {
         self.is_read_by_servers(request)?;
-        let reads_tokens = || self.directory().format_at(to).unwrap_or_else(|| self.format_in_force()) >= FormatLevel::ACL;
+        let reads_tokens = || {
+            self.directory()
+                .format_at(to)
+                .unwrap_or_else(|| self.format_in_force())
+                >= FormatLevel::ACL
+        };
         Ok(match *requester != Requester::Anonymous && reads_tokens() {
-            true => (wire::AGENT_WITH_TOKEN, wire::encode_with_token(requester, request)),
+            true => (
+                wire::AGENT_WITH_TOKEN,
+                wire::encode_with_token(requester, request),
+            ),
             false => (wire::AGENT, wire::encode_request(request)),
         })
     }
@@ -36,7 +52,9 @@ impl<R: Runtime> Router<R> {
         if needed <= in_force {
             return Ok(());
         }
-        let why = format!("this takes format level {needed}, and not every server reads more than {in_force}: upgrade all servers first");
+        let why = format!(
+            "this takes format level {needed}, and not every server reads more than {in_force}: upgrade all servers first"
+        );
         Err(Refusal::Refused(why))
     }
 }

@@ -1,8 +1,12 @@
 //! Operator requests that only the leader can serve.
 
-use crate::agent::cluster::requests::{AttemptEnd, Repeat, RouteTarget, Router, unexpected_response};
+use crate::agent::cluster::requests::{
+    AttemptEnd, Repeat, RouteTarget, Router, unexpected_response,
+};
 use crate::agent::support::leader_wait::LeaderWait;
-use crate::agent::wire::{AgentRequest, AgentResponse, FederationResponse, Operation, RaftPeers, Refusal, Relay};
+use crate::agent::wire::{
+    AgentRequest, AgentResponse, FederationResponse, Operation, RaftPeers, Refusal, Relay,
+};
 use crate::api::operator::{PeerSelector, RaftConfiguration, RaftServer};
 use crate::model::{NodeId, Requester, Suffrage};
 use crate::raft::{ChangeError, Raft, TransferError};
@@ -27,8 +31,18 @@ impl<R: Runtime> Router<R> {
             let step = match self.route_to_leader(relay)? {
                 RouteTarget::Here(raft) => self.operate_here(raft, &operation).await,
                 RouteTarget::There { addr, relay } => {
-                    let request = AgentRequest::Operate { operation: operation.clone(), relay };
-                    self.ask_as(requester, addr, &request, Repeat::OnlyIfNotSent, self.config().rpc_hold_timeout * 2).await
+                    let request = AgentRequest::Operate {
+                        operation: operation.clone(),
+                        relay,
+                    };
+                    self.ask_as(
+                        requester,
+                        addr,
+                        &request,
+                        Repeat::OnlyIfNotSent,
+                        self.config().rpc_hold_timeout * 2,
+                    )
+                    .await
                 }
                 RouteTarget::Nobody => AttemptEnd::Again,
             };
@@ -53,24 +67,32 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    async fn operate_here(&self, raft: &Raft<R>, operation: &Operation) -> AttemptEnd<AgentResponse> {
+    async fn operate_here(
+        &self,
+        raft: &Raft<R>,
+        operation: &Operation,
+    ) -> AttemptEnd<AgentResponse> {
         match operation {
             Operation::RemoveServer(peer) => match find(raft, peer) {
                 Some(id) => remove(raft, id).await,
                 None => AttemptEnd::refused(Refusal::Refused(peer.not_found())),
             },
             Operation::TransferLeader(target) => transfer(raft, target.as_deref()).await,
-            Operation::Configuration => AttemptEnd::Done(Ok(AgentResponse::Configuration(self.raft_configuration_here(raft)))),
+            Operation::Configuration => AttemptEnd::Done(Ok(AgentResponse::Configuration(
+                self.raft_configuration_here(raft),
+            ))),
             Operation::Locate(located) => {
                 self.leader().coordinates.take(located.clone());
                 AttemptEnd::Done(Ok(AgentResponse::Operated))
             }
-            Operation::Replication => {
-                AttemptEnd::Done(Ok(AgentResponse::Federation(FederationResponse::Replication(self.federation().replication_status(raft)))))
-            }
+            Operation::Replication => AttemptEnd::Done(Ok(AgentResponse::Federation(
+                FederationResponse::Replication(self.federation().replication_status(raft)),
+            ))),
             Operation::Identity(operation) => Box::pin(self.manage_identity(raft, operation)).await,
             Operation::Migration(operation) => self.manage_migration(raft, operation).await,
-            Operation::Health => AttemptEnd::Done(Ok(AgentResponse::Health(self.leader().servers_health::<R>()))),
+            Operation::Health => AttemptEnd::Done(Ok(AgentResponse::Health(
+                self.leader().servers_health::<R>(),
+            ))),
             Operation::State => match self.leader().autopilot_state::<R>() {
                 Some(state) => AttemptEnd::Done(Ok(AgentResponse::State(state))),
                 // Autopilot has not run yet.
@@ -81,25 +103,42 @@ impl<R: Runtime> Router<R> {
 
     /// The Raft configuration as this server knows it, sorted by ID.
     pub(crate) fn raft_configuration_here(&self, raft: &Raft<R>) -> RaftConfiguration {
-        let (configuration, leader, peers) = (raft.configuration(), self.known_leader(raft), raft.peers());
+        let (configuration, leader, peers) =
+            (raft.configuration(), self.known_leader(raft), raft.peers());
         let last_own = raft.stats().last_log_index;
-        let servers = configuration.servers.iter().map(|(id, configured)| RaftServer {
-            id: id.to_string(),
-            node: configured.server.name.to_string(),
-            address: configured.server.addr.to_string(),
-            leader: leader.is_some_and(|leader| leader.id == *id),
-            protocol_version: "3".to_owned(),
-            voter: configured.suffrage == Suffrage::Voter,
-            last_index: if *id == raft.id() { Some(last_own) } else { peers.get(id).and_then(|peer| peer.matched) },
-        });
-        RaftConfiguration { servers: servers.collect(), index: configuration.index }
+        let servers = configuration
+            .servers
+            .iter()
+            .map(|(id, configured)| RaftServer {
+                id: id.to_string(),
+                node: configured.server.name.to_string(),
+                address: configured.server.addr.to_string(),
+                leader: leader.is_some_and(|leader| leader.id == *id),
+                protocol_version: "3".to_owned(),
+                voter: configured.suffrage == Suffrage::Voter,
+                last_index: if *id == raft.id() {
+                    Some(last_own)
+                } else {
+                    peers.get(id).and_then(|peer| peer.matched)
+                },
+            });
+        RaftConfiguration {
+            servers: servers.collect(),
+            index: configuration.index,
+        }
     }
 
     /// The Raft configuration as this server knows it.
     pub(crate) fn peers_here(&self) -> RaftPeers {
-        let Some(raft) = self.raft() else { return RaftPeers::default() };
+        let Some(raft) = self.raft() else {
+            return RaftPeers::default();
+        };
         let configuration = raft.configuration();
-        let mut peers = RaftPeers { leader: self.known_leader(raft), index: configuration.index, ..RaftPeers::default() };
+        let mut peers = RaftPeers {
+            leader: self.known_leader(raft),
+            index: configuration.index,
+            ..RaftPeers::default()
+        };
         for (id, configured) in configuration.servers {
             match configured.suffrage {
                 Suffrage::Voter => peers.voters.push((id, configured.server)),
@@ -113,7 +152,10 @@ impl<R: Runtime> Router<R> {
     pub(crate) async fn peers_anywhere(&self) -> Result<RaftPeers, Refusal> {
         match self.route_to_any()? {
             RouteTarget::Here(_) => Ok(self.peers_here()),
-            RouteTarget::There { addr, .. } => match self.ask(addr, &AgentRequest::Peers, Repeat::Always, RPC_TIMEOUT).await {
+            RouteTarget::There { addr, .. } => match self
+                .ask(addr, &AgentRequest::Peers, Repeat::Always, RPC_TIMEOUT)
+                .await
+            {
                 AttemptEnd::Done(Ok(AgentResponse::Peers(peers))) => Ok(peers),
                 AttemptEnd::Done(Ok(other)) => match unexpected_response::<RaftPeers>(&other) {
                     AttemptEnd::Done(done) => done,
@@ -132,8 +174,12 @@ fn find<R: Runtime>(raft: &Raft<R>, peer: &PeerSelector) -> Option<NodeId> {
     let configuration = raft.configuration();
     let mut servers = configuration.servers.iter();
     match peer {
-        PeerSelector::Id(text) => NodeId::parse(text).ok().filter(|id| configuration.servers.contains_key(id)),
-        PeerSelector::Address(text) => servers.find(|(_, known)| known.server.addr.to_string() == *text).map(|(id, _)| *id),
+        PeerSelector::Id(text) => NodeId::parse(text)
+            .ok()
+            .filter(|id| configuration.servers.contains_key(id)),
+        PeerSelector::Address(text) => servers
+            .find(|(_, known)| known.server.addr.to_string() == *text)
+            .map(|(id, _)| *id),
     }
 }
 
@@ -154,7 +200,10 @@ pub(super) async fn remove<R: Runtime>(raft: &Raft<R>, id: NodeId) -> AttemptEnd
     settle(raft.remove_server(id).await.map(drop))
 }
 
-pub(super) async fn transfer<R: Runtime>(raft: &Raft<R>, target: Option<&str>) -> AttemptEnd<AgentResponse> {
+pub(super) async fn transfer<R: Runtime>(
+    raft: &Raft<R>,
+    target: Option<&str>,
+) -> AttemptEnd<AgentResponse> {
     let target = match target.map(NodeId::parse) {
         None => None,
         Some(Ok(id)) => Some(id),
@@ -163,19 +212,27 @@ pub(super) async fn transfer<R: Runtime>(raft: &Raft<R>, target: Option<&str>) -
     match raft.transfer_leadership(target).await {
         Ok(_) => AttemptEnd::Done(Ok(AgentResponse::Operated)),
         Err(TransferError::NotLeader { .. }) => AttemptEnd::Again,
-        Err(e @ (TransferError::NoCandidate | TransferError::TimedOut { .. } | TransferError::Stopped(_))) => {
-            AttemptEnd::refused(Refusal::Refused(e.to_string()))
-        }
+        Err(
+            e @ (TransferError::NoCandidate
+            | TransferError::TimedOut { .. }
+            | TransferError::Stopped(_)),
+        ) => AttemptEnd::refused(Refusal::Refused(e.to_string())),
     }
 }
 
 fn settle(changed: Result<(), ChangeError>) -> AttemptEnd<AgentResponse> {
     match changed {
         Ok(()) => AttemptEnd::Done(Ok(AgentResponse::Operated)),
-        Err(ChangeError::NotLeader { .. } | ChangeError::Unsettled | ChangeError::InProgress { .. }) => AttemptEnd::Again,
-        Err(ChangeError::Unknown) => AttemptEnd::refused(Refusal::Unknown(ChangeError::Unknown.to_string())),
-        Err(e @ (ChangeError::NoSuchServer { .. } | ChangeError::Refused(_) | ChangeError::Stopped(_))) => {
-            AttemptEnd::refused(Refusal::Refused(e.to_string()))
+        Err(
+            ChangeError::NotLeader { .. } | ChangeError::Unsettled | ChangeError::InProgress { .. },
+        ) => AttemptEnd::Again,
+        Err(ChangeError::Unknown) => {
+            AttemptEnd::refused(Refusal::Unknown(ChangeError::Unknown.to_string()))
         }
+        Err(
+            e @ (ChangeError::NoSuchServer { .. }
+            | ChangeError::Refused(_)
+            | ChangeError::Stopped(_)),
+        ) => AttemptEnd::refused(Refusal::Refused(e.to_string())),
     }
 }

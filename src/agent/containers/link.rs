@@ -34,7 +34,13 @@ pub(super) struct DockerLink<R: Runtime> {
 impl<R: Runtime> DockerLink<R> {
     pub fn new(socket: PathBuf) -> DockerLink<R> {
         let state = LinkState::Connecting(connect(socket.clone(), Duration::ZERO));
-        DockerLink { socket, state, pause: PAUSE, pause_after_end: PAUSE, said: None }
+        DockerLink {
+            socket,
+            state,
+            pause: PAUSE,
+            pause_after_end: PAUSE,
+            said: None,
+        }
     }
 
     /// The engine, while it is connected.
@@ -56,7 +62,10 @@ impl<R: Runtime> DockerLink<R> {
                         if R::now().since(*since) >= MAX_BACKOFF {
                             self.pause_after_end = PAUSE;
                         }
-                        self.state = LinkState::Connecting(connect(self.socket.clone(), self.pause_after_end));
+                        self.state = LinkState::Connecting(connect(
+                            self.socket.clone(),
+                            self.pause_after_end,
+                        ));
                         self.pause_after_end = (self.pause_after_end * 2).min(MAX_BACKOFF);
                         return RegistrarInput::Disconnected;
                     }
@@ -78,7 +87,11 @@ impl<R: Runtime> DockerLink<R> {
         let text = error.to_string();
         if self.said.as_ref() != Some(&text) {
             let advice = error.advice().unwrap_or("it is tried again");
-            tracing::warn!(error = text, advice, "cannot connect to Docker; containers are not registered");
+            tracing::warn!(
+                error = text,
+                advice,
+                "cannot connect to Docker; containers are not registered"
+            );
             self.said = Some(text);
         }
         self.state = LinkState::Connecting(connect(self.socket.clone(), self.pause));
@@ -87,7 +100,10 @@ impl<R: Runtime> DockerLink<R> {
 }
 
 /// Subscribes to events before containers are listed, so that none is missed in between.
-fn connect<R: Runtime>(socket: PathBuf, pause: Duration) -> BoxFuture<'static, Result<Connected<R>, DockerError>> {
+fn connect<R: Runtime>(
+    socket: PathBuf,
+    pause: Duration,
+) -> BoxFuture<'static, Result<Connected<R>, DockerError>> {
     async move {
         if !pause.is_zero() {
             sleep::<R>(pause).await;

@@ -14,7 +14,10 @@ pub(in crate::agent) struct LocalRegistry<R: Runtime> {
 
 impl<R: Runtime> Clone for LocalRegistry<R> {
     fn clone(&self) -> LocalRegistry<R> {
-        LocalRegistry { local: self.local.clone(), registrar: self.registrar.clone() }
+        LocalRegistry {
+            local: self.local.clone(),
+            registrar: self.registrar.clone(),
+        }
     }
 }
 
@@ -24,14 +27,20 @@ impl<R: Runtime> ServiceRegistry for LocalRegistry<R> {
         for (id, service) in &view.services {
             let stands = |check: &str| {
                 let check = view.checks.get(check)?;
-                Some(CheckResult { status: check.status, output: check.output.clone() })
+                Some(CheckResult {
+                    status: check.status,
+                    output: check.output.clone(),
+                })
             };
             registered.add(&self.registrar, id, &service.spec.meta, stands);
         }
         Ok(registered)
     }
 
-    async fn apply(&self, changes: Vec<RegistrationChange>) -> Result<Vec<(String, String)>, String> {
+    async fn apply(
+        &self,
+        changes: Vec<RegistrationChange>,
+    ) -> Result<Vec<(String, String)>, String> {
         self.local.change_containers(changes).await
     }
 }

@@ -7,7 +7,8 @@ mod tests;
 
 use crate::agent::docker::DockerClient;
 use crate::logic::registrar::{
-    ListedContainer, PROBLEM_KEY, RegisteredServices, Registrar, RegistrarInput, RegistrarOptions, RegistrarOutput, RegistrationChange,
+    ListedContainer, PROBLEM_KEY, RegisteredServices, Registrar, RegistrarInput, RegistrarOptions,
+    RegistrarOutput, RegistrationChange,
 };
 use crate::model::simulation::audit;
 use crate::model::{Instant, Machine};
@@ -31,7 +32,10 @@ pub trait ServiceRegistry: Clone + Send + Sync + 'static {
     fn registered(&self) -> impl Future<Output = Result<RegisteredServices, String>> + Send;
 
     /// Applies the changes. Returns the rejected services with the reasons, or an error if the agent is unreachable.
-    fn apply(&self, changes: Vec<RegistrationChange>) -> impl Future<Output = Result<Vec<(String, String)>, String>> + Send;
+    fn apply(
+        &self,
+        changes: Vec<RegistrationChange>,
+    ) -> impl Future<Output = Result<Vec<(String, String)>, String>> + Send;
 }
 
 /// Registers the services of the containers that run on this host.
@@ -52,7 +56,10 @@ struct WorkOutcome {
 
 impl From<RegistrarInput> for WorkOutcome {
     fn from(input: RegistrarInput) -> WorkOutcome {
-        WorkOutcome { input, trouble: None }
+        WorkOutcome {
+            input,
+            trouble: None,
+        }
     }
 }
 
@@ -71,7 +78,12 @@ impl<S: ServiceRegistry> ContainerRegistrar<S> {
     pub async fn run<R: Runtime>(self) {
         let mut registrar = Registrar::new(self.options);
         let mut link = DockerLink::<R>::new(self.socket);
-        let mut under_way = UnderWay { registry: &self.registry, work: FuturesUnordered::new(), waiting: VecDeque::new(), looks: 0 };
+        let mut under_way = UnderWay {
+            registry: &self.registry,
+            work: FuturesUnordered::new(),
+            waiting: VecDeque::new(),
+            looks: 0,
+        };
         let mut trouble = None;
         loop {
             audit("registrar", || registrar.check_invariants());
@@ -109,16 +121,23 @@ impl<R: Runtime, S: ServiceRegistry> UnderWay<'_, R, S> {
         match output {
             RegistrarOutput::Compare { round } => {
                 let docker = docker.cloned();
-                self.work.push(async move { compare(docker, registry, round).await }.boxed());
+                self.work
+                    .push(async move { compare(docker, registry, round).await }.boxed());
             }
             RegistrarOutput::Inspect { container, look } => match docker {
                 Some(docker) => self.waiting.push_back((docker.clone(), container, look)),
                 // The connection ended before the inspection started.
-                None => tracing::debug!(container, "container not inspected: Docker is not connected"),
+                None => tracing::debug!(
+                    container,
+                    "container not inspected: Docker is not connected"
+                ),
             },
             RegistrarOutput::Apply(changes) => {
                 changes.iter().for_each(log_changes);
-                self.work.push(async move { RegistrarInput::Applied(registry.apply(changes).await).into() }.boxed());
+                self.work.push(
+                    async move { RegistrarInput::Applied(registry.apply(changes).await).into() }
+                        .boxed(),
+                );
             }
             RegistrarOutput::Warn(text) => tracing::warn!("{text}"),
         }
@@ -129,26 +148,48 @@ impl<R: Runtime, S: ServiceRegistry> UnderWay<'_, R, S> {
             && let Some((docker, container, look)) = self.waiting.pop_front()
         {
             self.looks += 1;
-            self.work.push(async move { inspect(docker, container, look).await.into() }.boxed());
+            self.work
+                .push(async move { inspect(docker, container, look).await.into() }.boxed());
         }
     }
 }
 
-async fn compare<R: Runtime, S: ServiceRegistry>(docker: Option<DockerClient<R>>, registry: S, round: u64) -> WorkOutcome {
+async fn compare<R: Runtime, S: ServiceRegistry>(
+    docker: Option<DockerClient<R>>,
+    registry: S,
+    round: u64,
+) -> WorkOutcome {
     let found: Result<(Vec<ListedContainer>, RegisteredServices), String> = async {
         let docker = docker.ok_or("there is no engine")?;
-        let running = docker.containers().await.map_err(|error| error.to_string())?;
+        let running = docker
+            .containers()
+            .await
+            .map_err(|error| error.to_string())?;
         Ok((running, registry.registered().await?))
     }
     .await;
-    let (found, trouble) = found.map_or_else(|trouble| (None, Some(trouble)), |found| (Some(found), None));
-    WorkOutcome { input: RegistrarInput::Compared { round, found }, trouble }
+    let (found, trouble) =
+        found.map_or_else(|trouble| (None, Some(trouble)), |found| (Some(found), None));
+    WorkOutcome {
+        input: RegistrarInput::Compared { round, found },
+        trouble,
+    }
 }
 
-async fn inspect<R: Runtime>(docker: DockerClient<R>, container: String, look: u64) -> RegistrarInput {
+async fn inspect<R: Runtime>(
+    docker: DockerClient<R>,
+    container: String,
+    look: u64,
+) -> RegistrarInput {
     let found = docker.container(&container).await;
-    let found = found.map(|found| found.map(Box::new)).map_err(|error| tracing::debug!(container, %error, "cannot inspect container"));
-    RegistrarInput::Inspected { container, look, found }
+    let found = found
+        .map(|found| found.map(Box::new))
+        .map_err(|error| tracing::debug!(container, %error, "cannot inspect container"));
+    RegistrarInput::Inspected {
+        container,
+        look,
+        found,
+    }
 }
 
 fn log_changes(change: &RegistrationChange) {
@@ -163,12 +204,22 @@ fn log_changes(change: &RegistrationChange) {
                 "a container's service is registered"
             );
             if let Some(problem) = spec.meta.get(PROBLEM_KEY) {
-                tracing::warn!(id = spec.id, problem, "ignoring an invalid SERVICE_* setting of a container");
+                tracing::warn!(
+                    id = spec.id,
+                    problem,
+                    "ignoring an invalid SERVICE_* setting of a container"
+                );
             }
         }
-        RegistrationChange::Deregister(id) => tracing::info!(id, "a container's service is deregistered"),
+        RegistrationChange::Deregister(id) => {
+            tracing::info!(id, "a container's service is deregistered")
+        }
         RegistrationChange::Report { service, says } => {
-            tracing::debug!(id = service, status = says.status.as_str(), "container health changed");
+            tracing::debug!(
+                id = service,
+                status = says.status.as_str(),
+                "container health changed"
+            );
         }
     }
 }

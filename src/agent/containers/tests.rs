@@ -2,7 +2,9 @@
 
 use super::{ContainerRegistrar, ServiceRegistry};
 use crate::config::ContainerRules;
-use crate::logic::registrar::{HostScripts, RegisteredServices, RegistrarOptions, RegistrationChange};
+use crate::logic::registrar::{
+    HostScripts, RegisteredServices, RegistrarOptions, RegistrationChange,
+};
 use crate::model::ServiceDefinition;
 use crate::runtime::{Runtime, sleep, timeout, tokio::Tokio};
 use std::collections::BTreeMap;
@@ -18,7 +20,12 @@ struct Registry(Arc<Mutex<BTreeMap<String, ServiceDefinition>>>);
 
 impl Registry {
     fn ids(&self) -> Vec<String> {
-        self.0.lock().expect("no panic while held").keys().cloned().collect()
+        self.0
+            .lock()
+            .expect("no panic while held")
+            .keys()
+            .cloned()
+            .collect()
     }
 
     /// Waits until exactly these are registered.
@@ -28,7 +35,13 @@ impl Registry {
                 sleep::<Tokio>(Duration::from_millis(5)).await;
             }
         };
-        assert!(timeout::<Tokio, _>(Duration::from_secs(20), same).await.is_ok(), "registered are {:?}, not {ids:?}", self.ids());
+        assert!(
+            timeout::<Tokio, _>(Duration::from_secs(20), same)
+                .await
+                .is_ok(),
+            "registered are {:?}, not {ids:?}",
+            self.ids()
+        );
     }
 }
 
@@ -41,11 +54,16 @@ impl ServiceRegistry for Registry {
         Ok(registered)
     }
 
-    async fn apply(&self, changes: Vec<RegistrationChange>) -> Result<Vec<(String, String)>, String> {
+    async fn apply(
+        &self,
+        changes: Vec<RegistrationChange>,
+    ) -> Result<Vec<(String, String)>, String> {
         let mut services = self.0.lock().expect("no panic while held");
         for change in changes {
             match change {
-                RegistrationChange::Register(definition) => drop(services.insert(definition.spec.id.clone(), *definition)),
+                RegistrationChange::Register(definition) => {
+                    drop(services.insert(definition.spec.id.clone(), *definition))
+                }
                 RegistrationChange::Deregister(id) => drop(services.remove(&id)),
                 RegistrationChange::Report { .. } => {}
             }
@@ -64,8 +82,13 @@ struct Engine {
 
 impl Engine {
     fn new(test: &str, names: &[&'static str]) -> Engine {
-        let path = std::env::temp_dir().join(format!("muster-containers-{test}-{}", std::process::id()));
-        Engine { path, names: Arc::new(Mutex::new(names.to_vec())), streams: Arc::default() }
+        let path =
+            std::env::temp_dir().join(format!("muster-containers-{test}-{}", std::process::id()));
+        Engine {
+            path,
+            names: Arc::new(Mutex::new(names.to_vec())),
+            streams: Arc::default(),
+        }
     }
 
     /// Serves until the task is aborted.
@@ -78,15 +101,33 @@ impl Engine {
                 let mut request = vec![0; 4096];
                 let n = stream.read(&mut request).await.expect("reads");
                 let request = String::from_utf8_lossy(&request[..n]).into_owned();
-                let target = request.split(' ').nth(1).expect("a request line").to_owned();
+                let target = request
+                    .split(' ')
+                    .nth(1)
+                    .expect("a request line")
+                    .to_owned();
                 if target.starts_with("/v1.41/events") {
-                    stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n\r\n").await.expect("writes");
-                    engine.streams.lock().expect("no panic while held").push(stream);
+                    stream
+                        .write_all(b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n\r\n")
+                        .await
+                        .expect("writes");
+                    engine
+                        .streams
+                        .lock()
+                        .expect("no panic while held")
+                        .push(stream);
                     continue;
                 }
                 let body = engine.answer(&target);
-                let head = format!("HTTP/1.1 {} Said\r\nContent-Length: {}\r\n\r\n", if body.is_empty() { 404 } else { 200 }, body.len());
-                stream.write_all(format!("{head}{body}").as_bytes()).await.expect("writes");
+                let head = format!(
+                    "HTTP/1.1 {} Said\r\nContent-Length: {}\r\n\r\n",
+                    if body.is_empty() { 404 } else { 200 },
+                    body.len()
+                );
+                stream
+                    .write_all(format!("{head}{body}").as_bytes())
+                    .await
+                    .expect("writes");
             }
         })
     }
@@ -96,16 +137,25 @@ impl Engine {
         match target {
             "/version" => r#"{"ApiVersion":"1.41","MinAPIVersion":"1.12"}"#.to_owned(),
             list if list.starts_with("/v1.41/containers/json?") => {
-                let listed: Vec<String> = names.iter().map(|name| format!(r#"{{"Id":"{name}"}}"#)).collect();
+                let listed: Vec<String> = names
+                    .iter()
+                    .map(|name| format!(r#"{{"Id":"{name}"}}"#))
+                    .collect();
                 format!("[{}]", listed.join(","))
             }
             _ => {
-                let name = target.trim_start_matches("/v1.41/containers/").trim_end_matches("/json");
+                let name = target
+                    .trim_start_matches("/v1.41/containers/")
+                    .trim_end_matches("/json");
                 let described = format!(
                     r#"{{"Id":"{name}","Name":"/{name}","State":{{"Running":true}},"Config":{{"Image":"web"}},
                     "NetworkSettings":{{"Ports":{{"80/tcp":[{{"HostIp":"","HostPort":"8000"}}]}}}}}}"#
                 );
-                if names.contains(&name) { described } else { String::new() }
+                if names.contains(&name) {
+                    described
+                } else {
+                    String::new()
+                }
             }
         }
     }
@@ -115,10 +165,14 @@ impl Engine {
         *self.names.lock().expect("no panic while held") = names.to_vec();
         let mut streams = std::mem::take(&mut *self.streams.lock().expect("no panic while held"));
         for stream in &mut streams {
-            let event = format!(r#"{{"Type":"container","Action":"start","Actor":{{"ID":"{reported}"}}}}"#);
+            let event =
+                format!(r#"{{"Type":"container","Action":"start","Actor":{{"ID":"{reported}"}}}}"#);
             stream.write_all(event.as_bytes()).await.expect("writes");
         }
-        self.streams.lock().expect("no panic while held").extend(streams);
+        self.streams
+            .lock()
+            .expect("no panic while held")
+            .extend(streams);
     }
 }
 
@@ -131,7 +185,11 @@ fn registrar(engine: &Engine, registry: &Registry) -> ContainerRegistrar<Registr
         registrar: "me".to_owned(),
         scripts: HostScripts::Refused,
     };
-    ContainerRegistrar { socket: engine.path.clone(), options, registry: registry.clone() }
+    ContainerRegistrar {
+        socket: engine.path.clone(),
+        options,
+        registry: registry.clone(),
+    }
 }
 
 #[test]
@@ -142,12 +200,21 @@ fn an_engine_that_ends_each_stream_at_once_is_asked_less_and_less_often() {
         let start = Tokio::now();
         let registering = Tokio::spawn(registrar(&engine, &registry).run::<Tokio>());
         for _ in 0..4 {
-            while engine.streams.lock().expect("no panic while held").pop().is_none() {
+            while engine
+                .streams
+                .lock()
+                .expect("no panic while held")
+                .pop()
+                .is_none()
+            {
                 sleep::<Tokio>(Duration::from_millis(5)).await;
             }
         }
         let took = Tokio::now().since(start);
-        assert!(took >= Duration::from_millis(250 + 500 + 1000), "four connections within {took:?}");
+        assert!(
+            took >= Duration::from_millis(250 + 500 + 1000),
+            "four connections within {took:?}"
+        );
         registry.has(&["host:a:80"]).await;
         Tokio::abort(&serving);
         Tokio::abort(&registering);
@@ -171,7 +238,11 @@ fn containers_come_and_go_and_so_may_the_engine() {
         registry.has(&["host:b:80"]).await;
         Tokio::abort(&serving);
         engine.streams.lock().expect("no panic while held").clear();
-        engine.names.lock().expect("no panic while held").clone_from(&vec!["b", "c"]);
+        engine
+            .names
+            .lock()
+            .expect("no panic while held")
+            .clone_from(&vec!["b", "c"]);
         let serving = engine.serve();
         registry.has(&["host:b:80", "host:c:80"]).await;
         Tokio::abort(&serving);

@@ -7,9 +7,9 @@ use super::prepared::PreparedOutcome;
 use super::recursor::LongAnswer;
 use super::settings::ConfiguredDns;
 use crate::dns::{
-    Composer, CookieStatus, DnsRequest, FollowedTarget, InstanceOrder, LookedUpRecord, LookupResult, MAX_HOPS, Name, NamesBelow, OwnedName,
-    PLAIN_UDP, QuestionContext, QuestionPlan, Rcode, RecordType, Recursion, Transport, found_nothing, read_records, relay,
-    upstream_question,
+    Composer, CookieStatus, DnsRequest, FollowedTarget, InstanceOrder, LookedUpRecord,
+    LookupResult, MAX_HOPS, Name, NamesBelow, OwnedName, PLAIN_UDP, QuestionContext, QuestionPlan,
+    Rcode, RecordType, Recursion, Transport, found_nothing, read_records, relay, upstream_question,
 };
 use crate::runtime::{Runtime, RuntimeRng};
 use std::net::IpAddr;
@@ -63,12 +63,19 @@ pub(super) struct ResponseContext<'a> {
 
 impl<R: Runtime> Dns<R> {
     /// Answers `message` from local data, without waiting.
-    pub(super) fn answer_now(&self, message: &[u8], client: ResponseContext<'_>, buffer: &mut ResponseBuffer) -> MessageAction {
+    pub(super) fn answer_now(
+        &self,
+        message: &[u8],
+        client: ResponseContext<'_>,
+        buffer: &mut ResponseBuffer,
+    ) -> MessageAction {
         let mut request = match DnsRequest::read(message, client.transport) {
             Ok(request) => request,
             Err(refused) => {
                 client.counters.refuse(refused.reason);
-                let Some(reply) = &refused.reply else { return MessageAction::Silence };
+                let Some(reply) = &refused.reply else {
+                    return MessageAction::Silence;
+                };
                 buffer.put(reply);
                 return MessageAction::Answered(CookieStatus::Unknown);
             }
@@ -78,9 +85,13 @@ impl<R: Runtime> Dns<R> {
         let plan = QuestionPlan::of(request.name, request.kind, &current.answers);
         let looked;
         let found = match &plan {
-            QuestionPlan::Settled(_) if self.may_lie_elsewhere(&plan) => return MessageAction::Wait(AwaitedSource::Servers),
+            QuestionPlan::Settled(_) if self.may_lie_elsewhere(&plan) => {
+                return MessageAction::Wait(AwaitedSource::Servers);
+            }
             QuestionPlan::Settled(_) => LookupResult::Nothing,
-            QuestionPlan::PreparedQuery { .. } => return MessageAction::Wait(AwaitedSource::Servers),
+            QuestionPlan::PreparedQuery { .. } => {
+                return MessageAction::Wait(AwaitedSource::Servers);
+            }
             QuestionPlan::Ask(ask) => {
                 let Some(at_hand) = self.look_now(&ask.query, &current.freshness) else {
                     return MessageAction::Wait(AwaitedSource::Servers);
@@ -90,21 +101,31 @@ impl<R: Runtime> Dns<R> {
             }
             QuestionPlan::Recurse => LookupResult::Unknown,
         };
-        let mut lookup = QuestionContext { settings: &current.answers, request: &request, plan: &plan, found };
+        let mut lookup = QuestionContext {
+            settings: &current.answers,
+            request: &request,
+            plan: &plan,
+            found,
+        };
         if is_passed_on(&lookup) {
             return MessageAction::Wait(AwaitedSource::Recursors);
         }
         match lookup.names_below() {
             Some(NamesBelow::Certain) => lookup.found = LookupResult::Between,
             Some(NamesBelow::Ask(query)) => match self.look_now(&query, &current.freshness) {
-                Some(below) if lookup.has_below(&below.answer.rows) => lookup.found = LookupResult::Between,
+                Some(below) if lookup.has_below(&below.answer.rows) => {
+                    lookup.found = LookupResult::Between
+                }
                 Some(_) => {}
                 None => return MessageAction::Wait(AwaitedSource::Servers),
             },
             None => {}
         }
         let names = buffer.composer.choose(&lookup, &mut RuntimeRng::<R>::new());
-        if names.iter().any(|name| can_follow(&current, &request, name)) {
+        if names
+            .iter()
+            .any(|name| can_follow(&current, &request, name))
+        {
             return MessageAction::Wait(AwaitedSource::Recursors);
         }
         self.finish(&lookup, &[], client, buffer);
@@ -112,19 +133,44 @@ impl<R: Runtime> Dns<R> {
     }
 
     /// Answers `message`, querying servers and recursors if needed.
-    pub(super) async fn answer_in_time(&self, message: &[u8], client: ResponseContext<'_>, buffer: &mut ResponseBuffer) -> MessageAction {
+    pub(super) async fn answer_in_time(
+        &self,
+        message: &[u8],
+        client: ResponseContext<'_>,
+        buffer: &mut ResponseBuffer,
+    ) -> MessageAction {
         // It parsed before, or it would not be waiting.
-        let Ok(mut request) = DnsRequest::read(message, client.transport) else { return MessageAction::Silence };
+        let Ok(mut request) = DnsRequest::read(message, client.transport) else {
+            return MessageAction::Silence;
+        };
         let current = self.shared.current.load_full();
         let standing = self.give_cookie(&mut request, client.address);
         let (dns, settings, plan) = self.plan_anywhere(&request, &current.answers).await;
         let learned = dns.learn_for(&plan, &current, client.address).await;
         let found = learned.found();
-        let mut lookup = QuestionContext { settings: &settings, request: &request, plan: &plan, found };
+        let mut lookup = QuestionContext {
+            settings: &settings,
+            request: &request,
+            plan: &plan,
+            found,
+        };
         if is_passed_on(&lookup) {
             // A client limited to 512 bytes retries over TCP itself.
-            let long = if request.limit() > PLAIN_UDP { LongAnswer::Fetch } else { LongAnswer::Leave };
-            if let Some(mut reply) = self.ask_recursors(&current, &request, (request.name, request.kind), long, client).await {
+            let long = if request.limit() > PLAIN_UDP {
+                LongAnswer::Fetch
+            } else {
+                LongAnswer::Leave
+            };
+            if let Some(mut reply) = self
+                .ask_recursors(
+                    &current,
+                    &request,
+                    (request.name, request.kind),
+                    long,
+                    client,
+                )
+                .await
+            {
                 relay(&mut reply, &request);
                 buffer.put(&reply);
                 return MessageAction::Answered(standing);
@@ -133,9 +179,10 @@ impl<R: Runtime> Dns<R> {
         let below = match lookup.names_below() {
             Some(NamesBelow::Certain) => true,
             // Skipped in an outage, where it would wait for unreachable servers.
-            Some(NamesBelow::Ask(query)) if learned.is_of_now() => {
-                dns.look(&query, &current.freshness).await.is_some_and(|below| lookup.has_below(&below.answer.rows))
-            }
+            Some(NamesBelow::Ask(query)) if learned.is_of_now() => dns
+                .look(&query, &current.freshness)
+                .await
+                .is_some_and(|below| lookup.has_below(&below.answer.rows)),
             Some(NamesBelow::Ask(_)) | None => false,
         };
         if below {
@@ -151,7 +198,10 @@ impl<R: Runtime> Dns<R> {
                 }
             }
         }
-        let asks_address = matches!(request.kind, RecordType::A | RecordType::Aaaa | RecordType::Any);
+        let asks_address = matches!(
+            request.kind,
+            RecordType::A | RecordType::Aaaa | RecordType::Any
+        );
         if asks_address && !is_told && followed.is_empty() {
             // The CNAME alone would claim that the name has no address.
             lookup.found = LookupResult::Unknown;
@@ -161,12 +211,23 @@ impl<R: Runtime> Dns<R> {
         MessageAction::Answered(standing)
     }
 
-    fn finish(&self, lookup: &QuestionContext<'_>, followed: &[LookedUpRecord], client: ResponseContext<'_>, buffer: &mut ResponseBuffer) {
+    fn finish(
+        &self,
+        lookup: &QuestionContext<'_>,
+        followed: &[LookedUpRecord],
+        client: ResponseContext<'_>,
+        buffer: &mut ResponseBuffer,
+    ) {
         let composed = buffer.composer.compose(lookup, followed, R::wall());
         match (lookup.settings.zone_of(lookup.request.name), lookup.plan) {
             (Some(_), _) => client.counters.count(CountedEvent::DomainQuery),
             (None, QuestionPlan::Ask(_)) => client.counters.count(CountedEvent::PtrQuery),
-            (None, QuestionPlan::Settled(_) | QuestionPlan::PreparedQuery { .. } | QuestionPlan::Recurse) => {}
+            (
+                None,
+                QuestionPlan::Settled(_)
+                | QuestionPlan::PreparedQuery { .. }
+                | QuestionPlan::Recurse,
+            ) => {}
         }
         if matches!(lookup.found, LookupResult::Rows { age, .. } if age > STALE) {
             client.counters.count(CountedEvent::StaleQuery);
@@ -190,19 +251,41 @@ impl<R: Runtime> Dns<R> {
         let mut records: Vec<LookedUpRecord> = Vec::new();
         let mut next = Some(first);
         for _ in 0..MAX_HOPS {
-            let Some(name) = next.take().filter(|name| can_follow(current, request, name)) else { break };
+            let Some(name) = next
+                .take()
+                .filter(|name| can_follow(current, request, name))
+            else {
+                break;
+            };
             let more = match current.answers.zone_of(name.as_name()) {
-                Some(_) => self.own_records(current, &request.about(name.as_name()), client.address).await,
+                Some(_) => {
+                    self.own_records(current, &request.about(name.as_name()), client.address)
+                        .await
+                }
                 None => {
                     // Recursors answer ANY as they please (RFC 8482).
-                    let kind = if request.kind == RecordType::Any { RecordType::A } else { request.kind };
-                    let reply = self.ask_recursors(current, request, (name.as_name(), kind), LongAnswer::Fetch, client).await;
+                    let kind = if request.kind == RecordType::Any {
+                        RecordType::A
+                    } else {
+                        request.kind
+                    };
+                    let reply = self
+                        .ask_recursors(
+                            current,
+                            request,
+                            (name.as_name(), kind),
+                            LongAnswer::Fetch,
+                            client,
+                        )
+                        .await;
                     read_records(&reply?, name.as_name())
                 }
             };
             next = more.last().and_then(|record| match &record.content {
                 FollowedTarget::Alias(name) => Some(name.clone()),
-                FollowedTarget::Address(_) | FollowedTarget::Nonexistent | FollowedTarget::CutShort => None,
+                FollowedTarget::Address(_)
+                | FollowedTarget::Nonexistent
+                | FollowedTarget::CutShort => None,
             });
             records.extend(more);
         }
@@ -219,13 +302,24 @@ impl<R: Runtime> Dns<R> {
         client: ResponseContext<'_>,
     ) -> Option<Vec<u8>> {
         let query = upstream_question(request, name, kind);
-        current.recursors.ask::<R>(&query, client.transport, long, client.counters).await
+        current
+            .recursors
+            .ask::<R>(&query, client.transport, long, client.counters)
+            .await
     }
 
     /// Executes the lookup of `plan` for the client at this address.
-    async fn learn_for(&self, plan: &QuestionPlan, current: &ConfiguredDns, client: IpAddr) -> LookupOutcome {
+    async fn learn_for(
+        &self,
+        plan: &QuestionPlan,
+        current: &ConfiguredDns,
+        client: IpAddr,
+    ) -> LookupOutcome {
         match plan {
-            QuestionPlan::Ask(ask) => self.look(&ask.query, &current.freshness).await.map_or(LookupOutcome::Unknown, LookupOutcome::Looked),
+            QuestionPlan::Ask(ask) => self
+                .look(&ask.query, &current.freshness)
+                .await
+                .map_or(LookupOutcome::Unknown, LookupOutcome::Looked),
             QuestionPlan::PreparedQuery { name } => {
                 let carried = Box::pin(self.carry_out(name, &current.freshness, client)).await;
                 carried.map_or(LookupOutcome::Unknown, LookupOutcome::Carried)
@@ -236,16 +330,29 @@ impl<R: Runtime> Dns<R> {
     }
 
     /// The catalog's records for a name in our domain.
-    async fn own_records(&self, current: &ConfiguredDns, request: &DnsRequest<'_>, client: IpAddr) -> Vec<LookedUpRecord> {
+    async fn own_records(
+        &self,
+        current: &ConfiguredDns,
+        request: &DnsRequest<'_>,
+        client: IpAddr,
+    ) -> Vec<LookedUpRecord> {
         let (dns, settings, plan) = self.plan_anywhere(request, &current.answers).await;
         let learned = dns.learn_for(&plan, current, client).await;
         let found = learned.found();
-        QuestionContext { settings: &settings, request, plan: &plan, found }.records(&mut RuntimeRng::<R>::new())
+        QuestionContext {
+            settings: &settings,
+            request,
+            plan: &plan,
+            found,
+        }
+        .records(&mut RuntimeRng::<R>::new())
     }
 
     /// Adds a server cookie for a client that sent a client cookie. Returns whether it already had a valid one.
     fn give_cookie(&self, request: &mut DnsRequest<'_>, address: IpAddr) -> CookieStatus {
-        let Some(cookie) = request.edns.as_ref().and_then(|edns| edns.cookie) else { return CookieStatus::Unknown };
+        let Some(cookie) = request.edns.as_ref().and_then(|edns| edns.cookie) else {
+            return CookieStatus::Unknown;
+        };
         let now = (R::wall().as_unix_nanos() / 1_000_000_000) as u32;
         request.cookie = Some(self.shared.secret.make(cookie.client, address, now));
         self.shared.secret.judge(&cookie, address, now)
@@ -282,7 +389,11 @@ impl LookupOutcome {
 }
 
 fn found_of(looked: &CatalogAnswer) -> LookupResult<'_> {
-    LookupResult::Rows { rows: &looked.answer.rows, order: InstanceOrder::Shuffled, age: looked.age }
+    LookupResult::Rows {
+        rows: &looked.answer.rows,
+        order: InstanceOrder::Shuffled,
+        age: looked.age,
+    }
 }
 
 /// Whether a query goes to the recursors: the name is outside our domain, or is the reverse name of an unknown address.
@@ -290,16 +401,26 @@ fn found_of(looked: &CatalogAnswer) -> LookupResult<'_> {
 fn is_passed_on(lookup: &QuestionContext<'_>) -> bool {
     let is_of_others = match lookup.found {
         _ if *lookup.plan == QuestionPlan::Recurse => true,
-        LookupResult::Rows { rows, .. } => found_nothing(rows) && lookup.settings.zone_of(lookup.request.name).is_none(),
-        LookupResult::Nothing | LookupResult::Executed { .. } | LookupResult::NoQuery | LookupResult::Between | LookupResult::Unknown => {
-            false
+        LookupResult::Rows { rows, .. } => {
+            found_nothing(rows) && lookup.settings.zone_of(lookup.request.name).is_none()
         }
+        LookupResult::Nothing
+        | LookupResult::Executed { .. }
+        | LookupResult::NoQuery
+        | LookupResult::Between
+        | LookupResult::Unknown => false,
     };
-    is_of_others && lookup.settings.recursion == Recursion::Offered && lookup.request.recursion_desired
+    is_of_others
+        && lookup.settings.recursion == Recursion::Offered
+        && lookup.request.recursion_desired
 }
 
 /// Whether a name that is used as an address gets resolved: it is ours, or the client wants addresses and recursion.
 fn can_follow(current: &ConfiguredDns, request: &DnsRequest<'_>, name: &OwnedName) -> bool {
-    let takes_others = matches!(request.kind, RecordType::A | RecordType::Aaaa | RecordType::Any) && request.recursion_desired;
-    current.answers.zone_of(name.as_name()).is_some() || (takes_others && current.answers.recursion == Recursion::Offered)
+    let takes_others = matches!(
+        request.kind,
+        RecordType::A | RecordType::Aaaa | RecordType::Any
+    ) && request.recursion_desired;
+    current.answers.zone_of(name.as_name()).is_some()
+        || (takes_others && current.answers.recursion == Recursion::Offered)
 }

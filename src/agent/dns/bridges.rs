@@ -43,7 +43,8 @@ impl<R: Runtime> Dns<R> {
             match gateways::<R>(&containers.engine).await {
                 Ok(found) => {
                     message = None;
-                    self.listen_at(&mut bridges, wanted(found, &containers.elsewhere)).await;
+                    self.listen_at(&mut bridges, wanted(found, &containers.elsewhere))
+                        .await;
                 }
                 // The networks outlive the engine, so the current listeners stay.
                 Err(error) => {
@@ -71,7 +72,9 @@ impl<R: Runtime> Dns<R> {
                 Some(Err(why)) => Some(why),
                 None => None,
             };
-            let opened = DnsSockets::<R>::bind(SocketAddr::new(ip, PORT)).await.map_err(|error| error.to_string());
+            let opened = DnsSockets::<R>::bind(SocketAddr::new(ip, PORT))
+                .await
+                .map_err(|error| error.to_string());
             match &opened {
                 Ok(_) => tracing::info!(address = %ip, "dns: listening for containers"),
                 Err(why) if before.as_ref() != Some(why) => {
@@ -79,7 +82,10 @@ impl<R: Runtime> Dns<R> {
                 }
                 Err(_) => {}
             }
-            bridges.insert(ip, opened.map(|sockets| BridgeListener(self.serve(sockets, 0))));
+            bridges.insert(
+                ip,
+                opened.map(|sockets| BridgeListener(self.serve(sockets, 0))),
+            );
         }
     }
 }
@@ -97,7 +103,11 @@ fn gateways_of(network: &ContainerNetwork) -> Vec<IpAddr> {
     if !reported.is_empty() || network.driver != "bridge" {
         return reported;
     }
-    network.subnets().iter().filter_map(|subnet| first_address(&subnet.subnet)).collect()
+    network
+        .subnets()
+        .iter()
+        .filter_map(|subnet| first_address(&subnet.subnet))
+        .collect()
 }
 
 /// 10.1.2.1 for `10.1.2.0/24`.
@@ -137,13 +147,43 @@ mod tests {
     fn the_hosts_address_is_told_or_the_first() {
         let of = |driver: &str, subnets: serde_json::Value| {
             let network = json!({ "Name": "own", "Driver": driver, "IPAM": { "Config": subnets } });
-            gateways_of(&from_value(network).unwrap()).iter().map(ToString::to_string).collect::<Vec<_>>()
+            gateways_of(&from_value(network).unwrap())
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
         };
-        assert_eq!(of("bridge", json!([{ "Subnet": "172.18.0.0/16", "Gateway": "172.18.0.9" }])), ["172.18.0.9"]);
-        assert_eq!(of("bridge", json!([{ "Subnet": "10.79.9.0/24" }, { "Subnet": "fd00:9::/64" }])), ["10.79.9.1", "fd00:9::1"]);
-        assert!(of("overlay", json!([{ "Subnet": "10.0.0.0/24" }])).is_empty() && of("bridge", json!(null)).is_empty());
-        assert_eq!(first_address("10.1.2.130/25").map(|ip| ip.to_string()).as_deref(), Some("10.1.2.129"));
-        for text in ["", "10.0.0.0", "10.0.0.1/32", "10.0.0.0/x", "x/8", "fd00::1/128"] {
+        assert_eq!(
+            of(
+                "bridge",
+                json!([{ "Subnet": "172.18.0.0/16", "Gateway": "172.18.0.9" }])
+            ),
+            ["172.18.0.9"]
+        );
+        assert_eq!(
+            of(
+                "bridge",
+                json!([{ "Subnet": "10.79.9.0/24" }, { "Subnet": "fd00:9::/64" }])
+            ),
+            ["10.79.9.1", "fd00:9::1"]
+        );
+        assert!(
+            of("overlay", json!([{ "Subnet": "10.0.0.0/24" }])).is_empty()
+                && of("bridge", json!(null)).is_empty()
+        );
+        assert_eq!(
+            first_address("10.1.2.130/25")
+                .map(|ip| ip.to_string())
+                .as_deref(),
+            Some("10.1.2.129")
+        );
+        for text in [
+            "",
+            "10.0.0.0",
+            "10.0.0.1/32",
+            "10.0.0.0/x",
+            "x/8",
+            "fd00::1/128",
+        ] {
             assert_eq!(first_address(text), None, "{text}");
         }
     }
@@ -152,12 +192,21 @@ mod tests {
     fn an_address_is_listened_at_once() {
         let left = |found: &[&str], elsewhere: &[&str]| {
             let elsewhere: Vec<_> = elsewhere.iter().map(|text| text.parse().unwrap()).collect();
-            let left = wanted(found.iter().map(|text| text.parse().unwrap()).collect(), &elsewhere);
+            let left = wanted(
+                found.iter().map(|text| text.parse().unwrap()).collect(),
+                &elsewhere,
+            );
             left.iter().map(ToString::to_string).collect::<Vec<_>>()
         };
         let bridges = ["172.18.0.1", "172.17.0.1", "172.18.0.1", "fd00::1"];
-        assert_eq!(left(&bridges, &["127.0.0.1:8600", "0.0.0.0:8600"]), ["172.17.0.1", "172.18.0.1", "fd00::1"]);
-        assert_eq!(left(&bridges, &["172.17.0.1:53"]), ["172.18.0.1", "fd00::1"]);
+        assert_eq!(
+            left(&bridges, &["127.0.0.1:8600", "0.0.0.0:8600"]),
+            ["172.17.0.1", "172.18.0.1", "fd00::1"]
+        );
+        assert_eq!(
+            left(&bridges, &["172.17.0.1:53"]),
+            ["172.18.0.1", "fd00::1"]
+        );
         assert_eq!(left(&bridges, &["0.0.0.0:53"]), ["fd00::1"]);
     }
 }

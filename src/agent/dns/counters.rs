@@ -78,7 +78,10 @@ impl DnsCounters {
     }
 
     pub(super) fn refuse(&self, reason: RefusalReason) {
-        let at = REASONS.iter().position(|known| *known == reason).expect("every reason has its place");
+        let at = REASONS
+            .iter()
+            .position(|known| *known == reason)
+            .expect("every reason has its place");
         self.refused[at].fetch_add(1, Ordering::Relaxed);
     }
 
@@ -90,14 +93,25 @@ impl DnsCounters {
 
 /// The sums over all tasks. Refusal reasons that never occurred are omitted.
 pub(super) fn metrics<'a>(counters: impl Iterator<Item = &'a DnsCounters> + Clone) -> Vec<Metric> {
-    let total = |of: &dyn Fn(&DnsCounters) -> &AtomicU64| counters.clone().map(|one| of(one).load(Ordering::Relaxed)).sum::<u64>();
+    let total = |of: &dyn Fn(&DnsCounters) -> &AtomicU64| {
+        counters
+            .clone()
+            .map(|one| of(one).load(Ordering::Relaxed))
+            .sum::<u64>()
+    };
     let mut metrics = Vec::new();
     for (event, name) in EVENTS {
-        metrics.push(Metric::total(name, total(&|one| &one.events[event as usize])));
+        metrics.push(Metric::total(
+            name,
+            total(&|one| &one.events[event as usize]),
+        ));
     }
     for (at, reason) in REASONS.iter().enumerate() {
         let count = total(&|one| &one.refused[at]);
-        metrics.extend((count > 0).then(|| Metric::total("dns.refused", count).labelled("reason", reason.as_str())));
+        metrics.extend(
+            (count > 0)
+                .then(|| Metric::total("dns.refused", count).labelled("reason", reason.as_str())),
+        );
     }
     metrics
 }
@@ -127,8 +141,23 @@ mod tests {
         assert_eq!(one.of(CountedEvent::PtrQuery), 1);
         let mut reported = metrics([&one, &other].into_iter());
         reported.retain(|metric| metric.reading != Reading::Total(0.0));
-        let shown: Vec<_> = reported.iter().map(|metric| (metric.name.as_str(), metric.labels.get("reason"), &metric.reading)).collect();
+        let shown: Vec<_> = reported
+            .iter()
+            .map(|metric| {
+                (
+                    metric.name.as_str(),
+                    metric.labels.get("reason"),
+                    &metric.reading,
+                )
+            })
+            .collect();
         let class = "class".to_owned();
-        assert_eq!(shown, [("dns.ptr_query", None, &Reading::Total(2.0)), ("dns.refused", Some(&class), &Reading::Total(1.0))]);
+        assert_eq!(
+            shown,
+            [
+                ("dns.ptr_query", None, &Reading::Total(2.0)),
+                ("dns.refused", Some(&class), &Reading::Total(1.0))
+            ]
+        );
     }
 }

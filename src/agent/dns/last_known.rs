@@ -45,8 +45,17 @@ impl LastAnswer {
     pub(super) fn serve(&mut self, rights: &Rights) {
         self.told_of_token = false;
         // Permissions without a grant come from the down policy, and an outage is when the cache is needed most.
-        if rights.grant().is_some() && self.rights.as_ref().is_none_or(|before| !before.is_same_as(rights)) {
-            *self = LastAnswer { rights: Some(rights.clone()), missed: self.missed, ..LastAnswer::default() };
+        if rights.grant().is_some()
+            && self
+                .rights
+                .as_ref()
+                .is_none_or(|before| !before.is_same_as(rights))
+        {
+            *self = LastAnswer {
+                rights: Some(rights.clone()),
+                missed: self.missed,
+                ..LastAnswer::default()
+            };
         }
     }
 
@@ -104,7 +113,10 @@ mod tests {
     use std::time::Duration;
 
     fn query(number: usize) -> Query {
-        Query::CatalogNode { node: format!("n{number}"), choice: RowFilter::default() }
+        Query::CatalogNode {
+            node: format!("n{number}"),
+            choice: RowFilter::default(),
+        }
     }
 
     fn answer(index: u64) -> Arc<Answer> {
@@ -117,10 +129,21 @@ mod tests {
         assert_eq!(held.turn(start), HeldAction::Ask);
         held.miss(start);
         assert_eq!(held.turn(start), HeldAction::Give);
-        assert_eq!([held.turn(start + RECHECK), held.turn(start + RECHECK)], [HeldAction::Recheck, HeldAction::Give]);
-        assert_eq!(held.turn(start + RECHECK * 2), HeldAction::Recheck, "for as long as none answers");
+        assert_eq!(
+            [held.turn(start + RECHECK), held.turn(start + RECHECK)],
+            [HeldAction::Recheck, HeldAction::Give]
+        );
+        assert_eq!(
+            held.turn(start + RECHECK * 2),
+            HeldAction::Recheck,
+            "for as long as none answers"
+        );
         held.learn(start + RECHECK * 2, &query(1), &answer(1));
-        assert_eq!(held.turn(start + RECHECK * 2), HeldAction::Ask, "one answered");
+        assert_eq!(
+            held.turn(start + RECHECK * 2),
+            HeldAction::Ask,
+            "one answered"
+        );
     }
 
     #[test]
@@ -132,10 +155,16 @@ mod tests {
         }
         held.learn(at(MAX_ENTRIES), &query(0), &answer(2));
         held.learn(at(MAX_ENTRIES + 1), &query(MAX_ENTRIES), &answer(3));
-        let marks = |held: &LastAnswer, number| held.recall(&query(number)).map(|(learned, answer)| (learned, answer.marks.index));
+        let marks = |held: &LastAnswer, number| {
+            held.recall(&query(number))
+                .map(|(learned, answer)| (learned, answer.marks.index))
+        };
         assert_eq!(marks(&held, 0), Some((at(MAX_ENTRIES), 2)));
         assert_eq!(marks(&held, 1), None, "learned longest ago");
         assert_eq!(marks(&held, MAX_ENTRIES), Some((at(MAX_ENTRIES + 1), 3)));
-        assert_eq!((held.answers.len(), held.by_age.len()), (MAX_ENTRIES, MAX_ENTRIES));
+        assert_eq!(
+            (held.answers.len(), held.by_age.len()),
+            (MAX_ENTRIES, MAX_ENTRIES)
+        );
     }
 }

@@ -33,7 +33,10 @@ impl Limiter {
     /// Counts a response to `client`, whose network may get `limit` per second.
     pub(super) fn pass(&mut self, now: Instant, client: IpAddr, limit: u32) -> RateDecision {
         if now.since(self.began) >= WINDOW {
-            *self = Limiter { began: now, ..Limiter::default() };
+            *self = Limiter {
+                began: now,
+                ..Limiter::default()
+            };
         }
         let full = self.sent.len() >= MAX_NETWORKS;
         let network = network_of(client);
@@ -74,10 +77,31 @@ mod tests {
         let mut limiter = Limiter::default();
         let mut ask = |at: Instant, client: &str| limiter.pass(at, ip(client), 2);
         let passages = [1, 2, 3, 4, 5].map(|_| ask(Instant::ZERO, "10.0.0.1"));
-        assert_eq!(passages, [RateDecision::Send, RateDecision::Send, RateDecision::Slip, RateDecision::Drop, RateDecision::Slip]);
-        assert_eq!(ask(Instant::ZERO, "10.0.0.9"), RateDecision::Drop, "of the same network");
-        assert_eq!(ask(Instant::ZERO, "10.0.1.1"), RateDecision::Send, "of another");
-        assert_eq!(ask(Instant::ZERO + WINDOW, "10.0.0.1"), RateDecision::Send, "a second later");
+        assert_eq!(
+            passages,
+            [
+                RateDecision::Send,
+                RateDecision::Send,
+                RateDecision::Slip,
+                RateDecision::Drop,
+                RateDecision::Slip
+            ]
+        );
+        assert_eq!(
+            ask(Instant::ZERO, "10.0.0.9"),
+            RateDecision::Drop,
+            "of the same network"
+        );
+        assert_eq!(
+            ask(Instant::ZERO, "10.0.1.1"),
+            RateDecision::Send,
+            "of another"
+        );
+        assert_eq!(
+            ask(Instant::ZERO + WINDOW, "10.0.0.1"),
+            RateDecision::Send,
+            "a second later"
+        );
     }
 
     #[test]
@@ -88,7 +112,11 @@ mod tests {
         assert_eq!(ask("2001:db8:0:1ff::2"), RateDecision::Slip);
         assert_eq!(ask("2001:db8:0:200::1"), RateDecision::Send);
         assert_eq!(ask("::ffff:10.0.0.1"), RateDecision::Send);
-        assert_eq!(ask("10.0.0.2"), RateDecision::Slip, "the same written otherwise");
+        assert_eq!(
+            ask("10.0.0.2"),
+            RateDecision::Slip,
+            "the same written otherwise"
+        );
         assert_eq!(ask("::a00:0"), RateDecision::Send);
     }
 
@@ -96,10 +124,19 @@ mod tests {
     fn networks_without_room_share_one_bound() {
         let mut limiter = Limiter::default();
         for network in 0..MAX_NETWORKS as u32 {
-            assert_eq!(limiter.pass(Instant::ZERO, Ipv4Addr::from_bits(network << 8).into(), 1), RateDecision::Send);
+            assert_eq!(
+                limiter.pass(Instant::ZERO, Ipv4Addr::from_bits(network << 8).into(), 1),
+                RateDecision::Send
+            );
         }
-        assert_eq!(limiter.pass(Instant::ZERO, ip("200.0.0.1"), 1), RateDecision::Send);
-        assert_eq!(limiter.pass(Instant::ZERO, ip("201.0.0.1"), 1), RateDecision::Slip);
+        assert_eq!(
+            limiter.pass(Instant::ZERO, ip("200.0.0.1"), 1),
+            RateDecision::Send
+        );
+        assert_eq!(
+            limiter.pass(Instant::ZERO, ip("201.0.0.1"), 1),
+            RateDecision::Slip
+        );
         assert_eq!(limiter.sent.len(), MAX_NETWORKS);
     }
 }

@@ -39,7 +39,10 @@ pub(super) enum AnswerOrigin {
 /// The cache key of a query. A prepared query's last answer serves all clients.
 fn whoever_asks(query: &Query) -> Query {
     match query {
-        Query::ExecutePrepared { name, .. } => Query::ExecutePrepared { name: name.clone(), execution: Execution::default() },
+        Query::ExecutePrepared { name, .. } => Query::ExecutePrepared {
+            name: name.clone(),
+            execution: Execution::default(),
+        },
         query => query.clone(),
     }
 }
@@ -53,14 +56,27 @@ impl<R: Runtime> Dns<R> {
 
     /// The answer from local data, if that is fresh enough.
     pub(super) fn look_now(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
-        let Some(verdicts) = self.subscriptions.own_verdicts(query) else { return self.catalog_now(query, freshness) };
+        let Some(verdicts) = self.subscriptions.own_verdicts(query) else {
+            return self.catalog_now(query, freshness);
+        };
         let wide = self.catalog_now(&OwnVerdicts::widen(query), freshness)?;
-        Some(CatalogAnswer { answer: Arc::new(verdicts.answer(query, &wide.answer)), ..wide })
+        Some(CatalogAnswer {
+            answer: Arc::new(verdicts.answer(query, &wide.answer)),
+            ..wide
+        })
     }
 
     fn catalog_now(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
-        let LocalAnswer { answer, behind, age } = self.subscriptions.at_hand(query, &self.requester())?;
-        freshness.allows(behind, age).then_some(CatalogAnswer { answer, age, origin: AnswerOrigin::Learned })
+        let LocalAnswer {
+            answer,
+            behind,
+            age,
+        } = self.subscriptions.at_hand(query, &self.requester())?;
+        freshness.allows(behind, age).then_some(CatalogAnswer {
+            answer,
+            age,
+            origin: AnswerOrigin::Learned,
+        })
     }
 
     /// The best available answer. `None` if there is none.
@@ -68,37 +84,63 @@ impl<R: Runtime> Dns<R> {
         if self.elsewhere.is_some() {
             return Box::pin(self.look_elsewhere(query, freshness)).await;
         }
-        let Some(verdicts) = self.subscriptions.own_verdicts(query) else { return self.catalog(query, freshness).await };
+        let Some(verdicts) = self.subscriptions.own_verdicts(query) else {
+            return self.catalog(query, freshness).await;
+        };
         let wide = self.catalog(&OwnVerdicts::widen(query), freshness).await?;
-        Some(CatalogAnswer { answer: Arc::new(verdicts.answer(query, &wide.answer)), ..wide })
+        Some(CatalogAnswer {
+            answer: Arc::new(verdicts.answer(query, &wide.answer)),
+            ..wide
+        })
     }
 
     async fn catalog(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
         let requester = self.requester();
-        let rights = timeout::<R, _>(MAX_LOOKUP_TIME, self.subscriptions.rights(&requester)).await.ok()?;
-        let rights = rights.inspect_err(|refusal| self.shared.held().token_refused(refusal)).ok()?;
+        let rights = timeout::<R, _>(MAX_LOOKUP_TIME, self.subscriptions.rights(&requester))
+            .await
+            .ok()?;
+        let rights = rights
+            .inspect_err(|refusal| self.shared.held().token_refused(refusal))
+            .ok()?;
         self.shared.held().serve(&rights);
-        if let Some(LocalAnswer { answer, behind, age }) = self.subscriptions.at_hand_soon(query, &rights).await
+        if let Some(LocalAnswer {
+            answer,
+            behind,
+            age,
+        }) = self.subscriptions.at_hand_soon(query, &rights).await
             && freshness.allows(behind, age)
         {
-            return Some(CatalogAnswer { answer, age, origin: AnswerOrigin::Learned });
+            return Some(CatalogAnswer {
+                answer,
+                age,
+                origin: AnswerOrigin::Learned,
+            });
         }
         let Some(held) = self.recall(query, freshness) else {
-            return timeout::<R, _>(MAX_LOOKUP_TIME, self.ask(query, freshness)).await.ok().flatten();
+            return timeout::<R, _>(MAX_LOOKUP_TIME, self.ask(query, freshness))
+                .await
+                .ok()
+                .flatten();
         };
         let turn = self.shared.held().turn(R::boot_time());
         match turn {
-            HeldAction::Ask => match timeout::<R, _>(FRESH_ANSWER_TIMEOUT, self.ask(query, freshness)).await {
-                Ok(Some(looked)) => Some(looked),
-                Ok(None) | Err(_) => {
-                    self.shared.held().miss(R::boot_time());
-                    Some(held)
+            HeldAction::Ask => {
+                match timeout::<R, _>(FRESH_ANSWER_TIMEOUT, self.ask(query, freshness)).await {
+                    Ok(Some(looked)) => Some(looked),
+                    Ok(None) | Err(_) => {
+                        self.shared.held().miss(R::boot_time());
+                        Some(held)
+                    }
                 }
-            },
+            }
             HeldAction::Give => Some(held),
             HeldAction::Recheck => {
                 let (dns, query, freshness) = (self.clone(), query.clone(), *freshness);
-                drop(R::spawn(async move { timeout::<R, _>(MAX_LOOKUP_TIME, dns.ask(&query, &freshness)).await.map(drop) }));
+                drop(R::spawn(async move {
+                    timeout::<R, _>(MAX_LOOKUP_TIME, dns.ask(&query, &freshness))
+                        .await
+                        .map(drop)
+                }));
                 Some(held)
             }
         }
@@ -106,14 +148,34 @@ impl<R: Runtime> Dns<R> {
 
     /// Asks the servers, for up to the hold timeout.
     async fn ask(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
-        match self.subscriptions.read_for_client(query, &ReadOptions { requester: self.requester(), ..freshness.options() }).await {
+        match self
+            .subscriptions
+            .read_for_client(
+                query,
+                &ReadOptions {
+                    requester: self.requester(),
+                    ..freshness.options()
+                },
+            )
+            .await
+        {
             Ok(answered) => {
                 let answer = Arc::new(answered.answer);
-                let age = if answered.known_leader { Duration::ZERO } else { answered.last_contact };
+                let age = if answered.known_leader {
+                    Duration::ZERO
+                } else {
+                    answered.last_contact
+                };
                 if self.is_kept(query) {
-                    self.shared.held().learn(R::boot_time(), &whoever_asks(query), &answer);
+                    self.shared
+                        .held()
+                        .learn(R::boot_time(), &whoever_asks(query), &answer);
                 }
-                Some(CatalogAnswer { answer, age, origin: AnswerOrigin::Learned })
+                Some(CatalogAnswer {
+                    answer,
+                    age,
+                    origin: AnswerOrigin::Learned,
+                })
             }
             Err(refusal) => {
                 tracing::debug!(?refusal, "dns: no server answers");
@@ -124,9 +186,17 @@ impl<R: Runtime> Dns<R> {
 
     /// The last known answer, if `freshness` allows its age.
     fn recall(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
-        let (learned, answer) = self.shared.held().recall(&whoever_asks(query)).filter(|_| self.is_kept(query))?;
+        let (learned, answer) = self
+            .shared
+            .held()
+            .recall(&whoever_asks(query))
+            .filter(|_| self.is_kept(query))?;
         let age = R::boot_time().since(learned);
-        freshness.allows(age, age).then_some(CatalogAnswer { answer, age, origin: AnswerOrigin::Recalled })
+        freshness.allows(age, age).then_some(CatalogAnswer {
+            answer,
+            age,
+            origin: AnswerOrigin::Recalled,
+        })
     }
 
     /// Whether a client agent caches the last answer here, because the query has no subscription.

@@ -128,7 +128,11 @@ pub(super) struct Dns<R: Runtime> {
 
 impl<R: Runtime> Clone for Dns<R> {
     fn clone(&self) -> Dns<R> {
-        Dns { subscriptions: self.subscriptions.clone(), shared: self.shared.clone(), elsewhere: self.elsewhere.clone() }
+        Dns {
+            subscriptions: self.subscriptions.clone(),
+            shared: self.shared.clone(),
+            elsewhere: self.elsewhere.clone(),
+        }
     }
 }
 
@@ -142,7 +146,10 @@ impl<R: Runtime> DnsSockets<R> {
     /// Binds `addr`. TCP comes first: it never uses `SO_REUSEPORT`, so it detects another agent on the port.
     pub(super) async fn bind(addr: SocketAddr) -> std::io::Result<DnsSockets<R>> {
         let tcp = R::tcp_listen(addr).await?;
-        Ok(DnsSockets { tcp, udp: R::udp_bind_shared(addr, MAX_WORKERS).await? })
+        Ok(DnsSockets {
+            tcp,
+            udp: R::udp_bind_shared(addr, MAX_WORKERS).await?,
+        })
     }
 }
 
@@ -154,10 +161,19 @@ impl<R: Runtime> Dns<R> {
         sockets: Vec<DnsSockets<R>>,
         containers: Option<ContainerDns>,
     ) -> R::JoinHandle<()> {
-        let dns = Dns { subscriptions, shared, elsewhere: None };
-        let mut workers: Vec<R::JoinHandle<()>> =
-            sockets.into_iter().enumerate().flat_map(|(worker_index, sockets)| dns.serve(sockets, worker_index)).collect();
-        workers.extend(containers.map(|containers| R::spawn(dns.clone().serve_containers(containers))));
+        let dns = Dns {
+            subscriptions,
+            shared,
+            elsewhere: None,
+        };
+        let mut workers: Vec<R::JoinHandle<()>> = sockets
+            .into_iter()
+            .enumerate()
+            .flat_map(|(worker_index, sockets)| dns.serve(sockets, worker_index))
+            .collect();
+        workers.extend(
+            containers.map(|containers| R::spawn(dns.clone().serve_containers(containers))),
+        );
         R::spawn(async move {
             dns.subscriptions.router().stopping().await;
             dns.shared.connections.order_all(ConnectionSignal::Finish);
@@ -172,7 +188,11 @@ impl<R: Runtime> Dns<R> {
     /// Spawns the tasks that serve one address.
     fn serve(&self, sockets: DnsSockets<R>, worker_index: usize) -> Vec<R::JoinHandle<()>> {
         let tcp = R::spawn(self.clone().serve_tcp(sockets.tcp, worker_index));
-        let udp = sockets.udp.into_iter().enumerate().map(|(worker_index, socket)| R::spawn(self.clone().serve_udp(socket, worker_index)));
+        let udp = sockets
+            .udp
+            .into_iter()
+            .enumerate()
+            .map(|(worker_index, socket)| R::spawn(self.clone().serve_udp(socket, worker_index)));
         [tcp].into_iter().chain(udp).collect()
     }
 }

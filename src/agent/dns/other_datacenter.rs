@@ -21,9 +21,16 @@ impl<R: Runtime> Dns<R> {
     /// Whether the name may be in a known datacenter. Only a server can rule that out without an RPC.
     pub(super) fn may_lie_elsewhere(&self, plan: &QuestionPlan) -> bool {
         let router = self.subscriptions.router();
-        let is_known =
-            |name: Datacenter| router.federation().links().routes().choose(R::now(), name.as_str(), |_| true) != Err(NoRoute::Unknown);
-        plan.other_datacenter().is_some_and(|name| router.raft().is_none() || is_known(name))
+        let is_known = |name: Datacenter| {
+            router
+                .federation()
+                .links()
+                .routes()
+                .choose(R::now(), name.as_str(), |_| true)
+                != Err(NoRoute::Unknown)
+        };
+        plan.other_datacenter()
+            .is_some_and(|name| router.raft().is_none() || is_known(name))
     }
 
     /// The plan for a query, with the handle and settings of its datacenter.
@@ -34,26 +41,56 @@ impl<R: Runtime> Dns<R> {
     ) -> (Dns<R>, Cow<'a, DnsSettings>, QuestionPlan) {
         let plan = QuestionPlan::of(request.name, request.kind, own);
         if let Some(datacenter) = plan.other_datacenter() {
-            let known = timeout::<R, _>(LIST_TIMEOUT, self.subscriptions.router().federation().other_datacenters()).await;
+            let known = timeout::<R, _>(
+                LIST_TIMEOUT,
+                self.subscriptions.router().federation().other_datacenters(),
+            )
+            .await;
             // Without the list there is no evidence for NXDOMAIN.
-            if !matches!(known, Ok(Ok(known)) if known.iter().all(|other| other.name != datacenter.as_str())) {
+            if !matches!(known, Ok(Ok(known)) if known.iter().all(|other| other.name != datacenter.as_str()))
+            {
                 let mut settings = own.clone();
                 settings.datacenter = datacenter.clone();
                 let plan = QuestionPlan::of(request.name, request.kind, &settings);
-                return (Dns { elsewhere: Some(datacenter), ..self.clone() }, Cow::Owned(settings), plan);
+                return (
+                    Dns {
+                        elsewhere: Some(datacenter),
+                        ..self.clone()
+                    },
+                    Cow::Owned(settings),
+                    plan,
+                );
             }
         }
         (self.clone(), Cow::Borrowed(own), plan)
     }
 
-    pub(super) async fn look_elsewhere(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
+    pub(super) async fn look_elsewhere(
+        &self,
+        query: &Query,
+        freshness: &Freshness,
+    ) -> Option<CatalogAnswer> {
         let options = self.options_elsewhere(freshness);
-        let answered = timeout::<R, _>(MAX_LOOKUP_TIME, self.subscriptions.router().within_rate().ok()?.read(query, &options, None))
-            .await
-            .ok()?
-            .ok()?;
-        let age = if answered.known_leader { Duration::ZERO } else { answered.last_contact };
-        Some(CatalogAnswer { age, ..self.as_seen_from_here(answered.answer, options.dc.as_deref()) })
+        let answered = timeout::<R, _>(
+            MAX_LOOKUP_TIME,
+            self.subscriptions
+                .router()
+                .within_rate()
+                .ok()?
+                .read(query, &options, None),
+        )
+        .await
+        .ok()?
+        .ok()?;
+        let age = if answered.known_leader {
+            Duration::ZERO
+        } else {
+            answered.last_contact
+        };
+        Some(CatalogAnswer {
+            age,
+            ..self.as_seen_from_here(answered.answer, options.dc.as_deref())
+        })
     }
 
     /// A prepared query's instances in other datacenters, and the datacenter that had them. `None` if there are none
@@ -66,13 +103,31 @@ impl<R: Runtime> Dns<R> {
         freshness: &Freshness,
     ) -> Option<(CatalogAnswer, Option<String>)> {
         let options = self.options_elsewhere(freshness);
-        let found =
-            timeout::<R, _>(MAX_LOOKUP_TIME, self.subscriptions.router().federation().fail_over(name.to_owned(), execution, &options))
-                .await
-                .ok()?;
-        let FailoverResult { instances, datacenter, .. } = found.ok().filter(|found| found.silent == 0 || !found.instances.is_empty())?;
-        let rows = Rows::Executed(Ok(Box::new(PreparedResult { instances, ..at_home.clone() })));
-        Some((self.as_seen_from_here(Answer::new(IndexMarks::at(1), rows), datacenter.as_deref()), datacenter))
+        let found = timeout::<R, _>(
+            MAX_LOOKUP_TIME,
+            self.subscriptions.router().federation().fail_over(
+                name.to_owned(),
+                execution,
+                &options,
+            ),
+        )
+        .await
+        .ok()?;
+        let FailoverResult {
+            instances,
+            datacenter,
+            ..
+        } = found
+            .ok()
+            .filter(|found| found.silent == 0 || !found.instances.is_empty())?;
+        let rows = Rows::Executed(Ok(Box::new(PreparedResult {
+            instances,
+            ..at_home.clone()
+        })));
+        Some((
+            self.as_seen_from_here(Answer::new(IndexMarks::at(1), rows), datacenter.as_deref()),
+            datacenter,
+        ))
     }
 
     fn options_elsewhere(&self, freshness: &Freshness) -> ReadOptions {
@@ -86,9 +141,15 @@ impl<R: Runtime> Dns<R> {
 
     fn as_seen_from_here(&self, mut answer: Answer, from: Option<&str>) -> CatalogAnswer {
         let router = self.subscriptions.router();
-        if router.config().federation.translate_addresses && router.federation().other_datacenter(from).is_some() {
+        if router.config().federation.translate_addresses
+            && router.federation().other_datacenter(from).is_some()
+        {
             translate_for_dns(&mut answer.rows);
         }
-        CatalogAnswer { answer: Arc::new(answer), origin: AnswerOrigin::Learned, age: Duration::ZERO }
+        CatalogAnswer {
+            answer: Arc::new(answer),
+            origin: AnswerOrigin::Learned,
+            age: Duration::ZERO,
+        }
     }
 }

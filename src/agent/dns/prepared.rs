@@ -31,7 +31,9 @@ impl PreparedOutcome {
                 ttl: duration::parse(&executed.dns_ttl).ok().map(DnsTtl::of),
                 order: match self.looked.origin {
                     // A cached order is shuffled again, unless it is sorted by distance.
-                    AnswerOrigin::Recalled if executed.query.near.is_empty() => InstanceOrder::Shuffled,
+                    AnswerOrigin::Recalled if executed.query.near.is_empty() => {
+                        InstanceOrder::Shuffled
+                    }
                     AnswerOrigin::Recalled | AnswerOrigin::Learned => InstanceOrder::AsFound,
                 },
                 age: self.looked.age,
@@ -44,7 +46,12 @@ impl PreparedOutcome {
 
 impl<R: Runtime> Dns<R> {
     /// Executes a prepared query for `client`. `None` if no server can.
-    pub(super) async fn carry_out(&self, name: &str, freshness: &Freshness, client: IpAddr) -> Option<PreparedOutcome> {
+    pub(super) async fn carry_out(
+        &self,
+        name: &str,
+        freshness: &Freshness,
+        client: IpAddr,
+    ) -> Option<PreparedOutcome> {
         let config = self.subscriptions.router().config();
         let execution = Execution {
             agent: config.node_name.as_str().to_owned(),
@@ -52,13 +59,25 @@ impl<R: Runtime> Dns<R> {
             seed: R::random(),
             ..Execution::default()
         };
-        let query = Query::ExecutePrepared { name: name.to_owned(), execution: execution.clone() };
+        let query = Query::ExecutePrepared {
+            name: name.to_owned(),
+            execution: execution.clone(),
+        };
         let looked = self.look(&query, freshness).await?;
-        let home = self.elsewhere.as_ref().unwrap_or(&config.datacenter).to_string();
+        let home = self
+            .elsewhere
+            .as_ref()
+            .unwrap_or(&config.datacenter)
+            .to_string();
         let (looked, datacenter) = match &*looked.answer.rows {
-            Rows::Executed(Ok(found)) if found.wants_failover() => self.fail_over(name, execution, found, freshness).await?,
+            Rows::Executed(Ok(found)) if found.wants_failover() => {
+                self.fail_over(name, execution, found, freshness).await?
+            }
             _ => (looked, None),
         };
-        Some(PreparedOutcome { looked, datacenter: datacenter.unwrap_or(home) })
+        Some(PreparedOutcome {
+            looked,
+            datacenter: datacenter.unwrap_or(home),
+        })
     }
 }

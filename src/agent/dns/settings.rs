@@ -34,14 +34,21 @@ impl Freshness {
         if_planted!("unbounded-stale-dns" => max_stale = Duration::MAX);
         Freshness {
             stale: config.dns.allow_stale.then_some(max_stale),
-            cache: config.dns.use_cache.then_some(CacheControl { max_age, stale_if_error: None }),
+            cache: config.dns.use_cache.then_some(CacheControl {
+                max_age,
+                stale_if_error: None,
+            }),
         }
     }
 
     /// Whether local data may be served that is `behind` the leader and was last confirmed `age` ago.
     pub(super) fn allows(&self, behind: Duration, age: Duration) -> bool {
-        let fresh = self.cache.is_none_or(|control| control.max_age.is_none_or(|max| age <= max));
-        fresh && (self.stale.is_some_and(|max| behind <= max) || (self.stale.is_none() && self.cache.is_some()))
+        let fresh = self
+            .cache
+            .is_none_or(|control| control.max_age.is_none_or(|max| age <= max));
+        fresh
+            && (self.stale.is_some_and(|max| behind <= max)
+                || (self.stale.is_none() && self.cache.is_some()))
     }
 
     /// The read options for a query without local data. If stale answers are allowed, so is the cache, which lets a
@@ -51,7 +58,11 @@ impl Freshness {
             Some(max) => ReadMode::Stale { max_age: Some(max) },
             None => ReadMode::Default,
         };
-        ReadOptions { mode, cached: self.cache.or(self.stale.map(|_| CacheControl::default())), ..ReadOptions::default() }
+        ReadOptions {
+            mode,
+            cached: self.cache.or(self.stale.map(|_| CacheControl::default())),
+            ..ReadOptions::default()
+        }
     }
 }
 
@@ -62,7 +73,12 @@ impl ConfiguredDns {
     /// A configured domain is invalid.
     pub(super) fn of(started: &Config, reread: &Config) -> Result<ConfiguredDns, DomainError> {
         let dns = &reread.dns;
-        let alt_domain = started.dns.alt_domain.as_deref().map(Domain::parse).transpose()?;
+        let alt_domain = started
+            .dns
+            .alt_domain
+            .as_deref()
+            .map(Domain::parse)
+            .transpose()?;
         let mut addresses = dns.recursors.clone();
         addresses.retain(|addr| {
             let ours = is_ours(started, *addr);
@@ -86,12 +102,29 @@ impl ConfiguredDns {
                 expire: dns.soa.expire,
                 min_ttl: DnsTtl::of_secs(dns.soa.min_ttl.into()),
             },
-            recursion: if addresses.is_empty() { Recursion::Refused } else { Recursion::Offered },
+            recursion: if addresses.is_empty() {
+                Recursion::Refused
+            } else {
+                Recursion::Offered
+            },
             weight_factor: dns.srv_weight_factor,
-            ..DnsSettings::new(Domain::parse(&started.dns.domain)?, alt_domain, started.datacenter.clone())
+            ..DnsSettings::new(
+                Domain::parse(&started.dns.domain)?,
+                alt_domain,
+                started.datacenter.clone(),
+            )
         };
-        let recursors = Recursors { addresses, strategy: dns.recursor_strategy, timeout: dns.recursor_timeout };
-        Ok(ConfiguredDns { answers, recursors, freshness: Freshness::of(reread), rate_limit: dns.response_rate_limit })
+        let recursors = Recursors {
+            addresses,
+            strategy: dns.recursor_strategy,
+            timeout: dns.recursor_timeout,
+        };
+        Ok(ConfiguredDns {
+            answers,
+            recursors,
+            freshness: Freshness::of(reread),
+            rate_limit: dns.response_rate_limit,
+        })
     }
 }
 
@@ -101,7 +134,11 @@ fn is_ours(config: &Config, addr: SocketAddr) -> bool {
         true => addr.ip().is_loopback() || addr.ip() == config.advertise_addr,
         false => addr.ip() == listen,
     };
-    config.listen.dns.iter().any(|listen| listen.port() == addr.port() && reaches(listen.ip()))
+    config
+        .listen
+        .dns
+        .iter()
+        .any(|listen| listen.port() == addr.port() && reaches(listen.ip()))
 }
 
 #[cfg(test)]
@@ -112,8 +149,19 @@ mod tests {
     use std::time::Duration;
 
     fn config(text: &str) -> Config {
-        let sources = Sources { profile: DefaultsProfile::Dev, fragments: vec![text.to_owned()], ..Sources::default() };
-        load(&sources, &Host { name: "box".to_owned(), ..Host::default() }).unwrap()
+        let sources = Sources {
+            profile: DefaultsProfile::Dev,
+            fragments: vec![text.to_owned()],
+            ..Sources::default()
+        };
+        load(
+            &sources,
+            &Host {
+                name: "box".to_owned(),
+                ..Host::default()
+            },
+        )
+        .unwrap()
     }
 
     const SECOND: Duration = Duration::from_secs(1);
@@ -123,42 +171,85 @@ mod tests {
         let of = |text: &str| Freshness::of(&config(text));
         let usual = of("");
         assert!(usual.allows(SECOND * 3_600, SECOND * 3_600));
-        assert!(matches!(usual.options().mode, ReadMode::Stale { max_age: Some(_) }) && usual.options().cached.is_some());
+        assert!(
+            matches!(usual.options().mode, ReadMode::Stale { max_age: Some(_) })
+                && usual.options().cached.is_some()
+        );
         let bounded = of(r#"dns_config { max_stale = "5s" }"#);
         assert!(bounded.allows(SECOND * 5, SECOND * 9) && !bounded.allows(SECOND * 6, SECOND));
         let leader = of("dns_config { allow_stale = false }");
         assert!(!leader.allows(Duration::ZERO, Duration::ZERO));
-        assert_eq!((leader.options().mode, leader.options().cached), (ReadMode::Default, None));
+        assert_eq!(
+            (leader.options().mode, leader.options().cached),
+            (ReadMode::Default, None)
+        );
     }
 
     #[test]
     fn a_cache_answers_until_it_is_too_old() {
         let of = |text: &str| Freshness::of(&config(text));
-        let cached = of(r#"dns_config { allow_stale = false use_cache = true cache_max_age = "10s" }"#);
-        assert!(cached.allows(SECOND * 60, SECOND * 10) && !cached.allows(Duration::ZERO, SECOND * 11));
-        let control = CacheControl { max_age: Some(SECOND * 10), stale_if_error: None };
-        assert_eq!((cached.options().mode, cached.options().cached), (ReadMode::Default, Some(control)));
+        let cached =
+            of(r#"dns_config { allow_stale = false use_cache = true cache_max_age = "10s" }"#);
+        assert!(
+            cached.allows(SECOND * 60, SECOND * 10) && !cached.allows(Duration::ZERO, SECOND * 11)
+        );
+        let control = CacheControl {
+            max_age: Some(SECOND * 10),
+            stale_if_error: None,
+        };
+        assert_eq!(
+            (cached.options().mode, cached.options().cached),
+            (ReadMode::Default, Some(control))
+        );
         let any_age = of("dns_config { use_cache = true }");
         assert!(any_age.allows(SECOND * 60, SECOND * 3_600));
     }
 
     #[test]
     fn an_agent_is_not_its_own_recursor() {
-        let here = config(r#"addresses { dns = "127.0.0.1 10.0.0.1" } recursors = ["127.0.0.1:8600", "10.0.0.1", "8.8.8.8"]"#);
+        let here = config(
+            r#"addresses { dns = "127.0.0.1 10.0.0.1" } recursors = ["127.0.0.1:8600", "10.0.0.1", "8.8.8.8"]"#,
+        );
         let setting = ConfiguredDns::of(&here, &here).unwrap();
-        let asked: Vec<String> = setting.recursors.addresses.iter().map(ToString::to_string).collect();
+        let asked: Vec<String> = setting
+            .recursors
+            .addresses
+            .iter()
+            .map(ToString::to_string)
+            .collect();
         assert_eq!(asked, ["10.0.0.1:53", "8.8.8.8:53"]);
         let everywhere = config(r#"client_addr = "0.0.0.0""#);
-        assert!(is_ours(&everywhere, "127.0.0.1:8600".parse().unwrap()) && is_ours(&everywhere, "[::1]:8600".parse().unwrap()));
-        assert!(!is_ours(&everywhere, "127.0.0.1:53".parse().unwrap()) && !is_ours(&everywhere, "10.9.9.9:8600".parse().unwrap()));
+        assert!(
+            is_ours(&everywhere, "127.0.0.1:8600".parse().unwrap())
+                && is_ours(&everywhere, "[::1]:8600".parse().unwrap())
+        );
+        assert!(
+            !is_ours(&everywhere, "127.0.0.1:53".parse().unwrap())
+                && !is_ours(&everywhere, "10.9.9.9:8600".parse().unwrap())
+        );
     }
 
     #[test]
     fn a_reload_changes_everything_but_the_domains() {
         let started = config(r#"domain = "corp" alt_domain = "alt""#);
-        let reread = config(r#"domain = "other" recursors = ["8.8.8.8"] dns_config { node_ttl = "7s" srv_weight_factor = 256 }"#);
+        let reread = config(
+            r#"domain = "other" recursors = ["8.8.8.8"] dns_config { node_ttl = "7s" srv_weight_factor = 256 }"#,
+        );
         let setting = ConfiguredDns::of(&started, &reread).unwrap();
-        assert_eq!((setting.answers.domain.name().to_string(), setting.answers.alt_domain.is_some()), ("corp.".to_owned(), true));
-        assert_eq!((setting.answers.node_ttl.as_secs(), setting.answers.weight_factor, setting.recursors.addresses.len()), (7, 256, 1));
+        assert_eq!(
+            (
+                setting.answers.domain.name().to_string(),
+                setting.answers.alt_domain.is_some()
+            ),
+            ("corp.".to_owned(), true)
+        );
+        assert_eq!(
+            (
+                setting.answers.node_ttl.as_secs(),
+                setting.answers.weight_factor,
+                setting.recursors.addresses.len()
+            ),
+            (7, 256, 1)
+        );
     }
 }

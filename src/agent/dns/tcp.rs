@@ -4,7 +4,9 @@
 use super::Dns;
 use super::answer::{AwaitedSource, MessageAction, ResponseBuffer, ResponseContext};
 use super::counters::{CountedEvent, DnsCounters};
-use crate::agent::support::connections::{Admission, AdmittedConnection, ConnectionPhase, ConnectionSignal};
+use crate::agent::support::connections::{
+    Admission, AdmittedConnection, ConnectionPhase, ConnectionSignal,
+};
 use crate::dns::Transport;
 use crate::runtime::{Runtime, TcpListener, TcpStream, sleep};
 use std::io;
@@ -59,17 +61,36 @@ impl<R: Runtime> Dns<R> {
 
     fn welcome(&self, stream: R::TcpStream, client: SocketAddr, worker: usize) {
         let has_room = R::open_files().has_room_for_client(stream.descriptor());
-        match self.shared.connections.admit(client.ip().to_canonical(), R::now()) {
-            Admission::Admitted(admitted) if has_room => drop(R::spawn(self.clone().converse(stream, client, admitted, worker))),
-            Admission::Admitted(_) | Admission::TooMany | Admission::Full => {
-                self.shared.counters(worker).count(CountedEvent::ConnectionRefused)
-            }
+        match self
+            .shared
+            .connections
+            .admit(client.ip().to_canonical(), R::now())
+        {
+            Admission::Admitted(admitted) if has_room => drop(R::spawn(
+                self.clone().converse(stream, client, admitted, worker),
+            )),
+            Admission::Admitted(_) | Admission::TooMany | Admission::Full => self
+                .shared
+                .counters(worker)
+                .count(CountedEvent::ConnectionRefused),
         }
     }
 
-    async fn converse(self, stream: R::TcpStream, client: SocketAddr, admitted: AdmittedConnection, worker: usize) {
+    async fn converse(
+        self,
+        stream: R::TcpStream,
+        client: SocketAddr,
+        admitted: AdmittedConnection,
+        worker: usize,
+    ) {
         let counters = self.shared.counters(worker);
-        let conversation = TcpConversation { dns: self.clone(), stream, client: client.ip(), admitted: &admitted, worker };
+        let conversation = TcpConversation {
+            dns: self.clone(),
+            stream,
+            client: client.ip(),
+            admitted: &admitted,
+            worker,
+        };
         let ended = tokio::select! {
             biased;
             ended = conversation.hold() => ended,
@@ -113,12 +134,18 @@ impl<R: Runtime> TcpConversation<'_, R> {
                 }
             }
             let before = read.len();
-            waiting += self.answer_what_came(&mut read, &mut replies, &done, waiting).await?;
+            waiting += self
+                .answer_what_came(&mut read, &mut replies, &done, waiting)
+                .await?;
             let progress = read.len() < before || !replies.is_empty();
             self.write(&mut replies).await?;
             self.note(progress, !read.is_empty(), waiting);
             if ended && waiting == 0 {
-                return if read.is_empty() { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) };
+                return if read.is_empty() {
+                    Ok(())
+                } else {
+                    Err(io::ErrorKind::UnexpectedEof.into())
+                };
             }
         }
     }
@@ -146,16 +173,32 @@ impl<R: Runtime> TcpConversation<'_, R> {
     ) -> io::Result<usize> {
         let (mut at, mut more, mut buffer) = (0, 0, ResponseBuffer::default());
         while waiting + more < MAX_WAITING {
-            let Some((length, rest)) = read[at..].split_first_chunk::<2>() else { break };
+            let Some((length, rest)) = read[at..].split_first_chunk::<2>() else {
+                break;
+            };
             let length = usize::from(u16::from_be_bytes(*length));
             if length < MIN_MESSAGE_BYTES {
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "a length that no message has"));
+                return Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    "a length that no message has",
+                ));
             }
-            let Some(message) = rest.get(..length) else { break };
+            let Some(message) = rest.get(..length) else {
+                break;
+            };
             at += 2 + length;
-            match self.dns.answer_now(message, over_tcp(self.client, self.dns.shared.counters(self.worker)), &mut buffer) {
+            match self.dns.answer_now(
+                message,
+                over_tcp(self.client, self.dns.shared.counters(self.worker)),
+                &mut buffer,
+            ) {
                 MessageAction::Answered(_) => push(replies, &buffer.reply),
-                MessageAction::Silence => return Err(io::Error::new(io::ErrorKind::InvalidData, "a message that is not a query")),
+                MessageAction::Silence => {
+                    return Err(io::Error::new(
+                        io::ErrorKind::InvalidData,
+                        "a message that is not a query",
+                    ));
+                }
                 MessageAction::Wait(source) => {
                     self.wait_aside(message.to_vec(), source, done.clone());
                     more += 1;
@@ -176,7 +219,9 @@ impl<R: Runtime> TcpConversation<'_, R> {
             let mut buffer = ResponseBuffer::default();
             // TCP clients wait for a slot, because each connection has few queries in flight.
             let place = dns.shared.places(source).clone().acquire_owned().await;
-            let verdict = dns.answer_in_time(&message, over_tcp(client, counters), &mut buffer).await;
+            let verdict = dns
+                .answer_in_time(&message, over_tcp(client, counters), &mut buffer)
+                .await;
             drop(place);
             let reply = match verdict {
                 MessageAction::Answered(_) => buffer.reply,
@@ -191,7 +236,9 @@ impl<R: Runtime> TcpConversation<'_, R> {
         if replies.is_empty() {
             return Ok(());
         }
-        self.admitted.activity.enter(ConnectionPhase::Idle, R::now());
+        self.admitted
+            .activity
+            .enter(ConnectionPhase::Idle, R::now());
         self.stream.write_all(replies).await?;
         replies.clear();
         Ok(())
@@ -200,11 +247,17 @@ impl<R: Runtime> TcpConversation<'_, R> {
 
 /// Appends a response with its length prefix.
 fn push(replies: &mut Vec<u8>, reply: &[u8]) {
-    let Some(length) = u16::try_from(reply.len()).ok().filter(|length| *length > 0) else { return };
+    let Some(length) = u16::try_from(reply.len()).ok().filter(|length| *length > 0) else {
+        return;
+    };
     replies.extend_from_slice(&length.to_be_bytes());
     replies.extend_from_slice(reply);
 }
 
 fn over_tcp(address: IpAddr, counters: &DnsCounters) -> ResponseContext<'_> {
-    ResponseContext { address, transport: Transport::Tcp, counters }
+    ResponseContext {
+        address,
+        transport: Transport::Tcp,
+        counters,
+    }
 }

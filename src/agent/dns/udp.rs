@@ -31,33 +31,63 @@ impl<R: Runtime> Dns<R> {
             };
             let counters = self.shared.counters(worker);
             match self.answer_now(&message[..length], at(client, counters), &mut buffer) {
-                MessageAction::Answered(standing) => self.send(&socket, client, standing, counters, &mut buffer.reply).await,
+                MessageAction::Answered(standing) => {
+                    self.send(&socket, client, standing, counters, &mut buffer.reply)
+                        .await
+                }
                 MessageAction::Silence => {}
-                MessageAction::Wait(source) => self.wait_aside(&socket, message[..length].to_vec(), client, (source, worker)),
+                MessageAction::Wait(source) => self.wait_aside(
+                    &socket,
+                    message[..length].to_vec(),
+                    client,
+                    (source, worker),
+                ),
             }
         }
     }
 
     /// Spawns a task for a query that has to wait. At the limit the query is dropped, and the client retries.
-    fn wait_aside(&self, socket: &Arc<R::UdpSocket>, message: Vec<u8>, client: SocketAddr, (source, worker): (AwaitedSource, usize)) {
+    fn wait_aside(
+        &self,
+        socket: &Arc<R::UdpSocket>,
+        message: Vec<u8>,
+        client: SocketAddr,
+        (source, worker): (AwaitedSource, usize),
+    ) {
         let Ok(place) = self.shared.places(source).clone().try_acquire_owned() else {
             self.shared.counters(worker).count(CountedEvent::Overloaded);
-            tracing::debug!(most = MAX_WAIT_LIST, "dns: too many pending queries; dropping one");
+            tracing::debug!(
+                most = MAX_WAIT_LIST,
+                "dns: too many pending queries; dropping one"
+            );
             return;
         };
         let (dns, socket) = (self.clone(), socket.clone());
         drop(R::spawn(async move {
             let counters = dns.shared.counters(worker);
             let mut buffer = ResponseBuffer::default();
-            match dns.answer_in_time(&message, at(client, counters), &mut buffer).await {
-                MessageAction::Answered(standing) => dns.send(&socket, client, standing, counters, &mut buffer.reply).await,
+            match dns
+                .answer_in_time(&message, at(client, counters), &mut buffer)
+                .await
+            {
+                MessageAction::Answered(standing) => {
+                    dns.send(&socket, client, standing, counters, &mut buffer.reply)
+                        .await
+                }
                 MessageAction::Silence | MessageAction::Wait(_) => {}
             }
             drop(place);
         }));
     }
 
-    async fn send(&self, socket: &R::UdpSocket, client: SocketAddr, standing: CookieStatus, counters: &DnsCounters, reply: &mut Vec<u8>) {
+    async fn send(
+        &self,
+        socket: &R::UdpSocket,
+        client: SocketAddr,
+        standing: CookieStatus,
+        counters: &DnsCounters,
+        reply: &mut Vec<u8>,
+    ) {
         if !self.passes(client, standing, counters, reply) {
             return;
         }
@@ -68,10 +98,17 @@ impl<R: Runtime> Dns<R> {
     }
 
     /// Applies response rate limiting. Returns whether to send `reply`, which it may have truncated.
-    fn passes(&self, client: SocketAddr, standing: CookieStatus, counters: &DnsCounters, reply: &mut Vec<u8>) -> bool {
+    fn passes(
+        &self,
+        client: SocketAddr,
+        standing: CookieStatus,
+        counters: &DnsCounters,
+        reply: &mut Vec<u8>,
+    ) -> bool {
         let limit = self.shared.current.load().rate_limit;
         // A loopback address cannot be spoofed from outside, nor can a client with a valid cookie.
-        if limit == 0 || standing == CookieStatus::Known || client.ip().to_canonical().is_loopback() {
+        if limit == 0 || standing == CookieStatus::Known || client.ip().to_canonical().is_loopback()
+        {
             return true;
         }
         match self.shared.limiter().pass(R::now(), client.ip(), limit) {
@@ -90,5 +127,9 @@ impl<R: Runtime> Dns<R> {
 }
 
 fn at(client: SocketAddr, counters: &DnsCounters) -> ResponseContext<'_> {
-    ResponseContext { address: client.ip(), transport: Transport::Udp, counters }
+    ResponseContext {
+        address: client.ip(),
+        transport: Transport::Udp,
+        counters,
+    }
 }

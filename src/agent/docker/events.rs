@@ -29,14 +29,26 @@ pub struct DockerEvents<R: Runtime> {
 }
 
 pub(super) fn path() -> String {
-    format!("/events?filters={}", utf8_percent_encode(FILTERS, NON_ALPHANUMERIC))
+    format!(
+        "/events?filters={}",
+        utf8_percent_encode(FILTERS, NON_ALPHANUMERIC)
+    )
 }
 
 impl<R: Runtime> DockerEvents<R> {
     /// Subscribes. Every event after the return is delivered.
     pub(super) async fn open(socket: &Path, path: &str) -> Result<DockerEvents<R>, DockerError> {
-        let response = EngineResponse::open(Exchange { socket, step: "events", path, json: None }).await?;
-        Ok(DockerEvents { response, reader: EventLines::default() })
+        let response = EngineResponse::open(Exchange {
+            socket,
+            step: "events",
+            path,
+            json: None,
+        })
+        .await?;
+        Ok(DockerEvents {
+            response,
+            reader: EventLines::default(),
+        })
     }
 
     /// The next event. An error ends the stream. Cancel safe.
@@ -48,7 +60,11 @@ impl<R: Runtime> DockerEvents<R> {
             if self.reader.is_broken {
                 return Err(DockerError::Answer { step: "events" });
             }
-            let chunk = self.response.chunk().await?.ok_or_else(|| DockerError::Stream(std::io::ErrorKind::UnexpectedEof.into()))?;
+            let chunk = self
+                .response
+                .chunk()
+                .await?
+                .ok_or_else(|| DockerError::Stream(std::io::ErrorKind::UnexpectedEof.into()))?;
             self.reader.take(&chunk);
         }
     }
@@ -92,7 +108,8 @@ struct EventLines {
 impl EventLines {
     fn take(&mut self, bytes: &[u8]) {
         self.text.extend_from_slice(bytes);
-        let mut documents = serde_json::Deserializer::from_slice(&self.text).into_iter::<DockerEvent>();
+        let mut documents =
+            serde_json::Deserializer::from_slice(&self.text).into_iter::<DockerEvent>();
         for document in documents.by_ref() {
             match document {
                 Ok(event) => self.news.extend(event.news()),
@@ -112,7 +129,11 @@ impl EventLines {
 impl DockerEvent {
     fn news(self) -> Option<ContainerNews> {
         let EventActor { id, attributes } = self.actor;
-        let container = if self.r#type == "network" { attributes.container.or(attributes.network.map(|_| id))? } else { id };
+        let container = if self.r#type == "network" {
+            attributes.container.or(attributes.network.map(|_| id))?
+        } else {
+            id
+        };
         (!container.is_empty()).then_some(ContainerNews { container })
     }
 }
@@ -133,9 +154,19 @@ mod tests {
         );
         for cut in 1..text.len() {
             let mut lines = EventLines::default();
-            text.as_bytes().chunks(cut).for_each(|piece| lines.take(piece));
-            let reported: Vec<&str> = lines.news.iter().map(|news| news.container.as_str()).collect();
-            assert_eq!((reported, lines.is_broken), (vec!["aa", "bb", "cc"], false), "cut into pieces of {cut}");
+            text.as_bytes()
+                .chunks(cut)
+                .for_each(|piece| lines.take(piece));
+            let reported: Vec<&str> = lines
+                .news
+                .iter()
+                .map(|news| news.container.as_str())
+                .collect();
+            assert_eq!(
+                (reported, lines.is_broken),
+                (vec!["aa", "bb", "cc"], false),
+                "cut into pieces of {cut}"
+            );
             assert!(lines.text.len() <= 1, "what was read is not kept");
         }
     }
@@ -148,6 +179,9 @@ mod tests {
         let mut lines = EventLines::default();
         (0..20).for_each(|_| lines.take(&[b' '; 100_000]));
         lines.take(&[&b"{\"a\":\""[..], &[b'x'; 2_000_000]].concat());
-        assert!(lines.is_broken, "an event without an end is not gathered for ever");
+        assert!(
+            lines.is_broken,
+            "an event without an end is not gathered for ever"
+        );
     }
 }

@@ -35,23 +35,57 @@ struct InspectedExec {
 }
 
 /// Creates, starts and inspects an exec. Returns the exit code.
-pub(super) async fn execute<R: Runtime>(socket: &Path, exec: Exec<'_>, output: &mut OutputTail) -> Result<i64, DockerError> {
+pub(super) async fn execute<R: Runtime>(
+    socket: &Path,
+    exec: Exec<'_>,
+    output: &mut OutputTail,
+) -> Result<i64, DockerError> {
     let container = utf8_percent_encode(exec.container, NON_ALPHANUMERIC);
     let wanted = json!({ "AttachStdin": false, "AttachStdout": true, "AttachStderr": true, "Tty": false, "Cmd": exec.args });
     let path = &format!("/containers/{container}/exec");
-    let CreatedExec { id } = ask::<R, _>(Exchange { socket, step: "create exec", path, json: Some(wanted.to_string()) }).await?;
+    let CreatedExec { id } = ask::<R, _>(Exchange {
+        socket,
+        step: "create exec",
+        path,
+        json: Some(wanted.to_string()),
+    })
+    .await?;
     let id = utf8_percent_encode(&id, NON_ALPHANUMERIC);
-    let (path, json) = (&format!("/exec/{id}/start"), Some(r#"{"Detach":false,"Tty":false}"#.to_owned()));
+    let (path, json) = (
+        &format!("/exec/{id}/start"),
+        Some(r#"{"Detach":false,"Tty":false}"#.to_owned()),
+    );
     let mut streams = Streams::default();
-    send::<R>(Exchange { socket, step: "start exec", path, json }, &mut |piece| streams.take(piece, output)).await?;
+    send::<R>(
+        Exchange {
+            socket,
+            step: "start exec",
+            path,
+            json,
+        },
+        &mut |piece| streams.take(piece, output),
+    )
+    .await?;
     let path = &format!("/exec/{id}/json");
-    let InspectedExec { exit_code } = ask::<R, _>(Exchange { socket, step: "inspect exec", path, json: None }).await?;
-    exit_code.ok_or(DockerError::Answer { step: "inspect exec" })
+    let InspectedExec { exit_code } = ask::<R, _>(Exchange {
+        socket,
+        step: "inspect exec",
+        path,
+        json: None,
+    })
+    .await?;
+    exit_code.ok_or(DockerError::Answer {
+        step: "inspect exec",
+    })
 }
 
 async fn ask<R: Runtime, T: DeserializeOwned>(exchange: Exchange<'_>) -> Result<T, DockerError> {
     let (step, mut body) = (exchange.step, Vec::new());
-    let mut keep = |piece: &[u8]| body.extend_from_slice(&piece[..piece.len().min(MAX_ANSWER_BYTES.saturating_sub(body.len()))]);
+    let mut keep = |piece: &[u8]| {
+        body.extend_from_slice(
+            &piece[..piece.len().min(MAX_ANSWER_BYTES.saturating_sub(body.len()))],
+        )
+    };
     send::<R>(exchange, &mut keep).await?;
     serde_json::from_slice(&body).map_err(|_| DockerError::Answer { step })
 }
@@ -103,7 +137,9 @@ mod tests {
         let framed = b"\x01\0\0\0\0\0\0\x05hello\x02\0\0\0\0\0\0\x06 world";
         for cut in 1..framed.len() {
             let (mut streams, mut output) = (Streams::default(), OutputTail::new(100));
-            framed.chunks(cut).for_each(|piece| streams.take(piece, &mut output));
+            framed
+                .chunks(cut)
+                .for_each(|piece| streams.take(piece, &mut output));
             assert_eq!(output.bytes(), b"hello world", "cut into pieces of {cut}");
         }
         let (mut streams, mut output) = (Streams::default(), OutputTail::new(100));

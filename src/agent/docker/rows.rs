@@ -43,6 +43,8 @@ impl ContainerNetwork {
     pub fn gateways(&self) -> Vec<IpAddr> {
         let reported = self.subnets().iter().filter(|_| self.driver == "bridge");
         // Some engines append the prefix length.
-        reported.filter_map(|subnet| subnet.gateway.split('/').next()?.parse().ok()).collect()
+        reported
+            .filter_map(|subnet| subnet.gateway.split('/').next()?.parse().ok())
+            .collect()
     }
 }

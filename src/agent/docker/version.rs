@@ -13,16 +13,25 @@ pub struct ApiVersion {
 
 /// The newest version that this client was written against. It is preferred, so that a newer engine does not change the
 /// fields.
-const NEWEST: ApiVersion = ApiVersion { major: 1, minor: 51 };
+const NEWEST: ApiVersion = ApiVersion {
+    major: 1,
+    minor: 51,
+};
 
 /// Docker 1.12, the first release that reports container health.
-const OLDEST: ApiVersion = ApiVersion { major: 1, minor: 24 };
+const OLDEST: ApiVersion = ApiVersion {
+    major: 1,
+    minor: 24,
+};
 
 impl ApiVersion {
     /// Parses a version such as `1.44`.
     pub fn parse(text: &str) -> Option<ApiVersion> {
         let (major, minor) = text.split_once('.')?;
-        Some(ApiVersion { major: major.parse().ok()?, minor: minor.parse().ok()? })
+        Some(ApiVersion {
+            major: major.parse().ok()?,
+            minor: minor.parse().ok()?,
+        })
     }
 }
 
@@ -45,10 +54,14 @@ pub(super) struct EngineVersion {
 impl EngineVersion {
     /// The newest version that both sides support. If the engine has dropped all of ours, its oldest.
     pub fn agree(&self) -> Result<ApiVersion, DockerError> {
-        let newest = ApiVersion::parse(&self.newest).ok_or(DockerError::Answer { step: "version" })?;
+        let newest =
+            ApiVersion::parse(&self.newest).ok_or(DockerError::Answer { step: "version" })?;
         let oldest = ApiVersion::parse(&self.oldest).unwrap_or(OLDEST);
         if newest < OLDEST {
-            return Err(DockerError::TooOld { engine: newest, oldest: OLDEST });
+            return Err(DockerError::TooOld {
+                engine: newest,
+                oldest: OLDEST,
+            });
         }
         Ok(newest.min(NEWEST).max(oldest))
     }
@@ -59,19 +72,36 @@ mod tests {
     use super::{ApiVersion, EngineVersion};
 
     fn agreed(newest: &str, oldest: &str) -> Result<String, String> {
-        let engine = EngineVersion { newest: newest.to_owned(), oldest: oldest.to_owned() };
-        engine.agree().map(|version| version.to_string()).map_err(|error| error.to_string())
+        let engine = EngineVersion {
+            newest: newest.to_owned(),
+            oldest: oldest.to_owned(),
+        };
+        engine
+            .agree()
+            .map(|version| version.to_string())
+            .map_err(|error| error.to_string())
     }
 
     #[test]
     fn the_newest_version_that_both_know_is_spoken() {
-        for (newest, oldest, spoken) in
-            [("1.41", "1.12", "1.41"), ("1.52", "1.44", "1.51"), ("1.70", "1.60", "1.60"), ("2.3", "2.0", "2.0"), ("1.24", "", "1.24")]
-        {
-            assert_eq!(agreed(newest, oldest), Ok(spoken.to_owned()), "{newest}, {oldest}");
+        for (newest, oldest, spoken) in [
+            ("1.41", "1.12", "1.41"),
+            ("1.52", "1.44", "1.51"),
+            ("1.70", "1.60", "1.60"),
+            ("2.3", "2.0", "2.0"),
+            ("1.24", "", "1.24"),
+        ] {
+            assert_eq!(
+                agreed(newest, oldest),
+                Ok(spoken.to_owned()),
+                "{newest}, {oldest}"
+            );
         }
         let refused = agreed("1.23", "").expect_err("is too old");
-        assert!(refused.contains("1.23") && refused.contains("1.24"), "{refused}");
+        assert!(
+            refused.contains("1.23") && refused.contains("1.24"),
+            "{refused}"
+        );
         assert!(agreed("soon", "").is_err());
     }
 

@@ -5,7 +5,9 @@ use super::pool::{JoinError, PoolCommand, PublicPool, PublishedPool, UnknownMemb
 use super::query_replies::ReplySender;
 use super::streams::{OUTGOING, SlowPeer, StreamContext, StreamNotice, StreamWriter, dial};
 use super::wire::send_datagram;
-use crate::gossip::{EventKind, Gossip, GossipInput, GossipOutput, MemberEvent, Stats, StreamEvent, StreamId};
+use crate::gossip::{
+    EventKind, Gossip, GossipInput, GossipOutput, MemberEvent, Stats, StreamEvent, StreamId,
+};
 use crate::model::simulation::audit;
 use crate::model::{Instant, Machine};
 use crate::runtime::Runtime;
@@ -68,7 +70,12 @@ enum DriverEvent {
 
 impl<R: Runtime> Driver<R> {
     /// A driver without persistence and without a receiver for events.
-    pub fn new(machine: Gossip, udp: Arc<R::UdpSocket>, line: StreamContext<R>, published: Arc<PublishedPool>) -> Driver<R> {
+    pub fn new(
+        machine: Gossip,
+        udp: Arc<R::UdpSocket>,
+        line: StreamContext<R>,
+        published: Arc<PublishedPool>,
+    ) -> Driver<R> {
         Driver {
             machine,
             udp,
@@ -94,7 +101,9 @@ impl<R: Runtime> Driver<R> {
         loop {
             match self.wait(&mut inbox).await {
                 DriverEvent::Command(None) => return self.stop(None).await,
-                DriverEvent::Command(Some(PoolCommand::Stop { reply })) => return self.stop(Some(reply)).await,
+                DriverEvent::Command(Some(PoolCommand::Stop { reply })) => {
+                    return self.stop(Some(reply)).await;
+                }
                 DriverEvent::Command(Some(command)) => self.command(command).await,
                 DriverEvent::Datagram(datagram) => self.datagrams(datagram, &mut inbox).await,
                 DriverEvent::Arrival(arrival) => self.arrivals(arrival, &mut inbox).await,
@@ -112,7 +121,10 @@ impl<R: Runtime> Driver<R> {
     /// Inputs come before timers: after a process stall, queued acks must be processed before any member is suspected.
     async fn wait(&self, inbox: &mut Inbox) -> DriverEvent {
         audit("gossip", || self.machine.check_invariants());
-        let due = self.machine.poll_timeout().map_or_else(|| R::now() + IDLE, |due| due.at);
+        let due = self
+            .machine
+            .poll_timeout()
+            .map_or_else(|| R::now() + IDLE, |due| due.at);
         tokio::select! {
             biased;
             command = inbox.commands.recv() => DriverEvent::Command(command),
@@ -133,7 +145,11 @@ impl<R: Runtime> Driver<R> {
         while let Some((from, bytes)) = next {
             self.feed(GossipInput::Datagram { from, bytes }).await;
             left -= 1;
-            next = if left > 0 { inbox.datagrams.try_recv().ok() } else { None };
+            next = if left > 0 {
+                inbox.datagrams.try_recv().ok()
+            } else {
+                None
+            };
         }
     }
 
@@ -143,12 +159,18 @@ impl<R: Runtime> Driver<R> {
         while let Some(StreamNotice { id, event, writer }) = next {
             match (&event, writer) {
                 (_, Some(writer)) => drop(self.streams.insert(id, writer)),
-                (StreamEvent::Closed { .. } | StreamEvent::Refused { .. }, None) => drop(self.streams.remove(&id)),
+                (StreamEvent::Closed { .. } | StreamEvent::Refused { .. }, None) => {
+                    drop(self.streams.remove(&id))
+                }
                 (StreamEvent::Opened | StreamEvent::Frame(_), None) => {}
             }
             self.feed(GossipInput::Stream { id, event }).await;
             left -= 1;
-            next = if left > 0 { inbox.arrivals.try_recv().ok() } else { None };
+            next = if left > 0 {
+                inbox.arrivals.try_recv().ok()
+            } else {
+                None
+            };
         }
     }
 
@@ -157,7 +179,11 @@ impl<R: Runtime> Driver<R> {
             PoolCommand::Join { addrs, reply } => {
                 self.tickets += 1;
                 self.joins.insert(self.tickets, reply);
-                self.feed(GossipInput::Join { ticket: self.tickets, addrs }).await;
+                self.feed(GossipInput::Join {
+                    ticket: self.tickets,
+                    addrs,
+                })
+                .await;
             }
             PoolCommand::Leave { reply } => {
                 self.leavers.push(reply);
@@ -166,9 +192,17 @@ impl<R: Runtime> Driver<R> {
             PoolCommand::ForceLeave { name, prune, reply } => {
                 let known = self.machine.member(&name).is_some();
                 if known {
-                    self.feed(GossipInput::ForceLeave { name: name.clone(), prune }).await;
+                    self.feed(GossipInput::ForceLeave {
+                        name: name.clone(),
+                        prune,
+                    })
+                    .await;
                 }
-                let _nobody_waits = reply.send(if known { Ok(()) } else { Err(UnknownMember { name }) });
+                let _nobody_waits = reply.send(if known {
+                    Ok(())
+                } else {
+                    Err(UnknownMember { name })
+                });
             }
             PoolCommand::KnownClusters { clusters, reply } => {
                 self.feed(GossipInput::KnownClusters(clusters)).await;
@@ -191,9 +225,16 @@ impl<R: Runtime> Driver<R> {
                 self.tickets += 1;
                 self.askers.insert(self.tickets, asker);
                 let id = u128::from(R::random()) << 64 | u128::from(R::random());
-                self.feed(GossipInput::Ask { ticket: self.tickets, id, ask }).await;
+                self.feed(GossipInput::Ask {
+                    ticket: self.tickets,
+                    id,
+                    ask,
+                })
+                .await;
             }
-            PoolCommand::Say { question, word } => self.feed(GossipInput::Say { question, word }).await,
+            PoolCommand::Say { question, word } => {
+                self.feed(GossipInput::Say { question, word }).await
+            }
             PoolCommand::Coordinates { reply } => {
                 let _nobody_waits = reply.send(self.machine.coordinates());
             }
@@ -208,30 +249,50 @@ impl<R: Runtime> Driver<R> {
             }
             let Some(id) = self.overrun.pop() else { return };
             if self.streams.remove(&id).is_some() {
-                self.published.streams_overrun.fetch_add(1, Ordering::Relaxed);
+                self.published
+                    .streams_overrun
+                    .fetch_add(1, Ordering::Relaxed);
                 let reason = "the other side does not read what is sent".to_owned();
-                self.machine.handle(R::now(), GossipInput::Stream { id, event: StreamEvent::Closed { reason } });
+                self.machine.handle(
+                    R::now(),
+                    GossipInput::Stream {
+                        id,
+                        event: StreamEvent::Closed { reason },
+                    },
+                );
             }
         }
     }
 
     async fn act(&mut self, output: GossipOutput) {
         match output {
-            GossipOutput::Send { to, bytes } => send_datagram(&*self.udp, to, &self.line.encryption.outgoing(&bytes)).await,
+            GossipOutput::Send { to, bytes } => {
+                send_datagram(&*self.udp, to, &self.line.encryption.outgoing(&bytes)).await
+            }
             GossipOutput::Dial { id, to } => {
                 let (writer, outgoing) = StreamWriter::new(OUTGOING);
                 self.streams.insert(id, writer);
                 drop(R::spawn(dial::<R>(self.line.clone(), id, to, outgoing)));
             }
             GossipOutput::StreamSend { id, frame } => {
-                if self.streams.get(&id).is_some_and(|writer| writer.write(frame) == Err(SlowPeer)) {
+                if self
+                    .streams
+                    .get(&id)
+                    .is_some_and(|writer| writer.write(frame) == Err(SlowPeer))
+                {
                     self.overrun.push(id);
                 }
             }
             GossipOutput::StreamClose { id } => drop(self.streams.remove(&id)),
             GossipOutput::Event(event) => self.events.push(event),
-            GossipOutput::Conflict(conflict) => tracing::warn!(%conflict, "gossip: member rejected"),
-            GossipOutput::Joined { ticket, contacted, failures } => self.joined(ticket, contacted, failures),
+            GossipOutput::Conflict(conflict) => {
+                tracing::warn!(%conflict, "gossip: member rejected")
+            }
+            GossipOutput::Joined {
+                ticket,
+                contacted,
+                failures,
+            } => self.joined(ticket, contacted, failures),
             GossipOutput::Fired(event) => self.notify_public(PublicPool::Event(event)),
             GossipOutput::Asked(question) => self.notify_public(PublicPool::Question(question)),
             GossipOutput::Said { ticket, by, word } => {
@@ -297,7 +358,11 @@ impl<R: Runtime> Driver<R> {
         }
         for event in std::mem::take(&mut self.events) {
             log(&event);
-            self.published.member_counts.lock().expect("no panic while held").count(event.kind, event.member.name(), now);
+            self.published
+                .member_counts
+                .lock()
+                .expect("no panic while held")
+                .count(event.kind, event.member.name(), now);
             self.published.subscribers.publish(&event);
         }
     }
@@ -308,7 +373,11 @@ impl<R: Runtime> Driver<R> {
         }
         if let Some(member_file) = &self.member_file {
             let (done, flushed) = oneshot::channel();
-            if member_file.send(MemberFileRequest::Flush(done)).await.is_ok() {
+            if member_file
+                .send(MemberFileRequest::Flush(done))
+                .await
+                .is_ok()
+            {
                 let _its_task_is_gone = flushed.await;
             }
         }
@@ -321,7 +390,12 @@ impl<R: Runtime> Driver<R> {
 
 fn log(event: &MemberEvent) {
     let (name, addr) = (event.member.name(), event.member.addr());
-    let by = event.by.iter().map(|name| name.as_str()).collect::<Vec<_>>().join(", ");
+    let by = event
+        .by
+        .iter()
+        .map(|name| name.as_str())
+        .collect::<Vec<_>>()
+        .join(", ");
     match event.kind {
         EventKind::Joined => tracing::info!(%name, %addr, "member joined"),
         EventKind::Updated => tracing::info!(%name, %addr, "member updated"),

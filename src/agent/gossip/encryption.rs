@@ -58,7 +58,10 @@ pub struct PoolEncryption<R: Runtime> {
 impl<R: Runtime> PoolEncryption<R> {
     /// Loads the keys from `file`, or else from the configuration. The file wins, because the keys may have been
     /// rotated since. Errors name the file.
-    pub async fn open(setup: &GossipEncryption, file: Option<(R::Disk, String)>) -> io::Result<PoolEncryption<R>> {
+    pub async fn open(
+        setup: &GossipEncryption,
+        file: Option<(R::Disk, String)>,
+    ) -> io::Result<PoolEncryption<R>> {
         let file = file.filter(|_| setup.keyring_file);
         let kept = match &file {
             Some((disk, name)) => read_ring(disk, name)?,
@@ -67,14 +70,19 @@ impl<R: Runtime> PoolEncryption<R> {
         let ring = match (kept, &setup.key) {
             (Some(ring), Some(key)) if !ring.keys().any(|known| known == key) => {
                 let file = file.as_ref().map_or("", |(_, name)| name);
-                tracing::warn!(file, "the keyring does not have the key that encrypt gives: its own keys are used");
+                tracing::warn!(
+                    file,
+                    "the keyring does not have the key that encrypt gives: its own keys are used"
+                );
                 Some(ring)
             }
             (Some(ring), _) => Some(ring),
             (None, Some(key)) => {
                 let ring = Keyring::new(key.clone());
                 if let Some((disk, name)) = &file {
-                    write_ring(disk, name, &ring).await.map_err(|error| named(&error, name))?;
+                    write_ring(disk, name, &ring)
+                        .await
+                        .map_err(|error| named(&error, name))?;
                 }
                 Some(ring)
             }
@@ -94,7 +102,15 @@ impl<R: Runtime> PoolEncryption<R> {
     /// A pool without encryption.
     pub fn off() -> PoolEncryption<R> {
         let (unopened, complained) = (AtomicU64::new(0), AtomicU64::new(0));
-        PoolEncryption { ring: None, file: None, takes_clear: true, speaks_clear: true, changing: Mutex::new(()), unopened, complained }
+        PoolEncryption {
+            ring: None,
+            file: None,
+            takes_clear: true,
+            speaks_clear: true,
+            changing: Mutex::new(()),
+            unopened,
+            complained,
+        }
     }
 
     /// The current keyring; `None` if gossip is not encrypted.
@@ -105,7 +121,9 @@ impl<R: Runtime> PoolEncryption<R> {
     /// Encrypts `content`, unless this pool sends plaintext.
     pub(super) fn outgoing<'a>(&self, content: &'a [u8]) -> Cow<'a, [u8]> {
         match &self.ring {
-            Some(ring) if !self.speaks_clear => Cow::Owned(ring.load().seal(&nonce::<R>(), content)),
+            Some(ring) if !self.speaks_clear => {
+                Cow::Owned(ring.load().seal(&nonce::<R>(), content))
+            }
             Some(_) | None => Cow::Borrowed(content),
         }
     }
@@ -131,7 +149,16 @@ impl<R: Runtime> PoolEncryption<R> {
             return;
         }
         // Only one of several concurrent tasks logs.
-        if self.complained.compare_exchange(last, now.as_nanos().max(1), Ordering::Relaxed, Ordering::Relaxed).is_ok() {
+        if self
+            .complained
+            .compare_exchange(
+                last,
+                now.as_nanos().max(1),
+                Ordering::Relaxed,
+                Ordering::Relaxed,
+            )
+            .is_ok()
+        {
             tracing::warn!(%from, why, messages, "gossip: cannot decrypt a message; do all agents have the same key in encrypt?");
         }
     }
@@ -143,7 +170,13 @@ impl<R: Runtime> PoolEncryption<R> {
 
     /// Encrypts `content` even if this pool sends plaintext. `None` without keys.
     pub fn seal_secret(&self, content: &[u8]) -> Option<Bytes> {
-        Some(self.ring.as_ref()?.load().seal(&nonce::<R>(), content).into())
+        Some(
+            self.ring
+                .as_ref()?
+                .load()
+                .seal(&nonce::<R>(), content)
+                .into(),
+        )
     }
 
     /// Decrypts the output of [`PoolEncryption::seal_secret`] with any key of the keyring.
@@ -153,12 +186,19 @@ impl<R: Runtime> PoolEncryption<R> {
 
     /// Persists the change, then applies it.
     pub async fn change(&self, change: KeyringChange) -> Result<(), KeyringChangeError> {
-        let Some(ring) = &self.ring else { return Err(KeyringChangeError::Off) };
+        let Some(ring) = &self.ring else {
+            return Err(KeyringChangeError::Off);
+        };
         let _one_at_a_time = self.changing.lock().await;
         let mut next = Keyring::clone(&ring.load());
         next.change(change)?;
         if let Some((disk, name)) = &self.file {
-            write_ring(disk, name, &next).await.map_err(|cause| KeyringChangeError::Disk { file: name.clone(), cause })?;
+            write_ring(disk, name, &next)
+                .await
+                .map_err(|cause| KeyringChangeError::Disk {
+                    file: name.clone(),
+                    cause,
+                })?;
         }
         ring.store(Arc::new(next));
         Ok(())
@@ -167,7 +207,9 @@ impl<R: Runtime> PoolEncryption<R> {
 
 impl<R: Runtime> fmt::Debug for PoolEncryption<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PoolEncryption").field("encrypted", &self.ring.is_some()).finish_non_exhaustive()
+        f.debug_struct("PoolEncryption")
+            .field("encrypted", &self.ring.is_some())
+            .finish_non_exhaustive()
     }
 }
 
@@ -185,13 +227,23 @@ fn read_ring<D: Disk>(disk: &D, name: &str) -> io::Result<Option<Keyring>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(named(&error, name)),
     };
-    parse_ring(&bytes).map(Some).map_err(|why| io::Error::new(io::ErrorKind::InvalidData, format!("keyring file {name}: {why}")))
+    parse_ring(&bytes).map(Some).map_err(|why| {
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("keyring file {name}: {why}"),
+        )
+    })
 }
 
 /// The error never contains a key.
 pub fn parse_ring(bytes: &[u8]) -> Result<Keyring, String> {
-    let texts: Vec<String> = serde_json::from_slice(bytes)
-        .map_err(|error| format!("must be a JSON list of keys in base64: line {}, column {}", error.line(), error.column()))?;
+    let texts: Vec<String> = serde_json::from_slice(bytes).map_err(|error| {
+        format!(
+            "must be a JSON list of keys in base64: line {}, column {}",
+            error.line(),
+            error.column()
+        )
+    })?;
     let mut ring: Option<Keyring> = None;
     for (n, text) in texts.iter().enumerate() {
         let wrong = |why: &dyn fmt::Display| format!("key {}: {why}", n + 1);
@@ -237,7 +289,10 @@ mod tests {
     }
 
     fn setup(n: Option<u8>) -> GossipEncryption {
-        GossipEncryption { key: n.map(key), ..GossipEncryption::default() }
+        GossipEncryption {
+            key: n.map(key),
+            ..GossipEncryption::default()
+        }
     }
 
     fn in_memory(setup: &GossipEncryption) -> PoolEncryption<Tokio> {
@@ -252,21 +307,41 @@ mod tests {
 
     #[test]
     fn encryption_is_turned_on_in_steps_that_part_nobody() {
-        let step =
-            |incoming, outgoing| in_memory(&GossipEncryption { verify_incoming: incoming, verify_outgoing: outgoing, ..setup(Some(1)) });
-        let steps = [PoolEncryption::off(), step(false, false), step(false, true), step(true, true)];
+        let step = |incoming, outgoing| {
+            in_memory(&GossipEncryption {
+                verify_incoming: incoming,
+                verify_outgoing: outgoing,
+                ..setup(Some(1))
+            })
+        };
+        let steps = [
+            PoolEncryption::off(),
+            step(false, false),
+            step(false, true),
+            step(true, true),
+        ];
         for pair in steps.windows(2) {
             assert!(hears(&pair[0], &pair[1]) && hears(&pair[1], &pair[0]));
         }
-        assert!(!hears(&steps[3], &steps[0]) && !hears(&steps[0], &steps[3]), "a closed pool and an open one do not understand each other");
+        assert!(
+            !hears(&steps[3], &steps[0]) && !hears(&steps[0], &steps[3]),
+            "a closed pool and an open one do not understand each other"
+        );
     }
 
     #[test]
     fn the_file_keeps_what_was_changed_and_wins_over_the_configuration() {
-        let dir = std::env::temp_dir().join(format!("muster-keyring-{}-{}", std::process::id(), Tokio::random()));
+        let dir = std::env::temp_dir().join(format!(
+            "muster-keyring-{}-{}",
+            std::process::id(),
+            Tokio::random()
+        ));
         let disk = Tokio::disk(&dir).unwrap();
         let open = |setup: &GossipEncryption| {
-            Tokio::block_on(PoolEncryption::<Tokio>::open(setup, Some((disk.clone(), "serf/local.keyring".to_owned()))))
+            Tokio::block_on(PoolEncryption::<Tokio>::open(
+                setup,
+                Some((disk.clone(), "serf/local.keyring".to_owned())),
+            ))
         };
         let first = open(&setup(Some(1))).unwrap();
         Tokio::block_on(async {
@@ -275,19 +350,42 @@ mod tests {
             assert!(first.change(KeyringChange::Use(key(3))).await.is_err());
         });
         for later in [setup(None), setup(Some(1)), setup(Some(3))] {
-            let keys: Vec<GossipKey> = open(&later).unwrap().keyring().unwrap().keys().cloned().collect();
-            assert_eq!(keys, [key(2), key(1)], "as Consul: encrypted even when the key is gone from the configuration");
+            let keys: Vec<GossipKey> = open(&later)
+                .unwrap()
+                .keyring()
+                .unwrap()
+                .keys()
+                .cloned()
+                .collect();
+            assert_eq!(
+                keys,
+                [key(2), key(1)],
+                "as Consul: encrypted even when the key is gone from the configuration"
+            );
         }
-        let without_file = GossipEncryption { keyring_file: false, ..setup(None) };
+        let without_file = GossipEncryption {
+            keyring_file: false,
+            ..setup(None)
+        };
         assert!(open(&without_file).unwrap().keyring().is_none());
         disk.create("serf/local.keyring").unwrap();
-        assert!(open(&setup(None)).unwrap_err().to_string().contains("serf/local.keyring"), "an empty file is damaged, not no keys");
+        assert!(
+            open(&setup(None))
+                .unwrap_err()
+                .to_string()
+                .contains("serf/local.keyring"),
+            "an empty file is damaged, not no keys"
+        );
         std::fs::remove_dir_all(dir).unwrap();
     }
 
     #[test]
     fn a_damaged_file_is_told_without_its_content() {
-        for (text, expected) in [("[]", "no keys present"), ("[\"c2VjcmV0\"]", "16, 24 or 32 bytes"), ("[\"c2VjcmV0\"", "JSON list")] {
+        for (text, expected) in [
+            ("[]", "no keys present"),
+            ("[\"c2VjcmV0\"]", "16, 24 or 32 bytes"),
+            ("[\"c2VjcmV0\"", "JSON list"),
+        ] {
             let why = parse_ring(text.as_bytes()).unwrap_err();
             assert!(why.contains(expected) && !why.contains("c2VjcmV0"), "{why}");
         }
@@ -297,7 +395,14 @@ mod tests {
     fn a_wrong_key_is_counted_each_time() {
         let encryption = in_memory(&setup(Some(1)));
         assert_eq!(
-            encryption.incoming(in_memory(&setup(Some(2))).outgoing(&HELLO).into_owned().into()).unwrap_err(),
+            encryption
+                .incoming(
+                    in_memory(&setup(Some(2)))
+                        .outgoing(&HELLO)
+                        .into_owned()
+                        .into()
+                )
+                .unwrap_err(),
             "No installed keys could decrypt the message"
         );
         for _ in 0..3 {

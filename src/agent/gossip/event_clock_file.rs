@@ -33,7 +33,11 @@ impl<D: Disk> ClockFile<D> {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let file = disk.create(name)?;
-                return Ok(ClockFile { file, clocks: Clocks::default(), turn: 0 });
+                return Ok(ClockFile {
+                    file,
+                    clocks: Clocks::default(),
+                    turn: 0,
+                });
             }
             Err(error) => return Err(error),
         };
@@ -41,7 +45,11 @@ impl<D: Disk> ClockFile<D> {
         let clocks = places.into_iter().flatten().fold(Clocks::default(), later);
         // The newest slot stays intact while the other is written.
         let turn = u64::from(places[0] == Some(clocks));
-        Ok(ClockFile { file: disk.open(name)?, clocks, turn })
+        Ok(ClockFile {
+            file: disk.open(name)?,
+            clocks,
+            turn,
+        })
     }
 
     pub fn clocks(&self) -> Clocks {
@@ -54,7 +62,8 @@ impl<D: Disk> ClockFile<D> {
         if next == self.clocks {
             return Ok(());
         }
-        self.file.write_at(self.turn * PLACE as u64, &written(next))?;
+        self.file
+            .write_at(self.turn * PLACE as u64, &written(next))?;
         (self.clocks, self.turn) = (next, 1 - self.turn);
         Ok(())
     }
@@ -62,7 +71,10 @@ impl<D: Disk> ClockFile<D> {
 
 /// The maximum of each clock.
 pub(super) fn later(one: Clocks, other: Clocks) -> Clocks {
-    Clocks { events: one.events.max(other.events), questions: one.questions.max(other.questions) }
+    Clocks {
+        events: one.events.max(other.events),
+        questions: one.questions.max(other.questions),
+    }
 }
 
 fn written(clocks: Clocks) -> Vec<u8> {
@@ -101,12 +113,22 @@ mod tests {
         let disk = Tokio::disk(&dir.0).unwrap();
         let mut file = ClockFile::open(&disk, NAME).unwrap();
         assert_eq!(file.clocks(), Clocks::default());
-        for (noted, found) in [((3, 1), (3, 1)), ((7, 0), (7, 1)), ((5, 9), (7, 9)), ((7, 9), (7, 9)), ((8, 9), (8, 9))] {
+        for (noted, found) in [
+            ((3, 1), (3, 1)),
+            ((7, 0), (7, 1)),
+            ((5, 9), (7, 9)),
+            ((7, 9), (7, 9)),
+            ((8, 9), (8, 9)),
+        ] {
             file.note(clocks(noted.0, noted.1)).unwrap();
             file = ClockFile::open(&disk, NAME).unwrap();
             assert_eq!(file.clocks(), clocks(found.0, found.1));
         }
-        assert_eq!(disk.read(NAME).unwrap().len(), 2 * PLACE, "it does not grow");
+        assert_eq!(
+            disk.read(NAME).unwrap().len(),
+            2 * PLACE,
+            "it does not grow"
+        );
     }
 
     #[test]
@@ -116,14 +138,27 @@ mod tests {
         let mut file = ClockFile::open(&disk, NAME).unwrap();
         (1..=4).for_each(|at| file.note(clocks(at, 0)).unwrap());
         // The fourth write is in the second slot.
-        disk.open(NAME).unwrap().write_at(PLACE as u64 + 2, &[0xff]).unwrap();
+        disk.open(NAME)
+            .unwrap()
+            .write_at(PLACE as u64 + 2, &[0xff])
+            .unwrap();
         let mut file = ClockFile::open(&disk, NAME).unwrap();
         assert_eq!(file.clocks(), clocks(3, 0));
         file.note(clocks(9, 0)).unwrap();
-        disk.open(NAME).unwrap().write_at(PLACE as u64 + 2, &[0xff]).unwrap();
-        assert_eq!(ClockFile::open(&disk, NAME).unwrap().clocks(), clocks(3, 0), "the good place was left alone");
+        disk.open(NAME)
+            .unwrap()
+            .write_at(PLACE as u64 + 2, &[0xff])
+            .unwrap();
+        assert_eq!(
+            ClockFile::open(&disk, NAME).unwrap().clocks(),
+            clocks(3, 0),
+            "the good place was left alone"
+        );
         disk.create(NAME).unwrap().write_at(0, &[0xff; 5]).unwrap();
-        assert_eq!(ClockFile::open(&disk, NAME).unwrap().clocks(), Clocks::default());
+        assert_eq!(
+            ClockFile::open(&disk, NAME).unwrap().clocks(),
+            Clocks::default()
+        );
     }
 
     #[test]

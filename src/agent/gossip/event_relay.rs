@@ -41,8 +41,14 @@ pub(super) async fn relay_events<D: Disk>(
 
 fn time_of(what: &PublicPool) -> Clocks {
     match what {
-        PublicPool::Event(event) => Clocks { events: event.at, ..Clocks::default() },
-        PublicPool::Question(query) => Clocks { questions: query.at, ..Clocks::default() },
+        PublicPool::Event(event) => Clocks {
+            events: event.at,
+            ..Clocks::default()
+        },
+        PublicPool::Question(query) => Clocks {
+            questions: query.at,
+            ..Clocks::default()
+        },
     }
 }
 
@@ -57,7 +63,17 @@ mod tests {
 
     fn event(at: u64) -> PublicPool {
         let (name, payload) = ("deploy".to_owned(), Default::default());
-        PublicPool::Event(UserEvent { id: u128::from(at), at, name, payload, scope: Scope::default(), after: Vec::new() }.into())
+        PublicPool::Event(
+            UserEvent {
+                id: u128::from(at),
+                at,
+                name,
+                payload,
+                scope: Scope::default(),
+                after: Vec::new(),
+            }
+            .into(),
+        )
     }
 
     #[test]
@@ -70,8 +86,18 @@ mod tests {
             let task = Tokio::spawn(relay_events(waiting, teller, Some(noted())));
             for (at, known) in [(4, 4), (3, 4), (9, 9)] {
                 gossip.send(event(at)).await.unwrap();
-                assert_eq!(agent.recv().await, Some(event(at)), "in the order of gossip");
-                assert_eq!(noted().clocks(), Clocks { events: known, questions: 0 });
+                assert_eq!(
+                    agent.recv().await,
+                    Some(event(at)),
+                    "in the order of gossip"
+                );
+                assert_eq!(
+                    noted().clocks(),
+                    Clocks {
+                        events: known,
+                        questions: 0
+                    }
+                );
             }
             drop(gossip);
             assert_eq!(agent.recv().await, None, "it ends with gossip");

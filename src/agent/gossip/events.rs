@@ -60,20 +60,28 @@ impl Subscribers {
     pub fn subscribe(&self) -> EventReader {
         let (sender, queue) = mpsc::channel(EVENT_QUEUE);
         let overflowed = Arc::new(AtomicBool::new(false));
-        self.all.lock().expect("no panic while held").push(Subscriber { queue: sender, overflowed: overflowed.clone() });
+        self.all
+            .lock()
+            .expect("no panic while held")
+            .push(Subscriber {
+                queue: sender,
+                overflowed: overflowed.clone(),
+            });
         EventReader { queue, overflowed }
     }
 
     pub fn publish(&self, event: &MemberEvent) {
         let mut all = self.all.lock().expect("no panic while held");
-        all.retain(|subscriber| match subscriber.queue.try_send(event.clone()) {
-            Ok(()) => true,
-            Err(mpsc::error::TrySendError::Full(_)) => {
-                subscriber.overflowed.store(true, Ordering::Release);
-                true
-            }
-            Err(mpsc::error::TrySendError::Closed(_)) => false,
-        });
+        all.retain(
+            |subscriber| match subscriber.queue.try_send(event.clone()) {
+                Ok(()) => true,
+                Err(mpsc::error::TrySendError::Full(_)) => {
+                    subscriber.overflowed.store(true, Ordering::Release);
+                    true
+                }
+                Err(mpsc::error::TrySendError::Closed(_)) => false,
+            },
+        );
     }
 
     /// Ends every reader's stream after its queued events.
@@ -92,9 +100,23 @@ mod tests {
     fn event(incarnation: u64) -> MemberEvent {
         let name = NodeName::parse("n1").unwrap();
         let addr = "127.0.0.1:8301".parse().unwrap();
-        let profile = Profile { name, addr, tags: Default::default(), versions: Versions::OURS };
-        let member = Member { profile: profile.into(), status: MemberStatus::Alive, doubt: Doubt::Trusted, incarnation };
-        MemberEvent { kind: EventKind::Joined, member, by: Vec::new() }
+        let profile = Profile {
+            name,
+            addr,
+            tags: Default::default(),
+            versions: Versions::OURS,
+        };
+        let member = Member {
+            profile: profile.into(),
+            status: MemberStatus::Alive,
+            doubt: Doubt::Trusted,
+            incarnation,
+        };
+        MemberEvent {
+            kind: EventKind::Joined,
+            member,
+            by: Vec::new(),
+        }
     }
 
     #[test]

@@ -20,8 +20,13 @@ pub(super) struct MemberCounts {
 impl MemberCounts {
     pub fn count(&mut self, kind: EventKind, member: &NodeName, now: Instant) {
         *self.events.entry(kind).or_default() += 1;
-        let failed = if kind == EventKind::Failed { self.failed.insert(member.clone(), now) } else { self.failed.remove(member) };
-        self.flaps += u64::from(kind == EventKind::Joined && failed.is_some_and(|at| now.since(at) < FLAP));
+        let failed = if kind == EventKind::Failed {
+            self.failed.insert(member.clone(), now)
+        } else {
+            self.failed.remove(member)
+        };
+        self.flaps +=
+            u64::from(kind == EventKind::Joined && failed.is_some_and(|at| now.since(at) < FLAP));
     }
 
     pub fn metrics(&self) -> [Metric; 5] {
@@ -45,9 +50,20 @@ mod tests {
     #[test]
     fn only_a_member_that_is_back_soon_has_flapped() {
         let (mut counts, name) = (MemberCounts::default(), NodeName::parse("n1").unwrap());
-        for (kind, minutes) in [(Joined, 0), (Failed, 1), (Joined, 1), (Failed, 2), (Joined, 3), (Failed, 4), (Reaped, 4)] {
+        for (kind, minutes) in [
+            (Joined, 0),
+            (Failed, 1),
+            (Joined, 1),
+            (Failed, 2),
+            (Joined, 3),
+            (Failed, 4),
+            (Reaped, 4),
+        ] {
             counts.count(kind, &name, Instant::ZERO + FLAP * minutes);
         }
-        assert_eq!((counts.events[&Joined], counts.flaps, counts.failed.len()), (3, 1, 0));
+        assert_eq!(
+            (counts.events[&Joined], counts.flaps, counts.failed.len()),
+            (3, 1, 0)
+        );
     }
 }

@@ -50,12 +50,22 @@ impl<D: Disk> MemberFileWriter<D> {
         }
         let memory = match disk.read(&name) {
             // Consul needs its file to start here again, and its members are not ours.
-            Ok(bytes) if is_member_file(&bytes) && !name.ends_with(BESIDE_CONSUL) => return Self::open(disk, name + BESIDE_CONSUL),
+            Ok(bytes) if is_member_file(&bytes) && !name.ends_with(BESIDE_CONSUL) => {
+                return Self::open(disk, name + BESIDE_CONSUL);
+            }
             Ok(bytes) => MemberFile::read(&bytes),
             Err(error) if error.kind() == io::ErrorKind::NotFound => MemberFile::default(),
             Err(error) => return Err(error),
         };
-        Ok((MemberFileWriter { disk, name, written: memory.clone(), length: None }, memory))
+        Ok((
+            MemberFileWriter {
+                disk,
+                name,
+                written: memory.clone(),
+                length: None,
+            },
+            memory,
+        ))
     }
 
     /// Serves requests until the driver is gone.
@@ -85,7 +95,9 @@ impl<D: Disk> MemberFileWriter<D> {
 
     async fn write(&mut self, next: MemberFile) -> io::Result<()> {
         let records = self.written.difference(&next);
-        let fits = self.length.filter(|length| *length <= SMALL.max(BLOAT * member_memory::write(&next.records()).len() as u64));
+        let fits = self.length.filter(|length| {
+            *length <= SMALL.max(BLOAT * member_memory::write(&next.records()).len() as u64)
+        });
         let Some(length) = fits else {
             let bytes = member_memory::write(&next.records());
             replace_file(&self.disk, &self.name, &bytes).await?;
@@ -116,9 +128,20 @@ impl<D: Disk> MemberFileWriter<D> {
 /// The desired contents. Failed members are kept, because the cause may be a partition.
 fn current(published: &PublishedPool, sought: &mut MemberFile) -> MemberFile {
     let (members, local) = (published.members.load(), published.local.load());
-    sought.members.retain(|name, addr| !members.iter().any(|member| member.name() == name || member.addr() == *addr));
-    let mut next = MemberFile { members: sought.members.clone(), incarnation: Some(local.incarnation), left: None };
-    for member in members.iter().filter(|member| member.name() != local.name()) {
+    sought.members.retain(|name, addr| {
+        !members
+            .iter()
+            .any(|member| member.name() == name || member.addr() == *addr)
+    });
+    let mut next = MemberFile {
+        members: sought.members.clone(),
+        incarnation: Some(local.incarnation),
+        left: None,
+    };
+    for member in members
+        .iter()
+        .filter(|member| member.name() != local.name())
+    {
         match member.status {
             MemberStatus::Alive | MemberStatus::Leaving | MemberStatus::Failed => {
                 next.members.insert(member.name().clone(), member.addr());
@@ -126,6 +149,7 @@ fn current(published: &PublishedPool, sought: &mut MemberFile) -> MemberFile {
             MemberStatus::None | MemberStatus::Left => {}
         }
     }
-    next.left = matches!(local.status, MemberStatus::Leaving | MemberStatus::Left).then_some(LeftInOrder);
+    next.left =
+        matches!(local.status, MemberStatus::Leaving | MemberStatus::Left).then_some(LeftInOrder);
     next
 }

@@ -52,7 +52,10 @@ impl MemberFile {
             bytes = rest;
         }
         if !bytes.is_empty() {
-            tracing::warn!(bytes = bytes.len(), "the end of the gossip snapshot is torn and ignored");
+            tracing::warn!(
+                bytes = bytes.len(),
+                "the end of the gossip snapshot is torn and ignored"
+            );
         }
         memory
     }
@@ -68,19 +71,48 @@ impl MemberFile {
 
     /// The shortest list of records with the same state.
     pub fn records(&self) -> Vec<MemberFileLine> {
-        let members = self.members.iter().map(|(name, addr)| MemberFileLine::Member { name: name.clone(), addr: *addr });
-        let rest = self.incarnation.map(MemberFileLine::Incarnation).into_iter().chain(self.left.map(|LeftInOrder| MemberFileLine::Left));
+        let members = self
+            .members
+            .iter()
+            .map(|(name, addr)| MemberFileLine::Member {
+                name: name.clone(),
+                addr: *addr,
+            });
+        let rest = self
+            .incarnation
+            .map(MemberFileLine::Incarnation)
+            .into_iter()
+            .chain(self.left.map(|LeftInOrder| MemberFileLine::Left));
         members.chain(rest).collect()
     }
 
     /// The records that turn this state into `next`.
     pub fn difference(&self, next: &MemberFile) -> Vec<MemberFileLine> {
-        let gone = self.members.keys().filter(|name| !next.members.contains_key(*name));
-        let mut records: Vec<MemberFileLine> = gone.map(|name| MemberFileLine::Gone { name: name.clone() }).collect();
-        let moved = next.members.iter().filter(|(name, addr)| self.members.get(*name) != Some(*addr));
-        records.extend(moved.map(|(name, addr)| MemberFileLine::Member { name: name.clone(), addr: *addr }));
-        records.extend(next.incarnation.filter(|now| self.incarnation != Some(*now)).map(MemberFileLine::Incarnation));
-        records.extend(next.left.filter(|_| self.left.is_none()).map(|LeftInOrder| MemberFileLine::Left));
+        let gone = self
+            .members
+            .keys()
+            .filter(|name| !next.members.contains_key(*name));
+        let mut records: Vec<MemberFileLine> = gone
+            .map(|name| MemberFileLine::Gone { name: name.clone() })
+            .collect();
+        let moved = next
+            .members
+            .iter()
+            .filter(|(name, addr)| self.members.get(*name) != Some(*addr));
+        records.extend(moved.map(|(name, addr)| MemberFileLine::Member {
+            name: name.clone(),
+            addr: *addr,
+        }));
+        records.extend(
+            next.incarnation
+                .filter(|now| self.incarnation != Some(*now))
+                .map(MemberFileLine::Incarnation),
+        );
+        records.extend(
+            next.left
+                .filter(|_| self.left.is_none())
+                .map(|LeftInOrder| MemberFileLine::Left),
+        );
         records
     }
 }
@@ -105,7 +137,10 @@ fn take(bytes: &[u8]) -> Option<(MemberFileLine, &[u8])> {
     if crc32fast::hash(body) != u32::from_le_bytes([e, f, g, h]) {
         return None;
     }
-    Some((codec::decode("gossip snapshot record", VERSION, body).ok()?, &rest[length..]))
+    Some((
+        codec::decode("gossip snapshot record", VERSION, body).ok()?,
+        &rest[length..],
+    ))
 }
 
 #[cfg(test)]
@@ -114,18 +149,32 @@ mod tests {
     use crate::model::NodeName;
 
     fn member(n: u16) -> MemberFileLine {
-        MemberFileLine::Member { name: NodeName::parse(&format!("n{n}")).unwrap(), addr: ([127, 0, 0, 1], n).into() }
+        MemberFileLine::Member {
+            name: NodeName::parse(&format!("n{n}")).unwrap(),
+            addr: ([127, 0, 0, 1], n).into(),
+        }
     }
 
     fn gone(n: u16) -> MemberFileLine {
-        MemberFileLine::Gone { name: NodeName::parse(&format!("n{n}")).unwrap() }
+        MemberFileLine::Gone {
+            name: NodeName::parse(&format!("n{n}")).unwrap(),
+        }
     }
 
     #[test]
     fn what_was_written_is_read() {
-        let memory = MemberFile::read(&write(&[member(1), member(2), gone(1), MemberFileLine::Incarnation(7), MemberFileLine::Left]));
+        let memory = MemberFile::read(&write(&[
+            member(1),
+            member(2),
+            gone(1),
+            MemberFileLine::Incarnation(7),
+            MemberFileLine::Left,
+        ]));
         assert_eq!(memory.members.len(), 1);
-        assert_eq!((memory.incarnation, memory.left), (Some(7), Some(LeftInOrder)));
+        assert_eq!(
+            (memory.incarnation, memory.left),
+            (Some(7), Some(LeftInOrder))
+        );
         assert_eq!(MemberFile::read(&write(&memory.records())), memory);
     }
 
@@ -134,7 +183,11 @@ mod tests {
         let bytes = write(&[member(1), member(2), member(3)]);
         let two = write(&[member(1), member(2)]).len();
         for cut in two..bytes.len() {
-            assert_eq!(MemberFile::read(&bytes[..cut]).members.len(), 2, "cut at {cut}");
+            assert_eq!(
+                MemberFile::read(&bytes[..cut]).members.len(),
+                2,
+                "cut at {cut}"
+            );
         }
         let mut flipped = bytes.clone();
         flipped[two + 12] ^= 1;
@@ -144,8 +197,17 @@ mod tests {
 
     #[test]
     fn the_difference_leads_from_one_memory_to_the_next() {
-        let mut from = MemberFile::read(&write(&[member(1), member(2), MemberFileLine::Incarnation(1)]));
-        let next = MemberFile::read(&write(&[member(2), member(3), MemberFileLine::Incarnation(2), MemberFileLine::Left]));
+        let mut from = MemberFile::read(&write(&[
+            member(1),
+            member(2),
+            MemberFileLine::Incarnation(1),
+        ]));
+        let next = MemberFile::read(&write(&[
+            member(2),
+            member(3),
+            MemberFileLine::Incarnation(2),
+            MemberFileLine::Left,
+        ]));
         let records = from.difference(&next);
         assert_eq!(records.len(), 4);
         records.into_iter().for_each(|record| from.apply(record));
@@ -155,6 +217,8 @@ mod tests {
 
     #[test]
     fn every_value_that_is_written_reads_back() {
-        crate::model::codec::samples::every_value_comes_back::<MemberFileLine>("gossip snapshot record");
+        crate::model::codec::samples::every_value_comes_back::<MemberFileLine>(
+            "gossip snapshot record",
+        );
     }
 }

@@ -5,7 +5,9 @@ use super::events::{EventReader, Subscribers};
 use super::member_counts::MemberCounts;
 use super::query_replies::{QueryReplies, ReplySender, asker};
 use crate::api::metrics::Metric;
-use crate::gossip::{ClustersByServer, Member, Question, QuestionReply, QuestionSpec, Stats, Tags, UserEvent};
+use crate::gossip::{
+    ClustersByServer, Member, Question, QuestionReply, QuestionSpec, Stats, Tags, UserEvent,
+};
 use crate::model::{Coordinate, NodeName};
 use crate::runtime::Runtime;
 use arc_swap::ArcSwap;
@@ -20,17 +22,47 @@ pub(super) const COMMAND_QUEUE: usize = 64;
 /// A request from the handle to the driver.
 #[derive(Debug)]
 pub(super) enum PoolCommand {
-    Join { addrs: Vec<SocketAddr>, reply: oneshot::Sender<(usize, JoinError)> },
-    Leave { reply: oneshot::Sender<()> },
-    ForceLeave { name: NodeName, prune: Prune, reply: oneshot::Sender<Result<(), UnknownMember>> },
-    KnownClusters { clusters: ClustersByServer, reply: oneshot::Sender<()> },
-    SetTags { tags: Tags, reply: oneshot::Sender<()> },
-    StopDelivery { reply: oneshot::Sender<()> },
-    Fire { event: UserEvent, reply: oneshot::Sender<()> },
-    Ask { ask: QuestionSpec, asker: ReplySender },
-    Say { question: Arc<Question>, word: QuestionReply },
-    Coordinates { reply: oneshot::Sender<BTreeMap<NodeName, Coordinate>> },
-    Stop { reply: oneshot::Sender<()> },
+    Join {
+        addrs: Vec<SocketAddr>,
+        reply: oneshot::Sender<(usize, JoinError)>,
+    },
+    Leave {
+        reply: oneshot::Sender<()>,
+    },
+    ForceLeave {
+        name: NodeName,
+        prune: Prune,
+        reply: oneshot::Sender<Result<(), UnknownMember>>,
+    },
+    KnownClusters {
+        clusters: ClustersByServer,
+        reply: oneshot::Sender<()>,
+    },
+    SetTags {
+        tags: Tags,
+        reply: oneshot::Sender<()>,
+    },
+    StopDelivery {
+        reply: oneshot::Sender<()>,
+    },
+    Fire {
+        event: UserEvent,
+        reply: oneshot::Sender<()>,
+    },
+    Ask {
+        ask: QuestionSpec,
+        asker: ReplySender,
+    },
+    Say {
+        question: Arc<Question>,
+        word: QuestionReply,
+    },
+    Coordinates {
+        reply: oneshot::Sender<BTreeMap<NodeName, Coordinate>>,
+    },
+    Stop {
+        reply: oneshot::Sender<()>,
+    },
 }
 
 /// A message that gossip delivers to every agent.
@@ -53,7 +85,11 @@ pub struct JoinError {
 
 impl std::fmt::Display for JoinError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let plural = if self.reasons.len() == 1 { "error" } else { "errors" };
+        let plural = if self.reasons.len() == 1 {
+            "error"
+        } else {
+            "errors"
+        };
         writeln!(f, "{} {plural} occurred:", self.reasons.len())?;
         for (addr, reason) in &self.reasons {
             writeln!(f, "\t* Failed to join {addr}: {reason}")?;
@@ -133,7 +169,11 @@ impl<R: Runtime> GossipPool<R> {
 
     /// How often members joined, left and failed.
     pub fn member_metrics(&self) -> [Metric; 5] {
-        self.published.member_counts.lock().expect("no panic while held").metrics()
+        self.published
+            .member_counts
+            .lock()
+            .expect("no panic while held")
+            .metrics()
     }
 
     /// The pool's keys.
@@ -149,14 +189,28 @@ impl<R: Runtime> GossipPool<R> {
     /// Joins all `addrs` concurrently. Returns how many answered, and fails if none did.
     pub async fn join(&self, addrs: &[SocketAddr]) -> Result<usize, JoinError> {
         let (contacted, others) = self.join_each(addrs).await;
-        if contacted > 0 { Ok(contacted) } else { Err(others) }
+        if contacted > 0 {
+            Ok(contacted)
+        } else {
+            Err(others)
+        }
     }
 
     /// Like [`join`](GossipPool::join), and also returns the errors of the others.
     pub async fn join_each(&self, addrs: &[SocketAddr]) -> (usize, JoinError) {
         let addrs = addrs.to_vec();
-        let stopped = || JoinError { reasons: addrs.iter().map(|a| (*a, "the gossip pool is stopped".to_owned())).collect() };
-        let asked = self.ask(|reply| PoolCommand::Join { addrs: addrs.clone(), reply }).await;
+        let stopped = || JoinError {
+            reasons: addrs
+                .iter()
+                .map(|a| (*a, "the gossip pool is stopped".to_owned()))
+                .collect(),
+        };
+        let asked = self
+            .ask(|reply| PoolCommand::Join {
+                addrs: addrs.clone(),
+                reply,
+            })
+            .await;
         asked.unwrap_or_else(|PoolStopped| (0, stopped()))
     }
 
@@ -168,13 +222,21 @@ impl<R: Runtime> GossipPool<R> {
 
     /// Marks a failed member as left. A live member refutes that.
     pub async fn force_leave(&self, name: &NodeName, prune: Prune) -> Result<(), UnknownMember> {
-        let asked = self.ask(|reply| PoolCommand::ForceLeave { name: name.clone(), prune, reply }).await;
+        let asked = self
+            .ask(|reply| PoolCommand::ForceLeave {
+                name: name.clone(),
+                prune,
+                reply,
+            })
+            .await;
         asked.unwrap_or_else(|PoolStopped| Err(UnknownMember { name: name.clone() }))
     }
 
     /// Keeps other clusters from taking the datacenter names of these servers.
     pub async fn set_known_clusters(&self, clusters: ClustersByServer) {
-        let _moot_if_stopped = self.ask(|reply| PoolCommand::KnownClusters { clusters, reply }).await;
+        let _moot_if_stopped = self
+            .ask(|reply| PoolCommand::KnownClusters { clusters, reply })
+            .await;
     }
 
     /// Replaces our tags and broadcasts them.
@@ -202,12 +264,17 @@ impl<R: Runtime> GossipPool<R> {
 
     /// Sends this agent's ack or response to a query. A response has at most [`crate::gossip::MAX_SAID`] bytes.
     pub async fn say(&self, question: Arc<Question>, word: QuestionReply) {
-        let _moot_if_stopped = self.commands.send(PoolCommand::Say { question, word }).await;
+        let _moot_if_stopped = self
+            .commands
+            .send(PoolCommand::Say { question, word })
+            .await;
     }
 
     /// The network coordinates of this agent and of the members that it has probed.
     pub async fn coordinates(&self) -> BTreeMap<NodeName, Coordinate> {
-        self.ask(|reply| PoolCommand::Coordinates { reply }).await.unwrap_or_default()
+        self.ask(|reply| PoolCommand::Coordinates { reply })
+            .await
+            .unwrap_or_default()
     }
 
     /// Stops the tasks and closes the sockets without leaving. The member file is durable when this returns.
@@ -215,9 +282,15 @@ impl<R: Runtime> GossipPool<R> {
         let _already_stopped = self.ask(|reply| PoolCommand::Stop { reply }).await;
     }
 
-    async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> PoolCommand) -> Result<T, PoolStopped> {
+    async fn ask<T>(
+        &self,
+        command: impl FnOnce(oneshot::Sender<T>) -> PoolCommand,
+    ) -> Result<T, PoolStopped> {
         let (reply, answer) = oneshot::channel();
-        self.commands.send(command(reply)).await.map_err(|_| PoolStopped)?;
+        self.commands
+            .send(command(reply))
+            .await
+            .map_err(|_| PoolStopped)?;
         answer.await.map_err(|_| PoolStopped)
     }
 }

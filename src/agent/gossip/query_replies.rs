@@ -53,7 +53,17 @@ pub(super) struct ReplySender {
 /// Creates the channel.
 pub(super) fn asker() -> (ReplySender, QueryReplies) {
     let ((words, received), (end, ended)) = (mpsc::channel(WORDS), oneshot::channel());
-    (ReplySender { words, end, lost: BTreeSet::new() }, QueryReplies { words: received, end: Some(ended) })
+    (
+        ReplySender {
+            words,
+            end,
+            lost: BTreeSet::new(),
+        },
+        QueryReplies {
+            words: received,
+            end: Some(ended),
+        },
+    )
 }
 
 impl ReplySender {
@@ -98,11 +108,32 @@ mod tests {
         let lost = AtomicU64::new(0);
         asker.hear(name(2), QuestionReply::Heard, &lost);
         asker.hear(name(1), QuestionReply::Nothing, &lost);
-        asker.end(QuestionResult { members: 3, silent: vec![name(2), name(3)] });
+        asker.end(QuestionResult {
+            members: 3,
+            silent: vec![name(2), name(3)],
+        });
         Tokio::block_on(async {
-            assert_eq!(replies.next().await, Some(QueryReply::Word { by: name(2), word: QuestionReply::Heard }));
-            assert_eq!(replies.next().await, Some(QueryReply::Word { by: name(1), word: QuestionReply::Nothing }));
-            assert_eq!(replies.next().await, Some(QueryReply::End(QuestionResult { members: 3, silent: vec![name(2), name(3)] })));
+            assert_eq!(
+                replies.next().await,
+                Some(QueryReply::Word {
+                    by: name(2),
+                    word: QuestionReply::Heard
+                })
+            );
+            assert_eq!(
+                replies.next().await,
+                Some(QueryReply::Word {
+                    by: name(1),
+                    word: QuestionReply::Nothing
+                })
+            );
+            assert_eq!(
+                replies.next().await,
+                Some(QueryReply::End(QuestionResult {
+                    members: 3,
+                    silent: vec![name(2), name(3)]
+                }))
+            );
             assert_eq!(replies.next().await, None);
         });
         assert_eq!(lost.load(Ordering::Relaxed), 0);
@@ -114,13 +145,28 @@ mod tests {
         let lost = AtomicU64::new(0);
         (0..WORDS + 2).for_each(|n| asker.hear(name(n), QuestionReply::Nothing, &lost));
         assert_eq!(lost.load(Ordering::Relaxed), 2);
-        asker.end(QuestionResult { members: WORDS + 3, silent: vec![name(WORDS + 2)] });
+        asker.end(QuestionResult {
+            members: WORDS + 3,
+            silent: vec![name(WORDS + 2)],
+        });
         Tokio::block_on(async {
             for n in 0..WORDS {
-                assert_eq!(replies.next().await, Some(QueryReply::Word { by: name(n), word: QuestionReply::Nothing }));
+                assert_eq!(
+                    replies.next().await,
+                    Some(QueryReply::Word {
+                        by: name(n),
+                        word: QuestionReply::Nothing
+                    })
+                );
             }
             let silent = (WORDS..WORDS + 3).map(name).collect();
-            assert_eq!(replies.next().await, Some(QueryReply::End(QuestionResult { members: WORDS + 3, silent })));
+            assert_eq!(
+                replies.next().await,
+                Some(QueryReply::End(QuestionResult {
+                    members: WORDS + 3,
+                    silent
+                }))
+            );
         });
     }
 

@@ -17,7 +17,10 @@ pub(super) struct AllowedSources {
 
 impl AllowedSources {
     pub(super) fn new(networks: Vec<Network>) -> AllowedSources {
-        AllowedSources { networks, next_log: Instant::ZERO }
+        AllowedSources {
+            networks,
+            next_log: Instant::ZERO,
+        }
     }
 
     /// Whether `from` is allowed. Rejections are logged at a limited rate.

@@ -85,14 +85,20 @@ pub async fn start<R: Runtime>(setup: PoolSetup<R>) -> io::Result<GossipPool<R>>
     let (member_file, memory) = match setup.memory.clone() {
         None => (None, MemberFile::default()),
         Some((disk, name)) => {
-            let opened = MemberFileWriter::open(disk, name.clone()).map_err(|e| named(&e, &format!("gossip snapshot {name}")))?;
+            let opened = MemberFileWriter::open(disk, name.clone())
+                .map_err(|e| named(&e, &format!("gossip snapshot {name}")))?;
             (Some(opened.0), opened.1)
         }
     };
     let memory = sought(memory, setup.rejoin_after_leave);
     let (public, clocks) = notify_agent(&setup)?;
     let mut machine = Gossip::new(R::now(), machine_setup(&setup, addr, &memory, clocks));
-    machine.handle(R::now(), GossipInput::Remember { addrs: memory.members.values().copied().collect() });
+    machine.handle(
+        R::now(),
+        GossipInput::Remember {
+            addrs: memory.members.values().copied().collect(),
+        },
+    );
     assert!(machine.poll_output().is_none(), "remembering says nothing");
     let published = Arc::new(PublishedPool {
         members: ArcSwap::from_pointee(machine.members().collect()),
@@ -107,26 +113,50 @@ pub async fn start<R: Runtime>(setup: PoolSetup<R>) -> io::Result<GossipPool<R>>
     });
     let member_file = member_file.map(|member_file| {
         let (requests, inbox) = mpsc::channel::<MemberFileRequest>(1);
-        drop(R::spawn(member_file.run::<R>(inbox, published.clone(), memory)));
+        drop(R::spawn(member_file.run::<R>(
+            inbox,
+            published.clone(),
+            memory,
+        )));
         requests
     });
     let sources = AllowedSources::new(setup.tuning.allowed_cidrs.clone());
-    let sockets = PoolSockets::<R> { listener, udp, sources, tcp_timeout: setup.tuning.tcp_timeout, encryption: setup.encryption.clone() };
+    let sockets = PoolSockets::<R> {
+        listener,
+        udp,
+        sources,
+        tcp_timeout: setup.tuning.tcp_timeout,
+        encryption: setup.encryption.clone(),
+    };
     let commands = run(machine, sockets, published.clone(), member_file, public);
-    Ok(GossipPool { commands, published, addr, encryption: setup.encryption })
+    Ok(GossipPool {
+        commands,
+        published,
+        addr,
+        encryption: setup.encryption,
+    })
 }
 
 /// Spawns the event relay, and returns the Lamport times delivered before the restart.
-fn notify_agent<R: Runtime>(setup: &PoolSetup<R>) -> io::Result<(Option<mpsc::Sender<PublicPool>>, Clocks)> {
-    let Some(agent) = setup.public.clone() else { return Ok((None, Clocks::default())) };
+fn notify_agent<R: Runtime>(
+    setup: &PoolSetup<R>,
+) -> io::Result<(Option<mpsc::Sender<PublicPool>>, Clocks)> {
+    let Some(agent) = setup.public.clone() else {
+        return Ok((None, Clocks::default()));
+    };
     let file = match &setup.memory {
         None => None,
         Some((disk, name)) => {
             let name = format!("{name}.clocks");
-            Some(ClockFile::open(disk, &name).map_err(|error| named(&error, &format!("gossip clocks {name}")))?)
+            Some(
+                ClockFile::open(disk, &name)
+                    .map_err(|error| named(&error, &format!("gossip clocks {name}")))?,
+            )
         }
     };
-    let clocks = file.as_ref().map_or_else(Clocks::default, ClockFile::clocks);
+    let clocks = file
+        .as_ref()
+        .map_or_else(Clocks::default, ClockFile::clocks);
     let (public, waiting) = mpsc::channel(WAITING);
     drop(R::spawn(relay_events(waiting, agent, file)));
     Ok((Some(public), clocks))
@@ -147,17 +177,45 @@ fn run<R: Runtime>(
     member_file: Option<mpsc::Sender<MemberFileRequest>>,
     public: Option<mpsc::Sender<PublicPool>>,
 ) -> mpsc::Sender<super::pool::PoolCommand> {
-    let PoolSockets { listener, udp, sources, tcp_timeout, encryption } = sockets;
+    let PoolSockets {
+        listener,
+        udp,
+        sources,
+        tcp_timeout,
+        encryption,
+    } = sockets;
     let (sender, commands) = mpsc::channel(COMMAND_QUEUE);
     let (datagram_sender, datagrams) = mpsc::channel(DATAGRAM_QUEUE);
     let (arrival_sender, arrivals) = mpsc::channel(ARRIVAL_QUEUE);
-    let (udp, line) = (Arc::new(udp), StreamContext { arrivals: arrival_sender, tcp_timeout, encryption: encryption.clone() });
+    let (udp, line) = (
+        Arc::new(udp),
+        StreamContext {
+            arrivals: arrival_sender,
+            tcp_timeout,
+            encryption: encryption.clone(),
+        },
+    );
     let socket_tasks = vec![
-        R::spawn(listen::<R>(udp.clone(), sources, datagram_sender, published.clone(), encryption)),
+        R::spawn(listen::<R>(
+            udp.clone(),
+            sources,
+            datagram_sender,
+            published.clone(),
+            encryption,
+        )),
         R::spawn(accept::<R>(line.clone(), listener)),
     ];
-    let driver = Driver::<R> { member_file, socket_tasks, public, ..Driver::new(machine, udp, line, published) };
-    drop(R::spawn(driver.run(Inbox { commands, datagrams, arrivals })));
+    let driver = Driver::<R> {
+        member_file,
+        socket_tasks,
+        public,
+        ..Driver::new(machine, udp, line, published)
+    };
+    drop(R::spawn(driver.run(Inbox {
+        commands,
+        datagrams,
+        arrivals,
+    })));
     sender
 }
 
@@ -167,16 +225,26 @@ pub(super) fn machine_setup<R: Runtime>(
     memory: &MemberFile,
     clocks: Clocks,
 ) -> gossip::GossipSetup {
-    let port = if setup.advertise.port() == 0 { bound.port() } else { setup.advertise.port() };
+    let port = if setup.advertise.port() == 0 {
+        bound.port()
+    } else {
+        setup.advertise.port()
+    };
     gossip::GossipSetup {
         name: setup.name.clone(),
         addr: SocketAddr::new(setup.advertise.ip(), port),
         tags: setup.tags.clone(),
-        incarnation: memory.incarnation.map_or(0, |last| last.saturating_add(1).min(gossip::packet::MAX_INCARNATION)),
+        incarnation: memory.incarnation.map_or(0, |last| {
+            last.saturating_add(1).min(gossip::packet::MAX_INCARNATION)
+        }),
         clocks,
         // An agent that remembers no members was alone or has left. It keeps its clock, but skips the events fired
         // meanwhile.
-        homecoming: if memory.members.is_empty() { RejoinKind::New } else { RejoinKind::Back },
+        homecoming: if memory.members.is_empty() {
+            RejoinKind::New
+        } else {
+            RejoinKind::Back
+        },
         datacenter: setup.datacenter.clone(),
         tuning: setup.tuning.clone(),
         reconnect_timeout: setup.reconnect_timeout,
@@ -190,9 +258,14 @@ pub(super) fn machine_setup<R: Runtime>(
 fn sought(memory: MemberFile, rejoin: RejoinAfterLeave) -> MemberFile {
     let members = match (memory.left, rejoin) {
         (Some(LeftInOrder), RejoinAfterLeave::No) => BTreeMap::new(),
-        (Some(LeftInOrder), RejoinAfterLeave::Yes) | (None, RejoinAfterLeave::No | RejoinAfterLeave::Yes) => memory.members,
+        (Some(LeftInOrder), RejoinAfterLeave::Yes)
+        | (None, RejoinAfterLeave::No | RejoinAfterLeave::Yes) => memory.members,
     };
-    MemberFile { members, incarnation: memory.incarnation, left: None }
+    MemberFile {
+        members,
+        incarnation: memory.incarnation,
+        left: None,
+    }
 }
 
 /// Binds TCP and UDP on the same port.
@@ -200,7 +273,9 @@ async fn bind<R: Runtime>(addr: SocketAddr) -> io::Result<(R::TcpListener, R::Ud
     let attempts = if addr.port() == 0 { PORT_ATTEMPTS } else { 1 };
     let mut failure = None;
     for _ in 0..attempts {
-        let listener = R::tcp_listen(addr).await.map_err(|e| named(&e, &format!("gossip TCP {addr}")))?;
+        let listener = R::tcp_listen(addr)
+            .await
+            .map_err(|e| named(&e, &format!("gossip TCP {addr}")))?;
         match R::udp_bind(listener.local_addr()?).await {
             Ok(udp) => return Ok((listener, udp)),
             Err(error) => failure = Some(error),
@@ -250,11 +325,21 @@ mod tests {
     #[test]
     fn who_left_seeks_nobody_unless_told_to_but_keeps_its_incarnation() {
         let members = [(NodeName::parse("a").unwrap(), ([127, 0, 0, 1], 8301).into())].into();
-        let left = MemberFile { members, incarnation: Some(7), left: Some(LeftInOrder) };
+        let left = MemberFile {
+            members,
+            incarnation: Some(7),
+            left: Some(LeftInOrder),
+        };
         let waits = sought(left.clone(), RejoinAfterLeave::No);
         assert!(waits.members.is_empty() && waits.incarnation == Some(7));
-        assert_eq!(sought(left.clone(), RejoinAfterLeave::Yes).members, left.members);
+        assert_eq!(
+            sought(left.clone(), RejoinAfterLeave::Yes).members,
+            left.members
+        );
         let crashed = MemberFile { left: None, ..left };
-        assert_eq!(sought(crashed.clone(), RejoinAfterLeave::No).members, crashed.members);
+        assert_eq!(
+            sought(crashed.clone(), RejoinAfterLeave::No).members,
+            crashed.members
+        );
     }
 }

@@ -16,7 +16,10 @@ use tokio::sync::{Semaphore, mpsc};
 /// More than the state machine admits. Further connections are closed at once.
 const MAX_CONNECTIONS: usize = 1280;
 
-const _: () = assert!(MAX_CONNECTIONS > MAX_ACCEPTED, "the machine closes those it has no place for, and counts them");
+const _: () = assert!(
+    MAX_CONNECTIONS > MAX_ACCEPTED,
+    "the machine closes those it has no place for, and counts them"
+);
 
 /// The outgoing queue of one stream: twice the largest burst. On overflow the stream is closed and counted.
 pub(super) const OUTGOING: usize = 2 * MAX_FRAMES_AT_ONCE;
@@ -68,18 +71,34 @@ pub(super) struct StreamContext<R: Runtime> {
 
 impl<R: Runtime> Clone for StreamContext<R> {
     fn clone(&self) -> StreamContext<R> {
-        StreamContext { arrivals: self.arrivals.clone(), tcp_timeout: self.tcp_timeout, encryption: self.encryption.clone() }
+        StreamContext {
+            arrivals: self.arrivals.clone(),
+            tcp_timeout: self.tcp_timeout,
+            encryption: self.encryption.clone(),
+        }
     }
 }
 
 impl<R: Runtime> StreamContext<R> {
     async fn tell(&self, id: StreamId, event: StreamEvent) {
-        let _the_driver_is_gone = self.arrivals.send(StreamNotice { id, event, writer: None }).await;
+        let _the_driver_is_gone = self
+            .arrivals
+            .send(StreamNotice {
+                id,
+                event,
+                writer: None,
+            })
+            .await;
     }
 }
 
 /// Connects, then runs the stream.
-pub(super) async fn dial<R: Runtime>(line: StreamContext<R>, id: StreamId, to: SocketAddr, outgoing: mpsc::Receiver<Bytes>) {
+pub(super) async fn dial<R: Runtime>(
+    line: StreamContext<R>,
+    id: StreamId,
+    to: SocketAddr,
+    outgoing: mpsc::Receiver<Bytes>,
+) {
     let ended = match timeout::<R, _>(line.tcp_timeout, R::tcp_connect(to)).await {
         Ok(Ok(stream)) => {
             line.tell(id, StreamEvent::Opened).await;
@@ -92,7 +111,9 @@ pub(super) async fn dial<R: Runtime>(line: StreamContext<R>, id: StreamId, to: S
                 _no_word_of_its_machine => StreamEvent::Closed { reason },
             }
         }
-        Err(_) => StreamEvent::Closed { reason: format!("dial tcp {to}: i/o timeout") },
+        Err(_) => StreamEvent::Closed {
+            reason: format!("dial tcp {to}: i/o timeout"),
+        },
     };
     line.tell(id, ended).await;
 }
@@ -123,13 +144,23 @@ pub(super) async fn accept<R: Runtime>(line: StreamContext<R>, listener: R::TcpL
                 continue;
             }
         };
-        let room = if R::open_files().has_room_for_client(stream.descriptor()) { &room } else { &kept_room };
-        let Ok(place) = room.clone().try_acquire_owned() else { continue };
+        let room = if R::open_files().has_room_for_client(stream.descriptor()) {
+            &room
+        } else {
+            &kept_room
+        };
+        let Ok(place) = room.clone().try_acquire_owned() else {
+            continue;
+        };
         number += 1;
         let (id, line) = (StreamId::Accepted(number), line.clone());
         drop(R::spawn(async move {
             let (writer, outgoing) = StreamWriter::new(OUTGOING);
-            let opened = StreamNotice { id, event: StreamEvent::Opened, writer: Some(writer) };
+            let opened = StreamNotice {
+                id,
+                event: StreamEvent::Opened,
+                writer: Some(writer),
+            };
             if line.arrivals.send(opened).await.is_ok() {
                 converse::<R>(line, (id, peer), stream, outgoing).await;
             }
@@ -192,7 +223,9 @@ async fn converse<R: Runtime>(
 /// Replies to a peer with the wrong key, or with none. It cannot decrypt the reply, but can tell what is wrong, so both
 /// sides log the cause.
 async fn turn_away<R: Runtime>(line: &StreamContext<R>, stream: &mut R::TcpStream, why: &str) {
-    let refusal = encode(&SyncFrame::Refused { reason: why.to_owned() });
+    let refusal = encode(&SyncFrame::Refused {
+        reason: why.to_owned(),
+    });
     let answer = async {
         write_frame(stream, &line.encryption.outgoing(&refusal)).await?;
         stream.shutdown().await

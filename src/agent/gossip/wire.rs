@@ -24,12 +24,18 @@ pub(super) async fn send_datagram<S: UdpSocket>(socket: &S, to: SocketAddr, byte
     }
 }
 
-pub(super) async fn receive_datagram<S: UdpSocket>(socket: &S, buf: &mut [u8]) -> io::Result<(Bytes, SocketAddr)> {
+pub(super) async fn receive_datagram<S: UdpSocket>(
+    socket: &S,
+    buf: &mut [u8],
+) -> io::Result<(Bytes, SocketAddr)> {
     let (length, from) = socket.recv_from(buf).await?;
     Ok((Bytes::copy_from_slice(&buf[..length]), from))
 }
 
-pub(super) async fn write_frame<W: AsyncWrite + Unpin>(stream: &mut W, frame: &[u8]) -> io::Result<()> {
+pub(super) async fn write_frame<W: AsyncWrite + Unpin>(
+    stream: &mut W,
+    frame: &[u8],
+) -> io::Result<()> {
     let length = u32::try_from(frame.len()).map_err(io::Error::other)?;
     let mut bytes = Vec::with_capacity(HEADER + frame.len());
     bytes.extend_from_slice(&length.to_le_bytes());
@@ -40,10 +46,14 @@ pub(super) async fn write_frame<W: AsyncWrite + Unpin>(stream: &mut W, frame: &[
 
 /// Splits the next complete frame off `arrived`. An error means that the peer uses another protocol.
 pub(super) fn take_frame(arrived: &mut BytesMut) -> Result<Option<Bytes>, String> {
-    let Some(header) = arrived.first_chunk::<HEADER>() else { return Ok(None) };
+    let Some(header) = arrived.first_chunk::<HEADER>() else {
+        return Ok(None);
+    };
     let length = u32::from_le_bytes(*header) as usize;
     if length > MAX_FRAME_BYTES {
-        return Err(format!("a frame of {length} bytes; the limit is {MAX_FRAME_BYTES}"));
+        return Err(format!(
+            "a frame of {length} bytes; the limit is {MAX_FRAME_BYTES}"
+        ));
     }
     if arrived.len() < HEADER + length {
         return Ok(None);

@@ -52,12 +52,19 @@ impl Body for AnswerBody {
     type Data = Bytes;
     type Error = Infallible;
 
-    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         match self.get_mut() {
             AnswerBody::Whole(whole) => Pin::new(whole).poll_frame(cx),
             AnswerBody::Stream(stream) => match stream.finish.as_mut().poll(cx) {
                 Poll::Ready(()) => Poll::Ready(None),
-                Poll::Pending => stream.parts.as_mut().poll_next(cx).map(|part| part.map(|part| Ok(Frame::data(part)))),
+                Poll::Pending => stream
+                    .parts
+                    .as_mut()
+                    .poll_next(cx)
+                    .map(|part| part.map(|part| Ok(Frame::data(part)))),
             },
         }
     }

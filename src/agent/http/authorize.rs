@@ -24,12 +24,20 @@ pub(super) enum Guard {
 }
 
 /// The method, path and required permission of every route.
-pub fn route_permissions() -> impl Iterator<Item = (&'static str, &'static str, Option<Permission>)> {
+pub fn route_permissions() -> impl Iterator<Item = (&'static str, &'static str, Option<Permission>)>
+{
     let needed = |guard| match guard {
         Guard::Open => None,
-        Guard::First(permission) | Guard::OnPath(permission) | Guard::PerRow(permission) => Some(permission),
+        Guard::First(permission) | Guard::OnPath(permission) | Guard::PerRow(permission) => {
+            Some(permission)
+        }
     };
-    ROUTES.iter().flat_map(move |route| route.verbs.iter().map(move |(verb, guard)| (verb.as_str(), route.path, needed(*guard))))
+    ROUTES.iter().flat_map(move |route| {
+        route
+            .verbs
+            .iter()
+            .map(move |(verb, guard)| (verb.as_str(), route.path, needed(*guard)))
+    })
 }
 
 /// The request's token. The precedence is `?token=`, `X-Consul-Token`, `Authorization`.
@@ -41,14 +49,24 @@ pub(super) fn token<'a>(params: &'a Params<'_>, headers: &'a HeaderMap) -> Optio
 pub(super) fn header_token(headers: &HeaderMap) -> Option<&str> {
     // A header that is not text is an unknown token, not a missing one.
     let text = |name: HeaderName| {
-        headers.get(name).map(|value| str::from_utf8(value.as_bytes()).unwrap_or("\u{fffd}")).filter(|value| !value.is_empty())
+        headers
+            .get(name)
+            .map(|value| str::from_utf8(value.as_bytes()).unwrap_or("\u{fffd}"))
+            .filter(|value| !value.is_empty())
     };
-    let bearer = || text(AUTHORIZATION)?.split_once(' ').filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+    let bearer = || {
+        text(AUTHORIZATION)?
+            .split_once(' ')
+            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
+    };
     text(const { HeaderName::from_static("x-consul-token") }).or_else(|| Some(bearer()?.1.trim()))
 }
 
 /// Rejects a request whose token lacks the permission that `guard` checks up front.
-pub(super) async fn authorize<B: Backend>(call: &RequestContext<'_, B>, guard: Guard) -> Result<(), ApiError> {
+pub(super) async fn authorize<B: Backend>(
+    call: &RequestContext<'_, B>,
+    guard: Guard,
+) -> Result<(), ApiError> {
     let (permission, name) = match guard {
         Guard::Open | Guard::PerRow(_) => return Ok(()),
         _ if is_checked_elsewhere(call) => return Ok(()),
@@ -65,11 +83,20 @@ fn is_checked_elsewhere<B: Backend>(call: &RequestContext<'_, B>) -> bool {
         "/v1/operator/raft/configuration" => !call.params.has("stale"),
         // A restore first fills this agent's disk.
         "/v1/snapshot" => call.verb == Verb::Get,
-        route => ["/v1/operator/raft/", "/v1/operator/autopilot/", "/v1/operator/usage", "/v1/event/fire/", "/v1/event/query/"]
-            .iter()
-            .any(|start| route.starts_with(start)),
+        route => [
+            "/v1/operator/raft/",
+            "/v1/operator/autopilot/",
+            "/v1/operator/usage",
+            "/v1/event/fire/",
+            "/v1/event/query/",
+        ]
+        .iter()
+        .any(|start| route.starts_with(start)),
     };
-    is_passed_on && call.dc().is_some_and(|name| name != call.backend.datacenter().as_str())
+    is_passed_on
+        && call
+            .dc()
+            .is_some_and(|name| name != call.backend.datacenter().as_str())
 }
 
 #[cfg(test)]

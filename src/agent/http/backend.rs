@@ -41,13 +41,24 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn acl(&self) -> Arc<AclSettings>;
 
     /// The permissions of `requester`, for requests that this agent serves locally.
-    fn rights(&self, requester: &Requester) -> impl Future<Output = Result<Rights, RequestError>> + Send;
+    fn rights(
+        &self,
+        requester: &Requester,
+    ) -> impl Future<Output = Result<Rights, RequestError>> + Send;
 
     /// Sets or clears one of the agent's own tokens.
-    fn set_agent_token(&self, kind: AgentTokenKind, secret: Option<Secret>) -> impl Future<Output = Result<(), RequestError>> + Send;
+    fn set_agent_token(
+        &self,
+        kind: AgentTokenKind,
+        secret: Option<Secret>,
+    ) -> impl Future<Output = Result<(), RequestError>> + Send;
 
     /// Answers a query. With `min_index` it blocks until the result changes or the wait expires.
-    fn read(&self, query: Query, options: ReadOptions) -> impl Future<Output = Result<QueryAnswer, RequestError>> + Send;
+    fn read(
+        &self,
+        query: Query,
+        options: ReadOptions,
+    ) -> impl Future<Output = Result<QueryAnswer, RequestError>> + Send;
 
     /// Commits and applies a command. It may still take effect if the future is dropped or fails with
     /// [`RequestError::Unknown`].
@@ -67,13 +78,19 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<RenewalResult, RequestError>> + Send;
 
     /// The RPC address of the leader, if there is one.
-    fn leader(&self, dc: Option<String>) -> impl Future<Output = Result<Option<SocketAddr>, RequestError>> + Send;
+    fn leader(
+        &self,
+        dc: Option<String>,
+    ) -> impl Future<Output = Result<Option<SocketAddr>, RequestError>> + Send;
 
     /// The cause of a missing leader, if too few servers respond.
     fn explain_no_leader(&self) -> impl Future<Output = Option<String>> + Send;
 
     /// The RPC addresses of the servers in Raft's configuration; none without a leader.
-    fn peers(&self, dc: Option<String>) -> impl Future<Output = Result<Vec<SocketAddr>, RequestError>> + Send;
+    fn peers(
+        &self,
+        dc: Option<String>,
+    ) -> impl Future<Output = Result<Vec<SocketAddr>, RequestError>> + Send;
 
     /// Raft's configuration, from the leader or from any server.
     fn raft_configuration(
@@ -107,7 +124,9 @@ pub trait Backend: Clone + Send + Sync + 'static {
         dc: Option<String>,
     ) -> impl Future<Output = Result<IdentityOutcome, RequestError>> + Send {
         drop((requester, operation, dc));
-        std::future::ready(Err(RequestError::Refused("there is no built-in CA".to_owned())))
+        std::future::ready(Err(RequestError::Refused(
+            "there is no built-in CA".to_owned(),
+        )))
     }
 
     /// Executes an operation of a live migration. Default: there can be none.
@@ -118,13 +137,21 @@ pub trait Backend: Clone + Send + Sync + 'static {
         dc: Option<String>,
     ) -> impl Future<Output = Result<MigrationStatus, RequestError>> + Send {
         drop((requester, operation, dc));
-        std::future::ready(Err(RequestError::Refused("this backend cannot migrate".to_owned())))
+        std::future::ready(Err(RequestError::Refused(
+            "this backend cannot migrate".to_owned(),
+        )))
     }
 
     /// Explains the state of a subject, from what `requester` may read. Default: it cannot.
-    fn explain(&self, requester: &Requester, request: ExplainRequest) -> impl Future<Output = Result<Diagnosis, RequestError>> + Send {
+    fn explain(
+        &self,
+        requester: &Requester,
+        request: ExplainRequest,
+    ) -> impl Future<Output = Result<Diagnosis, RequestError>> + Send {
         drop((requester, request));
-        std::future::ready(Err(RequestError::Refused("this backend cannot explain".to_owned())))
+        std::future::ready(Err(RequestError::Refused(
+            "this backend cannot explain".to_owned(),
+        )))
     }
 
     /// Autopilot's health report.
@@ -169,7 +196,10 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<FailoverResult, RequestError>> + Send;
 
     /// The status of a datacenter's ACL replication.
-    fn acl_replication(&self, dc: Option<String>) -> impl Future<Output = Result<ReplicationShape, RequestError>> + Send;
+    fn acl_replication(
+        &self,
+        dc: Option<String>,
+    ) -> impl Future<Output = Result<ReplicationShape, RequestError>> + Send;
 
     /// The agent's own proxies, and the external ones that report to it.
     fn proxies(&self) -> Vec<ProxyStatus>;
@@ -193,7 +223,10 @@ pub trait Backend: Clone + Send + Sync + 'static {
 
     /// Changes the agent's registrations. When this returns, the change is durable and one sync to the catalog was
     /// attempted. It may still take effect if the future is dropped.
-    fn change_local(&self, change: LocalChange) -> impl Future<Output = Result<(), LocalError>> + Send;
+    fn change_local(
+        &self,
+        change: LocalChange,
+    ) -> impl Future<Output = Result<(), LocalError>> + Send;
 
     /// Reloads the configuration. After an error, which names the problem, nothing has changed.
     fn reload(&self) -> impl Future<Output = Result<ChangedKeys, RequestError>> + Send;
@@ -202,10 +235,18 @@ pub trait Backend: Clone + Send + Sync + 'static {
     fn member_tags(&self) -> impl Future<Output = MemberTags> + Send;
 
     /// Edits the member tags and gossips them. The error names the rule that the edit breaks.
-    fn edit_member_tags(&self, edit: TagEdit) -> impl Future<Output = Result<MemberTags, String>> + Send;
+    fn edit_member_tags(
+        &self,
+        edit: TagEdit,
+    ) -> impl Future<Output = Result<MemberTags, String>> + Send;
 
     /// Fires a user event in the datacenter.
-    fn fire(&self, requester: &Requester, event: UserEvent, dc: Option<String>) -> impl Future<Output = Result<(), RequestError>> + Send;
+    fn fire(
+        &self,
+        requester: &Requester,
+        event: UserEvent,
+        dc: Option<String>,
+    ) -> impl Future<Output = Result<(), RequestError>> + Send;
 
     /// Watches the recent user events that matched this agent.
     fn events(&self) -> watch::Receiver<Arc<EventRing>>;
@@ -219,28 +260,51 @@ pub trait Backend: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Result<GossipAnswers, RequestError>> + Send;
 
     /// Lists or changes the gossip keys of all agents. Returns one report per pool.
-    fn keyring(&self, requester: &Requester, call: KeyringCall) -> impl Future<Output = Result<Vec<RingReport>, RequestError>> + Send;
+    fn keyring(
+        &self,
+        requester: &Requester,
+        call: KeyringCall,
+    ) -> impl Future<Output = Result<Vec<RingReport>, RequestError>> + Send;
 
     /// Sends a node's coordinate to the leader, which commits it with its next batch.
-    fn locate(&self, requester: &Requester, located: Located, dc: Option<String>) -> impl Future<Output = Result<(), RequestError>> + Send;
+    fn locate(
+        &self,
+        requester: &Requester,
+        located: Located,
+        dc: Option<String>,
+    ) -> impl Future<Output = Result<(), RequestError>> + Send;
 
     /// The WAN coordinates of the servers of all datacenters.
-    fn servers_in_wan(&self) -> impl Future<Output = Result<Vec<DatacenterMap>, RequestError>> + Send;
+    fn servers_in_wan(
+        &self,
+    ) -> impl Future<Output = Result<Vec<DatacenterMap>, RequestError>> + Send;
 
     /// The body of `/v1/agent/self`.
     fn agent_self(&self) -> impl Future<Output = Result<AgentSelf, RequestError>> + Send;
 
     /// The members of a gossip pool; `None` if this agent is not in it.
-    fn members(&self, pool: PoolKind) -> impl Future<Output = Result<Option<Vec<MemberShape>>, RequestError>> + Send;
+    fn members(
+        &self,
+        pool: PoolKind,
+    ) -> impl Future<Output = Result<Option<Vec<MemberShape>>, RequestError>> + Send;
 
     /// Joins the pool through `address` (`host` or `host:port`).
-    fn join(&self, address: String, pool: PoolKind) -> impl Future<Output = Result<(), RequestError>> + Send;
+    fn join(
+        &self,
+        address: String,
+        pool: PoolKind,
+    ) -> impl Future<Output = Result<(), RequestError>> + Send;
 
     /// Leaves gracefully. The agent stops shortly after this returns.
     fn leave(&self) -> impl Future<Output = Result<(), RequestError>> + Send;
 
     /// Marks a failed member as left.
-    fn force_leave(&self, node: String, pool: PoolKind, trace: LeaveTrace) -> impl Future<Output = Result<(), RequestError>> + Send;
+    fn force_leave(
+        &self,
+        node: String,
+        pool: PoolKind,
+        trace: LeaveTrace,
+    ) -> impl Future<Output = Result<(), RequestError>> + Send;
 
     /// The body of `/v1/agent/host`.
     fn host(&self) -> impl Future<Output = Result<HostShape, RequestError>> + Send;

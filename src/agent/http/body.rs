@@ -19,7 +19,11 @@ const DISCARD: u64 = 4 * 1_024 * 1_024;
 const DISCARD_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Reads a body within `limit` into its own allocation, so that a stored value does not pin the connection's buffer.
-pub(super) async fn collect<R: Runtime>(mut body: ApiBody, headers: &HeaderMap, limit: BodyLimit) -> Result<Vec<u8>, ApiError> {
+pub(super) async fn collect<R: Runtime>(
+    mut body: ApiBody,
+    headers: &HeaderMap,
+    limit: BodyLimit,
+) -> Result<Vec<u8>, ApiError> {
     let announced = body.size_hint().exact();
     if let Some(length) = announced.filter(|length| *length > limit.bytes) {
         // A client that sent `Expect` has not sent the body yet.
@@ -30,8 +34,11 @@ pub(super) async fn collect<R: Runtime>(mut body: ApiBody, headers: &HeaderMap, 
     }
     let mut collected = Vec::with_capacity(announced.unwrap_or(0) as usize);
     while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| ApiError::bad_request(format!("Request body: {error}")))?;
-        let Some(chunk) = frame.data_ref() else { continue };
+        let frame =
+            frame.map_err(|error| ApiError::bad_request(format!("Request body: {error}")))?;
+        let Some(chunk) = frame.data_ref() else {
+            continue;
+        };
         let length = (collected.len() + chunk.len()) as u64;
         if length > limit.bytes {
             let rest = discard::<R>(&mut body, DISCARD).await;

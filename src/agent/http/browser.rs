@@ -11,11 +11,21 @@ use hyper::header::ACCESS_CONTROL_ALLOW_ORIGIN;
 use std::net::IpAddr;
 
 /// Rejects a cross-origin request that changes state (CSRF).
-pub(super) fn check_origin(headers: &HeaderMap, is_tls: bool, settings: &LiveHttpSettings) -> Result<(), ApiError> {
+pub(super) fn check_origin(
+    headers: &HeaderMap,
+    is_tls: bool,
+    settings: &LiveHttpSettings,
+) -> Result<(), ApiError> {
     let origin = header(headers, "origin");
     let is_foreign = is_same_origin(headers, is_tls) == Some(false);
-    let mut allowed = settings.response_headers.iter().filter(|(name, _)| name == ACCESS_CONTROL_ALLOW_ORIGIN).map(|(_, value)| value);
-    if !is_foreign || allowed.any(|allowed| allowed == "*" || origin.is_some_and(|origin| allowed == origin)) {
+    let mut allowed = settings
+        .response_headers
+        .iter()
+        .filter(|(name, _)| name == ACCESS_CONTROL_ALLOW_ORIGIN)
+        .map(|(_, value)| value);
+    if !is_foreign
+        || allowed.any(|allowed| allowed == "*" || origin.is_some_and(|origin| allowed == origin))
+    {
         return Ok(());
     }
     let page = origin.map_or_else(|| "another origin".to_owned(), quote);
@@ -42,20 +52,44 @@ pub(super) fn check_host(headers: &HeaderMap, settings: &LiveHttpSettings) -> Re
     if settings.allowed_hosts.is_empty() || is_program(headers) {
         return Ok(());
     }
-    let host = split_port(header(headers, "host").unwrap_or_default()).0.trim_end_matches('.').to_ascii_lowercase();
-    let is_listed = |name: &String| name.strip_prefix('*').map_or(*name == host, |domain| host.ends_with(domain));
-    if host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok() || settings.allowed_hosts.iter().any(is_listed) {
+    let host = split_port(header(headers, "host").unwrap_or_default())
+        .0
+        .trim_end_matches('.')
+        .to_ascii_lowercase();
+    let is_listed = |name: &String| {
+        name.strip_prefix('*')
+            .map_or(*name == host, |domain| host.ends_with(domain))
+    };
+    if host == "localhost"
+        || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+        || settings.allowed_hosts.iter().any(is_listed)
+    {
         return Ok(());
     }
-    Err(ApiError::new(403, format!("Host {} is refused: to allow it, add it to http_config.allowed_hosts", quote(&host))))
+    Err(ApiError::new(
+        403,
+        format!(
+            "Host {} is refused: to allow it, add it to http_config.allowed_hosts",
+            quote(&host)
+        ),
+    ))
 }
 
 /// Whether the request cannot come from a browser. A page can hide every other sign, but a browser always accepts more
 /// encodings than gzip, or none for a range request.
 fn is_program(headers: &HeaderMap) -> bool {
-    !["origin", "referer", "sec-fetch-site", "accept-language", "range"].iter().any(|name| headers.contains_key(*name))
+    ![
+        "origin",
+        "referer",
+        "sec-fetch-site",
+        "accept-language",
+        "range",
+    ]
+    .iter()
+    .any(|name| headers.contains_key(*name))
         && !header(headers, "user-agent").is_some_and(|agent| agent.starts_with("Mozilla/"))
-        && header(headers, "accept-encoding").is_none_or(|codings| matches!(codings, "gzip" | "identity"))
+        && header(headers, "accept-encoding")
+            .is_none_or(|codings| matches!(codings, "gzip" | "identity"))
 }
 
 /// A value that is not text still counts as present.
@@ -66,24 +100,52 @@ pub(super) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> 
 /// Whether `origin` matches the request's own origin. A reverse proxy may have changed scheme, host and port, so only
 /// the parts that it forwards are compared.
 fn is_own_origin(origin: &str, headers: &HeaderMap, is_tls: bool) -> bool {
-    let first = |name| header(headers, name).and_then(|list| list.split(',').next()).map(str::trim);
-    let forwarded = |key: &str| {
-        let pairs = first("forwarded")?.split(';').filter_map(|pair| pair.trim().split_once('='));
-        pairs.filter(|(name, _)| name.eq_ignore_ascii_case(key)).map(|(_, value)| value.trim_matches('"')).next()
+    let first = |name| {
+        header(headers, name)
+            .and_then(|list| list.split(',').next())
+            .map(str::trim)
     };
-    let is_proxied = headers.keys().any(|name| name.as_str().contains("forwarded") || name == "x-real-ip" || name == "via");
-    let own_scheme = forwarded("proto").or(first("x-forwarded-proto")).or((!is_proxied).then_some(if is_tls { "https" } else { "http" }));
-    let (own_host, own_port) = split_port(forwarded("host").or(first("x-forwarded-host")).or(first("host")).unwrap_or_default());
-    let Some((scheme, (host, port))) = origin.split_once("://").map(|(scheme, rest)| (scheme, split_port(rest))) else { return false };
+    let forwarded = |key: &str| {
+        let pairs = first("forwarded")?
+            .split(';')
+            .filter_map(|pair| pair.trim().split_once('='));
+        pairs
+            .filter(|(name, _)| name.eq_ignore_ascii_case(key))
+            .map(|(_, value)| value.trim_matches('"'))
+            .next()
+    };
+    let is_proxied = headers
+        .keys()
+        .any(|name| name.as_str().contains("forwarded") || name == "x-real-ip" || name == "via");
+    let own_scheme = forwarded("proto")
+        .or(first("x-forwarded-proto"))
+        .or((!is_proxied).then_some(if is_tls { "https" } else { "http" }));
+    let (own_host, own_port) = split_port(
+        forwarded("host")
+            .or(first("x-forwarded-host"))
+            .or(first("host"))
+            .unwrap_or_default(),
+    );
+    let Some((scheme, (host, port))) = origin
+        .split_once("://")
+        .map(|(scheme, rest)| (scheme, split_port(rest)))
+    else {
+        return false;
+    };
     let usual_port = if scheme == "https" { "443" } else { "80" };
-    let own_port = own_port.or(first("x-forwarded-port")).or((!is_proxied).then_some(usual_port));
+    let own_port = own_port
+        .or(first("x-forwarded-port"))
+        .or((!is_proxied).then_some(usual_port));
     host.eq_ignore_ascii_case(own_host)
         && own_scheme.is_none_or(|own| own.eq_ignore_ascii_case(scheme))
         && own_port.is_none_or(|own| own == port.unwrap_or(usual_port))
 }
 
 fn split_port(authority: &str) -> (&str, Option<&str>) {
-    authority.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')).map_or((authority, None), |(host, port)| (host, Some(port)))
+    authority
+        .rsplit_once(':')
+        .filter(|(_, port)| !port.ends_with(']'))
+        .map_or((authority, None), |(host, port)| (host, Some(port)))
 }
 
 #[cfg(test)]
@@ -104,14 +166,22 @@ mod tests {
             tls_handshake: Default::default(),
             enable_debug: false,
             metric_filter: Default::default(),
-            response_headers: headers(response_headers).iter().map(|(name, value)| (name.clone(), value.clone())).collect(),
-            allowed_hosts: allowed_hosts.iter().map(|name| (*name).to_owned()).collect(),
+            response_headers: headers(response_headers)
+                .iter()
+                .map(|(name, value)| (name.clone(), value.clone()))
+                .collect(),
+            allowed_hosts: allowed_hosts
+                .iter()
+                .map(|name| (*name).to_owned())
+                .collect(),
         }
     }
 
     #[test]
     fn another_scheme_host_or_port_is_another_origin() {
-        let passes = |request, allowed| check_origin(&headers(request), false, &settings(allowed, &[])).is_ok();
+        let passes = |request, allowed| {
+            check_origin(&headers(request), false, &settings(allowed, &[])).is_ok()
+        };
         for own in [
             "host: a:8500",
             "host: a:8500|origin: http://A:8500",
@@ -135,20 +205,64 @@ mod tests {
             "host: ui|origin: http://ui|x-forwarded-proto: https",
             "host: ui|origin: http://evil|x-forwarded-for: 10.0.0.1",
         ] {
-            assert!(!passes(foreign, "") && !passes(foreign, "access-control-allow-origin: http://c"), "{foreign}");
-            assert!(passes(foreign, "access-control-allow-origin: *"), "{foreign}");
+            assert!(
+                !passes(foreign, "") && !passes(foreign, "access-control-allow-origin: http://c"),
+                "{foreign}"
+            );
+            assert!(
+                passes(foreign, "access-control-allow-origin: *"),
+                "{foreign}"
+            );
         }
-        assert!(passes("host: a|origin: http://c|sec-fetch-site: cross-site", "access-control-allow-origin: http://c"));
-        assert!(check_origin(&headers("host: a:8501|origin: http://a:8501"), true, &settings("", &[])).is_err());
+        assert!(passes(
+            "host: a|origin: http://c|sec-fetch-site: cross-site",
+            "access-control-allow-origin: http://c"
+        ));
+        assert!(
+            check_origin(
+                &headers("host: a:8501|origin: http://a:8501"),
+                true,
+                &settings("", &[])
+            )
+            .is_err()
+        );
     }
 
     #[test]
     fn a_browser_needs_a_listed_name_and_a_program_does_not() {
-        let passes = |request: &str| check_host(&headers(request), &settings("", &["ui.example.com", "*.consul"])).is_ok();
+        let passes = |request: &str| {
+            check_host(
+                &headers(request),
+                &settings("", &["ui.example.com", "*.consul"]),
+            )
+            .is_ok()
+        };
         let browser = |host| passes(&format!("host: {host}|accept-encoding: gzip, deflate"));
-        assert!(["UI.example.com.:8500", "a.node.consul", "localhost:8500", "10.0.0.1", "[::1]:8500"].into_iter().all(browser));
-        assert!(!["evil.com", "ui.example.com.evil.com", "evilconsul", "10.0.0.1.evil.com"].into_iter().any(browser));
+        assert!(
+            [
+                "UI.example.com.:8500",
+                "a.node.consul",
+                "localhost:8500",
+                "10.0.0.1",
+                "[::1]:8500"
+            ]
+            .into_iter()
+            .all(browser)
+        );
+        assert!(
+            ![
+                "evil.com",
+                "ui.example.com.evil.com",
+                "evilconsul",
+                "10.0.0.1.evil.com"
+            ]
+            .into_iter()
+            .any(browser)
+        );
         assert!(passes("host: other") && passes("host: other|accept-encoding: gzip"));
-        assert!(!passes("host: other|accept-encoding: identity|range: bytes=0-") && !passes("host: other|user-agent: Mozilla/5.0"));
+        assert!(
+            !passes("host: other|accept-encoding: identity|range: bytes=0-")
+                && !passes("host: other|user-agent: Mozilla/5.0")
+        );
     }
 }

@@ -14,7 +14,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DocumentForm {
     /// The response body of this route.
-    Body { route: &'static str, layout: Layout, is_compressed: bool },
+    Body {
+        route: &'static str,
+        layout: Layout,
+        is_compressed: bool,
+    },
     /// An event of a `?stream` response.
     Event(Index),
 }
@@ -31,7 +35,12 @@ pub(super) struct Documents {
 impl Documents {
     pub fn new<R: Runtime>() -> Documents {
         let (written, sorted, bytes_encoded) = Default::default();
-        Documents { written, sorted, threads: SideThreads::new::<R>(), bytes_encoded }
+        Documents {
+            written,
+            sorted,
+            threads: SideThreads::new::<R>(),
+            bytes_encoded,
+        }
     }
 
     /// Encodes `rows` with `document`, which returns `None` for an unexpected kind of rows.
@@ -43,12 +52,31 @@ impl Documents {
     ) -> Result<Bytes, ApiError> {
         let identity = rows.identity();
         let work = async {
-            let is_compressed = matches!(form, DocumentForm::Body { is_compressed: true, .. });
+            let is_compressed = matches!(
+                form,
+                DocumentForm::Body {
+                    is_compressed: true,
+                    ..
+                }
+            );
             let written = self.threads.run::<R, _>(is_long(rows.count()), move || {
-                document(&rows).map(|plain| (plain.len(), if is_compressed { gzip(&plain) } else { plain.into() }))
+                document(&rows).map(|plain| {
+                    (
+                        plain.len(),
+                        if is_compressed {
+                            gzip(&plain)
+                        } else {
+                            plain.into()
+                        },
+                    )
+                })
             });
-            let (encoded, body) = written.await.map_err(ApiError::internal)?.ok_or_else(super::endpoints::unexpected_response)?;
-            self.bytes_encoded.fetch_add(encoded as u64, Ordering::Relaxed);
+            let (encoded, body) = written
+                .await
+                .map_err(ApiError::internal)?
+                .ok_or_else(super::endpoints::unexpected_response)?;
+            self.bytes_encoded
+                .fetch_add(encoded as u64, Ordering::Relaxed);
             Ok((body, encoded))
         };
         match identity {

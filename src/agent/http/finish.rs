@@ -13,7 +13,9 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use http_body_util::Full;
 use hyper::body::Body;
-use hyper::header::{ACCEPT_ENCODING, CONTENT_ENCODING, DATE, HeaderMap, HeaderName, HeaderValue, VARY};
+use hyper::header::{
+    ACCEPT_ENCODING, CONTENT_ENCODING, DATE, HeaderMap, HeaderName, HeaderValue, VARY,
+};
 use std::io::Write;
 use std::sync::Arc;
 
@@ -33,7 +35,10 @@ impl DateHeader {
     }
 
     fn made(seconds: u64) -> (u64, HeaderValue) {
-        (seconds, HeaderValue::from_str(&http_date(seconds)).expect("a date is ASCII"))
+        (
+            seconds,
+            HeaderValue::from_str(&http_date(seconds)).expect("a date is ASCII"),
+        )
     }
 
     pub(super) fn at(&self, now: Timestamp) -> HeaderValue {
@@ -50,11 +55,19 @@ impl DateHeader {
 }
 
 /// Adds the headers that every response has.
-pub(super) fn add_headers(reply: &mut HttpReply, settings: &HttpSettings, policy: DefaultPolicy, date: HeaderValue) {
+pub(super) fn add_headers(
+    reply: &mut HttpReply,
+    settings: &HttpSettings,
+    policy: DefaultPolicy,
+    date: HeaderValue,
+) {
     let headers = reply.headers_mut();
     headers.insert(DATE, date);
     headers.insert(VARY, const { HeaderValue::from_static("Accept-Encoding") });
-    headers.insert(DEFAULT_ACL_POLICY, HeaderValue::from_static(policy.as_str()));
+    headers.insert(
+        DEFAULT_ACL_POLICY,
+        HeaderValue::from_static(policy.as_str()),
+    );
     for (name, value) in &settings.live.load().response_headers {
         headers.insert(name.clone(), value.clone());
     }
@@ -62,8 +75,16 @@ pub(super) fn add_headers(reply: &mut HttpReply, settings: &HttpSettings, policy
 
 /// Whether `Accept-Encoding` lists gzip with a nonzero weight.
 pub(super) fn takes_gzip(headers: &HeaderMap) -> bool {
-    let weightless = |weight: &str| weight.trim().strip_prefix("q=").is_some_and(|q| q.parse().is_ok_and(|q: f32| q <= 0.0));
-    let values = headers.get_all(ACCEPT_ENCODING).iter().filter_map(|value| value.to_str().ok());
+    let weightless = |weight: &str| {
+        weight
+            .trim()
+            .strip_prefix("q=")
+            .is_some_and(|q| q.parse().is_ok_and(|q: f32| q <= 0.0))
+    };
+    let values = headers
+        .get_all(ACCEPT_ENCODING)
+        .iter()
+        .filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).any(|coding| {
         let (name, weight) = coding.split_once(';').unwrap_or((coding, ""));
         name.trim().eq_ignore_ascii_case("gzip") && !weightless(weight)
@@ -76,8 +97,12 @@ pub(super) async fn compress<R: Runtime>(reply: HttpReply) -> HttpReply {
     if length < COMPRESS_FROM || reply.headers().contains_key(CONTENT_ENCODING) {
         return reply;
     }
-    let (mut parts, AnswerBody::Whole(body)) = reply.into_parts() else { unreachable!("only a whole body has a length") };
-    let Ok(plain) = http_body_util::BodyExt::collect(body).await.map(http_body_util::Collected::to_bytes);
+    let (mut parts, AnswerBody::Whole(body)) = reply.into_parts() else {
+        unreachable!("only a whole body has a length")
+    };
+    let Ok(plain) = http_body_util::BodyExt::collect(body)
+        .await
+        .map(http_body_util::Collected::to_bytes);
     let packed = if length < COMPRESS_APART_FROM {
         Some(gzip(&plain))
     } else {
@@ -86,7 +111,9 @@ pub(super) async fn compress<R: Runtime>(reply: HttpReply) -> HttpReply {
     };
     let body = match packed {
         Some(packed) => {
-            parts.headers.insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+            parts
+                .headers
+                .insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
             packed
         }
         None => plain,
@@ -117,13 +144,26 @@ mod tests {
     #[test]
     fn gzip_is_taken_when_it_is_named_with_a_weight() {
         assert!(takes(&["gzip"]) && takes(&["deflate, gzip;q=0.5"]) && takes(&["br", "GZIP"]));
-        assert!(!takes(&[]) && !takes(&["identity"]) && !takes(&["gzip;q=0"]) && !takes(&["xgzip"]) && !takes(&["*"]));
+        assert!(
+            !takes(&[])
+                && !takes(&["identity"])
+                && !takes(&["gzip;q=0"])
+                && !takes(&["xgzip"])
+                && !takes(&["*"])
+        );
     }
 
     #[test]
     fn the_date_follows_the_clock_either_way() {
         let date = DateHeader::new();
-        let at = |seconds: u64| date.at(Timestamp::from_unix_nanos(seconds * 1_000_000_000 + 999_999_999)).to_str().unwrap().to_owned();
+        let at = |seconds: u64| {
+            date.at(Timestamp::from_unix_nanos(
+                seconds * 1_000_000_000 + 999_999_999,
+            ))
+            .to_str()
+            .unwrap()
+            .to_owned()
+        };
         assert_eq!(at(784_111_777), "Sun, 06 Nov 1994 08:49:37 GMT");
         assert_eq!(at(784_111_778), "Sun, 06 Nov 1994 08:49:38 GMT");
         assert_eq!(at(784_111_777), "Sun, 06 Nov 1994 08:49:37 GMT");

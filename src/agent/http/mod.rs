@@ -30,10 +30,13 @@ pub use settings::{HttpSettings, LiveHttpSettings};
 
 use crate::acl::Rights;
 use crate::agent::support::connections::{
-    Admission, AdmittedConnection, ConnectionActivity, ConnectionLimits, ConnectionSignal, Connections,
+    Admission, AdmittedConnection, ConnectionActivity, ConnectionLimits, ConnectionSignal,
+    Connections,
 };
 use crate::api::metrics::Metric;
-use crate::runtime::{Runtime, TcpListener, TcpStream, UnixConnections, absorb_own_wakes, sleep, timeout};
+use crate::runtime::{
+    Runtime, TcpListener, TcpStream, UnixConnections, absorb_own_wakes, sleep, timeout,
+};
 use crate::tls::{AgentTls, MaybeTls, PeekedStream};
 use endpoints::MetricSources;
 use finish::DateHeader;
@@ -90,7 +93,10 @@ pub(crate) struct SharedHttp<B> {
 
 impl<R: Runtime, B: Backend> Clone for Http<R, B> {
     fn clone(&self) -> Http<R, B> {
-        Http { shared: self.shared.clone(), runtime: PhantomData }
+        Http {
+            shared: self.shared.clone(),
+            runtime: PhantomData,
+        }
     }
 }
 
@@ -98,9 +104,12 @@ impl<R: Runtime, B: Backend> Http<R, B> {
     /// Creates a server without listeners.
     pub fn new(settings: HttpSettings, backend: B) -> Http<R, B> {
         let mut wire = http1::Builder::new();
-        wire.title_case_headers(true).auto_date_header(false).header_read_timeout(None);
+        wire.title_case_headers(true)
+            .auto_date_header(false)
+            .header_read_timeout(None);
         // hyper needs at least 8 KiB. The space above the header limit is for the body.
-        wire.max_header_size(settings.max_header_bytes).max_buf_size(settings.max_header_bytes.max(64 * 1024));
+        wire.max_header_size(settings.max_header_bytes)
+            .max_buf_size(settings.max_header_bytes.max(64 * 1024));
         let shared = SharedHttp {
             backend,
             connections: Connections::new(ConnectionLimits {
@@ -119,22 +128,43 @@ impl<R: Runtime, B: Backend> Http<R, B> {
             web: settings.ui.clone().map(web::WebUi::new::<R>),
             settings,
         };
-        Http { shared: Arc::new(shared), runtime: PhantomData }
+        Http {
+            shared: Arc::new(shared),
+            runtime: PhantomData,
+        }
     }
 
     /// Serves one listener until [`Http::drain`] is called, with TLS if `tls` is set.
     pub async fn serve(&self, listener: R::TcpListener, tls: Option<Arc<AgentTls>>) {
-        self.accept_until_drained(|| listener.accept(), |(stream, client)| self.welcome(stream, client, tls.as_ref())).await;
+        self.accept_until_drained(
+            || listener.accept(),
+            |(stream, client)| self.welcome(stream, client, tls.as_ref()),
+        )
+        .await;
     }
 
     /// Serves a Unix socket until [`Http::drain`] is called.
     pub async fn serve_unix(&self, connections: UnixConnections<R::UnixStream>) {
         let connections = tokio::sync::Mutex::new(connections);
-        let next = || async { connections.lock().await.next().await.unwrap_or_else(|| Err(io::ErrorKind::NotConnected.into())) };
-        self.accept_until_drained(next, |(stream, descriptor)| self.welcome_unix(stream, descriptor)).await;
+        let next = || async {
+            connections
+                .lock()
+                .await
+                .next()
+                .await
+                .unwrap_or_else(|| Err(io::ErrorKind::NotConnected.into()))
+        };
+        self.accept_until_drained(next, |(stream, descriptor)| {
+            self.welcome_unix(stream, descriptor)
+        })
+        .await;
     }
 
-    async fn accept_until_drained<C, F: Future<Output = io::Result<C>>>(&self, next: impl Fn() -> F, welcome: impl Fn(C)) {
+    async fn accept_until_drained<C, F: Future<Output = io::Result<C>>>(
+        &self,
+        next: impl Fn() -> F,
+        welcome: impl Fn(C),
+    ) {
         let mut finish = pin!(self.shared.connections.draining());
         let mut sweep = Box::pin(sleep::<R>(SWEEP_INTERVAL));
         // Kept across iterations: dropping it could lose an incoming connection.
@@ -163,22 +193,47 @@ impl<R: Runtime, B: Backend> Http<R, B> {
 
     /// All current metrics of the agent that its filter allows.
     pub fn metrics(&self) -> Vec<Metric> {
-        let SharedHttp { backend, settings, connections, telemetry, documents, .. } = &*self.shared;
-        MetricSources { backend, settings, connections, telemetry, documents }.gather(R::now(), &Rights::UNRESTRICTED)
+        let SharedHttp {
+            backend,
+            settings,
+            connections,
+            telemetry,
+            documents,
+            ..
+        } = &*self.shared;
+        MetricSources {
+            backend,
+            settings,
+            connections,
+            telemetry,
+            documents,
+        }
+        .gather(R::now(), &Rights::UNRESTRICTED)
     }
 
     /// A weak handle, for the server's own backend to hold.
     pub fn downgrade(&self) -> impl Fn() -> Option<Http<R, B>> + Send + Sync + use<R, B> {
         let shared = Arc::downgrade(&self.shared);
-        move || Some(Http { shared: shared.upgrade()?, runtime: PhantomData })
+        move || {
+            Some(Http {
+                shared: shared.upgrade()?,
+                runtime: PhantomData,
+            })
+        }
     }
 
     /// Graceful shutdown: stops accepting, finishes in-flight requests, returns the current result to blocking queries,
     /// and closes whatever is still open after the timeout.
     pub async fn drain(&self, time_limit: Duration) {
         self.shared.connections.order_all(ConnectionSignal::Finish);
-        if timeout::<R, _>(time_limit, self.shared.connections.emptied()).await.is_err() {
-            tracing::warn!(open = self.shared.connections.count(), "http: closing connections that did not finish in time");
+        if timeout::<R, _>(time_limit, self.shared.connections.emptied())
+            .await
+            .is_err()
+        {
+            tracing::warn!(
+                open = self.shared.connections.count(),
+                "http: closing connections that did not finish in time"
+            );
             self.shared.connections.order_all(ConnectionSignal::Cut);
             self.shared.connections.emptied().await;
         }
@@ -187,11 +242,24 @@ impl<R: Runtime, B: Backend> Http<R, B> {
     fn welcome(&self, stream: R::TcpStream, client: SocketAddr, tls: Option<&Arc<AgentTls>>) {
         let has_room = R::open_files().has_room_for_client(stream.descriptor());
         let per_client = self.shared.settings.live.load().max_connections_per_client;
-        let reason = match self.shared.connections.admit_up_to(per_client, client.ip().to_canonical(), R::now()) {
+        let reason = match self.shared.connections.admit_up_to(
+            per_client,
+            client.ip().to_canonical(),
+            R::now(),
+        ) {
             Admission::Admitted(admitted) if has_room => {
                 match tls {
-                    None => drop(R::spawn(self.clone().converse(plaintext::<R>(stream), client, admitted))),
-                    Some(tls) => drop(R::spawn(self.clone().secure(tls.clone(), stream, client, admitted))),
+                    None => drop(R::spawn(self.clone().converse(
+                        plaintext::<R>(stream),
+                        client,
+                        admitted,
+                    ))),
+                    Some(tls) => drop(R::spawn(self.clone().secure(
+                        tls.clone(),
+                        stream,
+                        client,
+                        admitted,
+                    ))),
                 }
                 return;
             }
@@ -200,7 +268,9 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         };
         // Over TLS an error response would need a handshake, which costs more than serving a request.
         if tls.is_none() {
-            self.shared.turn_away.answer::<R>(plaintext::<R>(stream), reason);
+            self.shared
+                .turn_away
+                .answer::<R>(plaintext::<R>(stream), reason);
         }
     }
 
@@ -208,18 +278,33 @@ impl<R: Runtime, B: Backend> Http<R, B> {
     /// limit, and they are counted apart from the loopback address that they otherwise appear as.
     fn welcome_unix(&self, stream: R::UnixStream, descriptor: usize) {
         let stream = ClientStream::<R>::Unix(stream);
-        match self.shared.connections.admit(Ipv4Addr::UNSPECIFIED.into(), R::now()) {
+        match self
+            .shared
+            .connections
+            .admit(Ipv4Addr::UNSPECIFIED.into(), R::now())
+        {
             Admission::Admitted(admitted) if R::open_files().has_room_for_client(descriptor) => {
-                drop(R::spawn(self.clone().converse(stream, (Ipv4Addr::LOCALHOST, 0).into(), admitted)));
+                drop(R::spawn(self.clone().converse(
+                    stream,
+                    (Ipv4Addr::LOCALHOST, 0).into(),
+                    admitted,
+                )));
             }
-            Admission::Admitted(_) | Admission::Full | Admission::TooMany => {
-                self.shared.turn_away.answer::<R>(stream, RejectReason::AgentIsFull)
-            }
+            Admission::Admitted(_) | Admission::Full | Admission::TooMany => self
+                .shared
+                .turn_away
+                .answer::<R>(stream, RejectReason::AgentIsFull),
         }
     }
 
     /// Performs the TLS handshake, then serves the connection.
-    async fn secure(self, tls: Arc<AgentTls>, stream: R::TcpStream, client: SocketAddr, admitted: AdmittedConnection) {
+    async fn secure(
+        self,
+        tls: Arc<AgentTls>,
+        stream: R::TcpStream,
+        client: SocketAddr,
+        admitted: AdmittedConnection,
+    ) {
         let time_limit = self.shared.settings.live.load().tls_handshake;
         match Box::pin(timeout::<R, _>(time_limit, tls.accept_client(stream))).await {
             Ok(Ok(stream @ MaybeTls::Tls(_))) => {
@@ -230,26 +315,49 @@ impl<R: Runtime, B: Backend> Http<R, B> {
                     () = self.converse(ClientStream::Tcp(stream), client, admitted) => {}
                 }
             }
-            Ok(Ok(stream @ MaybeTls::Plain(_))) => self.shared.turn_away.answer::<R>(ClientStream::Tcp(stream), RejectReason::PlainToHttps),
+            Ok(Ok(stream @ MaybeTls::Plain(_))) => self
+                .shared
+                .turn_away
+                .answer::<R>(ClientStream::Tcp(stream), RejectReason::PlainToHttps),
             Ok(Err(why)) => tracing::debug!(%client, %why, "https: TLS handshake failed"),
             Err(_) => tracing::debug!(%client, "https: TLS handshake timed out"),
         }
     }
 
-    fn converse(self, stream: ClientStream<R>, client: SocketAddr, admitted: AdmittedConnection) -> impl Future<Output = ()> {
+    fn converse(
+        self,
+        stream: ClientStream<R>,
+        client: SocketAddr,
+        admitted: AdmittedConnection,
+    ) -> impl Future<Output = ()> {
         // A large response yields between its parts on purpose.
         let activity = admitted.activity.clone();
-        absorb_own_wakes(move || activity.is_sending(), self.answer_requests(stream, client, admitted))
+        absorb_own_wakes(
+            move || activity.is_sending(),
+            self.answer_requests(stream, client, admitted),
+        )
     }
 
-    async fn answer_requests(self, stream: ClientStream<R>, client: SocketAddr, admitted: AdmittedConnection) {
+    async fn answer_requests(
+        self,
+        stream: ClientStream<R>,
+        client: SocketAddr,
+        admitted: AdmittedConnection,
+    ) {
         let (shared, activity) = (&self.shared, &admitted.activity);
         let place = ParkingSlot::new();
-        let mut stream = WatchedStream::<R>::new(stream, admitted.activity.clone(), shared.long_writes.clone());
+        let mut stream = WatchedStream::<R>::new(
+            stream,
+            admitted.activity.clone(),
+            shared.long_writes.clone(),
+        );
         loop {
-            let service = service_fn(|request| answer_at::<R, B>(&place, shared, activity, client.ip(), request));
+            let service = service_fn(|request| {
+                answer_at::<R, B>(&place, shared, activity, client.ip(), request)
+            });
             // Boxed, so that a parked request does not keep its memory.
-            let mut connection = Box::pin(shared.wire.serve_connection(TokioIo::new(stream), service));
+            let mut connection =
+                Box::pin(shared.wire.serve_connection(TokioIo::new(stream), service));
             let turn = tokio::select! {
                 biased;
                 turn = place.drive(&mut connection, activity) => turn,
@@ -261,7 +369,9 @@ impl<R: Runtime, B: Backend> Http<R, B> {
             let waiting = match turn {
                 Driven::Waits(waiting) => waiting,
                 Driven::Ended(Ok(())) => return,
-                Driven::Ended(Err(error)) => return tracing::debug!(%client, %error, "http: connection ended"),
+                Driven::Ended(Err(error)) => {
+                    return tracing::debug!(%client, %error, "http: connection ended");
+                }
             };
             // The request blocks, perhaps for minutes. Drop hyper's connection and its buffers, and keep the socket.
             let parts = Pin::into_inner(connection).into_parts();
@@ -269,7 +379,9 @@ impl<R: Runtime, B: Backend> Http<R, B> {
             stream.put_back(&parts.read_buf);
             // Pipelined bytes were copied, so this 8 KiB buffer can go too.
             drop(parts.read_buf);
-            let Some(reply) = waiting.answer(&mut stream, activity).await else { return };
+            let Some(reply) = waiting.answer(&mut stream, activity).await else {
+                return;
+            };
             // The next iteration replays the saved request head, and the service finds this response in the slot.
             place.bring(reply);
         }
@@ -293,7 +405,12 @@ async fn answer_at<'a, R: Runtime, B: Backend>(
     }
     if may_wait(&request) {
         let stand_in = stand_in(&request);
-        return Ok(place.answer(stand_in, request::answer::<R, B>(shared, activity, client, request)).await);
+        return Ok(place
+            .answer(
+                stand_in,
+                request::answer::<R, B>(shared, activity, client, request),
+            )
+            .await);
     }
     Ok(request::answer::<R, B>(shared, activity, client, request).await)
 }

@@ -60,13 +60,19 @@ pub(super) enum Driven<'a> {
 /// Whether a request may block and can be parked. One with a body cannot.
 pub(super) fn may_wait(request: &Request<Incoming>) -> bool {
     let blocks = |query: &str| query.contains("index=") || query.contains("hash=");
-    request.method() == Method::GET && request.body().is_end_stream() && request.uri().query().is_some_and(blocks)
+    request.method() == Method::GET
+        && request.body().is_end_stream()
+        && request.uri().query().is_some_and(blocks)
 }
 
 /// A stand-in head that makes hyper frame the response like the original. For a GET without a body, only the HTTP
 /// version and keep-alive matter.
 pub(super) fn stand_in(request: &Request<Incoming>) -> Bytes {
-    let version: &[u8] = if request.version() == Version::HTTP_10 { b"HTTP/1.0" } else { b"HTTP/1.1" };
+    let version: &[u8] = if request.version() == Version::HTTP_10 {
+        b"HTTP/1.0"
+    } else {
+        b"HTTP/1.1"
+    };
     let mut head = [b"GET / ", version, b"\r\n"].concat();
     for value in request.headers().get_all(CONNECTION) {
         head.extend_from_slice(&[b"Connection: ", value.as_bytes(), b"\r\n"].concat());
@@ -100,22 +106,35 @@ impl<'a> ParkingSlot<'a> {
     }
 
     /// Awaits `answer` in the slot, from where it can be parked. `head` is its stand-in.
-    pub(super) async fn answer(&self, head: Bytes, answer: impl Future<Output = HttpReply> + Send + 'a) -> HttpReply {
-        *self.held() = SlotState::Waiting(ParkedRequest { head, answer: Box::pin(answer) });
+    pub(super) async fn answer(
+        &self,
+        head: Bytes,
+        answer: impl Future<Output = HttpReply> + Send + 'a,
+    ) -> HttpReply {
+        *self.held() = SlotState::Waiting(ParkedRequest {
+            head,
+            answer: Box::pin(answer),
+        });
         poll_fn(|cx| self.poll_answer(cx)).await
     }
 
     fn poll_answer(&self, cx: &mut Context<'_>) -> Poll<HttpReply> {
         let mut held = self.held();
         // The service of a dropped connection is never polled.
-        let SlotState::Waiting(waiting) = &mut *held else { return Poll::Pending };
+        let SlotState::Waiting(waiting) = &mut *held else {
+            return Poll::Pending;
+        };
         let reply = ready!(waiting.answer.as_mut().poll(cx));
         *held = SlotState::Nothing;
         Poll::Ready(reply)
     }
 
     /// Drives `connection` until it ends or can be parked.
-    pub(super) async fn drive<C>(&self, connection: &mut C, activity: &ConnectionActivity) -> Driven<'a>
+    pub(super) async fn drive<C>(
+        &self,
+        connection: &mut C,
+        activity: &ConnectionActivity,
+    ) -> Driven<'a>
     where
         C: Future<Output = hyper::Result<()>> + Unpin,
     {
@@ -123,7 +142,9 @@ impl<'a> ParkingSlot<'a> {
             Poll::Ready(ended) => Poll::Ready(Driven::Ended(ended)),
             // hyper must first finish sending an earlier response.
             Poll::Pending if activity.is_sending() => Poll::Pending,
-            Poll::Pending => self.waiting().map_or(Poll::Pending, |waiting| Poll::Ready(Driven::Waits(waiting))),
+            Poll::Pending => self
+                .waiting()
+                .map_or(Poll::Pending, |waiting| Poll::Ready(Driven::Waits(waiting))),
         })
         .await
     }
@@ -145,7 +166,11 @@ impl<'a> ParkingSlot<'a> {
 impl ParkedRequest<'_> {
     /// Awaits the response of a parked request, and puts its head back into `stream`. `None` if the client disconnected
     /// or the connection is to be closed.
-    pub(super) async fn answer<R: Runtime>(mut self, stream: &mut WatchedStream<R>, activity: &ConnectionActivity) -> Option<HttpReply> {
+    pub(super) async fn answer<R: Runtime>(
+        mut self,
+        stream: &mut WatchedStream<R>,
+        activity: &ConnectionActivity,
+    ) -> Option<HttpReply> {
         activity.enter(ConnectionPhase::Parked, R::now());
         // A disconnect comes first, because nobody would read the response.
         let reply = tokio::select! {
@@ -165,7 +190,8 @@ mod tests {
     use crate::agent::http::stream::WatchedStream;
     use crate::agent::http::{plaintext, reply};
     use crate::agent::support::connections::{
-        Admission, ConnectionActivity, ConnectionLimits, ConnectionPhase, ConnectionSignal, Connections, WriteProgress,
+        Admission, ConnectionActivity, ConnectionLimits, ConnectionPhase, ConnectionSignal,
+        Connections, WriteProgress,
     };
     use crate::model::Instant;
     use crate::runtime::tokio::Tokio;
@@ -192,10 +218,16 @@ mod tests {
             let mut driven = pin!(place.drive(&mut connection, &activity));
             assert!(driven.as_mut().poll(&mut cx).is_pending());
             activity.sends(WriteProgress::Done);
-            assert!(matches!(driven.as_mut().poll(&mut cx), Poll::Ready(Driven::Waits(_))));
+            assert!(matches!(
+                driven.as_mut().poll(&mut cx),
+                Poll::Ready(Driven::Waits(_))
+            ));
         }
         let mut driven = pin!(place.drive(&mut connection, &activity));
-        assert!(driven.as_mut().poll(&mut cx).is_pending(), "it was taken once");
+        assert!(
+            driven.as_mut().poll(&mut cx).is_pending(),
+            "it was taken once"
+        );
     }
 
     #[test]
@@ -203,7 +235,9 @@ mod tests {
         let (place, activity) = (ParkingSlot::new(), ConnectionActivity::new(Instant::ZERO));
         let mut cx = Context::from_waker(Waker::noop());
         let service = async {
-            let reply = place.answer(Bytes::new(), async { reply::empty(StatusCode::OK) }).await;
+            let reply = place
+                .answer(Bytes::new(), async { reply::empty(StatusCode::OK) })
+                .await;
             assert_eq!(reply.status(), StatusCode::OK);
             pending().await
         };
@@ -218,7 +252,9 @@ mod tests {
         Tokio::block_on(async {
             let here = IpAddr::V4(Ipv4Addr::LOCALHOST);
             let listener = Tokio::tcp_listen(SocketAddr::new(here, 0)).await.unwrap();
-            let _client = Tokio::tcp_connect(listener.local_addr().unwrap()).await.unwrap();
+            let _client = Tokio::tcp_connect(listener.local_addr().unwrap())
+                .await
+                .unwrap();
             let (stream, _) = TcpListener::accept(&listener).await.unwrap();
             let connections = Connections::new(ConnectionLimits {
                 connections: 1,
@@ -226,13 +262,22 @@ mod tests {
                 idle: Duration::from_secs(120),
                 arrival: Duration::from_secs(10),
             });
-            let Admission::Admitted(admitted) = connections.admit(here, Tokio::now()) else { panic!("there is room") };
-            let mut stream =
-                WatchedStream::<Tokio>::new(plaintext::<Tokio>(stream), admitted.activity.clone(), tokio::sync::Semaphore::new(1).into());
-            let waiting = ParkedRequest { head: Bytes::new(), answer: Box::pin(pending()) };
+            let Admission::Admitted(admitted) = connections.admit(here, Tokio::now()) else {
+                panic!("there is room")
+            };
+            let mut stream = WatchedStream::<Tokio>::new(
+                plaintext::<Tokio>(stream),
+                admitted.activity.clone(),
+                tokio::sync::Semaphore::new(1).into(),
+            );
+            let waiting = ParkedRequest {
+                head: Bytes::new(),
+                answer: Box::pin(pending()),
+            };
             let mut answer = pin!(waiting.answer(&mut stream, &admitted.activity));
             connections.order_all(ConnectionSignal::Finish);
-            let polled = std::future::poll_fn(|cx| Poll::Ready(answer.as_mut().poll(cx).is_pending())).await;
+            let polled =
+                std::future::poll_fn(|cx| Poll::Ready(answer.as_mut().poll(cx).is_pending())).await;
             assert!(polled && admitted.activity.phase() == ConnectionPhase::Parked);
             connections.order_all(ConnectionSignal::Cut);
             assert!(answer.await.is_none());

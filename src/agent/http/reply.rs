@@ -49,7 +49,11 @@ pub(super) fn text(status: StatusCode, text: impl Into<Bytes>) -> HttpReply {
 
 /// A response with another content type.
 pub(super) fn of_type(content_type: &'static str, body: Bytes) -> HttpReply {
-    with_body(StatusCode::OK, Some(HeaderValue::from_static(content_type)), body)
+    with_body(
+        StatusCode::OK,
+        Some(HeaderValue::from_static(content_type)),
+        body,
+    )
 }
 
 /// A response with JSON that is already encoded.
@@ -107,13 +111,38 @@ pub(super) fn mark_contact(mut reply: HttpReply, answered: &QueryAnswer) -> Http
 }
 
 fn insert_contact(headers: &mut HeaderMap, answered: &QueryAnswer) {
-    headers.insert(KNOWN_LEADER, HeaderValue::from_static(if answered.known_leader { "true" } else { "false" }));
+    headers.insert(
+        KNOWN_LEADER,
+        HeaderValue::from_static(if answered.known_leader {
+            "true"
+        } else {
+            "false"
+        }),
+    );
     let millis = u64::try_from(answered.last_contact.as_millis()).unwrap_or(u64::MAX);
-    headers.insert(LAST_CONTACT, if millis == 0 { const { HeaderValue::from_static("0") } } else { HeaderValue::from(millis) });
+    headers.insert(
+        LAST_CONTACT,
+        if millis == 0 {
+            const { HeaderValue::from_static("0") }
+        } else {
+            HeaderValue::from(millis)
+        },
+    );
     // Consul's header has no value for the agent's cache.
-    let is_cached = answered.origin != CacheStatus::Servers && matches!(answered.mode, ReadMode::Stale { .. });
-    headers.insert(EFFECTIVE_CONSISTENCY, HeaderValue::from_static(word_of(answered.mode)));
-    headers.insert(CONSISTENCY, HeaderValue::from_static(if is_cached { "cached" } else { word_of(answered.mode) }));
+    let is_cached =
+        answered.origin != CacheStatus::Servers && matches!(answered.mode, ReadMode::Stale { .. });
+    headers.insert(
+        EFFECTIVE_CONSISTENCY,
+        HeaderValue::from_static(word_of(answered.mode)),
+    );
+    headers.insert(
+        CONSISTENCY,
+        HeaderValue::from_static(if is_cached {
+            "cached"
+        } else {
+            word_of(answered.mode)
+        }),
+    );
     mark_filtered(headers, answered.answer.filtered);
 }
 

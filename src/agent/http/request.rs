@@ -40,16 +40,24 @@ pub(crate) async fn answer<R: Runtime, B: Backend>(
     let body = ApiBody::Left(body);
     let mut reply = match way(shared, &head.method, &head.uri) {
         _ if let Some(ui) = shared.web.as_ref().filter(|ui| ui.serves(&head)) => {
-            Box::pin(web::answer::<R, B>(ui, shared, activity, client, &head, body)).await
+            Box::pin(web::answer::<R, B>(
+                ui, shared, activity, client, &head, body,
+            ))
+            .await
         }
         PathTarget::To { route, path } => {
             let reply = serve::<R, B>(shared, activity, client, route, &path, &head, body).await;
-            if let Some(verb) = Verb::parse(&head.method).filter(|verb| ROUTES[route].need(*verb).is_some()) {
+            if let Some(verb) =
+                Verb::parse(&head.method).filter(|verb| ROUTES[route].need(*verb).is_some())
+            {
                 shared.telemetry.answered(route, verb, began, R::now());
             }
             reply
         }
-        PathTarget::Blocked => reply::text(StatusCode::FORBIDDEN, "Endpoint is blocked by agent configuration"),
+        PathTarget::Blocked => reply::text(
+            StatusCode::FORBIDDEN,
+            "Endpoint is blocked by agent configuration",
+        ),
         PathTarget::Elsewhere(path) => moved(&head.method, &path, head.uri.query()),
         PathTarget::Nowhere => reply::empty(StatusCode::NOT_FOUND),
         PathTarget::Malformed => reply::empty(StatusCode::BAD_REQUEST),
@@ -59,10 +67,21 @@ pub(crate) async fn answer<R: Runtime, B: Backend>(
     }
     let ended = R::now();
     let acl = shared.backend.acl();
-    let policy = if acl.enabled { acl.default_policy } else { DefaultPolicy::Allow };
-    finish::add_headers(&mut reply, &shared.settings, policy, shared.date.at(R::wall()));
+    let policy = if acl.enabled {
+        acl.default_policy
+    } else {
+        DefaultPolicy::Allow
+    };
+    finish::add_headers(
+        &mut reply,
+        &shared.settings,
+        policy,
+        shared.date.at(R::wall()),
+    );
     if activity.order() >= ConnectionSignal::Finish {
-        reply.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        reply
+            .headers_mut()
+            .insert(CONNECTION, HeaderValue::from_static("close"));
     }
     match reply.body() {
         AnswerBody::Whole(_) => activity.enter(ConnectionPhase::Idle, ended),
@@ -76,11 +95,15 @@ pub(crate) async fn answer<R: Runtime, B: Backend>(
 fn of_its_own(head: Parts) -> Parts {
     let (mut copy, ()) = Request::new(()).into_parts();
     (copy.method, copy.version) = (head.method.clone(), head.version);
-    let Ok(uri) = Uri::try_from(head.uri.to_string()) else { return head };
+    let Ok(uri) = Uri::try_from(head.uri.to_string()) else {
+        return head;
+    };
     copy.uri = uri;
     copy.headers.reserve(head.headers.len());
     for (name, value) in &head.headers {
-        let Ok(mut value_copy) = HeaderValue::from_bytes(value.as_bytes()) else { return head };
+        let Ok(mut value_copy) = HeaderValue::from_bytes(value.as_bytes()) else {
+            return head;
+        };
         value_copy.set_sensitive(value.is_sensitive());
         copy.headers.append(name.clone(), value_copy);
     }
@@ -103,13 +126,18 @@ enum PathTarget<'a> {
 
 fn way<'a, B>(shared: &SharedHttp<B>, method: &Method, uri: &'a Uri) -> PathTarget<'a> {
     let raw = uri.path().as_bytes();
-    let Some(path) = path::unescape(raw) else { return PathTarget::Malformed };
+    let Some(path) = path::unescape(raw) else {
+        return PathTarget::Malformed;
+    };
     if !shared.settings.allow_unprintable && !path::is_printable(&path) {
         return PathTarget::Malformed;
     }
     let verb = Verb::parse(method);
-    let before_name =
-        |start: &[u8]| ROUTES.iter().any(|route| route.takes_any_name(verb) && path::begins_with(start, route.path.as_bytes()));
+    let before_name = |start: &[u8]| {
+        ROUTES.iter().any(|route| {
+            route.takes_any_name(verb) && path::begins_with(start, route.path.as_bytes())
+        })
+    };
     if let Some(clean) = path::cleaned(raw, before_name) {
         return PathTarget::Elsewhere(clean);
     }
@@ -125,7 +153,11 @@ fn way<'a, B>(shared: &SharedHttp<B>, method: &Method, uri: &'a Uri) -> PathTarg
 /// preserves both.
 fn moved(method: &Method, path: &[u8], query: Option<&str>) -> HttpReply {
     let query = query.map_or_else(String::new, |query| format!("?{query}"));
-    let status = if method.is_safe() { StatusCode::MOVED_PERMANENTLY } else { StatusCode::PERMANENT_REDIRECT };
+    let status = if method.is_safe() {
+        StatusCode::MOVED_PERMANENTLY
+    } else {
+        StatusCode::PERMANENT_REDIRECT
+    };
     let mut reply = reply::empty(status);
     // Both came from a request line, so they are valid in a header.
     if let Ok(location) = HeaderValue::from_bytes(&[path, query.as_bytes()].concat()) {
@@ -153,11 +185,26 @@ pub(super) async fn serve<R: Runtime, B: Backend>(
         return with_allow(reply::text(StatusCode::METHOD_NOT_ALLOWED, text), route);
     };
     let params = head.uri.query().map(Params::parse).unwrap_or_default();
-    let layout = if params.has("pretty") { Layout::Pretty } else { shared.settings.layout };
+    let layout = if params.has("pretty") {
+        Layout::Pretty
+    } else {
+        shared.settings.layout
+    };
     let segment = &path[route.path.len()..];
     // On this route the parameter `token` is a fencing token.
-    let given = if route.endpoint == Endpoint::LockVerify { header_token(&head.headers) } else { token(&params, &head.headers) };
-    let default = || shared.backend.acl().tokens.get(&AgentTokenKind::Default).cloned();
+    let given = if route.endpoint == Endpoint::LockVerify {
+        header_token(&head.headers)
+    } else {
+        token(&params, &head.headers)
+    };
+    let default = || {
+        shared
+            .backend
+            .acl()
+            .tokens
+            .get(&AgentTokenKind::Default)
+            .cloned()
+    };
     let requester = Requester::from(given.and_then(Secret::given).or_else(default));
     let call = RequestContext {
         requester: &requester,
@@ -201,12 +248,21 @@ async fn explained<B: Backend>(backend: &B, error: ApiError) -> ApiError {
 
 /// Rejects `?stream` on a route without it. The client would mistake one response for a finished stream.
 fn check_stream<B>(call: &RequestContext<'_, B>, route: &Route) -> Result<(), ApiError> {
-    let has_stream = matches!(route.endpoint, Endpoint::Kv | Endpoint::Health(HealthRoute::Service) | Endpoint::Catalog(Catalog::Services));
+    let has_stream = matches!(
+        route.endpoint,
+        Endpoint::Kv
+            | Endpoint::Health(HealthRoute::Service)
+            | Endpoint::Catalog(Catalog::Services)
+    );
     if has_stream && call.verb == Verb::Get || !call.params.has("stream") {
         return Ok(());
     }
     let rule = "?stream is for GET of /v1/kv/, /v1/health/service/ and /v1/catalog/services; elsewhere wait with ?index=";
-    Err(ApiError::bad_request(format!("{} {} has no stream: {rule}", call.verb.as_str(), route.path)))
+    Err(ApiError::bad_request(format!(
+        "{} {} has no stream: {rule}",
+        call.verb.as_str(),
+        route.path
+    )))
 }
 
 /// Rejects a write from a network that is not allowed, and cross-origin requests from browsers.
@@ -216,7 +272,9 @@ fn permit<B>(call: &RequestContext<'_, B>, client: IpAddr) -> Result<(), ApiErro
     match call.verb {
         Verb::Get => Ok(()),
         _ if !call.settings.may_write(client) => Err(ApiError::new(403, "Access is restricted")),
-        Verb::Put | Verb::Post | Verb::Delete => browser::check_origin(call.headers, call.activity.is_tls(), &live),
+        Verb::Put | Verb::Post | Verb::Delete => {
+            browser::check_origin(call.headers, call.activity.is_tls(), &live)
+        }
     }
 }
 

@@ -62,19 +62,37 @@ impl LiveHttpSettings {
     /// The settings of `reread`, for an agent that was started with `started`.
     pub fn of(started: &Config, reread: &Config) -> Result<LiveHttpSettings, HeaderRefused> {
         let headers = reread.http.response_headers.iter().map(|(name, value)| {
-            let refused = |rule| HeaderRefused { name: name.clone(), value: value.clone(), rule };
-            let parsed_name = name.parse::<HeaderName>().map_err(|_| refused("has a name that HTTP does not allow"))?;
-            let parsed_value = value.parse::<HeaderValue>().map_err(|_| refused("has a value that HTTP does not allow"))?;
+            let refused = |rule| HeaderRefused {
+                name: name.clone(),
+                value: value.clone(),
+                rule,
+            };
+            let parsed_name = name
+                .parse::<HeaderName>()
+                .map_err(|_| refused("has a name that HTTP does not allow"))?;
+            let parsed_value = value
+                .parse::<HeaderValue>()
+                .map_err(|_| refused("has a value that HTTP does not allow"))?;
             Ok((parsed_name, parsed_value))
         });
-        let translates = (HeaderName::from_static("x-consul-translate-addresses"), HeaderValue::from_static("true"));
+        let translates = (
+            HeaderName::from_static("x-consul-translate-addresses"),
+            HeaderValue::from_static("true"),
+        );
         Ok(LiveHttpSettings {
             max_connections_per_client: reread.limits.http_max_conns_per_client,
             enable_debug: reread.enable_debug,
             allowed_hosts: reread.http.allowed_hosts.clone(),
             metric_filter: reread.telemetry.filter.clone(),
             tls_handshake: reread.limits.https_handshake_timeout,
-            response_headers: headers.chain(started.federation.translate_addresses.then_some(Ok(translates))).collect::<Result<_, _>>()?,
+            response_headers: headers
+                .chain(
+                    started
+                        .federation
+                        .translate_addresses
+                        .then_some(Ok(translates)),
+                )
+                .collect::<Result<_, _>>()?,
         })
     }
 }
@@ -83,7 +101,11 @@ impl HttpSettings {
     /// Fails if a configured response header is invalid.
     pub fn from_config(config: &Config) -> Result<HttpSettings, HeaderRefused> {
         Ok(HttpSettings {
-            layout: if config.dev { Layout::Pretty } else { Layout::Compact },
+            layout: if config.dev {
+                Layout::Pretty
+            } else {
+                Layout::Compact
+            },
             telemetry: config.telemetry.clone(),
             live: Arc::new(ArcSwap::from_pointee(LiveHttpSettings::of(config, config)?)),
             kv_max_value_size: config.limits.kv_max_value_size,
@@ -101,12 +123,18 @@ impl HttpSettings {
 
     /// Whether `http_config.block_endpoints` covers this path.
     pub(super) fn is_blocked(&self, path: &[u8]) -> bool {
-        self.blocked.iter().any(|prefix| path.starts_with(prefix.as_bytes()))
+        self.blocked
+            .iter()
+            .any(|prefix| path.starts_with(prefix.as_bytes()))
     }
 
     /// Whether requests from `client` may write.
     pub(super) fn may_write(&self, client: IpAddr) -> bool {
-        self.writers.is_empty() || self.writers.iter().any(|(network, length)| contains(*network, *length, client))
+        self.writers.is_empty()
+            || self
+                .writers
+                .iter()
+                .any(|(network, length)| contains(*network, *length, client))
     }
 }
 
@@ -117,8 +145,12 @@ fn contains(network: IpAddr, length: u8, address: IpAddr) -> bool {
         length == 0 || (one ^ other) >> (bits - length) == 0
     };
     match (network.to_canonical(), address.to_canonical()) {
-        (IpAddr::V4(network), IpAddr::V4(address)) => same_start(network.to_bits().into(), address.to_bits().into(), 32),
-        (IpAddr::V6(network), IpAddr::V6(address)) => same_start(network.to_bits(), address.to_bits(), 128),
+        (IpAddr::V4(network), IpAddr::V4(address)) => {
+            same_start(network.to_bits().into(), address.to_bits().into(), 32)
+        }
+        (IpAddr::V6(network), IpAddr::V6(address)) => {
+            same_start(network.to_bits(), address.to_bits(), 128)
+        }
         (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => false,
     }
 }
@@ -129,7 +161,9 @@ mod tests {
 
     #[test]
     fn a_network_holds_the_addresses_that_begin_like_it() {
-        let of = |network: &str, length, address: &str| contains(network.parse().unwrap(), length, address.parse().unwrap());
+        let of = |network: &str, length, address: &str| {
+            contains(network.parse().unwrap(), length, address.parse().unwrap())
+        };
         assert!(of("10.1.0.0", 16, "10.1.255.1") && !of("10.1.0.0", 16, "10.2.0.1"));
         assert!(of("127.0.0.1", 32, "127.0.0.1") && !of("127.0.0.1", 32, "127.0.0.2"));
         assert!(of("0.0.0.0", 0, "1.2.3.4") && !of("0.0.0.0", 0, "::1"));

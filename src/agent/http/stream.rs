@@ -37,17 +37,29 @@ macro_rules! either {
 }
 
 impl<R: Runtime> AsyncRead for ClientStream<R> {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         either!(self.get_mut(), stream => Pin::new(stream).poll_read(cx, buf))
     }
 }
 
 impl<R: Runtime> AsyncWrite for ClientStream<R> {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
         either!(self.get_mut(), stream => Pin::new(stream).poll_write(cx, buf))
     }
 
-    fn poll_write_vectored(self: Pin<&mut Self>, cx: &mut Context<'_>, bufs: &[io::IoSlice<'_>]) -> Poll<io::Result<usize>> {
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
         either!(self.get_mut(), stream => Pin::new(stream).poll_write_vectored(cx, bufs))
     }
 
@@ -83,8 +95,18 @@ enum WriteTurn {
 }
 
 impl<R: Runtime> WatchedStream<R> {
-    pub(super) fn new(stream: ClientStream<R>, activity: Arc<ConnectionActivity>, turns: Arc<Semaphore>) -> WatchedStream<R> {
-        WatchedStream { stream, activity, ahead: Bytes::new(), turns, turn: WriteTurn::None }
+    pub(super) fn new(
+        stream: ClientStream<R>,
+        activity: Arc<ConnectionActivity>,
+        turns: Arc<Semaphore>,
+    ) -> WatchedStream<R> {
+        WatchedStream {
+            stream,
+            activity,
+            ahead: Bytes::new(),
+            turns,
+            turn: WriteTurn::None,
+        }
     }
 
     /// A turn lasts for one write attempt, so a client that does not read cannot hold one.
@@ -144,7 +166,11 @@ impl<R: Runtime> WatchedStream<R> {
 }
 
 impl<R: Runtime> AsyncRead for WatchedStream<R> {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         if !self.ahead.is_empty() {
             let count = self.ahead.len().min(buf.remaining());
             buf.put_slice(&self.ahead[..count]);
@@ -161,18 +187,29 @@ impl<R: Runtime> AsyncRead for WatchedStream<R> {
 }
 
 impl<R: Runtime> AsyncWrite for WatchedStream<R> {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(cx, &[io::IoSlice::new(buf)])
     }
 
-    fn poll_write_vectored(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bufs: &[io::IoSlice<'_>]) -> Poll<io::Result<usize>> {
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bufs: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
         self.activity.sends(WriteProgress::Begun);
         let count = match bufs.iter().position(|buf| buf.len() > SHORT_WRITE) {
             None => ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, bufs))?,
             Some(long) => {
                 let _turn = ready!(self.poll_turn(cx));
                 let part = io::IoSlice::new(&bufs[long][..bufs[long].len().min(TURN_BYTES)]);
-                ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, &[&bufs[..long], &[part]].concat()))?
+                ready!(
+                    Pin::new(&mut self.stream)
+                        .poll_write_vectored(cx, &[&bufs[..long], &[part]].concat())
+                )?
             }
         };
         self.sent(count);

@@ -49,7 +49,10 @@ pub(super) struct Rejector {
 impl Rejector {
     /// Sized by the limit on open `files`, because each rejection holds one.
     pub(super) fn new(files: OpenFiles) -> Rejector {
-        Rejector { places: Arc::new(Semaphore::new(files.at_most(MAX_CONNECTIONS, 16))), logged: AtomicU64::new(0) }
+        Rejector {
+            places: Arc::new(Semaphore::new(files.at_most(MAX_CONNECTIONS, 16))),
+            logged: AtomicU64::new(0),
+        }
     }
 
     /// Sends the error and closes. The request is drained, because closing with unread data would reset the connection
@@ -63,7 +66,9 @@ impl Rejector {
                 AGENT_IS_FULL
             }
         };
-        let Ok(permit) = self.places.clone().try_acquire_owned() else { return };
+        let Ok(permit) = self.places.clone().try_acquire_owned() else {
+            return;
+        };
         let telling = async move {
             stream.write_all(answer).await?;
             stream.shutdown().await?;
@@ -98,7 +103,10 @@ mod tests {
         for answer in [AGENT_IS_FULL, TOO_MANY_OF_CLIENT, PLAIN_TO_HTTPS] {
             let text = std::str::from_utf8(answer).unwrap();
             let (head, body) = text.split_once("\r\n\r\n").unwrap();
-            assert!(head.contains(&format!("Content-Length: {}\r\n", body.len())), "{text}");
+            assert!(
+                head.contains(&format!("Content-Length: {}\r\n", body.len())),
+                "{text}"
+            );
         }
     }
 }

@@ -6,7 +6,9 @@
 use crate::agent::gossip::GossipPool;
 use crate::agent::node::events::ask_everybody;
 use crate::api::keyring::{KeyringCall, KeyringRequest, RingReport};
-use crate::gossip::{Keyring, KeyringChange, MemberStatus, Question, QuestionReply, QuestionSpec, Scope};
+use crate::gossip::{
+    Keyring, KeyringChange, MemberStatus, Question, QuestionReply, QuestionSpec, Scope,
+};
 use crate::model::GossipKey;
 use crate::runtime::Runtime;
 use std::sync::Arc;
@@ -19,31 +21,66 @@ const DONE: &str = "ok";
 
 /// Runs a keyring operation on every member of a pool.
 pub(crate) async fn ask_ring<R: Runtime>(pool: &GossipPool<R>, call: &KeyringCall) -> RingReport {
-    let Some(payload) = pool.encryption().seal_secret(in_words(&call.request).as_bytes()) else {
+    let Some(payload) = pool
+        .encryption()
+        .seal_secret(in_words(&call.request).as_bytes())
+    else {
         let why = match call.request {
             KeyringRequest::List => "Keyring is empty (encryption not enabled)",
             KeyringRequest::Change(_) => "No keyring to modify (encryption not enabled)",
         };
         let own = pool.local().name().clone();
-        return RingReport { members: 1, errors: [(own, why.to_owned())].into(), ..RingReport::default() };
+        return RingReport {
+            members: 1,
+            errors: [(own, why.to_owned())].into(),
+            ..RingReport::default()
+        };
     };
-    let query =
-        QuestionSpec { name: QUESTION.to_owned(), payload, scope: Scope::default(), patience: None, relays: call.relays, until: 100 };
+    let query = QuestionSpec {
+        name: QUESTION.to_owned(),
+        payload,
+        scope: Scope::default(),
+        patience: None,
+        relays: call.relays,
+        until: 100,
+    };
     let message = ask_everybody(pool, query).await;
-    let mut report = RingReport { members: message.members, silent: message.silent, ..RingReport::default() };
+    let mut report = RingReport {
+        members: message.members,
+        silent: message.silent,
+        ..RingReport::default()
+    };
     // A member without any of our keys replies that the query does not match.
-    for member in pool.members().iter().filter(|member| member.status == MemberStatus::Alive).map(|member| member.name()) {
+    for member in pool
+        .members()
+        .iter()
+        .filter(|member| member.status == MemberStatus::Alive)
+        .map(|member| member.name())
+    {
         if !message.answers.contains_key(member) && !report.silent.contains(member) {
-            report.errors.insert(member.clone(), "No installed keys could decrypt the request".to_owned());
+            report.errors.insert(
+                member.clone(),
+                "No installed keys could decrypt the request".to_owned(),
+            );
         }
     }
     for (member, answer) in message.answers {
-        let opened = pool.encryption().open_secret(&answer).and_then(|answer| String::from_utf8(answer).ok());
-        let lines: Vec<&str> = opened.as_deref().unwrap_or("the answer cannot be read").lines().collect();
+        let opened = pool
+            .encryption()
+            .open_secret(&answer)
+            .and_then(|answer| String::from_utf8(answer).ok());
+        let lines: Vec<&str> = opened
+            .as_deref()
+            .unwrap_or("the answer cannot be read")
+            .lines()
+            .collect();
         match lines.as_slice() {
             [DONE, keys @ ..] => {
-                keys.iter().for_each(|key| *report.keys.entry((*key).to_owned()).or_default() += 1);
-                keys.first().iter().for_each(|key| *report.primary.entry((**key).to_owned()).or_default() += 1);
+                keys.iter()
+                    .for_each(|key| *report.keys.entry((*key).to_owned()).or_default() += 1);
+                keys.first()
+                    .iter()
+                    .for_each(|key| *report.primary.entry((**key).to_owned()).or_default() += 1);
             }
             other => drop(report.errors.insert(member, other.join(" "))),
         }
@@ -53,10 +90,18 @@ pub(crate) async fn ask_ring<R: Runtime>(pool: &GossipPool<R>, call: &KeyringCal
 
 /// Answers a keyring query. A sender without one of our keys learns nothing.
 pub(crate) async fn answer<R: Runtime>(pool: &GossipPool<R>, query: Arc<Question>) {
-    let asked = pool.encryption().open_secret(&query.payload).and_then(|text| String::from_utf8(text).ok());
-    let Some(request) = asked.as_deref().and_then(parse) else { return pool.say(query, QuestionReply::Nothing).await };
+    let asked = pool
+        .encryption()
+        .open_secret(&query.payload)
+        .and_then(|text| String::from_utf8(text).ok());
+    let Some(request) = asked.as_deref().and_then(parse) else {
+        return pool.say(query, QuestionReply::Nothing).await;
+    };
     let text = match request {
-        KeyringRequest::List => pool.encryption().keyring().map_or_else(|| DONE.to_owned(), |ring| list(&ring)),
+        KeyringRequest::List => pool
+            .encryption()
+            .keyring()
+            .map_or_else(|| DONE.to_owned(), |ring| list(&ring)),
         KeyringRequest::Change(change) => match pool.encryption().change(change).await {
             Ok(()) => {
                 tracing::info!(asker = %query.asker, "the gossip keyring was changed");
@@ -65,13 +110,20 @@ pub(crate) async fn answer<R: Runtime>(pool: &GossipPool<R>, query: Arc<Question
             Err(refusal) => refusal.to_string(),
         },
     };
-    let word = pool.encryption().seal_secret(text.as_bytes()).map_or(QuestionReply::Nothing, QuestionReply::Answer);
+    let word = pool
+        .encryption()
+        .seal_secret(text.as_bytes())
+        .map_or(QuestionReply::Nothing, QuestionReply::Answer);
     pool.say(query, word).await;
 }
 
 fn list(ring: &Keyring) -> String {
     let keys = ring.keys().map(GossipKey::reveal);
-    [DONE.to_owned()].into_iter().chain(keys).collect::<Vec<_>>().join("\n")
+    [DONE.to_owned()]
+        .into_iter()
+        .chain(keys)
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 pub(crate) fn in_words(request: &KeyringRequest) -> String {
@@ -84,7 +136,9 @@ pub(crate) fn in_words(request: &KeyringRequest) -> String {
 }
 
 pub(crate) fn parse(text: &str) -> Option<KeyringRequest> {
-    let Some((verb, key)) = text.split_once(' ') else { return (text == "list").then_some(KeyringRequest::List) };
+    let Some((verb, key)) = text.split_once(' ') else {
+        return (text == "list").then_some(KeyringRequest::List);
+    };
     let key = GossipKey::parse(key).ok()?;
     let change = match verb {
         "install" => KeyringChange::Install(key),
@@ -96,7 +150,10 @@ pub(crate) fn parse(text: &str) -> Option<KeyringRequest> {
 }
 
 /// The largest response lists every key of a full keyring.
-const _: () = assert!(3 + crate::gossip::MAX_KEYS * 45 + 64 <= crate::gossip::MAX_SAID, "an answer lists a full keyring");
+const _: () = assert!(
+    3 + crate::gossip::MAX_KEYS * 45 + 64 <= crate::gossip::MAX_SAID,
+    "an answer lists a full keyring"
+);
 
 #[cfg(test)]
 mod tests {
@@ -108,8 +165,16 @@ mod tests {
     #[test]
     fn what_is_asked_reads_back() {
         let key = || GossipKey::of(&[3; 24]).unwrap();
-        let changes = [KeyringChange::Install(key()), KeyringChange::Use(key()), KeyringChange::Remove(key())];
-        for request in changes.into_iter().map(KeyringRequest::Change).chain([KeyringRequest::List]) {
+        let changes = [
+            KeyringChange::Install(key()),
+            KeyringChange::Use(key()),
+            KeyringChange::Remove(key()),
+        ];
+        for request in changes
+            .into_iter()
+            .map(KeyringRequest::Change)
+            .chain([KeyringRequest::List])
+        {
             assert_eq!(parse(&in_words(&request)), Some(request));
         }
         assert_eq!(parse("drop everything"), None);

@@ -39,7 +39,11 @@ impl RotatingFile {
         let text = |part: &OsStr| part.to_string_lossy().into_owned();
         let path = &settings.path;
         RotatingFile {
-            dir: path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new(".")).to_owned(),
+            dir: path
+                .parent()
+                .filter(|dir| !dir.as_os_str().is_empty())
+                .unwrap_or(Path::new("."))
+                .to_owned(),
             stem: path.file_stem().map_or_else(|| "consul".to_owned(), text),
             extension: path.extension().map_or_else(|| "log".to_owned(), text),
             current: None,
@@ -50,10 +54,22 @@ impl RotatingFile {
     /// A line is never split across two files.
     pub fn write(&mut self, line: &[u8], now: Timestamp) -> io::Result<()> {
         let is_over = |open: &OpenLogFile| {
-            let age = Duration::from_nanos(now.as_unix_nanos().saturating_sub(open.made.as_unix_nanos()));
+            let age = Duration::from_nanos(
+                now.as_unix_nanos()
+                    .saturating_sub(open.made.as_unix_nanos()),
+            );
             // logrotate may have renamed, removed or truncated the file.
-            let Some(found) = fs::metadata(&open.path).ok().filter(|found| found.ino() == open.inode) else { return true };
-            age >= self.settings.rotate_after || self.settings.rotate_bytes.is_some_and(|most| found.len() >= most)
+            let Some(found) = fs::metadata(&open.path)
+                .ok()
+                .filter(|found| found.ino() == open.inode)
+            else {
+                return true;
+            };
+            age >= self.settings.rotate_after
+                || self
+                    .settings
+                    .rotate_bytes
+                    .is_some_and(|most| found.len() >= most)
         };
         let open = match self.current.take().filter(|open| !is_over(open)) {
             Some(open) => open,
@@ -66,15 +82,31 @@ impl RotatingFile {
         fs::create_dir_all(&self.dir)?;
         let earlier = self.earlier_times();
         // Names must increase even if the clock goes back, or the newest file would be deleted first.
-        let time = earlier.last().map_or(0, |last| last.saturating_add(1)).max(now.as_unix_nanos());
+        let time = earlier
+            .last()
+            .map_or(0, |last| last.saturating_add(1))
+            .max(now.as_unix_nanos());
         let name = self.name_at(time);
-        let file = File::options().append(true).create(true).mode(0o640).open(self.dir.join(&name))?;
+        let file = File::options()
+            .append(true)
+            .create(true)
+            .mode(0o640)
+            .open(self.dir.join(&name))?;
         // A failed symlink or cleanup must not lose log lines.
         let _ = self.link_to(&name);
-        for time in earlier.iter().rev().skip(self.settings.kept_files.unwrap_or(usize::MAX)) {
+        for time in earlier
+            .iter()
+            .rev()
+            .skip(self.settings.kept_files.unwrap_or(usize::MAX))
+        {
             let _ = fs::remove_file(self.dir.join(self.name_at(*time)));
         }
-        Ok(OpenLogFile { inode: file.metadata()?.ino(), file, path: self.dir.join(name), made: now })
+        Ok(OpenLogFile {
+            inode: file.metadata()?.ino(),
+            file,
+            path: self.dir.join(name),
+            made: now,
+        })
     }
 
     fn name_at(&self, time: u64) -> String {
@@ -83,14 +115,20 @@ impl RotatingFile {
 
     fn time_of(&self, name: &OsStr) -> Option<u64> {
         let name = name.to_str()?;
-        let time = name.strip_prefix(&self.stem)?.get(1..=DIGITS)?.parse().ok()?;
+        let time = name
+            .strip_prefix(&self.stem)?
+            .get(1..=DIGITS)?
+            .parse()
+            .ok()?;
         (self.name_at(time) == name).then_some(time)
     }
 
     /// The timestamps of the existing log files, oldest first.
     fn earlier_times(&self) -> Vec<u64> {
         let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
-        let mut times: Vec<u64> = entries.filter_map(|entry| self.time_of(&entry.file_name())).collect();
+        let mut times: Vec<u64> = entries
+            .filter_map(|entry| self.time_of(&entry.file_name()))
+            .collect();
         times.sort_unstable();
         times
     }
@@ -121,19 +159,33 @@ mod tests {
     }
 
     fn log(dir: &Path, kept_files: Option<usize>, lines: &[(u64, &str)]) {
-        let settings =
-            LogFileSettings { path: dir.join("m.log"), rotate_bytes: Some(4), rotate_after: Duration::from_secs(60), kept_files };
+        let settings = LogFileSettings {
+            path: dir.join("m.log"),
+            rotate_bytes: Some(4),
+            rotate_after: Duration::from_secs(60),
+            kept_files,
+        };
         let mut file = RotatingFile::new(settings);
         for (second, line) in lines {
-            file.write(line.as_bytes(), Timestamp::from_unix_nanos(second * 1_000_000_000)).unwrap();
+            file.write(
+                line.as_bytes(),
+                Timestamp::from_unix_nanos(second * 1_000_000_000),
+            )
+            .unwrap();
         }
     }
 
     /// The files' contents in name order. Removes the directory.
     fn contents(dir: &Path) -> Vec<String> {
-        let mut paths: Vec<PathBuf> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
+        let mut paths: Vec<PathBuf> = fs::read_dir(dir)
+            .unwrap()
+            .map(|entry| entry.unwrap().path())
+            .collect();
         paths.sort();
-        let texts = paths.iter().map(|path| fs::read_to_string(path).unwrap()).collect();
+        let texts = paths
+            .iter()
+            .map(|path| fs::read_to_string(path).unwrap())
+            .collect();
         fs::remove_dir_all(dir).unwrap();
         texts
     }
@@ -141,17 +193,37 @@ mod tests {
     #[test]
     fn a_file_that_is_full_or_old_is_followed_by_the_next_and_the_name_leads_to_the_newest() {
         let dir = dir("rotation");
-        log(&dir, None, &[(100, "aaa"), (101, "bbb"), (102, "c"), (161, "d"), (162, "e")]);
+        log(
+            &dir,
+            None,
+            &[
+                (100, "aaa"),
+                (101, "bbb"),
+                (102, "c"),
+                (161, "d"),
+                (162, "e"),
+            ],
+        );
         assert_eq!(contents(&dir), ["aaabbb", "cd", "e", "e"]);
     }
 
     #[test]
     fn a_file_that_is_moved_away_is_followed_by_a_new_one() {
         let dir = dir("moved");
-        let settings = LogFileSettings { path: dir.join("m.log"), rotate_bytes: None, rotate_after: Duration::MAX, kept_files: None };
+        let settings = LogFileSettings {
+            path: dir.join("m.log"),
+            rotate_bytes: None,
+            rotate_after: Duration::MAX,
+            kept_files: None,
+        };
         let mut file = RotatingFile::new(settings);
-        file.write(b"before", Timestamp::from_unix_nanos(1)).unwrap();
-        fs::rename(fs::canonicalize(dir.join("m.log")).unwrap(), dir.join("a.1")).unwrap();
+        file.write(b"before", Timestamp::from_unix_nanos(1))
+            .unwrap();
+        fs::rename(
+            fs::canonicalize(dir.join("m.log")).unwrap(),
+            dir.join("a.1"),
+        )
+        .unwrap();
         file.write(b"after", Timestamp::from_unix_nanos(2)).unwrap();
         assert_eq!(contents(&dir), ["before", "after", "after"]);
     }
@@ -164,6 +236,15 @@ mod tests {
         }
         log(&dir, Some(1), &[(100, "first"), (101, "second")]);
         log(&dir, Some(1), &[(50, "third"), (51, "fourth")]);
-        assert_eq!(contents(&dir), ["m-0000000000000000001.log.gz", "third", "fourth", "m-1.log", "m.log"]);
+        assert_eq!(
+            contents(&dir),
+            [
+                "m-0000000000000000001.log.gz",
+                "third",
+                "fourth",
+                "m-1.log",
+                "m.log"
+            ]
+        );
     }
 }

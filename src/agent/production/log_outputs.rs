@@ -34,8 +34,16 @@ struct LogOutput {
 }
 
 impl LogOutput {
-    fn new(name: String, write: impl FnMut(&[u8], Level) -> io::Result<()> + Send + 'static) -> LogOutput {
-        LogOutput { name, write: Box::new(write), missed: 0, next_attempt: Instant::ZERO }
+    fn new(
+        name: String,
+        write: impl FnMut(&[u8], Level) -> io::Result<()> + Send + 'static,
+    ) -> LogOutput {
+        LogOutput {
+            name,
+            write: Box::new(write),
+            missed: 0,
+            next_attempt: Instant::ZERO,
+        }
     }
 
     /// Writes a line. Returns a warning about the output itself, if there is one.
@@ -47,11 +55,17 @@ impl LogOutput {
         match (self.write)(line, level) {
             Ok(()) => {
                 let missed = std::mem::take(&mut self.missed);
-                (missed > 0).then(|| format!("{} is written again, and lacks {missed} lines", self.name))
+                (missed > 0)
+                    .then(|| format!("{} is written again, and lacks {missed} lines", self.name))
             }
             Err(error) => {
                 (self.missed, self.next_attempt) = (self.missed + 1, now + PAUSE);
-                (self.missed == 1).then(|| format!("{} cannot be written: {error}; it is tried again", self.name))
+                (self.missed == 1).then(|| {
+                    format!(
+                        "{} cannot be written: {error}; it is tried again",
+                        self.name
+                    )
+                })
             }
         }
     }
@@ -60,20 +74,35 @@ impl LogOutput {
 impl LogOutputs {
     pub fn of(config: &Config) -> LogOutputs {
         let file = config.log_outputs.file.clone().map(|settings| {
-            let (name, mut file) = (format!("log_file {:?}", settings.path), RotatingFile::new(settings));
+            let (name, mut file) = (
+                format!("log_file {:?}", settings.path),
+                RotatingFile::new(settings),
+            );
             LogOutput::new(name, move |line, _| file.write(line, Tokio::wall()))
         });
         let syslog = config.log_outputs.syslog.clone().map(|settings| {
-            let (name, mut syslog) = (format!("syslog_socket {:?}", settings.socket), SyslogSender::new(settings));
+            let (name, mut syslog) = (
+                format!("syslog_socket {:?}", settings.socket),
+                SyslogSender::new(settings),
+            );
             LogOutput::new(name, move |line, level| syslog.write(line, level))
         });
-        LogOutputs { further: file.into_iter().chain(syslog).map(Mutex::new).collect(), is_json: config.log_json }
+        LogOutputs {
+            further: file.into_iter().chain(syslog).map(Mutex::new).collect(),
+            is_json: config.log_json,
+        }
     }
 
     /// Formats a warning like the other lines. It cannot go through `tracing`, which is in the middle of an event.
     fn warning(&self, message: &str) -> String {
         match self.is_json {
-            true => json_line(Level::WARN, module_path!(), [("message".to_owned(), message.into())].into_iter().collect()),
+            true => json_line(
+                Level::WARN,
+                module_path!(),
+                [("message".to_owned(), message.into())]
+                    .into_iter()
+                    .collect(),
+            ),
             false => format!("{}  WARN {message}\n", Tokio::wall().rfc3339()),
         }
     }
@@ -88,7 +117,9 @@ impl Write for LogLineWriter<'_> {
         let _ = io::stderr().write_all(line);
         for output in &self.0.further {
             let mut output = output.lock().unwrap_or_else(PoisonError::into_inner);
-            let Some(update) = output.take(line, self.1, Tokio::now()) else { continue };
+            let Some(update) = output.take(line, self.1, Tokio::now()) else {
+                continue;
+            };
             let warning = self.0.warning(&update);
             say(&warning);
             if output.missed == 0 {
@@ -125,12 +156,26 @@ mod tests {
 
     #[test]
     fn an_output_that_fails_is_told_of_once_and_tried_again_after_a_pause() {
-        let mut output = LogOutput::new("out".to_owned(), |line, _| if line == b"bad" { Err(io::Error::other("full")) } else { Ok(()) });
-        let mut take = |line: &str, pauses: u32| output.take(line.as_bytes(), Level::INFO, Instant::ZERO + PAUSE * pauses);
+        let mut output = LogOutput::new("out".to_owned(), |line, _| {
+            if line == b"bad" {
+                Err(io::Error::other("full"))
+            } else {
+                Ok(())
+            }
+        });
+        let mut take = |line: &str, pauses: u32| {
+            output.take(line.as_bytes(), Level::INFO, Instant::ZERO + PAUSE * pauses)
+        };
         assert_eq!(take("good", 0), None);
-        assert_eq!(take("bad", 0).unwrap(), "out cannot be written: full; it is tried again");
+        assert_eq!(
+            take("bad", 0).unwrap(),
+            "out cannot be written: full; it is tried again"
+        );
         assert_eq!([take("good", 0), take("bad", 1)], [None, None]);
-        assert_eq!(take("good", 2).unwrap(), "out is written again, and lacks 3 lines");
+        assert_eq!(
+            take("good", 2).unwrap(),
+            "out is written again, and lacks 3 lines"
+        );
         assert_eq!(take("good", 2), None);
     }
 }

@@ -3,7 +3,9 @@
 use crate::config::SyslogSettings;
 use rustix::io::Errno;
 use rustix::net::sockopt::{Timeout, set_socket_timeout};
-use rustix::net::{AddressFamily, SendFlags, SocketAddrUnix, SocketFlags, SocketType, connect, send, socket_with};
+use rustix::net::{
+    AddressFamily, SendFlags, SocketAddrUnix, SocketFlags, SocketType, connect, send, socket_with,
+};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -25,8 +27,15 @@ pub(super) struct SyslogSender {
 impl SyslogSender {
     pub fn new(settings: SyslogSettings) -> SyslogSender {
         let called = std::env::args_os().next().unwrap_or_default();
-        let tag = Path::new(&called).file_name().map_or("muster".into(), |name| name.to_string_lossy()).into_owned();
-        SyslogSender { settings, tag, socket: None }
+        let tag = Path::new(&called)
+            .file_name()
+            .map_or("muster".into(), |name| name.to_string_lossy())
+            .into_owned();
+        SyslogSender {
+            settings,
+            tag,
+            socket: None,
+        }
     }
 
     /// The daemon adds its own timestamp.
@@ -41,11 +50,20 @@ impl SyslogSender {
         };
         // On a stream socket a newline ends the message.
         let text = String::from_utf8_lossy(line).trim_end().replace('\n', " ");
-        let mut message = format!("<{}>{}[{}]: {text}", self.settings.facility * 8 + severity, self.tag, std::process::id());
+        let mut message = format!(
+            "<{}>{}[{}]: {text}",
+            self.settings.facility * 8 + severity,
+            self.tag,
+            std::process::id()
+        );
         message.truncate(message.floor_char_boundary(MAX_MESSAGE_BYTES - 1));
         message.push('\n');
         // A restarted daemon has a new socket.
-        if let Some(socket) = self.socket.take().filter(|socket| send_whole(socket, &message).is_ok()) {
+        if let Some(socket) = self
+            .socket
+            .take()
+            .filter(|socket| send_whole(socket, &message).is_ok())
+        {
             self.socket = Some(socket);
             return Ok(());
         }
@@ -68,7 +86,11 @@ impl SyslogSender {
 
 fn send_whole(socket: &OwnedFd, message: &str) -> io::Result<()> {
     let sent = rustix::io::retry_on_intr(|| send(socket, message.as_bytes(), SendFlags::NOSIGNAL))?;
-    if sent == message.len() { Ok(()) } else { Err(io::ErrorKind::WriteZero.into()) }
+    if sent == message.len() {
+        Ok(())
+    } else {
+        Err(io::ErrorKind::WriteZero.into())
+    }
 }
 
 #[cfg(test)]
@@ -82,18 +104,35 @@ mod tests {
     #[test]
     fn a_daemon_that_comes_back_is_found_again_whatever_its_socket_is() {
         let path = std::env::temp_dir().join(format!("muster-syslog-{}", std::process::id()));
-        let mut sender = SyslogSender { tag: "m".to_owned(), ..SyslogSender::new(SyslogSettings { facility: 16, socket: path.clone() }) };
+        let mut sender = SyslogSender {
+            tag: "m".to_owned(),
+            ..SyslogSender::new(SyslogSettings {
+                facility: 16,
+                socket: path.clone(),
+            })
+        };
         assert!(sender.write(b"nobody listens\n", Level::INFO).is_err());
         let (daemon, mut received) = (UnixDatagram::bind(&path).unwrap(), [0; 64]);
         sender.write(b"two\nlines\n", Level::WARN).unwrap();
         let length = daemon.recv(&mut received).unwrap();
-        assert_eq!(received[..length], *format!("<132>m[{}]: two lines\n", std::process::id()).as_bytes());
-        assert!((0..100_000).any(|_| sender.write(b"unread\n", Level::INFO).is_err()), "a full socket holds nobody for ever");
+        assert_eq!(
+            received[..length],
+            *format!("<132>m[{}]: two lines\n", std::process::id()).as_bytes()
+        );
+        assert!(
+            (0..100_000).any(|_| sender.write(b"unread\n", Level::INFO).is_err()),
+            "a full socket holds nobody for ever"
+        );
 
         std::fs::remove_file(&path).unwrap();
         let daemon = UnixListener::bind(&path).unwrap();
         sender.write(b"again\n", Level::ERROR).unwrap();
-        daemon.accept().unwrap().0.read_exact(&mut received[..6]).unwrap();
+        daemon
+            .accept()
+            .unwrap()
+            .0
+            .read_exact(&mut received[..6])
+            .unwrap();
         assert_eq!(&received[..6], b"<131>m");
         std::fs::remove_file(path).unwrap();
     }

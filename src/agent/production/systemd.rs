@@ -24,10 +24,13 @@ pub(super) struct SystemdSocket(Option<SocketAddr>);
 impl SystemdSocket {
     /// Parses `NOTIFY_SOCKET`: a path, or an abstract socket name after `@`.
     pub(super) fn named(variable: Option<&str>) -> SystemdSocket {
-        let address = variable.filter(|name| !name.is_empty()).map(|name| match name.strip_prefix('@') {
-            Some(name) => SocketAddr::from_abstract_name(name),
-            None => SocketAddr::from_pathname(name),
-        });
+        let address =
+            variable
+                .filter(|name| !name.is_empty())
+                .map(|name| match name.strip_prefix('@') {
+                    Some(name) => SocketAddr::from_abstract_name(name),
+                    None => SocketAddr::from_pathname(name),
+                });
         SystemdSocket(address.and_then(|address| match address {
             Ok(address) => Some(address),
             Err(error) => {
@@ -99,8 +102,14 @@ mod tests {
         let path = std::env::temp_dir().join(&name);
         let abstract_name = SocketAddr::from_abstract_name(&name).unwrap();
         let listeners = [
-            (UnixDatagram::bind(&path).unwrap(), path.to_str().unwrap().to_owned()),
-            (UnixDatagram::bind_addr(&abstract_name).unwrap(), format!("@{name}")),
+            (
+                UnixDatagram::bind(&path).unwrap(),
+                path.to_str().unwrap().to_owned(),
+            ),
+            (
+                UnixDatagram::bind_addr(&abstract_name).unwrap(),
+                format!("@{name}"),
+            ),
         ];
         for (listener, variable) in listeners {
             let socket = SystemdSocket::named(Some(&variable));
@@ -109,7 +118,11 @@ mod tests {
             let before = monotonic_micros();
             socket.tell(AgentNotice::Reloading);
             let reported = heard(&listener);
-            let at: i64 = reported.strip_prefix("RELOADING=1\nMONOTONIC_USEC=").unwrap().parse().unwrap();
+            let at: i64 = reported
+                .strip_prefix("RELOADING=1\nMONOTONIC_USEC=")
+                .unwrap()
+                .parse()
+                .unwrap();
             assert!((before..=monotonic_micros()).contains(&at), "{reported}");
             socket.tell(AgentNotice::Stopping);
             assert_eq!(heard(&listener), "STOPPING=1");
@@ -120,10 +133,17 @@ mod tests {
     #[test]
     fn a_long_start_asks_for_more_time_again_and_again() {
         let name = format!("muster-extend-{}", std::process::id());
-        let listener = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
+        let listener =
+            UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
         Tokio::block_on(async {
-            let _starting = Tokio::spawn(SystemdSocket::named(Some(&format!("@{name}"))).extend_startup(Duration::from_millis(1)));
-            assert_eq!([heard(&listener), heard(&listener)], ["EXTEND_TIMEOUT_USEC=60000000"; 2]);
+            let _starting = Tokio::spawn(
+                SystemdSocket::named(Some(&format!("@{name}")))
+                    .extend_startup(Duration::from_millis(1)),
+            );
+            assert_eq!(
+                [heard(&listener), heard(&listener)],
+                ["EXTEND_TIMEOUT_USEC=60000000"; 2]
+            );
         });
     }
 

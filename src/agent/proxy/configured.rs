@@ -5,7 +5,9 @@ use crate::agent::node::subscriptions::Subscriptions;
 use crate::api::proxy::ProxyStatus;
 use crate::config::ProxySettings;
 use crate::logic::proxy::{ProxiedInstance, Upstream, upstreams, worst_status};
-use crate::logic::query::{CacheControl, Instance, Query, ReadMode, ReadOptions, RowFilter, Rows, sort_by_distance};
+use crate::logic::query::{
+    CacheControl, Instance, Query, ReadMode, ReadOptions, RowFilter, Rows, sort_by_distance,
+};
 use crate::model::{Index, Instant, quote};
 use crate::runtime::{Runtime, timeout};
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,19 +28,38 @@ pub(crate) struct ConfiguredProxies {
 
 impl ConfiguredProxies {
     /// Binds the new addresses, all or none. Nothing changes until [`ConfiguredProxies::apply`].
-    pub async fn bind<R: Runtime>(&self, wanted: &[ProxySettings]) -> Result<Vec<(ProxySettings, ProxyListener)>, String> {
+    pub async fn bind<R: Runtime>(
+        &self,
+        wanted: &[ProxySettings],
+    ) -> Result<Vec<(ProxySettings, ProxyListener)>, String> {
         let mut bound = Vec::new();
         for settings in wanted {
-            let ours =
-                self.running().iter().find(|(proxy, _)| proxy.settings.listen == settings.listen).map(|(_, listener)| listener.clone());
+            let ours = self
+                .running()
+                .iter()
+                .find(|(proxy, _)| proxy.settings.listen == settings.listen)
+                .map(|(_, listener)| listener.clone());
             let refused = |error| {
-                let is_held = self.running().iter().any(|(proxy, _)| proxy.settings.listen.overlaps(&settings.listen));
-                let advice = if is_held { "reload once without the proxy that has this port" } else { "change proxy.listen" };
-                format!("the proxy of {} cannot listen on {}: {error}; {advice}", quote(&settings.service), settings.listen)
+                let is_held = self
+                    .running()
+                    .iter()
+                    .any(|(proxy, _)| proxy.settings.listen.overlaps(&settings.listen));
+                let advice = if is_held {
+                    "reload once without the proxy that has this port"
+                } else {
+                    "change proxy.listen"
+                };
+                format!(
+                    "the proxy of {} cannot listen on {}: {error}; {advice}",
+                    quote(&settings.service),
+                    settings.listen
+                )
             };
             let listener = match ours {
                 Some(listener) => listener,
-                None => ProxyListener::bind::<R>(&settings.listen).await.map_err(refused)?,
+                None => ProxyListener::bind::<R>(&settings.listen)
+                    .await
+                    .map_err(refused)?,
             };
             bound.push((settings.clone(), listener));
         }
@@ -46,16 +67,35 @@ impl ConfiguredProxies {
     }
 
     /// Switches to these proxies. Open connections are kept until the agent stops.
-    pub fn apply<R: Runtime>(&self, bound: Vec<(ProxySettings, ProxyListener)>, subscriptions: &Arc<Subscriptions<R>>) {
+    pub fn apply<R: Runtime>(
+        &self,
+        bound: Vec<(ProxySettings, ProxyListener)>,
+        subscriptions: &Arc<Subscriptions<R>>,
+    ) {
         let mut running = self.running();
-        let outdated: Vec<_> = running.extract_if(.., |(proxy, _)| bound.iter().all(|(settings, _)| *settings != proxy.settings)).collect();
-        outdated.iter().for_each(|(proxy, _)| proxy.phase.send(ProxyPhase::Retired));
+        let outdated: Vec<_> = running
+            .extract_if(.., |(proxy, _)| {
+                bound
+                    .iter()
+                    .all(|(settings, _)| *settings != proxy.settings)
+            })
+            .collect();
+        outdated
+            .iter()
+            .for_each(|(proxy, _)| proxy.phase.send(ProxyPhase::Retired));
         for (settings, listener) in bound {
             if running.iter().all(|(proxy, _)| proxy.settings != settings) {
-                let replaced =
-                    outdated.iter().find(|(old, _)| old.settings.listen == settings.listen && old.settings.service == settings.service);
-                let traffic = replaced.map(|(old, _)| old.traffic.clone()).unwrap_or_default();
-                let (proxy, subscriptions) = (ServiceProxy::counting_on(settings, R::open_files(), traffic), subscriptions.clone());
+                let replaced = outdated.iter().find(|(old, _)| {
+                    old.settings.listen == settings.listen
+                        && old.settings.service == settings.service
+                });
+                let traffic = replaced
+                    .map(|(old, _)| old.traffic.clone())
+                    .unwrap_or_default();
+                let (proxy, subscriptions) = (
+                    ServiceProxy::counting_on(settings, R::open_files(), traffic),
+                    subscriptions.clone(),
+                );
                 running.push((proxy.clone(), listener.clone()));
                 drop(R::spawn(async move {
                     tokio::select! {
@@ -70,7 +110,10 @@ impl ConfiguredProxies {
 
     /// Records the status of a proxy in another process. Returns `false` at the limit.
     pub fn report(&self, now: Instant, status: ProxyStatus) -> bool {
-        let (mut reported, key) = (self.reported(now), (status.listen.clone(), status.service.clone()));
+        let (mut reported, key) = (
+            self.reported(now),
+            (status.listen.clone(), status.service.clone()),
+        );
         let has_room = reported.len() < MAX_REPORTS || reported.contains_key(&key);
         reported.extend(has_room.then_some((key, (now, status))));
         has_room
@@ -79,8 +122,15 @@ impl ConfiguredProxies {
     pub fn statuses(&self, now: Instant) -> Vec<ProxyStatus> {
         self.running()
             .iter()
-            .map(|(proxy, listener)| ProxyStatus { listen: listener.address.to_string(), ..proxy.status() })
-            .chain(self.reported(now).values().map(|(_, status)| status.clone()))
+            .map(|(proxy, listener)| ProxyStatus {
+                listen: listener.address.to_string(),
+                ..proxy.status()
+            })
+            .chain(
+                self.reported(now)
+                    .values()
+                    .map(|(_, status)| status.clone()),
+            )
             .collect()
     }
 
@@ -88,7 +138,10 @@ impl ConfiguredProxies {
         self.running.lock().expect("no panic while held")
     }
 
-    fn reported(&self, now: Instant) -> MutexGuard<'_, BTreeMap<(String, String), (Instant, ProxyStatus)>> {
+    fn reported(
+        &self,
+        now: Instant,
+    ) -> MutexGuard<'_, BTreeMap<(String, String), (Instant, ProxyStatus)>> {
         let mut reported = self.reported.lock().expect("no panic while held");
         reported.retain(|_, (at, _)| now.since(*at) < REPORT_LIFE);
         reported
@@ -96,40 +149,104 @@ impl ConfiguredProxies {
 }
 
 impl<R: Runtime> InstanceSource for &Subscriptions<R> {
-    async fn instances(&self, settings: &ProxySettings, index: Index) -> Result<(Index, Vec<Upstream>), String> {
-        let (router, choice) = (self.router(), RowFilter { tags: settings.tags.clone(), ..RowFilter::default() });
+    async fn instances(
+        &self,
+        settings: &ProxySettings,
+        index: Index,
+    ) -> Result<(Index, Vec<Upstream>), String> {
+        let (router, choice) = (
+            self.router(),
+            RowFilter {
+                tags: settings.tags.clone(),
+                ..RowFilter::default()
+            },
+        );
         let at_once = ReadOptions {
             dc: settings.datacenter.clone(),
             requester: router.access().or_default(settings.token.clone()),
             ..ReadOptions::default()
         };
         // Read from the agent's cache, which survives an outage and then has the local check results.
-        let waiting = ReadOptions { min_index: index, wait: Some(WAIT), cached: Some(CacheControl::default()), ..at_once.clone() };
-        let query = Query::HealthService { service: settings.service.clone(), choice };
-        let answer = self.read_for_client(&query, &waiting).await.map_err(|refusal| refusal.to_string())?.answer;
-        let Rows::Instances(instances) = &*answer.rows else { return Err("answer of another kind".to_owned()) };
+        let waiting = ReadOptions {
+            min_index: index,
+            wait: Some(WAIT),
+            cached: Some(CacheControl::default()),
+            ..at_once.clone()
+        };
+        let query = Query::HealthService {
+            service: settings.service.clone(),
+            choice,
+        };
+        let answer = self
+            .read_for_client(&query, &waiting)
+            .await
+            .map_err(|refusal| refusal.to_string())?
+            .answer;
+        let Rows::Instances(instances) = &*answer.rows else {
+            return Err("answer of another kind".to_owned());
+        };
         let mut listed: Vec<ProxiedInstance> = instances.iter().map(listed).collect();
-        let own =
-            router.federation().other_datacenter(settings.datacenter.as_deref()).is_none().then(|| router.config().node_name.as_str());
-        if let Some(from) = settings.near.as_deref().and_then(|near| if near == "_agent" { own } else { Some(near) }) {
-            let nodes: BTreeSet<String> = listed.iter().map(|instance| instance.node.clone()).chain([from.to_owned()]).collect();
-            let (query, stale) = (Query::Coordinates { nodes: Some(nodes.into_iter().collect()) }, ReadMode::Stale { max_age: None });
+        let own = router
+            .federation()
+            .other_datacenter(settings.datacenter.as_deref())
+            .is_none()
+            .then(|| router.config().node_name.as_str());
+        if let Some(from) = settings
+            .near
+            .as_deref()
+            .and_then(|near| if near == "_agent" { own } else { Some(near) })
+        {
+            let nodes: BTreeSet<String> = listed
+                .iter()
+                .map(|instance| instance.node.clone())
+                .chain([from.to_owned()])
+                .collect();
+            let (query, stale) = (
+                Query::Coordinates {
+                    nodes: Some(nodes.into_iter().collect()),
+                },
+                ReadMode::Stale { max_age: None },
+            );
             // A health change does not wait for coordinates.
-            if let Ok(Ok(found)) = timeout::<R, _>(super::AGAIN, router.read(&query, &ReadOptions { mode: stale, ..at_once }, None)).await
+            if let Ok(Ok(found)) = timeout::<R, _>(
+                super::AGAIN,
+                router.read(
+                    &query,
+                    &ReadOptions {
+                        mode: stale,
+                        ..at_once
+                    },
+                    None,
+                ),
+            )
+            .await
                 && let Rows::Located(located) = &*found.answer.rows
             {
-                sort_by_distance(&mut listed, from, located, |instance| instance.node.as_str());
+                sort_by_distance(&mut listed, from, located, |instance| {
+                    instance.node.as_str()
+                });
             }
         }
         Ok((answer.marks.index, upstreams(&listed, settings, own)))
     }
 }
 
-fn listed(Instance { node, service, checks }: &Instance) -> ProxiedInstance {
+fn listed(
+    Instance {
+        node,
+        service,
+        checks,
+    }: &Instance,
+) -> ProxiedInstance {
     ProxiedInstance {
         node: node.spec.name.to_string(),
         id: service.id().to_owned(),
-        host: if service.address().is_empty() { &node.spec.address } else { service.address() }.to_owned(),
+        host: if service.address().is_empty() {
+            &node.spec.address
+        } else {
+            service.address()
+        }
+        .to_owned(),
         port: service.port(),
         socket_path: service.socket_path().to_owned(),
         status: worst_status(checks.iter().map(|check| check.status())),

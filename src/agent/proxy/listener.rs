@@ -29,8 +29,15 @@ impl ProxyListener {
     pub async fn bind<R: Runtime>(address: &ListenAddress) -> io::Result<ProxyListener> {
         let (address, clients) = match address {
             ListenAddress::Unix(path) => {
-                let client = |(stream, descriptor)| ProxyClient { stream: Box::new(UnixSide(stream)), ends: None, descriptor };
-                (address.clone(), R::unix_listen(path).await?.map_ok(client).boxed())
+                let client = |(stream, descriptor)| ProxyClient {
+                    stream: Box::new(UnixSide(stream)),
+                    ends: None,
+                    descriptor,
+                };
+                (
+                    address.clone(),
+                    R::unix_listen(path).await?.map_ok(client).boxed(),
+                )
             }
             ListenAddress::Tcp(addr) => {
                 let listener = R::tcp_listen(*addr).await?;
@@ -40,9 +47,19 @@ impl ProxyListener {
                     descriptor: stream.descriptor(),
                     stream: Box::new(TcpSide(stream)),
                 };
-                (address, unfold(listener, |listener| async { Some((listener.accept().await, listener)) }).map_ok(client).boxed())
+                (
+                    address,
+                    unfold(listener, |listener| async {
+                        Some((listener.accept().await, listener))
+                    })
+                    .map_ok(client)
+                    .boxed(),
+                )
             }
         };
-        Ok(ProxyListener { address, clients: Arc::new(clients.into()) })
+        Ok(ProxyListener {
+            address,
+            clients: Arc::new(clients.into()),
+        })
     }
 }

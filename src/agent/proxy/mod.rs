@@ -31,7 +31,11 @@ const LOG_EVERY: Duration = Duration::from_secs(60);
 /// Supplies a proxy with the instances of its service.
 pub trait InstanceSource: Send + Sync {
     /// A blocking query: returns the instances and their index after a change past `index`, or after a timeout.
-    fn instances(&self, settings: &ProxySettings, index: Index) -> impl Future<Output = Result<(Index, Vec<Upstream>), String>> + Send;
+    fn instances(
+        &self,
+        settings: &ProxySettings,
+        index: Index,
+    ) -> impl Future<Output = Result<(Index, Vec<Upstream>), String>> + Send;
 }
 
 /// One proxy, with its upstreams and traffic counters.
@@ -82,9 +86,21 @@ struct TrafficCounts {
 
 impl TrafficCounts {
     fn read(&self) -> ProxyTraffic {
-        let [open, connections, failures, bytes_sent, bytes_received] =
-            [&self.open, &self.connections, &self.failures, &self.sent, &self.received].map(|count| count.load(Ordering::Relaxed));
-        ProxyTraffic { open, connections, failures, bytes_sent, bytes_received }
+        let [open, connections, failures, bytes_sent, bytes_received] = [
+            &self.open,
+            &self.connections,
+            &self.failures,
+            &self.sent,
+            &self.received,
+        ]
+        .map(|count| count.load(Ordering::Relaxed));
+        ProxyTraffic {
+            open,
+            connections,
+            failures,
+            bytes_sent,
+            bytes_received,
+        }
     }
 }
 
@@ -94,14 +110,36 @@ impl ServiceProxy {
         ServiceProxy::counting_on(settings, open_files, Arc::default())
     }
 
-    fn counting_on(settings: ProxySettings, open_files: OpenFiles, traffic: Arc<TrafficCounts>) -> Arc<ServiceProxy> {
+    fn counting_on(
+        settings: ProxySettings,
+        open_files: OpenFiles,
+        traffic: Arc<TrafficCounts>,
+    ) -> Arc<ServiceProxy> {
         let (began, own_traffic, refused, error, logged) = Default::default();
-        let (upstreams, phase) = (watch::channel(None).0, watch::channel(ProxyPhase::Accepting).0);
-        Arc::new(ServiceProxy { settings, open_files, upstreams, began, traffic, own_traffic, refused, error, logged, phase })
+        let (upstreams, phase) = (
+            watch::channel(None).0,
+            watch::channel(ProxyPhase::Accepting).0,
+        );
+        Arc::new(ServiceProxy {
+            settings,
+            open_files,
+            upstreams,
+            began,
+            traffic,
+            own_traffic,
+            refused,
+            error,
+            logged,
+            phase,
+        })
     }
 
     /// Serves until it is retired and its last connection has ended.
-    pub async fn serve<R: Runtime>(self: Arc<Self>, listener: ProxyListener, source: impl InstanceSource) {
+    pub async fn serve<R: Runtime>(
+        self: Arc<Self>,
+        listener: ProxyListener,
+        source: impl InstanceSource,
+    ) {
         tracing::info!(listen = %listener.address, service = self.settings.service, "proxy: listening");
         let mut phase = self.phase.subscribe();
         let serving = async {
@@ -140,12 +178,16 @@ impl ServiceProxy {
         let mut index = 0;
         loop {
             let (began, read) = (R::now(), source.instances(&self.settings, index).await);
-            *self.error.lock().expect("no panic while held") = read.as_ref().err().cloned().unwrap_or_default();
+            *self.error.lock().expect("no panic while held") =
+                read.as_ref().err().cloned().unwrap_or_default();
             let newest = read.as_ref().map_or(0, |(index, _)| (*index).max(1));
             match read {
                 Ok(_) if index > 0 && is_planted("proxy-keeps-its-list") => {}
                 Ok((_, upstreams)) => self.learn(upstreams),
-                Err(why) => self.complain::<R>("cannot read the instances, and goes by the last known ones", &why),
+                Err(why) => self.complain::<R>(
+                    "cannot read the instances, and goes by the last known ones",
+                    &why,
+                ),
             }
             // Avoids spinning on a source that returns at once without a change.
             if std::mem::replace(&mut index, newest) == newest || newest == 0 {
@@ -156,7 +198,10 @@ impl ServiceProxy {
 
     fn learn(&self, upstreams: Vec<Upstream>) {
         let before = self.upstreams.borrow().clone().unwrap_or_default();
-        let mut records: BTreeMap<_, _> = before.iter().map(|(upstream, record)| ((&upstream.name, &upstream.address), record)).collect();
+        let mut records: BTreeMap<_, _> = before
+            .iter()
+            .map(|(upstream, record)| ((&upstream.name, &upstream.address), record))
+            .collect();
         let new = || {
             Arc::new(UpstreamRecord {
                 traffic: TrafficCounts::default(),
@@ -166,21 +211,43 @@ impl ServiceProxy {
             })
         };
         let list: Arc<UpstreamList> = Arc::new(
-            upstreams.iter().map(|it| (it.clone(), records.remove(&(&it.name, &it.address)).map_or_else(new, Arc::clone))).collect(),
+            upstreams
+                .iter()
+                .map(|it| {
+                    (
+                        it.clone(),
+                        records
+                            .remove(&(&it.name, &it.address))
+                            .map_or_else(new, Arc::clone),
+                    )
+                })
+                .collect(),
         );
         let mark = |record: &UpstreamRecord, is_usable| {
-            _ = record.is_usable.send_if_modified(|was| std::mem::replace(was, is_usable) != is_usable)
+            _ = record
+                .is_usable
+                .send_if_modified(|was| std::mem::replace(was, is_usable) != is_usable)
         };
         // In this order, so that a client that is cut off finds the new list when it reconnects.
-        list.iter().filter(|(upstream, _)| upstream.status != CheckStatus::Critical).for_each(|(_, record)| mark(record, true));
+        list.iter()
+            .filter(|(upstream, _)| upstream.status != CheckStatus::Critical)
+            .for_each(|(_, record)| mark(record, true));
         self.upstreams.send(Some(list.clone()));
-        let critical = list.iter().filter(|(upstream, _)| upstream.status == CheckStatus::Critical).map(|(_, record)| record);
-        critical.chain(records.into_values()).for_each(|record| mark(record, false));
+        let critical = list
+            .iter()
+            .filter(|(upstream, _)| upstream.status == CheckStatus::Critical)
+            .map(|(_, record)| record);
+        critical
+            .chain(records.into_values())
+            .for_each(|record| mark(record, false));
     }
 
     fn complain<R: Runtime>(&self, what: &'static str, why: &dyn fmt::Display) {
         let mut logged = self.logged.lock().expect("no panic while held");
-        if logged.get(what).is_none_or(|at| R::now().since(*at) >= LOG_EVERY) {
+        if logged
+            .get(what)
+            .is_none_or(|at| R::now().since(*at) >= LOG_EVERY)
+        {
             logged.insert(what, R::now());
             tracing::warn!(listen = %self.settings.listen, service = self.settings.service, %why, "proxy: {what}");
         }

@@ -46,36 +46,62 @@ impl ByteFlow {
         Poll::Pending
     }
 
-    fn poll_read(&mut self, cx: &mut Context<'_>, from: &mut dyn ByteStream, fresh: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: &mut dyn ByteStream,
+        fresh: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         ready!(Pin::new(from).poll_read(cx, fresh))?;
         self.read += fresh.filled().len() as u64;
         self.copy.take_if(|_| self.read > CHUNK as u64);
-        self.copy.iter_mut().for_each(|copy| copy.extend_from_slice(fresh.filled()));
+        self.copy
+            .iter_mut()
+            .for_each(|copy| copy.extend_from_slice(fresh.filled()));
         Poll::Ready(Ok(()))
     }
 
     /// Copies until the sender's EOF, or until the receiver closes. An error is the sender's.
-    pub fn poll_copy(&mut self, cx: &mut Context<'_>, from: &mut dyn ByteStream, to: &mut dyn ByteStream) -> Poll<io::Result<()>> {
+    pub fn poll_copy(
+        &mut self,
+        cx: &mut Context<'_>,
+        from: &mut dyn ByteStream,
+        to: &mut dyn ByteStream,
+    ) -> Poll<io::Result<()>> {
         let mut space = [MaybeUninit::uninit(); CHUNK];
         loop {
-            let (unsent, mut fresh) = (std::mem::take(&mut self.unsent), ReadBuf::uninit(&mut space));
+            let (unsent, mut fresh) = (
+                std::mem::take(&mut self.unsent),
+                ReadBuf::uninit(&mut space),
+            );
             if unsent.is_empty() {
                 ready!(self.poll_read(cx, from, &mut fresh))?;
             }
-            let mut rest = if unsent.is_empty() { fresh.filled() } else { &unsent };
+            let mut rest = if unsent.is_empty() {
+                fresh.filled()
+            } else {
+                &unsent
+            };
             if rest.is_empty() {
                 return Poll::Ready(Ok(()));
             }
             while !rest.is_empty() {
                 match Pin::new(&mut *to).poll_write(cx, rest) {
-                    Poll::Ready(Ok(count @ 1..)) => (rest, self.written) = (&rest[count..], self.written + count as u64),
+                    Poll::Ready(Ok(count @ 1..)) => {
+                        (rest, self.written) = (&rest[count..], self.written + count as u64)
+                    }
                     // What the receiver sent before it closed must still be forwarded.
                     Poll::Ready(failed) => {
-                        self.receiver_has_reset = failed.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionReset);
+                        self.receiver_has_reset = failed
+                            .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionReset);
                         return Poll::Ready(Ok(()));
                     }
                     Poll::Pending => {
-                        self.unsent = if unsent.is_empty() { Bytes::copy_from_slice(rest) } else { unsent.slice_ref(rest) };
+                        self.unsent = if unsent.is_empty() {
+                            Bytes::copy_from_slice(rest)
+                        } else {
+                            unsent.slice_ref(rest)
+                        };
                         return Poll::Pending;
                     }
                 }

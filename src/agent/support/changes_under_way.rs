@@ -42,7 +42,10 @@ impl ChangesUnderWay {
         };
         if timeout::<R, _>(time_limit, none_left).await.is_err() {
             let left = self.0.count.load(Ordering::SeqCst);
-            tracing::warn!(left, "graceful shutdown timed out with forwarded writes in flight: their outcome is unknown");
+            tracing::warn!(
+                left,
+                "graceful shutdown timed out with forwarded writes in flight: their outcome is unknown"
+            );
         }
         if self.0.was_asked.load(Ordering::Relaxed) {
             sleep::<R>(NOTICE).await;
@@ -78,7 +81,10 @@ mod tests {
             let ended = Tokio::now();
             drop((one, other));
             waiting.await.expect("it ends with the last change");
-            assert!(Tokio::now().since(ended) >= super::NOTICE, "those who asked get time to turn elsewhere");
+            assert!(
+                Tokio::now().since(ended) >= super::NOTICE,
+                "those who asked get time to turn elsewhere"
+            );
             let _endless = changes.begin();
             changes.finished::<Tokio>(Duration::from_millis(10)).await;
         });

@@ -90,7 +90,8 @@ impl ConnectionActivity {
     }
 
     pub(crate) fn sends(&self, sending: WriteProgress) {
-        self.sending.store(sending == WriteProgress::Begun, Ordering::Relaxed);
+        self.sending
+            .store(sending == WriteProgress::Begun, Ordering::Relaxed);
     }
 
     pub(crate) fn phase(&self) -> ConnectionPhase {
@@ -188,7 +189,10 @@ pub(crate) struct AdmittedConnection {
 
 impl Connections {
     pub(crate) fn new(allowed: ConnectionLimits) -> Connections {
-        Connections { allowed, shared: Arc::default() }
+        Connections {
+            allowed,
+            shared: Arc::default(),
+        }
     }
 
     pub(crate) fn admit(&self, client: IpAddr, now: Instant) -> Admission {
@@ -210,7 +214,12 @@ impl Connections {
         let number = open.admitted;
         let activity = Arc::new(ConnectionActivity::new(now));
         open.by_number.insert(number, activity.clone());
-        Admission::Admitted(AdmittedConnection { number, client, activity, shared: self.shared.clone() })
+        Admission::Admitted(AdmittedConnection {
+            number,
+            client,
+            activity,
+            shared: self.shared.clone(),
+        })
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -218,12 +227,23 @@ impl Connections {
     }
 
     pub(crate) fn count_in(&self, phase: ConnectionPhase) -> usize {
-        self.shared.lock().by_number.values().filter(|activity| activity.phase() == phase).count()
+        self.shared
+            .lock()
+            .by_number
+            .values()
+            .filter(|activity| activity.phase() == phase)
+            .count()
     }
 
     /// Closes the connections that have exceeded a timeout.
     pub(crate) fn sweep(&self, now: Instant) {
-        for activity in self.shared.lock().by_number.values().filter(|activity| activity.is_overdue(now, &self.allowed)) {
+        for activity in self
+            .shared
+            .lock()
+            .by_number
+            .values()
+            .filter(|activity| activity.is_overdue(now, &self.allowed))
+        {
             activity.give(ConnectionSignal::Cut);
         }
     }
@@ -233,7 +253,9 @@ impl Connections {
         let mut open = self.shared.lock();
         open.draining = true;
         self.shared.closed.notify_waiters();
-        open.by_number.values().for_each(|activity| activity.give(order));
+        open.by_number
+            .values()
+            .for_each(|activity| activity.give(order));
     }
 
     /// Completes when the server stops admitting connections.
@@ -263,7 +285,9 @@ impl Connections {
 
 impl SharedConnections {
     fn lock(&self) -> MutexGuard<'_, OpenConnections> {
-        self.open.lock().expect("nothing panics while it holds the connections")
+        self.open
+            .lock()
+            .expect("nothing panics while it holds the connections")
     }
 }
 
@@ -285,7 +309,10 @@ impl Drop for AdmittedConnection {
 
 #[cfg(test)]
 mod tests {
-    use super::{Admission, AdmittedConnection, ConnectionLimits, ConnectionPhase, ConnectionSignal, Connections};
+    use super::{
+        Admission, AdmittedConnection, ConnectionLimits, ConnectionPhase, ConnectionSignal,
+        Connections,
+    };
     use crate::model::Instant;
     use std::net::IpAddr;
     use std::time::Duration;
@@ -295,7 +322,12 @@ mod tests {
     const ARRIVAL_LIMIT: Duration = Duration::from_secs(30);
 
     fn connections(per_client: usize) -> Connections {
-        Connections::new(ConnectionLimits { connections: 10, per_client, idle: IDLE_LIMIT, arrival: ARRIVAL_LIMIT })
+        Connections::new(ConnectionLimits {
+            connections: 10,
+            per_client,
+            idle: IDLE_LIMIT,
+            arrival: ARRIVAL_LIMIT,
+        })
     }
 
     fn client(last: u8) -> IpAddr {
@@ -323,17 +355,40 @@ mod tests {
     #[test]
     fn the_slow_and_the_idle_are_cut_and_a_waiting_query_is_not() {
         let connections = connections(9);
-        let [idle, slow, waiting, parked] = [1, 2, 3, 4].map(|last| admit(&connections, last).unwrap());
-        slow.activity.enter(ConnectionPhase::Arriving, Instant::ZERO);
-        waiting.activity.enter(ConnectionPhase::Answering, Instant::ZERO);
-        parked.activity.enter(ConnectionPhase::Parked, Instant::ZERO);
-        let orders = || [&idle, &slow, &waiting, &parked].map(|connection| connection.activity.order());
+        let [idle, slow, waiting, parked] =
+            [1, 2, 3, 4].map(|last| admit(&connections, last).unwrap());
+        slow.activity
+            .enter(ConnectionPhase::Arriving, Instant::ZERO);
+        waiting
+            .activity
+            .enter(ConnectionPhase::Answering, Instant::ZERO);
+        parked
+            .activity
+            .enter(ConnectionPhase::Parked, Instant::ZERO);
+        let orders =
+            || [&idle, &slow, &waiting, &parked].map(|connection| connection.activity.order());
         connections.sweep(Instant::ZERO + ARRIVAL_LIMIT);
         assert_eq!(orders(), [ConnectionSignal::Serve; 4]);
         connections.sweep(Instant::ZERO + ARRIVAL_LIMIT + SECOND);
-        assert_eq!(orders(), [ConnectionSignal::Serve, ConnectionSignal::Cut, ConnectionSignal::Serve, ConnectionSignal::Serve]);
+        assert_eq!(
+            orders(),
+            [
+                ConnectionSignal::Serve,
+                ConnectionSignal::Cut,
+                ConnectionSignal::Serve,
+                ConnectionSignal::Serve
+            ]
+        );
         connections.sweep(Instant::ZERO + IDLE_LIMIT + SECOND);
-        assert_eq!(orders(), [ConnectionSignal::Cut, ConnectionSignal::Cut, ConnectionSignal::Serve, ConnectionSignal::Serve]);
+        assert_eq!(
+            orders(),
+            [
+                ConnectionSignal::Cut,
+                ConnectionSignal::Cut,
+                ConnectionSignal::Serve,
+                ConnectionSignal::Serve
+            ]
+        );
     }
 
     #[test]
@@ -342,6 +397,9 @@ mod tests {
         let connection = admit(&connections, 1).unwrap();
         connections.order_all(ConnectionSignal::Finish);
         assert_eq!(connection.activity.order(), ConnectionSignal::Finish);
-        assert!(matches!(connections.admit(client(2), Instant::ZERO), Admission::Full));
+        assert!(matches!(
+            connections.admit(client(2), Instant::ZERO),
+            Admission::Full
+        ));
     }
 }

@@ -17,7 +17,9 @@ const NODE_ID_FILE: &str = "node-id";
 #[derive(Debug, thiserror::Error)]
 pub enum DataDirError {
     /// Another process holds its lock.
-    #[error("data_dir {0} is in use by another agent: stop that agent, or give this one a -data-dir of its own")]
+    #[error(
+        "data_dir {0} is in use by another agent: stop that agent, or give this one a -data-dir of its own"
+    )]
     InUse(PathBuf),
     /// A newer release wrote it.
     #[error(
@@ -75,7 +77,9 @@ pub enum DataDirError {
         file: String,
     },
     /// An I/O error.
-    #[error("data_dir {path}: {source}: check that the directory exists, is writable for this user, and that its disk has room")]
+    #[error(
+        "data_dir {path}: {source}: check that the directory exists, is writable for this user, and that its disk has room"
+    )]
     Io {
         /// The data directory.
         path: PathBuf,
@@ -92,8 +96,14 @@ pub struct DataDir<D> {
 }
 
 /// Locks `path`, checks its layout version, and reads or generates the node ID.
-pub async fn open<R: Runtime>(path: PathBuf, config: &Config) -> Result<DataDir<R::Disk>, DataDirError> {
-    let io_error = |source| DataDirError::Io { path: path.clone(), source };
+pub async fn open<R: Runtime>(
+    path: PathBuf,
+    config: &Config,
+) -> Result<DataDir<R::Disk>, DataDirError> {
+    let io_error = |source| DataDirError::Io {
+        path: path.clone(),
+        source,
+    };
     let disk = R::disk(&path).map_err(io_error)?;
     if config.server {
         refuse_consul_server(&disk, &path)?;
@@ -105,20 +115,34 @@ pub async fn open<R: Runtime>(path: PathBuf, config: &Config) -> Result<DataDir<
     check_layout(&disk, &path).await?;
     let file = path.join(NODE_ID_FILE);
     let kept = match read_line(&disk, NODE_ID_FILE).map_err(io_error)? {
-        Some(found) => Some(NodeId::parse(&found).map_err(|e| DataDirError::Corrupt { file: file.clone(), found, rule: e.rule })?),
+        Some(found) => Some(NodeId::parse(&found).map_err(|e| DataDirError::Corrupt {
+            file: file.clone(),
+            found,
+            rule: e.rule,
+        })?),
         None => None,
     };
     let node_id = match (kept, config.node_id) {
-        (Some(kept), Some(configured)) if kept != configured => return Err(DataDirError::IdChanged { configured, kept, file }),
+        (Some(kept), Some(configured)) if kept != configured => {
+            return Err(DataDirError::IdChanged {
+                configured,
+                kept,
+                file,
+            });
+        }
         (Some(kept), _) => {
             // The previous process may have died between renaming a file here and syncing the directory.
             disk.sync_dir("").await.map_err(io_error)?;
             kept
         }
-        (None, None) if !disk.list("raft/wal").map_err(io_error)?.is_empty() => return Err(DataDirError::IdentityGone { file }),
+        (None, None) if !disk.list("raft/wal").map_err(io_error)?.is_empty() => {
+            return Err(DataDirError::IdentityGone { file });
+        }
         (None, configured) => {
             let id = configured.unwrap_or_else(draw_id::<R>);
-            replace_file(&disk, NODE_ID_FILE, id.to_string().as_bytes()).await.map_err(io_error)?;
+            replace_file(&disk, NODE_ID_FILE, id.to_string().as_bytes())
+                .await
+                .map_err(io_error)?;
             id
         }
     };
@@ -128,25 +152,56 @@ pub async fn open<R: Runtime>(path: PathBuf, config: &Config) -> Result<DataDir<
 /// Refuses a directory with a Consul server's log. The empty cluster that would form there has none of Consul's
 /// tokens, so its first caller could bootstrap the ACLs.
 pub(crate) fn refuse_consul_server<D: Disk>(disk: &D, path: &Path) -> Result<(), DataDirError> {
-    let list = |dir| disk.list(dir).map_err(|source| DataDirError::Io { path: path.to_owned(), source });
+    let list = |dir| {
+        disk.list(dir).map_err(|source| DataDirError::Io {
+            path: path.to_owned(),
+            source,
+        })
+    };
     let (raft, wal) = (list("raft")?, list("raft/wal")?);
     // Consul has two log stores. The names of its segments, unlike ours, have a dash.
-    let bolt = raft.iter().find(|name| matches!(name.as_str(), "raft.db" | "peers.info")).map(|name| format!("raft/{name}"));
-    let file = bolt.or_else(|| wal.iter().find(|name| *name == "wal-meta.db").map(|name| format!("raft/wal/{name}")));
+    let bolt = raft
+        .iter()
+        .find(|name| matches!(name.as_str(), "raft.db" | "peers.info"))
+        .map(|name| format!("raft/{name}"));
+    let file = bolt.or_else(|| {
+        wal.iter()
+            .find(|name| *name == "wal-meta.db")
+            .map(|name| format!("raft/wal/{name}"))
+    });
     // Earlier releases started here regardless, and what they stored must keep opening.
-    let has_own_log = wal.iter().any(|name| name.ends_with(".wal") && !name.contains('-'));
-    file.filter(|_| !has_own_log).map_or(Ok(()), |file| Err(DataDirError::Consul { path: path.to_owned(), file }))
+    let has_own_log = wal
+        .iter()
+        .any(|name| name.ends_with(".wal") && !name.contains('-'));
+    file.filter(|_| !has_own_log).map_or(Ok(()), |file| {
+        Err(DataDirError::Consul {
+            path: path.to_owned(),
+            file,
+        })
+    })
 }
 
 async fn check_layout<D: Disk>(disk: &D, path: &Path) -> Result<(), DataDirError> {
-    let io_error = |source| DataDirError::Io { path: path.to_owned(), source };
+    let io_error = |source| DataDirError::Io {
+        path: path.to_owned(),
+        source,
+    };
     let Some(found) = read_line(disk, LAYOUT_FILE).map_err(io_error)? else {
-        return replace_file(disk, LAYOUT_FILE, LAYOUT.to_string().as_bytes()).await.map_err(io_error);
+        return replace_file(disk, LAYOUT_FILE, LAYOUT.to_string().as_bytes())
+            .await
+            .map_err(io_error);
     };
     match found.parse::<u32>() {
-        Ok(version) if version > LAYOUT => Err(DataDirError::Newer { path: path.to_owned(), found: version }),
+        Ok(version) if version > LAYOUT => Err(DataDirError::Newer {
+            path: path.to_owned(),
+            found: version,
+        }),
         Ok(_) => Ok(()),
-        Err(_) => Err(DataDirError::Corrupt { file: path.join(LAYOUT_FILE), found, rule: "must be a number" }),
+        Err(_) => Err(DataDirError::Corrupt {
+            file: path.join(LAYOUT_FILE),
+            found,
+            rule: "must be a number",
+        }),
     }
 }
 

@@ -7,13 +7,19 @@ use crate::model::{CheckDefinition, ServiceDefinition, is_dns_label};
 /// defined outside the services.
 pub fn advice(services: &[ServiceDefinition], checks: &[CheckDefinition]) -> Vec<String> {
     let mut advice = Vec::new();
-    for ServiceDefinition { spec, checks: own, .. } in services {
+    for ServiceDefinition {
+        spec, checks: own, ..
+    } in services
+    {
         let further = checks.iter().filter(|check| check.service_id == spec.id);
         if let Some(finding) = lint(own.iter().chain(further)) {
             advice.push(format!("service {:?}: {finding}", spec.id));
         }
         if let Some(limit) = limit_in_dns(&spec.name) {
-            advice.push(format!("service {:?}: its name {:?} {limit}", spec.id, spec.name));
+            advice.push(format!(
+                "service {:?}: its name {:?} {limit}",
+                spec.id, spec.name
+            ));
         }
     }
     advice
@@ -26,7 +32,9 @@ fn limit_in_dns(name: &str) -> Option<String> {
     }
     if name.split('.').all(is_dns_label) {
         // `db.main.service` is the tag `db` of the service `main`.
-        return Some(format!("has dots: DNS has it as _{name}._tcp.service alone"));
+        return Some(format!(
+            "has dots: DNS has it as _{name}._tcp.service alone"
+        ));
     }
     Some("cannot be looked up in DNS by most clients: that takes letters, digits, dashes and underscores, 63 at most".to_owned())
 }
@@ -38,13 +46,22 @@ mod tests {
 
     #[test]
     fn checks_beside_a_service_count_for_it() {
-        let services: Vec<_> =
-            [r#"{"Name":"a","Check":{"TTL":"1s"}}"#, r#"{"Name":"b"}"#, r#"{"Name":"c","Check":{"HTTP":"x","Interval":"1s"}}"#]
-                .map(|body| service_from_json(body.as_bytes()).unwrap())
-                .into();
-        let told = |checks: &[_]| advice(&services, checks).iter().map(|text| text[..11].to_owned()).collect::<Vec<_>>();
+        let services: Vec<_> = [
+            r#"{"Name":"a","Check":{"TTL":"1s"}}"#,
+            r#"{"Name":"b"}"#,
+            r#"{"Name":"c","Check":{"HTTP":"x","Interval":"1s"}}"#,
+        ]
+        .map(|body| service_from_json(body.as_bytes()).unwrap())
+        .into();
+        let told = |checks: &[_]| {
+            advice(&services, checks)
+                .iter()
+                .map(|text| text[..11].to_owned())
+                .collect::<Vec<_>>()
+        };
         assert_eq!(told(&[]), ["service \"a\"", "service \"b\""]);
-        let of_a = check_from_json(br#"{"Name":"x","ServiceID":"a","DNS":"ns","Interval":"1s"}"#).unwrap();
+        let of_a =
+            check_from_json(br#"{"Name":"x","ServiceID":"a","DNS":"ns","Interval":"1s"}"#).unwrap();
         assert_eq!(told(&[of_a]), ["service \"b\""]);
     }
 
@@ -57,7 +74,10 @@ mod tests {
         assert!(told("mail_relay").is_empty() && told("_x").is_empty());
         assert!(told("db.main")[0].contains("_db.main._tcp.service"));
         for name in ["a b", "a..b", &"x".repeat(64)] {
-            assert!(told(name)[0].contains("cannot be looked up in DNS"), "{name}");
+            assert!(
+                told(name)[0].contains("cannot be looked up in DNS"),
+                "{name}"
+            );
         }
     }
 }

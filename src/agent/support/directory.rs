@@ -28,7 +28,12 @@ pub(crate) struct ServerEntry {
 impl ServerEntry {
     /// `None` if the member is not a server of `datacenter`, or its tags are invalid.
     pub fn of(member: &Member, datacenter: &Datacenter) -> Option<ServerEntry> {
-        let ServerTags { port, expect, read_replica, format } = ServerTags::of(member, datacenter)?;
+        let ServerTags {
+            port,
+            expect,
+            read_replica,
+            format,
+        } = ServerTags::of(member, datacenter)?;
         Some(ServerEntry {
             id: member.profile.id()?,
             name: member.name().clone(),
@@ -58,12 +63,19 @@ pub(crate) struct Directory {
 impl Directory {
     /// An empty directory. The random `chance` picks a client agent's first server.
     pub fn new(chance: u64) -> Directory {
-        Directory { servers: ArcSwap::default(), members: ArcSwap::default(), turn: AtomicUsize::new((chance >> 32) as usize) }
+        Directory {
+            servers: ArcSwap::default(),
+            members: ArcSwap::default(),
+            turn: AtomicUsize::new((chance >> 32) as usize),
+        }
     }
 
     /// Replaces the contents with `members`, which are sorted by name.
     pub fn learn(&self, members: Arc<Vec<Member>>, datacenter: &Datacenter) {
-        let servers: Vec<ServerEntry> = members.iter().filter_map(|member| ServerEntry::of(member, datacenter)).collect();
+        let servers: Vec<ServerEntry> = members
+            .iter()
+            .filter_map(|member| ServerEntry::of(member, datacenter))
+            .collect();
         self.servers.store(Arc::new(servers));
         self.members.store(members);
     }
@@ -76,8 +88,14 @@ impl Directory {
     /// The node that has this name in the pool, alive or failed.
     fn holder(&self, name: &NodeName) -> Option<NodeId> {
         let members = self.members.load();
-        let found = members.binary_search_by(|member| member.name().cmp(name)).ok()?;
-        members.get(found).filter(|member| member.status != MemberStatus::Left)?.profile.id()
+        let found = members
+            .binary_search_by(|member| member.name().cmp(name))
+            .ok()?;
+        members
+            .get(found)
+            .filter(|member| member.status != MemberStatus::Left)?
+            .profile
+            .id()
     }
 
     /// All known servers, including failed and left ones, sorted by name.
@@ -90,33 +108,64 @@ impl Directory {
     /// An agent that the pool rejects for a name conflict still learns of the servers. If the name's owner was
     /// partitioned and marked failed, the catalog would give its name away, and nobody could find it when it returns.
     pub fn refuse_taken_name(&self, command: &Command) -> Option<Reply> {
-        let Command::Ordered { order, command: CatalogCommand::Register { node, .. } } = command else { return None };
-        let holder = self.holder(&node.name).filter(|holder| *holder != order.node)?;
-        Some(Reply::Refused(format!("Node name {} is reserved by node ID {holder}, a member of the pool", node.name)))
+        let Command::Ordered {
+            order,
+            command: CatalogCommand::Register { node, .. },
+        } = command
+        else {
+            return None;
+        };
+        let holder = self
+            .holder(&node.name)
+            .filter(|holder| *holder != order.node)?;
+        Some(Reply::Refused(format!(
+            "Node name {} is reserved by node ID {holder}, a member of the pool",
+            node.name
+        )))
     }
 
     pub fn find(&self, id: NodeId) -> Option<ServerEntry> {
-        self.servers.load().iter().find(|server| server.id == id && server.is_alive()).cloned()
+        self.servers
+            .load()
+            .iter()
+            .find(|server| server.id == id && server.is_alive())
+            .cloned()
     }
 
     /// The highest format level that all servers announce; the first level while none is known.
     pub fn format(&self) -> FormatLevel {
         let servers = self.servers.load();
-        let staying = servers.iter().filter(|server| server.status != MemberStatus::Left);
-        staying.map(|server| server.format).min().unwrap_or(FormatLevel::FIRST)
+        let staying = servers
+            .iter()
+            .filter(|server| server.status != MemberStatus::Left);
+        staying
+            .map(|server| server.format)
+            .min()
+            .unwrap_or(FormatLevel::FIRST)
     }
 
     /// The format level that the server at `addr` has announced.
     pub fn format_at(&self, addr: SocketAddr) -> Option<FormatLevel> {
-        self.servers.load().iter().filter(|server| server.addr == addr).max_by_key(|server| server.is_alive()).map(|server| server.format)
+        self.servers
+            .load()
+            .iter()
+            .filter(|server| server.addr == addr)
+            .max_by_key(|server| server.is_alive())
+            .map(|server| server.format)
     }
 
     /// The server for a client agent's subscription: a live one, or else a failed one, because gossip may be late.
     pub fn preferred(&self) -> Option<ServerEntry> {
         let servers = self.servers.load();
         let living: Vec<&ServerEntry> = servers.iter().filter(|server| server.is_alive()).collect();
-        let candidates =
-            if living.is_empty() { servers.iter().filter(|server| server.status == MemberStatus::Failed).collect() } else { living };
+        let candidates = if living.is_empty() {
+            servers
+                .iter()
+                .filter(|server| server.status == MemberStatus::Failed)
+                .collect()
+        } else {
+            living
+        };
         let turn = self.turn.load(Ordering::Relaxed);
         (!candidates.is_empty()).then(|| candidates[turn % candidates.len()].clone())
     }
@@ -130,11 +179,20 @@ impl Directory {
     /// Switches to the live server at `addr`.
     pub fn prefer(&self, addr: SocketAddr) {
         let servers = self.servers.load();
-        let place = servers.iter().filter(|server| server.is_alive()).position(|server| server.addr == addr);
-        if let Some(place) = place.filter(|_| self.preferred().is_some_and(|server| server.addr != addr)) {
+        let place = servers
+            .iter()
+            .filter(|server| server.is_alive())
+            .position(|server| server.addr == addr);
+        if let Some(place) =
+            place.filter(|_| self.preferred().is_some_and(|server| server.addr != addr))
+        {
             // Keeps the random part of the index, which spreads the agents when the number of servers changes.
-            let (turn, living) = (self.turn.load(Ordering::Relaxed), servers.iter().filter(|server| server.is_alive()).count());
-            self.turn.store(turn - turn % living + place, Ordering::Relaxed);
+            let (turn, living) = (
+                self.turn.load(Ordering::Relaxed),
+                servers.iter().filter(|server| server.is_alive()).count(),
+            );
+            self.turn
+                .store(turn - turn % living + place, Ordering::Relaxed);
         }
     }
 
@@ -165,12 +223,31 @@ mod tests {
     }
 
     fn member(n: u8, status: MemberStatus, tags: &[(&str, &str)]) -> Member {
-        let own = [("role", "consul"), ("dc", "dc1"), ("port", "8300"), ("id", &id(n))];
-        let tags = own.iter().chain(tags).map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        let own = [
+            ("role", "consul"),
+            ("dc", "dc1"),
+            ("port", "8300"),
+            ("id", &id(n)),
+        ];
+        let tags = own
+            .iter()
+            .chain(tags)
+            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+            .collect();
         let addr = format!("10.0.0.{n}:8301").parse().unwrap();
         let name = NodeName::parse(&format!("n{n}")).unwrap();
-        let profile = Profile { name, addr, tags: Tags::parse(tags).unwrap(), versions: Versions::OURS };
-        Member { profile: profile.into(), status, doubt: Doubt::Trusted, incarnation: 0 }
+        let profile = Profile {
+            name,
+            addr,
+            tags: Tags::parse(tags).unwrap(),
+            versions: Versions::OURS,
+        };
+        Member {
+            profile: profile.into(),
+            status,
+            doubt: Doubt::Trusted,
+            incarnation: 0,
+        }
     }
 
     fn node(n: u8) -> NodeId {
@@ -185,35 +262,79 @@ mod tests {
 
     #[test]
     fn a_servers_tags_say_where_it_serves_and_what_it_waits_for() {
-        let entry = ServerEntry::of(&member(1, MemberStatus::Alive, &[("port", "1234"), ("expect", "3")]), &dc()).unwrap();
-        assert_eq!((entry.addr.to_string().as_str(), entry.expect, entry.read_replica), ("10.0.0.1:1234", 3, false));
-        let alone = ServerEntry::of(&member(1, MemberStatus::Alive, &[("bootstrap", "1")]), &dc()).unwrap();
+        let entry = ServerEntry::of(
+            &member(1, MemberStatus::Alive, &[("port", "1234"), ("expect", "3")]),
+            &dc(),
+        )
+        .unwrap();
+        assert_eq!(
+            (
+                entry.addr.to_string().as_str(),
+                entry.expect,
+                entry.read_replica
+            ),
+            ("10.0.0.1:1234", 3, false)
+        );
+        let alone = ServerEntry::of(
+            &member(1, MemberStatus::Alive, &[("bootstrap", "1")]),
+            &dc(),
+        )
+        .unwrap();
         assert_eq!(alone.expect, 1);
-        let replica = ServerEntry::of(&member(1, MemberStatus::Alive, &[("nonvoter", "1")]), &dc()).unwrap();
+        let replica =
+            ServerEntry::of(&member(1, MemberStatus::Alive, &[("nonvoter", "1")]), &dc()).unwrap();
         assert!(replica.read_replica && replica.expect == 0);
     }
 
     #[test]
     fn all_read_what_the_oldest_reads_unless_it_has_left() {
         let server = |n, status, format| member(n, status, &[("format", format)]);
-        let (new, old) = (server(1, MemberStatus::Alive, "2"), server(2, MemberStatus::Failed, "1"));
+        let (new, old) = (
+            server(1, MemberStatus::Alive, "2"),
+            server(2, MemberStatus::Failed, "1"),
+        );
         assert_eq!(directory(&[]).format(), FormatLevel::FIRST);
         assert_eq!(directory(&[new.clone(), old]).format(), FormatLevel::new(1));
-        assert_eq!(directory(&[new.clone(), member(2, MemberStatus::Alive, &[])]).format(), FormatLevel::FIRST);
-        assert_eq!(directory(&[new, server(2, MemberStatus::Left, "1")]).format(), FormatLevel::new(2));
+        assert_eq!(
+            directory(&[new.clone(), member(2, MemberStatus::Alive, &[])]).format(),
+            FormatLevel::FIRST
+        );
+        assert_eq!(
+            directory(&[new, server(2, MemberStatus::Left, "1")]).format(),
+            FormatLevel::new(2)
+        );
     }
 
     #[test]
     fn clients_strangers_and_nonsense_are_no_servers() {
-        for tags in [("role", "node"), ("dc", "dc2"), ("port", "x"), ("port", "70000"), ("id", "x")] {
-            assert_eq!(ServerEntry::of(&member(1, MemberStatus::Alive, &[tags]), &dc()), None, "{tags:?}");
+        for tags in [
+            ("role", "node"),
+            ("dc", "dc2"),
+            ("port", "x"),
+            ("port", "70000"),
+            ("id", "x"),
+        ] {
+            assert_eq!(
+                ServerEntry::of(&member(1, MemberStatus::Alive, &[tags]), &dc()),
+                None,
+                "{tags:?}"
+            );
         }
     }
 
     #[test]
     fn only_a_living_server_is_found_by_its_id() {
-        let directory = directory(&[member(1, MemberStatus::Alive, &[]), member(2, MemberStatus::Failed, &[])]);
-        assert_eq!(directory.find(node(1)).map(|server| server.addr.to_string()).as_deref(), Some("10.0.0.1:8300"));
+        let directory = directory(&[
+            member(1, MemberStatus::Alive, &[]),
+            member(2, MemberStatus::Failed, &[]),
+        ]);
+        assert_eq!(
+            directory
+                .find(node(1))
+                .map(|server| server.addr.to_string())
+                .as_deref(),
+            Some("10.0.0.1:8300")
+        );
         assert_eq!(directory.find(node(2)), None);
         assert_eq!(directory.all().len(), 2);
     }
@@ -224,41 +345,92 @@ mod tests {
         let first = directory.preferred().unwrap();
         assert_eq!(directory.preferred().unwrap(), first);
         directory.distrust("10.9.9.9:8300".parse().unwrap());
-        assert_eq!(directory.preferred().unwrap(), first, "another's fault is not its own");
+        assert_eq!(
+            directory.preferred().unwrap(),
+            first,
+            "another's fault is not its own"
+        );
         directory.distrust(first.addr);
         assert_ne!(directory.preferred().unwrap(), first);
     }
 
     #[test]
     fn the_living_come_first_and_the_failed_before_nobody() {
-        let (alive, failed) = (member(2, MemberStatus::Alive, &[]), member(1, MemberStatus::Failed, &[]));
-        assert_eq!(directory(&[failed.clone(), alive]).preferred().unwrap().id, node(2));
-        assert_eq!(directory(&[failed]).preferred().unwrap().id, node(1), "gossip may be late");
-        assert_eq!(directory(&[member(1, MemberStatus::Left, &[])]).preferred(), None);
+        let (alive, failed) = (
+            member(2, MemberStatus::Alive, &[]),
+            member(1, MemberStatus::Failed, &[]),
+        );
+        assert_eq!(
+            directory(&[failed.clone(), alive]).preferred().unwrap().id,
+            node(2)
+        );
+        assert_eq!(
+            directory(&[failed]).preferred().unwrap().id,
+            node(1),
+            "gossip may be late"
+        );
+        assert_eq!(
+            directory(&[member(1, MemberStatus::Left, &[])]).preferred(),
+            None
+        );
     }
 
     #[test]
     fn clients_are_made_wait_for_the_living_only() {
-        let [alive, failed, left] =
-            [(3, MemberStatus::Alive), (1, MemberStatus::Failed), (2, MemberStatus::Left)].map(|(n, status)| member(n, status, &[]));
-        assert_eq!(directory(&[failed.clone(), left.clone(), alive]).to_ask().map(|server| server.id), Some(node(3)));
+        let [alive, failed, left] = [
+            (3, MemberStatus::Alive),
+            (1, MemberStatus::Failed),
+            (2, MemberStatus::Left),
+        ]
+        .map(|(n, status)| member(n, status, &[]));
+        assert_eq!(
+            directory(&[failed.clone(), left.clone(), alive])
+                .to_ask()
+                .map(|server| server.id),
+            Some(node(3))
+        );
         assert_eq!(directory(&[failed, left]).to_ask(), None);
         assert_eq!(directory(&[]).to_ask(), None);
     }
 
     #[test]
     fn an_agent_registers_itself_only_under_a_name_that_no_other_member_has() {
-        let members =
-            [(1, MemberStatus::Alive), (2, MemberStatus::Failed), (3, MemberStatus::Left)].map(|(n, status)| member(n, status, &[]));
+        let members = [
+            (1, MemberStatus::Alive),
+            (2, MemberStatus::Failed),
+            (3, MemberStatus::Left),
+        ]
+        .map(|(n, status)| member(n, status, &[]));
         let directory = directory(&members);
         let refused = |name: &str, by: NodeId| {
             let name = NodeName::parse(name).unwrap();
-            let node = NodeSpec { id: Some(by), name, address: String::new(), tagged_addresses: BTreeMap::new(), meta: BTreeMap::new() };
-            let command = CatalogCommand::Register { node, update: NodeUpdate::Apply, service: None, checks: Vec::new() };
-            let order = WriteOrder { node: by, life: 1, number: 1, open: Vec::new() };
-            directory.refuse_taken_name(&Command::Ordered { order, command }).is_some()
+            let node = NodeSpec {
+                id: Some(by),
+                name,
+                address: String::new(),
+                tagged_addresses: BTreeMap::new(),
+                meta: BTreeMap::new(),
+            };
+            let command = CatalogCommand::Register {
+                node,
+                update: NodeUpdate::Apply,
+                service: None,
+                checks: Vec::new(),
+            };
+            let order = WriteOrder {
+                node: by,
+                life: 1,
+                number: 1,
+                open: Vec::new(),
+            };
+            directory
+                .refuse_taken_name(&Command::Ordered { order, command })
+                .is_some()
         };
-        assert_eq!(["n1", "n2", "n3", "n4"].map(|name| refused(name, node(9))), [true, true, false, false]);
+        assert_eq!(
+            ["n1", "n2", "n3", "n4"].map(|name| refused(name, node(9))),
+            [true, true, false, false]
+        );
         assert!(!refused("n2", node(2)), "its own");
     }
 
@@ -266,6 +438,12 @@ mod tests {
     fn what_gossip_no_longer_knows_is_gone() {
         let directory = directory(&[member(1, MemberStatus::Alive, &[])]);
         directory.learn(Arc::new(vec![member(2, MemberStatus::Alive, &[])]), &dc());
-        assert_eq!((directory.find(node(1)), directory.preferred().map(|server| server.id)), (None, Some(node(2))));
+        assert_eq!(
+            (
+                directory.find(node(1)),
+                directory.preferred().map(|server| server.id)
+            ),
+            (None, Some(node(2)))
+        );
     }
 }

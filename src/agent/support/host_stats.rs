@@ -23,7 +23,10 @@ pub(crate) fn host_stats(data_dir: &Path) -> HostShape {
 
 /// Statistics of this process. Unreadable values are zero.
 pub(crate) fn resource_usage() -> ResourceUsage {
-    ResourceUsage { cpu: cpu_time(), ..footprint(&std::fs::read_to_string("/proc/self/status").unwrap_or_default()) }
+    ResourceUsage {
+        cpu: cpu_time(),
+        ..footprint(&std::fs::read_to_string("/proc/self/status").unwrap_or_default())
+    }
 }
 
 fn footprint(table: &str) -> ResourceUsage {
@@ -37,8 +40,12 @@ fn footprint(table: &str) -> ResourceUsage {
 
 /// The number after `name:`.
 fn number(table: &str, name: &str) -> u64 {
-    let line = table.lines().find(|line| line.split(':').next() == Some(name));
-    line.and_then(|line| line.split_whitespace().nth(1)).and_then(|number| number.parse().ok()).unwrap_or(0)
+    let line = table
+        .lines()
+        .find(|line| line.split(':').next() == Some(name));
+    line.and_then(|line| line.split_whitespace().nth(1))
+        .and_then(|number| number.parse().ok())
+        .unwrap_or(0)
 }
 
 /// The same, converted from KiB to bytes.
@@ -50,15 +57,28 @@ fn memory(table: &str) -> MemoryShape {
     let of = |name| kibibytes(table, name);
     let (total, available, free) = (of("MemTotal"), of("MemAvailable"), of("MemFree"));
     let used = total.saturating_sub(available);
-    MemoryShape { total, available, used, used_percent: percent(used, total), free }
+    MemoryShape {
+        total,
+        available,
+        used,
+        used_percent: percent(used, total),
+        free,
+    }
 }
 
 fn cores(table: &str) -> Vec<Cpu> {
     let of = |block: &str, name: &str| {
-        let value = block.lines().filter_map(|line| line.split_once(':')).find(|(key, _)| key.trim() == name);
-        value.map(|(_, value)| value.trim().to_owned()).unwrap_or_default()
+        let value = block
+            .lines()
+            .filter_map(|line| line.split_once(':'))
+            .find(|(key, _)| key.trim() == name);
+        value
+            .map(|(_, value)| value.trim().to_owned())
+            .unwrap_or_default()
     };
-    let blocks = table.split("\n\n").filter(|block| block.contains("processor"));
+    let blocks = table
+        .split("\n\n")
+        .filter(|block| block.contains("processor"));
     let core = |block: &str| Cpu {
         cpu: of(block, "processor").parse().unwrap_or(0),
         vendor_id: of(block, "vendor_id"),
@@ -72,7 +92,11 @@ fn cores(table: &str) -> Vec<Cpu> {
 fn facts(release: &str, now: u64) -> HostFacts {
     let (name, machine) = (rustix::system::uname(), rustix::system::sysinfo());
     let uptime = u64::try_from(machine.uptime).unwrap_or(0);
-    let platform = release.lines().find_map(|line| line.strip_prefix("ID=")).unwrap_or("").trim_matches('"');
+    let platform = release
+        .lines()
+        .find_map(|line| line.strip_prefix("ID="))
+        .unwrap_or("")
+        .trim_matches('"');
     let text = |text: &std::ffi::CStr| text.to_string_lossy().into_owned();
     HostFacts {
         hostname: text(name.nodename()),
@@ -91,11 +115,21 @@ fn disk(path: &Path) -> Option<DiskUsage> {
     let bytes = |blocks: u64| blocks.saturating_mul(stat.f_frsize);
     let (total, free) = (bytes(stat.f_blocks), bytes(stat.f_bavail));
     let used = total.saturating_sub(bytes(stat.f_bfree));
-    Some(DiskUsage { path: path.display().to_string(), total, free, used, used_percent: percent(used, used + free) })
+    Some(DiskUsage {
+        path: path.display().to_string(),
+        total,
+        free,
+        used,
+        used_percent: percent(used, used + free),
+    })
 }
 
 fn percent(part: u64, whole: u64) -> f64 {
-    if whole == 0 { 0.0 } else { part as f64 * 100.0 / whole as f64 }
+    if whole == 0 {
+        0.0
+    } else {
+        part as f64 * 100.0 / whole as f64
+    }
 }
 
 #[cfg(test)]
@@ -105,9 +139,18 @@ mod tests {
 
     #[test]
     fn memory_is_told_in_bytes() {
-        let table = "MemTotal:        1000 kB\nMemFree:          100 kB\nMemAvailable:     250 kB\n";
+        let table =
+            "MemTotal:        1000 kB\nMemFree:          100 kB\nMemAvailable:     250 kB\n";
         let reported = memory(table);
-        assert_eq!((reported.total, reported.free, reported.available, reported.used), (1_024_000, 102_400, 256_000, 768_000));
+        assert_eq!(
+            (
+                reported.total,
+                reported.free,
+                reported.available,
+                reported.used
+            ),
+            (1_024_000, 102_400, 256_000, 768_000)
+        );
         assert_eq!(reported.used_percent, 75.0);
     }
 
@@ -115,19 +158,34 @@ mod tests {
     fn each_core_has_a_row() {
         let table = "processor\t: 0\nvendor_id\t: A\ncpu MHz\t\t: 2000.5\n\nprocessor\t: 1\nvendor_id\t: A\n\n";
         let reported = cores(table);
-        assert_eq!((reported.len(), reported[1].cpu, reported[0].mhz), (2, 1, 2000.5));
+        assert_eq!(
+            (reported.len(), reported[1].cpu, reported[0].mhz),
+            (2, 1, 2000.5)
+        );
     }
 
     #[test]
     fn what_the_process_takes_is_told_in_bytes() {
         let table = "Name:\tmuster\nVmSize:\t   200 kB\nVmRSS:\t    10 kB\nThreads:\t5\n";
-        assert_eq!(footprint(table), ResourceUsage { resident: 10_240, mapped: 204_800, threads: 5, ..ResourceUsage::default() });
+        assert_eq!(
+            footprint(table),
+            ResourceUsage {
+                resident: 10_240,
+                mapped: 204_800,
+                threads: 5,
+                ..ResourceUsage::default()
+            }
+        );
         assert!(resource_usage().resident > 0);
     }
 
     #[test]
     fn this_machine_has_memory_a_core_and_a_disk() {
         let host = host_stats(&std::env::temp_dir());
-        assert!(host.memory.total > 0 && !host.cpu.is_empty() && host.disk.is_some_and(|disk| disk.total > 0));
+        assert!(
+            host.memory.total > 0
+                && !host.cpu.is_empty()
+                && host.disk.is_some_and(|disk| disk.total > 0)
+        );
     }
 }

@@ -23,7 +23,10 @@ pub(crate) struct LeaderWait {
 
 impl LeaderWait {
     pub fn new<R: Runtime>(time_limit: Duration) -> LeaderWait {
-        LeaderWait { until: R::now() + time_limit, pause: INITIAL_BACKOFF }
+        LeaderWait {
+            until: R::now() + time_limit,
+            pause: INITIAL_BACKOFF,
+        }
     }
 
     pub fn left<R: Runtime>(&self) -> Duration {
@@ -73,7 +76,10 @@ mod tests {
             hold.pause = Duration::from_secs(3000);
             let before = Tokio::now();
             assert!(hold.pause::<Tokio>(ready(())).await);
-            assert!(Tokio::now().since(before) < Duration::from_secs(60), "it does not sit the pause out");
+            assert!(
+                Tokio::now().since(before) < Duration::from_secs(60),
+                "it does not sit the pause out"
+            );
         });
     }
 
@@ -98,8 +104,14 @@ mod tests {
             let (mut hold, before) = (LeaderWait::new::<Tokio>(time_limit), Tokio::now());
             hold.pause = Duration::from_secs(3000);
             while hold.pause::<Tokio>(pending()).await {}
-            assert!(Tokio::now().since(before) >= time_limit, "not before the time_limit is over");
-            assert!(Tokio::now().since(before) < Duration::from_secs(60), "the pause is cut to what is left");
+            assert!(
+                Tokio::now().since(before) >= time_limit,
+                "not before the time_limit is over"
+            );
+            assert!(
+                Tokio::now().since(before) < Duration::from_secs(60),
+                "the pause is cut to what is left"
+            );
             assert!(!hold.pause::<Tokio>(ready(())).await, "not even for news");
         });
     }

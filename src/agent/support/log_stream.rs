@@ -66,7 +66,11 @@ impl LogStream {
 
     /// Sets the level of the agent's own log. It has no effect without a writer.
     pub fn set_level(&self, level: Level) {
-        let mut current = self.0.level.lock().expect("nothing panics while it holds the level");
+        let mut current = self
+            .0
+            .level
+            .lock()
+            .expect("nothing panics while it holds the level");
         *current = Some(level);
         if let Some(writer) = self.0.writer.get() {
             writer.set_level(level);
@@ -75,7 +79,11 @@ impl LogStream {
 
     /// The level that was set last.
     pub fn level(&self) -> Option<Level> {
-        *self.0.level.lock().expect("nothing panics while it holds the level")
+        *self
+            .0
+            .level
+            .lock()
+            .expect("nothing panics while it holds the level")
     }
 
     /// Subscribes from the next line on.
@@ -88,11 +96,20 @@ impl LogStream {
             }
             readers.begun += 1;
             let number = readers.begun;
-            readers.open.push(LogSubscriber { number, wants, queue, left_out: 0 });
+            readers.open.push(LogSubscriber {
+                number,
+                wants,
+                queue,
+                left_out: 0,
+            });
             number
         };
         self.0.notify_writer();
-        Ok(LogLines { lines, number, journal: self.clone() })
+        Ok(LogLines {
+            lines,
+            number,
+            journal: self.clone(),
+        })
     }
 
     /// The number of current readers.
@@ -102,19 +119,36 @@ impl LogStream {
 
     /// Sends a line to every reader whose level includes it.
     pub fn write(&self, line: &LogLine) {
-        self.0.lock().open.iter_mut().filter(|reader| line.level <= reader.wants.level).for_each(|reader| reader.take(line));
+        self.0
+            .lock()
+            .open
+            .iter_mut()
+            .filter(|reader| line.level <= reader.wants.level)
+            .for_each(|reader| reader.take(line));
     }
 }
 
 impl SharedLogStream {
     fn lock(&self) -> MutexGuard<'_, Readers> {
-        self.readers.lock().expect("nothing panics while it holds the readers")
+        self.readers
+            .lock()
+            .expect("nothing panics while it holds the readers")
     }
 
     fn notify_writer(&self) {
-        let Some(writer) = self.writer.get() else { return };
-        let _turn = self.telling.lock().expect("nothing panics while it holds the turn");
-        let level = self.lock().open.iter().map(|reader| reader.wants.level).max();
+        let Some(writer) = self.writer.get() else {
+            return;
+        };
+        let _turn = self
+            .telling
+            .lock()
+            .expect("nothing panics while it holds the turn");
+        let level = self
+            .lock()
+            .open
+            .iter()
+            .map(|reader| reader.wants.level)
+            .max();
         writer.set_readers_level(level);
     }
 }
@@ -126,16 +160,27 @@ impl LogSubscriber {
             let notice = LogLine {
                 level: Level::Warn,
                 module: "agent".to_owned(),
-                message: format!("monitor: {count} lines were left out, because they came faster than they were read"),
+                message: format!(
+                    "monitor: {count} lines were left out, because they came faster than they were read"
+                ),
                 fields: Vec::new(),
                 ..line.clone()
             };
-            if self.queue.try_send(notice.write(self.wants.form).into()).is_ok() {
+            if self
+                .queue
+                .try_send(notice.write(self.wants.form).into())
+                .is_ok()
+            {
                 self.left_out = 0;
             }
         }
         // The count of dropped lines must go first, to keep the order.
-        if self.left_out > 0 || self.queue.try_send(line.write(self.wants.form).into()).is_err() {
+        if self.left_out > 0
+            || self
+                .queue
+                .try_send(line.write(self.wants.form).into())
+                .is_err()
+        {
             self.left_out += 1;
         }
     }
@@ -157,7 +202,11 @@ impl LogLines {
 
 impl Drop for LogLines {
     fn drop(&mut self) {
-        self.journal.0.lock().open.retain(|reader| reader.number != self.number);
+        self.journal
+            .0
+            .lock()
+            .open
+            .retain(|reader| reader.number != self.number);
         self.journal.0.notify_writer();
     }
 }
@@ -169,17 +218,34 @@ mod tests {
     use crate::model::Timestamp;
     use std::sync::{Arc, Mutex};
 
-    const TEXT: Monitor = Monitor { level: Level::Info, form: LineFormat::Text };
+    const TEXT: Monitor = Monitor {
+        level: Level::Info,
+        form: LineFormat::Text,
+    };
 
     fn line(level: Level, message: &str) -> LogLine {
-        LogLine { time: Timestamp::from_unix_nanos(0), level, module: "agent".to_owned(), message: message.to_owned(), fields: Vec::new() }
+        LogLine {
+            time: Timestamp::from_unix_nanos(0),
+            level,
+            module: "agent".to_owned(),
+            message: message.to_owned(),
+            fields: Vec::new(),
+        }
     }
 
     /// A reader's queued lines, without time and level.
     fn waiting(lines: &mut LogLines) -> Vec<String> {
         let mut texts = Vec::new();
         while let Ok(line) = lines.lines.try_recv() {
-            texts.push(String::from_utf8(line.to_vec()).unwrap().trim_end().split_once("agent: ").unwrap().1.to_owned());
+            texts.push(
+                String::from_utf8(line.to_vec())
+                    .unwrap()
+                    .trim_end()
+                    .split_once("agent: ")
+                    .unwrap()
+                    .1
+                    .to_owned(),
+            );
         }
         texts
     }
@@ -188,9 +254,26 @@ mod tests {
     fn a_reader_has_the_lines_of_its_level_from_when_it_began() {
         let journal = LogStream::new();
         journal.write(&line(Level::Error, "before"));
-        let (mut all, mut grave) =
-            (journal.read(Monitor { level: Level::Trace, ..TEXT }).unwrap(), journal.read(Monitor { level: Level::Warn, ..TEXT }).unwrap());
-        for (level, message) in [(Level::Trace, "t"), (Level::Info, "i"), (Level::Warn, "w"), (Level::Error, "e")] {
+        let (mut all, mut grave) = (
+            journal
+                .read(Monitor {
+                    level: Level::Trace,
+                    ..TEXT
+                })
+                .unwrap(),
+            journal
+                .read(Monitor {
+                    level: Level::Warn,
+                    ..TEXT
+                })
+                .unwrap(),
+        );
+        for (level, message) in [
+            (Level::Trace, "t"),
+            (Level::Info, "i"),
+            (Level::Warn, "w"),
+            (Level::Error, "e"),
+        ] {
             journal.write(&line(level, message));
         }
         assert_eq!(waiting(&mut all), ["t", "i", "w", "e"]);
@@ -206,7 +289,13 @@ mod tests {
         }
         assert_eq!(waiting(&mut slow).len(), QUEUE);
         journal.write(&line(Level::Info, "after"));
-        assert_eq!(waiting(&mut slow), ["monitor: 3 lines were left out, because they came faster than they were read", "after"]);
+        assert_eq!(
+            waiting(&mut slow),
+            [
+                "monitor: 3 lines were left out, because they came faster than they were read",
+                "after"
+            ]
+        );
     }
 
     #[test]
@@ -221,16 +310,31 @@ mod tests {
         let (journal, reported) = (LogStream::new(), Arc::default());
         journal.write_by(Box::new(Note(Arc::clone(&reported))));
         let info = journal.read(TEXT).unwrap();
-        let debug = journal.read(Monitor { level: Level::Debug, ..TEXT }).unwrap();
+        let debug = journal
+            .read(Monitor {
+                level: Level::Debug,
+                ..TEXT
+            })
+            .unwrap();
         drop(debug);
         drop(info);
-        assert_eq!(*reported.lock().unwrap(), [Some(Level::Info), Some(Level::Debug), Some(Level::Info), None]);
+        assert_eq!(
+            *reported.lock().unwrap(),
+            [
+                Some(Level::Info),
+                Some(Level::Debug),
+                Some(Level::Info),
+                None
+            ]
+        );
     }
 
     #[test]
     fn one_reader_too_many_is_refused_until_another_goes() {
         let journal = LogStream::new();
-        let mut readers: Vec<LogLines> = (0..MAX_READERS).map(|_| journal.read(TEXT).unwrap()).collect();
+        let mut readers: Vec<LogLines> = (0..MAX_READERS)
+            .map(|_| journal.read(TEXT).unwrap())
+            .collect();
         assert!(journal.read(TEXT).is_err());
         readers.pop();
         assert!(journal.read(TEXT).is_ok());

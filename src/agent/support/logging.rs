@@ -20,34 +20,62 @@ use tracing_subscriber::{Layer, reload};
 
 /// Installs the global logger at the configured level. A second call has no effect, and neither has the stream it
 /// returns.
-pub(crate) fn install(config: &Config, outputs: impl for<'a> MakeWriter<'a> + Send + Sync + 'static) -> LogStream {
+pub(crate) fn install(
+    config: &Config,
+    outputs: impl for<'a> MakeWriter<'a> + Send + Sync + 'static,
+) -> LogStream {
     let journal = LogStream::new();
     let (own, own_filter) = reload::Layer::new(filter(filter_of(configured_level(config))));
     // Without readers this filter passes nothing, so the stream costs nothing.
     let (readers, readers_filter) = reload::Layer::new(Targets::new());
     // Reporting an error on a closed stderr would panic, and the agent must outlive its log's reader.
-    let lines = tracing_subscriber::fmt::layer().with_writer(outputs).with_ansi(false).log_internal_errors(false);
-    let layer = if config.log_json { lines.event_format(JsonFormat).boxed() } else { lines.with_target(false).boxed() };
-    let log = tracing_subscriber::registry().with(layer.with_filter(own)).with(LogStreamLayer(journal.clone()).with_filter(readers));
+    let lines = tracing_subscriber::fmt::layer()
+        .with_writer(outputs)
+        .with_ansi(false)
+        .log_internal_errors(false);
+    let layer = if config.log_json {
+        lines.event_format(JsonFormat).boxed()
+    } else {
+        lines.with_target(false).boxed()
+    };
+    let log = tracing_subscriber::registry()
+        .with(layer.with_filter(own))
+        .with(LogStreamLayer(journal.clone()).with_filter(readers));
     // Fails only if a subscriber is already installed, which then stays.
     let _ = log.try_init();
     journal.write_by(Box::new(Filters {
         own: move |level| drop(own_filter.reload(filter(level))),
-        readers: move |level: Option<LevelFilter>| drop(readers_filter.reload(level.map_or_else(Targets::new, filter))),
+        readers: move |level: Option<LevelFilter>| {
+            drop(readers_filter.reload(level.map_or_else(Targets::new, filter)))
+        },
     }));
     journal
 }
 
 /// Installs a logger to stderr, for commands that run beside an agent. A second call has no effect.
 pub fn log_to_stderr() {
-    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).with_ansi(false).log_internal_errors(false);
-    let _ = tracing_subscriber::registry().with(lines.with_target(false).with_filter(filter(LevelFilter::INFO))).try_init();
+    let lines = tracing_subscriber::fmt::layer()
+        .with_writer(std::io::stderr)
+        .with_ansi(false)
+        .log_internal_errors(false);
+    let _ = tracing_subscriber::registry()
+        .with(
+            lines
+                .with_target(false)
+                .with_filter(filter(LevelFilter::INFO)),
+        )
+        .try_init();
 }
 
 /// One line of `log_json`. The names with `@` are Consul's; the others are those of release 0.1.
 pub(crate) fn json_line(level: tracing::Level, target: &str, fields: Map<String, Value>) -> String {
-    let time = chrono::DateTime::from_timestamp_nanos(i64::try_from(Tokio::wall().as_unix_nanos()).unwrap_or(i64::MAX));
-    let (time, message) = (time.to_rfc3339_opts(chrono::SecondsFormat::Micros, true), fields.get("message").and_then(Value::as_str));
+    let time = chrono::DateTime::from_timestamp_nanos(
+        i64::try_from(Tokio::wall().as_unix_nanos()).unwrap_or(i64::MAX),
+    );
+    let (time, message) = (
+        time.to_rfc3339_opts(chrono::SecondsFormat::Micros, true),
+        fields.get("message").and_then(Value::as_str),
+    );
     let line = json!({
         "@level": level.as_str().to_ascii_lowercase(),
         "@message": message.unwrap_or_default(),
@@ -63,11 +91,22 @@ pub(crate) fn json_line(level: tracing::Level, target: &str, fields: Map<String,
 
 struct JsonFormat;
 
-impl<S: Subscriber + for<'a> LookupSpan<'a>, N: for<'a> FormatFields<'a> + 'static> FormatEvent<S, N> for JsonFormat {
-    fn format_event(&self, _: &FmtContext<'_, S, N>, mut writer: Writer<'_>, event: &Event<'_>) -> fmt::Result {
+impl<S: Subscriber + for<'a> LookupSpan<'a>, N: for<'a> FormatFields<'a> + 'static>
+    FormatEvent<S, N> for JsonFormat
+{
+    fn format_event(
+        &self,
+        _: &FmtContext<'_, S, N>,
+        mut writer: Writer<'_>,
+        event: &Event<'_>,
+    ) -> fmt::Result {
         let mut fields = JsonEventFields(Map::new());
         event.record(&mut fields);
-        writer.write_str(&json_line(*event.metadata().level(), event.metadata().target(), fields.0))
+        writer.write_str(&json_line(
+            *event.metadata().level(),
+            event.metadata().target(),
+            fields.0,
+        ))
     }
 }
 
@@ -135,11 +174,30 @@ pub const LATE_HEARTBEATS: &str = "openraft::core::heartbeat::worker";
 fn filter(level: LevelFilter) -> Targets {
     // openraft logs every message at info and debug. It also warns about normal events, such as a vote that arrives
     // after the election or an unanswered heartbeat.
-    let dependencies = if level >= LevelFilter::DEBUG { LevelFilter::WARN } else { level.min(LevelFilter::ERROR) };
-    let openraft = if level == LevelFilter::TRACE { dependencies } else { level.min(LevelFilter::ERROR) };
-    let echoes = if level >= LevelFilter::DEBUG { openraft } else { LevelFilter::OFF };
-    let targets = [("openraft", openraft), (ECHOED_ERRORS, echoes), (LATE_HEARTBEATS, echoes), ("muster", level)];
-    Targets::new().with_default(dependencies).with_targets(targets)
+    let dependencies = if level >= LevelFilter::DEBUG {
+        LevelFilter::WARN
+    } else {
+        level.min(LevelFilter::ERROR)
+    };
+    let openraft = if level == LevelFilter::TRACE {
+        dependencies
+    } else {
+        level.min(LevelFilter::ERROR)
+    };
+    let echoes = if level >= LevelFilter::DEBUG {
+        openraft
+    } else {
+        LevelFilter::OFF
+    };
+    let targets = [
+        ("openraft", openraft),
+        (ECHOED_ERRORS, echoes),
+        (LATE_HEARTBEATS, echoes),
+        ("muster", level),
+    ];
+    Targets::new()
+        .with_default(dependencies)
+        .with_targets(targets)
 }
 
 fn filter_of(level: Level) -> LevelFilter {
@@ -172,8 +230,13 @@ impl<S: Subscriber> Layer<S> for LogStreamLayer {
             tracing::Level::DEBUG => Level::Debug,
             tracing::Level::TRACE => Level::Trace,
         };
-        let line =
-            LogLine { time: Tokio::wall(), level, module: module_of(metadata.target()), message: output.message, fields: output.fields };
+        let line = LogLine {
+            time: Tokio::wall(),
+            level,
+            module: module_of(metadata.target()),
+            message: output.message,
+            fields: output.fields,
+        };
         self.0.write(&line);
     }
 }
@@ -239,12 +302,23 @@ mod tests {
     #[tokio::test]
     async fn events_reach_the_journals_readers() {
         let journal = LogStream::new();
-        let mut lines = journal.read(Monitor { level: Level::Debug, form: LineFormat::Text }).unwrap();
-        tracing::subscriber::with_default(tracing_subscriber::registry().with(LogStreamLayer(journal.clone())), || {
-            tracing::info!(target: "muster::gossip", node = "n1", count = 7, why = %"two words", "joined");
-        });
+        let mut lines = journal
+            .read(Monitor {
+                level: Level::Debug,
+                form: LineFormat::Text,
+            })
+            .unwrap();
+        tracing::subscriber::with_default(
+            tracing_subscriber::registry().with(LogStreamLayer(journal.clone())),
+            || {
+                tracing::info!(target: "muster::gossip", node = "n1", count = 7, why = %"two words", "joined");
+            },
+        );
         let line = poll_fn(|cx| lines.poll_next(cx)).await.unwrap();
         let text = String::from_utf8(line.to_vec()).unwrap();
-        assert!(text.ends_with("Z [INFO]  agent.gossip: joined: node=n1 count=7 why=\"two words\"\n"), "{text}");
+        assert!(
+            text.ends_with("Z [INFO]  agent.gossip: joined: node=n1 count=7 why=\"two words\"\n"),
+            "{text}"
+        );
     }
 }

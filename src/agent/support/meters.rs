@@ -103,12 +103,23 @@ impl AgentMeters {
             _ => return,
         };
         if let Some(answered) = answered {
-            counts.add(service, [true, !choice.tags.is_empty(), answered.answer.rows.count() == 0]);
+            counts.add(
+                service,
+                [
+                    true,
+                    !choice.tags.is_empty(),
+                    answered.answer.rows.count() == 0,
+                ],
+            );
         }
     }
 
     pub fn metrics(&self, now: Instant) -> Vec<Metric> {
-        let counts = self.counts.iter().zip(COUNT_METRICS).map(|(count, name)| Metric::total(name, count.load(Ordering::Relaxed)));
+        let counts = self
+            .counts
+            .iter()
+            .zip(COUNT_METRICS)
+            .map(|(count, name)| Metric::total(name, count.load(Ordering::Relaxed)));
         let mut metrics: Vec<Metric> = counts.collect();
         metrics.push(self.renewals.metric("session.renew", now));
         metrics.push(self.read_transactions.metric("txn.read", now));
@@ -125,21 +136,37 @@ struct ServiceQueryCounts(Mutex<BTreeMap<String, [u64; 3]>>);
 
 impl ServiceQueryCounts {
     fn add(&self, service: &str, counted: [bool; 3]) {
-        let add = |counts: &mut [u64; 3]| counts.iter_mut().zip(counted).for_each(|(count, one)| *count += u64::from(one));
+        let add = |counts: &mut [u64; 3]| {
+            counts
+                .iter_mut()
+                .zip(counted)
+                .for_each(|(count, one)| *count += u64::from(one))
+        };
         let mut services = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(counts) = services.get_mut(service) {
             return add(counts);
         }
         let has_room = services.len() < MAX_SERVICES && service.len() <= MAX_NAME_LEN;
-        add(services.entry(if has_room { service } else { OTHER_SERVICES }.to_owned()).or_default());
+        add(services
+            .entry(if has_room { service } else { OTHER_SERVICES }.to_owned())
+            .or_default());
     }
 
     fn metrics(&self, api: &str) -> Vec<Metric> {
-        let services = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let services = self
+            .0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone();
         let mut metrics = Vec::new();
         for (service, counts) in services {
-            let moved = ["query", "query-tag", "not-found"].into_iter().zip(counts).filter(|(_, count)| *count > 0);
-            metrics.extend(moved.map(|(what, count)| Metric::total(&format!("{api}.service.{what}"), count).labelled("service", &service)));
+            let moved = ["query", "query-tag", "not-found"]
+                .into_iter()
+                .zip(counts)
+                .filter(|(_, count)| *count > 0);
+            metrics.extend(moved.map(|(what, count)| {
+                Metric::total(&format!("{api}.service.{what}"), count).labelled("service", &service)
+            }));
         }
         metrics
     }
@@ -153,13 +180,24 @@ mod tests {
     #[test]
     fn services_beyond_the_bounds_are_counted_together() {
         let counts = ServiceQueryCounts::default();
-        (0..MAX_SERVICES + 5).for_each(|number| counts.add(&number.to_string(), [true, false, false]));
+        (0..MAX_SERVICES + 5)
+            .for_each(|number| counts.add(&number.to_string(), [true, false, false]));
         counts.add(&"x".repeat(MAX_NAME_LEN + 1), [true, false, false]);
         counts.add("0", [true, false, true]);
         let metrics = counts.metrics("health");
         assert_eq!(metrics.len(), MAX_SERVICES + 2);
-        for (name, service, count) in [("query", OTHER_SERVICES, 6), ("query", "0", 2), ("not-found", "0", 1)] {
-            assert!(metrics.contains(&Metric::total(&format!("health.service.{name}"), count).labelled("service", service)), "{name}");
+        for (name, service, count) in [
+            ("query", OTHER_SERVICES, 6),
+            ("query", "0", 2),
+            ("not-found", "0", 1),
+        ] {
+            assert!(
+                metrics.contains(
+                    &Metric::total(&format!("health.service.{name}"), count)
+                        .labelled("service", service)
+                ),
+                "{name}"
+            );
         }
     }
 }

@@ -32,9 +32,14 @@ impl fmt::Display for ResponseError {
         const BROKEN: &str = "net/http: HTTP/1.x transport connection broken:";
         match self {
             ResponseError::NotHttp(line) => write!(f, "{BROKEN} malformed HTTP response {line:?}"),
-            ResponseError::Status(code) => write!(f, "{BROKEN} malformed HTTP status code {code:?}"),
+            ResponseError::Status(code) => {
+                write!(f, "{BROKEN} malformed HTTP status code {code:?}")
+            }
             ResponseError::Header(line) => write!(f, "{BROKEN} malformed MIME header line: {line}"),
-            ResponseError::HeadTooLong => write!(f, "net/http: server response headers exceeded {MAX_HEAD_BYTES} bytes; aborted"),
+            ResponseError::HeadTooLong => write!(
+                f,
+                "net/http: server response headers exceeded {MAX_HEAD_BYTES} bytes; aborted"
+            ),
             ResponseError::Length(value) => write!(f, "{BROKEN} bad Content-Length {value:?}"),
             ResponseError::Chunk => f.write_str("malformed chunked encoding"),
             ResponseError::Ended { empty: true } => f.write_str("EOF"),

@@ -38,16 +38,27 @@ struct WorkResult<V> {
 
 impl<K, V> Default for SharedWork<K, V> {
     fn default() -> SharedWork<K, V> {
-        SharedWork(Arc::new(Mutex::new(WorkTable { slots: VecDeque::new(), is_swept: false })))
+        SharedWork(Arc::new(Mutex::new(WorkTable {
+            slots: VecDeque::new(),
+            is_swept: false,
+        })))
     }
 }
 
 impl<K: PartialEq + Send + 'static, V: Clone + Send + Sync + 'static> SharedWork<K, V> {
     /// The result for `key`. `work` returns it with its size in bytes, and runs only if no other caller has computed it
     /// or is doing so. If that caller fails or is dropped, the next waiter takes over.
-    pub async fn once<R: Runtime, E>(&self, key: K, work: impl Future<Output = Result<(V, usize), E>>) -> Result<V, E> {
+    pub async fn once<R: Runtime, E>(
+        &self,
+        key: K,
+        work: impl Future<Output = Result<(V, usize), E>>,
+    ) -> Result<V, E> {
         let result = self.slot_of::<R>(key);
-        let _turn = if result.made.get().is_none() { Some(result.turn.lock().await) } else { None };
+        let _turn = if result.made.get().is_none() {
+            Some(result.turn.lock().await)
+        } else {
+            None
+        };
         if let Some((value, _)) = result.made.get() {
             return Ok(value.clone());
         }
@@ -55,8 +66,14 @@ impl<K: PartialEq + Send + 'static, V: Clone + Send + Sync + 'static> SharedWork
         let value = result.made.get_or_init(|| made).0.clone();
         let (mut bytes, mut is_newest) = (0, true);
         self.table().slots.retain(|slot| {
-            let Some((_, size)) = slot.result.made.get() else { return true };
-            bytes += if std::mem::take(&mut is_newest) { 0 } else { *size };
+            let Some((_, size)) = slot.result.made.get() else {
+                return true;
+            };
+            bytes += if std::mem::take(&mut is_newest) {
+                0
+            } else {
+                *size
+            };
             bytes <= MAX_BYTES || Arc::strong_count(&slot.result) > 1
         });
         Ok(value)
@@ -64,10 +81,14 @@ impl<K: PartialEq + Send + 'static, V: Clone + Send + Sync + 'static> SharedWork
 
     /// The most recently used result that satisfies `fits`.
     pub fn find(&self, fits: impl Fn(&K, &V) -> bool) -> Option<V> {
-        self.table()
-            .slots
-            .iter()
-            .find_map(|slot| slot.result.made.get().map(|(value, _)| value).filter(|value| fits(&slot.key, value)).cloned())
+        self.table().slots.iter().find_map(|slot| {
+            slot.result
+                .made
+                .get()
+                .map(|(value, _)| value)
+                .filter(|value| fits(&slot.key, value))
+                .cloned()
+        })
     }
 
     fn slot_of<R: Runtime>(&self, key: K) -> Arc<WorkResult<V>> {
@@ -75,11 +96,25 @@ impl<K: PartialEq + Send + 'static, V: Clone + Send + Sync + 'static> SharedWork
         let place = table.slots.iter().position(|slot| slot.key == key);
         let result = place
             .and_then(|place| table.slots.remove(place))
-            .map_or_else(|| Arc::new(WorkResult { made: OnceLock::new(), turn: ().into() }), |slot| slot.result);
-        table.slots.push_front(WorkSlot { key, result: result.clone(), used: R::now() });
+            .map_or_else(
+                || {
+                    Arc::new(WorkResult {
+                        made: OnceLock::new(),
+                        turn: ().into(),
+                    })
+                },
+                |slot| slot.result,
+            );
+        table.slots.push_front(WorkSlot {
+            key,
+            result: result.clone(),
+            used: R::now(),
+        });
         table.slots.truncate(MAX_RESULTS);
         if !std::mem::replace(&mut table.is_swept, true) {
-            drop(R::spawn(SharedWork(self.0.clone()).sweep_until_empty::<R>()));
+            drop(R::spawn(
+                SharedWork(self.0.clone()).sweep_until_empty::<R>(),
+            ));
         }
         result
     }
@@ -88,7 +123,9 @@ impl<K: PartialEq + Send + 'static, V: Clone + Send + Sync + 'static> SharedWork
         loop {
             sleep::<R>(KEPT_FOR).await;
             let mut table = self.table();
-            table.slots.retain(|slot| R::now().since(slot.used) < KEPT_FOR || Arc::strong_count(&slot.result) > 1);
+            table.slots.retain(|slot| {
+                R::now().since(slot.used) < KEPT_FOR || Arc::strong_count(&slot.result) > 1
+            });
             table.is_swept = !table.slots.is_empty();
             if !table.is_swept {
                 return;
@@ -115,7 +152,11 @@ impl SideThreads {
     }
 
     /// Runs `work` on a side thread if it `is_long`, otherwise inline. Fails only during shutdown.
-    pub async fn run<R: Runtime, T: Send + 'static>(&self, is_long: bool, work: impl FnOnce() -> T + Send + 'static) -> Result<T, String> {
+    pub async fn run<R: Runtime, T: Send + 'static>(
+        &self,
+        is_long: bool,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, String> {
         self.filter::<R, T>(false, is_long, work).await
     }
 
@@ -129,7 +170,14 @@ impl SideThreads {
         if !is_long && !is_slow {
             return Ok(work());
         }
-        let turn = if is_slow { &self.for_slow } else { &self.for_long }.clone().acquire_owned().await;
+        let turn = if is_slow {
+            &self.for_slow
+        } else {
+            &self.for_long
+        }
+        .clone()
+        .acquire_owned()
+        .await;
         let done = R::spawn_blocking(move || {
             let _turn = turn;
             work()
@@ -151,10 +199,16 @@ mod tests {
             let shared = SharedWork::<u8, &str>::default();
             let mut first = Box::pin(shared.once::<Tokio, ()>(1, pending()));
             let mut second = Box::pin(shared.once::<Tokio, ()>(1, ready(Ok(("second", 0)))));
-            assert_eq!(((&mut first).now_or_never(), (&mut second).now_or_never()), (None, None));
+            assert_eq!(
+                ((&mut first).now_or_never(), (&mut second).now_or_never()),
+                (None, None)
+            );
             drop(first);
             assert_eq!(second.await, Ok("second"));
-            assert_eq!(shared.once::<Tokio, ()>(1, ready(Ok(("third", 0)))).await, Ok("second"));
+            assert_eq!(
+                shared.once::<Tokio, ()>(1, ready(Ok(("third", 0)))).await,
+                Ok("second")
+            );
         });
     }
 
@@ -162,9 +216,18 @@ mod tests {
     fn long_work_does_not_wait_for_slow_filters() {
         Tokio::block_on(async {
             let threads = SideThreads::new::<Tokio>();
-            let _all_busy = threads.for_slow.try_acquire_many(Tokio::cores() as u32).unwrap();
+            let _all_busy = threads
+                .for_slow
+                .try_acquire_many(Tokio::cores() as u32)
+                .unwrap();
             let mut slow = Box::pin(threads.filter::<Tokio, _>(true, false, || ()));
-            assert_eq!(((&mut slow).now_or_never(), threads.for_long.available_permits()), (None, Tokio::cores()));
+            assert_eq!(
+                (
+                    (&mut slow).now_or_never(),
+                    threads.for_long.available_permits()
+                ),
+                (None, Tokio::cores())
+            );
             assert_eq!(threads.run::<Tokio, _>(true, || 7).await, Ok(7));
         });
     }
@@ -174,9 +237,15 @@ mod tests {
         Tokio::block_on(async {
             let shared = SharedWork::<u8, u8>::default();
             for key in 0..2 {
-                shared.once::<Tokio, ()>(key, ready(Ok((key, MAX_BYTES + 1)))).await.unwrap();
+                shared
+                    .once::<Tokio, ()>(key, ready(Ok((key, MAX_BYTES + 1))))
+                    .await
+                    .unwrap();
             }
-            assert_eq!([0, 1].map(|wanted| shared.find(|key, _| *key == wanted)), [None, Some(1)]);
+            assert_eq!(
+                [0, 1].map(|wanted| shared.find(|key, _| *key == wanted)),
+                [None, Some(1)]
+            );
         });
     }
 }

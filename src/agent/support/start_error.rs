@@ -19,7 +19,9 @@ pub enum StartError {
     #[error(transparent)]
     DataDir(#[from] DataDirError),
     /// A socket could not be bound.
-    #[error("cannot listen on {addr} for {what}: {source}: is another agent running? {setting} changes it")]
+    #[error(
+        "cannot listen on {addr} for {what}: {source}: is another agent running? {setting} changes it"
+    )]
     Port {
         /// The address to bind.
         addr: SocketAddr,
@@ -51,7 +53,9 @@ pub enum StartError {
     #[error("start_join failed: {0}")]
     Join(String),
     /// `retry_join` failed `retry_max` times.
-    #[error("retry_join{suffix} failed {attempts} times, as often as retry_max{suffix} allows: check the addresses, or raise it")]
+    #[error(
+        "retry_join{suffix} failed {attempts} times, as often as retry_max{suffix} allows: check the addresses, or raise it"
+    )]
     GaveUp {
         /// The number of attempts.
         attempts: u32,
@@ -91,7 +95,9 @@ pub enum StartError {
         source: io::Error,
     },
     /// The persisted registrations could not be read.
-    #[error("data_dir: registrations: {0}: check that services and checks in it are readable and writable for this user")]
+    #[error(
+        "data_dir: registrations: {0}: check that services and checks in it are readable and writable for this user"
+    )]
     Registrations(io::Error),
     /// A service or check definition is invalid.
     #[error("definitions: {0}")]
@@ -162,8 +168,7 @@ impl DefinitionRefused {
 }
 
 /// Consul's error for a script check in a file.
-const SCRIPTS_OFF: &str =
-    "Scripts are disabled on this agent; to enable, configure 'enable_script_checks' or 'enable_local_script_checks' to true";
+const SCRIPTS_OFF: &str = "Scripts are disabled on this agent; to enable, configure 'enable_script_checks' or 'enable_local_script_checks' to true";
 
 /// Definition files have script checks, which are disabled. Lists the location and ID of each.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -172,16 +177,24 @@ pub struct ScriptsRefused(pub Vec<(SourceLocation, String)>);
 
 impl ScriptsRefused {
     fn lines(&self) -> String {
-        let line = |(place, id): &(SourceLocation, String)| format!("{place}: {SCRIPTS_OFF} (check {id})");
+        let line =
+            |(place, id): &(SourceLocation, String)| format!("{place}: {SCRIPTS_OFF} (check {id})");
         self.0.iter().map(line).collect::<Vec<_>>().join("\n")
     }
 }
 
 /// Rejects script checks that `policy` does not allow.
 pub(crate) fn check_scripts(config: &Config, policy: ScriptChecks) -> Result<(), ScriptsRefused> {
-    let refused: Vec<(SourceLocation, String)> =
-        config.refused_scripts(policy).into_iter().map(|(place, id)| (place, id.to_owned())).collect();
-    if refused.is_empty() { Ok(()) } else { Err(ScriptsRefused(refused)) }
+    let refused: Vec<(SourceLocation, String)> = config
+        .refused_scripts(policy)
+        .into_iter()
+        .map(|(place, id)| (place, id.to_owned()))
+        .collect();
+    if refused.is_empty() {
+        Ok(())
+    } else {
+        Err(ScriptsRefused(refused))
+    }
 }
 
 /// A header in `http_config.response_headers` is invalid.

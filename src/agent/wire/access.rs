@@ -23,25 +23,44 @@ impl AgentRequest {
     pub(crate) fn access(&self) -> CallAccess<'_> {
         match self {
             AgentRequest::Peers | AgentRequest::WanCoordinates => CallAccess::Open,
-            AgentRequest::Claim { .. } | AgentRequest::ClaimStands { .. } | AgentRequest::ReadIndex(_) => CallAccess::Servers,
+            AgentRequest::Claim { .. }
+            | AgentRequest::ClaimStands { .. }
+            | AgentRequest::ReadIndex(_) => CallAccess::Servers,
             // Also without ACLs.
-            AgentRequest::Write { command: Command::Identity(_) | Command::Migration(_), .. } => CallAccess::Servers,
-            AgentRequest::SaveSnapshot { .. } | AgentRequest::SnapshotPart { .. } => CallAccess::Needs(Resource::Acl.write(), ""),
+            AgentRequest::Write {
+                command: Command::Identity(_) | Command::Migration(_),
+                ..
+            } => CallAccess::Servers,
+            AgentRequest::SaveSnapshot { .. } | AgentRequest::SnapshotPart { .. } => {
+                CallAccess::Needs(Resource::Acl.write(), "")
+            }
             AgentRequest::Federation(request) => request.access(),
             AgentRequest::Operate { operation, .. } => match operation {
-                Operation::Migration(MigrationOperation::Status) => CallAccess::Needs(Resource::Operator.read(), ""),
+                Operation::Migration(MigrationOperation::Status) => {
+                    CallAccess::Needs(Resource::Operator.read(), "")
+                }
                 Operation::Migration(_) => CallAccess::Needs(Resource::Acl.write(), ""),
                 Operation::Replication => CallAccess::Open,
-                Operation::Health | Operation::State | Operation::Configuration => CallAccess::Needs(Resource::Operator.read(), ""),
-                Operation::RemoveServer(_) | Operation::TransferLeader(_) => CallAccess::Needs(Resource::Operator.write(), ""),
-                Operation::Identity(IdentityOperation::ListJoinTokens) => CallAccess::Needs(Resource::Acl.read(), ""),
-                Operation::Identity(IdentityOperation::StartRotation | IdentityOperation::FinishRotation) => {
+                Operation::Health | Operation::State | Operation::Configuration => {
+                    CallAccess::Needs(Resource::Operator.read(), "")
+                }
+                Operation::RemoveServer(_) | Operation::TransferLeader(_) => {
                     CallAccess::Needs(Resource::Operator.write(), "")
                 }
+                Operation::Identity(IdentityOperation::ListJoinTokens) => {
+                    CallAccess::Needs(Resource::Acl.read(), "")
+                }
                 Operation::Identity(
-                    IdentityOperation::CreateJoinToken(..) | IdentityOperation::RevokeJoinToken(_) | IdentityOperation::RevokeNode { .. },
+                    IdentityOperation::StartRotation | IdentityOperation::FinishRotation,
+                ) => CallAccess::Needs(Resource::Operator.write(), ""),
+                Operation::Identity(
+                    IdentityOperation::CreateJoinToken(..)
+                    | IdentityOperation::RevokeJoinToken(_)
+                    | IdentityOperation::RevokeNode { .. },
                 ) => CallAccess::Needs(Resource::Acl.write(), ""),
-                Operation::Locate(located) => CallAccess::Needs(Resource::Node.write(), located.node.as_str()),
+                Operation::Locate(located) => {
+                    CallAccess::Needs(Resource::Node.write(), located.node.as_str())
+                }
             },
             // Only callers that may read the rows were given the ID.
             AgentRequest::OfferedRows(_) => CallAccess::Open,

@@ -105,7 +105,9 @@ impl From<Refusal> for RequestError {
             Refusal::NotLeader(_) | Refusal::NoLeader => RequestError::NoLeader,
             Refusal::NoServers => RequestError::NoServers,
             Refusal::NoPath => RequestError::NoPathToDatacenter,
-            Refusal::Full(text) | Refusal::Unknown(text) | Refusal::Refused(text) => RequestError::Refused(text),
+            Refusal::Full(text) | Refusal::Unknown(text) | Refusal::Refused(text) => {
+                RequestError::Refused(text)
+            }
         }
     }
 }

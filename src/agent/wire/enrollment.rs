@@ -122,7 +122,11 @@ impl From<super::Refusal> for EnrollmentError {
 mod tests {
     #[test]
     fn every_value_that_is_written_reads_back() {
-        crate::model::codec::samples::every_value_comes_back::<super::EnrollmentRequest>("enrollment request");
-        crate::model::codec::samples::every_value_comes_back::<super::EnrollmentResponse>("enrollment response");
+        crate::model::codec::samples::every_value_comes_back::<super::EnrollmentRequest>(
+            "enrollment request",
+        );
+        crate::model::codec::samples::every_value_comes_back::<super::EnrollmentResponse>(
+            "enrollment response",
+        );
     }
 }

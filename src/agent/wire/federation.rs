@@ -52,10 +52,11 @@ impl FederationRequest {
     pub fn access(&self) -> CallAccess<'_> {
         match self {
             FederationRequest::Datacenters => CallAccess::Open,
-            FederationRequest::FailOver { .. } | FederationRequest::AclChanges(_) | FederationRequest::Keyring { .. } => {
-                CallAccess::ByContent
-            }
-            FederationRequest::Fire(UserEvent { name, .. }) | FederationRequest::AskEverybody(QuestionSpec { name, .. }) => {
+            FederationRequest::FailOver { .. }
+            | FederationRequest::AclChanges(_)
+            | FederationRequest::Keyring { .. } => CallAccess::ByContent,
+            FederationRequest::Fire(UserEvent { name, .. })
+            | FederationRequest::AskEverybody(QuestionSpec { name, .. }) => {
                 CallAccess::Needs(Resource::Event.write(), name)
             }
         }

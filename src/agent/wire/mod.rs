@@ -52,8 +52,14 @@ const VERSION: u8 = 1;
 /// The space that a frame reserves for a request's fields besides its large one.
 const OTHER_FIELDS: usize = 64 << 10;
 
-const _: () = assert!(MAX_VALUE_BYTES as usize + OTHER_FIELDS < FRAME_BYTES, "a write with the longest value reaches the leader");
-const _: () = assert!(subscriptions::REQUEST_BYTES + OTHER_FIELDS < FRAME_BYTES, "an agent can name its views and what it holds of them");
+const _: () = assert!(
+    MAX_VALUE_BYTES as usize + OTHER_FIELDS < FRAME_BYTES,
+    "a write with the longest value reaches the leader"
+);
+const _: () = assert!(
+    subscriptions::REQUEST_BYTES + OTHER_FIELDS < FRAME_BYTES,
+    "an agent can name its views and what it holds of them"
+);
 
 /// Who forwarded a request, which limits further forwarding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -128,14 +134,27 @@ impl AgentRequest {
         match self {
             AgentRequest::Write { command, .. } => command.needs(),
             AgentRequest::Read { query, .. } => query.needs(),
-            AgentRequest::ReadOrOffer { query, .. } => query.needs().max(FormatLevel::SHARED_ANSWERS),
-            AgentRequest::Operate { operation: Operation::Identity(_) | Operation::Migration(_), .. } => FormatLevel::IDENTITY,
+            AgentRequest::ReadOrOffer { query, .. } => {
+                query.needs().max(FormatLevel::SHARED_ANSWERS)
+            }
+            AgentRequest::Operate {
+                operation: Operation::Identity(_) | Operation::Migration(_),
+                ..
+            } => FormatLevel::IDENTITY,
             AgentRequest::ReadIndex(_) => FormatLevel::FOLLOWER_READS,
             AgentRequest::OfferedRows(_) => FormatLevel::SHARED_ANSWERS,
-            AgentRequest::Federation(_) | AgentRequest::Operate { operation: Operation::Replication, .. } => FormatLevel::FEDERATION,
-            AgentRequest::Subscribe(ask) | AgentRequest::ChangeSubscription(ask) => {
-                ask.changes.add.iter().map(|wanted| wanted.query.needs()).max().unwrap_or(FormatLevel::FIRST)
-            }
+            AgentRequest::Federation(_)
+            | AgentRequest::Operate {
+                operation: Operation::Replication,
+                ..
+            } => FormatLevel::FEDERATION,
+            AgentRequest::Subscribe(ask) | AgentRequest::ChangeSubscription(ask) => ask
+                .changes
+                .add
+                .iter()
+                .map(|wanted| wanted.query.needs())
+                .max()
+                .unwrap_or(FormatLevel::FIRST),
             AgentRequest::Operate {
                 operation:
                     Operation::RemoveServer(_)
@@ -216,7 +235,13 @@ impl AgentResponse {
     pub(crate) fn into_answered(self) -> Result<Answered, Refusal> {
         match self {
             AgentResponse::Answered(answered) => Ok(answered),
-            AgentResponse::Filtered(answered) => Ok(Answered { answer: Answer { filtered: true, ..answered.answer }, ..answered }),
+            AgentResponse::Filtered(answered) => Ok(Answered {
+                answer: Answer {
+                    filtered: true,
+                    ..answered.answer
+                },
+                ..answered
+            }),
             other => Err(other.unexpected()),
         }
     }
@@ -228,11 +253,21 @@ impl AgentResponse {
     }
 }
 
-pub(crate) fn encode_for_datacenter(datacenter: &str, requester: &Requester, request: &AgentRequest) -> Bytes {
-    codec::encode(request.needs().max(FormatLevel::FEDERATION).version(), &(datacenter, requester, request)).into()
+pub(crate) fn encode_for_datacenter(
+    datacenter: &str,
+    requester: &Requester,
+    request: &AgentRequest,
+) -> Bytes {
+    codec::encode(
+        request.needs().max(FormatLevel::FEDERATION).version(),
+        &(datacenter, requester, request),
+    )
+    .into()
 }
 
-pub(crate) fn decode_for_datacenter(body: &[u8]) -> Result<(String, Requester, AgentRequest), CodecError> {
+pub(crate) fn decode_for_datacenter(
+    body: &[u8],
+) -> Result<(String, Requester, AgentRequest), CodecError> {
     codec::decode("request for a datacenter", REQUEST_VERSION, body)
 }
 
@@ -247,7 +282,11 @@ pub(crate) struct RowsOffer {
 
 impl From<Answered> for AgentResponse {
     fn from(answered: Answered) -> AgentResponse {
-        if answered.answer.filtered { AgentResponse::Filtered(answered) } else { AgentResponse::Answered(answered) }
+        if answered.answer.filtered {
+            AgentResponse::Filtered(answered)
+        } else {
+            AgentResponse::Answered(answered)
+        }
     }
 }
 
@@ -330,7 +369,11 @@ impl From<Denial> for Refusal {
 }
 
 pub(crate) fn encode_with_token(requester: &Requester, request: &AgentRequest) -> Bytes {
-    codec::encode(request.needs().max(FormatLevel::ACL).version(), &(requester, request)).into()
+    codec::encode(
+        request.needs().max(FormatLevel::ACL).version(),
+        &(requester, request),
+    )
+    .into()
 }
 
 pub(crate) fn decode_with_token(body: &[u8]) -> Result<(Requester, AgentRequest), CodecError> {
@@ -356,15 +399,16 @@ pub(crate) fn decode_response(body: &[u8]) -> Result<AgentResponse, CodecError> 
 #[cfg(test)]
 mod tests {
     use super::{
-        AgentRequest, AgentResponse, Answered, Operation, REQUEST_VERSION, RaftPeers, Refusal, Relay, VERSION, decode_request,
-        decode_response, encode_request, encode_response,
+        AgentRequest, AgentResponse, Answered, Operation, REQUEST_VERSION, RaftPeers, Refusal,
+        Relay, VERSION, decode_request, decode_response, encode_request, encode_response,
     };
     use crate::api::operator::PeerSelector;
     use crate::api::read::{ReadMode, ReadOptions};
     use crate::logic::expiry::RenewalResult;
     use crate::logic::query::{Answer, Query, RowFilter};
     use crate::logic::subscriptions::{
-        HistoryMatch, SubscriptionChanges, SubscriptionReply, SubscriptionRequest, UpdateBatch, ViewState, ViewUpdate, WantedView,
+        HistoryMatch, SubscriptionChanges, SubscriptionReply, SubscriptionRequest, UpdateBatch,
+        ViewState, ViewUpdate, WantedView,
     };
     use crate::model::SessionId;
     use crate::model::codec::CodecError;
@@ -375,18 +419,36 @@ mod tests {
     use std::time::Duration;
 
     fn query() -> Query {
-        Query::KvGet { key: Key::new(b"a/b") }
+        Query::KvGet {
+            key: Key::new(b"a/b"),
+        }
     }
 
     fn wanted() -> SubscriptionChanges {
-        let query = Query::HealthService { service: "web".to_owned(), choice: RowFilter::default() };
-        SubscriptionChanges { add: vec![WantedView { number: 1, query, holding: None }], remove: vec![2] }
+        let query = Query::HealthService {
+            service: "web".to_owned(),
+            choice: RowFilter::default(),
+        };
+        SubscriptionChanges {
+            add: vec![WantedView {
+                number: 1,
+                query,
+                holding: None,
+            }],
+            remove: vec![2],
+        }
     }
 
     fn batch() -> UpdateBatch {
         let news = vec![
-            ViewUpdate { number: 1, verdict: ViewState::Changed(vec![1, 2].into()) },
-            ViewUpdate { number: 2, verdict: ViewState::Refused },
+            ViewUpdate {
+                number: 1,
+                verdict: ViewState::Changed(vec![1, 2].into()),
+            },
+            ViewUpdate {
+                number: 2,
+                verdict: ViewState::Refused,
+            },
         ];
         UpdateBatch {
             subscription: 7,
@@ -399,31 +461,75 @@ mod tests {
     }
 
     fn requests() -> Vec<AgentRequest> {
-        let options =
-            ReadOptions { mode: ReadMode::Stale { max_age: Some(Duration::from_secs(3)) }, min_index: 7, ..ReadOptions::default() };
+        let options = ReadOptions {
+            mode: ReadMode::Stale {
+                max_age: Some(Duration::from_secs(3)),
+            },
+            min_index: 7,
+            ..ReadOptions::default()
+        };
         vec![
-            AgentRequest::Read { query: query(), options, relay: Relay::Client },
-            AgentRequest::Write { command: Command::Nothing, relay: Relay::Server },
-            AgentRequest::Operate {
-                operation: Operation::RemoveServer(PeerSelector::Address("10.0.0.1:8300".to_owned())),
+            AgentRequest::Read {
+                query: query(),
+                options,
                 relay: Relay::Client,
             },
-            AgentRequest::Operate { operation: Operation::TransferLeader(None), relay: Relay::Server },
-            AgentRequest::Renew { timer: Timer::Session(SessionId::from_u128(7)), relay: Relay::Client },
-            AgentRequest::SaveSnapshot { mode: ReadMode::Default },
-            AgentRequest::SnapshotPart { id: 7, offset: 1 << 40 },
+            AgentRequest::Write {
+                command: Command::Nothing,
+                relay: Relay::Server,
+            },
+            AgentRequest::Operate {
+                operation: Operation::RemoveServer(PeerSelector::Address(
+                    "10.0.0.1:8300".to_owned(),
+                )),
+                relay: Relay::Client,
+            },
+            AgentRequest::Operate {
+                operation: Operation::TransferLeader(None),
+                relay: Relay::Server,
+            },
+            AgentRequest::Renew {
+                timer: Timer::Session(SessionId::from_u128(7)),
+                relay: Relay::Client,
+            },
+            AgentRequest::SaveSnapshot {
+                mode: ReadMode::Default,
+            },
+            AgentRequest::SnapshotPart {
+                id: 7,
+                offset: 1 << 40,
+            },
             AgentRequest::Peers,
-            AgentRequest::Claim { by: NodeId::from(1), servers: vec![NodeId::from(1), NodeId::from(2)] },
-            AgentRequest::ClaimStands { servers: vec![NodeId::from(1)] },
-            AgentRequest::Subscribe(SubscriptionRequest { subscription: Some(7), seen: 9, changes: wanted() }),
-            AgentRequest::ChangeSubscription(SubscriptionRequest { subscription: None, seen: 0, changes: SubscriptionChanges::default() }),
+            AgentRequest::Claim {
+                by: NodeId::from(1),
+                servers: vec![NodeId::from(1), NodeId::from(2)],
+            },
+            AgentRequest::ClaimStands {
+                servers: vec![NodeId::from(1)],
+            },
+            AgentRequest::Subscribe(SubscriptionRequest {
+                subscription: Some(7),
+                seen: 9,
+                changes: wanted(),
+            }),
+            AgentRequest::ChangeSubscription(SubscriptionRequest {
+                subscription: None,
+                seen: 0,
+                changes: SubscriptionChanges::default(),
+            }),
         ]
     }
 
     fn responses() -> Vec<AgentResponse> {
         let answer: Answer = query().answer(&State::default());
-        let hint = LeaderHint { id: NodeId::from(1), addr: "10.0.0.1:8300".parse().unwrap() };
-        let server = Server { name: NodeName::parse("n1").unwrap(), addr: hint.addr };
+        let hint = LeaderHint {
+            id: NodeId::from(1),
+            addr: "10.0.0.1:8300".parse().unwrap(),
+        };
+        let server = Server {
+            name: NodeName::parse("n1").unwrap(),
+            addr: hint.addr,
+        };
         vec![
             AgentResponse::Answered(Answered {
                 answer,
@@ -431,12 +537,26 @@ mod tests {
                 last_contact: Duration::from_millis(12),
                 mode: ReadMode::Consistent,
             }),
-            AgentResponse::Written { index: 9, reply: Reply::Took(true) },
+            AgentResponse::Written {
+                index: 9,
+                reply: Reply::Took(true),
+            },
             AgentResponse::Operated,
             AgentResponse::Renewed(RenewalResult::Gone),
-            AgentResponse::Peers(RaftPeers { leader: Some(hint), voters: vec![(hint.id, server)], non_voters: Vec::new(), index: 4 }),
+            AgentResponse::Peers(RaftPeers {
+                leader: Some(hint),
+                voters: vec![(hint.id, server)],
+                non_voters: Vec::new(),
+                index: 4,
+            }),
             AgentResponse::Claimed(true),
-            AgentResponse::Snapshot(super::ArchiveOffer { id: 7, bytes: 9, index: 3, known_leader: true, last_contact: Duration::ZERO }),
+            AgentResponse::Snapshot(super::ArchiveOffer {
+                id: 7,
+                bytes: 9,
+                index: 3,
+                known_leader: true,
+                last_contact: Duration::ZERO,
+            }),
             AgentResponse::SnapshotPart(vec![1, 2, 3].into()),
             AgentResponse::Subscription(SubscriptionReply::Batch(batch())),
             AgentResponse::Subscription(SubscriptionReply::Behind),
@@ -448,10 +568,19 @@ mod tests {
     #[test]
     fn requests_and_responses_arrive_as_they_were_sent() {
         for request in requests() {
-            assert_eq!(format!("{:?}", decode_request(&encode_request(&request)).unwrap()), format!("{request:?}"));
+            assert_eq!(
+                format!("{:?}", decode_request(&encode_request(&request)).unwrap()),
+                format!("{request:?}")
+            );
         }
         for response in responses() {
-            assert_eq!(format!("{:?}", decode_response(&encode_response(&response)).unwrap()), format!("{response:?}"));
+            assert_eq!(
+                format!(
+                    "{:?}",
+                    decode_response(&encode_response(&response)).unwrap()
+                ),
+                format!("{response:?}")
+            );
         }
     }
 
@@ -460,9 +589,20 @@ mod tests {
         let newer = |version: u8, bytes: &[u8]| [&[version], &bytes[1..]].concat();
         let found = REQUEST_VERSION + 1;
         let request = decode_request(&newer(found, &encode_request(&requests()[0]))).unwrap_err();
-        assert_eq!(request, CodecError::NewerVersion { what: "agent request", found, known: REQUEST_VERSION });
-        let response = decode_response(&newer(VERSION + 1, &encode_response(&responses()[0]))).unwrap_err();
-        assert!(matches!(response, CodecError::NewerVersion { .. }), "{response}");
+        assert_eq!(
+            request,
+            CodecError::NewerVersion {
+                what: "agent request",
+                found,
+                known: REQUEST_VERSION
+            }
+        );
+        let response =
+            decode_response(&newer(VERSION + 1, &encode_response(&responses()[0]))).unwrap_err();
+        assert!(
+            matches!(response, CodecError::NewerVersion { .. }),
+            "{response}"
+        );
     }
 
     #[test]
@@ -470,18 +610,31 @@ mod tests {
         for request in requests() {
             let bytes = encode_request(&request);
             for length in 0..bytes.len() {
-                assert!(decode_request(&bytes[..length]).is_err(), "{length} bytes of {request:?}");
+                assert!(
+                    decode_request(&bytes[..length]).is_err(),
+                    "{length} bytes of {request:?}"
+                );
             }
-            assert!(decode_request(&[&bytes[..], &[0]].concat()).is_err(), "{request:?}");
+            assert!(
+                decode_request(&[&bytes[..], &[0]].concat()).is_err(),
+                "{request:?}"
+            );
         }
     }
 
     #[test]
     fn every_value_that_is_written_reads_back() {
         crate::model::codec::samples::every_value_comes_back::<AgentRequest>("agent request");
-        crate::model::codec::samples::every_value_comes_back::<(crate::model::Requester, AgentRequest)>("request with a token");
+        crate::model::codec::samples::every_value_comes_back::<(
+            crate::model::Requester,
+            AgentRequest,
+        )>("request with a token");
         crate::model::codec::samples::every_value_comes_back::<AgentResponse>("agent response");
         crate::model::codec::samples::every_value_comes_back::<super::SharedRows>("offered rows");
-        crate::model::codec::samples::every_value_comes_back::<(String, crate::model::Requester, AgentRequest)>("request for a datacenter");
+        crate::model::codec::samples::every_value_comes_back::<(
+            String,
+            crate::model::Requester,
+            AgentRequest,
+        )>("request for a datacenter");
     }
 }

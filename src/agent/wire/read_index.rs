@@ -27,12 +27,18 @@ pub(crate) struct AclEnforcement {
 
 impl AclEnforcement {
     pub(crate) fn of(settings: &AclSettings, now: Timestamp) -> AclEnforcement {
-        AclEnforcement { policies: settings.enabled.then_some((settings.default_policy, settings.key_list_policy)), now }
+        AclEnforcement {
+            policies: settings
+                .enabled
+                .then_some((settings.default_policy, settings.key_list_policy)),
+            now,
+        }
     }
 
     /// Whether two servers with the same state would allow the same reads.
     pub(crate) fn agrees_with(self, other: AclEnforcement) -> bool {
-        let skew = Duration::from_nanos(self.now.as_unix_nanos().abs_diff(other.now.as_unix_nanos()));
+        let skew =
+            Duration::from_nanos(self.now.as_unix_nanos().abs_diff(other.now.as_unix_nanos()));
         self.policies == other.policies && (self.policies.is_none() || skew <= MAX_SKEW)
     }
 }
@@ -43,11 +49,23 @@ mod tests {
 
     #[test]
     fn servers_agree_by_their_settings_and_with_acls_by_their_clocks() {
-        let at = |policies, seconds: u64| AclEnforcement { policies, now: Timestamp::from_unix_nanos(seconds * 1_000_000_000) };
+        let at = |policies, seconds: u64| AclEnforcement {
+            policies,
+            now: Timestamp::from_unix_nanos(seconds * 1_000_000_000),
+        };
         let deny = Some((DefaultPolicy::Deny, false));
         assert!(at(None, 10).agrees_with(at(None, 99)) && at(deny, 10).agrees_with(at(deny, 11)));
-        let (allow, key_list) = (Some((DefaultPolicy::Allow, false)), Some((DefaultPolicy::Deny, true)));
-        for other in [at(None, 10), at(allow, 10), at(key_list, 10), at(deny, 8), at(deny, 12)] {
+        let (allow, key_list) = (
+            Some((DefaultPolicy::Allow, false)),
+            Some((DefaultPolicy::Deny, true)),
+        );
+        for other in [
+            at(None, 10),
+            at(allow, 10),
+            at(key_list, 10),
+            at(deny, 8),
+            at(deny, 12),
+        ] {
             assert!(!at(deny, 10).agrees_with(other), "{other:?}");
         }
     }

@@ -14,8 +14,17 @@ use serde_json::{Value, json};
 static METHOD: ObjectShape = ObjectShape {
     name: "ACLAuthMethod",
     fields: &[
-        &[field("Name", ""), field("Type", ""), field("DisplayName", ""), field("Config", "")],
-        &[field("MaxTokenTTL", ""), field("TokenLocality", ""), field("NamespaceRules", "")],
+        &[
+            field("Name", ""),
+            field("Type", ""),
+            field("DisplayName", ""),
+            field("Config", ""),
+        ],
+        &[
+            field("MaxTokenTTL", ""),
+            field("TokenLocality", ""),
+            field("NamespaceRules", ""),
+        ],
         OF_ROWS,
         TENANCY,
     ],
@@ -23,23 +32,43 @@ static METHOD: ObjectShape = ObjectShape {
 static RULE: ObjectShape = ObjectShape {
     name: "ACLBindingRule",
     fields: &[
-        &[field("ID", ""), field("AuthMethod", ""), field("Selector", "")],
-        &[field("BindType", ""), field("BindName", ""), field("BindVars", "")],
+        &[
+            field("ID", ""),
+            field("AuthMethod", ""),
+            field("Selector", ""),
+        ],
+        &[
+            field("BindType", ""),
+            field("BindName", ""),
+            field("BindVars", ""),
+        ],
         OF_ROWS,
         TENANCY,
     ],
 };
-static LOGIN: ObjectShape =
-    ObjectShape { name: "ACLLoginParams", fields: &[&[field("AuthMethod", ""), field("BearerToken", ""), field("Meta", "")], TENANCY] };
+static LOGIN: ObjectShape = ObjectShape {
+    name: "ACLLoginParams",
+    fields: &[
+        &[
+            field("AuthMethod", ""),
+            field("BearerToken", ""),
+            field("Meta", ""),
+        ],
+        TENANCY,
+    ],
+};
 
 /// Reads an auth method. The leader validates its configuration.
 pub fn parse_auth_method(body: &[u8]) -> Result<AuthMethodSpec, ApiError> {
     decode(body, "Bad request: AuthMethod decoding failed", |value| {
         let fields = open_row(value, &METHOD)?;
         if !fields.objects("NamespaceRules")?.is_empty() {
-            return Err(fields.broken("NamespaceRules", "must be empty: there are no namespaces").into());
+            return Err(fields
+                .broken("NamespaceRules", "must be empty: there are no namespaces")
+                .into());
         }
-        let config = serde_json::to_string(&fields.given("Config")).map_err(|error| fields.broken("Config", error.to_string()))?;
+        let config = serde_json::to_string(&fields.given("Config"))
+            .map_err(|error| fields.broken("Config", error.to_string()))?;
         Ok(AuthMethodSpec {
             name: fields.text("Name")?,
             kind: fields.text("Type")?,
@@ -56,14 +85,29 @@ pub fn parse_auth_method(body: &[u8]) -> Result<AuthMethodSpec, ApiError> {
 pub fn parse_binding_rule(body: &[u8]) -> Result<(String, BindingRuleSpec), ApiError> {
     decode(body, "Bad request: BindingRule decoding failed", |value| {
         let fields = open_row(value, &RULE)?;
-        let (bind_type, known) = (fields.text("BindType")?, BindType::ALL.map(BindType::as_str).join(", "));
-        let unknown = || BodyFault::Invalid(format!("Invalid Binding Rule: BindType {} must be one of {known}", quote(&bind_type)));
-        let variable = open(fields.given("BindVars").unwrap_or(&DefinitionValue::Null), &VARIABLES)?.text("Name")?;
+        let (bind_type, known) = (
+            fields.text("BindType")?,
+            BindType::ALL.map(BindType::as_str).join(", "),
+        );
+        let unknown = || {
+            BodyFault::Invalid(format!(
+                "Invalid Binding Rule: BindType {} must be one of {known}",
+                quote(&bind_type)
+            ))
+        };
+        let variable = open(
+            fields.given("BindVars").unwrap_or(&DefinitionValue::Null),
+            &VARIABLES,
+        )?
+        .text("Name")?;
         let spec = BindingRuleSpec {
             method: fields.text("AuthMethod")?,
             description: fields.text("Description")?,
             selector: fields.text("Selector")?,
-            bind_type: BindType::ALL.into_iter().find(|known| known.as_str() == bind_type).ok_or_else(unknown)?,
+            bind_type: BindType::ALL
+                .into_iter()
+                .find(|known| known.as_str() == bind_type)
+                .ok_or_else(unknown)?,
             bind_name: fields.text("BindName")?,
             bind_variable: Some(variable).filter(|name| !name.is_empty()),
         };
@@ -73,11 +117,19 @@ pub fn parse_binding_rule(body: &[u8]) -> Result<(String, BindingRuleSpec), ApiE
 
 /// Reads a login.
 pub fn parse_login(body: &[u8]) -> Result<LoginRequest, ApiError> {
-    decode(body, "Bad request: Failed to decode request body", |value| {
-        let fields = open_row(value, &LOGIN)?;
-        let bearer = Secret::new(fields.text("BearerToken")?.trim());
-        Ok(LoginRequest { method: fields.text("AuthMethod")?, bearer, meta: fields.text_map("Meta")? })
-    })
+    decode(
+        body,
+        "Bad request: Failed to decode request body",
+        |value| {
+            let fields = open_row(value, &LOGIN)?;
+            let bearer = Secret::new(fields.text("BearerToken")?.trim());
+            Ok(LoginRequest {
+                method: fields.text("AuthMethod")?,
+                bearer,
+                meta: fields.text_map("Meta")?,
+            })
+        },
+    )
 }
 
 /// Any row below `/v1/acl/`.
@@ -95,7 +147,11 @@ impl Serialize for AuthShape<'_> {
         let (is_whole, mut map) = (matches!(self, AuthShape::Whole(_)), to.serialize_map(None)?);
         let (create_index, modify_index) = match row {
             AuthRow::Acl(row, method) => {
-                let shape = if is_whole { AclShape::Whole(row) } else { AclShape::Listed(row) };
+                let shape = if is_whole {
+                    AclShape::Whole(row)
+                } else {
+                    AclShape::Listed(row)
+                };
                 return shape.write(map, method.as_deref());
             }
             AuthRow::Method(method) => {
@@ -105,12 +161,21 @@ impl Serialize for AuthShape<'_> {
                     ("Type", &spec.kind),
                     ("DisplayName", &spec.display_name),
                     ("Description", &spec.description),
-                    ("MaxTokenTTL", &spec.max_token_ttl.map(duration::format).unwrap_or_default()),
+                    (
+                        "MaxTokenTTL",
+                        &spec.max_token_ttl.map(duration::format).unwrap_or_default(),
+                    ),
                     ("TokenLocality", &spec.token_locality),
                 ];
-                texts.iter().filter(|(_, text)| !text.is_empty()).try_for_each(|(name, text)| map.serialize_entry(name, text))?;
+                texts
+                    .iter()
+                    .filter(|(_, text)| !text.is_empty())
+                    .try_for_each(|(name, text)| map.serialize_entry(name, text))?;
                 if is_whole {
-                    map.serialize_entry("Config", &serde_json::from_str::<Value>(spec.config.reveal()).unwrap_or_default())?;
+                    map.serialize_entry(
+                        "Config",
+                        &serde_json::from_str::<Value>(spec.config.reveal()).unwrap_or_default(),
+                    )?;
                 }
                 (method.create_index, method.modify_index)
             }
@@ -134,9 +199,16 @@ impl Serialize for AuthShape<'_> {
 }
 
 /// A token with the policies and roles in `linked`, and the defaults of the agent on `node`.
-pub fn expanded_token(token: &AuthRow, linked: &[AuthRow], settings: &AclSettings, node: &str) -> Value {
-    let (roles, policies): (Vec<_>, Vec<_>) =
-        linked.iter().map(AuthShape::Whole).partition(|row| matches!(row, AuthShape::Whole(AuthRow::Acl(AclRow::Role(_), _))));
+pub fn expanded_token(
+    token: &AuthRow,
+    linked: &[AuthRow],
+    settings: &AclSettings,
+    node: &str,
+) -> Value {
+    let (roles, policies): (Vec<_>, Vec<_>) = linked
+        .iter()
+        .map(AuthShape::Whole)
+        .partition(|row| matches!(row, AuthShape::Whole(AuthRow::Acl(AclRow::Role(_), _))));
     let mut expanded = json!(AuthShape::Whole(token));
     expanded["ExpandedPolicies"] = json!(policies);
     expanded["ExpandedRoles"] = json!(roles);

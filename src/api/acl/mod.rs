@@ -6,8 +6,8 @@ mod shapes;
 
 pub use auth::{AuthShape, expanded_token, parse_auth_method, parse_binding_rule, parse_login};
 pub use bodies::{
-    AccessQuestion, SentToken, parse_agent_token, parse_bootstrap, parse_policy, parse_questions, parse_role, parse_template_name,
-    parse_token, parse_token_update,
+    AccessQuestion, SentToken, parse_agent_token, parse_bootstrap, parse_policy, parse_questions,
+    parse_role, parse_template_name, parse_token, parse_token_update,
 };
 pub use shapes::{AclShape, ExplainedPolicy, Explanation, ReplicationShape, TemplateShape};
 

@@ -29,7 +29,11 @@ impl Serialize for AclShape<'_> {
 
 impl AclShape<'_> {
     /// `method` is the auth method of a login's token.
-    pub(super) fn write<M: SerializeMap>(self, mut map: M, method: Option<&str>) -> Result<M::Ok, M::Error> {
+    pub(super) fn write<M: SerializeMap>(
+        self,
+        mut map: M,
+        method: Option<&str>,
+    ) -> Result<M::Ok, M::Error> {
         let (AclShape::Whole(row) | AclShape::Listed(row) | AclShape::Bootstrap(row)) = self;
         let version = match row {
             AclRow::Token(token) => {
@@ -37,7 +41,12 @@ impl AclShape<'_> {
                     map.serialize_entry("ID", &token.secret)?;
                 }
                 let spelling = token.spec.spelling.clone();
-                map.serialize_entry("AccessorID", &spelling.accessor.unwrap_or_else(|| token.accessor.to_string()))?;
+                map.serialize_entry(
+                    "AccessorID",
+                    &spelling
+                        .accessor
+                        .unwrap_or_else(|| token.accessor.to_string()),
+                )?;
                 map.serialize_entry("SecretID", &token.secret)?;
                 map.serialize_entry("Description", &token.spec.description)?;
                 links(&mut map, &token.spec.links)?;
@@ -46,10 +55,17 @@ impl AclShape<'_> {
                     map.serialize_entry("AuthMethod", method)?;
                 }
                 if let Some(at) = token.spec.expires {
-                    map.serialize_entry("ExpirationTime", &spelling.expires.unwrap_or_else(|| at.rfc3339()))?;
+                    map.serialize_entry(
+                        "ExpirationTime",
+                        &spelling.expires.unwrap_or_else(|| at.rfc3339()),
+                    )?;
                 }
                 // A legacy token from Consul has none, which Go shows as the year 1.
-                let created = if token.created.as_unix_nanos() == 0 { "0001-01-01T00:00:00Z".to_owned() } else { token.created.rfc3339() };
+                let created = if token.created.as_unix_nanos() == 0 {
+                    "0001-01-01T00:00:00Z".to_owned()
+                } else {
+                    token.created.rfc3339()
+                };
                 map.serialize_entry("CreateTime", &created)?;
                 token.version
             }
@@ -61,7 +77,9 @@ impl AclShape<'_> {
                     map.serialize_entry("Rules", &policy.spec.rules)?;
                 }
                 match self {
-                    AclShape::Listed(_) if policy.spec.datacenters.is_empty() => map.serialize_entry("Datacenters", &())?,
+                    AclShape::Listed(_) if policy.spec.datacenters.is_empty() => {
+                        map.serialize_entry("Datacenters", &())?
+                    }
                     _ => list(&mut map, "Datacenters", &policy.spec.datacenters)?,
                 }
                 policy.version
@@ -81,19 +99,44 @@ impl AclShape<'_> {
     }
 }
 
-fn list<M: SerializeMap, T: Serialize>(map: &mut M, name: &str, items: impl IntoIterator<Item = T>) -> Result<(), M::Error> {
+fn list<M: SerializeMap, T: Serialize>(
+    map: &mut M,
+    name: &str,
+    items: impl IntoIterator<Item = T>,
+) -> Result<(), M::Error> {
     let items: Vec<T> = items.into_iter().collect();
-    if items.is_empty() { Ok(()) } else { map.serialize_entry(name, &items) }
+    if items.is_empty() {
+        Ok(())
+    } else {
+        map.serialize_entry(name, &items)
+    }
 }
 
 fn links<M: SerializeMap>(map: &mut M, links: &AclLinks) -> Result<(), M::Error> {
     let link = |link: &AclLink| json!({"ID": link.id.map(|id| id.to_string()), "Name": link.name});
-    let identities = |template| links.identities.iter().filter(move |one| one.template == template);
+    let identities = |template| {
+        links
+            .identities
+            .iter()
+            .filter(move |one| one.template == template)
+    };
     list(map, "Policies", links.policies.iter().map(link))?;
     list(map, "Roles", links.roles.iter().map(link))?;
-    list(map, "ServiceIdentities", identities(PolicyTemplate::Service).map(IdentityShape::Service))?;
-    list(map, "NodeIdentities", identities(PolicyTemplate::Node).map(IdentityShape::Node))?;
-    list(map, "TemplatedPolicies", links.templated.iter().map(IdentityShape::Templated))
+    list(
+        map,
+        "ServiceIdentities",
+        identities(PolicyTemplate::Service).map(IdentityShape::Service),
+    )?;
+    list(
+        map,
+        "NodeIdentities",
+        identities(PolicyTemplate::Node).map(IdentityShape::Node),
+    )?;
+    list(
+        map,
+        "TemplatedPolicies",
+        links.templated.iter().map(IdentityShape::Templated),
+    )
 }
 
 enum IdentityShape<'a> {
@@ -140,7 +183,12 @@ impl From<PolicyTemplate> for TemplateShape {
     fn from(template: PolicyTemplate) -> TemplateShape {
         let with_name = r#"{"type":"object","properties":{"name":{"type":"string","minLength":1}},"required":["name"]}"#;
         let schema = if template.takes_name() { with_name } else { "" };
-        TemplateShape { template_name: template.name(), schema, template: template.text(), description: template.description() }
+        TemplateShape {
+            template_name: template.name(),
+            schema,
+            template: template.text(),
+            description: template.description(),
+        }
     }
 }
 
@@ -176,13 +224,20 @@ impl ReplicationShape {
     /// The status of a datacenter that does not replicate.
     pub fn of_primary() -> ReplicationShape {
         let never = "0001-01-01T00:00:00Z";
-        ReplicationShape { last_success: never.to_owned(), last_error: never.to_owned(), ..ReplicationShape::default() }
+        ReplicationShape {
+            last_success: never.to_owned(),
+            last_error: never.to_owned(),
+            ..ReplicationShape::default()
+        }
     }
 
     /// Omits empty fields. The struct cannot skip them through serde, because it is also sent in RPCs.
     pub fn to_json(&self) -> serde_json::Value {
         let mut fields = serde_json::to_value(self).unwrap_or_default();
-        fields.as_object_mut().into_iter().for_each(|fields| fields.retain(|_, value| !value.is_null()));
+        fields
+            .as_object_mut()
+            .into_iter()
+            .for_each(|fields| fields.retain(|_, value| !value.is_null()));
         fields
     }
 }
@@ -233,22 +288,40 @@ impl Explanation {
     ) -> Result<Explanation, RulesError> {
         let matches = grant.matches(permission.resource, name)?;
         let rights = Rights::of(grant.clone(), default).unexpired(|| now);
-        let allowed = rights.as_ref().is_ok_and(|rights| rights.allows(permission, name));
+        let allowed = rights
+            .as_ref()
+            .is_ok_and(|rights| rights.allows(permission, name));
         let reason = match (&rights, matches.first()) {
             (Err(expired), _) => expired.to_string(),
             (Ok(_), Some(first)) => format!("policy \"{}\" says {}", first.policy.name, first.rule),
-            (Ok(_), None) if !allowed && default == DefaultPolicy::Allow => "no rule matches, and no default policy allows this".to_owned(),
-            (Ok(_), None) => format!("no rule matches, and the default policy is \"{}\"", default.as_str()),
+            (Ok(_), None) if !allowed && default == DefaultPolicy::Allow => {
+                "no rule matches, and no default policy allows this".to_owned()
+            }
+            (Ok(_), None) => format!(
+                "no rule matches, and the default policy is \"{}\"",
+                default.as_str()
+            ),
         };
-        let explained = |of: &crate::acl::GrantedPolicy, rule| ExplainedPolicy { policy: of.name.clone(), role: of.role.clone(), rule };
+        let explained = |of: &crate::acl::GrantedPolicy, rule| ExplainedPolicy {
+            policy: of.name.clone(),
+            role: of.role.clone(),
+            rule,
+        };
         Ok(Explanation {
             accessor: grant.accessor.to_string(),
             permission: permission.to_string(),
             name: name.to_owned(),
             allowed,
             reason,
-            policies: grant.policies.iter().map(|policy| explained(policy, None)).collect(),
-            rules: matches.iter().map(|found| explained(found.policy, Some(found.rule.to_string()))).collect(),
+            policies: grant
+                .policies
+                .iter()
+                .map(|policy| explained(policy, None))
+                .collect(),
+            rules: matches
+                .iter()
+                .map(|found| explained(found.policy, Some(found.rule.to_string())))
+                .collect(),
         })
     }
 }

@@ -27,7 +27,9 @@ pub fn check_from_json(body: &[u8]) -> Result<CheckDefinition, ApiError> {
 
 fn refused(error: DefinitionError) -> ApiError {
     match error.mistake {
-        MistakeKind::Unreadable | MistakeKind::UnknownKey => ApiError::bad_request(format!("Request decode failed: {}", error.named())),
+        MistakeKind::Unreadable | MistakeKind::UnknownKey => {
+            ApiError::bad_request(format!("Request decode failed: {}", error.named()))
+        }
         MistakeKind::Rule => ApiError::bad_request(error.named()),
     }
 }

@@ -1,8 +1,8 @@
 //! Serializes a definition as a registration body: the inverse of [`service_from_json`](super::service_from_json).
 
 use crate::model::{
-    CertificateTrust, CheckDefinition, HttpProbe, NativeProbe, Probe, ProbeTree, Protocol, Redirects, ServiceDefinition, ServiceSpec,
-    StoredMeta, TagAuthority, TlsProbe, duration,
+    CertificateTrust, CheckDefinition, HttpProbe, NativeProbe, Probe, ProbeTree, Protocol,
+    Redirects, ServiceDefinition, ServiceSpec, StoredMeta, TagAuthority, TlsProbe, duration,
 };
 use serde_json::{Map, Value, json};
 use std::time::Duration;
@@ -11,8 +11,22 @@ type FieldList = Map<String, Value>;
 
 /// The body that registers a service. Omits the definition's token: the agent uses the request's.
 pub fn service_to_json(definition: &ServiceDefinition) -> Value {
-    let ServiceSpec { id, name, tags, address, port, socket_path, tagged_addresses, meta, weights, tag_authority, mesh } = &definition.spec;
-    let tagged = |(tag, at): (&String, &crate::model::ServiceAddress)| (tag.clone(), json!({"Address": at.address, "Port": at.port}));
+    let ServiceSpec {
+        id,
+        name,
+        tags,
+        address,
+        port,
+        socket_path,
+        tagged_addresses,
+        meta,
+        weights,
+        tag_authority,
+        mesh,
+    } = &definition.spec;
+    let tagged = |(tag, at): (&String, &crate::model::ServiceAddress)| {
+        (tag.clone(), json!({"Address": at.address, "Port": at.port}))
+    };
     let mut fields = FieldList::new();
     put(&mut fields, "ID", id.clone());
     put(&mut fields, "Name", name.clone());
@@ -20,20 +34,44 @@ pub fn service_to_json(definition: &ServiceDefinition) -> Value {
     put(&mut fields, "Address", address.clone());
     put(&mut fields, "Port", *port);
     put(&mut fields, "SocketPath", socket_path.clone());
-    put(&mut fields, "TaggedAddresses", tagged_addresses.iter().map(tagged).collect::<FieldList>());
+    put(
+        &mut fields,
+        "TaggedAddresses",
+        tagged_addresses.iter().map(tagged).collect::<FieldList>(),
+    );
     if !meta.is_null() {
         fields.insert("Meta".to_owned(), meta.user_pairs().collect());
     }
     put(&mut fields, "Ports", json!(meta.ports()));
     put(&mut fields, "Locality", json!(meta.locality()));
-    put(&mut fields, "Weights", json!({"Passing": weights.passing, "Warning": weights.warning}));
-    put(&mut fields, "EnableTagOverride", *tag_authority == TagAuthority::Catalog);
+    put(
+        &mut fields,
+        "Weights",
+        json!({"Passing": weights.passing, "Warning": weights.warning}),
+    );
+    put(
+        &mut fields,
+        "EnableTagOverride",
+        *tag_authority == TagAuthority::Catalog,
+    );
     if let Some(mesh) = mesh {
         put(&mut fields, "Kind", mesh.kind.clone());
-        put(&mut fields, "Proxy", serde_json::from_str::<Value>(&mesh.proxy).unwrap_or_default());
+        put(
+            &mut fields,
+            "Proxy",
+            serde_json::from_str::<Value>(&mesh.proxy).unwrap_or_default(),
+        );
         put(&mut fields, "Connect", json!({"Native": mesh.native}));
     }
-    put(&mut fields, "Checks", definition.checks.iter().map(check_of_service).collect::<Vec<_>>());
+    put(
+        &mut fields,
+        "Checks",
+        definition
+            .checks
+            .iter()
+            .map(check_of_service)
+            .collect::<Vec<_>>(),
+    );
     Value::Object(fields)
 }
 
@@ -63,7 +101,11 @@ fn check_of_service(check: &CheckDefinition) -> Value {
     let mut fields = in_tree(check);
     put(&mut fields, "CheckID", check.id.clone());
     put(&mut fields, "Name", check.name.clone());
-    put_span(&mut fields, "DeregisterCriticalServiceAfter", check.deregister_after.unwrap_or_default());
+    put_span(
+        &mut fields,
+        "DeregisterCriticalServiceAfter",
+        check.deregister_after.unwrap_or_default(),
+    );
     Value::Object(fields)
 }
 
@@ -71,12 +113,28 @@ fn check_of_service(check: &CheckDefinition) -> Value {
 fn in_tree(check: &CheckDefinition) -> FieldList {
     let mut fields = FieldList::new();
     put(&mut fields, "Notes", check.notes.clone());
-    put(&mut fields, "Status", check.initial.map_or("", |status| status.as_str()));
+    put(
+        &mut fields,
+        "Status",
+        check.initial.map_or("", |status| status.as_str()),
+    );
     put_span(&mut fields, "Interval", check.interval);
     put_span(&mut fields, "Timeout", check.timeout.unwrap_or_default());
-    put(&mut fields, "SuccessBeforePassing", check.thresholds.success_before_passing);
-    put(&mut fields, "FailuresBeforeWarning", check.thresholds.failures_before_warning);
-    put(&mut fields, "FailuresBeforeCritical", check.thresholds.failures_before_critical);
+    put(
+        &mut fields,
+        "SuccessBeforePassing",
+        check.thresholds.success_before_passing,
+    );
+    put(
+        &mut fields,
+        "FailuresBeforeWarning",
+        check.thresholds.failures_before_warning,
+    );
+    put(
+        &mut fields,
+        "FailuresBeforeCritical",
+        check.thresholds.failures_before_critical,
+    );
     put(&mut fields, "OutputMaxSize", check.output_limit);
     put_probe(&mut fields, &check.probe);
     fields
@@ -86,7 +144,11 @@ fn put_probe(fields: &mut FieldList, probe: &Probe) {
     match probe {
         Probe::Ttl { ttl } => put_span(fields, "TTL", *ttl),
         Probe::Script { args } => put(fields, "ScriptArgs", args.clone()),
-        Probe::Docker { container, shell, args } => {
+        Probe::Docker {
+            container,
+            shell,
+            args,
+        } => {
             put(fields, "DockerContainerID", container.clone());
             put(fields, "Shell", shell.clone());
             put(fields, "ScriptArgs", args.clone());
@@ -124,10 +186,25 @@ fn put_probe(fields: &mut FieldList, probe: &Probe) {
 fn put_http(fields: &mut FieldList, http: &HttpProbe) {
     put(fields, "HTTP", http.url.clone());
     put(fields, "Method", http.method.clone());
-    put(fields, "Header", http.headers.iter().map(|(name, values)| (name.clone(), values.clone().into())).collect::<FieldList>());
+    put(
+        fields,
+        "Header",
+        http.headers
+            .iter()
+            .map(|(name, values)| (name.clone(), values.clone().into()))
+            .collect::<FieldList>(),
+    );
     put(fields, "Body", http.body.clone());
-    put(fields, "DisableRedirects", http.redirects == Redirects::Refuse);
-    put(fields, "TLSSkipVerify", http.tls.trust == CertificateTrust::Any);
+    put(
+        fields,
+        "DisableRedirects",
+        http.redirects == Redirects::Refuse,
+    );
+    put(
+        fields,
+        "TLSSkipVerify",
+        http.tls.trust == CertificateTrust::Any,
+    );
     put(fields, "TLSServerName", http.tls.server_name.clone());
     if let Some(expect) = &http.expect {
         put(fields, "HTTPBody", expect.body.clone());
@@ -153,7 +230,11 @@ fn put_native(fields: &mut FieldList, native: &NativeProbe) {
     if native.params.is_empty() {
         return put(fields, name, native.addr.clone());
     }
-    let mut block: FieldList = native.params.iter().map(|(name, value)| (name.clone(), value.clone().into())).collect();
+    let mut block: FieldList = native
+        .params
+        .iter()
+        .map(|(name, value)| (name.clone(), value.clone().into()))
+        .collect();
     block.insert("Address".to_owned(), native.addr.clone().into());
     put(fields, name, block);
 }
@@ -210,7 +291,11 @@ mod tests {
         ] {
             let definition = service_from_json(body.as_bytes()).unwrap();
             let written = service_to_json(&definition).to_string();
-            assert_eq!(service_from_json(written.as_bytes()).as_ref(), Ok(&definition), "{written}");
+            assert_eq!(
+                service_from_json(written.as_bytes()).as_ref(),
+                Ok(&definition),
+                "{written}"
+            );
         }
     }
 }

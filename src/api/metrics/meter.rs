@@ -47,10 +47,18 @@ impl Meter {
     /// The aggregates as of `now`.
     pub fn totals(&mut self, now: Instant) -> Totals {
         self.roll(now);
-        let recent = self.quantiles.filter(|(_, began)| now.since(*began) < QUANTILE_LIFE);
+        let recent = self
+            .quantiles
+            .filter(|(_, began)| now.since(*began) < QUANTILE_LIFE);
         let quantiles = recent.map_or_else(|| self.quantiles_now(), |(quantiles, _)| quantiles);
         let buckets = self.buckets.iter().map(|(_, in_all)| *in_all).collect();
-        Totals { interval: self.finished, count: self.count, sum: self.sum, quantiles, buckets }
+        Totals {
+            interval: self.finished,
+            count: self.count,
+            sum: self.sum,
+            quantiles,
+            buckets,
+        }
     }
 
     /// Closes the intervals that have elapsed.
@@ -61,7 +69,9 @@ impl Meter {
         }
         if self.current.count > 0 {
             self.quantiles = Some((self.quantiles_now(), self.began));
-            self.buckets.iter_mut().for_each(|(of_interval, _)| *of_interval = 0);
+            self.buckets
+                .iter_mut()
+                .for_each(|(of_interval, _)| *of_interval = 0);
         }
         self.began += INTERVAL * over;
         let current = std::mem::take(&mut self.current);
@@ -77,7 +87,12 @@ impl Meter {
                 seen += u64::from(*count);
                 seen >= rank
             };
-            self.buckets.iter().position(reaches).map_or(f64::NAN, |at| value_at((at + 1) as f64).min(self.current.max))
+            self.buckets
+                .iter()
+                .position(reaches)
+                .map_or(f64::NAN, |at| {
+                    value_at((at + 1) as f64).min(self.current.max)
+                })
         })
     }
 }
@@ -103,8 +118,14 @@ mod tests {
         let mut meter = Meter::default();
         assert!(meter.totals(Instant::ZERO).quantiles[0].is_nan());
         meter.record(Duration::from_millis(3), Instant::ZERO);
-        assert_eq!(meter.totals(Instant::ZERO + QUANTILE_LIFE / 2).quantiles, [3.0; 3]);
+        assert_eq!(
+            meter.totals(Instant::ZERO + QUANTILE_LIFE / 2).quantiles,
+            [3.0; 3]
+        );
         let late = meter.totals(Instant::ZERO + QUANTILE_LIFE);
-        assert!(late.quantiles[0].is_nan() && (late.count, late.sum) == (1, 3.0), "{late:?}");
+        assert!(
+            late.quantiles[0].is_nan() && (late.count, late.sum) == (1, 3.0),
+            "{late:?}"
+        );
     }
 }

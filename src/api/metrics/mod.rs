@@ -43,10 +43,23 @@ impl Names<'_> {
     }
 
     fn of_prometheus(&self, name: &str) -> String {
-        let legal = |c: char| if c.is_ascii_alphanumeric() || c == '_' { c } else { '_' };
+        let legal = |c: char| {
+            if c.is_ascii_alphanumeric() || c == '_' {
+                c
+            } else {
+                '_'
+            }
+        };
         // Prometheus refuses the whole scrape if a name begins with a digit.
-        let lead = if self.prefix.starts_with(|c: char| c.is_ascii_digit()) { "_" } else { "" };
-        format!("{lead}{}_{name}", self.prefix).chars().map(legal).collect()
+        let lead = if self.prefix.starts_with(|c: char| c.is_ascii_digit()) {
+            "_"
+        } else {
+            ""
+        };
+        format!("{lead}{}_{name}", self.prefix)
+            .chars()
+            .map(legal)
+            .collect()
     }
 }
 
@@ -64,17 +77,29 @@ pub struct Metric {
 impl Metric {
     /// A gauge without labels.
     pub fn gauge(name: &str, value: f64) -> Metric {
-        Metric { name: name.to_owned(), labels: BTreeMap::new(), reading: Reading::Gauge(value) }
+        Metric {
+            name: name.to_owned(),
+            labels: BTreeMap::new(),
+            reading: Reading::Gauge(value),
+        }
     }
 
     /// A running total without labels.
     pub fn total(name: &str, count: u64) -> Metric {
-        Metric { name: name.to_owned(), labels: BTreeMap::new(), reading: Reading::Total(count as f64) }
+        Metric {
+            name: name.to_owned(),
+            labels: BTreeMap::new(),
+            reading: Reading::Total(count as f64),
+        }
     }
 
     /// Durations without labels.
     pub fn sample(name: &str, totals: Totals) -> Metric {
-        Metric { name: name.to_owned(), labels: BTreeMap::new(), reading: Reading::Sample(totals) }
+        Metric {
+            name: name.to_owned(),
+            labels: BTreeMap::new(),
+            reading: Reading::Sample(totals),
+        }
     }
 
     /// Adds a label.
@@ -129,20 +154,32 @@ pub struct Sum {
 impl Sum {
     /// Adds one number.
     pub fn add(&mut self, value: f64) {
-        (self.min, self.max) = if self.count == 0 { (value, value) } else { (self.min.min(value), self.max.max(value)) };
+        (self.min, self.max) = if self.count == 0 {
+            (value, value)
+        } else {
+            (self.min.min(value), self.max.max(value))
+        };
         self.count += 1;
         self.sum += value;
         self.squares += value * value;
     }
 
     fn mean(&self) -> f64 {
-        if self.count == 0 { 0.0 } else { self.sum / self.count as f64 }
+        if self.count == 0 {
+            0.0
+        } else {
+            self.sum / self.count as f64
+        }
     }
 
     /// The sample standard deviation.
     fn deviation(&self) -> f64 {
         let count = self.count as f64;
-        if self.count < 2 { 0.0 } else { ((self.squares - self.sum * self.sum / count).max(0.0) / (count - 1.0)).sqrt() }
+        if self.count < 2 {
+            0.0
+        } else {
+            ((self.squares - self.sum * self.sum / count).max(0.0) / (count - 1.0)).sqrt()
+        }
     }
 }
 
@@ -183,14 +220,31 @@ pub fn to_json(layout: Layout, now: Timestamp, names: &Names<'_>, metrics: &[Met
     let interval = INTERVAL.as_secs();
     let ended = now.as_unix_nanos() / 1_000_000_000 / interval * interval;
     let timestamp = format!("{} +0000 UTC", super::date::date_and_time(ended));
-    let mut document = MetricsDocument { timestamp, gauges: vec![], points: [], counters: [], samples: vec![] };
-    for Metric { name, labels, reading } in metrics {
+    let mut document = MetricsDocument {
+        timestamp,
+        gauges: vec![],
+        points: [],
+        counters: [],
+        samples: vec![],
+    };
+    for Metric {
+        name,
+        labels,
+        reading,
+    } in metrics
+    {
         match reading {
             Reading::Gauge(value) | Reading::Total(value) => {
-                document.gauges.push(GaugeShape { name: names.of_gauge(name), value: *value, labels });
+                document.gauges.push(GaugeShape {
+                    name: names.of_gauge(name),
+                    value: *value,
+                    labels,
+                });
             }
             Reading::Sample(totals) if totals.interval.count > 0 => {
-                document.samples.push(sum_shape(names.of_sum(name), labels, &totals.interval));
+                document
+                    .samples
+                    .push(sum_shape(names.of_sum(name), labels, &totals.interval));
             }
             Reading::Sample(_) => {}
         }
@@ -200,14 +254,29 @@ pub fn to_json(layout: Layout, now: Timestamp, names: &Names<'_>, metrics: &[Met
 
 fn sum_shape<'a>(name: String, labels: &'a BTreeMap<String, String>, sum: &Sum) -> SumShape<'a> {
     let rate = sum.sum / INTERVAL.as_secs_f64();
-    SumShape { name, count: sum.count, rate, sum: sum.sum, min: sum.min, max: sum.max, mean: sum.mean(), stddev: sum.deviation(), labels }
+    SumShape {
+        name,
+        count: sum.count,
+        rate,
+        sum: sum.sum,
+        min: sum.min,
+        max: sum.max,
+        mean: sum.mean(),
+        stddev: sum.deviation(),
+        labels,
+    }
 }
 
 /// Renders Prometheus text. Series of the same name must be adjacent; each name is declared at its first occurrence.
 pub fn to_prometheus(names: &Names<'_>, metrics: &[Metric]) -> String {
     let mut out = String::new();
     let mut declared = String::new();
-    for Metric { name: own_name, labels, reading } in metrics {
+    for Metric {
+        name: own_name,
+        labels,
+        reading,
+    } in metrics
+    {
         let name = names.of_prometheus(own_name);
         let kind = match reading {
             Reading::Gauge(_) => "gauge",
@@ -220,25 +289,45 @@ pub fn to_prometheus(names: &Names<'_>, metrics: &[Metric]) -> String {
             declared.clone_from(&name);
         }
         match reading {
-            Reading::Gauge(value) | Reading::Total(value) => line(&mut out, &name, labels, None, *value),
+            Reading::Gauge(value) | Reading::Total(value) => {
+                line(&mut out, &name, labels, None, *value)
+            }
             Reading::Sample(totals) => {
                 for (quantile, value) in QUANTILES.iter().zip(totals.quantiles) {
                     line(&mut out, &name, labels, Some(*quantile), value);
                 }
                 line(&mut out, &format!("{name}_sum"), labels, None, totals.sum);
-                line(&mut out, &format!("{name}_count"), labels, None, totals.count as f64);
+                line(
+                    &mut out,
+                    &format!("{name}_count"),
+                    labels,
+                    None,
+                    totals.count as f64,
+                );
             }
         }
     }
     out
 }
 
-fn line(out: &mut String, name: &str, labels: &BTreeMap<String, String>, quantile: Option<f64>, value: f64) {
+fn line(
+    out: &mut String,
+    name: &str,
+    labels: &BTreeMap<String, String>,
+    quantile: Option<f64>,
+    value: f64,
+) {
     out.push_str(name);
     let quantile = quantile.map(|quantile| ("quantile".to_owned(), quantile.to_string()));
     let mut open = '{';
-    for (label, text) in labels.iter().chain(quantile.as_ref().map(|(label, text)| (label, text))) {
-        let text = text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+    for (label, text) in labels
+        .iter()
+        .chain(quantile.as_ref().map(|(label, text)| (label, text)))
+    {
+        let text = text
+            .replace('\\', "\\\\")
+            .replace('"', "\\\"")
+            .replace('\n', "\\n");
         _ = write!(out, "{open}{label}=\"{text}\"");
         open = ',';
     }
@@ -255,39 +344,90 @@ mod tests {
     use crate::model::Timestamp;
     use std::collections::BTreeMap;
 
-    const PLAIN: Names<'_> = Names { prefix: "consul", hostname: None };
+    const PLAIN: Names<'_> = Names {
+        prefix: "consul",
+        hostname: None,
+    };
 
     fn metrics() -> Vec<Metric> {
         let mut interval = Sum::default();
         for value in [2.0, 4.0, 9.0] {
             interval.add(value);
         }
-        let totals = Totals { interval, count: 4, sum: 16.0, quantiles: [4.0, 9.0, 9.0], buckets: Vec::new() };
-        let labels = BTreeMap::from([("method".to_owned(), "GET".to_owned()), ("path".to_owned(), "v1_\"kv\"_".to_owned())]);
+        let totals = Totals {
+            interval,
+            count: 4,
+            sum: 16.0,
+            quantiles: [4.0, 9.0, 9.0],
+            buckets: Vec::new(),
+        };
+        let labels = BTreeMap::from([
+            ("method".to_owned(), "GET".to_owned()),
+            ("path".to_owned(), "v1_\"kv\"_".to_owned()),
+        ]);
         vec![
-            Metric { name: "raft.peers".to_owned(), labels: BTreeMap::new(), reading: Reading::Gauge(3.0) },
+            Metric {
+                name: "raft.peers".to_owned(),
+                labels: BTreeMap::new(),
+                reading: Reading::Gauge(3.0),
+            },
             Metric::total("rpc.query", 0),
-            Metric { name: "api.http".to_owned(), labels, reading: Reading::Sample(totals) },
+            Metric {
+                name: "api.http".to_owned(),
+                labels,
+                reading: Reading::Sample(totals),
+            },
         ]
     }
 
     #[test]
     fn json_tells_of_the_last_finished_interval() {
-        let text =
-            String::from_utf8(to_json(Layout::Compact, Timestamp::from_unix_nanos(1_609_459_219_500_000_000), &PLAIN, &metrics())).unwrap();
+        let text = String::from_utf8(to_json(
+            Layout::Compact,
+            Timestamp::from_unix_nanos(1_609_459_219_500_000_000),
+            &PLAIN,
+            &metrics(),
+        ))
+        .unwrap();
         let want = r#"{"Timestamp":"2021-01-01 00:00:10 +0000 UTC","Gauges":[{"Name":"consul.raft.peers","Value":3,"Labels":{}},{"Name":"consul.rpc.query","Value":0,"Labels":{}}],"Points":[],"Counters":[],"Samples":[{"Name":"consul.api.http","Count":3,"Rate":1.5,"Sum":15,"Min":2,"Max":9,"Mean":5,"Stddev":3.605551275463989,"Labels":{"method":"GET","path":"v1_\"kv\"_"}}]}"#;
         assert_eq!(text, want);
     }
 
     #[test]
     fn the_host_is_in_the_names_of_gauges_in_json_alone() {
-        let names = Names { prefix: "m-1", hostname: Some("box") };
-        let json = String::from_utf8(to_json(Layout::Compact, Timestamp::default(), &names, &metrics())).unwrap();
-        assert!(json.contains(r#""m-1.box.raft.peers""#) && json.contains(r#""m-1.api.http""#), "{json}");
+        let names = Names {
+            prefix: "m-1",
+            hostname: Some("box"),
+        };
+        let json = String::from_utf8(to_json(
+            Layout::Compact,
+            Timestamp::default(),
+            &names,
+            &metrics(),
+        ))
+        .unwrap();
+        assert!(
+            json.contains(r#""m-1.box.raft.peers""#) && json.contains(r#""m-1.api.http""#),
+            "{json}"
+        );
         let text = to_prometheus(&names, &metrics());
-        assert!(text.contains("\nm_1_raft_peers 3\n") && !text.contains("box"), "{text}");
-        let text = to_prometheus(&Names { prefix: "1st", hostname: None }, &metrics());
-        assert!(text.contains("\n_1st_raft_peers 3\n") && !text.contains("\n1st") && !text.contains(" 1st"), "{text}");
+        assert!(
+            text.contains("\nm_1_raft_peers 3\n") && !text.contains("box"),
+            "{text}"
+        );
+        let text = to_prometheus(
+            &Names {
+                prefix: "1st",
+                hostname: None,
+            },
+            &metrics(),
+        );
+        assert!(
+            text.contains("\n_1st_raft_peers 3\n")
+                && !text.contains("\n1st")
+                && !text.contains(" 1st"),
+            "{text}"
+        );
     }
 
     #[test]

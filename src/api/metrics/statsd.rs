@@ -34,7 +34,10 @@ pub struct StatsdWriter {
 impl StatsdWriter {
     /// A writer with no previous flush.
     pub fn new(dialect: StatsdDialect) -> StatsdWriter {
-        StatsdWriter { dialect, sent: BTreeMap::new() }
+        StatsdWriter {
+            dialect,
+            sent: BTreeMap::new(),
+        }
     }
 
     /// All gauges, and what was counted and measured since the last call.
@@ -46,7 +49,10 @@ impl StatsdWriter {
             let (name, tags) = self.name_and_tags(names, metric);
             for value in deltas(before.get(&key), &metric.reading) {
                 let line = format!("{name}:{value}{tags}\n");
-                match datagrams.last_mut().filter(|last| last.len() + line.len() <= DATAGRAM) {
+                match datagrams
+                    .last_mut()
+                    .filter(|last| last.len() + line.len() <= DATAGRAM)
+                {
                     Some(last) => last.push_str(&line),
                     None => datagrams.push(line),
                 }
@@ -59,19 +65,56 @@ impl StatsdWriter {
     fn name_and_tags(&self, names: &Names<'_>, metric: &Metric) -> (String, String) {
         let StatsdDialect::Datadog(own) = &self.dialect else {
             let is_gauge = matches!(metric.reading, Reading::Gauge(_));
-            let name = if is_gauge { names.of_gauge(&metric.name) } else { names.of_sum(&metric.name) };
-            let values = metric.labels.values().filter(|value| !value.is_empty()).map(String::as_str);
-            return (sanitized(&[name.as_str()].into_iter().chain(values).collect::<Vec<_>>().join("."), ":|@#,"), String::new());
+            let name = if is_gauge {
+                names.of_gauge(&metric.name)
+            } else {
+                names.of_sum(&metric.name)
+            };
+            let values = metric
+                .labels
+                .values()
+                .filter(|value| !value.is_empty())
+                .map(String::as_str);
+            return (
+                sanitized(
+                    &[name.as_str()]
+                        .into_iter()
+                        .chain(values)
+                        .collect::<Vec<_>>()
+                        .join("."),
+                    ":|@#,",
+                ),
+                String::new(),
+            );
         };
-        let labels = metric.labels.iter().filter(|(_, value)| !value.is_empty()).map(|(label, value)| format!("{label}:{value}"));
-        let tags: Vec<String> = own.iter().cloned().chain(labels).map(|tag| sanitized(&tag, "|#,")).collect();
-        (sanitized(&names.of_sum(&metric.name), ":|@#,"), if tags.is_empty() { String::new() } else { format!("|#{}", tags.join(",")) })
+        let labels = metric
+            .labels
+            .iter()
+            .filter(|(_, value)| !value.is_empty())
+            .map(|(label, value)| format!("{label}:{value}"));
+        let tags: Vec<String> = own
+            .iter()
+            .cloned()
+            .chain(labels)
+            .map(|tag| sanitized(&tag, "|#,"))
+            .collect();
+        (
+            sanitized(&names.of_sum(&metric.name), ":|@#,"),
+            if tags.is_empty() {
+                String::new()
+            } else {
+                format!("|#{}", tags.join(","))
+            },
+        )
     }
 }
 
 /// Sanitizes user-supplied names so that they cannot terminate a field or line.
 fn sanitized(text: &str, separators: &str) -> String {
-    text.replace(|c: char| c.is_whitespace() || c.is_control() || separators.contains(c), "_")
+    text.replace(
+        |c: char| c.is_whitespace() || c.is_control() || separators.contains(c),
+        "_",
+    )
 }
 
 /// The deltas to send, with their statsd types.
@@ -79,24 +122,43 @@ fn deltas(before: Option<&Reading>, now: &Reading) -> Vec<String> {
     match (before, now) {
         (_, Reading::Gauge(value)) => vec![format!("{value}|g")],
         (Some(Reading::Total(before)), Reading::Total(total)) if total == before => Vec::new(),
-        (Some(Reading::Total(before)), Reading::Total(total)) if total > before => vec![format!("{}|c", total - before)],
+        (Some(Reading::Total(before)), Reading::Total(total)) if total > before => {
+            vec![format!("{}|c", total - before)]
+        }
         // The counter is new or was reset.
         (_, Reading::Total(total)) => vec![format!("{total}|c")],
-        (Some(Reading::Sample(before)), Reading::Sample(totals)) => durations(&before.buckets, &totals.buckets),
+        (Some(Reading::Sample(before)), Reading::Sample(totals)) => {
+            durations(&before.buckets, &totals.buckets)
+        }
         (_, Reading::Sample(totals)) => durations(&[], &totals.buckets),
     }
 }
 
 fn durations(before: &[u64], now: &[u64]) -> Vec<String> {
-    let new: Vec<u64> = now.iter().enumerate().map(|(at, count)| count.saturating_sub(before.get(at).copied().unwrap_or(0))).collect();
+    let new: Vec<u64> = now
+        .iter()
+        .enumerate()
+        .map(|(at, count)| count.saturating_sub(before.get(at).copied().unwrap_or(0)))
+        .collect();
     let count: u64 = new.iter().sum();
     let sent = count.min(MAX_VALUES);
-    let rate = if sent < count { format!("|@{}", sent as f64 / count as f64) } else { String::new() };
+    let rate = if sent < count {
+        format!("|@{}", sent as f64 / count as f64)
+    } else {
+        String::new()
+    };
     let (mut values, mut seen) = (Vec::new(), 0);
-    for (at, in_bucket) in new.into_iter().enumerate().filter(|(_, in_bucket)| *in_bucket > 0) {
+    for (at, in_bucket) in new
+        .into_iter()
+        .enumerate()
+        .filter(|(_, in_bucket)| *in_bucket > 0)
+    {
         seen += in_bucket;
         let due = (seen * sent + count / 2) / count;
-        values.resize(due as usize, format!("{:.3}|ms{rate}", value_at(at as f64 + 0.5)));
+        values.resize(
+            due as usize,
+            format!("{:.3}|ms{rate}", value_at(at as f64 + 0.5)),
+        );
     }
     values
 }
@@ -108,19 +170,34 @@ mod tests {
     use crate::model::Instant;
     use std::time::Duration;
 
-    const NAMES: Names<'_> = Names { prefix: "consul", hostname: Some("box") };
+    const NAMES: Names<'_> = Names {
+        prefix: "consul",
+        hostname: Some("box"),
+    };
 
     fn metrics(queries: u64) -> [Metric; 2] {
-        [Metric::gauge("raft.peers", 3.0), Metric::total("health.service.query", queries).labelled("service", "a:1|c\nb")]
+        [
+            Metric::gauge("raft.peers", 3.0),
+            Metric::total("health.service.query", queries).labelled("service", "a:1|c\nb"),
+        ]
     }
 
     #[test]
     fn gauges_are_sent_each_time_and_totals_by_what_is_new() {
         let mut writer = StatsdWriter::new(StatsdDialect::Plain);
-        assert_eq!(writer.datagrams(&NAMES, &metrics(5)), ["consul.box.raft.peers:3|g\nconsul.health.service.query.a_1_c_b:5|c\n"]);
-        assert_eq!(writer.datagrams(&NAMES, &metrics(5)), ["consul.box.raft.peers:3|g\n"]);
+        assert_eq!(
+            writer.datagrams(&NAMES, &metrics(5)),
+            ["consul.box.raft.peers:3|g\nconsul.health.service.query.a_1_c_b:5|c\n"]
+        );
+        assert_eq!(
+            writer.datagrams(&NAMES, &metrics(5)),
+            ["consul.box.raft.peers:3|g\n"]
+        );
         assert!(writer.datagrams(&NAMES, &metrics(7))[0].ends_with("b:2|c\n"));
-        assert!(writer.datagrams(&NAMES, &metrics(1))[0].ends_with("b:1|c\n"), "it began again");
+        assert!(
+            writer.datagrams(&NAMES, &metrics(1))[0].ends_with("b:1|c\n"),
+            "it began again"
+        );
     }
 
     #[test]
@@ -134,14 +211,27 @@ mod tests {
     fn many_durations_are_sent_as_a_few_that_are_spread_like_them() {
         let (mut writer, mut meter) = (StatsdWriter::new(StatsdDialect::Plain), Meter::default());
         let mut round = |millis: Vec<u64>| {
-            millis.into_iter().for_each(|millis| meter.record(Duration::from_millis(millis), Instant::ZERO));
-            writer.datagrams(&NAMES, &[Metric::sample("kvs.apply", meter.totals(Instant::ZERO))])
+            millis
+                .into_iter()
+                .for_each(|millis| meter.record(Duration::from_millis(millis), Instant::ZERO));
+            writer.datagrams(
+                &NAMES,
+                &[Metric::sample("kvs.apply", meter.totals(Instant::ZERO))],
+            )
         };
         let datagrams = round([vec![1; 900], vec![100; 100]].concat());
         assert!(datagrams.len() > 1 && datagrams.iter().all(|datagram| datagram.len() <= DATAGRAM));
         let lines = datagrams.concat();
         let sent = |line| lines.matches(line).count();
-        assert_eq!((sent(":0.939|ms|@0.1\n"), sent(":101.070|ms|@0.1\n"), sent("\n")), (90, 10, 100), "{lines}");
+        assert_eq!(
+            (
+                sent(":0.939|ms|@0.1\n"),
+                sent(":101.070|ms|@0.1\n"),
+                sent("\n")
+            ),
+            (90, 10, 100),
+            "{lines}"
+        );
         assert_eq!(round(vec![1]), ["consul.kvs.apply:0.939|ms\n"]);
         assert_eq!(round(vec![]), [""; 0]);
     }

@@ -4,7 +4,9 @@ use crate::api::json::Layout;
 use proptest::prelude::proptest;
 
 fn refusal(body: &str) -> (u16, String) {
-    let refused = parse(body.as_bytes()).and_then(|sent| check(&sent)).unwrap_err();
+    let refused = parse(body.as_bytes())
+        .and_then(|sent| check(&sent))
+        .unwrap_err();
     (refused.status, refused.text.into_owned())
 }
 
@@ -16,22 +18,43 @@ fn rules_are_told_in_consuls_words() {
             r#"{"Name":"8F246B77-f3e1-ff88-5b48-8ec93abf3e05","Service":{"Service":"s"}}"#,
             "Bad Name '8F246B77-f3e1-ff88-5b48-8ec93abf3e05', it must not look like a UUID",
         ),
-        (r#"{"Name":"8f246b77-f3e1-ff88-5b48-8ec93abf3e0x"}"#, "Must provide a Service name to query"),
+        (
+            r#"{"Name":"8f246b77-f3e1-ff88-5b48-8ec93abf3e0x"}"#,
+            "Must provide a Service name to query",
+        ),
         (r#"{"Name":"q"}"#, "Must provide a Service name to query"),
-        (r#"{"Name":"q","Token":"<hidden>","Service":{"Service":"s"}}"#, "Bad Token '<hidden>'"),
-        (r#"{"name":"q","SERVICE":{"Service":"s"},"DNS":{"TTL":"x"}}"#, "Bad DNS TTL 'x': "),
-        (r#"{"Name":"q","Service":{"Service":"s"},"DNS":{"TTL":"-1s"}}"#, "DNS TTL '-1s', must be >=0"),
-        (r#"{"Name":"q","Service":{"Service":"s","Failover":{"NearestN":-1}}}"#, "Bad NearestN '-1', must be >= 0"),
+        (
+            r#"{"Name":"q","Token":"<hidden>","Service":{"Service":"s"}}"#,
+            "Bad Token '<hidden>'",
+        ),
+        (
+            r#"{"name":"q","SERVICE":{"Service":"s"},"DNS":{"TTL":"x"}}"#,
+            "Bad DNS TTL 'x': ",
+        ),
+        (
+            r#"{"Name":"q","Service":{"Service":"s"},"DNS":{"TTL":"-1s"}}"#,
+            "DNS TTL '-1s', must be >=0",
+        ),
+        (
+            r#"{"Name":"q","Service":{"Service":"s","Failover":{"NearestN":-1}}}"#,
+            "Bad NearestN '-1', must be >= 0",
+        ),
         (
             r#"{"Name":"q","Service":{"Service":"s","Failover":{"NearestN":4294967296}}}"#,
             "Bad NearestN '4294967296', must be <= 4294967295",
         ),
     ] {
         let (status, refused) = refusal(body);
-        assert!(status == 500 && refused.starts_with(&format!("Invalid prepared query: {text}")), "{body}: {refused}");
+        assert!(
+            status == 500 && refused.starts_with(&format!("Invalid prepared query: {text}")),
+            "{body}: {refused}"
+        );
     }
     let (status, refused) = refusal(r#"{"Name":"q","Service":{"Bogus":1}}"#);
-    assert_eq!((status, refused.as_str()), (400, "Request decode failed: json: unknown field \"Bogus\""));
+    assert_eq!(
+        (status, refused.as_str()),
+        (400, "Request decode failed: json: unknown field \"Bogus\"")
+    );
     assert_eq!(refusal("").1, "Request decode failed: EOF");
 }
 
@@ -57,15 +80,24 @@ fn what_nobody_set_is_shown_as_null_and_what_was_set_comes_back() {
          \"Near\":\"_agent\",\"Tags\":[\"!v1\"],\"NodeMeta\":{\"a\":\"b\"},\"ServiceMeta\":{\"c\":\"d\"},\"Connect\":true},\
          \"DNS\":{\"TTL\":\"5s\"},\"CreateIndex\":3,\"ModifyIndex\":4}";
     assert_eq!(shown(full), full);
-    let targets = r#"{"Service":{"Failover":{"Targets":[{"Datacenter":"dc3","Peer":""},{"Peer":"p"}]}}}"#;
+    let targets =
+        r#"{"Service":{"Failover":{"Targets":[{"Datacenter":"dc3","Peer":""},{"Peer":"p"}]}}}"#;
     assert!(shown(targets).contains("\"Datacenters\":[\"dc3\"]"));
 }
 
 #[test]
 fn the_last_part_of_a_path_tells_what_is_asked() {
     assert_eq!(
-        [QueryPath::of("a"), QueryPath::of("a/b/execute"), QueryPath::of("/explain")],
-        [QueryPath::Itself("a"), QueryPath::Execute("a/b"), QueryPath::Explain("")]
+        [
+            QueryPath::of("a"),
+            QueryPath::of("a/b/execute"),
+            QueryPath::of("/explain")
+        ],
+        [
+            QueryPath::Itself("a"),
+            QueryPath::Execute("a/b"),
+            QueryPath::Explain("")
+        ]
     );
 }
 

@@ -4,7 +4,9 @@ use super::unread;
 use crate::api::ApiError;
 use crate::api::document::Document;
 use crate::api::json::Layout;
-use crate::config::definition::{DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape, field};
+use crate::config::definition::{
+    DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape, field,
+};
 use crate::model::duration;
 use std::time::Duration;
 
@@ -21,7 +23,10 @@ pub(super) struct Definition {
 const SPANS: [(&str, &str); 3] = [
     ("Interval", "IntervalDuration"),
     ("Timeout", "TimeoutDuration"),
-    ("DeregisterCriticalServiceAfter", "DeregisterCriticalServiceAfterDuration"),
+    (
+        "DeregisterCriticalServiceAfter",
+        "DeregisterCriticalServiceAfterDuration",
+    ),
 ];
 
 /// A field's type in Go.
@@ -78,14 +83,20 @@ const FIELDS: &[FieldSpec] = &{
     fields
 };
 
-static SHAPE: ObjectShape = ObjectShape { name: "HealthCheckDefinition", fields: &[FIELDS] };
+static SHAPE: ObjectShape = ObjectShape {
+    name: "HealthCheckDefinition",
+    fields: &[FIELDS],
+};
 
 /// Parses a `Definition`. Unknown fields are dropped, as in Consul.
 pub(super) fn read(value: &DefinitionValue) -> Result<Definition, ApiError> {
     let known = SHAPE.overlook_unknown(value);
     let fields = Fields::open(&known, &SHAPE, Dialect::Http, String::new()).map_err(unread)?;
     let json = write(&fields).map_err(unread)?;
-    Ok(Definition { json, kind: kind(&fields).map_err(unread)? })
+    Ok(Definition {
+        json,
+        kind: kind(&fields).map_err(unread)?,
+    })
 }
 
 fn write(fields: &Fields<'_>) -> Result<String, DefinitionError> {
@@ -123,26 +134,48 @@ enum DefinitionPart {
 
 impl DefinitionPart {
     fn write(to: &mut Document, part: DefinitionPart) {
-        let texts = |to: &mut Document, texts: &[String]| to.texts(texts.iter().map(String::as_str));
+        let texts =
+            |to: &mut Document, texts: &[String]| to.texts(texts.iter().map(String::as_str));
         match part {
             DefinitionPart::Text(text) => to.text(&text),
             DefinitionPart::Truth => to.truth(true),
             DefinitionPart::Number(number) => to.number(number),
             DefinitionPart::Texts(list) => texts(to, &list),
-            DefinitionPart::TextsMap(map) => to.object(map.iter().map(|(name, list)| (name.as_str(), list)), |to, list| texts(to, list)),
+            DefinitionPart::TextsMap(map) => to.object(
+                map.iter().map(|(name, list)| (name.as_str(), list)),
+                |to, list| texts(to, list),
+            ),
         }
     }
 }
 
-fn part(fields: &Fields<'_>, name: &'static str, kind: Type) -> Result<Option<DefinitionPart>, DefinitionError> {
+fn part(
+    fields: &Fields<'_>,
+    name: &'static str,
+    kind: Type,
+) -> Result<Option<DefinitionPart>, DefinitionError> {
     Ok(match kind {
-        Type::Text => Some(fields.text(name)?).filter(|text| !text.is_empty()).map(DefinitionPart::Text),
-        Type::Switch => fields.switch(name)?.filter(|on| *on).map(|_| DefinitionPart::Truth),
-        Type::Number => fields.int(name)?.filter(|number| *number != 0).map(DefinitionPart::Number),
-        Type::Texts => Some(fields.texts(name)?).filter(|list| !list.is_empty()).map(DefinitionPart::Texts),
-        Type::TextsMap => Some(fields.texts_map(name)?).filter(|map| !map.is_empty()).map(DefinitionPart::TextsMap),
+        Type::Text => Some(fields.text(name)?)
+            .filter(|text| !text.is_empty())
+            .map(DefinitionPart::Text),
+        Type::Switch => fields
+            .switch(name)?
+            .filter(|on| *on)
+            .map(|_| DefinitionPart::Truth),
+        Type::Number => fields
+            .int(name)?
+            .filter(|number| *number != 0)
+            .map(DefinitionPart::Number),
+        Type::Texts => Some(fields.texts(name)?)
+            .filter(|list| !list.is_empty())
+            .map(DefinitionPart::Texts),
+        Type::TextsMap => Some(fields.texts_map(name)?)
+            .filter(|map| !map.is_empty())
+            .map(DefinitionPart::TextsMap),
         // Unlike the other durations, this one is returned as nanoseconds.
-        Type::Span => Some(fields.span(name)?).filter(|span| *span != Duration::ZERO).map(|span| DefinitionPart::Number(nanos(span))),
+        Type::Span => Some(fields.span(name)?)
+            .filter(|span| *span != Duration::ZERO)
+            .map(|span| DefinitionPart::Number(nanos(span))),
     })
 }
 

@@ -8,10 +8,18 @@ use crate::state::nodes::NodeSpec;
 use crate::state::txn::NodeRef;
 use crate::state::{CatalogOp, Condition, TxnOp, TxnRead};
 
-static NODE_OP: ObjectShape = ObjectShape { name: "TxnNodeOp", fields: &[&[field("Verb", ""), field("Node", "")]] };
-static SERVICE_OP: ObjectShape =
-    ObjectShape { name: "TxnServiceOp", fields: &[&[field("Verb", ""), field("Node", ""), field("Service", "")]] };
-static CHECK_OP: ObjectShape = ObjectShape { name: "TxnCheckOp", fields: &[&[field("Verb", ""), field("Check", "")]] };
+static NODE_OP: ObjectShape = ObjectShape {
+    name: "TxnNodeOp",
+    fields: &[&[field("Verb", ""), field("Node", "")]],
+};
+static SERVICE_OP: ObjectShape = ObjectShape {
+    name: "TxnServiceOp",
+    fields: &[&[field("Verb", ""), field("Node", ""), field("Service", "")]],
+};
+static CHECK_OP: ObjectShape = ObjectShape {
+    name: "TxnCheckOp",
+    fields: &[&[field("Verb", ""), field("Check", "")]],
+};
 
 static NODE: ObjectShape = ObjectShape {
     name: "Node",
@@ -47,7 +55,12 @@ fn act(verb: &str, kind: &str, index: u64) -> Result<CatalogVerb, OperationError
         "cas" => CatalogVerb::Put(Condition::of_write(index)),
         "delete" => CatalogVerb::Delete(Condition::Always),
         "delete-cas" => CatalogVerb::Delete(Condition::At(index)),
-        unknown => return Err(OperationError::Change(format!("unknown {kind} verb {}", quote(unknown)))),
+        unknown => {
+            return Err(OperationError::Change(format!(
+                "unknown {kind} verb {}",
+                quote(unknown)
+            )));
+        }
     })
 }
 
@@ -75,10 +88,24 @@ pub(super) fn node(value: &DefinitionValue) -> Result<TxnOp, OperationError> {
             if address.is_empty() {
                 return Err(OperationError::Op("Must provide address".to_owned()));
             }
-            catalog(CatalogOp::PutNode { node: NodeSpec { id, name, address, tagged_addresses, meta }, condition })
+            catalog(CatalogOp::PutNode {
+                node: NodeSpec {
+                    id,
+                    name,
+                    address,
+                    tagged_addresses,
+                    meta,
+                },
+                condition,
+            })
         }
-        CatalogVerb::Get => TxnOp::Read(TxnRead::Node { node: NodeRef { id, name } }),
-        CatalogVerb::Delete(condition) => catalog(CatalogOp::DeleteNode { node: NodeRef { id, name }, condition }),
+        CatalogVerb::Get => TxnOp::Read(TxnRead::Node {
+            node: NodeRef { id, name },
+        }),
+        CatalogVerb::Delete(condition) => catalog(CatalogOp::DeleteNode {
+            node: NodeRef { id, name },
+            condition,
+        }),
     })
 }
 
@@ -94,10 +121,21 @@ pub(super) fn service(value: &DefinitionValue) -> Result<TxnOp, OperationError> 
     Ok(match act {
         CatalogVerb::Put(condition) => {
             let service = registration::with_id(spec).map_err(of_row)?;
-            catalog(CatalogOp::PutService { node, service, condition })
+            catalog(CatalogOp::PutService {
+                node,
+                service,
+                condition,
+            })
         }
-        CatalogVerb::Get => TxnOp::Read(TxnRead::Service { node, service: either(spec.id, spec.name) }),
-        CatalogVerb::Delete(condition) => catalog(CatalogOp::DeleteService { node, service: either(spec.id, spec.name), condition }),
+        CatalogVerb::Get => TxnOp::Read(TxnRead::Service {
+            node,
+            service: either(spec.id, spec.name),
+        }),
+        CatalogVerb::Delete(condition) => catalog(CatalogOp::DeleteService {
+            node,
+            service: either(spec.id, spec.name),
+            condition,
+        }),
     })
 }
 
@@ -117,8 +155,19 @@ pub(super) fn check(value: &DefinitionValue) -> Result<TxnOp, OperationError> {
     let node = node_name(&sent.node)?;
     let check = sent.of(&node).map_err(of_row)?;
     Ok(match act {
-        CatalogVerb::Put(condition) => catalog(CatalogOp::PutCheck { node, check, condition }),
-        CatalogVerb::Get => TxnOp::Read(TxnRead::Check { node, check: check.id }),
-        CatalogVerb::Delete(condition) => catalog(CatalogOp::DeleteCheck { node, check: check.id, condition }),
+        CatalogVerb::Put(condition) => catalog(CatalogOp::PutCheck {
+            node,
+            check,
+            condition,
+        }),
+        CatalogVerb::Get => TxnOp::Read(TxnRead::Check {
+            node,
+            check: check.id,
+        }),
+        CatalogVerb::Delete(condition) => catalog(CatalogOp::DeleteCheck {
+            node,
+            check: check.id,
+            condition,
+        }),
     })
 }

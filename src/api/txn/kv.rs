@@ -50,7 +50,14 @@ fn read(fields: &Fields<'_>, max: u64) -> Result<KvArguments, OperationError> {
     let value = decode(&text(fields, "Value")?)?;
     let length = value.len() as u64;
     if length > max {
-        return Err(ApiError::new(413, format!("Value for key {} is too large ({length} > {max} bytes)", quote(&key))).into());
+        return Err(ApiError::new(
+            413,
+            format!(
+                "Value for key {} is too large ({length} > {max} bytes)",
+                quote(&key)
+            ),
+        )
+        .into());
     }
     Ok(KvArguments {
         key: Key::from(key.as_str()),
@@ -63,18 +70,52 @@ fn read(fields: &Fields<'_>, max: u64) -> Result<KvArguments, OperationError> {
 }
 
 fn decode(text: &str) -> Result<Vec<u8>, ApiError> {
-    from_base64(text).map_err(|at| failed_to_parse(&format!("illegal base64 data at input byte {at}")))
+    from_base64(text)
+        .map_err(|at| failed_to_parse(&format!("illegal base64 data at input byte {at}")))
 }
 
 fn of_verb(verb: &str, sent: KvArguments) -> Result<TxnOp, OperationError> {
-    let KvArguments { key, value, flags, index, session, token } = sent;
+    let KvArguments {
+        key,
+        value,
+        flags,
+        index,
+        session,
+        token,
+    } = sent;
     Ok(match verb {
-        "set" => TxnOp::Kv(KvCommand::Put { key, value, flags, condition: Condition::Always }),
-        "cas" => TxnOp::Kv(KvCommand::Put { key, value, flags, condition: Condition::of_write(index) }),
-        "lock" => TxnOp::Kv(KvCommand::Lock { key, value, flags, session: session_id(&session)? }),
-        "unlock" => TxnOp::Kv(KvCommand::Unlock { key, value, flags, session: session_id(&session)? }),
-        "delete" => TxnOp::Kv(KvCommand::Delete { key, condition: Condition::Always }),
-        "delete-cas" => TxnOp::Kv(KvCommand::Delete { key, condition: Condition::At(index) }),
+        "set" => TxnOp::Kv(KvCommand::Put {
+            key,
+            value,
+            flags,
+            condition: Condition::Always,
+        }),
+        "cas" => TxnOp::Kv(KvCommand::Put {
+            key,
+            value,
+            flags,
+            condition: Condition::of_write(index),
+        }),
+        "lock" => TxnOp::Kv(KvCommand::Lock {
+            key,
+            value,
+            flags,
+            session: session_id(&session)?,
+        }),
+        "unlock" => TxnOp::Kv(KvCommand::Unlock {
+            key,
+            value,
+            flags,
+            session: session_id(&session)?,
+        }),
+        "delete" => TxnOp::Kv(KvCommand::Delete {
+            key,
+            condition: Condition::Always,
+        }),
+        "delete-cas" => TxnOp::Kv(KvCommand::Delete {
+            key,
+            condition: Condition::At(index),
+        }),
         "delete-tree" => TxnOp::Kv(KvCommand::DeleteTree { prefix: key }),
         "get" => TxnOp::Read(TxnRead::Get { key }),
         "get-or-empty" => TxnOp::Read(TxnRead::GetOrEmpty { key }),
@@ -83,7 +124,12 @@ fn of_verb(verb: &str, sent: KvArguments) -> Result<TxnOp, OperationError> {
         "check-session" => TxnOp::Read(TxnRead::CheckSession { key, session }),
         "check-not-exists" => TxnOp::Read(TxnRead::CheckNotExists { key }),
         "check-token" => TxnOp::Read(check_token(&key, &token)?),
-        unknown => return Err(OperationError::Read(format!("unknown KV verb {}", quote(unknown)))),
+        unknown => {
+            return Err(OperationError::Read(format!(
+                "unknown KV verb {}",
+                quote(unknown)
+            )));
+        }
     })
 }
 
@@ -95,8 +141,15 @@ fn session_id(text: &str) -> Result<SessionId, OperationError> {
 fn check_token(key: &Key, token: &str) -> Result<TxnRead, OperationError> {
     let token = LockToken::parse(token).map_err(|error| OperationError::Read(error.to_string()))?;
     if !key.is_empty() && *key != token.key {
-        let (key, of) = (String::from_utf8_lossy(key), String::from_utf8_lossy(&token.key));
-        return Err(OperationError::Read(format!("the token is one of key {}, not of {}", quote(&of), quote(&key))));
+        let (key, of) = (
+            String::from_utf8_lossy(key),
+            String::from_utf8_lossy(&token.key),
+        );
+        return Err(OperationError::Read(format!(
+            "the token is one of key {}, not of {}",
+            quote(&of),
+            quote(&key)
+        )));
     }
     Ok(TxnRead::CheckToken { token })
 }

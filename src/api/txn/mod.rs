@@ -9,7 +9,10 @@ mod write;
 pub use write::{TxnFreshness, write_reply};
 
 use super::ApiError;
-use crate::config::definition::{self as bodies, DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape, field};
+use crate::config::definition::{
+    self as bodies, DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape,
+    field,
+};
 use crate::model::SessionId;
 use crate::state::txn::TxnError;
 use crate::state::{TxnOp, TxnRead};
@@ -49,8 +52,14 @@ static OP: ObjectShape = ObjectShape {
     ]],
 };
 
-static SESSION_OP: ObjectShape = ObjectShape { name: "SessionOp", fields: &[&[field("Verb", ""), field("Session", "")]] };
-static SESSION: ObjectShape = ObjectShape { name: "Session", fields: &[&[field("ID", ""), field("Node", "")], OTHERS] };
+static SESSION_OP: ObjectShape = ObjectShape {
+    name: "SessionOp",
+    fields: &[&[field("Verb", ""), field("Session", "")]],
+};
+static SESSION: ObjectShape = ObjectShape {
+    name: "Session",
+    fields: &[&[field("ID", ""), field("Node", "")], OTHERS],
+};
 
 /// Why an operation is invalid.
 enum OperationError {
@@ -81,17 +90,25 @@ fn failed_to_parse(why: &str) -> ApiError {
 /// Classifies a catalog row's error: a malformed row rejects the body, a validation failure fails only its operation.
 fn of_row(error: ApiError) -> OperationError {
     match error.status {
-        400 => OperationError::Body(failed_to_parse(error.text.trim_start_matches("Request decode failed: "))),
+        400 => OperationError::Body(failed_to_parse(
+            error.text.trim_start_matches("Request decode failed: "),
+        )),
         _ => OperationError::Op(error.text.into_owned()),
     }
 }
 
-fn open<'a>(value: &'a DefinitionValue, shape: &'static ObjectShape) -> Result<Fields<'a>, OperationError> {
+fn open<'a>(
+    value: &'a DefinitionValue,
+    shape: &'static ObjectShape,
+) -> Result<Fields<'a>, OperationError> {
     Fields::open(value, shape, Dialect::Http, String::new()).map_err(unread)
 }
 
 /// Opens an object that may have [`OTHERS`], and rejects any namespace but the default one.
-fn open_spaced<'a>(value: &'a DefinitionValue, shape: &'static ObjectShape) -> Result<Fields<'a>, OperationError> {
+fn open_spaced<'a>(
+    value: &'a DefinitionValue,
+    shape: &'static ObjectShape,
+) -> Result<Fields<'a>, OperationError> {
     let fields = open(value, shape)?;
     bodies::refuse_enterprise(&fields).map_err(unread)?;
     Ok(fields)
@@ -112,10 +129,17 @@ fn unsigned(fields: &Fields<'_>, name: &'static str) -> Result<u64, OperationErr
 pub fn parse(body: &[u8], bounds: TxnLimits) -> Result<Txn, ApiError> {
     let value = bodies::parse(body).map_err(|error| failed_to_parse(&error.text))?;
     let DefinitionValue::List(items) = &value else {
-        return Err(failed_to_parse(&format!("json: cannot unmarshal {} into Go value of type api.TxnOps", value.json_kind())));
+        return Err(failed_to_parse(&format!(
+            "json: cannot unmarshal {} into Go value of type api.TxnOps",
+            value.json_kind()
+        )));
     };
     if items.len() > bounds.ops {
-        let text = format!("Transaction contains too many operations ({} > {})", items.len(), bounds.ops);
+        let text = format!(
+            "Transaction contains too many operations ({} > {})",
+            items.len(),
+            bounds.ops
+        );
         return Err(ApiError::new(413, text));
     }
     let (mut ops, mut errors) = (Vec::with_capacity(items.len()), Vec::new());
@@ -129,7 +153,11 @@ pub fn parse(body: &[u8], bounds: TxnLimits) -> Result<Txn, ApiError> {
             Err(OperationError::Read(what)) => ops.push(TxnOp::Read(TxnRead::Refused { what })),
         }
     }
-    Ok(if errors.is_empty() { sorted(ops) } else { Txn::Failed(errors) })
+    Ok(if errors.is_empty() {
+        sorted(ops)
+    } else {
+        Txn::Failed(errors)
+    })
 }
 
 /// Classifies the transaction as read-only or writing.
@@ -140,7 +168,9 @@ fn sorted(ops: Vec<TxnOp>) -> Txn {
     }
     let read = |op| match op {
         TxnOp::Read(read) => Some(read),
-        TxnOp::Kv(_) | TxnOp::Catalog(_) | TxnOp::DestroySession { .. } | TxnOp::Refused { .. } => None,
+        TxnOp::Kv(_) | TxnOp::Catalog(_) | TxnOp::DestroySession { .. } | TxnOp::Refused { .. } => {
+            None
+        }
     };
     Txn::Reads(ops.into_iter().filter_map(read).collect())
 }
@@ -165,7 +195,9 @@ fn operation(item: &DefinitionValue, bounds: TxnLimits) -> Result<Option<TxnOp>,
     }
     match (fields.given("Session"), fields.given("Intention")) {
         (Some(value), _) => session(value).map(Some),
-        (None, Some(_)) => Err(OperationError::Op("Connect must be enabled in order to use this endpoint".to_owned())),
+        (None, Some(_)) => Err(OperationError::Op(
+            "Connect must be enabled in order to use this endpoint".to_owned(),
+        )),
         (None, None) => Ok(None),
     }
 }
@@ -174,7 +206,10 @@ fn session(value: &DefinitionValue) -> Result<TxnOp, OperationError> {
     let fields = open(value, &SESSION_OP)?;
     let verb = text(&fields, "Verb")?;
     if verb != "delete" {
-        return Err(OperationError::Change(format!("unknown Session verb {}", crate::model::quote(&verb))));
+        return Err(OperationError::Change(format!(
+            "unknown Session verb {}",
+            crate::model::quote(&verb)
+        )));
     }
     let id = match fields.given("Session") {
         Some(session) => text(&open_spaced(session, &SESSION)?, "ID")?,

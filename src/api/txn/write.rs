@@ -23,7 +23,12 @@ pub struct TxnFreshness {
 }
 
 /// Writes the response. `freshness` is set for a read-only transaction.
-pub fn write_reply(to: &mut Document, reply: &TxnReply, freshness: Option<TxnFreshness>, datacenter: &Datacenter) {
+pub fn write_reply(
+    to: &mut Document,
+    reply: &TxnReply,
+    freshness: Option<TxnFreshness>,
+    datacenter: &Datacenter,
+) {
     match reply {
         TxnReply::Done(rows) => {
             to.raw("{\"Results\":");

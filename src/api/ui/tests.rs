@@ -10,14 +10,33 @@ use std::sync::Arc;
 
 fn node(name: &str) -> Node {
     let name = NodeName::parse(name).unwrap();
-    let spec = NodeSpec { id: None, name, address: "10.0.0.1".to_owned(), tagged_addresses: BTreeMap::new(), meta: BTreeMap::new() };
-    Node { spec, create_index: 1, modify_index: 1 }
+    let spec = NodeSpec {
+        id: None,
+        name,
+        address: "10.0.0.1".to_owned(),
+        tagged_addresses: BTreeMap::new(),
+        meta: BTreeMap::new(),
+    };
+    Node {
+        spec,
+        create_index: 1,
+        modify_index: 1,
+    }
 }
 
 fn service(node: &Node, id: &str, name: &str, tags: &[&str]) -> Arc<Service> {
     let meta = [("external-source".to_owned(), "nomad".to_owned())].into();
     let tags = tags.iter().map(|tag| (*tag).to_owned()).collect();
-    Arc::new(Service::new(&node.spec.name, &ServiceSpec { tags, meta, ..ServiceSpec::new(id, name) }, 1, 1))
+    Arc::new(Service::new(
+        &node.spec.name,
+        &ServiceSpec {
+            tags,
+            meta,
+            ..ServiceSpec::new(id, name)
+        },
+        1,
+        1,
+    ))
 }
 
 fn check(node: &Node, id: &str, status: &str, service: Option<&Service>) -> Arc<Check> {
@@ -32,7 +51,11 @@ fn check(node: &Node, id: &str, status: &str, service: Option<&Service>) -> Arc<
 #[test]
 fn a_service_sums_up_its_instances_and_a_nodes_check_counts_once_for_it() {
     let (one, other) = (node("n1"), node("n2"));
-    let services = [service(&one, "a", "web", &["x"]), service(&one, "b", "web", &["y", "x"]), service(&one, "db", "db", &[])];
+    let services = [
+        service(&one, "a", "web", &["x"]),
+        service(&one, "b", "web", &["y", "x"]),
+        service(&one, "db", "db", &[]),
+    ];
     let checks = [
         check(&one, "n", "passing", None),
         check(&one, "a", "warning", Some(&services[0])),
@@ -48,17 +71,28 @@ fn a_service_sums_up_its_instances_and_a_nodes_check_counts_once_for_it() {
     let rest = r#""GatewayConfig":{},"TransparentProxy":false,"ConnectedWithProxy":false,"ConnectedWithGateway":false}"#;
     let db = r#"{"Name":"db","Datacenter":"dc1","Tags":null,"Nodes":["n1"],"ExternalSources":["nomad"],"InstanceCount":1,"ChecksPassing":1,"ChecksWarning":0,"ChecksCritical":0,"#;
     let web = r#"{"Name":"web","Datacenter":"dc1","Tags":["x","y"],"Nodes":["n1","n1","n2"],"ExternalSources":["nomad"],"InstanceCount":3,"ChecksPassing":1,"ChecksWarning":1,"ChecksCritical":1,"#;
-    assert_eq!(String::from_utf8(to.finish(Layout::Compact)).unwrap(), format!("[{db}{rest},{web}{rest}]"));
+    assert_eq!(
+        String::from_utf8(to.finish(Layout::Compact)).unwrap(),
+        format!("[{db}{rest},{web}{rest}]")
+    );
 }
 
 #[test]
 fn a_node_is_shown_with_all_that_belongs_to_it() {
     let one = node("n1");
     let mut to = Document::default();
-    write_whole_node(&mut to, &one, &[service(&one, "a", "web", &[])], &[check(&one, "n", "passing", None)]);
+    write_whole_node(
+        &mut to,
+        &one,
+        &[service(&one, "a", "web", &[])],
+        &[check(&one, "n", "passing", None)],
+    );
     let text = String::from_utf8(to.finish(Layout::Compact)).unwrap();
-    let begin =
-        r#"{"ID":"","Node":"n1","Address":"10.0.0.1","TaggedAddresses":null,"Meta":null,"Services":[{"ID":"a","Service":"web","Tags":null"#;
+    let begin = r#"{"ID":"","Node":"n1","Address":"10.0.0.1","TaggedAddresses":null,"Meta":null,"Services":[{"ID":"a","Service":"web","Tags":null"#;
     assert!(text.starts_with(begin), "{text}");
-    assert!(text.contains(r#""Checks":[{"Node":"n1","CheckID":"n""#) && text.contains(r#""ServiceTags":null"#), "{text}");
+    assert!(
+        text.contains(r#""Checks":[{"Node":"n1","CheckID":"n""#)
+            && text.contains(r#""ServiceTags":null"#),
+        "{text}"
+    );
 }

@@ -48,8 +48,17 @@ pub(super) struct AclApi<'a> {
 impl<'a> AclApi<'a> {
     /// Validates `-format` up front: failing later could create a token whose secret is never printed.
     pub fn of(call: &'a Invocation<'_>) -> Result<AclApi<'a>, String> {
-        let unknown = |_| format!("Unknown format: {}; there are pretty and json", call.args.value("format").unwrap_or_default());
-        Ok(AclApi { format: OutputFormat::of(&call.args).map_err(unknown)?, client: call.client()?, args: &call.args })
+        let unknown = |_| {
+            format!(
+                "Unknown format: {}; there are pretty and json",
+                call.args.value("format").unwrap_or_default()
+            )
+        };
+        Ok(AclApi {
+            format: OutputFormat::of(&call.args).map_err(unknown)?,
+            client: call.client()?,
+            args: &call.args,
+        })
     }
 
     /// The value of a flag, unless it is empty.
@@ -58,17 +67,30 @@ impl<'a> AclApi<'a> {
     }
 
     pub fn required(&self, flag: &str) -> Result<&'a str, String> {
-        self.flag(flag).ok_or_else(|| format!("Missing required '-{flag}' flag"))
+        self.flag(flag)
+            .ok_or_else(|| format!("Missing required '-{flag}' flag"))
     }
 
     /// Returns the response, or null if the object does not exist.
     pub fn send(&self, method: &'static str, path: &str, body: &Value) -> Result<Value, String> {
-        let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
+        let body = if body.is_null() {
+            Vec::new()
+        } else {
+            body.to_string().into_bytes()
+        };
         let query = QueryParams::default()
             .with_server_flags(self.args)
             .with_some("expanded", self.args.is_on("expanded").then_some("true"))
-            .with_some("authmethod", self.flag("method").filter(|_| method == "GET"));
-        let response = self.client.send(method, &format!("/v1/acl/{}", crate::cli::client::path(path)), query, body)?;
+            .with_some(
+                "authmethod",
+                self.flag("method").filter(|_| method == "GET"),
+            );
+        let response = self.client.send(
+            method,
+            &format!("/v1/acl/{}", crate::cli::client::path(path)),
+            query,
+            body,
+        )?;
         match response.status {
             200 => decoded(&response.body),
             404 if method == "GET" && response.index.is_some() => Ok(Value::Null),
@@ -84,7 +106,9 @@ impl<'a> AclApi<'a> {
     pub fn whole_id(&self, kind: AclKind, beginning: &str) -> Result<String, String> {
         match (kind, beginning) {
             (AclKind::Token, "anonymous") => return Ok(ANONYMOUS_TOKEN.to_string()),
-            (AclKind::Policy, "global-management") => return Ok(crate::acl::GLOBAL_MANAGEMENT.to_string()),
+            (AclKind::Policy, "global-management") => {
+                return Ok(crate::acl::GLOBAL_MANAGEMENT.to_string());
+            }
             _ if beginning.len() == ID_LENGTH => return Ok(beginning.to_owned()),
             _ => {}
         }
@@ -100,13 +124,28 @@ impl<'a> AclApi<'a> {
         if kind == AclKind::AuthMethod {
             return Ok(name.to_owned());
         }
-        self.only(kind, |_, found| found.eq_ignore_ascii_case(name), format!("No such {kind} with name {name}"))
+        self.only(
+            kind,
+            |_, found| found.eq_ignore_ascii_case(name),
+            format!("No such {kind} with name {name}"),
+        )
     }
 
-    fn only(&self, kind: AclKind, is_meant: impl Fn(&str, &str) -> bool, none: String) -> Result<String, String> {
-        let id = if kind == AclKind::Token { "AccessorID" } else { "ID" };
+    fn only(
+        &self,
+        kind: AclKind,
+        is_meant: impl Fn(&str, &str) -> bool,
+        none: String,
+    ) -> Result<String, String> {
+        let id = if kind == AclKind::Token {
+            "AccessorID"
+        } else {
+            "ID"
+        };
         let found = self.get(kind.words()[1]).and_then(|rows| {
-            let mut meant = items(&rows).iter().filter(|row| is_meant(text(&row[id]), text(&row["Name"])));
+            let mut meant = items(&rows)
+                .iter()
+                .filter(|row| is_meant(text(&row[id]), text(&row["Name"])));
             match (meant.next(), meant.next()) {
                 (Some(row), None) => Ok(text(&row[id]).to_owned()),
                 (Some(_), Some(_)) => Err(format!("Partial {kind} ID is not unique")),
@@ -127,6 +166,7 @@ pub(super) fn items(value: &Value) -> &[Value] {
 
 /// Resolves an argument: `@FILE` reads a file, `-` reads standard input, anything else is literal.
 pub(super) fn content(call: &Invocation<'_>, argument: &str) -> Result<String, String> {
-    let bytes = crate::cli::kv::content(call, argument).map_err(|error| error.trim_start_matches("Error! ").to_owned())?;
+    let bytes = crate::cli::kv::content(call, argument)
+        .map_err(|error| error.trim_start_matches("Error! ").to_owned())?;
     decode_text(bytes).map_err(|error| error.to_string())
 }

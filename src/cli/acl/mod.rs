@@ -15,7 +15,10 @@ use super::call::{Action, CliCommand, Invocation};
 use super::client::{CLIENT_FLAGS, SERVER_FLAGS};
 use super::report::{CommandResult, FORMAT};
 use api::AclKind::{AuthMethod, BindingRule, Policy, Role, Token};
-use flags::{ACCESSOR, DESCRIPTION, GRANTS, ID, NAME, NEW_TOKEN, NO_MERGE, POLICY, ROLES, SHOWN, TEMPLATE_UPDATE, TOKEN_UPDATE};
+use flags::{
+    ACCESSOR, DESCRIPTION, GRANTS, ID, NAME, NEW_TOKEN, NO_MERGE, POLICY, ROLES, SHOWN,
+    TEMPLATE_UPDATE, TOKEN_UPDATE,
+};
 
 const fn command(
     name: &'static str,
@@ -24,7 +27,14 @@ const fn command(
     flags: fn() -> Vec<FlagSpec>,
     run: fn(&Invocation<'_>) -> CommandResult,
 ) -> CliCommand {
-    CliCommand { name, arguments: "", about, example, flags, action: Action::Report(run) }
+    CliCommand {
+        name,
+        arguments: "",
+        about,
+        example,
+        flags,
+        action: Action::Report(run),
+    }
 }
 
 /// The flags in `own`, plus the connection flags.
@@ -47,7 +57,13 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         || with(&[&[NAME]]),
         |call| rows::delete(call, AuthMethod),
     ),
-    command("acl auth-method list", "Lists the auth methods.", "", || with(&[SHOWN]), |call| rows::list(call, AuthMethod)),
+    command(
+        "acl auth-method list",
+        "Lists the auth methods.",
+        "",
+        || with(&[SHOWN]),
+        |call| rows::list(call, AuthMethod),
+    ),
     command(
         "acl auth-method read",
         "Shows an auth method.",
@@ -69,7 +85,13 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         || with(&[&[flags::METHOD, DESCRIPTION], flags::BINDING_RULE, SHOWN]),
         |call| rows::create(call, BindingRule),
     ),
-    command("acl binding-rule delete", "Deletes a binding rule.", "-id=5f3e", || with(&[&[ID]]), |call| rows::delete(call, BindingRule)),
+    command(
+        "acl binding-rule delete",
+        "Deletes a binding rule.",
+        "-id=5f3e",
+        || with(&[&[ID]]),
+        |call| rows::delete(call, BindingRule),
+    ),
     command(
         "acl binding-rule list",
         "Lists the binding rules.",
@@ -77,7 +99,13 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         || with(&[&[flags::METHOD], SHOWN]),
         |call| rows::list(call, BindingRule),
     ),
-    command("acl binding-rule read", "Shows a binding rule.", "-id=5f3e", || with(&[&[ID], SHOWN]), |call| rows::read(call, BindingRule)),
+    command(
+        "acl binding-rule read",
+        "Shows a binding rule.",
+        "-id=5f3e",
+        || with(&[&[ID], SHOWN]),
+        |call| rows::read(call, BindingRule),
+    ),
     command(
         "acl binding-rule update",
         "Updates a binding rule.",
@@ -87,7 +115,13 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     ),
     CliCommand {
         arguments: "[SECRET_FILE|-]",
-        ..command("acl bootstrap", "Creates the initial management token.", "", || with(&[&[FORMAT]]), others::bootstrap)
+        ..command(
+            "acl bootstrap",
+            "Creates the initial management token.",
+            "",
+            || with(&[&[FORMAT]]),
+            others::bootstrap,
+        )
     },
     command(
         "acl policy create",
@@ -96,8 +130,20 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         || with(&[POLICY, SHOWN]),
         |call| rows::create(call, Policy),
     ),
-    command("acl policy delete", "Deletes a policy.", "-name=app", || with(&[&[ID, NAME]]), |call| rows::delete(call, Policy)),
-    command("acl policy list", "Lists the policies.", "", || with(&[SHOWN]), |call| rows::list(call, Policy)),
+    command(
+        "acl policy delete",
+        "Deletes a policy.",
+        "-name=app",
+        || with(&[&[ID, NAME]]),
+        |call| rows::delete(call, Policy),
+    ),
+    command(
+        "acl policy list",
+        "Lists the policies.",
+        "",
+        || with(&[SHOWN]),
+        |call| rows::list(call, Policy),
+    ),
     command(
         "acl policy read",
         "Shows a policy with its rules.",
@@ -119,21 +165,58 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         || with(&[&[NAME, DESCRIPTION], GRANTS, SHOWN]),
         |call| rows::create(call, Role),
     ),
-    command("acl role delete", "Deletes a role.", "-name=deployer", || with(&[&[ID, NAME]]), |call| rows::delete(call, Role)),
-    command("acl role list", "Lists the roles.", "", || with(&[SHOWN]), |call| rows::list(call, Role)),
-    command("acl role read", "Shows a role.", "-name=deployer", || with(&[&[ID, NAME], SHOWN]), |call| rows::read(call, Role)),
+    command(
+        "acl role delete",
+        "Deletes a role.",
+        "-name=deployer",
+        || with(&[&[ID, NAME]]),
+        |call| rows::delete(call, Role),
+    ),
+    command(
+        "acl role list",
+        "Lists the roles.",
+        "",
+        || with(&[SHOWN]),
+        |call| rows::list(call, Role),
+    ),
+    command(
+        "acl role read",
+        "Shows a role.",
+        "-name=deployer",
+        || with(&[&[ID, NAME], SHOWN]),
+        |call| rows::read(call, Role),
+    ),
     command(
         "acl role update",
         "Updates a role, adding the given policies and identities.",
         "-id=5f3e -service-identity=web",
-        || with(&[&[ID, NAME, DESCRIPTION, NO_MERGE], GRANTS, TEMPLATE_UPDATE, SHOWN]),
+        || {
+            with(&[
+                &[ID, NAME, DESCRIPTION, NO_MERGE],
+                GRANTS,
+                TEMPLATE_UPDATE,
+                SHOWN,
+            ])
+        },
         |call| rows::update(call, Role),
     ),
     CliCommand {
         arguments: "agent|default|dns|recovery|replication|config_file_service_registration SECRET|@FILE|-",
-        ..command("acl set-agent-token", "Sets one of the agent's own tokens.", "agent @agent.token", || with(&[]), others::set_agent_token)
+        ..command(
+            "acl set-agent-token",
+            "Sets one of the agent's own tokens.",
+            "agent @agent.token",
+            || with(&[]),
+            others::set_agent_token,
+        )
     },
-    command("acl templated-policy list", "Lists the policy templates.", "", || with(&[SHOWN]), others::list_templates),
+    command(
+        "acl templated-policy list",
+        "Lists the policy templates.",
+        "",
+        || with(&[SHOWN]),
+        others::list_templates,
+    ),
     command(
         "acl templated-policy preview",
         "Shows the policy that a template expands to.",
@@ -162,8 +245,20 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         || with(&[NEW_TOKEN, GRANTS, ROLES, SHOWN]),
         |call| rows::create(call, Token),
     ),
-    command("acl token delete", "Revokes a token.", "-id=5f3e", || with(&[ACCESSOR]), |call| rows::delete(call, Token)),
-    command("acl token list", "Lists the tokens.", "", || with(&[SHOWN]), |call| rows::list(call, Token)),
+    command(
+        "acl token delete",
+        "Revokes a token.",
+        "-id=5f3e",
+        || with(&[ACCESSOR]),
+        |call| rows::delete(call, Token),
+    ),
+    command(
+        "acl token list",
+        "Lists the tokens.",
+        "",
+        || with(&[SHOWN]),
+        |call| rows::list(call, Token),
+    ),
     command(
         "acl token read",
         "Shows a token.",
@@ -175,7 +270,16 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         "acl token update",
         "Updates a token, replacing the given policies, roles or identities.",
         "-id=5f3e -append-policy-name=app",
-        || with(&[ACCESSOR, TOKEN_UPDATE, GRANTS, TEMPLATE_UPDATE, ROLES, SHOWN]),
+        || {
+            with(&[
+                ACCESSOR,
+                TOKEN_UPDATE,
+                GRANTS,
+                TEMPLATE_UPDATE,
+                ROLES,
+                SHOWN,
+            ])
+        },
         |call| rows::update(call, Token),
     ),
     CliCommand {
@@ -207,5 +311,10 @@ pub(super) const LOGIN: CliCommand = command(
     || with(&[flags::LOGIN]),
     auth::login,
 );
-pub(super) const LOGOUT: CliCommand =
-    command("logout", "Revokes the token of a login.", "-token-file=agent.token", || with(&[]), auth::logout);
+pub(super) const LOGOUT: CliCommand = command(
+    "logout",
+    "Revokes the token of a login.",
+    "-token-file=agent.token",
+    || with(&[]),
+    auth::logout,
+);

@@ -18,30 +18,50 @@ pub(super) fn create(call: &Invocation<'_>, kind: AclKind) -> CommandResult {
         AclKind::BindingRule => &["method", "bind-name"],
         AclKind::Token | AclKind::Policy | AclKind::Role => &[],
     };
-    needed.iter().try_for_each(|flag| api.required(flag).map(drop))?;
+    needed
+        .iter()
+        .try_for_each(|flag| api.required(flag).map(drop))?;
     if matches!(kind, AclKind::Policy | AclKind::Role) && api.flag("name").is_none() {
-        return Err(format!("Missing require '-name' flag\n'muster acl {kind} create -help' lists its flags"));
+        return Err(format!(
+            "Missing require '-name' flag\n'muster acl {kind} create -help' lists its flags"
+        ));
     }
     let row = with_flags(call, &api, kind, json!({}))?;
     if matches!(kind, AclKind::Token | AclKind::Role) && grants::is_empty(&row) {
-        let roles = if kind == AclKind::Token { "-role-name, -role-id, " } else { "" };
+        let roles = if kind == AclKind::Token {
+            "-role-name, -role-id, "
+        } else {
+            ""
+        };
         return Err(format!(
             "Cannot create a {kind} without specifying -policy-name, -policy-id, {roles}-service-identity, or -node-identity at least once"
         ));
     }
-    let created = api.send("PUT", kind.words()[0], &row).map_err(|why| format!("Failed to create new {kind}: {why}"))?;
+    let created = api
+        .send("PUT", kind.words()[0], &row)
+        .map_err(|why| format!("Failed to create new {kind}: {why}"))?;
     Ok(print::one(&api, kind, created))
 }
 
 pub(super) fn read(call: &Invocation<'_>, kind: AclKind) -> CommandResult {
     let api = connect(call)?;
     let row = match (kind, api.flag("id"), api.flag("name")) {
-        _ if call.args.is_on("self") => api.get("token/self").map_err(|why| format!("Error reading token: {why}"))?,
+        _ if call.args.is_on("self") => api
+            .get("token/self")
+            .map_err(|why| format!("Error reading token: {why}"))?,
         (AclKind::Role, None, Some(name)) => {
-            let found = api.get(&format!("role/name/{name}")).map_err(|why| format!("Error reading role {name:?}: {why}"))?;
-            Some(found).filter(|row| !row.is_null()).ok_or_else(|| format!("Role not found with name {name:?}"))?
+            let found = api
+                .get(&format!("role/name/{name}"))
+                .map_err(|why| format!("Error reading role {name:?}: {why}"))?;
+            Some(found)
+                .filter(|row| !row.is_null())
+                .ok_or_else(|| format!("Role not found with name {name:?}"))?
         }
-        _ => fetch(&api, kind, &selected(&api, kind)?.ok_or_else(|| nothing_selected(kind))?)?,
+        _ => fetch(
+            &api,
+            kind,
+            &selected(&api, kind)?.ok_or_else(|| nothing_selected(kind))?,
+        )?,
     };
     Ok(print::one(&api, kind, row))
 }
@@ -50,7 +70,8 @@ pub(super) fn update(call: &Invocation<'_>, kind: AclKind) -> CommandResult {
     let api = connect(call)?;
     let id = match kind {
         AclKind::Policy => selected(&api, kind)?.ok_or_else(|| nothing_selected(kind))?,
-        AclKind::AuthMethod => selected(&api, kind)?.ok_or("Cannot update an auth method without specifying the -name parameter")?,
+        AclKind::AuthMethod => selected(&api, kind)?
+            .ok_or("Cannot update an auth method without specifying the -name parameter")?,
         AclKind::Token | AclKind::Role | AclKind::BindingRule => id_to_update(&api, kind)?,
     };
     let before = fetch(&api, kind, &id)?;
@@ -63,52 +84,77 @@ pub(super) fn update(call: &Invocation<'_>, kind: AclKind) -> CommandResult {
         (true, _) => json!({}),
     };
     let row = with_flags(call, &api, kind, kept)?;
-    let after = api.send("PUT", &path(kind, &id), &row).map_err(|why| format!("Error updating {kind} {id:?}: {why}"))?;
+    let after = api
+        .send("PUT", &path(kind, &id), &row)
+        .map_err(|why| format!("Error updating {kind} {id:?}: {why}"))?;
     let lost = grants::lost(&before, &after).join(", ");
-    let lost_rules = !text(&before["Rules"]).trim().is_empty() && text(&after["Rules"]).trim().is_empty();
+    let lost_rules =
+        !text(&before["Rules"]).trim().is_empty() && text(&after["Rules"]).trim().is_empty();
     let mut report = print::one(&api, kind, after);
     if lost_rules {
         report.err = "Warning: the policy has no rules any more.\n".to_owned();
     }
     if kind == AclKind::Token && !lost.is_empty() && !call.args.is_on("no-merge") {
-        report.err = format!("Warning: the token no longer has {lost}. The -merge-* and -append-* flags add to what a token has.\n");
+        report.err = format!(
+            "Warning: the token no longer has {lost}. The -merge-* and -append-* flags add to what a token has.\n"
+        );
     }
     Ok(report)
 }
 
 pub(super) fn delete(call: &Invocation<'_>, kind: AclKind) -> CommandResult {
     let api = connect(call)?;
-    let missing = if kind == AclKind::Role { "Must specify the -id or -name parameters" } else { nothing_selected(kind) };
+    let missing = if kind == AclKind::Role {
+        "Must specify the -id or -name parameters"
+    } else {
+        nothing_selected(kind)
+    };
     let id = selected(&api, kind)?.ok_or(missing)?;
-    api.send("DELETE", &path(kind, &id), &Value::Null).map_err(|why| format!("Error deleting {kind} {id:?}: {why}"))?;
-    Ok(Report::line(format!("{} {id:?} deleted successfully", kind.words()[2])))
+    api.send("DELETE", &path(kind, &id), &Value::Null)
+        .map_err(|why| format!("Error deleting {kind} {id:?}: {why}"))?;
+    Ok(Report::line(format!(
+        "{} {id:?} deleted successfully",
+        kind.words()[2]
+    )))
 }
 
 pub(super) fn list(call: &Invocation<'_>, kind: AclKind) -> CommandResult {
     let api = connect(call)?;
-    let rows = api.get(kind.words()[1]).map_err(|why| format!("Failed to retrieve the {kind} list: {why}"))?;
+    let rows = api
+        .get(kind.words()[1])
+        .map_err(|why| format!("Failed to retrieve the {kind} list: {why}"))?;
     Ok(print::list(&api, kind, &rows))
 }
 
 pub(super) fn clone_token(call: &Invocation<'_>) -> CommandResult {
     let api = connect(call)?;
     let path = format!("token/{}/clone", id_to_update(&api, AclKind::Token)?);
-    let clone =
-        api.send("PUT", &path, &json!({"Description": api.flag("description")})).map_err(|why| format!("Error cloning token: {why}"))?;
+    let clone = api
+        .send(
+            "PUT",
+            &path,
+            &json!({"Description": api.flag("description")}),
+        )
+        .map_err(|why| format!("Error cloning token: {why}"))?;
     Ok(print::one(&api, AclKind::Token, clone))
 }
 
 fn by_id(api: &AclApi<'_>, kind: AclKind) -> Option<Result<String, String>> {
-    api.flag("id").or(api.flag("accessor-id")).map(|id| api.whole_id(kind, id))
+    api.flag("id")
+        .or(api.flag("accessor-id"))
+        .map(|id| api.whole_id(kind, id))
 }
 
 /// Resolves `-id`, or else `-name`, to an ID.
 fn selected(api: &AclApi<'_>, kind: AclKind) -> Result<Option<String>, String> {
-    by_id(api, kind).or_else(|| api.flag("name").map(|name| api.id_of(kind, name))).transpose()
+    by_id(api, kind)
+        .or_else(|| api.flag("name").map(|name| api.id_of(kind, name)))
+        .transpose()
 }
 
 fn id_to_update(api: &AclApi<'_>, kind: AclKind) -> Result<String, String> {
-    by_id(api, kind).ok_or_else(|| format!("Cannot update a {kind} without specifying the -id parameter"))?
+    by_id(api, kind)
+        .ok_or_else(|| format!("Cannot update a {kind} without specifying the -id parameter"))?
 }
 
 fn nothing_selected(kind: AclKind) -> &'static str {
@@ -124,13 +170,26 @@ fn path(kind: AclKind, id: &str) -> String {
 }
 
 fn fetch(api: &AclApi<'_>, kind: AclKind, id: &str) -> Result<Value, String> {
-    let row = api.get(&path(kind, id)).map_err(|why| format!("Error reading {kind} {id:?}: {why}"))?;
-    let key = if kind == AclKind::AuthMethod { "name" } else { "ID" };
-    Some(row).filter(Value::is_object).ok_or_else(|| format!("{} not found with {key} {id:?}", kind.words()[2]))
+    let row = api
+        .get(&path(kind, id))
+        .map_err(|why| format!("Error reading {kind} {id:?}: {why}"))?;
+    let key = if kind == AclKind::AuthMethod {
+        "name"
+    } else {
+        "ID"
+    };
+    Some(row)
+        .filter(Value::is_object)
+        .ok_or_else(|| format!("{} not found with {key} {id:?}", kind.words()[2]))
 }
 
 /// Applies all flags to `row`.
-fn with_flags(call: &Invocation<'_>, api: &AclApi<'_>, kind: AclKind, mut row: Value) -> Result<Value, String> {
+fn with_flags(
+    call: &Invocation<'_>,
+    api: &AclApi<'_>,
+    kind: AclKind,
+    mut row: Value,
+) -> Result<Value, String> {
     let texts = [
         ("name", "Name"),
         ("description", "Description"),
@@ -152,10 +211,16 @@ fn with_flags(call: &Invocation<'_>, api: &AclApi<'_>, kind: AclKind, mut row: V
         }
     }
     if let Some(rules) = call.args.value("rules") {
-        row["Rules"] = content(call, rules).map_err(|why| format!("Error loading rules: {why}"))?.into();
+        row["Rules"] = content(call, rules)
+            .map_err(|why| format!("Error loading rules: {why}"))?
+            .into();
     }
     if call.args.value("valid-datacenter").is_some() {
-        row["Datacenters"] = call.args.values("valid-datacenter").filter(|name| !name.is_empty()).collect();
+        row["Datacenters"] = call
+            .args
+            .values("valid-datacenter")
+            .filter(|name| !name.is_empty())
+            .collect();
     }
     if call.args.is_on("local") {
         row["Local"] = true.into();

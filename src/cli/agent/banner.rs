@@ -8,25 +8,67 @@ use std::net::SocketAddr;
 /// The agent's identity and addresses.
 pub(in crate::cli) fn banner(config: &Config, id: NodeId) -> String {
     let addresses = |list: &[SocketAddr]| {
-        let ips: std::collections::BTreeSet<_> = list.iter().map(|addr| addr.ip().to_string()).collect();
-        let sockets = config.listen.http_sockets.iter().map(|path| format!("unix://{}", path.display()));
+        let ips: std::collections::BTreeSet<_> =
+            list.iter().map(|addr| addr.ip().to_string()).collect();
+        let sockets = config
+            .listen
+            .http_sockets
+            .iter()
+            .map(|path| format!("unix://{}", path.display()));
         ips.into_iter().chain(sockets).collect::<Vec<_>>().join(" ")
     };
-    let port = |list: &[SocketAddr]| list.first().map_or("-1".to_owned(), |addr| addr.port().to_string());
-    let wan = config.listen.serf_wan.map_or("-1".to_owned(), |addr| addr.port().to_string());
-    let https = config.listen.https.first().map(|addr| format!("HTTPS: {}, ", addr.port())).unwrap_or_default();
+    let port = |list: &[SocketAddr]| {
+        list.first()
+            .map_or("-1".to_owned(), |addr| addr.port().to_string())
+    };
+    let wan = config
+        .listen
+        .serf_wan
+        .map_or("-1".to_owned(), |addr| addr.port().to_string());
+    let https = config
+        .listen
+        .https
+        .first()
+        .map(|addr| format!("HTTPS: {}, ", addr.port()))
+        .unwrap_or_default();
     let clients = [&config.listen.http[..], &config.listen.https].concat();
     let rows = [
         ("Version", format!("'{VERSION}'")),
         ("Node ID", format!("'{id}'")),
         ("Node name", format!("'{}'", config.node_name)),
-        ("Datacenter", format!("'{}' (Segment: '{}')", config.datacenter, if config.server { "<all>" } else { "" })),
-        ("Server", format!("{} (Bootstrap: {})", config.server, config.bootstrap_expect == 1)),
+        (
+            "Datacenter",
+            format!(
+                "'{}' (Segment: '{}')",
+                config.datacenter,
+                if config.server { "<all>" } else { "" }
+            ),
+        ),
+        (
+            "Server",
+            format!(
+                "{} (Bootstrap: {})",
+                config.server,
+                config.bootstrap_expect == 1
+            ),
+        ),
         (
             "Client Addr",
-            format!("[{}] (HTTP: {}, {https}DNS: {})", addresses(&clients), port(&config.listen.http), port(&config.listen.dns)),
+            format!(
+                "[{}] (HTTP: {}, {https}DNS: {})",
+                addresses(&clients),
+                port(&config.listen.http),
+                port(&config.listen.dns)
+            ),
         ),
-        ("Cluster Addr", format!("{} (LAN: {}, WAN: {wan})", config.advertise_addr, config.listen.serf_lan.port())),
+        (
+            "Cluster Addr",
+            format!(
+                "{} (LAN: {}, WAN: {wan})",
+                config.advertise_addr,
+                config.listen.serf_lan.port()
+            ),
+        ),
         ("Encrypt", encrypted(config)),
     ];
     let mut text = "==> Muster agent running!\n".to_owned();
@@ -38,7 +80,10 @@ pub(in crate::cli) fn banner(config: &Config, id: NodeId) -> String {
 /// The encryption status, in the format of Consul's banner.
 fn encrypted(config: &Config) -> String {
     let (gossip, tls) = (config.encryption.key.is_some(), &config.tls);
-    format!("Gossip: {gossip}, TLS-Outgoing: {}, TLS-Incoming: {}", tls.verify_outgoing, tls.rpc.verify_incoming)
+    format!(
+        "Gossip: {gossip}, TLS-Outgoing: {}, TLS-Incoming: {}",
+        tls.verify_outgoing, tls.rpc.verify_incoming
+    )
 }
 
 #[cfg(test)]
@@ -49,8 +94,18 @@ mod tests {
 
     #[test]
     fn the_banner_says_who_serves_where() {
-        let host = Host { name: "box".to_owned(), ..Host::default() };
-        let config = load(&Sources { profile: DefaultsProfile::Dev, ..Sources::default() }, &host).unwrap();
+        let host = Host {
+            name: "box".to_owned(),
+            ..Host::default()
+        };
+        let config = load(
+            &Sources {
+                profile: DefaultsProfile::Dev,
+                ..Sources::default()
+            },
+            &host,
+        )
+        .unwrap();
         let text = banner(&config, NodeId::from_u128(7));
         for line in [
             "==> Muster agent running!",

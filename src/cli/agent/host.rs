@@ -16,7 +16,13 @@ pub(in crate::cli) fn raise_open_files() {
     let wanted = now.maximum.map_or(OPEN_FILES, |hard| hard.min(OPEN_FILES));
     if now.current.is_some_and(|soft| soft < wanted) {
         // Best effort: if the limit cannot be raised, run with the current one.
-        let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), ..now });
+        let _ = setrlimit(
+            Resource::Nofile,
+            Rlimit {
+                current: Some(wanted),
+                ..now
+            },
+        );
     }
 }
 
@@ -34,12 +40,25 @@ pub(super) fn ask() -> Host {
             IfAddr::V6(address) => address.prefixlen,
         },
         is_up: interface.is_oper_up(),
-        on_default_route: if interface.ip().is_ipv4() { &over_v4 } else { &over_v6 }.as_ref() == Some(&interface.name),
+        on_default_route: if interface.ip().is_ipv4() {
+            &over_v4
+        } else {
+            &over_v6
+        }
+        .as_ref()
+            == Some(&interface.name),
         interface_flags: flags_of(&interface.name),
         interface: interface.name,
     });
-    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    Host { name, addresses: addresses.collect(), resolvers: of_host() }
+    let name = rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned();
+    Host {
+        name,
+        addresses: addresses.collect(),
+        resolvers: of_host(),
+    }
 }
 
 /// The flags of an interface, which Linux shows as `0x1003`. `eth0:1` is another name of `eth0`.
@@ -61,25 +80,51 @@ pub(in crate::cli) struct DefaultRoute {
 /// mask). Addresses are hexadecimal, in memory byte order. Of several routes, the system uses the one with the lowest
 /// metric.
 pub(in crate::cli) fn default_route(table: &str) -> Option<DefaultRoute> {
-    let routes = table.lines().skip(1).filter_map(|line| match line.split_whitespace().collect::<Vec<_>>().as_slice() {
-        [name, "00000000", gateway, flags, _, _, metric, "00000000", ..] if is_usable(flags) => {
-            let gateway = u32::from_str_radix(gateway, 16).ok()?.to_ne_bytes().into();
-            Some((metric.parse::<u32>().ok()?, DefaultRoute { interface: (*name).to_owned(), gateway }))
+    let routes = table.lines().skip(1).filter_map(|line| {
+        match line.split_whitespace().collect::<Vec<_>>().as_slice() {
+            [
+                name,
+                "00000000",
+                gateway,
+                flags,
+                _,
+                _,
+                metric,
+                "00000000",
+                ..,
+            ] if is_usable(flags) => {
+                let gateway = u32::from_str_radix(gateway, 16).ok()?.to_ne_bytes().into();
+                Some((
+                    metric.parse::<u32>().ok()?,
+                    DefaultRoute {
+                        interface: (*name).to_owned(),
+                        gateway,
+                    },
+                ))
+            }
+            _ => None,
         }
-        _ => None,
     });
-    routes.min_by_key(|(metric, _)| *metric).map(|(_, route)| route)
+    routes
+        .min_by_key(|(metric, _)| *metric)
+        .map(|(_, route)| route)
 }
 
 /// The interface of the default route from the table of IPv6 routes, which has no heading and hexadecimal metrics:
 /// destination and the length of its prefix, source and the length of its prefix, gateway, metric, two counters, flags,
 /// name.
 fn default_interface_v6(table: &str) -> Option<String> {
-    let routes = table.lines().filter_map(|line| match line.split_whitespace().collect::<Vec<_>>().as_slice() {
-        [_, "00", _, "00", _, metric, _, _, flags, name] if is_usable(flags) => Some((u32::from_str_radix(metric, 16).ok()?, *name)),
-        _ => None,
+    let routes = table.lines().filter_map(|line| {
+        match line.split_whitespace().collect::<Vec<_>>().as_slice() {
+            [_, "00", _, "00", _, metric, _, _, flags, name] if is_usable(flags) => {
+                Some((u32::from_str_radix(metric, 16).ok()?, *name))
+            }
+            _ => None,
+        }
     });
-    routes.min_by_key(|(metric, _)| *metric).map(|(_, name)| name.to_owned())
+    routes
+        .min_by_key(|(metric, _)| *metric)
+        .map(|(_, name)| name.to_owned())
 }
 
 /// Whether a route with these hexadecimal flags is up (`RTF_UP`) and not a reject route (`RTF_REJECT`).
@@ -99,24 +144,44 @@ mod tests {
             cable0\t00000000\t0100000A\t0003\t0\t0\t600\t00000000\t0\t0\t0\n\
             wlan0\t00000000\t0101A8C0\t0003\t0\t0\t100\t00000000\t0\t0\t0\n\
             eth1\t000011AC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0\n";
-        let gateway = if cfg!(target_endian = "little") { Ipv4Addr::new(192, 168, 1, 1) } else { Ipv4Addr::new(1, 1, 168, 192) };
-        assert_eq!(default_route(table), Some(DefaultRoute { interface: "wlan0".to_owned(), gateway }));
+        let gateway = if cfg!(target_endian = "little") {
+            Ipv4Addr::new(192, 168, 1, 1)
+        } else {
+            Ipv4Addr::new(1, 1, 168, 192)
+        };
+        assert_eq!(
+            default_route(table),
+            Some(DefaultRoute {
+                interface: "wlan0".to_owned(),
+                gateway
+            })
+        );
         let interface = |table: &str| default_route(table).map(|route| route.interface);
-        assert_eq!(interface(&table.replace("\t600\t", "\t20\t")).as_deref(), Some("cable0"));
+        assert_eq!(
+            interface(&table.replace("\t600\t", "\t20\t")).as_deref(),
+            Some("cable0")
+        );
         assert_eq!(interface(""), None);
     }
 
     #[test]
     fn ipv6_routes_count_by_their_hexadecimal_metric() {
         let (zero, router) = ("0".repeat(32), "fe800000000000000000000000000001");
-        let route = |length, metric, flags, name| format!("{zero} {length} {zero} 00 {router} {metric} 00000001 00000000 {flags} {name}\n");
+        let route = |length, metric, flags, name| {
+            format!(
+                "{zero} {length} {zero} 00 {router} {metric} 00000001 00000000 {flags} {name}\n"
+            )
+        };
         let table = [
             route("00", "00000400", "00000003", "cable0"),
             route("00", "0000006a", "00000003", "wlan0"),
             route("40", "00000001", "00000001", "eth1"),
             route("00", "00000001", "00200200", "lo"),
         ];
-        assert_eq!(default_interface_v6(&table.concat()).as_deref(), Some("wlan0"));
+        assert_eq!(
+            default_interface_v6(&table.concat()).as_deref(),
+            Some("wlan0")
+        );
         assert_eq!(default_interface_v6(&table[2..].concat()), None);
     }
 
@@ -124,7 +189,14 @@ mod tests {
     fn this_machine_has_a_name_and_a_loopback() {
         let host = ask();
         assert!(!host.name.is_empty());
-        let loopback = host.addresses.iter().find(|address| address.ip.is_loopback()).unwrap();
-        assert!(loopback.interface_flags.is_none_or(|flags| flags & 8 == 8), "IFF_LOOPBACK");
+        let loopback = host
+            .addresses
+            .iter()
+            .find(|address| address.ip.is_loopback())
+            .unwrap();
+        assert!(
+            loopback.interface_flags.is_none_or(|flags| flags & 8 == 8),
+            "IFF_LOOPBACK"
+        );
     }
 }

@@ -15,8 +15,16 @@ use sources::SOURCE_FLAGS;
 /// The flags that name configuration sources, and the flags that set keys.
 pub(super) fn flags() -> Vec<FlagSpec> {
     let of_key = Flag::all().iter().map(|flag| {
-        let (about, default) = if flag.has_effect() { (flag.about, flag.default_value()) } else { (NO_EFFECT, "") };
-        if flag.is_switch() { switch(flag.name, about) } else { value(flag.name, flag.placeholder(), about).or(default) }
+        let (about, default) = if flag.has_effect() {
+            (flag.about, flag.default_value())
+        } else {
+            (NO_EFFECT, "")
+        };
+        if flag.is_switch() {
+            switch(flag.name, about)
+        } else {
+            value(flag.name, flag.placeholder(), about).or(default)
+        }
     });
     let mut flags: Vec<FlagSpec> = SOURCE_FLAGS.iter().copied().chain(of_key).collect();
     flags.sort_by_key(|flag| flag.name);
@@ -27,12 +35,22 @@ pub(super) fn flags() -> Vec<FlagSpec> {
 pub(super) fn configuration(args: &Args) -> Result<Config, String> {
     if !args.words.is_empty() {
         // Redact a stray gossip key, as left by `-encrypt= KEY`.
-        let shown =
-            args.words.iter().map(|word| if crate::model::GossipKey::parse(word).is_ok() { crate::model::Secret::HIDDEN } else { word });
-        return Err(format!("Unexpected extra arguments: {:?}. Flags begin with a dash", shown.collect::<Vec<_>>()));
+        let shown = args.words.iter().map(|word| {
+            if crate::model::GossipKey::parse(word).is_ok() {
+                crate::model::Secret::HIDDEN
+            } else {
+                word
+            }
+        });
+        return Err(format!(
+            "Unexpected extra arguments: {:?}. Flags begin with a dash",
+            shown.collect::<Vec<_>>()
+        ));
     }
     let sources = sources::read(args)?;
-    load(&sources, &host::ask()).map(super::docker::with_second_dns_port).map_err(|e| e.to_string())
+    load(&sources, &host::ask())
+        .map(super::docker::with_second_dns_port)
+        .map_err(|e| e.to_string())
 }
 
 /// Loads configuration files as an agent would, for `validate`.

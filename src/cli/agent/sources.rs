@@ -13,27 +13,64 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 
 /// Flags that name configuration sources rather than set a key.
 pub(super) const SOURCE_FLAGS: &[FlagSpec] = &[
-    value("config-dir", "dir", "Load the .json and .hcl files of this directory in lexical order. May be repeated."),
-    value("config-env", "name", "Load HCL or JSON from this environment variable, if it is set. May be repeated."),
-    value("config-file", "file", "Load this .json or .hcl file. May be repeated."),
-    value("config-format", "json|hcl", "Format of all configuration files.").or("by file extension"),
-    switch("dev", "Run a disposable single-server cluster on loopback, for development."),
-    value("hcl", "string", "Inline HCL that overrides files and flags. May be repeated."),
+    value(
+        "config-dir",
+        "dir",
+        "Load the .json and .hcl files of this directory in lexical order. May be repeated.",
+    ),
+    value(
+        "config-env",
+        "name",
+        "Load HCL or JSON from this environment variable, if it is set. May be repeated.",
+    ),
+    value(
+        "config-file",
+        "file",
+        "Load this .json or .hcl file. May be repeated.",
+    ),
+    value(
+        "config-format",
+        "json|hcl",
+        "Format of all configuration files.",
+    )
+    .or("by file extension"),
+    switch(
+        "dev",
+        "Run a disposable single-server cluster on loopback, for development.",
+    ),
+    value(
+        "hcl",
+        "string",
+        "Inline HCL that overrides files and flags. May be repeated.",
+    ),
 ];
 
 /// Reads everything `args` names.
 pub(in crate::cli) fn read(args: &Args) -> Result<Sources, String> {
-    let mut sources =
-        Sources { profile: if args.is_on("dev") { DefaultsProfile::Dev } else { DefaultsProfile::Production }, ..Sources::default() };
-    let format = args.value("config-format").map(SourceFormat::parse).transpose().map_err(|e| e.to_string())?;
+    let mut sources = Sources {
+        profile: if args.is_on("dev") {
+            DefaultsProfile::Dev
+        } else {
+            DefaultsProfile::Production
+        },
+        ..Sources::default()
+    };
+    let format = args
+        .value("config-format")
+        .map(SourceFormat::parse)
+        .transpose()
+        .map_err(|e| e.to_string())?;
     for (name, given) in &args.flags {
         match *name {
             "config-file" | "config-dir" => read_path(Path::new(given), format, &mut sources)?,
-            "config-env" => sources.files.extend(read_variable(given, std::env::var_os(given))?),
+            "config-env" => sources
+                .files
+                .extend(read_variable(given, std::env::var_os(given))?),
             "hcl" => sources.fragments.push(given.clone()),
             "config-format" | "dev" => {}
             name => {
-                let flag = Flag::find(name).expect("the command's flags are these and those of keys");
+                let flag =
+                    Flag::find(name).expect("the command's flags are these and those of keys");
                 sources.flags.push((flag, given.clone()));
             }
         }
@@ -43,32 +80,62 @@ pub(in crate::cli) fn read(args: &Args) -> Result<Sources, String> {
 
 /// The configuration in an environment variable; `None` if it is unset or empty.
 fn read_variable(name: &str, value: Option<OsString>) -> Result<Option<ConfigSource>, String> {
-    let Some(value) = value.filter(|value| !value.is_empty()) else { return Ok(None) };
-    let text = value.into_string().map_err(|_| format!("failed to read the variable {name}: not UTF-8"))?;
-    Ok(Some(ConfigSource { name: name.to_owned(), format: SourceFormat::Hcl, text }))
+    let Some(value) = value.filter(|value| !value.is_empty()) else {
+        return Ok(None);
+    };
+    let text = value
+        .into_string()
+        .map_err(|_| format!("failed to read the variable {name}: not UTF-8"))?;
+    Ok(Some(ConfigSource {
+        name: name.to_owned(),
+        format: SourceFormat::Hcl,
+        text,
+    }))
 }
 
 /// Adds the source that an argument names: a file or directory, or `-` for standard input, parsed as HCL (which
 /// includes JSON). `@FILE` is accepted too, as in other commands.
-pub(in crate::cli) fn read_argument(argument: &str, format: Option<SourceFormat>, sources: &mut Sources) -> Result<(), String> {
+pub(in crate::cli) fn read_argument(
+    argument: &str,
+    format: Option<SourceFormat>,
+    sources: &mut Sources,
+) -> Result<(), String> {
     if argument == "-" {
-        sources.files.push(read_file(Path::new("/dev/stdin"), format.unwrap_or(SourceFormat::Hcl))?);
+        sources.files.push(read_file(
+            Path::new("/dev/stdin"),
+            format.unwrap_or(SourceFormat::Hcl),
+        )?);
         return Ok(());
     }
     let path = Path::new(argument);
-    let marked = argument.strip_prefix('@').map(Path::new).filter(|file| !path.exists() && file.exists());
+    let marked = argument
+        .strip_prefix('@')
+        .map(Path::new)
+        .filter(|file| !path.exists() && file.exists());
     read_path(marked.unwrap_or(path), format, sources)
 }
 
 /// Adds the file at `path`, or the `.json` and `.hcl` files of that directory. Other files and subdirectories are
 /// skipped and reported.
-fn read_path(path: &Path, format: Option<SourceFormat>, sources: &mut Sources) -> Result<(), String> {
+fn read_path(
+    path: &Path,
+    format: Option<SourceFormat>,
+    sources: &mut Sources,
+) -> Result<(), String> {
     let failed = |e: std::io::Error| format!("failed to read {}: {e}", path.display());
     sources.paths.push(path.to_owned());
     if !fs::metadata(path).map_err(failed)?.is_dir() {
-        let named = format.or_else(|| SourceFormat::of_file(&path.to_string_lossy().to_ascii_lowercase()));
-        let rule = || format!("failed to read {}: its name must end in .json or .hcl, or -config-format must be set", path.display());
-        sources.files.push(read_file(path, named.ok_or_else(rule)?)?);
+        let named =
+            format.or_else(|| SourceFormat::of_file(&path.to_string_lossy().to_ascii_lowercase()));
+        let rule = || {
+            format!(
+                "failed to read {}: its name must end in .json or .hcl, or -config-format must be set",
+                path.display()
+            )
+        };
+        sources
+            .files
+            .push(read_file(path, named.ok_or_else(rule)?)?);
         return Ok(());
     }
     let mut paths = Vec::new();
@@ -79,7 +146,11 @@ fn read_path(path: &Path, format: Option<SourceFormat>, sources: &mut Sources) -
     let (mut files, mut dirs) = (Vec::new(), Vec::new());
     for file in paths {
         let named = SourceFormat::of_file(&file.to_string_lossy()).map(|own| format.unwrap_or(own));
-        let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let name = file
+            .file_name()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .into_owned();
         match named {
             // Kubernetes stores mounted files in directories whose names start with `..`, and symlinks to them.
             _ if file.is_dir() && name.starts_with("..") => {}
@@ -88,9 +159,16 @@ fn read_path(path: &Path, format: Option<SourceFormat>, sources: &mut Sources) -
             None => files.push(name),
         }
     }
-    for (names, why) in [(files, "names must end in .json or .hcl"), (dirs, "subdirectories are not searched")] {
+    for (names, why) in [
+        (files, "names must end in .json or .hcl"),
+        (dirs, "subdirectories are not searched"),
+    ] {
         if !names.is_empty() {
-            sources.skipped.push(format!("not read in {}: {}: {why}", path.display(), names.join(", ")));
+            sources.skipped.push(format!(
+                "not read in {}: {}: {why}",
+                path.display(),
+                names.join(", ")
+            ));
         }
     }
     Ok(())
@@ -100,12 +178,18 @@ fn read_file(path: &Path, format: SourceFormat) -> Result<ConfigSource, String> 
     let failed = |e: &dyn std::fmt::Display| format!("failed to read {}: {e}", path.display());
     let mut bytes = Vec::new();
     let file = fs::File::open(path).map_err(|e| failed(&e))?;
-    file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes).map_err(|e| failed(&e))?;
+    file.take(MAX_FILE_BYTES + 1)
+        .read_to_end(&mut bytes)
+        .map_err(|e| failed(&e))?;
     if bytes.len() as u64 > MAX_FILE_BYTES {
         return Err(failed(&format!("longer than {MAX_FILE_BYTES} bytes")));
     }
     let text = decode_text(bytes).map_err(|e| failed(&e))?;
-    Ok(ConfigSource { name: path.display().to_string(), format, text })
+    Ok(ConfigSource {
+        name: path.display().to_string(),
+        format,
+        text,
+    })
 }
 
 #[cfg(test)]
@@ -123,9 +207,13 @@ mod tests {
 
     impl TestDir {
         fn new(name: &str, files: &[(&str, &str)]) -> TestDir {
-            let dir = TestDir(std::env::temp_dir().join(format!("muster-sources-{}-{name}", std::process::id())));
+            let dir = TestDir(
+                std::env::temp_dir().join(format!("muster-sources-{}-{name}", std::process::id())),
+            );
             fs::create_dir_all(dir.0.join("below.hcl")).unwrap();
-            files.iter().for_each(|(name, text)| fs::write(dir.0.join(name), text).unwrap());
+            files
+                .iter()
+                .for_each(|(name, text)| fs::write(dir.0.join(name), text).unwrap());
             dir
         }
     }
@@ -138,38 +226,85 @@ mod tests {
 
     #[test]
     fn a_directories_files_are_read_in_the_order_of_their_names() {
-        let dir = TestDir::new("order", &[("b.hcl", "2"), ("a.json", "1"), ("README.md", "3"), ("c.json~", "4")]);
+        let dir = TestDir::new(
+            "order",
+            &[
+                ("b.hcl", "2"),
+                ("a.json", "1"),
+                ("README.md", "3"),
+                ("c.json~", "4"),
+            ],
+        );
         let files = read_path(&dir.0, None).unwrap();
-        let actual: Vec<_> = files.iter().map(|file| (file.text.as_str(), file.format)).collect();
-        assert_eq!(actual, [("1", SourceFormat::Json), ("2", SourceFormat::Hcl)]);
+        let actual: Vec<_> = files
+            .iter()
+            .map(|file| (file.text.as_str(), file.format))
+            .collect();
+        assert_eq!(
+            actual,
+            [("1", SourceFormat::Json), ("2", SourceFormat::Hcl)]
+        );
         let files = read_path(&dir.0, Some(SourceFormat::Hcl)).unwrap();
         assert!(files.iter().all(|file| file.format == SourceFormat::Hcl));
         let mut sources = Sources::default();
         super::read_path(&dir.0, None, &mut sources).unwrap();
-        let actual: Vec<&str> = sources.skipped.iter().filter_map(|text| text.split(": ").nth(1)).collect();
+        let actual: Vec<&str> = sources
+            .skipped
+            .iter()
+            .filter_map(|text| text.split(": ").nth(1))
+            .collect();
         assert_eq!(actual, ["README.md, c.json~", "below.hcl"]);
     }
 
     #[test]
     fn a_variable_holds_configuration_or_nothing() {
         use std::os::unix::ffi::OsStringExt;
-        let read = |value: Option<&[u8]>| super::read_variable("LOCAL", value.map(|bytes| std::ffi::OsString::from_vec(bytes.to_vec())));
+        let read = |value: Option<&[u8]>| {
+            super::read_variable(
+                "LOCAL",
+                value.map(|bytes| std::ffi::OsString::from_vec(bytes.to_vec())),
+            )
+        };
         assert_eq!((read(None), read(Some(b""))), (Ok(None), Ok(None)));
         let source = read(Some(br#"{"server": true}"#)).unwrap().unwrap();
-        assert_eq!((source.name.as_str(), source.text.as_str()), ("LOCAL", r#"{"server": true}"#));
-        assert_eq!(read(Some(&[0xff])), Err("failed to read the variable LOCAL: not UTF-8".to_owned()));
+        assert_eq!(
+            (source.name.as_str(), source.text.as_str()),
+            ("LOCAL", r#"{"server": true}"#)
+        );
+        assert_eq!(
+            read(Some(&[0xff])),
+            Err("failed to read the variable LOCAL: not UTF-8".to_owned())
+        );
     }
 
     #[test]
     fn a_file_of_unknown_kind_or_missing_is_refused_by_name() {
         let dir = TestDir::new("kinds", &[("a.conf", ""), ("b.hcl", "x"), ("c.json", "")]);
         let error = read_path(&dir.0.join("a.conf"), None).unwrap_err();
-        assert!(error.ends_with("a.conf: its name must end in .json or .hcl, or -config-format must be set"), "{error}");
-        assert_eq!(read_path(&dir.0.join("a.conf"), Some(SourceFormat::Json)).unwrap().len(), 1);
+        assert!(
+            error.ends_with(
+                "a.conf: its name must end in .json or .hcl, or -config-format must be set"
+            ),
+            "{error}"
+        );
+        assert_eq!(
+            read_path(&dir.0.join("a.conf"), Some(SourceFormat::Json))
+                .unwrap()
+                .len(),
+            1
+        );
         let marked = format!("@{}", dir.0.join("c.json").display());
         assert_eq!(read_path(Path::new(&marked), None).unwrap().len(), 1);
-        assert!(read_path(&dir.0.join("none.hcl"), None).unwrap_err().contains("none.hcl: No such file"));
+        assert!(
+            read_path(&dir.0.join("none.hcl"), None)
+                .unwrap_err()
+                .contains("none.hcl: No such file")
+        );
         fs::write(dir.0.join("b.hcl"), [0xff]).unwrap();
-        assert!(read_path(&dir.0.join("b.hcl"), None).unwrap_err().contains("not UTF-8"));
+        assert!(
+            read_path(&dir.0.join("b.hcl"), None)
+                .unwrap_err()
+                .contains("not UTF-8")
+        );
     }
 }

@@ -20,8 +20,15 @@ pub(super) struct LoadTarget {
 
 impl LoadTarget {
     pub fn new(address: &HttpAddress, template: &HttpRequest) -> Arc<LoadTarget> {
-        let headers: String = template.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
-        Arc::new(LoadTarget { headers: format!("Host: {}\r\n{headers}", address.authority()), address: address.clone() })
+        let headers: String = template
+            .headers
+            .iter()
+            .map(|(name, value)| format!("{name}: {value}\r\n"))
+            .collect();
+        Arc::new(LoadTarget {
+            headers: format!("Host: {}\r\n{headers}", address.authority()),
+            address: address.clone(),
+        })
     }
 }
 
@@ -35,7 +42,12 @@ pub(super) struct LoadConnection {
 
 impl LoadConnection {
     pub fn new(target: &Arc<LoadTarget>) -> LoadConnection {
-        LoadConnection { target: target.clone(), stream: None, buffer: Vec::new(), response: HttpResponse::default() }
+        LoadConnection {
+            target: target.clone(),
+            stream: None,
+            buffer: Vec::new(),
+            response: HttpResponse::default(),
+        }
     }
 
     /// `line` is the method and the target, in pieces. Any status but 200 is an error.
@@ -46,24 +58,43 @@ impl LoadConnection {
 
     pub async fn send(&mut self, line: &[&str], body: &[u8]) -> Result<(), String> {
         self.buffer.clear();
-        line.iter().chain(&[" HTTP/1.1\r\n", &self.target.headers]).for_each(|piece| self.buffer.extend_from_slice(piece.as_bytes()));
+        line.iter()
+            .chain(&[" HTTP/1.1\r\n", &self.target.headers])
+            .for_each(|piece| self.buffer.extend_from_slice(piece.as_bytes()));
         if !body.is_empty() {
-            _ = Write::write_fmt(&mut self.buffer, format_args!("Content-Length: {}\r\n", body.len()));
+            _ = Write::write_fmt(
+                &mut self.buffer,
+                format_args!("Content-Length: {}\r\n", body.len()),
+            );
         }
-        [b"\r\n", body].iter().for_each(|piece| self.buffer.extend_from_slice(piece));
+        [b"\r\n", body]
+            .iter()
+            .for_each(|piece| self.buffer.extend_from_slice(piece));
         let failed = |error| unanswered(&self.target.address, &error);
         let mut stream = match self.stream.take() {
             Some(stream) => stream,
-            None => Box::pin(connect(&self.target.address)).await.map_err(failed)?,
+            None => Box::pin(connect(&self.target.address))
+                .await
+                .map_err(failed)?,
         };
-        stream.write_all(&self.buffer).await.and(stream.flush().await).map_err(failed)?;
+        stream
+            .write_all(&self.buffer)
+            .await
+            .and(stream.flush().await)
+            .map_err(failed)?;
         self.stream = Some(stream);
         Ok(())
     }
 
     pub async fn receive(&mut self) -> Result<(), String> {
-        self.read_response().await.map_err(|error| unanswered(&self.target.address, &error))?;
-        if self.response.status == 200 { Ok(()) } else { Err(unexpected(&self.response)) }
+        self.read_response()
+            .await
+            .map_err(|error| unanswered(&self.target.address, &error))?;
+        if self.response.status == 200 {
+            Ok(())
+        } else {
+            Err(unexpected(&self.response))
+        }
     }
 
     async fn read_response(&mut self) -> io::Result<()> {
@@ -72,16 +103,20 @@ impl LoadConnection {
         while self.buffer.len() <= MAX_RESPONSE_BYTES {
             self.buffer.reserve(READ_BYTES);
             if stream.read_buf(&mut self.buffer).await? == 0 {
-                return Err(io::Error::other("it closed the connection, as it does beyond limits.http_max_conns_per_client"));
+                return Err(io::Error::other(
+                    "it closed the connection, as it does beyond limits.http_max_conns_per_client",
+                ));
             }
-            if let Status::Complete(stays_open) =
-                parse(&self.buffer, &mut self.response).ok_or_else(|| io::Error::other("the response is not HTTP/1.1"))?
+            if let Status::Complete(stays_open) = parse(&self.buffer, &mut self.response)
+                .ok_or_else(|| io::Error::other("the response is not HTTP/1.1"))?
             {
                 self.stream = stays_open.then_some(stream);
                 return Ok(());
             }
         }
-        Err(io::Error::other(format!("the response is longer than {MAX_RESPONSE_BYTES} bytes")))
+        Err(io::Error::other(format!(
+            "the response is longer than {MAX_RESPONSE_BYTES} bytes"
+        )))
     }
 }
 
@@ -89,9 +124,22 @@ impl LoadConnection {
 fn parse(bytes: &[u8], response: &mut HttpResponse) -> Option<Status<bool>> {
     let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
     let mut head = httparse::Response::new(&mut headers);
-    let Status::Complete(start) = head.parse(bytes).ok()? else { return Some(Status::Partial) };
-    let header = |name: &str| str::from_utf8(head.headers.iter().find(|header| header.name.eq_ignore_ascii_case(name))?.value).ok();
-    (response.status, response.index) = (head.code?, header("x-consul-index").and_then(|index| index.parse().ok()));
+    let Status::Complete(start) = head.parse(bytes).ok()? else {
+        return Some(Status::Partial);
+    };
+    let header = |name: &str| {
+        str::from_utf8(
+            head.headers
+                .iter()
+                .find(|header| header.name.eq_ignore_ascii_case(name))?
+                .value,
+        )
+        .ok()
+    };
+    (response.status, response.index) = (
+        head.code?,
+        header("x-consul-index").and_then(|index| index.parse().ok()),
+    );
     response.body.clear();
     let mut rest = &bytes[start..];
     match header("content-length") {
@@ -100,8 +148,12 @@ fn parse(bytes: &[u8], response: &mut HttpResponse) -> Option<Status<bool>> {
         None if header("transfer-encoding").is_none() => return Some(Status::Complete(false)),
         None if !rest.ends_with(b"\r\n\r\n") => return Some(Status::Partial),
         None => loop {
-            let Status::Complete((start, size)) = httparse::parse_chunk_size(rest).ok()? else { return Some(Status::Partial) };
-            let Some((chunk, [_, _, after @ ..])) = rest[start..].split_at_checked(size.try_into().ok()?) else {
+            let Status::Complete((start, size)) = httparse::parse_chunk_size(rest).ok()? else {
+                return Some(Status::Partial);
+            };
+            let Some((chunk, [_, _, after @ ..])) =
+                rest[start..].split_at_checked(size.try_into().ok()?)
+            else {
                 return Some(Status::Partial);
             };
             if chunk.is_empty() {
@@ -111,7 +163,10 @@ fn parse(bytes: &[u8], response: &mut HttpResponse) -> Option<Status<bool>> {
             rest = after;
         },
     }
-    Some(Status::Complete(head.version == Some(1) && header("connection").is_none_or(|value| !value.eq_ignore_ascii_case("close"))))
+    Some(Status::Complete(
+        head.version == Some(1)
+            && header("connection").is_none_or(|value| !value.eq_ignore_ascii_case("close")),
+    ))
 }
 
 #[cfg(test)]
@@ -121,13 +176,34 @@ mod tests {
     #[test]
     fn a_response_is_complete_at_its_last_byte_and_not_before() {
         for (rest, stays_open) in [
-            ("Content-Length: 5\r\nConnection: close\r\n\r\na\r\n\r\n", false),
-            ("Transfer-Encoding: chunked\r\n\r\n3\r\na\r\n\r\n2\r\n\r\n\r\n0\r\n\r\n", true),
+            (
+                "Content-Length: 5\r\nConnection: close\r\n\r\na\r\n\r\n",
+                false,
+            ),
+            (
+                "Transfer-Encoding: chunked\r\n\r\n3\r\na\r\n\r\n2\r\n\r\n\r\n0\r\n\r\n",
+                true,
+            ),
         ] {
-            let (bytes, mut response) = (format!("HTTP/1.1 200 OK\r\nX-Consul-Index: 7\r\n{rest}").into_bytes(), HttpResponse::default());
-            (0..bytes.len()).for_each(|end| assert_eq!(parse(&bytes[..end], &mut response), Some(Status::Partial), "{end}"));
-            assert_eq!(parse(&bytes, &mut response), Some(Status::Complete(stays_open)));
-            assert_eq!((response.status, response.index, &response.body[..]), (200, Some(7), &b"a\r\n\r\n"[..]));
+            let (bytes, mut response) = (
+                format!("HTTP/1.1 200 OK\r\nX-Consul-Index: 7\r\n{rest}").into_bytes(),
+                HttpResponse::default(),
+            );
+            (0..bytes.len()).for_each(|end| {
+                assert_eq!(
+                    parse(&bytes[..end], &mut response),
+                    Some(Status::Partial),
+                    "{end}"
+                )
+            });
+            assert_eq!(
+                parse(&bytes, &mut response),
+                Some(Status::Complete(stays_open))
+            );
+            assert_eq!(
+                (response.status, response.index, &response.body[..]),
+                (200, Some(7), &b"a\r\n\r\n"[..])
+            );
         }
         assert_eq!(parse(b"SSH-2.0\r\n", &mut HttpResponse::default()), None);
     }

@@ -20,16 +20,42 @@ use std::time::Duration;
 use workload::{BenchKind, Workload};
 
 const LOAD_FLAGS: &[FlagSpec] = &[
-    value("duration", "duration", "How long to send requests, up to 24h.").or("10s"),
+    value(
+        "duration",
+        "duration",
+        "How long to send requests, up to 24h.",
+    )
+    .or("10s"),
     value("connections", "number", "Concurrent requests, or watchers.").or("16"),
-    value("rate", "number", "Requests per second in total; 0 is closed-loop.").or("0"),
-    value("prefix", "name", "Begins the names of the keys, node and service that it creates.").or("muster-bench"),
-    switch("yes", "Do not ask before loading a cluster that holds data."),
+    value(
+        "rate",
+        "number",
+        "Requests per second in total; 0 is closed-loop.",
+    )
+    .or("0"),
+    value(
+        "prefix",
+        "name",
+        "Begins the names of the keys, node and service that it creates.",
+    )
+    .or("muster-bench"),
+    switch(
+        "yes",
+        "Do not ask before loading a cluster that holds data.",
+    ),
     FORMAT,
 ];
-const READ_FLAGS: &[FlagSpec] = &[switch("stale", "Send stale reads."), switch("consistent", "Send consistent reads.")];
+const READ_FLAGS: &[FlagSpec] = &[
+    switch("stale", "Send stale reads."),
+    switch("consistent", "Send consistent reads."),
+];
 const KV_FLAGS: &[FlagSpec] = &[
-    value("writes", "percent", "The share of requests that are writes.").or("0"),
+    value(
+        "writes",
+        "percent",
+        "The share of requests that are writes.",
+    )
+    .or("0"),
     value("keys", "number", "The number of keys.").or("100"),
     value("value-size", "bytes", "The size of each value.").or("256"),
 ];
@@ -39,7 +65,12 @@ const DNS_FLAGS: &[FlagSpec] = &[
 ];
 /// `timeout` and `sudo` pass a signal on that the whole process group has got already.
 const REPEATED_SIGNAL_GAP: Duration = Duration::from_millis(200);
-const INSTANCES: FlagSpec = value("instances", "number", "The number of instances of the service.").or("3");
+const INSTANCES: FlagSpec = value(
+    "instances",
+    "number",
+    "The number of instances of the service.",
+)
+.or("3");
 
 pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
@@ -76,26 +107,48 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     },
 ];
 
-fn bounded(args: &Args, flag: &str, default: u64, range: RangeInclusive<u64>) -> Result<u64, String> {
+fn bounded(
+    args: &Args,
+    flag: &str,
+    default: u64,
+    range: RangeInclusive<u64>,
+) -> Result<u64, String> {
     match args.number(flag)?.unwrap_or(default) {
         number if range.contains(&number) => Ok(number),
-        number => Err(format!("invalid value \"{number}\" for flag -{flag}: must be from {} to {}", range.start(), range.end())),
+        number => Err(format!(
+            "invalid value \"{number}\" for flag -{flag}: must be from {} to {}",
+            range.start(),
+            range.end()
+        )),
     }
 }
 
 fn run(call: &Invocation<'_>, kind: BenchKind) -> CommandResult {
     call.args.no_words()?;
-    let (format, duration) = (OutputFormat::of(&call.args)?, call.args.duration("duration")?.unwrap_or(Duration::from_secs(10)));
+    let (format, duration) = (
+        OutputFormat::of(&call.args)?,
+        call.args
+            .duration("duration")?
+            .unwrap_or(Duration::from_secs(10)),
+    );
     if !(Duration::from_millis(100)..=Duration::from_hours(24)).contains(&duration) {
-        return Err(format!("invalid value \"{duration:?}\" for flag -duration: must be from 100ms to 24h"));
+        return Err(format!(
+            "invalid value \"{duration:?}\" for flag -duration: must be from 100ms to 24h"
+        ));
     }
-    let shape = LoadShape { duration, rate: Some(bounded(&call.args, "rate", 0, 0..=10_000_000)?).filter(|rate| *rate > 0) };
+    let shape = LoadShape {
+        duration,
+        rate: Some(bounded(&call.args, "rate", 0, 0..=10_000_000)?).filter(|rate| *rate > 0),
+    };
     let client = call.client()?;
     let workload = Workload::parse(kind, &call.args, &client)?;
     if !call.args.is_on("yes")
         && let Some(held) = existing_rows(&client).map_err(|why| format!("Error: {why}"))?
     {
-        let risk = format!("The cluster at {} {held}, and this load will slow its clients down.", client.endpoint());
+        let risk = format!(
+            "The cluster at {} {held}, and this load will slow its clients down.",
+            client.endpoint()
+        );
         if !(call.env.stdin_is_terminal() && call.env.confirm(&format!("{risk} Continue?"))) {
             return Err(format!("{risk} Nothing was sent. Use -yes to go ahead."));
         }
@@ -115,7 +168,10 @@ fn run(call: &Invocation<'_>, kind: BenchKind) -> CommandResult {
             first.await;
             sleep::<Tokio>(REPEATED_SIGNAL_GAP).await;
             interruption()?.await;
-            Err(format!("Interrupted again: the keys or the node {} may be left.", workload.name))
+            Err(format!(
+                "Interrupted again: the keys or the node {} may be left.",
+                workload.name
+            ))
         };
         tokio::select! {
             biased;
@@ -126,43 +182,93 @@ fn run(call: &Invocation<'_>, kind: BenchKind) -> CommandResult {
     let report = result.map_or_else(Report::failed, |result| show(&workload, &result, format));
     Ok(match cleaned {
         Ok(()) => report,
-        Err(why) => Report { err: format!("{}{}\n", report.err, visible(&why)), code: 1, ..report },
+        Err(why) => Report {
+            err: format!("{}{}\n", report.err, visible(&why)),
+            code: 1,
+            ..report
+        },
     })
 }
 
 /// What suggests that the cluster is in use. With ACLs, empty lists prove nothing.
 fn existing_rows(client: &Client<'_>) -> Result<Option<&'static str>, String> {
-    let status = |path, query| client.send("GET", path, query, Vec::new()).map(|response| response.status);
-    if matches!(status("/v1/acl/token/self", QueryParams::default())?, 200 | 403) {
+    let status = |path, query| {
+        client
+            .send("GET", path, query, Vec::new())
+            .map(|response| response.status)
+    };
+    if matches!(
+        status("/v1/acl/token/self", QueryParams::default())?,
+        200 | 403
+    ) {
         return Ok(Some("uses ACLs"));
     }
-    let services: serde_json::Map<_, _> = decoded(&client.succeed("GET", "/v1/catalog/services", QueryParams::default(), Vec::new())?)?;
+    let services: serde_json::Map<_, _> = decoded(&client.succeed(
+        "GET",
+        "/v1/catalog/services",
+        QueryParams::default(),
+        Vec::new(),
+    )?)?;
     if services.keys().any(|name| name != SERVERS) {
         return Ok(Some("has services"));
     }
-    let keys = client.send("GET", "/v1/kv/", QueryParams::default().with("keys", "").with("separator", "/"), Vec::new())?;
+    let keys = client.send(
+        "GET",
+        "/v1/kv/",
+        QueryParams::default()
+            .with("keys", "")
+            .with("separator", "/"),
+        Vec::new(),
+    )?;
     Ok((keys.status != 404 && keys.body.trim_ascii() != b"[]").then_some("holds keys"))
 }
 
 fn show(workload: &Workload, result: &LoadResult, format: OutputFormat) -> Report {
-    let [p50, p99, p999, max] = [result.p50_millis, result.p99_millis, result.p999_millis, result.max_millis];
-    let pace = result.target_rate.map_or("closed-loop".to_owned(), |rate| format!("{rate} requests/s"));
+    let [p50, p99, p999, max] = [
+        result.p50_millis,
+        result.p99_millis,
+        result.p999_millis,
+        result.max_millis,
+    ];
+    let pace = result.target_rate.map_or("closed-loop".to_owned(), |rate| {
+        format!("{rate} requests/s")
+    });
     let rows = [
         ("Load:", format!("{}, {pace}", workload.description)),
-        ("Requests:", format!("{} in {:.1} s, {} errors", result.requests, result.seconds, result.errors)),
-        ("Throughput:", format!("{:.0} requests/s", result.requests_per_second)),
-        ("Latency:", format!("p50 {p50:.2} ms   p99 {p99:.2} ms   p99.9 {p999:.2} ms   max {max:.2} ms")),
+        (
+            "Requests:",
+            format!(
+                "{} in {:.1} s, {} errors",
+                result.requests, result.seconds, result.errors
+            ),
+        ),
+        (
+            "Throughput:",
+            format!("{:.0} requests/s", result.requests_per_second),
+        ),
+        (
+            "Latency:",
+            format!("p50 {p50:.2} ms   p99 {p99:.2} ms   p99.9 {p999:.2} ms   max {max:.2} ms"),
+        ),
     ];
     let mut report = match format {
         OutputFormat::Json => Report::json(result),
-        OutputFormat::Pretty => Report::text(table(&rows.map(|(name, text)| [name.to_owned(), text]))),
+        OutputFormat::Pretty => {
+            Report::text(table(&rows.map(|(name, text)| [name.to_owned(), text])))
+        }
     };
     if result.unsent > 0 {
-        report.err +=
-            &format!("The rate was not reached: {} requests were never sent. Lower -rate, or raise -connections.\n", result.unsent);
+        report.err += &format!(
+            "The rate was not reached: {} requests were never sent. Lower -rate, or raise -connections.\n",
+            result.unsent
+        );
     }
     if let Some(error) = &result.first_error {
-        report.err += &format!("{} requests failed. The first: {}\n", result.errors, visible(error));
+        report.err += &format!(
+            "{} requests failed. The first: {}\n",
+            result.errors,
+            visible(error)
+        );
         report.code = 1;
     }
     report

@@ -58,11 +58,28 @@ struct LoadRun {
 }
 
 /// Runs the load until its end or until `interrupted`, and then awaits the requests in flight.
-pub(super) async fn measure(shape: LoadShape, clients: Vec<LoadClient>, interrupted: impl Future<Output = ()>) -> LoadResult {
-    let recorded = Mutex::new((LoadResult::default(), Histogram::new(3).expect("3 significant digits are supported")));
-    let run =
-        Arc::new(LoadRun { shape, clients: clients.len() as u64, began: Tokio::now(), is_interrupted: AtomicBool::new(false), recorded });
-    let tasks = join_all(clients.into_iter().zip(0..).map(|(client, number)| Tokio::spawn(run.clone().drive(client, number))));
+pub(super) async fn measure(
+    shape: LoadShape,
+    clients: Vec<LoadClient>,
+    interrupted: impl Future<Output = ()>,
+) -> LoadResult {
+    let recorded = Mutex::new((
+        LoadResult::default(),
+        Histogram::new(3).expect("3 significant digits are supported"),
+    ));
+    let run = Arc::new(LoadRun {
+        shape,
+        clients: clients.len() as u64,
+        began: Tokio::now(),
+        is_interrupted: AtomicBool::new(false),
+        recorded,
+    });
+    let tasks = join_all(
+        clients
+            .into_iter()
+            .zip(0..)
+            .map(|(client, number)| Tokio::spawn(run.clone().drive(client, number))),
+    );
     let stop = async {
         interrupted.await;
         run.is_interrupted.store(true, Ordering::Relaxed);
@@ -74,11 +91,16 @@ pub(super) async fn measure(shape: LoadShape, clients: Vec<LoadClient>, interrup
     }
     let (elapsed, (counts, latencies)) = (Tokio::now().since(run.began), &mut *run.recorded());
     if shape.rate.is_none() {
-        *latencies = latencies.clone_correct((elapsed.as_micros() as u64 * run.clients / latencies.len().max(1)).max(1));
+        *latencies = latencies.clone_correct(
+            (elapsed.as_micros() as u64 * run.clients / latencies.len().max(1)).max(1),
+        );
     }
     let [p50_millis, p99_millis, p999_millis, max_millis] =
         [0.5, 0.99, 0.999, 1.0].map(|share| latencies.value_at_quantile(share) as f64 / 1_000.0);
-    let (seconds, requests_per_second) = (elapsed.as_secs_f64(), counts.requests as f64 / elapsed.as_secs_f64());
+    let (seconds, requests_per_second) = (
+        elapsed.as_secs_f64(),
+        counts.requests as f64 / elapsed.as_secs_f64(),
+    );
     LoadResult {
         seconds,
         target_rate: shape.rate,
@@ -103,7 +125,9 @@ impl LoadRun {
     }
 
     fn due(&self, request: u64) -> Option<Instant> {
-        self.shape.rate.map(|rate| self.began + Duration::from_secs_f64(request as f64 / rate as f64))
+        self.shape
+            .rate
+            .map(|rate| self.began + Duration::from_secs_f64(request as f64 / rate as f64))
     }
 
     /// Sends every request whose number is `first` modulo the number of clients.
@@ -131,14 +155,23 @@ impl LoadRun {
     fn record(&self, latency: Duration, sent: Result<(), String>) -> bool {
         let (counts, latencies) = &mut *self.recorded();
         _ = latencies.record(latency.as_micros() as u64);
-        *if sent.is_ok() { &mut counts.requests } else { &mut counts.errors } += 1;
-        sent.map_err(|error| counts.first_error.get_or_insert(error)).is_ok()
+        *if sent.is_ok() {
+            &mut counts.requests
+        } else {
+            &mut counts.errors
+        } += 1;
+        sent.map_err(|error| counts.first_error.get_or_insert(error))
+            .is_ok()
     }
 
     /// Counts a client's requests from `next` that were due before `end`, each with its wait so far.
     fn record_unsent(&self, next: u64, end: Instant, now: Instant) {
-        let all = (self.shape.rate.unwrap_or(0) as f64 * end.since(self.began).as_secs_f64()) as u64;
-        let (unsent, (counts, latencies)) = (all.saturating_sub(next).div_ceil(self.clients), &mut *self.recorded());
+        let all =
+            (self.shape.rate.unwrap_or(0) as f64 * end.since(self.began).as_secs_f64()) as u64;
+        let (unsent, (counts, latencies)) = (
+            all.saturating_sub(next).div_ceil(self.clients),
+            &mut *self.recorded(),
+        );
         counts.unsent += unsent;
         let batch = unsent.div_ceil(1_000).max(1);
         for skipped in (0..unsent).step_by(batch as usize) {
@@ -150,12 +183,21 @@ impl LoadRun {
     async fn show_progress(&self) {
         loop {
             sleep::<Tokio>(PROGRESS_INTERVAL).await;
-            let (seconds, recorded) = (Tokio::now().since(self.began).as_secs_f64(), self.recorded());
-            let (share, rate, errors) =
-                ((seconds / self.shape.duration.as_secs_f64()).min(1.0), recorded.0.requests as f64 / seconds, recorded.0.errors);
+            let (seconds, recorded) = (
+                Tokio::now().since(self.began).as_secs_f64(),
+                self.recorded(),
+            );
+            let (share, rate, errors) = (
+                (seconds / self.shape.duration.as_secs_f64()).min(1.0),
+                recorded.0.requests as f64 / seconds,
+                recorded.0.errors,
+            );
             drop(recorded);
             let bar = "#".repeat((share * BAR_WIDTH as f64) as usize);
-            print_progress(&format!("[{bar:-<BAR_WIDTH$}] {:3.0} %  {rate:.0} requests/s  {errors} errors", share * 100.0));
+            print_progress(&format!(
+                "[{bar:-<BAR_WIDTH$}] {:3.0} %  {rate:.0} requests/s  {errors} errors",
+                share * 100.0
+            ));
         }
     }
 }

@@ -32,17 +32,34 @@ pub(super) struct DebugCapture<'a> {
 }
 
 impl<'a> DebugCapture<'a> {
-    pub(super) fn new(plan: &'a DebugPlan, agent: &'a RemoteAgent, dir: &'a Path) -> DebugCapture<'a> {
-        DebugCapture { plan, agent, dir, log: RefCell::default(), warnings: RefCell::default() }
+    pub(super) fn new(
+        plan: &'a DebugPlan,
+        agent: &'a RemoteAgent,
+        dir: &'a Path,
+    ) -> DebugCapture<'a> {
+        DebugCapture {
+            plan,
+            agent,
+            dir,
+            log: RefCell::default(),
+            warnings: RefCell::default(),
+        }
     }
 
     /// One line for each thing that could not be captured.
     pub(super) fn warnings(&self) -> String {
-        self.warnings.borrow().iter().map(|(what, why)| format!("[WARN] Unable to capture {what}. {why}\n")).collect()
+        self.warnings
+            .borrow()
+            .iter()
+            .map(|(what, why)| format!("[WARN] Unable to capture {what}. {why}\n"))
+            .collect()
     }
 
     fn warn(&self, what: &str, why: String) {
-        self.warnings.borrow_mut().entry(what.to_owned()).or_insert(why);
+        self.warnings
+            .borrow_mut()
+            .entry(what.to_owned())
+            .or_insert(why);
     }
 
     pub(super) fn write_json(&self, name: &str, value: &Value) -> io::Result<()> {
@@ -54,9 +71,14 @@ impl<'a> DebugCapture<'a> {
         if self.plan.wants("agent") {
             self.write_json("agent.json", itself)?;
         }
-        for (target, place) in [("host", "/v1/agent/host"), ("cluster", "/v1/agent/members"), (MEMBERS, "/v1/agent/members")] {
+        for (target, place) in [
+            ("host", "/v1/agent/host"),
+            ("cluster", "/v1/agent/members"),
+            (MEMBERS, "/v1/agent/members"),
+        ] {
             if self.plan.wants(target) {
-                self.fetch(self.dir, &format!("{target}.json"), place, Duration::ZERO).await?;
+                self.fetch(self.dir, &format!("{target}.json"), place, Duration::ZERO)
+                    .await?;
             }
         }
         let profiles = self.plan.wants("pprof") && self.has_profiles().await;
@@ -76,7 +98,12 @@ impl<'a> DebugCapture<'a> {
             Ok(_) => return true,
             Err(why) => why,
         };
-        self.warn("pprof", format!("The agent needs enable_debug = true, and with ACLs the token operator:read: {why}"));
+        self.warn(
+            "pprof",
+            format!(
+                "The agent needs enable_debug = true, and with ACLs the token operator:read: {why}"
+            ),
+        );
         false
     }
 
@@ -84,23 +111,40 @@ impl<'a> DebugCapture<'a> {
         let (begun, first) = (Tokio::now(), unix_seconds());
         let mut at = Duration::ZERO;
         while at < self.plan.duration {
-            let (second, length) = (first + at.as_secs(), self.plan.interval.min(self.plan.duration - at));
+            let (second, length) = (
+                first + at.as_secs(),
+                self.plan.interval.min(self.plan.duration - at),
+            );
             crate::cli::say(&format!("==> Beginning capture interval {second}\n"));
             let dir = self.dir.join(second.to_string());
             fs::create_dir(&dir)?;
             if self.plan.wants("logs") {
-                self.log.replace(Some((File::create(dir.join("consul.log"))?, 0)));
+                self.log
+                    .replace(Some((File::create(dir.join("consul.log"))?, 0)));
             }
             let sampled = length.clamp(Duration::from_secs(1), MAX_PROFILE_DURATION);
             let files = [
-                (self.plan.wants("metrics"), "metrics.json", "/v1/agent/metrics", Duration::ZERO),
+                (
+                    self.plan.wants("metrics"),
+                    "metrics.json",
+                    "/v1/agent/metrics",
+                    Duration::ZERO,
+                ),
                 (profiles, "heap.prof", "/debug/pprof/heap", Duration::ZERO),
-                (profiles, "goroutine.prof", "/debug/pprof/goroutine", Duration::ZERO),
+                (
+                    profiles,
+                    "goroutine.prof",
+                    "/debug/pprof/goroutine",
+                    Duration::ZERO,
+                ),
                 (profiles, "profile.prof", "/debug/pprof/profile", sampled),
                 (profiles, "trace.out", "/debug/pprof/trace", sampled),
             ];
             let wanted = files.into_iter().filter(|(wanted, ..)| *wanted);
-            try_join_all(wanted.map(|(_, name, place, lasts)| self.fetch(&dir, name, place, lasts))).await?;
+            try_join_all(
+                wanted.map(|(_, name, place, lasts)| self.fetch(&dir, name, place, lasts)),
+            )
+            .await?;
             // A slow agent causes skipped intervals rather than a longer capture.
             let passed = Tokio::now().since(begun);
             at = passed.max(at + length);
@@ -121,17 +165,36 @@ impl<'a> DebugCapture<'a> {
     async fn answer(&self, place: &str, lasts: Duration) -> Result<Vec<u8>, String> {
         let query = QueryParams::default()
             .with_some("pretty", place.starts_with("/v1/").then_some("true"))
-            .with_some("seconds", Some(lasts.as_secs()).filter(|seconds| *seconds > 0));
-        let answer = self.agent.wait("GET", place, query, Vec::new(), lasts).await.map_err(|e| e.to_string())?;
-        if answer.status == 200 { Ok(answer.body) } else { Err(unexpected(&answer)) }
+            .with_some(
+                "seconds",
+                Some(lasts.as_secs()).filter(|seconds| *seconds > 0),
+            );
+        let answer = self
+            .agent
+            .wait("GET", place, query, Vec::new(), lasts)
+            .await
+            .map_err(|e| e.to_string())?;
+        if answer.status == 200 {
+            Ok(answer.body)
+        } else {
+            Err(unexpected(&answer))
+        }
     }
 
     /// Streams the log. One request spans all intervals, so no line is lost between them. Returns only on a disk error.
     async fn follow_log(&self) -> io::Error {
-        let followed =
-            self.agent.follow("/v1/agent/monitor", QueryParams::default().with("loglevel", "debug"), |lines| self.keep(lines)).await;
+        let followed = self
+            .agent
+            .follow(
+                "/v1/agent/monitor",
+                QueryParams::default().with("loglevel", "debug"),
+                |lines| self.keep(lines),
+            )
+            .await;
         let why = match followed {
-            Ok(answer) if answer.status == 200 => "The agent ended its log before the time was over".to_owned(),
+            Ok(answer) if answer.status == 200 => {
+                "The agent ended its log before the time was over".to_owned()
+            }
             Ok(answer) => unexpected(&answer),
             Err(error) if SinkError::within(&error).is_some() => return error,
             Err(error) => unanswered(self.agent, &error),
@@ -142,7 +205,9 @@ impl<'a> DebugCapture<'a> {
 
     fn keep(&self, lines: &[u8]) -> io::Result<()> {
         let mut log = self.log.borrow_mut();
-        let Some((file, held)) = log.as_mut() else { return Ok(()) };
+        let Some((file, held)) = log.as_mut() else {
+            return Ok(());
+        };
         if *held >= MAX_LOG_BYTES {
             self.warn("consul.log", format!("Only {MAX_LOG_BYTES} bytes are kept of an interval; a shorter -interval keeps more"));
             return Ok(());

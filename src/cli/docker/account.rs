@@ -6,8 +6,9 @@ use crate::cli::supervise::say;
 use rustix::fs::{Access, access};
 use rustix::process::{Gid, Uid, geteuid, getgroups};
 use rustix::thread::{
-    CapabilitySet, CapabilitySets, capabilities, configure_capability_in_ambient_set, set_capabilities, set_keep_capabilities,
-    set_thread_groups, set_thread_res_gid, set_thread_res_uid,
+    CapabilitySet, CapabilitySets, capabilities, configure_capability_in_ambient_set,
+    set_capabilities, set_keep_capabilities, set_thread_groups, set_thread_res_gid,
+    set_thread_res_uid,
 };
 use std::fs::{self, Metadata};
 use std::io;
@@ -15,8 +16,14 @@ use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
 /// The users `muster` and `consul` of the image's `/etc/passwd`. The second is that of Consul's image.
-const OWN: ContainerUser = ContainerUser { uid: 8500, gid: 8500 };
-const CONSUL: ContainerUser = ContainerUser { uid: 100, gid: 1000 };
+const OWN: ContainerUser = ContainerUser {
+    uid: 8500,
+    gid: 8500,
+};
+const CONSUL: ContainerUser = ContainerUser {
+    uid: 100,
+    gid: 1000,
+};
 
 /// Variables of Consul's image: the user and group to run as, and a switch that leaves users and owners alone.
 pub(super) const UID: &str = "CONSUL_UID";
@@ -57,30 +64,65 @@ pub(super) fn settle(paths: &ContainerPaths, env: &dyn CommandEnvironment) -> Re
     if geteuid().is_root() && std::env::var_os(DISABLE).is_none() {
         let user = choose_user(paths, env)?;
         warnings.extend(hand_over(paths, user));
-        let group = paths.socket.as_deref().and_then(|socket| fs::metadata(socket).ok()).map(|socket| socket.gid());
+        let group = paths
+            .socket
+            .as_deref()
+            .and_then(|socket| fs::metadata(socket).ok())
+            .map(|socket| socket.gid());
         if user.uid != 0
             && let Err(error) = drop_privileges(user, group)
         {
-            warnings.push(format!("the agent runs as root, because it cannot become the user {}: {error}", user.uid));
+            warnings.push(format!(
+                "the agent runs as root, because it cannot become the user {}: {error}",
+                user.uid
+            ));
         }
     }
-    warnings.into_iter().chain(missing(paths)).for_each(|warning| say(format!("==> {warning}")));
+    warnings
+        .into_iter()
+        .chain(missing(paths))
+        .for_each(|warning| say(format!("==> {warning}")));
     Ok(())
 }
 
 /// The user that the variables name; else `consul`, if the paths were prepared for Consul's image; else `muster`.
-fn choose_user(paths: &ContainerPaths, env: &dyn CommandEnvironment) -> Result<ContainerUser, String> {
+fn choose_user(
+    paths: &ContainerPaths,
+    env: &dyn CommandEnvironment,
+) -> Result<ContainerUser, String> {
     let number = |name: &str| {
-        let parse = |text: String| text.parse().ok().filter(|id| *id != u32::MAX).ok_or(format!("{name}={text:?} must be a numeric ID"));
+        let parse = |text: String| {
+            text.parse()
+                .ok()
+                .filter(|id| *id != u32::MAX)
+                .ok_or(format!("{name}={text:?} must be a numeric ID"))
+        };
         env.var(name).map(parse).transpose()
     };
     let (uid, gid) = (number(UID)?, number(GID)?);
-    let is_owned = paths.dir.iter().chain(&paths.written).any(|dir| fs::metadata(dir).is_ok_and(|dir| dir.uid() == CONSUL.uid));
-    let is_private =
-        |file: Metadata| file.mode() & 0o004 == 0 && (file.uid() == CONSUL.uid || file.gid() == CONSUL.gid && file.mode() & 0o040 != 0);
-    let is_needed = paths.read.iter().flat_map(|path| path.ancestors()).any(|path| fs::metadata(path).is_ok_and(is_private));
-    let usual = if is_owned || is_needed || uid.or(gid).is_some() { CONSUL } else { OWN };
-    Ok(ContainerUser { uid: uid.unwrap_or(usual.uid), gid: gid.unwrap_or(usual.gid) })
+    let is_owned = paths
+        .dir
+        .iter()
+        .chain(&paths.written)
+        .any(|dir| fs::metadata(dir).is_ok_and(|dir| dir.uid() == CONSUL.uid));
+    let is_private = |file: Metadata| {
+        file.mode() & 0o004 == 0
+            && (file.uid() == CONSUL.uid || file.gid() == CONSUL.gid && file.mode() & 0o040 != 0)
+    };
+    let is_needed = paths
+        .read
+        .iter()
+        .flat_map(|path| path.ancestors())
+        .any(|path| fs::metadata(path).is_ok_and(is_private));
+    let usual = if is_owned || is_needed || uid.or(gid).is_some() {
+        CONSUL
+    } else {
+        OWN
+    };
+    Ok(ContainerUser {
+        uid: uid.unwrap_or(usual.uid),
+        gid: gid.unwrap_or(usual.gid),
+    })
 }
 
 /// Gives the user its directories. Returns warnings.
@@ -88,13 +130,27 @@ fn hand_over(paths: &ContainerPaths, user: ContainerUser) -> Vec<String> {
     // A directory with other files in it is somebody else's, and so is one that everybody may write to.
     let is_unclaimed = |dir: &&PathBuf| {
         let is_shared = fs::metadata(dir).is_ok_and(|dir| dir.mode() & 0o002 != 0);
-        dir.is_absolute() && !is_shared && !fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some())
+        dir.is_absolute()
+            && !is_shared
+            && !fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some())
     };
-    let is_closed = |dir: &&PathBuf| fs::metadata(dir).is_ok_and(|dir| dir.mode() & 0o005 != 0o005 && dir.gid() != user.gid);
-    let dirs = paths.dir.iter().chain(paths.written.iter().filter(is_unclaimed)).chain(paths.config_dir.iter().filter(is_closed));
+    let is_closed = |dir: &&PathBuf| {
+        fs::metadata(dir).is_ok_and(|dir| dir.mode() & 0o005 != 0o005 && dir.gid() != user.gid)
+    };
+    let dirs = paths
+        .dir
+        .iter()
+        .chain(paths.written.iter().filter(is_unclaimed))
+        .chain(paths.config_dir.iter().filter(is_closed));
     let failed = |dir: &PathBuf| {
-        let error = fs::create_dir_all(dir).and_then(|()| chown_dir(&fs::canonicalize(dir)?, user)).err()?;
-        Some(format!("{} cannot be chowned to the user {}: {error}", dir.display(), user.uid))
+        let error = fs::create_dir_all(dir)
+            .and_then(|()| chown_dir(&fs::canonicalize(dir)?, user))
+            .err()?;
+        Some(format!(
+            "{} cannot be chowned to the user {}: {error}",
+            dir.display(),
+            user.uid
+        ))
     };
     dirs.filter_map(failed).collect()
 }
@@ -102,8 +158,13 @@ fn hand_over(paths: &ContainerPaths, user: ContainerUser) -> Vec<String> {
 /// Chowns a directory. Recurses only if it holds the data of an agent that ran as another user, because mounted host
 /// directories may contain unrelated files.
 fn chown_dir(dir: &Path, user: ContainerUser) -> io::Result<()> {
-    let mark = STATE_FILES.iter().map(|name| dir.join(name)).find(|mark| mark.exists());
-    if let Some(mark) = mark.filter(|mark| fs::symlink_metadata(mark).is_ok_and(|mark| mark.uid() != user.uid)) {
+    let mark = STATE_FILES
+        .iter()
+        .map(|name| dir.join(name))
+        .find(|mark| mark.exists());
+    if let Some(mark) =
+        mark.filter(|mark| fs::symlink_metadata(mark).is_ok_and(|mark| mark.uid() != user.uid))
+    {
         for entry in fs::read_dir(dir)? {
             let path = entry?.path();
             if path != mark {
@@ -144,7 +205,14 @@ fn drop_privileges(user: ContainerUser, group: Option<u32>) -> io::Result<()> {
     set_thread_res_gid(own, own, own)?;
     set_keep_capabilities(true)?;
     set_thread_res_uid(user, user, user)?;
-    set_capabilities(None, CapabilitySets { effective: kept, permitted: kept, inheritable: kept })?;
+    set_capabilities(
+        None,
+        CapabilitySets {
+            effective: kept,
+            permitted: kept,
+            inheritable: kept,
+        },
+    )?;
     if !kept.is_empty() {
         configure_capability_in_ambient_set(kept, true)?;
     }
@@ -155,14 +223,25 @@ fn drop_privileges(user: ContainerUser, group: Option<u32>) -> io::Result<()> {
 fn missing(paths: &ContainerPaths) -> Vec<String> {
     let mut warnings = Vec::new();
     let who = geteuid().as_raw();
-    if let Some(dir) = paths.dir.as_deref().filter(|dir| access(*dir, Access::WRITE_OK | Access::EXEC_OK).is_err()) {
-        warnings.push(format!("the user {who} cannot write to {}: mount a directory that it owns", dir.display()));
+    if let Some(dir) = paths
+        .dir
+        .as_deref()
+        .filter(|dir| access(*dir, Access::WRITE_OK | Access::EXEC_OK).is_err())
+    {
+        warnings.push(format!(
+            "the user {who} cannot write to {}: mount a directory that it owns",
+            dir.display()
+        ));
     }
     if let Some(socket) = paths.socket.as_deref()
         && let Ok(metadata) = fs::metadata(socket)
         && access(socket, Access::READ_OK | Access::WRITE_OK).is_err()
     {
-        warnings.push(format!("the user {who} may not use {}: start the container with --group-add {}", socket.display(), metadata.gid()));
+        warnings.push(format!(
+            "the user {who} may not use {}: start the container with --group-add {}",
+            socket.display(),
+            metadata.gid()
+        ));
     }
     warnings
 }

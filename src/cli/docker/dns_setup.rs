@@ -12,10 +12,25 @@ use serde_json::json;
 use std::net::IpAddr;
 
 pub(in crate::cli) const FLAGS: &[FlagSpec] = &[
-    value("bridge", "ip", "Address of the Docker bridge, to which containers send DNS queries.").or("detected"),
+    value(
+        "bridge",
+        "ip",
+        "Address of the Docker bridge, to which containers send DNS queries.",
+    )
+    .or("detected"),
     value("domain", "name", "DNS domain of the agents.").or("consul"),
-    value("format", "options|json", "Print flags for dockerd, or JSON for /etc/docker/daemon.json.").or("options"),
-    value("resolver", "ip", "DNS server for names outside of the domain. May be repeated.").or("those that containers have now"),
+    value(
+        "format",
+        "options|json",
+        "Print flags for dockerd, or JSON for /etc/docker/daemon.json.",
+    )
+    .or("options"),
+    value(
+        "resolver",
+        "ip",
+        "DNS server for names outside of the domain. May be repeated.",
+    )
+    .or("those that containers have now"),
 ];
 
 const NO_RESOLVER: &str = "Warning: this host has no DNS server that containers can reach: one on loopback does not count. With these \
@@ -24,20 +39,51 @@ const NO_RESOLVER: &str = "Warning: this host has no DNS server that containers 
 
 pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
-    let address = |flag, text: &str| text.parse().map_err(|_| format!("invalid value {text:?} for flag -{flag}: must be an ip address"));
-    let bridge: IpAddr = call.args.value("bridge").map_or_else(bridge::find, |text| address("bridge", text))?;
-    let domain = Domain::parse(call.args.value("domain").unwrap_or("consul")).map_err(|e| e.to_string())?;
-    let given = call.args.values("resolver").map(|text| address("resolver", text)).collect::<Result<Vec<IpAddr>, _>>()?;
+    let address = |flag, text: &str| {
+        text.parse()
+            .map_err(|_| format!("invalid value {text:?} for flag -{flag}: must be an ip address"))
+    };
+    let bridge: IpAddr = call
+        .args
+        .value("bridge")
+        .map_or_else(bridge::find, |text| address("bridge", text))?;
+    let domain =
+        Domain::parse(call.args.value("domain").unwrap_or("consul")).map_err(|e| e.to_string())?;
+    let given = call
+        .args
+        .values("resolver")
+        .map(|text| address("resolver", text))
+        .collect::<Result<Vec<IpAddr>, _>>()?;
     if let Some(local) = given.iter().find(|ip| ip.is_loopback()) {
-        return Err(format!("invalid value \"{local}\" for flag -resolver: containers cannot reach the host's loopback"));
+        return Err(format!(
+            "invalid value \"{local}\" for flag -resolver: containers cannot reach the host's loopback"
+        ));
     }
-    let InheritedDns { servers, search, is_in_daemon_file } = resolvers::for_containers(bridge);
+    let InheritedDns {
+        servers,
+        search,
+        is_in_daemon_file,
+    } = resolvers::for_containers(bridge);
     // The other servers are the recursors of an agent in a container, and a fallback for when none is running.
     let others = if given.is_empty() { servers } else { given };
-    let mut err = if others.is_empty() { NO_RESOLVER.to_owned() } else { String::new() };
-    let servers: Vec<String> = [bridge].into_iter().chain(others).map(|ip| ip.to_string()).collect();
-    let own = format!("service.{}", domain.name().to_string().trim_end_matches('.'));
-    let search: Vec<&String> = [&own].into_iter().chain(search.iter().filter(|name| **name != own)).collect();
+    let mut err = if others.is_empty() {
+        NO_RESOLVER.to_owned()
+    } else {
+        String::new()
+    };
+    let servers: Vec<String> = [bridge]
+        .into_iter()
+        .chain(others)
+        .map(|ip| ip.to_string())
+        .collect();
+    let own = format!(
+        "service.{}",
+        domain.name().to_string().trim_end_matches('.')
+    );
+    let search: Vec<&String> = [&own]
+        .into_iter()
+        .chain(search.iter().filter(|name| **name != own))
+        .collect();
     let report = match call.args.value("format").unwrap_or("options") {
         "json" => Report::json(&json!({ "dns": servers, "dns-search": search })),
         "options" => {
@@ -45,9 +91,18 @@ pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
                 err.push_str(&format!("Warning: {DAEMON_FILE} sets DNS, so dockerd refuses these options. Use -format=json\n"));
             }
             let servers = servers.iter().map(|server| format!("--dns {server}"));
-            Report::line(servers.chain(search.iter().map(|name| format!("--dns-search {name}"))).collect::<Vec<_>>().join(" "))
+            Report::line(
+                servers
+                    .chain(search.iter().map(|name| format!("--dns-search {name}")))
+                    .collect::<Vec<_>>()
+                    .join(" "),
+            )
         }
-        other => return Err(format!("invalid value {other:?} for flag -format: must be options or json")),
+        other => {
+            return Err(format!(
+                "invalid value {other:?} for flag -format: must be options or json"
+            ));
+        }
     };
     Ok(Report { err, ..report })
 }

@@ -36,17 +36,27 @@ enum ContainerTask {
 
 impl ContainerTask {
     fn of(words: &[String]) -> ContainerTask {
-        let Some((first, rest)) = words.split_first() else { return ContainerTask::Agent(AgentForm::Bare, Vec::new()) };
-        let is_ours = Path::new(first).file_name().is_some_and(|name| name == "consul" || name == "muster");
-        let asks_version = rest.is_empty() && matches!(first.as_str(), "-v" | "-version" | "--version");
+        let Some((first, rest)) = words.split_first() else {
+            return ContainerTask::Agent(AgentForm::Bare, Vec::new());
+        };
+        let is_ours = Path::new(first)
+            .file_name()
+            .is_some_and(|name| name == "consul" || name == "muster");
+        let asks_version =
+            rest.is_empty() && matches!(first.as_str(), "-v" | "-version" | "--version");
         match (first.as_str(), rest.split_first()) {
             ("cmd:run", _) => ContainerTask::PrintRunLine(rest.to_vec()),
             ("agent", _) => ContainerTask::Agent(AgentForm::Agent, rest.to_vec()),
-            (_, Some((second, args))) if is_ours && second == "agent" => {
-                ContainerTask::Agent(AgentForm::Program { by_path: first.contains('/') }, args.to_vec())
-            }
+            (_, Some((second, args))) if is_ours && second == "agent" => ContainerTask::Agent(
+                AgentForm::Program {
+                    by_path: first.contains('/'),
+                },
+                args.to_vec(),
+            ),
             _ if is_ours => ContainerTask::Command(ProgramName::of(first.as_ref()), rest.to_vec()),
-            _ if asks_version || is_command(first) => ContainerTask::Command(ProgramName::Muster, words.to_vec()),
+            _ if asks_version || is_command(first) => {
+                ContainerTask::Command(ProgramName::Muster, words.to_vec())
+            }
             _ if first.starts_with('-') => ContainerTask::Agent(AgentForm::Flags, words.to_vec()),
             _ => ContainerTask::Program(first.clone(), rest.to_vec()),
         }
@@ -64,15 +74,22 @@ fn is_command(word: &str) -> bool {
 
 /// The command line that `args` stand for: this command's, if the program was started as Consul's start script.
 pub(in crate::cli) fn arguments(args: &[String]) -> Vec<String> {
-    let is_script = std::env::args_os().next().is_some_and(|own| Path::new(&own).ends_with(SCRIPT));
-    let prefix = ["docker", "entrypoint", "--"].into_iter().filter(|_| is_script).map(str::to_owned);
+    let is_script = std::env::args_os()
+        .next()
+        .is_some_and(|own| Path::new(&own).ends_with(SCRIPT));
+    let prefix = ["docker", "entrypoint", "--"]
+        .into_iter()
+        .filter(|_| is_script)
+        .map(str::to_owned);
     prefix.chain(args.iter().cloned()).collect()
 }
 
 pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
     let command = match ContainerTask::of(&call.args.words) {
         ContainerTask::PrintRunLine(words) => return Ok(run_line::report(&words, None, call.env)),
-        ContainerTask::Agent(form, args) => launch::prepare(form, args, call.env).map_err(|why| format!("==> {why}"))?,
+        ContainerTask::Agent(form, args) => {
+            launch::prepare(form, args, call.env).map_err(|why| format!("==> {why}"))?
+        }
         ContainerTask::Command(name, words) => own_command(name, &words, call.env)?,
         ContainerTask::Program(program, args) => {
             variables::write_local_config(call.env)?;
@@ -89,13 +106,26 @@ pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
         ),
         _ => format!("==> cannot start {program}: {error}"),
     })?;
-    Ok(Report { code: end.exit_code(), ..Report::default() })
+    Ok(Report {
+        code: end.exit_code(),
+        ..Report::default()
+    })
 }
 
-fn own_command(name: ProgramName, words: &[String], env: &dyn CommandEnvironment) -> Result<Command, String> {
+fn own_command(
+    name: ProgramName,
+    words: &[String],
+    env: &dyn CommandEnvironment,
+) -> Result<Command, String> {
     // `registrator` is long-running, like an agent. Other commands stay root, so that they can write to mounts.
     if words.first().is_some_and(|name| name == "registrator") {
-        account::settle(&ContainerPaths { socket: registrator::socket(env).ok(), ..ContainerPaths::default() }, env)?;
+        account::settle(
+            &ContainerPaths {
+                socket: registrator::socket(env).ok(),
+                ..ContainerPaths::default()
+            },
+            env,
+        )?;
     } else if env.var(account::UID).is_some() {
         account::settle(&ContainerPaths::default(), env)?;
     }
@@ -115,14 +145,38 @@ mod tests {
         let command = |line| ContainerTask::Command(ProgramName::Muster, words(line));
         for (line, task) in [
             ("", ContainerTask::Agent(AgentForm::Bare, vec![])),
-            ("-server -join a", ContainerTask::Agent(AgentForm::Flags, words("-server -join a"))),
-            ("-help", ContainerTask::Agent(AgentForm::Flags, words("-help"))),
-            ("agent -dev", ContainerTask::Agent(AgentForm::Agent, words("-dev"))),
-            ("consul agent -dev", ContainerTask::Agent(AgentForm::Program { by_path: false }, words("-dev"))),
-            ("/bin/consul agent", ContainerTask::Agent(AgentForm::Program { by_path: true }, vec![])),
-            ("consul version", ContainerTask::Command(ProgramName::Consul, words("version"))),
-            ("sh -c consul", ContainerTask::Program("sh".to_owned(), words("-c consul"))),
-            ("cmd:run 10.0.0.1 -d", ContainerTask::PrintRunLine(words("10.0.0.1 -d"))),
+            (
+                "-server -join a",
+                ContainerTask::Agent(AgentForm::Flags, words("-server -join a")),
+            ),
+            (
+                "-help",
+                ContainerTask::Agent(AgentForm::Flags, words("-help")),
+            ),
+            (
+                "agent -dev",
+                ContainerTask::Agent(AgentForm::Agent, words("-dev")),
+            ),
+            (
+                "consul agent -dev",
+                ContainerTask::Agent(AgentForm::Program { by_path: false }, words("-dev")),
+            ),
+            (
+                "/bin/consul agent",
+                ContainerTask::Agent(AgentForm::Program { by_path: true }, vec![]),
+            ),
+            (
+                "consul version",
+                ContainerTask::Command(ProgramName::Consul, words("version")),
+            ),
+            (
+                "sh -c consul",
+                ContainerTask::Program("sh".to_owned(), words("-c consul")),
+            ),
+            (
+                "cmd:run 10.0.0.1 -d",
+                ContainerTask::PrintRunLine(words("10.0.0.1 -d")),
+            ),
             ("members -detailed", command("members -detailed")),
             ("muster kv get a", command("kv get a")),
             ("help", command("help")),

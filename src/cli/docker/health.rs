@@ -37,7 +37,11 @@ impl HealthTarget {
             ip => ip.to_string(),
         };
         let listen = &config.listen;
-        match (listen.http.first(), listen.http_sockets.first(), listen.https.first().unwrap_or(&listen.serf_lan)) {
+        match (
+            listen.http.first(),
+            listen.http_sockets.first(),
+            listen.https.first().unwrap_or(&listen.serf_lan),
+        ) {
             (Some(http), _, _) => HealthTarget::Http(host(http), http.port()),
             (None, Some(path), _) => HealthTarget::Unix(path.clone()),
             (None, None, other) => HealthTarget::Tcp(host(other), other.port()),
@@ -60,7 +64,11 @@ fn note() -> Option<PathBuf> {
     let directory = PathBuf::from(std::env::var_os(DIRECTORY)?);
     let namespace = fs::metadata("/proc/self/ns/pid").map_or(0, |namespace| namespace.ino());
     let first = fs::read_to_string("/proc/1/stat").unwrap_or_default();
-    let started = first.rsplit(')').next().and_then(|fields| fields.split_whitespace().nth(19)).unwrap_or_default();
+    let started = first
+        .rsplit(')')
+        .next()
+        .and_then(|fields| fields.split_whitespace().nth(19))
+        .unwrap_or_default();
     Some(directory.join(format!("muster-health-{namespace}-{started}")))
 }
 
@@ -72,8 +80,16 @@ pub(in crate::cli) fn watch(config: &Config) {
 /// In the image, makes the container's health that of another agent.
 pub(in crate::cli) fn watch_agent_at(address: &HttpAddress) {
     match address.clone() {
-        HttpAddress::Tcp { host, port, https: None } => HealthTarget::Http(host, port),
-        HttpAddress::Tcp { host, port, https: Some(_) } => HealthTarget::Tcp(host, port),
+        HttpAddress::Tcp {
+            host,
+            port,
+            https: None,
+        } => HealthTarget::Http(host, port),
+        HttpAddress::Tcp {
+            host,
+            port,
+            https: Some(_),
+        } => HealthTarget::Tcp(host, port),
         HttpAddress::Unix(path) => HealthTarget::Unix(path),
     }
     .write();
@@ -82,20 +98,38 @@ pub(in crate::cli) fn watch_agent_at(address: &HttpAddress) {
 pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let text = match note().map_or(Err(ErrorKind::NotFound.into()), fs::read) {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Report::line("No agent was started in this container")),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            return Ok(Report::line("No agent was started in this container"));
+        }
         text => text.map_err(|error| format!("Cannot read where the agent listens: {error}"))?,
     };
-    let address = match serde_json::from_slice(&text).map_err(|error| format!("Cannot read where the agent listens: {error}"))? {
-        HealthTarget::Http(host, port) => HttpAddress::Tcp { host, port, https: None },
+    let address = match serde_json::from_slice(&text)
+        .map_err(|error| format!("Cannot read where the agent listens: {error}"))?
+    {
+        HealthTarget::Http(host, port) => HttpAddress::Tcp {
+            host,
+            port,
+            https: None,
+        },
         HealthTarget::Unix(path) => HttpAddress::Unix(path),
         HealthTarget::Tcp(host, port) => {
-            TcpStream::connect((host.as_str(), port)).map_err(|error| format!("No answer from {host}, port {port}: {error}"))?;
-            return Ok(Report::line(format!("The agent accepts connections at {host}, port {port}")));
+            TcpStream::connect((host.as_str(), port))
+                .map_err(|error| format!("No answer from {host}, port {port}: {error}"))?;
+            return Ok(Report::line(format!(
+                "The agent accepts connections at {host}, port {port}"
+            )));
         }
     };
     // An agent answers this by itself, and without a token. A refusal by `block_endpoints` is an answer too.
-    let request = HttpRequest { method: "GET", target: "/v1/catalog/datacenters".to_owned(), headers: Vec::new(), body: Vec::new() };
-    call.env.send(&address, request).map_err(|error| format!("No answer from {address}: {error}"))?;
+    let request = HttpRequest {
+        method: "GET",
+        target: "/v1/catalog/datacenters".to_owned(),
+        headers: Vec::new(),
+        body: Vec::new(),
+    };
+    call.env
+        .send(&address, request)
+        .map_err(|error| format!("No answer from {address}: {error}"))?;
     Ok(Report::line(format!("The agent answers at {address}")))
 }
 
@@ -107,13 +141,36 @@ mod tests {
     #[test]
     fn the_agent_is_asked_where_it_listens() {
         for (fragment, expected) in [
-            ("client_addr = \"0.0.0.0\" ports { http = 8080 }", HealthTarget::Http("127.0.0.1".to_owned(), 8080)),
-            ("client_addr = \"10.0.0.2\"", HealthTarget::Http("10.0.0.2".to_owned(), 8500)),
-            ("addresses { http = \"unix:///run/a\" }", HealthTarget::Unix("/run/a".into())),
-            ("ports { http = -1 }", HealthTarget::Tcp("127.0.0.1".to_owned(), 8301)),
+            (
+                "client_addr = \"0.0.0.0\" ports { http = 8080 }",
+                HealthTarget::Http("127.0.0.1".to_owned(), 8080),
+            ),
+            (
+                "client_addr = \"10.0.0.2\"",
+                HealthTarget::Http("10.0.0.2".to_owned(), 8500),
+            ),
+            (
+                "addresses { http = \"unix:///run/a\" }",
+                HealthTarget::Unix("/run/a".into()),
+            ),
+            (
+                "ports { http = -1 }",
+                HealthTarget::Tcp("127.0.0.1".to_owned(), 8301),
+            ),
         ] {
-            let sources = Sources { profile: DefaultsProfile::Dev, fragments: vec![fragment.to_owned()], ..Sources::default() };
-            let config = load(&sources, &Host { name: "box".to_owned(), ..Host::default() }).unwrap();
+            let sources = Sources {
+                profile: DefaultsProfile::Dev,
+                fragments: vec![fragment.to_owned()],
+                ..Sources::default()
+            };
+            let config = load(
+                &sources,
+                &Host {
+                    name: "box".to_owned(),
+                    ..Host::default()
+                },
+            )
+            .unwrap();
             assert_eq!(HealthTarget::of(&config), expected, "{fragment}");
         }
     }

@@ -49,13 +49,24 @@ impl ImageDefaults {
 
 /// Those of [`DNS_PORTS`] that this user can bind. On the host's network, port 53 often belongs to a local resolver.
 pub(super) fn free_dns_ports(listen: &Listen) -> (u16, Option<u16>) {
-    let others = listen.http.iter().chain(&listen.https).chain(&listen.rpc).chain(&listen.serf_wan).chain([&listen.serf_lan]);
+    let others = listen
+        .http
+        .iter()
+        .chain(&listen.https)
+        .chain(&listen.rpc)
+        .chain(&listen.serf_wan)
+        .chain([&listen.serf_lan]);
     let taken: Vec<u16> = others.map(SocketAddr::port).collect();
     let is_free = |port: &u16| {
-        let mut addresses = listen.dns.iter().map(|address| SocketAddr::new(address.ip(), *port));
+        let mut addresses = listen
+            .dns
+            .iter()
+            .map(|address| SocketAddr::new(address.ip(), *port));
         let failed = addresses.find_map(|address| Tokio::block_on(try_bind(address)).err());
         if let Some(error) = &failed {
-            say(format!("==> DNS is not served at port {port}: {error}. -dns-port chooses one port"));
+            say(format!(
+                "==> DNS is not served at port {port}: {error}. -dns-port chooses one port"
+            ));
         }
         failed.is_none() && !taken.contains(port)
     };
@@ -71,9 +82,22 @@ async fn try_bind(address: SocketAddr) -> std::io::Result<()> {
 
 /// Adds the second DNS port, if the image's entrypoint has named one.
 pub(in crate::cli) fn with_second_dns_port(mut config: Config) -> Config {
-    let port = std::env::var(SECOND_DNS_PORT).ok().and_then(|port| port.parse().ok());
-    if let Some(port) = port.filter(|port| config.listen.dns.iter().all(|address| address.port() != *port)) {
-        let second: Vec<SocketAddr> = config.listen.dns.iter().map(|address| SocketAddr::new(address.ip(), port)).collect();
+    let port = std::env::var(SECOND_DNS_PORT)
+        .ok()
+        .and_then(|port| port.parse().ok());
+    if let Some(port) = port.filter(|port| {
+        config
+            .listen
+            .dns
+            .iter()
+            .all(|address| address.port() != *port)
+    }) {
+        let second: Vec<SocketAddr> = config
+            .listen
+            .dns
+            .iter()
+            .map(|address| SocketAddr::new(address.ip(), port))
+            .collect();
         config.listen.dns.extend(second);
     }
     config
@@ -90,14 +114,34 @@ mod tests {
         defaults.set("client_addr", "0.0.0.0");
         defaults.set_unless_set("client_addr", "127.0.0.1");
         let config = |defaults: &ImageDefaults| {
-            let files = vec![ConfigSource { name: "image".to_owned(), format: SourceFormat::Json, text: defaults.text() }];
-            let host = Host { name: "box".to_owned(), ..Host::default() };
-            load(&Sources { profile: DefaultsProfile::Dev, files, ..Sources::default() }, &host).unwrap()
+            let files = vec![ConfigSource {
+                name: "image".to_owned(),
+                format: SourceFormat::Json,
+                text: defaults.text(),
+            }];
+            let host = Host {
+                name: "box".to_owned(),
+                ..Host::default()
+            };
+            load(
+                &Sources {
+                    profile: DefaultsProfile::Dev,
+                    files,
+                    ..Sources::default()
+                },
+                &host,
+            )
+            .unwrap()
         };
         assert_eq!(config(&defaults).listen.dns, []);
         defaults.set_dns_port(53);
         let config = config(&defaults);
-        let actual = [&config.listen.http, &config.listen.dns, &config.dns.recursors].map(|list| format!("{list:?}"));
+        let actual = [
+            &config.listen.http,
+            &config.listen.dns,
+            &config.dns.recursors,
+        ]
+        .map(|list| format!("{list:?}"));
         assert_eq!(actual, ["[0.0.0.0:8500]", "[0.0.0.0:53]", "[10.0.0.2:53]"]);
         assert!(config.warnings.is_empty(), "{:?}", config.warnings);
     }

@@ -29,13 +29,20 @@ pub(super) async fn run(mut command: Command) -> io::Result<ChildExit> {
     let mut notices = Notices::take()?;
     let mut ended = signal(SignalKind::child())?;
     // `sh -c` does not pass signals on, so another program gets them with its whole group.
-    let send = if command.get_program() == OWN { kill_process } else { kill_process_group };
+    let send = if command.get_program() == OWN {
+        kill_process
+    } else {
+        kill_process_group
+    };
     // The child has not been reaped yet, so its PID is still valid.
     let pass = |child, signal| send(child, signal).unwrap_or_default();
     // Use a separate process group. Otherwise ^C reaches both of us, and the forwarded second signal would force an
     // immediate exit.
     let child = command.process_group(0).spawn()?;
-    let child = i32::try_from(child.id()).ok().and_then(Pid::from_raw).ok_or_else(|| io::Error::other("a process without a number"))?;
+    let child = i32::try_from(child.id())
+        .ok()
+        .and_then(Pid::from_raw)
+        .ok_or_else(|| io::Error::other("a process without a number"))?;
     if io::stdin().is_terminal() && tcsetpgrp(io::stdin(), child).is_ok() {
         // It may have been stopped for reading the terminal before it became the foreground group.
         pass(child, Signal::CONT);

@@ -52,15 +52,31 @@ struct AgentLaunch {
 ///
 /// # Errors
 /// Something that the user handed over cannot be honoured.
-pub(super) fn prepare(form: AgentForm, args: Vec<String>, env: &dyn CommandEnvironment) -> Result<Command, String> {
+pub(super) fn prepare(
+    form: AgentForm,
+    args: Vec<String>,
+    env: &dyn CommandEnvironment,
+) -> Result<Command, String> {
     // Programs that start Consul's image wait for Consul's banner.
-    let name = if form == AgentForm::Flags { ProgramName::Muster } else { ProgramName::Consul };
+    let name = if form == AgentForm::Flags {
+        ProgramName::Muster
+    } else {
+        ProgramName::Consul
+    };
     // The agent itself prints help and reports invalid flags.
-    let Ok(given) = Args::parse(&args, &agent::flags()) else { return Ok(init::own(name, &[vec!["agent".to_owned()], args].concat())) };
+    let Ok(given) = Args::parse(&args, &agent::flags()) else {
+        return Ok(init::own(name, &[vec!["agent".to_owned()], args].concat()));
+    };
     let (variables, volumes) = (ConsulVariables::read(env)?, Volumes::find());
-    let mut launch = AgentLaunch { form, added: Vec::new(), args, defaults: ImageDefaults::new(&resolvers::for_agent()) };
+    let mut launch = AgentLaunch {
+        form,
+        added: Vec::new(),
+        args,
+        defaults: ImageDefaults::new(&resolvers::for_agent()),
+    };
     let dirs = config_dirs(form, &given, env);
-    let has_input = dirs.iter().any(|dir| !config_files(dir).is_empty()) || LOCAL.iter().any(|name| env.var(name).is_some());
+    let has_input = dirs.iter().any(|dir| !config_files(dir).is_empty())
+        || LOCAL.iter().any(|name| env.var(name).is_some());
     let has_state = volumes.has_state() || variables.dir.as_deref().is_some_and(volumes::has_state);
     let is_dev = given.is_on("dev") || (form == AgentForm::Bare && !has_input && !has_state);
     launch.add_sources(&dirs, &given, env)?;
@@ -69,7 +85,11 @@ pub(super) fn prepare(form: AgentForm, args: Vec<String>, env: &dyn CommandEnvir
         launch.defaults.set_unless_set("data_dir", UNSET);
     }
     let config = launch.load();
-    let configured = config.as_ref().map_or(given.value("data-dir").map(PathBuf::from), |config| config.data_dir.clone());
+    let configured = config
+        .as_ref()
+        .map_or(given.value("data-dir").map(PathBuf::from), |config| {
+            config.data_dir.clone()
+        });
     let is_final = given.value("data-dir").is_some()
         || given.values("hcl").any(|text| text.contains("data_dir"))
         || variables.dir.is_some()
@@ -80,38 +100,77 @@ pub(super) fn prepare(form: AgentForm, args: Vec<String>, env: &dyn CommandEnvir
         None if is_dev => None,
         None => Some(variables.dir.map_or_else(|| volumes.choose(), Ok)?),
     };
-    launch.added.extend(dir.iter().map(|dir| format!("-data-dir={}", dir.display())));
-    volumes.unused(dir.as_deref()).iter().for_each(|notice| say(format!("==> {notice}")));
+    launch
+        .added
+        .extend(dir.iter().map(|dir| format!("-data-dir={}", dir.display())));
+    volumes
+        .unused(dir.as_deref())
+        .iter()
+        .for_each(|notice| say(format!("==> {notice}")));
     // `-dev` keeps its log in a temporary directory, and `docker run --read-only` leaves it none.
-    let temp_dir = (dir.is_none() && is_read_only(&std::env::temp_dir())).then(|| PathBuf::from(volumes::OWN));
+    let temp_dir =
+        (dir.is_none() && is_read_only(&std::env::temp_dir())).then(|| PathBuf::from(volumes::OWN));
     if let Some(config) = &config {
         launch.review(config, dir.as_deref())?;
     }
     if form != (AgentForm::Program { by_path: true }) {
-        account::settle(&launch.paths(config.as_ref(), dir.or(temp_dir.clone()), env), env)?;
+        account::settle(
+            &launch.paths(config.as_ref(), dir.or(temp_dir.clone()), env),
+            env,
+        )?;
     }
     let second_port = launch.choose_dns_ports(config.as_ref());
-    let mut command = init::own(name, &[vec!["agent".to_owned(), format!("-config-env={DEFAULTS}")], launch.added, launch.args].concat());
-    command.env(DEFAULTS, launch.defaults.text()).envs(second_port.map(|port| (SECOND_DNS_PORT, port.to_string())));
+    let mut command = init::own(
+        name,
+        &[
+            vec!["agent".to_owned(), format!("-config-env={DEFAULTS}")],
+            launch.added,
+            launch.args,
+        ]
+        .concat(),
+    );
+    command
+        .env(DEFAULTS, launch.defaults.text())
+        .envs(second_port.map(|port| (SECOND_DNS_PORT, port.to_string())));
     command.envs(temp_dir.map(|dir| ("TMPDIR", dir)));
     Ok(command)
 }
 
 impl AgentLaunch {
-    fn add_sources(&mut self, dirs: &[PathBuf], given: &Args, env: &dyn CommandEnvironment) -> Result<(), String> {
+    fn add_sources(
+        &mut self,
+        dirs: &[PathBuf],
+        given: &Args,
+        env: &dyn CommandEnvironment,
+    ) -> Result<(), String> {
         let local_file = variables::config_dir(env).join(variables::LOCAL_FILE);
         if named_sources(given).any(|path| path == local_file) {
             variables::write_local_config(env)?;
         }
-        for dir in [PathBuf::from(variables::OWN_CONFIG_DIR), PathBuf::from(variables::CONFIG_DIR), variables::config_dir(env)] {
-            let is_read =
-                |file: &Path| dirs.iter().cloned().chain(named_sources(given)).any(|path| is_same(&path, &dir) || is_same(&path, file));
+        for dir in [
+            PathBuf::from(variables::OWN_CONFIG_DIR),
+            PathBuf::from(variables::CONFIG_DIR),
+            variables::config_dir(env),
+        ] {
+            let is_read = |file: &Path| {
+                dirs.iter()
+                    .cloned()
+                    .chain(named_sources(given))
+                    .any(|path| is_same(&path, &dir) || is_same(&path, file))
+            };
             for file in config_files(&dir).iter().filter(|file| !is_read(file)) {
-                say(format!("==> {} is not read: add -config-file={0} if it is meant for this agent", file.display()));
+                say(format!(
+                    "==> {} is not read: add -config-file={0} if it is meant for this agent",
+                    file.display()
+                ));
             }
         }
-        self.added.extend(dirs.iter().map(|dir| format!("-config-dir={}", dir.display())));
-        self.added.extend(LOCAL.map(|name| format!("-config-env={name}")));
+        self.added.extend(
+            dirs.iter()
+                .map(|dir| format!("-config-dir={}", dir.display())),
+        );
+        self.added
+            .extend(LOCAL.map(|name| format!("-config-env={name}")));
         Ok(())
     }
 
@@ -123,16 +182,27 @@ impl AgentLaunch {
             match self.form {
                 AgentForm::Program { .. } => self.defaults.set(key, address.as_str()),
                 // Consul's image serves all addresses here, so health checks of the container rely on loopback.
-                AgentForm::Bare if *flag == "client" && is_dev && address != "127.0.0.1" && address != "0.0.0.0" => {
+                AgentForm::Bare
+                    if *flag == "client"
+                        && is_dev
+                        && address != "127.0.0.1"
+                        && address != "0.0.0.0" =>
+                {
                     self.added.push(format!("-client={address} 127.0.0.1"));
                 }
-                AgentForm::Bare | AgentForm::Flags | AgentForm::Agent => self.added.push(format!("-{flag}={address}")),
+                AgentForm::Bare | AgentForm::Flags | AgentForm::Agent => {
+                    self.added.push(format!("-{flag}={address}"))
+                }
             }
         }
         self.added.extend(variables.flags.iter().cloned());
         match (self.form, variables.dir.as_ref().filter(|_| !is_dev)) {
-            (AgentForm::Program { .. }, Some(dir)) => self.defaults.set("data_dir", dir.display().to_string()),
-            (_, dir) => self.added.extend(dir.map(|dir| format!("-data-dir={}", dir.display()))),
+            (AgentForm::Program { .. }, Some(dir)) => {
+                self.defaults.set("data_dir", dir.display().to_string())
+            }
+            (_, dir) => self
+                .added
+                .extend(dir.map(|dir| format!("-data-dir={}", dir.display()))),
         }
         if is_dev && variables.dir.is_some() {
             say("==> CONSUL_DATA_DIR is not used: -dev keeps no state");
@@ -141,20 +211,37 @@ impl AgentLaunch {
             self.added.push("-dev".to_owned());
         }
         // On the host's network no published port stands between the API and other hosts.
-        let is_private = matches!(self.form, AgentForm::Agent | AgentForm::Program { .. }) && bridge::is_host_network();
-        self.defaults.set_unless_set("client_addr", if is_private { "127.0.0.1" } else { "0.0.0.0" });
+        let is_private = matches!(self.form, AgentForm::Agent | AgentForm::Program { .. })
+            && bridge::is_host_network();
+        self.defaults.set_unless_set(
+            "client_addr",
+            if is_private { "127.0.0.1" } else { "0.0.0.0" },
+        );
     }
 
     fn parsed(&self) -> Option<Args> {
-        Args::parse(&[self.added.as_slice(), &self.args].concat(), &agent::flags()).ok()
+        Args::parse(
+            &[self.added.as_slice(), &self.args].concat(),
+            &agent::flags(),
+        )
+        .ok()
     }
 
     /// The configuration as it stands. `None` if it is invalid, which the agent will report, or comes from a pipe,
     /// which can be read only once.
     fn load(&self) -> Option<Config> {
-        let args = self.parsed().filter(|args| named_sources(args).all(|path| path.is_file() || path.is_dir()))?;
+        let args = self
+            .parsed()
+            .filter(|args| named_sources(args).all(|path| path.is_file() || path.is_dir()))?;
         let mut sources = agent::read_sources(&args).ok()?;
-        sources.files.insert(0, ConfigSource { name: DEFAULTS.to_owned(), format: SourceFormat::Json, text: self.defaults.text() });
+        sources.files.insert(
+            0,
+            ConfigSource {
+                name: DEFAULTS.to_owned(),
+                format: SourceFormat::Json,
+                text: self.defaults.text(),
+            },
+        );
         agent::check(&sources).ok()
     }
 
@@ -166,42 +253,91 @@ impl AgentLaunch {
         {
             refuse_consul_server(&disk, dir).map_err(|refusal| refusal.to_string())?;
         }
-        if self.form == AgentForm::Bare && !config.server && config.retry_join.is_empty() && config.start_join.is_empty() {
-            say("==> This is a client agent with nobody to join: with configuration or state, no arguments do not mean -dev. \
-                 Set retry_join, or give the command: agent -dev");
+        if self.form == AgentForm::Bare
+            && !config.server
+            && config.retry_join.is_empty()
+            && config.start_join.is_empty()
+        {
+            say(
+                "==> This is a client agent with nobody to join: with configuration or state, no arguments do not mean -dev. \
+                 Set retry_join, or give the command: agent -dev",
+            );
         }
         if config.dns.recursors.is_empty() && resolvers::is_only_the_host() {
-            say("==> Names outside of the cluster's domain are refused, because Docker names no DNS server but this host. \
-                 Give the agent -recursor=ADDRESS");
+            say(
+                "==> Names outside of the cluster's domain are refused, because Docker names no DNS server but this host. \
+                 Give the agent -recursor=ADDRESS",
+            );
         }
         // The registrar would take the container's loopback for the host's.
-        if config.dev && config.docker.enabled && config.advertise_addr.is_loopback() && !bridge::is_host_network() {
-            let own = bridge::own_addresses().into_iter().map(|(_, ip)| ip).find(|ip| ip.is_ipv4() && !ip.is_loopback());
-            self.defaults.set_unless_set("bind_addr", own.unwrap_or(Ipv4Addr::LOCALHOST.into()).to_string());
+        if config.dev
+            && config.docker.enabled
+            && config.advertise_addr.is_loopback()
+            && !bridge::is_host_network()
+        {
+            let own = bridge::own_addresses()
+                .into_iter()
+                .map(|(_, ip)| ip)
+                .find(|ip| ip.is_ipv4() && !ip.is_loopback());
+            self.defaults.set_unless_set(
+                "bind_addr",
+                own.unwrap_or(Ipv4Addr::LOCALHOST.into()).to_string(),
+            );
         }
         health::watch(config);
         Ok(())
     }
 
-    fn paths(&self, config: Option<&Config>, dir: Option<PathBuf>, env: &dyn CommandEnvironment) -> ContainerPaths {
+    fn paths(
+        &self,
+        config: Option<&Config>,
+        dir: Option<PathBuf>,
+        env: &dyn CommandEnvironment,
+    ) -> ContainerPaths {
         let sources: Vec<PathBuf> = self.parsed().iter().flat_map(named_sources).collect();
-        let from_variable = env.var("DOCKER_HOST").and_then(|host| host.strip_prefix("unix://").map(PathBuf::from));
-        let socket = config.and_then(|config| config.docker.socket.clone()).or(from_variable).unwrap_or(USUAL_SOCKET.into());
-        let mut read: Vec<PathBuf> = sources.iter().flat_map(|source| config_files(source)).chain(sources.clone()).collect();
+        let from_variable = env
+            .var("DOCKER_HOST")
+            .and_then(|host| host.strip_prefix("unix://").map(PathBuf::from));
+        let socket = config
+            .and_then(|config| config.docker.socket.clone())
+            .or(from_variable)
+            .unwrap_or(USUAL_SOCKET.into());
+        let mut read: Vec<PathBuf> = sources
+            .iter()
+            .flat_map(|source| config_files(source))
+            .chain(sources.clone())
+            .collect();
         let mut written = Vec::new();
         if let Some(config) = config {
             for tls in [&config.tls.rpc, &config.tls.https] {
-                let identity = tls.identity.iter().flat_map(|(certificate, key)| [certificate, key]);
+                let identity = tls
+                    .identity
+                    .iter()
+                    .flat_map(|(certificate, key)| [certificate, key]);
                 read.extend(identity.chain(&tls.ca_file).chain(&tls.ca_path).cloned());
             }
             let log = config.log_outputs.file.iter().map(|file| &file.path);
             // `log_file` may name a directory.
             let dir_of = |file: &PathBuf| {
-                if file.is_dir() || file.to_string_lossy().ends_with('/') { Some(file.clone()) } else { file.parent().map(Path::to_owned) }
+                if file.is_dir() || file.to_string_lossy().ends_with('/') {
+                    Some(file.clone())
+                } else {
+                    file.parent().map(Path::to_owned)
+                }
             };
-            written.extend(log.chain(&config.pid_file).chain(&config.listen.http_sockets).filter_map(dir_of));
+            written.extend(
+                log.chain(&config.pid_file)
+                    .chain(&config.listen.http_sockets)
+                    .filter_map(dir_of),
+            );
         }
-        ContainerPaths { dir, socket: Some(socket), config_dir: Some(variables::config_dir(env)), read, written }
+        ContainerPaths {
+            dir,
+            socket: Some(socket),
+            config_dir: Some(variables::config_dir(env)),
+            read,
+            written,
+        }
     }
 
     /// Sets the default DNS port, and returns a second one. A port that the user configured is the only one.
@@ -221,26 +357,44 @@ fn config_dirs(form: AgentForm, given: &Args, env: &dyn CommandEnvironment) -> V
     if matches!(form, AgentForm::Program { .. }) && named_sources(given).next().is_some() {
         return Vec::new();
     }
-    let mut dirs = vec![PathBuf::from(variables::OWN_CONFIG_DIR), variables::config_dir(env)];
+    let mut dirs = vec![
+        PathBuf::from(variables::OWN_CONFIG_DIR),
+        variables::config_dir(env),
+    ];
     dirs.dedup_by(|one, other| is_same(one, other));
     // A directory that the user named must exist; the agent reports it otherwise.
-    let is_named = |dir: &Path| env.var(variables::CONFIG_DIR_VARIABLE).is_some_and(|named| dir == Path::new(&named));
-    dirs.retain(|dir| (dir.is_dir() || is_named(dir)) && !named_sources(given).any(|source| is_same(&source, dir)));
+    let is_named = |dir: &Path| {
+        env.var(variables::CONFIG_DIR_VARIABLE)
+            .is_some_and(|named| dir == Path::new(&named))
+    };
+    dirs.retain(|dir| {
+        (dir.is_dir() || is_named(dir)) && !named_sources(given).any(|source| is_same(&source, dir))
+    });
     dirs
 }
 
 fn named_sources(args: &Args) -> impl Iterator<Item = PathBuf> {
-    args.values("config-dir").chain(args.values("config-file")).map(PathBuf::from)
+    args.values("config-dir")
+        .chain(args.values("config-file"))
+        .map(PathBuf::from)
 }
 
 /// The files that an agent reads in a directory.
 fn config_files(dir: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
-    paths.filter(|path| SourceFormat::of_file(&path.to_string_lossy()).is_some()).collect()
+    let paths = fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(|entry| entry.path());
+    paths
+        .filter(|path| SourceFormat::of_file(&path.to_string_lossy()).is_some())
+        .collect()
 }
 
 fn is_same(one: &Path, other: &Path) -> bool {
-    one == other || fs::canonicalize(one).is_ok_and(|one| fs::canonicalize(other).is_ok_and(|other| one == other))
+    one == other
+        || fs::canonicalize(one)
+            .is_ok_and(|one| fs::canonicalize(other).is_ok_and(|other| one == other))
 }
 
 fn is_read_only(dir: &Path) -> bool {

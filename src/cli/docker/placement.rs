@@ -21,20 +21,33 @@ impl Placement {
         let parts = parts(text);
         let part = |place: usize| parts.get(place).map(String::as_str).unwrap_or_default();
         if parts.len() > 3 {
-            return Err(format!("{text:?} has more parts than ADVERTISE::JOIN::client. Put an IPv6 address in brackets"));
+            return Err(format!(
+                "{text:?} has more parts than ADVERTISE::JOIN::client. Put an IPv6 address in brackets"
+            ));
         }
         let (join, is_client) = (part(1), !part(2).is_empty());
         let advertise = address(part(0)).filter(|ip| !ip.is_unspecified() && !ip.is_multicast());
         let advertise = advertise.ok_or_else(|| {
             format!("ADVERTISE {:?} must be the ip address by which other hosts reach this one. Put an IPv6 address in brackets", part(0))
         })?;
-        if !join.is_empty() && address(join).is_none_or(|ip| ip.is_unspecified()) && !is_host_name(join) {
-            return Err(format!("JOIN {join:?} must be an ip address or a host name. Put an IPv6 address in brackets"));
+        if !join.is_empty()
+            && address(join).is_none_or(|ip| ip.is_unspecified())
+            && !is_host_name(join)
+        {
+            return Err(format!(
+                "JOIN {join:?} must be an ip address or a host name. Put an IPv6 address in brackets"
+            ));
         }
         if join.is_empty() && is_client {
-            return Err(format!("{text:?} asks for a client agent, which needs an agent to join: ADVERTISE::JOIN::client"));
+            return Err(format!(
+                "{text:?} asks for a client agent, which needs an agent to join: ADVERTISE::JOIN::client"
+            ));
         }
-        Ok(Placement { advertise, join: Some(join.to_owned()).filter(|join| !join.is_empty()), is_client })
+        Ok(Placement {
+            advertise,
+            join: Some(join.to_owned()).filter(|join| !join.is_empty()),
+            is_client,
+        })
     }
 }
 
@@ -69,12 +82,17 @@ fn address(text: &str) -> Option<IpAddr> {
 /// mistyped address.
 fn is_host_name(text: &str) -> bool {
     let is_label = |label: &str| {
-        let fits = (1..=63).contains(&label.len()) && !label.starts_with('-') && !label.ends_with('-');
-        fits && label.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter))
+        let fits =
+            (1..=63).contains(&label.len()) && !label.starts_with('-') && !label.ends_with('-');
+        fits && label
+            .chars()
+            .all(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter))
     };
     let name = text.strip_suffix('.').unwrap_or(text);
     let last = name.rsplit('.').next().unwrap_or_default();
-    name.len() <= 253 && name.split('.').all(is_label) && !last.chars().all(|letter| letter.is_ascii_digit())
+    name.len() <= 253
+        && name.split('.').all(is_label)
+        && !last.chars().all(|letter| letter.is_ascii_digit())
 }
 
 #[cfg(test)]
@@ -83,22 +101,44 @@ mod tests {
 
     fn actual(text: &str) -> (String, Option<String>, bool) {
         let placement = Placement::parse(text).unwrap();
-        (placement.advertise.to_string(), placement.join, placement.is_client)
+        (
+            placement.advertise.to_string(),
+            placement.join,
+            placement.is_client,
+        )
     }
 
     #[test]
     fn one_colon_parts_as_two_do() {
         let join = Some("10.0.1.1".to_owned());
-        for text in ["10.0.1.2::10.0.1.1", "10.0.1.2:10.0.1.1", "10.0.1.2::10.0.1.1::"] {
-            assert_eq!(actual(text), ("10.0.1.2".to_owned(), join.clone(), false), "{text}");
+        for text in [
+            "10.0.1.2::10.0.1.1",
+            "10.0.1.2:10.0.1.1",
+            "10.0.1.2::10.0.1.1::",
+        ] {
+            assert_eq!(
+                actual(text),
+                ("10.0.1.2".to_owned(), join.clone(), false),
+                "{text}"
+            );
         }
         for text in ["10.0.1.2::10.0.1.1::client", "10.0.1.2:10.0.1.1:x"] {
-            assert_eq!(actual(text), ("10.0.1.2".to_owned(), join.clone(), true), "{text}");
+            assert_eq!(
+                actual(text),
+                ("10.0.1.2".to_owned(), join.clone(), true),
+                "{text}"
+            );
         }
         assert_eq!(actual("10.0.1.2"), ("10.0.1.2".to_owned(), None, false));
         assert_eq!(actual("10.0.1.2::"), actual("10.0.1.2"));
-        assert_eq!(actual("[fd00::2]::[fd00::1]::client"), ("fd00::2".to_owned(), Some("[fd00::1]".to_owned()), true));
-        assert_eq!(actual("10.0.1.2::s1.example").1.as_deref(), Some("s1.example"));
+        assert_eq!(
+            actual("[fd00::2]::[fd00::1]::client"),
+            ("fd00::2".to_owned(), Some("[fd00::1]".to_owned()), true)
+        );
+        assert_eq!(
+            actual("10.0.1.2::s1.example").1.as_deref(),
+            Some("s1.example")
+        );
     }
 
     #[test]
@@ -111,7 +151,10 @@ mod tests {
             ("0.0.0.0", "ADVERTISE \"0.0.0.0\" must be"),
             ("fd00::1", "Put an IPv6 address in brackets"),
             ("[10.0.1.1]", "ADVERTISE"),
-            ("10.0.1.2::10.0.1.256", "JOIN \"10.0.1.256\" must be an ip address or a host name"),
+            (
+                "10.0.1.2::10.0.1.256",
+                "JOIN \"10.0.1.256\" must be an ip address or a host name",
+            ),
             ("10.0.1.2::0.0.0.0", "JOIN \"0.0.0.0\" must be"),
             ("10.0.1.2::a b", "JOIN \"a b\" must be"),
             ("10.0.1.2::$(id)", "JOIN \"$(id)\" must be"),

@@ -37,7 +37,14 @@ mod tests {
 
     #[test]
     fn plain_words_stay_as_they_are() {
-        for word in ["-d", "/mnt:/data", "10.0.1.1:8301:8301/udp", "A=b", "x@sha256:0f", "50%"] {
+        for word in [
+            "-d",
+            "/mnt:/data",
+            "10.0.1.1:8301:8301/udp",
+            "A=b",
+            "x@sha256:0f",
+            "50%",
+        ] {
             assert_eq!(for_eval(word).as_deref(), Some(word));
         }
         assert_eq!(for_eval("two words").unwrap(), "'two words'");
@@ -49,14 +56,39 @@ mod tests {
     /// Follows a printed line through `$(...)` and `eval`.
     #[test]
     fn a_shell_gives_every_word_back() {
-        let words =
-            ["", " ", "a b", " a  b   c ", "$HOME `id` $(id)", "it's \"so\"", "*", "~", "a;b&c|d>e", "\\", "[fd00::1]:53:53", "ä#!{1,2}"];
+        let words = [
+            "",
+            " ",
+            "a b",
+            " a  b   c ",
+            "$HOME `id` $(id)",
+            "it's \"so\"",
+            "*",
+            "~",
+            "a;b&c|d>e",
+            "\\",
+            "[fd00::1]:53:53",
+            "ä#!{1,2}",
+        ];
         for shell in ["sh", "bash"] {
-            let line = words.iter().map(|word| for_eval(word).unwrap()).collect::<Vec<_>>().join(" ");
+            let line = words
+                .iter()
+                .map(|word| for_eval(word).unwrap())
+                .collect::<Vec<_>>()
+                .join(" ");
             let script = r#"$(printf '%s\n' "eval printf '<%s>' $LINE")"#;
-            let output = Command::new(shell).args(["-c", script]).env("LINE", &line).current_dir("/").output().unwrap();
+            let output = Command::new(shell)
+                .args(["-c", script])
+                .env("LINE", &line)
+                .current_dir("/")
+                .output()
+                .unwrap();
             let expected: String = words.iter().map(|word| format!("<{word}>")).collect();
-            assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{shell}: {line}");
+            assert_eq!(
+                String::from_utf8_lossy(&output.stdout),
+                expected,
+                "{shell}: {line}"
+            );
         }
     }
 }

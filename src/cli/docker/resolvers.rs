@@ -19,9 +19,19 @@ const OF_NETWORKS: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 0, 0, 11));
 /// If Muster is the containers' DNS server, its own container lists it too, as the gateway. Forwarding there would
 /// loop.
 pub(super) fn for_agent() -> Vec<IpAddr> {
-    let gateway = bridge::default_gateway().filter(|route| is_virtual(&route.interface)).map(|route| IpAddr::V4(route.gateway));
-    let ours: Vec<IpAddr> = bridge::own_addresses().into_iter().map(|(_, ip)| ip).chain(gateway).chain([OF_NETWORKS]).collect();
-    of_host().into_iter().filter(|ip| !ours.contains(ip)).collect()
+    let gateway = bridge::default_gateway()
+        .filter(|route| is_virtual(&route.interface))
+        .map(|route| IpAddr::V4(route.gateway));
+    let ours: Vec<IpAddr> = bridge::own_addresses()
+        .into_iter()
+        .map(|(_, ip)| ip)
+        .chain(gateway)
+        .chain([OF_NETWORKS])
+        .collect();
+    of_host()
+        .into_iter()
+        .filter(|ip| !ours.contains(ip))
+        .collect()
 }
 
 /// The resolvers that local programs use.
@@ -61,27 +71,53 @@ pub(super) fn for_containers(bridge: IpAddr) -> InheritedDns {
 fn inherited(daemon: &str, files: &[String], bridge: IpAddr) -> InheritedDns {
     let daemon: DaemonSettings = serde_json::from_str(daemon).unwrap_or_default();
     let is_in_daemon_file = !daemon.dns.is_empty() || !daemon.dns_search.is_empty();
-    let lists = [daemon.dns.iter().filter_map(|ip| ip.parse().ok()).collect()].into_iter().chain(files.iter().map(|text| named(text)));
-    let reachable = |all: Vec<IpAddr>| all.into_iter().filter(|ip| !ip.is_loopback() && *ip != bridge).collect::<Vec<_>>();
-    let servers = lists.map(reachable).find(|found| !found.is_empty()).unwrap_or_default();
-    let mut lists = [daemon.dns_search].into_iter().chain(files.iter().map(|text| searched(text)));
+    let lists = [daemon.dns.iter().filter_map(|ip| ip.parse().ok()).collect()]
+        .into_iter()
+        .chain(files.iter().map(|text| named(text)));
+    let reachable = |all: Vec<IpAddr>| {
+        all.into_iter()
+            .filter(|ip| !ip.is_loopback() && *ip != bridge)
+            .collect::<Vec<_>>()
+    };
+    let servers = lists
+        .map(reachable)
+        .find(|found| !found.is_empty())
+        .unwrap_or_default();
+    let mut lists = [daemon.dns_search]
+        .into_iter()
+        .chain(files.iter().map(|text| searched(text)));
     let mut search = lists.find(|found| !found.is_empty()).unwrap_or_default();
     // `.` means none. The names may come from DHCP, and are printed for a shell.
-    search.retain(|name| name != "." && name.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter)));
-    InheritedDns { servers, search, is_in_daemon_file }
+    search.retain(|name| {
+        name != "."
+            && name
+                .chars()
+                .all(|letter| letter.is_ascii_alphanumeric() || "-_.".contains(letter))
+    });
+    InheritedDns {
+        servers,
+        search,
+        is_in_daemon_file,
+    }
 }
 
 /// The search domains: those of the last `search` or `domain` line (resolv.conf(5)).
 fn searched(text: &str) -> Vec<String> {
-    let line = text.lines().rfind(|line| matches!(line.split_whitespace().next(), Some("search" | "domain")));
+    let line = text
+        .lines()
+        .rfind(|line| matches!(line.split_whitespace().next(), Some("search" | "domain")));
     let words = line.unwrap_or_default().split_whitespace().skip(1);
-    words.take_while(|word| !word.starts_with(['#', ';'])).map(str::to_owned).collect()
+    words
+        .take_while(|word| !word.starts_with(['#', ';']))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Whether an interface is one end of a veth pair, as a container's is: its index differs from its peer's
 /// (sysfs-class-net).
 fn is_virtual(interface: &str) -> bool {
-    let index = |file: &str| std::fs::read_to_string(format!("/sys/class/net/{interface}/{file}")).ok();
+    let index =
+        |file: &str| std::fs::read_to_string(format!("/sys/class/net/{interface}/{file}")).ok();
     index("ifindex") != index("iflink")
 }
 
@@ -90,7 +126,11 @@ fn named(text: &str) -> Vec<IpAddr> {
     let mut found = Vec::new();
     for line in text.lines() {
         let mut words = line.split_whitespace();
-        let ip = words.next().filter(|word| *word == "nameserver").and_then(|_| words.next()).and_then(|word| word.parse().ok());
+        let ip = words
+            .next()
+            .filter(|word| *word == "nameserver")
+            .and_then(|_| words.next())
+            .and_then(|word| word.parse().ok());
         found.extend(ip.filter(|ip| !found.contains(ip)));
     }
     found
@@ -109,9 +149,15 @@ mod tests {
         };
         let host = "domain old\nnameserver 10.0.0.2\nsearch a.example $(id) b.example # c\n";
         assert_eq!(found("", &[host]), "[10.0.0.2] a.example b.example");
-        assert_eq!(found(r#"{"dns": ["172.17.0.1", "10.0.0.3"]}"#, &[host]), "[10.0.0.3] a.example b.example");
+        assert_eq!(
+            found(r#"{"dns": ["172.17.0.1", "10.0.0.3"]}"#, &[host]),
+            "[10.0.0.3] a.example b.example"
+        );
         assert_eq!(found(r#"{"dns-search": ["."]}"#, &[host]), "[10.0.0.2] ");
-        assert_eq!(found("", &["nameserver 127.0.0.53\nsearch lan", host]), "[10.0.0.2] lan");
+        assert_eq!(
+            found("", &["nameserver 127.0.0.53\nsearch lan", host]),
+            "[10.0.0.2] lan"
+        );
         assert_eq!(found("", &["nameserver 127.0.0.1", ""]), "[] ");
     }
 

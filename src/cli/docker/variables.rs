@@ -39,15 +39,29 @@ impl ConsulVariables {
         ConsulVariables::of(|name| env.var(name), &bridge::own_addresses())
     }
 
-    fn of(var: impl Fn(&str) -> Option<String>, own: &[(String, IpAddr)]) -> Result<ConsulVariables, String> {
-        let mut found = ConsulVariables { dir: var("CONSUL_DATA_DIR").map(PathBuf::from), ..ConsulVariables::default() };
-        for (name, flag, key) in [("CONSUL_BIND", "bind", "bind_addr"), ("CONSUL_CLIENT", "client", "client_addr")] {
-            found.defaults.extend(var(&format!("{name}_ADDRESS")).map(|address| (key, address)));
+    fn of(
+        var: impl Fn(&str) -> Option<String>,
+        own: &[(String, IpAddr)],
+    ) -> Result<ConsulVariables, String> {
+        let mut found = ConsulVariables {
+            dir: var("CONSUL_DATA_DIR").map(PathBuf::from),
+            ..ConsulVariables::default()
+        };
+        for (name, flag, key) in [
+            ("CONSUL_BIND", "bind", "bind_addr"),
+            ("CONSUL_CLIENT", "client", "client_addr"),
+        ] {
+            found
+                .defaults
+                .extend(var(&format!("{name}_ADDRESS")).map(|address| (key, address)));
             match (var(name), var(&format!("{name}_INTERFACE"))) {
-                (Some(flags), _) if flags.starts_with('-') => found.flags.extend(flags.split_whitespace().map(str::to_owned)),
+                (Some(flags), _) if flags.starts_with('-') => found
+                    .flags
+                    .extend(flags.split_whitespace().map(str::to_owned)),
                 (Some(address), _) => found.addresses.push((flag, key, address)),
                 (None, Some(interface)) => {
-                    let address = address_of(interface.trim(), own).map_err(|why| format!("{name}_INTERFACE={interface:?} {why}"))?;
+                    let address = address_of(interface.trim(), own)
+                        .map_err(|why| format!("{name}_INTERFACE={interface:?} {why}"))?;
                     found.addresses.push((flag, key, address.to_string()));
                 }
                 (None, None) => {}
@@ -60,23 +74,38 @@ impl ConsulVariables {
 /// An interface's first IPv4 address.
 fn address_of(interface: &str, own: &[(String, IpAddr)]) -> Result<IpAddr, String> {
     let all = || own.iter().filter(|(_, ip)| ip.is_ipv4());
-    all().find(|(name, _)| name == interface).map(|(_, ip)| *ip).ok_or_else(|| {
-        let names: Vec<&str> = all().map(|(name, _)| name.as_str()).collect();
-        format!("must name an interface with an IPv4 address. This container has: {}", names.join(", "))
-    })
+    all()
+        .find(|(name, _)| name == interface)
+        .map(|(_, ip)| *ip)
+        .ok_or_else(|| {
+            let names: Vec<&str> = all().map(|(name, _)| name.as_str()).collect();
+            format!(
+                "must name an interface with an IPv4 address. This container has: {}",
+                names.join(", ")
+            )
+        })
 }
 
 pub(super) fn config_dir(env: &dyn CommandEnvironment) -> PathBuf {
-    env.var(CONFIG_DIR_VARIABLE).unwrap_or_else(|| CONFIG_DIR.to_owned()).into()
+    env.var(CONFIG_DIR_VARIABLE)
+        .unwrap_or_else(|| CONFIG_DIR.to_owned())
+        .into()
 }
 
 /// Writes `CONSUL_LOCAL_CONFIG` to its file, for commands that expect it there. Our own agent reads the variable, which
 /// also works with a read-only directory.
 pub(super) fn write_local_config(env: &dyn CommandEnvironment) -> Result<(), String> {
-    let Some(text) = env.var(LOCAL[0]) else { return Ok(()) };
+    let Some(text) = env.var(LOCAL[0]) else {
+        return Ok(());
+    };
     let file = config_dir(env).join(LOCAL_FILE);
-    std::fs::write(&file, text)
-        .map_err(|error| format!("cannot write {} to {}: {error}. Mount that directory writable", LOCAL[0], file.display()))
+    std::fs::write(&file, text).map_err(|error| {
+        format!(
+            "cannot write {} to {}: {error}. Mount that directory writable",
+            LOCAL[0],
+            file.display()
+        )
+    })
 }
 
 #[cfg(test)]
@@ -84,22 +113,49 @@ mod tests {
     use super::ConsulVariables;
 
     fn read(pairs: &[(&str, &str)]) -> Result<ConsulVariables, String> {
-        let own = [("eth0", "fd00::2"), ("eth0", "10.0.0.2"), ("lo", "127.0.0.1")].map(|(name, ip)| (name.to_owned(), ip.parse().unwrap()));
-        ConsulVariables::of(|name| pairs.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned()), &own)
+        let own = [
+            ("eth0", "fd00::2"),
+            ("eth0", "10.0.0.2"),
+            ("lo", "127.0.0.1"),
+        ]
+        .map(|(name, ip)| (name.to_owned(), ip.parse().unwrap()));
+        ConsulVariables::of(
+            |name| {
+                pairs
+                    .iter()
+                    .find(|(key, _)| *key == name)
+                    .map(|(_, value)| (*value).to_owned())
+            },
+            &own,
+        )
     }
 
     #[test]
     fn an_interface_gives_its_address_unless_a_flag_is_given() {
-        let found =
-            read(&[("CONSUL_BIND_INTERFACE", "eth0"), ("CONSUL_CLIENT_INTERFACE", "none"), ("CONSUL_CLIENT", "-client ::")]).unwrap();
-        assert_eq!(found.addresses, [("bind", "bind_addr", "10.0.0.2".to_owned())]);
+        let found = read(&[
+            ("CONSUL_BIND_INTERFACE", "eth0"),
+            ("CONSUL_CLIENT_INTERFACE", "none"),
+            ("CONSUL_CLIENT", "-client ::"),
+        ])
+        .unwrap();
+        assert_eq!(
+            found.addresses,
+            [("bind", "bind_addr", "10.0.0.2".to_owned())]
+        );
         assert_eq!(found.flags, ["-client", "::"]);
-        assert_eq!(read(&[("CONSUL_CLIENT_ADDRESS", "::1")]).unwrap().defaults, [("client_addr", "::1".to_owned())]);
+        assert_eq!(
+            read(&[("CONSUL_CLIENT_ADDRESS", "::1")]).unwrap().defaults,
+            [("client_addr", "::1".to_owned())]
+        );
     }
 
     #[test]
     fn an_absent_interface_is_refused_by_name() {
         let why = read(&[("CONSUL_BIND_INTERFACE", "eth1")]).unwrap_err();
-        assert!(why.starts_with("CONSUL_BIND_INTERFACE=\"eth1\" must name") && why.ends_with("eth0, lo"), "{why}");
+        assert!(
+            why.starts_with("CONSUL_BIND_INTERFACE=\"eth1\" must name")
+                && why.ends_with("eth0, lo"),
+            "{why}"
+        );
     }
 }

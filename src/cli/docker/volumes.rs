@@ -11,7 +11,10 @@ const CONSUL: &str = "/consul/data";
 pub(super) const STATE_FILES: [&str; 2] = [LAYOUT_FILE, "node-id"];
 
 pub(super) fn has_state(dir: &Path) -> bool {
-    STATE_FILES.iter().chain(&["raft"]).any(|name| dir.join(name).exists())
+    STATE_FILES
+        .iter()
+        .chain(&["raft"])
+        .any(|name| dir.join(name).exists())
 }
 
 /// What is known of the container's directories.
@@ -26,7 +29,13 @@ pub(super) struct Volumes {
 impl Volumes {
     pub(super) fn find() -> Volumes {
         let table = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-        Volumes { mounted: mounted_by_user(&table), used: [OWN, CONSUL].into_iter().filter(|dir| has_state(Path::new(dir))).collect() }
+        Volumes {
+            mounted: mounted_by_user(&table),
+            used: [OWN, CONSUL]
+                .into_iter()
+                .filter(|dir| has_state(Path::new(dir)))
+                .collect(),
+        }
     }
 
     pub(super) fn has_state(&self) -> bool {
@@ -45,31 +54,51 @@ impl Volumes {
         match self.used.as_slice() {
             [only] => Ok(only.into()),
             [] => Ok(if self.is_mounted(CONSUL) { CONSUL } else { OWN }.into()),
-            _ => Err(format!("{OWN} and {CONSUL} both hold an agent's state: mount only one of them, or choose one with -data-dir")),
+            _ => Err(format!(
+                "{OWN} and {CONSUL} both hold an agent's state: mount only one of them, or choose one with -data-dir"
+            )),
         }
     }
 
     /// The data directory of an agent whose files name `configured`. Consul's image overrides that, so files that were
     /// written for it may name a place that ends with the container, while the volume is at its usual place.
     pub(super) fn instead_of(&self, configured: PathBuf) -> PathBuf {
-        let is_kept = has_state(&configured) || self.mounted.iter().any(|mounted| configured.starts_with(mounted));
-        let is_replaced = self.used.contains(&CONSUL) && !has_state(&configured) || self.is_mounted(CONSUL) && !is_kept;
-        if is_replaced { CONSUL.into() } else { configured }
+        let is_kept = has_state(&configured)
+            || self
+                .mounted
+                .iter()
+                .any(|mounted| configured.starts_with(mounted));
+        let is_replaced = self.used.contains(&CONSUL) && !has_state(&configured)
+            || self.is_mounted(CONSUL) && !is_kept;
+        if is_replaced {
+            CONSUL.into()
+        } else {
+            configured
+        }
     }
 
     /// Notices about directories that the user handed over, and that an agent with this data directory does not use.
     pub(super) fn unused(&self, chosen: Option<&Path>) -> Vec<String> {
         let is_handed_over = |dir: &&str| self.is_mounted(dir) || self.used.contains(dir);
-        let unused = [OWN, CONSUL].into_iter().filter(is_handed_over).filter(|dir| !chosen.is_some_and(|chosen| chosen.starts_with(dir)));
+        let unused = [OWN, CONSUL]
+            .into_iter()
+            .filter(is_handed_over)
+            .filter(|dir| !chosen.is_some_and(|chosen| chosen.starts_with(dir)));
         let mut notices: Vec<String> = unused
             .map(|dir| match chosen {
                 Some(chosen) => format!("{dir} is not used: the agent's state is in {}. -data-dir chooses another place", chosen.display()),
                 None => format!("{dir} is not used: -dev keeps no state. To keep it, start the agent with -server -bootstrap-expect=1"),
             })
             .collect();
-        let is_anonymous = chosen.is_some_and(|chosen| [OWN, CONSUL].iter().any(|dir| chosen.starts_with(dir) && !self.is_mounted(dir)));
+        let is_anonymous = chosen.is_some_and(|chosen| {
+            [OWN, CONSUL]
+                .iter()
+                .any(|dir| chosen.starts_with(dir) && !self.is_mounted(dir))
+        });
         if is_anonymous && self.is_mounted("/consul") {
-            notices.push(format!("the mount at /consul does not hold the agent's state: mount {CONSUL} itself"));
+            notices.push(format!(
+                "the mount at /consul does not hold the agent's state: mount {CONSUL} itself"
+            ));
         }
         notices
     }
@@ -79,13 +108,22 @@ impl Volumes {
 /// `VOLUME`. Those are named by 64 hexadecimal digits.
 fn mounted_by_user(table: &str) -> Vec<PathBuf> {
     let is_anonymous = |source: &str| {
-        let name = source.trim_end_matches("/_data").rsplit('/').next().unwrap_or_default();
+        let name = source
+            .trim_end_matches("/_data")
+            .rsplit('/')
+            .next()
+            .unwrap_or_default();
         name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit())
     };
-    let mounts = table.lines().filter_map(|line| match line.split(' ').collect::<Vec<_>>().as_slice() {
-        [_, _, _, source, target, ..] if *target != "/" && !is_anonymous(source) => Some(target.replace("\\040", " ").into()),
-        _ => None,
-    });
+    let mounts =
+        table.lines().filter_map(
+            |line| match line.split(' ').collect::<Vec<_>>().as_slice() {
+                [_, _, _, source, target, ..] if *target != "/" && !is_anonymous(source) => {
+                    Some(target.replace("\\040", " ").into())
+                }
+                _ => None,
+            },
+        );
     mounts.collect()
 }
 
@@ -95,7 +133,10 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     fn volumes(mounted: &[&str], used: &[&'static str]) -> Volumes {
-        Volumes { mounted: mounted.iter().map(PathBuf::from).collect(), used: used.to_vec() }
+        Volumes {
+            mounted: mounted.iter().map(PathBuf::from).collect(),
+            used: used.to_vec(),
+        }
     }
 
     #[test]
@@ -118,23 +159,44 @@ mod tests {
             (&[CONSUL], &[OWN], OWN),
             (&[OWN], &[CONSUL], CONSUL),
         ] {
-            assert_eq!(volumes(mounted, used).choose(), Ok(chosen.into()), "{mounted:?} {used:?}");
+            assert_eq!(
+                volumes(mounted, used).choose(),
+                Ok(chosen.into()),
+                "{mounted:?} {used:?}"
+            );
         }
-        assert!(volumes(&[], &[OWN, CONSUL]).choose().unwrap_err().starts_with("/data and /consul/data both hold"));
+        assert!(
+            volumes(&[], &[OWN, CONSUL])
+                .choose()
+                .unwrap_err()
+                .starts_with("/data and /consul/data both hold")
+        );
     }
 
     #[test]
     fn a_configured_directory_yields_to_the_volume_only_if_it_would_be_lost() {
         let chosen = |mounted: &[&str]| volumes(mounted, &[]).instead_of("/no/such/place".into());
         assert_eq!(chosen(&[CONSUL]), Path::new(CONSUL));
-        assert_eq!([chosen(&[]), chosen(&[CONSUL, "/no/such"])], [Path::new("/no/such/place"); 2]);
+        assert_eq!(
+            [chosen(&[]), chosen(&[CONSUL, "/no/such"])],
+            [Path::new("/no/such/place"); 2]
+        );
     }
 
     #[test]
     fn a_mount_that_is_not_used_is_named() {
-        assert_eq!(volumes(&[CONSUL], &[]).unused(Some(Path::new("/consul/data/a"))), [""; 0]);
-        assert!(volumes(&[CONSUL], &[OWN]).unused(Some(Path::new(OWN)))[0].starts_with("/consul/data is not used"));
+        assert_eq!(
+            volumes(&[CONSUL], &[]).unused(Some(Path::new("/consul/data/a"))),
+            [""; 0]
+        );
+        assert!(
+            volumes(&[CONSUL], &[OWN]).unused(Some(Path::new(OWN)))[0]
+                .starts_with("/consul/data is not used")
+        );
         assert!(volumes(&[CONSUL], &[]).unused(None)[0].contains("-dev keeps no state"));
-        assert!(volumes(&["/consul"], &[]).unused(Some(Path::new(OWN)))[0].contains("mount /consul/data itself"));
+        assert!(
+            volumes(&["/consul"], &[]).unused(Some(Path::new(OWN)))[0]
+                .contains("mount /consul/data itself")
+        );
     }
 }

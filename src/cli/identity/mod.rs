@@ -16,7 +16,15 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         arguments: "",
         about: "Creates a token that admits one new agent, and prints its command.",
         example: "-role=server",
-        flags: || [join_token::CREATE_FLAGS, &[FORMAT], DATACENTER, CLIENT_FLAGS].concat(),
+        flags: || {
+            [
+                join_token::CREATE_FLAGS,
+                &[FORMAT],
+                DATACENTER,
+                CLIENT_FLAGS,
+            ]
+            .concat()
+        },
         action: Action::Report(join_token::create),
     },
     CliCommand {

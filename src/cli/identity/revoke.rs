@@ -19,22 +19,44 @@ const MAX_POLLS: usize = 20;
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let name = call.args.only_word("NAME")?;
-    let warnings: String = revoke(call, name)?.warnings.iter().map(|warning| format!("{warning}\n")).collect();
+    let warnings: String = revoke(call, name)?
+        .warnings
+        .iter()
+        .map(|warning| format!("{warning}\n"))
+        .collect();
     let mut text = format!(
         "Revoked node {name}. It gets no new certificate without a new join token.\n{warnings}It still has the gossip key, which must be rotated.\n"
     );
     let asks = call.args.value("rotate-gossip-key").is_none() && call.env.stdin_is_terminal();
-    if !(call.args.is_on("rotate-gossip-key") || asks && call.env.confirm(&(std::mem::take(&mut text) + "Rotate it now?"))) {
-        return Ok(Report::line(format!("{text}To do that, run: {} node revoke -rotate-gossip-key {name}", call.env.program())));
+    if !(call.args.is_on("rotate-gossip-key")
+        || asks
+            && call
+                .env
+                .confirm(&(std::mem::take(&mut text) + "Rotate it now?")))
+    {
+        return Ok(Report::line(format!(
+            "{text}To do that, run: {} node revoke -rotate-gossip-key {name}",
+            call.env.program()
+        )));
     }
-    let rotated = remove_member(call, name).and_then(|()| keyring::rotate(call)).map_or_else(Report::failed, Report::line);
-    Ok(Report { out: [text.into_bytes(), rotated.out].concat(), ..rotated })
+    let rotated = remove_member(call, name)
+        .and_then(|()| keyring::rotate(call))
+        .map_or_else(Report::failed, Report::line);
+    Ok(Report {
+        out: [text.into_bytes(), rotated.out].concat(),
+        ..rotated
+    })
 }
 
 /// Idempotent, so it also serves to poll the member's status.
 fn revoke(call: &Invocation<'_>, name: &str) -> Result<NodeRevocation, String> {
     let query = QueryParams::default().with_some("force", call.args.is_on("force").then_some(true));
-    let answer = call.client()?.succeed("PUT", &format!("/v1/operator/node/revoke/{}", path(name)), query, Vec::new());
+    let answer = call.client()?.succeed(
+        "PUT",
+        &format!("/v1/operator/node/revoke/{}", path(name)),
+        query,
+        Vec::new(),
+    );
     decoded(&answer.map_err(|e| format!("Error revoking the node: {e}"))?)
 }
 
@@ -45,15 +67,25 @@ fn remove_member(call: &Invocation<'_>, name: &str) -> Result<(), String> {
             None => {
                 return call
                     .env
-                    .pause(POLL_INTERVAL, "Waiting for all members to learn that it has left")
+                    .pause(
+                        POLL_INTERVAL,
+                        "Waiting for all members to learn that it has left",
+                    )
                     .map_err(|error| error.to_string());
             }
             Some("failed") => {
-                _ = call.client()?.succeed("PUT", &format!("/v1/agent/force-leave/{}", path(name)), QueryParams::default(), Vec::new())?
+                _ = call.client()?.succeed(
+                    "PUT",
+                    &format!("/v1/agent/force-leave/{}", path(name)),
+                    QueryParams::default(),
+                    Vec::new(),
+                )?
             }
             Some(_) => {}
         }
-        call.env.pause(POLL_INTERVAL, &format!("Waiting for {name} to leave")).map_err(|error| error.to_string())?;
+        call.env
+            .pause(POLL_INTERVAL, &format!("Waiting for {name} to leave"))
+            .map_err(|error| error.to_string())?;
     }
     Err(format!(
         "{name} is still a member, and would receive the new gossip key. Stop it or cut it off the network, and run this command again."

@@ -7,7 +7,10 @@ use crate::cli::client::QueryParams;
 use crate::cli::report::{CommandResult, Report};
 
 pub(crate) const FLAGS: &[FlagSpec] = &[
-    switch("cas", "Check-and-set: delete only if the key's ModifyIndex equals -modify-index."),
+    switch(
+        "cas",
+        "Check-and-set: delete only if the key's ModifyIndex equals -modify-index.",
+    ),
     super::FENCE,
     value("modify-index", "n", "The ModifyIndex that -cas expects."),
     switch("recurse", "Delete all keys with the prefix KEY."),
@@ -15,7 +18,11 @@ pub(crate) const FLAGS: &[FlagSpec] = &[
 
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let args = &call.args;
-    let (recurse, cas, index) = (args.is_on("recurse"), args.is_on("cas"), args.number("modify-index")?);
+    let (recurse, cas, index) = (
+        args.is_on("recurse"),
+        args.is_on("cas"),
+        args.number("modify-index")?,
+    );
     let key = match args.words.as_slice() {
         [] => "",
         [key] => without_slash(key),
@@ -24,8 +31,12 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     match (recurse, cas, index) {
         (false, _, _) if key.is_empty() => return Err("Error! Missing KEY argument".to_owned()),
         (true, true, _) => return Err("Error! Cannot specify both -cas and -recurse".to_owned()),
-        (_, true, None | Some(0)) => return Err("Error! Must specify -modify-index with -cas, above 0".to_owned()),
-        (_, false, Some(_)) => return Err("Error! Cannot specify -modify-index without -cas".to_owned()),
+        (_, true, None | Some(0)) => {
+            return Err("Error! Must specify -modify-index with -cas, above 0".to_owned());
+        }
+        (_, false, Some(_)) => {
+            return Err("Error! Cannot specify -modify-index without -cas".to_owned());
+        }
         (_, _, _) => {}
     }
     let query = QueryParams::default()
@@ -33,10 +44,19 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
         .with_some("cas", index)
         .with_some("fence", args.value("fence"))
         .with_some("dc", args.value("datacenter"));
-    let body = call.client()?.succeed("DELETE", &format!("/v1/kv/{}", path(key)), query, Vec::new());
-    let took = body.and_then(|body| took_effect(&body)).map_err(|e| format!("Error! Did not delete key {key}: {e}"))?;
+    let body = call.client()?.succeed(
+        "DELETE",
+        &format!("/v1/kv/{}", path(key)),
+        query,
+        Vec::new(),
+    );
+    let took = body
+        .and_then(|body| took_effect(&body))
+        .map_err(|e| format!("Error! Did not delete key {key}: {e}"))?;
     match (took, recurse) {
-        (true, true) => Ok(Report::line(format!("Success! Deleted keys with prefix: {key}"))),
+        (true, true) => Ok(Report::line(format!(
+            "Success! Deleted keys with prefix: {key}"
+        ))),
         (true, false) => Ok(Report::line(format!("Success! Deleted key: {key}"))),
         (false, _) => Err(format!("Error! Did not delete key {key}: CAS failed")),
     }

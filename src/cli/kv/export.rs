@@ -21,13 +21,26 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
         [prefix] => without_slash(prefix),
         words => return Err(too_many(1, words.len())),
     };
-    let query = QueryParams::default().with("recurse", "true").with_server_flags(&call.args);
-    let found = pairs(&call.client()?, prefix, query).map_err(|e| format!("Error querying Consul agent: {e}"))?;
-    let exported = found.into_iter().map(|pair| Exported { key: pair.key, flags: pair.flags, value: pair.value.unwrap_or_default() });
+    let query = QueryParams::default()
+        .with("recurse", "true")
+        .with_server_flags(&call.args);
+    let found = pairs(&call.client()?, prefix, query)
+        .map_err(|e| format!("Error querying Consul agent: {e}"))?;
+    let exported = found.into_iter().map(|pair| Exported {
+        key: pair.key,
+        flags: pair.flags,
+        value: pair.value.unwrap_or_default(),
+    });
     let mut out = Vec::new();
     let tabs = serde_json::ser::PrettyFormatter::with_indent(b"\t");
     let mut writer = serde_json::Serializer::with_formatter(&mut out, tabs);
-    exported.collect::<Vec<_>>().serialize(&mut writer).expect("memory takes JSON");
+    exported
+        .collect::<Vec<_>>()
+        .serialize(&mut writer)
+        .expect("memory takes JSON");
     out.push(b'\n');
-    Ok(Report { out, ..Report::default() })
+    Ok(Report {
+        out,
+        ..Report::default()
+    })
 }

@@ -10,11 +10,19 @@ use base64::Engine;
 
 pub(crate) const FLAGS: &[FlagSpec] = &[
     switch("base64", "Print values in base64."),
-    switch("detailed", "Also print the key's metadata, such as indexes, flags and session."),
+    switch(
+        "detailed",
+        "Also print the key's metadata, such as indexes, flags and session.",
+    ),
     FORMAT,
     switch("keys", "Print keys instead of values."),
     switch("recurse", "Print all keys with the prefix KEY."),
-    value("separator", "string", "With -keys, collapse keys at this separator.").or("/, or none with -recurse"),
+    value(
+        "separator",
+        "string",
+        "With -keys, collapse keys at this separator.",
+    )
+    .or("/, or none with -recurse"),
 ];
 
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
@@ -35,30 +43,62 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
         let keys = keys(&client, args, key).map_err(asked)?;
         return Ok(match format {
             OutputFormat::Json => Report::json(&keys),
-            OutputFormat::Pretty => Report::text(keys.iter().map(|key| format!("{}\n", visible(key))).collect::<String>()),
+            OutputFormat::Pretty => Report::text(
+                keys.iter()
+                    .map(|key| format!("{}\n", visible(key)))
+                    .collect::<String>(),
+            ),
         });
     }
     if args.is_on("recurse") {
-        let found = pairs(&client, key, QueryParams::default().with("recurse", "true").with_server_flags(args)).map_err(asked)?;
-        return if format == OutputFormat::Json { Ok(Report::json(&found)) } else { recursed(&found, args) };
+        let found = pairs(
+            &client,
+            key,
+            QueryParams::default()
+                .with("recurse", "true")
+                .with_server_flags(args),
+        )
+        .map_err(asked)?;
+        return if format == OutputFormat::Json {
+            Ok(Report::json(&found))
+        } else {
+            recursed(&found, args)
+        };
     }
-    let found = pairs(&client, key, QueryParams::default().with_server_flags(args)).map_err(asked)?;
+    let found =
+        pairs(&client, key, QueryParams::default().with_server_flags(args)).map_err(asked)?;
     match found.first() {
         None => Err(format!("Error! No key exists at: {key}")),
         Some(pair) if format == OutputFormat::Json => Ok(Report::json(pair)),
-        Some(pair) if args.is_on("detailed") => Ok(Report { out: detailed(pair, args)?, ..Report::default() }),
+        Some(pair) if args.is_on("detailed") => Ok(Report {
+            out: detailed(pair, args)?,
+            ..Report::default()
+        }),
         Some(pair) => {
             let mut out = shown(pair, args)?;
             out.push(b'\n');
-            Ok(Report { out, ..Report::default() })
+            Ok(Report {
+                out,
+                ..Report::default()
+            })
         }
     }
 }
 
 fn keys(client: &Client<'_>, args: &Args, prefix: &str) -> Result<Vec<String>, String> {
-    let separator = args.value("separator").unwrap_or(if args.is_on("recurse") { "" } else { "/" });
-    let query = QueryParams::default().with("keys", "true").with("separator", separator).with_server_flags(args);
-    let response = client.send("GET", &format!("/v1/kv/{}", path(prefix)), query, Vec::new())?;
+    let separator = args
+        .value("separator")
+        .unwrap_or(if args.is_on("recurse") { "" } else { "/" });
+    let query = QueryParams::default()
+        .with("keys", "true")
+        .with("separator", separator)
+        .with_server_flags(args);
+    let response = client.send(
+        "GET",
+        &format!("/v1/kv/{}", path(prefix)),
+        query,
+        Vec::new(),
+    )?;
     match response.status {
         200 => decoded(&response.body),
         404 => Ok(Vec::new()),
@@ -80,16 +120,27 @@ fn recursed(found: &[KvPair], args: &Args) -> CommandResult {
             out.push(b'\n');
         }
     }
-    Ok(Report { out, ..Report::default() })
+    Ok(Report {
+        out,
+        ..Report::default()
+    })
 }
 
 fn shown(pair: &KvPair, args: &Args) -> Result<Vec<u8>, String> {
     let value = pair.value()?;
-    Ok(if args.is_on("base64") { STANDARD.encode(value).into_bytes() } else { value })
+    Ok(if args.is_on("base64") {
+        STANDARD.encode(value).into_bytes()
+    } else {
+        value
+    })
 }
 
 fn detailed(pair: &KvPair, args: &Args) -> Result<Vec<u8>, String> {
-    let session = pair.session.as_deref().filter(|session| !session.is_empty()).unwrap_or("-");
+    let session = pair
+        .session
+        .as_deref()
+        .filter(|session| !session.is_empty())
+        .unwrap_or("-");
     let rows = [
         ("CreateIndex", pair.create_index.to_string()),
         ("Flags", pair.flags.to_string()),
@@ -98,7 +149,10 @@ fn detailed(pair: &KvPair, args: &Args) -> Result<Vec<u8>, String> {
         ("ModifyIndex", pair.modify_index.to_string()),
         ("Session", session.to_owned()),
     ];
-    let mut out = rows.map(|(name, value)| format!("{name:<17}{value}\n")).concat().into_bytes();
+    let mut out = rows
+        .map(|(name, value)| format!("{name:<17}{value}\n"))
+        .concat()
+        .into_bytes();
     out.extend(b"Value            ");
     out.extend(shown(pair, args)?);
     out.push(b'\n');

@@ -32,7 +32,13 @@ struct KeyChange {
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let format = OutputFormat::of(&call.args)?;
     let key = without_slash(call.args.only_word("KEY")?);
-    let history = fetch(&call.client()?, key, QueryParams::default().with("history", "true").with_server_flags(&call.args))?;
+    let history = fetch(
+        &call.client()?,
+        key,
+        QueryParams::default()
+            .with("history", "true")
+            .with_server_flags(&call.args),
+    )?;
     Ok(match format {
         OutputFormat::Json => Report::json(&history),
         OutputFormat::Pretty => Report::text(pretty(&history)),
@@ -43,7 +49,10 @@ fn fetch(client: &Client<'_>, key: &str, query: QueryParams) -> Result<KeyHistor
     let response = client.send("GET", &format!("/v1/kv/{}", path(key)), query, Vec::new())?;
     match response.status {
         200 => decoded(&response.body),
-        _ => Err(format!("Error reading the history of {key}: {}", unexpected(&response))),
+        _ => Err(format!(
+            "Error reading the history of {key}: {}",
+            unexpected(&response)
+        )),
     }
 }
 
@@ -52,12 +61,16 @@ fn pretty(history: &KeyHistory) -> String {
     for change in &history.changes {
         let value = match change.entry.as_ref().map(|entry| &entry["Value"]) {
             None => "(deleted)".to_owned(),
-            Some(serde_json::Value::String(value)) => {
-                STANDARD.decode(value).map_or_else(|_| value.clone(), |bytes| String::from_utf8_lossy(&bytes).into_owned())
-            }
+            Some(serde_json::Value::String(value)) => STANDARD.decode(value).map_or_else(
+                |_| value.clone(),
+                |bytes| String::from_utf8_lossy(&bytes).into_owned(),
+            ),
             Some(_) => String::new(),
         };
         out += &format!("{:<12}{}  {}\n", change.index, change.time, visible(&value));
     }
-    out + &format!("History is kept from index {} to {}\n", history.oldest, history.newest)
+    out + &format!(
+        "History is kept from index {} to {}\n",
+        history.oldest, history.newest
+    )
 }

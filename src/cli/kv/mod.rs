@@ -76,8 +76,11 @@ pub(super) const COMMANDS: &[CliCommand] = &[
 ];
 
 /// `-fence`, shared by all writes.
-const FENCE: FlagSpec =
-    value("fence", "token", "Write only while the lock of this fencing token is held. 'lock' sets it in MUSTER_LOCK_TOKEN.");
+const FENCE: FlagSpec = value(
+    "fence",
+    "token",
+    "Write only while the lock of this fencing token is held. 'lock' sets it in MUSTER_LOCK_TOKEN.",
+);
 
 /// A key with its value and metadata.
 #[derive(Debug, Deserialize, Serialize)]
@@ -96,7 +99,12 @@ struct KvPair {
 impl KvPair {
     fn value(&self) -> Result<Vec<u8>, String> {
         let text = self.value.as_deref().unwrap_or("");
-        from_base64(text).map_err(|at| format!("Error! The value of {} is not base64: illegal data at byte {at}", self.key))
+        from_base64(text).map_err(|at| {
+            format!(
+                "Error! The value of {} is not base64: illegal data at byte {at}",
+                self.key
+            )
+        })
     }
 }
 
@@ -118,8 +126,12 @@ fn pairs(client: &Client<'_>, key: &str, query: QueryParams) -> Result<Vec<KvPai
 /// Resolves a value argument: `@file`, `-` for standard input, or a literal.
 pub(super) fn content(call: &Invocation<'_>, argument: &str) -> Result<Vec<u8>, String> {
     match (argument, argument.strip_prefix('@')) {
-        ("-", _) => call.env.stdin().map_err(|e| format!("Error! Failed to read stdin: {e}")),
-        (_, Some(file)) => read_file(file, MAX_INPUT_BYTES).map_err(|e| format!("Error! Failed to read file {file:?}: {e}")),
+        ("-", _) => call
+            .env
+            .stdin()
+            .map_err(|e| format!("Error! Failed to read stdin: {e}")),
+        (_, Some(file)) => read_file(file, MAX_INPUT_BYTES)
+            .map_err(|e| format!("Error! Failed to read file {file:?}: {e}")),
         (literal, None) => Ok(literal.as_bytes().to_vec()),
     }
 }
@@ -129,6 +141,9 @@ fn took_effect(body: &[u8]) -> Result<bool, String> {
     match body.trim_ascii() {
         b"true" => Ok(true),
         b"false" => Ok(false),
-        other => Err(format!("unexpected answer {:?}, neither true nor false", String::from_utf8_lossy(other))),
+        other => Err(format!(
+            "unexpected answer {:?}, neither true nor false",
+            String::from_utf8_lossy(other)
+        )),
     }
 }

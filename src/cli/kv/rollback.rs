@@ -6,12 +6,19 @@ use crate::cli::call::Invocation;
 use crate::cli::client::{Client, QueryParams};
 use crate::cli::report::{CommandResult, Report};
 
-pub(crate) const FLAGS: &[FlagSpec] = &[value("index", "n", "Index to roll back to, as shown by 'kv history'. Required.")];
+pub(crate) const FLAGS: &[FlagSpec] = &[value(
+    "index",
+    "n",
+    "Index to roll back to, as shown by 'kv history'. Required.",
+)];
 
 /// Restores a key's earlier value, unless it is modified concurrently.
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let key = without_slash(call.args.only_word("KEY")?);
-    let index = call.args.number("index")?.ok_or("Error! Missing flag -index")?;
+    let index = call
+        .args
+        .number("index")?
+        .ok_or("Error! Missing flag -index")?;
     let client = call.client()?;
     let target = format!("/v1/kv/{}", path(key));
     let dc = || QueryParams::default().with_some("dc", call.args.value("datacenter"));
@@ -19,13 +26,26 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let now = find(&client, &target, dc())?;
     let cas = now.as_ref().map_or(0, |now| now.modify_index);
     let answer = match (then, now) {
-        (None, None) => return Ok(Report::line(format_args!("Nothing to do: {key} is not there and was not at index {index}"))),
-        (Some(then), _) => client.succeed("PUT", &target, dc().with("flags", then.flags).with("cas", cas), then.value()?)?,
+        (None, None) => {
+            return Ok(Report::line(format_args!(
+                "Nothing to do: {key} is not there and was not at index {index}"
+            )));
+        }
+        (Some(then), _) => client.succeed(
+            "PUT",
+            &target,
+            dc().with("flags", then.flags).with("cas", cas),
+            then.value()?,
+        )?,
         (None, Some(_)) => client.succeed("DELETE", &target, dc().with("cas", cas), Vec::new())?,
     };
     match decoded(&answer)? {
-        true => Ok(Report::line(format_args!("Success! {key} is what it was at index {index}"))),
-        false => Err(format!("Error! {key} was modified concurrently: nothing was written; check it and try again")),
+        true => Ok(Report::line(format_args!(
+            "Success! {key} is what it was at index {index}"
+        ))),
+        false => Err(format!(
+            "Error! {key} was modified concurrently: nothing was written; check it and try again"
+        )),
     }
 }
 

@@ -26,7 +26,9 @@ pub(in crate::cli) struct LockHandoff {
 
 impl std::fmt::Debug for LockHandoff {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("EntrustedLock").field("prefix", &self.prefix).finish_non_exhaustive()
+        f.debug_struct("EntrustedLock")
+            .field("prefix", &self.prefix)
+            .finish_non_exhaustive()
     }
 }
 
@@ -35,28 +37,50 @@ impl LockHandoff {
         let mut agent_flags = plan.agent_flags.clone();
         // Pass the token itself: its file may be gone by then, or may have been a pipe.
         agent_flags.push(format!("-token={}", plan.agent.token().unwrap_or("")));
-        LockHandoff { agent_flags, prefix: plan.prefix.clone(), limit: plan.limit, session: session.to_owned() }
+        LockHandoff {
+            agent_flags,
+            prefix: plan.prefix.clone(),
+            limit: plan.limit,
+            session: session.to_owned(),
+        }
     }
 
     /// Releases the lock. All of the command's processes must have exited.
     pub(in crate::cli) fn release(&self, env: &dyn CommandEnvironment) -> Result<(), String> {
-        let failed =
-            |why: String| format!("muster: the lock {:?} was not released, it is free once its session is over: {why}", self.prefix);
+        let failed = |why: String| {
+            format!(
+                "muster: the lock {:?} was not released, it is free once its session is over: {why}",
+                self.prefix
+            )
+        };
         let args = Args::parse(&self.agent_flags, &[CLIENT_FLAGS, DATACENTER].concat());
         let args = args.map_err(|_| failed("the holder's flags were not understood".to_owned()))?;
         let agent = Client::new(&args, env).map_err(failed)?.remote(&args);
-        Tokio::block_on(release(agent, &self.prefix, self.limit, &self.session)).map_err(|error| failed(error.to_string()))
+        Tokio::block_on(release(agent, &self.prefix, self.limit, &self.session))
+            .map_err(|error| failed(error.to_string()))
     }
 }
 
 /// The connection flags for the agent.
 pub(super) fn agent_flags(args: &Args) -> Vec<String> {
-    CLIENT_FLAGS.iter().chain(DATACENTER).filter_map(|flag| Some(format!("-{}={}", flag.name, args.value(flag.name)?))).collect()
+    CLIENT_FLAGS
+        .iter()
+        .chain(DATACENTER)
+        .filter_map(|flag| Some(format!("-{}={}", flag.name, args.value(flag.name)?)))
+        .collect()
 }
 
 /// Releases `session`'s hold on the lock. Does nothing if another session holds it by now.
-pub(super) async fn release<T: AgentTransport>(agent: RemoteAgent<T>, prefix: &str, limit: u64, session: &str) -> Result<(), RemoteError> {
-    match LockClaim::new(agent, prefix, limit, "", session).give_up(TIMEOUT).await {
+pub(super) async fn release<T: AgentTransport>(
+    agent: RemoteAgent<T>,
+    prefix: &str,
+    limit: u64,
+    session: &str,
+) -> Result<(), RemoteError> {
+    match LockClaim::new(agent, prefix, limit, "", session)
+        .give_up(TIMEOUT)
+        .await
+    {
         Err(RemoteError::SessionGone) => Ok(()),
         released => released,
     }

@@ -30,13 +30,31 @@ pub(super) struct LockClaim<T = HttpAddress> {
 
 impl<T: AgentTransport> LockClaim<T> {
     /// The claim to the lock below `prefix` for `limit` holders.
-    pub(super) fn new(agent: RemoteAgent<T>, prefix: &str, limit: u64, value: &str, session: &str) -> Self {
+    pub(super) fn new(
+        agent: RemoteAgent<T>,
+        prefix: &str,
+        limit: u64,
+        value: &str,
+        session: &str,
+    ) -> Self {
         let place = LockPlace::new(agent.clone(), prefix, limit, value, session);
-        LockClaim { place, roster: LockRoster { agent, prefix: prefix.to_owned(), value: value.to_owned(), session: session.to_owned() } }
+        LockClaim {
+            place,
+            roster: LockRoster {
+                agent,
+                prefix: prefix.to_owned(),
+                value: value.to_owned(),
+                session: session.to_owned(),
+            },
+        }
     }
 
     /// Retries until the lock is acquired or `give_up` is reached. `tell` receives the reasons for waiting.
-    pub(super) async fn acquire(&self, give_up: Option<Instant>, tell: impl Fn(String)) -> SessionWaitEnd {
+    pub(super) async fn acquire(
+        &self,
+        give_up: Option<Instant>,
+        tell: impl Fn(String),
+    ) -> SessionWaitEnd {
         let (mut index, mut is_listed, since) = (None, false, T::Runtime::wall());
         loop {
             let left = give_up.map_or(WAIT, |at| at.since(T::Runtime::boot_time()));
@@ -49,12 +67,18 @@ impl<T: AgentTransport> LockClaim<T> {
                 Err(RemoteError::Lasting(why)) => return SessionWaitEnd::Failed(why),
                 _ if is_over => return SessionWaitEnd::TimedOut,
                 Ok(AcquireResult::Full(seen)) => index = (seen > 0).then_some(seen),
-                Ok(AcquireResult::Delayed) => tell("The lock's last holder was lost: waiting for the lock-delay to expire".to_owned()),
+                Ok(AcquireResult::Delayed) => tell(
+                    "The lock's last holder was lost: waiting for the lock-delay to expire"
+                        .to_owned(),
+                ),
                 Err(RemoteError::Passing(why)) => tell(format!("Trouble while waiting: {why}")),
             }
             if is_answered && !is_listed {
                 // A token that may write only the lock's key is denied here; do not retry.
-                is_listed = !matches!(self.roster.enter(ContenderRole::Waiter, since).await, Err(RemoteError::Passing(_)));
+                is_listed = !matches!(
+                    self.roster.enter(ContenderRole::Waiter, since).await,
+                    Err(RemoteError::Passing(_))
+                );
             }
             if index.is_none() {
                 sleep::<T::Runtime>(left.min(spread::<T::Runtime>(RETRY))).await;
@@ -67,7 +91,8 @@ impl<T: AgentTransport> LockClaim<T> {
     pub(super) async fn give_up(&self, timeout: Duration) -> Result<(), RemoteError> {
         let deadline = T::Runtime::boot_time() + timeout;
         let mut released = self.place.release().await;
-        while matches!(released, Err(RemoteError::Passing(_))) && T::Runtime::boot_time() < deadline {
+        while matches!(released, Err(RemoteError::Passing(_))) && T::Runtime::boot_time() < deadline
+        {
             sleep::<T::Runtime>(RETRY).await;
             released = self.place.release().await;
         }
@@ -76,7 +101,11 @@ impl<T: AgentTransport> LockClaim<T> {
             let _ = self.roster.leave().await;
         }
         let destroy = format!("/v1/session/destroy/{}", path(&self.roster.session));
-        let _ = self.roster.agent.ask("PUT", &destroy, QueryParams::default(), Vec::new()).await;
+        let _ = self
+            .roster
+            .agent
+            .ask("PUT", &destroy, QueryParams::default(), Vec::new())
+            .await;
         released
     }
 }

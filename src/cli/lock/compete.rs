@@ -32,7 +32,11 @@ pub(super) struct AcquiredLock {
 
 /// Waits for the lock, replacing the session if it is lost. Only creating the first session must succeed immediately:
 /// an agent that never responds is most likely the wrong one.
-pub(super) async fn compete(plan: &LockPlan, guarded: &mut GuardedCommand, notices: &mut Notices) -> Result<WaitEnd, String> {
+pub(super) async fn compete(
+    plan: &LockPlan,
+    guarded: &mut GuardedCommand,
+    notices: &mut Notices,
+) -> Result<WaitEnd, String> {
     let give_up = plan.timeout.map(|timeout| now() + timeout);
     let mut created = create(plan).await;
     loop {
@@ -40,11 +44,26 @@ pub(super) async fn compete(plan: &LockPlan, guarded: &mut GuardedCommand, notic
             Ok(session) => session,
             Err(error) => return Ok(WaitEnd::Left(format!("Lock acquisition failed: {error}"))),
         };
-        plan.tell(format_args!("Attempting lock acquisition with session {}", session.id));
+        plan.tell(format_args!(
+            "Attempting lock acquisition with session {}",
+            session.id
+        ));
         guarded.entrust(Some(LockHandoff::of(plan, &session.id)));
-        let claim = LockClaim::new(plan.agent.clone(), &plan.prefix, plan.limit, &value(plan, &session).await, &session.id);
+        let claim = LockClaim::new(
+            plan.agent.clone(),
+            &plan.prefix,
+            plan.limit,
+            &value(plan, &session).await,
+            &session.id,
+        );
         let why = match heat(plan, &session, &claim, give_up, notices).await? {
-            SessionWaitEnd::Ours(held) => return Ok(WaitEnd::Won(Box::new(AcquiredLock { session, claim, held }))),
+            SessionWaitEnd::Ours(held) => {
+                return Ok(WaitEnd::Won(Box::new(AcquiredLock {
+                    session,
+                    claim,
+                    held,
+                })));
+            }
             SessionWaitEnd::SessionGone => {
                 plan.tell("The session was lost while waiting, making another");
                 created = create_again(plan, give_up).await;
@@ -66,15 +85,28 @@ async fn value(plan: &LockPlan, session: &LockSession) -> String {
         return value.clone();
     }
     // The session is not renewed during this lookup.
-    let found = timeout::<Tokio, _>(LOOKUP.min(plan.terms.renewal()), node_and_address(&plan.agent, &session.id)).await;
+    let found = timeout::<Tokio, _>(
+        LOOKUP.min(plan.terms.renewal()),
+        node_and_address(&plan.agent, &session.id),
+    )
+    .await;
     found.ok().flatten().unwrap_or_else(|| plan.name.clone())
 }
 
 async fn create(plan: &LockPlan) -> Result<LockSession, RemoteError> {
-    LockSession::create(plan.agent.clone(), &plan.name, EndBehavior::of(plan.limit), plan.terms).await
+    LockSession::create(
+        plan.agent.clone(),
+        &plan.name,
+        EndBehavior::of(plan.limit),
+        plan.terms,
+    )
+    .await
 }
 
-async fn create_again(plan: &LockPlan, give_up: Option<Instant>) -> Result<LockSession, RemoteError> {
+async fn create_again(
+    plan: &LockPlan,
+    give_up: Option<Instant>,
+) -> Result<LockSession, RemoteError> {
     loop {
         match create(plan).await {
             Err(RemoteError::Passing(why)) if give_up.is_none_or(|at| now() < at) => {
@@ -107,7 +139,9 @@ async fn interrupted(notices: &mut Notices) {
         match notices.next().await {
             SignalNotice::End(_) => return,
             // There is no command yet to forward these to, so they end us.
-            SignalNotice::Forward(signal) if [Signal::HUP, Signal::QUIT].contains(&signal) => return,
+            SignalNotice::Forward(signal) if [Signal::HUP, Signal::QUIT].contains(&signal) => {
+                return;
+            }
             SignalNotice::Forward(_) => {}
             SignalNotice::Pause => pause(),
         }

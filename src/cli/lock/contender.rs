@@ -17,18 +17,42 @@ pub struct LockContender<T> {
 
 impl<T: AgentTransport> LockContender<T> {
     /// Creates a session for the lock below `prefix` with `limit` holders.
-    pub async fn create(transport: T, prefix: &str, limit: u64, ttl: Duration, lock_delay: Duration) -> Result<Self, String> {
+    pub async fn create(
+        transport: T,
+        prefix: &str,
+        limit: u64,
+        ttl: Duration,
+        lock_delay: Duration,
+    ) -> Result<Self, String> {
         let agent = RemoteAgent::new(transport, Vec::new(), None);
-        let terms = HoldTerms { ttl, lock_delay, monitor_retry: MONITOR_RETRY };
-        let session = LockSession::create(agent.clone(), prefix, EndBehavior::of(limit), terms).await.map_err(|e| e.to_string())?;
-        Ok(LockContender { claim: LockClaim::new(agent, prefix, limit, "", &session.id), limit })
+        let terms = HoldTerms {
+            ttl,
+            lock_delay,
+            monitor_retry: MONITOR_RETRY,
+        };
+        let session = LockSession::create(agent.clone(), prefix, EndBehavior::of(limit), terms)
+            .await
+            .map_err(|e| e.to_string())?;
+        Ok(LockContender {
+            claim: LockClaim::new(agent, prefix, limit, "", &session.id),
+            limit,
+        })
     }
 
     /// Waits up to `timeout` for the lock, and returns whether it was acquired.
     pub async fn acquire(&self, timeout: Duration) -> bool {
-        let is_ours = matches!(self.claim.acquire(Some(T::Runtime::boot_time() + timeout), drop).await, SessionWaitEnd::Ours(_));
+        let is_ours = matches!(
+            self.claim
+                .acquire(Some(T::Runtime::boot_time() + timeout), drop)
+                .await,
+            SessionWaitEnd::Ours(_)
+        );
         if is_ours {
-            let _ = self.claim.roster.enter(ContenderRole::Holder, T::Runtime::wall()).await;
+            let _ = self
+                .claim
+                .roster
+                .enter(ContenderRole::Holder, T::Runtime::wall())
+                .await;
         }
         is_ours
     }
@@ -36,6 +60,8 @@ impl<T: AgentTransport> LockContender<T> {
     /// Releases the lock as a guard does after its holder was killed, using only what a guard knows.
     pub async fn abandon(self) -> Result<(), String> {
         let roster = self.claim.roster;
-        abandoned::release(roster.agent, &roster.prefix, self.limit, &roster.session).await.map_err(|e| e.to_string())
+        abandoned::release(roster.agent, &roster.prefix, self.limit, &roster.session)
+            .await
+            .map_err(|e| e.to_string())
     }
 }

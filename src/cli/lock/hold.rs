@@ -98,7 +98,11 @@ pub(super) enum EndCause {
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum HoldStage {
     Holding,
-    Ending { cause: EndCause, signal: Option<Signal>, kill_at: Option<Instant> },
+    Ending {
+        cause: EndCause,
+        signal: Option<Signal>,
+        kill_at: Option<Instant>,
+    },
 }
 
 #[derive(Debug, Clone)]
@@ -120,7 +124,15 @@ impl LockHold {
     /// A newly acquired lock, whose session's last renewal was sent at `asked`.
     pub(super) fn new(terms: HoldTerms, asked: Instant) -> LockHold {
         let (renew_at, observe_at) = (Some(asked + terms.renewal()), Some(asked));
-        LockHold { terms, asked, renew_at, observe_at, failures: 0, stage: HoldStage::Holding, has_had_sigterm: false }
+        LockHold {
+            terms,
+            asked,
+            renew_at,
+            observe_at,
+            failures: 0,
+            stage: HoldStage::Holding,
+            has_had_sigterm: false,
+        }
     }
 
     /// When the command must be terminated unless a renewal succeeds. The guard enforces this too.
@@ -144,7 +156,9 @@ impl LockHold {
                 self.renew_at = Some(asked + self.terms.renewal());
             }
             HolderEvent::NotRenewed => self.renew_at = Some(now + RETRY.min(self.terms.renewal())),
-            HolderEvent::SessionGone => self.lose("the session has expired or was destroyed".to_owned()),
+            HolderEvent::SessionGone => {
+                self.lose("the session has expired or was destroyed".to_owned())
+            }
             HolderEvent::StillOurs => {
                 self.failures = 0;
                 self.observe_at = Some(now);
@@ -177,8 +191,16 @@ impl LockHold {
         self.observe_at = None;
         self.has_had_sigterm |= signal == Signal::TERM;
         match &mut self.stage {
-            HoldStage::Holding => self.stage = HoldStage::Ending { cause, signal: Some(signal), kill_at: None },
-            HoldStage::Ending { signal: pending, .. } => *pending = Some(signal),
+            HoldStage::Holding => {
+                self.stage = HoldStage::Ending {
+                    cause,
+                    signal: Some(signal),
+                    kill_at: None,
+                }
+            }
+            HoldStage::Ending {
+                signal: pending, ..
+            } => *pending = Some(signal),
         }
     }
 
@@ -189,7 +211,10 @@ impl LockHold {
             let silent = now.since(self.asked).as_secs();
             self.lose(format!("the session was not renewed for {silent} s"));
         }
-        if let HoldStage::Ending { signal, kill_at, .. } = &mut self.stage {
+        if let HoldStage::Ending {
+            signal, kill_at, ..
+        } = &mut self.stage
+        {
             if let Some(signal) = signal.take() {
                 kill_at.get_or_insert(now + self.terms.grace());
                 return Some(HolderAction::End(signal));
@@ -215,11 +240,20 @@ impl LockHold {
     pub(super) fn deadline(&self) -> Instant {
         let of_stage = match &self.stage {
             HoldStage::Holding => Some(self.lapse()),
-            HoldStage::Ending { signal: Some(_), .. } => Some(Instant::ZERO),
-            HoldStage::Ending { signal: None, kill_at, .. } => *kill_at,
+            HoldStage::Ending {
+                signal: Some(_), ..
+            } => Some(Instant::ZERO),
+            HoldStage::Ending {
+                signal: None,
+                kill_at,
+                ..
+            } => *kill_at,
         };
         let all = [of_stage, self.renew_at, self.observe_at];
-        all.into_iter().flatten().min().expect("a command that is held can lapse, one that is ended can be killed")
+        all.into_iter()
+            .flatten()
+            .min()
+            .expect("a command that is held can lapse, one that is ended can be killed")
     }
 }
 

@@ -9,7 +9,10 @@ use super::roster::ContenderRole;
 use super::session::LockSession;
 use crate::cli::remote::RemoteError;
 use crate::cli::report::{CommandResult, Report};
-use crate::cli::supervise::{BoottimeTimer, ChildExit, CommandEvent, GuardedCommand, Notices, SignalNotice, finished, now, pause, say};
+use crate::cli::supervise::{
+    BoottimeTimer, ChildExit, CommandEvent, GuardedCommand, Notices, SignalNotice, finished, now,
+    pause, say,
+};
 use crate::model::Instant;
 use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
@@ -22,7 +25,12 @@ use std::time::Duration;
 const COMMAND_FAILED: u8 = 2;
 
 /// Runs the command while the lock is held, and releases the lock once all its processes have exited.
-pub(super) async fn keep(plan: &LockPlan, won: AcquiredLock, guarded: GuardedCommand, notices: &mut Notices) -> CommandResult {
+pub(super) async fn keep(
+    plan: &LockPlan,
+    won: AcquiredLock,
+    guarded: GuardedCommand,
+    notices: &mut Notices,
+) -> CommandResult {
     plan.tell(format_args!("Lock acquired: {}", won.held.key));
     let mut hold = LockHold::new(plan.terms, won.session.asked());
     // The roster entry is best effort, and the command does not wait for it.
@@ -38,7 +46,9 @@ pub(super) async fn keep(plan: &LockPlan, won: AcquiredLock, guarded: GuardedCom
         Some(EndCause::Interrupted) | None => {}
     }
     if let Err(cause) = won.claim.give_up(Duration::ZERO).await {
-        failed(format!("Lock release failed, it is free once the session is over: {cause}"));
+        failed(format!(
+            "Lock release failed, it is free once the session is over: {cause}"
+        ));
     }
     match end {
         Err(error) => failed(format!("Error executing command: {error}")),
@@ -54,13 +64,33 @@ pub(super) async fn keep(plan: &LockPlan, won: AcquiredLock, guarded: GuardedCom
 }
 
 /// Runs the command and returns its exit status, if known.
-async fn run(won: &AcquiredLock, guarded: GuardedCommand, hold: &mut LockHold, notices: &mut Notices) -> io::Result<Option<ChildExit>> {
-    let AcquiredLock { session, claim, held } = won;
+async fn run(
+    won: &AcquiredLock,
+    guarded: GuardedCommand,
+    hold: &mut LockHold,
+    notices: &mut Notices,
+) -> io::Result<Option<ChildExit>> {
+    let AcquiredLock {
+        session,
+        claim,
+        held,
+    } = won;
     let alarm = BoottimeTimer::new()?;
-    let mut env =
-        vec![("CONSUL_LOCK_HELD", "true".to_owned()), ("MUSTER_LOCK_KEY", held.key.clone()), ("MUSTER_LOCK_SESSION", session.id.clone())];
+    let mut env = vec![
+        ("CONSUL_LOCK_HELD", "true".to_owned()),
+        ("MUSTER_LOCK_KEY", held.key.clone()),
+        ("MUSTER_LOCK_SESSION", session.id.clone()),
+    ];
     env.extend(held.token.clone().map(|token| ("MUSTER_LOCK_TOKEN", token)));
-    let mut holder = LockHolder { session, place: &claim.place, hold, guarded, ended: None, last_signal: None, index: None };
+    let mut holder = LockHolder {
+        session,
+        place: &claim.place,
+        hold,
+        guarded,
+        ended: None,
+        last_signal: None,
+        index: None,
+    };
     holder.begin(&env);
     let (mut renewal, mut observe) = (None, None);
     loop {
@@ -116,7 +146,11 @@ type PendingRead<'a> = Option<LocalBoxFuture<'a, (HolderEvent, Option<u64>)>>;
 
 impl<'a> LockHolder<'a> {
     /// Performs all due actions and returns the next deadline.
-    fn run_due_actions(&mut self, renewal: &mut PendingRenewal<'a>, observe: &mut PendingRead<'a>) -> Instant {
+    fn run_due_actions(
+        &mut self,
+        renewal: &mut PendingRenewal<'a>,
+        observe: &mut PendingRead<'a>,
+    ) -> Instant {
         while let Some(order) = self.hold.next(now()) {
             match order {
                 HolderAction::End(signal) => {
@@ -133,7 +167,12 @@ impl<'a> LockHolder<'a> {
 
     /// Starts the command.
     fn begin(&mut self, env: &[(&str, String)]) {
-        if self.guarded.extend(self.hold.lapse()).and_then(|()| self.guarded.run(env)).is_err() {
+        if self
+            .guarded
+            .extend(self.hold.lapse())
+            .and_then(|()| self.guarded.run(env))
+            .is_err()
+        {
             self.hold.handle(HolderEvent::Unguarded, now());
         }
     }
@@ -143,7 +182,8 @@ impl<'a> LockHolder<'a> {
     fn ended(&mut self, end: ChildExit) {
         self.ended = Some(end);
         if self.last_signal != Some(Signal::TERM) {
-            self.hold.handle(HolderEvent::Interrupted(Signal::TERM), now());
+            self.hold
+                .handle(HolderEvent::Interrupted(Signal::TERM), now());
         }
     }
 
@@ -163,7 +203,9 @@ impl<'a> LockHolder<'a> {
         match notice {
             SignalNotice::End(signal) => self.hold.handle(HolderEvent::Interrupted(signal), now()),
             // SIGQUIT terminates us. A command that survives it, as bash does, would otherwise keep the lock.
-            SignalNotice::Forward(Signal::QUIT) => self.hold.handle(HolderEvent::Interrupted(Signal::QUIT), now()),
+            SignalNotice::Forward(Signal::QUIT) => self
+                .hold
+                .handle(HolderEvent::Interrupted(Signal::QUIT), now()),
             SignalNotice::Forward(signal) => self.guarded.pass(signal),
             SignalNotice::Pause => {
                 self.guarded.pass(Signal::STOP);
@@ -182,8 +224,10 @@ async fn see(place: &LockPlace, index: Option<u64>) -> (HolderEvent, Option<u64>
     match place.observe(index, WAIT).await {
         Ok(seen) if seen.ours => (HolderEvent::StillOurs, Some(seen.index)),
         Ok(seen) => {
-            let whose =
-                seen.holder.map_or_else(|| "this session no longer holds it".to_owned(), |other| format!("session {other} holds it"));
+            let whose = seen.holder.map_or_else(
+                || "this session no longer holds it".to_owned(),
+                |other| format!("session {other} holds it"),
+            );
             (HolderEvent::NotOurs(whose), None)
         }
         Err(cause) => (HolderEvent::NotSeen(cause.to_string()), None),

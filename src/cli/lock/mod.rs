@@ -33,20 +33,52 @@ use keep::keep;
 use std::time::Duration;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
-    switch("child-exit-code", "Exit with status 2 if COMMAND ran and failed."),
+    switch(
+        "child-exit-code",
+        "Exit with status 2 if COMMAND ran and failed.",
+    ),
     value("format", "pretty|json", "Output format of -who.").or("pretty"),
-    value("lock-delay", "duration", "How long the lock stays unavailable after its holder is lost; 0s disables it.").or("15s"),
-    value("monitor-retry", "n", "Consecutive failures to tolerate when checking that the lock is still held.").or("3"),
-    value("n", "n", "Maximum number of concurrent holders. Above 1, the lock is a semaphore.").or("1"),
+    value(
+        "lock-delay",
+        "duration",
+        "How long the lock stays unavailable after its holder is lost; 0s disables it.",
+    )
+    .or("15s"),
+    value(
+        "monitor-retry",
+        "n",
+        "Consecutive failures to tolerate when checking that the lock is still held.",
+    )
+    .or("3"),
+    value(
+        "n",
+        "n",
+        "Maximum number of concurrent holders. Above 1, the lock is a semaphore.",
+    )
+    .or("1"),
     value("name", "string", "Name of the session.").or("derived from COMMAND and PREFIX"),
     switch("pass-stdin", "Pass standard input to COMMAND."),
     switch("shell", "Run COMMAND through $SHELL, or /bin/sh.").or("true"),
-    value("timeout", "duration", "Give up if the lock is not acquired within this time.").or("no timeout"),
+    value(
+        "timeout",
+        "duration",
+        "Give up if the lock is not acquired within this time.",
+    )
+    .or("no timeout"),
     value("try", "duration", "Alias of -timeout."),
-    value("ttl", "duration", "Session TTL: the minimum time the lock outlives its holder's last renewal.").or("15s"),
-    value("value", "string", "Value to store in the lock's key.").or("-name, else the node's name and address"),
+    value(
+        "ttl",
+        "duration",
+        "Session TTL: the minimum time the lock outlives its holder's last renewal.",
+    )
+    .or("15s"),
+    value("value", "string", "Value to store in the lock's key.")
+        .or("-name, else the node's name and address"),
     switch("verbose", "Print progress messages."),
-    switch("who", "Show the holders and waiters of the lock at PREFIX instead of running a command."),
+    switch(
+        "who",
+        "Show the holders and waiters of the lock at PREFIX instead of running a command.",
+    ),
 ];
 
 /// The default session TTL and lock-delay.
@@ -89,15 +121,23 @@ impl LockPlan {
         if let Some(format) = args.value("format") {
             return Err(format!("-format={format} is for -who only"));
         }
-        if let Some(length) = args.value("value").map(str::len).filter(|length| *length > MAX_VALUE_BYTES) {
-            return Err(format!("invalid value of {length} bytes for flag -value: must be at most {MAX_VALUE_BYTES} bytes"));
+        if let Some(length) = args
+            .value("value")
+            .map(str::len)
+            .filter(|length| *length > MAX_VALUE_BYTES)
+        {
+            return Err(format!(
+                "invalid value of {length} bytes for flag -value: must be at most {MAX_VALUE_BYTES} bytes"
+            ));
         }
         let limit = args.number("n")?.unwrap_or(1);
         if limit == 0 {
             return Err("Lock holder limit must be positive".to_owned());
         }
         let line = command.join(" ");
-        let name = args.value("name").map_or_else(|| format!("Lock for '{line}' at '{prefix}'"), str::to_owned);
+        let name = args
+            .value("name")
+            .map_or_else(|| format!("Lock for '{line}' at '{prefix}'"), str::to_owned);
         let lock_delay = args.duration("lock-delay")?.unwrap_or(DEFAULT_DURATION);
         let in_shell = args.value("shell") != Some("false");
         Ok(LockPlan {
@@ -109,15 +149,26 @@ impl LockPlan {
             timeout: timeout(args)?,
             terms: HoldTerms {
                 ttl: args.duration("ttl")?.unwrap_or(DEFAULT_DURATION),
-                lock_delay: if limit == 1 { lock_delay } else { Duration::ZERO },
+                lock_delay: if limit == 1 {
+                    lock_delay
+                } else {
+                    Duration::ZERO
+                },
                 monitor_retry: args
                     .number("monitor-retry")
                     .map_err(|e| format!("Number for 'monitor-retry' must be >= 0: {e}"))?
                     .unwrap_or(MONITOR_RETRY),
             },
-            value: args.value("value").or(args.value("name")).map(str::to_owned),
+            value: args
+                .value("value")
+                .or(args.value("name"))
+                .map(str::to_owned),
             passes_stdin: args.is_on("pass-stdin"),
-            command: if in_shell { call.in_shell(command) } else { command.to_vec() },
+            command: if in_shell {
+                call.in_shell(command)
+            } else {
+                command.to_vec()
+            },
             child_exit_code: args.is_on("child-exit-code"),
             verbose: args.is_on("verbose"),
         })
@@ -131,18 +182,23 @@ impl LockPlan {
 }
 
 fn checked_prefix(given: &str) -> Result<&str, String> {
-    Some(given.trim_matches('/')).filter(|prefix| !prefix.is_empty()).ok_or_else(|| "Key prefix must not be empty".to_owned())
+    Some(given.trim_matches('/'))
+        .filter(|prefix| !prefix.is_empty())
+        .ok_or_else(|| "Key prefix must not be empty".to_owned())
 }
 
 /// `-try` and `-timeout`, which mean the same.
 fn timeout(args: &Args) -> Result<Option<Duration>, String> {
-    if let Some((flag, given)) =
-        ["try", "timeout"].into_iter().find_map(|flag| Some((flag, args.value(flag).filter(|text| text.starts_with('-'))?)))
+    if let Some((flag, given)) = ["try", "timeout"]
+        .into_iter()
+        .find_map(|flag| Some((flag, args.value(flag).filter(|text| text.starts_with('-'))?)))
     {
         return Err(format!("Timeout must be positive: -{flag} is {given}"));
     }
     match (args.duration("try")?, args.duration("timeout")?) {
-        (Some(Duration::ZERO), _) => Err("Timeout must be positive: -try is how long to try".to_owned()),
+        (Some(Duration::ZERO), _) => {
+            Err("Timeout must be positive: -try is how long to try".to_owned())
+        }
         (Some(_), Some(_)) => Err("Give either -try or -timeout, not both".to_owned()),
         (Some(trying), None) => Ok(Some(trying)),
         // As in Consul, zero means no timeout.
@@ -159,7 +215,8 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
         let mut notices = Notices::take().map_err(|e| format!("Error catching signals: {e}"))?;
         // Start the guard early, so that its startup does not happen while the lock is held.
         let stdin = plan.passes_stdin.then(our_stdin).transpose();
-        let guarded = stdin.and_then(|stdin| GuardedCommand::start(&plan.command, stdin, plan.terms.grace()));
+        let guarded =
+            stdin.and_then(|stdin| GuardedCommand::start(&plan.command, stdin, plan.terms.grace()));
         let mut guarded = guarded.map_err(|e| format!("Error executing command: {e}"))?;
         match compete(&plan, &mut guarded, &mut notices).await? {
             WaitEnd::Won(won) => keep(&plan, *won, guarded, &mut notices).await,

@@ -21,8 +21,16 @@ pub(super) struct Mutex<T> {
 
 impl<T: AgentTransport> Mutex<T> {
     /// Acquires the lock if it is free. With an index, first blocks until the key changes or `wait` elapses.
-    pub(super) async fn attempt(&self, index: Option<u64>, wait: Duration) -> Result<AcquireResult, RemoteError> {
-        if let LockObservation { holder: Some(other), index, .. } = self.observe(index, wait).await?
+    pub(super) async fn attempt(
+        &self,
+        index: Option<u64>,
+        wait: Duration,
+    ) -> Result<AcquireResult, RemoteError> {
+        if let LockObservation {
+            holder: Some(other),
+            index,
+            ..
+        } = self.observe(index, wait).await?
             && other != self.session
         {
             return Ok(AcquireResult::Full(index));
@@ -30,23 +38,51 @@ impl<T: AgentTransport> Mutex<T> {
         // Acquire even if we already hold it: that response was lost, and the fencing token with it.
         let response = self.put("acquire").await?;
         if took_effect(&response) {
-            return Ok(AcquireResult::Ours(HeldPlace { key: self.key.clone(), token: response.lock_token }));
+            return Ok(AcquireResult::Ours(HeldPlace {
+                key: self.key.clone(),
+                token: response.lock_token,
+            }));
         }
         match self.observe(None, Duration::ZERO).await? {
-            LockObservation { holder: Some(other), index, .. } if other != self.session => Ok(AcquireResult::Full(index)),
+            LockObservation {
+                holder: Some(other),
+                index,
+                ..
+            } if other != self.session => Ok(AcquireResult::Full(index)),
             LockObservation { .. } => Ok(AcquireResult::Delayed),
         }
     }
 
     /// Reads the current holder.
-    pub(super) async fn observe(&self, index: Option<u64>, wait: Duration) -> Result<LockObservation, RemoteError> {
-        let response = self.agent.wait("GET", &self.path(), wait_query(index, wait), Vec::new(), wait).await?;
+    pub(super) async fn observe(
+        &self,
+        index: Option<u64>,
+        wait: Duration,
+    ) -> Result<LockObservation, RemoteError> {
+        let response = self
+            .agent
+            .wait(
+                "GET",
+                &self.path(),
+                wait_query(index, wait),
+                Vec::new(),
+                wait,
+            )
+            .await?;
         let index = response.index.unwrap_or(0);
         let row = rows(&response)?.into_iter().next();
         match row {
             Some(row) if row.flags != FLAGS => Err(conflict(&self.key, "a lock")),
-            Some(row) => Ok(LockObservation { ours: row.session.as_deref() == Some(&self.session), holder: row.session, index }),
-            None => Ok(LockObservation { ours: false, holder: None, index }),
+            Some(row) => Ok(LockObservation {
+                ours: row.session.as_deref() == Some(&self.session),
+                holder: row.session,
+                index,
+            }),
+            None => Ok(LockObservation {
+                ours: false,
+                holder: None,
+                index,
+            }),
         }
     }
 
@@ -57,18 +93,36 @@ impl<T: AgentTransport> Mutex<T> {
             return Ok(());
         }
         // The lock is released by now; deleting its key is best effort.
-        let Ok(response) = self.agent.ask("GET", &self.path(), wait_query(None, Duration::ZERO), Vec::new()).await else { return Ok(()) };
+        let Ok(response) = self
+            .agent
+            .ask(
+                "GET",
+                &self.path(),
+                wait_query(None, Duration::ZERO),
+                Vec::new(),
+            )
+            .await
+        else {
+            return Ok(());
+        };
         let row = rows(&response)?.into_iter().next();
         if let Some(row) = row.filter(|row| row.flags == FLAGS && row.session.is_none()) {
             let query = QueryParams::default().with("cas", row.modify_index);
-            let _ = self.agent.ask("DELETE", &self.path(), query, Vec::new()).await;
+            let _ = self
+                .agent
+                .ask("DELETE", &self.path(), query, Vec::new())
+                .await;
         }
         Ok(())
     }
 
     async fn put(&self, verb: &str) -> Result<HttpResponse, RemoteError> {
-        let query = QueryParams::default().with(verb, &self.session).with("flags", FLAGS);
-        self.agent.ask("PUT", &self.path(), query, self.value.clone().into_bytes()).await
+        let query = QueryParams::default()
+            .with(verb, &self.session)
+            .with("flags", FLAGS);
+        self.agent
+            .ask("PUT", &self.path(), query, self.value.clone().into_bytes())
+            .await
     }
 
     fn path(&self) -> String {

@@ -27,24 +27,35 @@ impl KeyRow {
     /// The decoded value.
     pub(super) fn bytes(&self) -> Result<Vec<u8>, RemoteError> {
         let decoded = STANDARD.decode(self.value.as_deref().unwrap_or(""));
-        decoded.map_err(|e| RemoteError::Lasting(format!("the value of {} is not base64: {e}", self.key)))
+        decoded.map_err(|e| {
+            RemoteError::Lasting(format!("the value of {} is not base64: {e}", self.key))
+        })
     }
 }
 
 /// The entries of a response; empty for a 404.
 pub(super) fn rows(response: &HttpResponse) -> Result<Vec<KeyRow>, RemoteError> {
-    if response.status == 404 { Ok(Vec::new()) } else { decoded(&response.body).map_err(RemoteError::Lasting) }
+    if response.status == 404 {
+        Ok(Vec::new())
+    } else {
+        decoded(&response.body).map_err(RemoteError::Lasting)
+    }
 }
 
 /// A linearizable blocking query that returns after a change past `index`.
 pub(super) fn wait_query(index: Option<u64>, wait: Duration) -> QueryParams {
     let wait = index.map(|_| format!("{}ms", wait.as_millis()));
-    QueryParams::default().with("consistent", "true").with_some("index", index).with_some("wait", wait)
+    QueryParams::default()
+        .with("consistent", "true")
+        .with_some("index", index)
+        .with_some("wait", wait)
 }
 
 /// The error for an unrelated key at the lock's path.
 pub(super) fn conflict(key: &str, what: &str) -> RemoteError {
-    RemoteError::Lasting(format!("the key {key} exists and is not {what}: choose another prefix, or delete it if nobody uses it"))
+    RemoteError::Lasting(format!(
+        "the key {key} exists and is not {what}: choose another prefix, or delete it if nobody uses it"
+    ))
 }
 
 /// A slot that we hold.
@@ -87,16 +98,38 @@ pub(super) enum LockPlace<T = HttpAddress> {
 
 impl<T: AgentTransport> LockPlace<T> {
     /// The lock below `prefix` for `limit` holders.
-    pub(super) fn new(agent: RemoteAgent<T>, prefix: &str, limit: u64, value: &str, session: &str) -> Self {
+    pub(super) fn new(
+        agent: RemoteAgent<T>,
+        prefix: &str,
+        limit: u64,
+        value: &str,
+        session: &str,
+    ) -> Self {
         let (prefix, value, session) = (prefix.to_owned(), value.to_owned(), session.to_owned());
         match limit {
-            1 => LockPlace::Mutex(Mutex { agent, key: format!("{prefix}/.lock"), value, session }),
-            limit => LockPlace::Semaphore(Semaphore { agent, prefix, limit, value, session, contender: OnceLock::new() }),
+            1 => LockPlace::Mutex(Mutex {
+                agent,
+                key: format!("{prefix}/.lock"),
+                value,
+                session,
+            }),
+            limit => LockPlace::Semaphore(Semaphore {
+                agent,
+                prefix,
+                limit,
+                value,
+                session,
+                contender: OnceLock::new(),
+            }),
         }
     }
 
     /// Tries to acquire it; see [`Mutex::attempt`] and [`Semaphore::attempt`].
-    pub(super) async fn attempt(&self, index: Option<u64>, wait: Duration) -> Result<AcquireResult, RemoteError> {
+    pub(super) async fn attempt(
+        &self,
+        index: Option<u64>,
+        wait: Duration,
+    ) -> Result<AcquireResult, RemoteError> {
         match self {
             LockPlace::Mutex(mutex) => mutex.attempt(index, wait).await,
             LockPlace::Semaphore(semaphore) => semaphore.attempt(index, wait).await,
@@ -104,7 +137,11 @@ impl<T: AgentTransport> LockPlace<T> {
     }
 
     /// Reads whether we hold it.
-    pub(super) async fn observe(&self, index: Option<u64>, wait: Duration) -> Result<LockObservation, RemoteError> {
+    pub(super) async fn observe(
+        &self,
+        index: Option<u64>,
+        wait: Duration,
+    ) -> Result<LockObservation, RemoteError> {
         match self {
             LockPlace::Mutex(mutex) => mutex.observe(index, wait).await,
             LockPlace::Semaphore(semaphore) => semaphore.observe(index, wait).await,

@@ -47,22 +47,59 @@ pub(super) struct LockRoster<T> {
 
 impl<T: AgentTransport> LockRoster<T> {
     /// Writes our entry. The session holds its key, so that it counts only while the session lives.
-    pub(super) async fn enter(&self, role: ContenderRole, since: Timestamp) -> Result<(), RemoteError> {
+    pub(super) async fn enter(
+        &self,
+        role: ContenderRole,
+        since: Timestamp,
+    ) -> Result<(), RemoteError> {
         let since = crate::api::date::rfc3339(since.as_unix_nanos() / 1_000_000_000);
-        let body = serde_json::to_vec(&RosterEntry { role, since, value: self.value.clone() }).expect("it is only text");
-        let query = QueryParams::default().with("acquire", &self.session).with("flags", FLAGS);
-        self.agent.ask("PUT", &target(&key(&self.prefix, &self.session)), query, body).await.map(drop)
+        let body = serde_json::to_vec(&RosterEntry {
+            role,
+            since,
+            value: self.value.clone(),
+        })
+        .expect("it is only text");
+        let query = QueryParams::default()
+            .with("acquire", &self.session)
+            .with("flags", FLAGS);
+        self.agent
+            .ask(
+                "PUT",
+                &target(&key(&self.prefix, &self.session)),
+                query,
+                body,
+            )
+            .await
+            .map(drop)
     }
 
     /// Removes our entry, and stale ones left by contenders that died.
     pub(super) async fn leave(&self) -> Result<(), RemoteError> {
         let all = QueryParams::default().with("recurse", "true");
-        let mut entries = rows(&self.agent.ask("GET", &target(&key(&self.prefix, "")), all, Vec::new()).await?)?;
-        entries.retain(|row| row.flags == FLAGS && row.session.as_ref().is_none_or(|session| *session == self.session));
+        let mut entries = rows(
+            &self
+                .agent
+                .ask("GET", &target(&key(&self.prefix, "")), all, Vec::new())
+                .await?,
+        )?;
+        entries.retain(|row| {
+            row.flags == FLAGS
+                && row
+                    .session
+                    .as_ref()
+                    .is_none_or(|session| *session == self.session)
+        });
         entries.sort_by_key(|row| row.session.is_none());
         entries.truncate(1 + SWEPT);
         for row in entries {
-            self.agent.ask("DELETE", &target(&row.key), QueryParams::default().with("cas", row.modify_index), Vec::new()).await?;
+            self.agent
+                .ask(
+                    "DELETE",
+                    &target(&row.key),
+                    QueryParams::default().with("cas", row.modify_index),
+                    Vec::new(),
+                )
+                .await?;
         }
         Ok(())
     }

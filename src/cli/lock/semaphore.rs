@@ -35,26 +35,51 @@ struct SemaphoreState {
 impl SemaphoreState {
     /// Derives the state from the keys below the prefix.
     fn of(rows: &[KeyRow], key: &str, limit: u64) -> Result<SemaphoreState, RemoteError> {
-        let alive: BTreeSet<&str> =
-            rows.iter().filter(|row| row.key != key && row.flags != roster::FLAGS).filter_map(|row| row.session.as_deref()).collect();
+        let alive: BTreeSet<&str> = rows
+            .iter()
+            .filter(|row| row.key != key && row.flags != roster::FLAGS)
+            .filter_map(|row| row.session.as_deref())
+            .collect();
         let Some(row) = rows.iter().find(|row| row.key == key) else {
-            return Ok(SemaphoreState { document: SemaphoreRecord { limit, holders: BTreeMap::new() }, modified: 0 });
+            return Ok(SemaphoreState {
+                document: SemaphoreRecord {
+                    limit,
+                    holders: BTreeMap::new(),
+                },
+                modified: 0,
+            });
         };
         // A released mutex may leave its key behind. It is unheld, so it may become a semaphore.
         if row.flags == mutex::FLAGS && row.session.is_none() {
-            return Ok(SemaphoreState { document: SemaphoreRecord { limit, holders: BTreeMap::new() }, modified: row.modify_index });
+            return Ok(SemaphoreState {
+                document: SemaphoreRecord {
+                    limit,
+                    holders: BTreeMap::new(),
+                },
+                modified: row.modify_index,
+            });
         }
         if row.flags != FLAGS {
             return Err(conflict(key, "a semaphore"));
         }
-        let mut document: SemaphoreRecord = serde_json::from_slice(&row.bytes()?)
-            .map_err(|e| RemoteError::Lasting(format!("{key} does not hold what a semaphore's key does: {e}")))?;
+        let mut document: SemaphoreRecord = serde_json::from_slice(&row.bytes()?).map_err(|e| {
+            RemoteError::Lasting(format!(
+                "{key} does not hold what a semaphore's key does: {e}"
+            ))
+        })?;
         if document.limit != limit {
             let theirs = document.limit;
-            return Err(RemoteError::Lasting(format!("-n={limit} does not fit {key}, which others hold with -n={theirs}: all must agree")));
+            return Err(RemoteError::Lasting(format!(
+                "-n={limit} does not fit {key}, which others hold with -n={theirs}: all must agree"
+            )));
         }
-        document.holders.retain(|session, holds| *holds && alive.contains(session.as_str()));
-        Ok(SemaphoreState { document, modified: row.modify_index })
+        document
+            .holders
+            .retain(|session, holds| *holds && alive.contains(session.as_str()));
+        Ok(SemaphoreState {
+            document,
+            modified: row.modify_index,
+        })
     }
 
     fn is_full(&self) -> bool {
@@ -67,9 +92,20 @@ impl SemaphoreState {
 }
 
 /// The limit of the semaphore whose record is `lock`, and the live sessions that hold it.
-pub(super) fn holders(rows: &[KeyRow], lock: &KeyRow) -> Result<(u64, BTreeSet<String>), RemoteError> {
-    let SemaphoreRecord { limit, .. } = serde_json::from_slice(&lock.bytes()?).map_err(|_| conflict(&lock.key, "a semaphore"))?;
-    Ok((limit, SemaphoreState::of(rows, &lock.key, limit)?.document.holders.into_keys().collect()))
+pub(super) fn holders(
+    rows: &[KeyRow],
+    lock: &KeyRow,
+) -> Result<(u64, BTreeSet<String>), RemoteError> {
+    let SemaphoreRecord { limit, .. } =
+        serde_json::from_slice(&lock.bytes()?).map_err(|_| conflict(&lock.key, "a semaphore"))?;
+    Ok((
+        limit,
+        SemaphoreState::of(rows, &lock.key, limit)?
+            .document
+            .holders
+            .into_keys()
+            .collect(),
+    ))
 }
 
 /// The semaphore as one session sees it.
@@ -86,7 +122,11 @@ pub(super) struct Semaphore<T> {
 
 impl<T: AgentTransport> Semaphore<T> {
     /// Takes a slot if one is free. With an index, first blocks until the prefix changes or `wait` elapses.
-    pub(super) async fn attempt(&self, mut index: Option<u64>, wait: Duration) -> Result<AcquireResult, RemoteError> {
+    pub(super) async fn attempt(
+        &self,
+        mut index: Option<u64>,
+        wait: Duration,
+    ) -> Result<AcquireResult, RemoteError> {
         let held = self.contend().await?;
         loop {
             let (mut state, seen) = self.state(index.take(), wait).await?;
@@ -104,9 +144,17 @@ impl<T: AgentTransport> Semaphore<T> {
     }
 
     /// Reads whether we hold a slot.
-    pub(super) async fn observe(&self, index: Option<u64>, wait: Duration) -> Result<LockObservation, RemoteError> {
+    pub(super) async fn observe(
+        &self,
+        index: Option<u64>,
+        wait: Duration,
+    ) -> Result<LockObservation, RemoteError> {
         let (state, index) = self.state(index, wait).await?;
-        Ok(LockObservation { ours: state.holds(&self.session), holder: None, index })
+        Ok(LockObservation {
+            ours: state.holds(&self.session),
+            holder: None,
+            index,
+        })
     }
 
     /// Releases our slot, and deletes the record if no holder remains. The contender key is deleted with its session.
@@ -118,7 +166,12 @@ impl<T: AgentTransport> Semaphore<T> {
             }
             let done = if state.document.holders.is_empty() {
                 let query = QueryParams::default().with("cas", state.modified);
-                took_effect(&self.agent.ask("DELETE", &self.path(".lock"), query, Vec::new()).await?)
+                took_effect(
+                    &self
+                        .agent
+                        .ask("DELETE", &self.path(".lock"), query, Vec::new())
+                        .await?,
+                )
             } else {
                 self.replace(&state).await?
             };
@@ -126,7 +179,9 @@ impl<T: AgentTransport> Semaphore<T> {
                 return Ok(());
             }
         }
-        Err(RemoteError::Passing(format!("others changed the semaphore {TRIES} times meanwhile")))
+        Err(RemoteError::Passing(format!(
+            "others changed the semaphore {TRIES} times meanwhile"
+        )))
     }
 
     /// Creates our contender key. A holder without one does not count.
@@ -134,27 +189,58 @@ impl<T: AgentTransport> Semaphore<T> {
         if let Some(held) = self.contender.get().cloned() {
             return Ok(held);
         }
-        let query = QueryParams::default().with("acquire", &self.session).with("flags", FLAGS);
-        let response = self.agent.ask("PUT", &self.path(&self.session), query, self.value.clone().into_bytes()).await?;
+        let query = QueryParams::default()
+            .with("acquire", &self.session)
+            .with("flags", FLAGS);
+        let response = self
+            .agent
+            .ask(
+                "PUT",
+                &self.path(&self.session),
+                query,
+                self.value.clone().into_bytes(),
+            )
+            .await?;
         if !took_effect(&response) {
-            return Err(RemoteError::Passing("the contender's key was refused".to_owned()));
+            return Err(RemoteError::Passing(
+                "the contender's key was refused".to_owned(),
+            ));
         }
-        let held = HeldPlace { key: format!("{}/{}", self.prefix, self.session), token: response.lock_token };
+        let held = HeldPlace {
+            key: format!("{}/{}", self.prefix, self.session),
+            token: response.lock_token,
+        };
         Ok(self.contender.get_or_init(|| held).clone())
     }
 
-    async fn state(&self, index: Option<u64>, wait: Duration) -> Result<(SemaphoreState, u64), RemoteError> {
+    async fn state(
+        &self,
+        index: Option<u64>,
+        wait: Duration,
+    ) -> Result<(SemaphoreState, u64), RemoteError> {
         let query = wait_query(index, wait).with("recurse", "true");
-        let response = self.agent.wait("GET", &self.path(""), query, Vec::new(), wait).await?;
-        let state = SemaphoreState::of(&rows(&response)?, &format!("{}/.lock", self.prefix), self.limit)?;
+        let response = self
+            .agent
+            .wait("GET", &self.path(""), query, Vec::new(), wait)
+            .await?;
+        let state = SemaphoreState::of(
+            &rows(&response)?,
+            &format!("{}/.lock", self.prefix),
+            self.limit,
+        )?;
         Ok((state, response.index.unwrap_or(0)))
     }
 
     /// Writes the record with check-and-set.
     async fn replace(&self, state: &SemaphoreState) -> Result<bool, RemoteError> {
-        let query = QueryParams::default().with("cas", state.modified).with("flags", FLAGS);
+        let query = QueryParams::default()
+            .with("cas", state.modified)
+            .with("flags", FLAGS);
         let body = serde_json::to_vec(&state.document).expect("the keys of its map are text");
-        let response: HttpResponse = self.agent.ask("PUT", &self.path(".lock"), query, body).await?;
+        let response: HttpResponse = self
+            .agent
+            .ask("PUT", &self.path(".lock"), query, body)
+            .await?;
         Ok(took_effect(&response))
     }
 
@@ -172,14 +258,27 @@ mod tests {
 
     fn row(key: &str, session: Option<&str>, value: &str) -> KeyRow {
         let value = base64::engine::general_purpose::STANDARD.encode(value);
-        KeyRow { key: key.to_owned(), flags: FLAGS, session: session.map(str::to_owned), value: Some(value), modify_index: 9 }
+        KeyRow {
+            key: key.to_owned(),
+            flags: FLAGS,
+            session: session.map(str::to_owned),
+            value: Some(value),
+            modify_index: 9,
+        }
     }
 
     const HELD: &str = r#"{"Limit":2,"Holders":{"a":true,"b":true}}"#;
 
     #[test]
     fn holders_whose_sessions_are_over_do_not_count() {
-        let rows = |b| vec![row("p/.lock", None, HELD), row("p/a", Some("a"), ""), row("p/b", b, ""), row("p/c", Some("c"), "")];
+        let rows = |b| {
+            vec![
+                row("p/.lock", None, HELD),
+                row("p/a", Some("a"), ""),
+                row("p/b", b, ""),
+                row("p/c", Some("c"), ""),
+            ]
+        };
         let full = SemaphoreState::of(&rows(Some("b")), "p/.lock", 2).unwrap();
         assert!(full.is_full() && full.holds("b") && !full.holds("c"));
         let free = SemaphoreState::of(&rows(None), "p/.lock", 2).unwrap();
@@ -195,9 +294,19 @@ mod tests {
 
     #[test]
     fn the_key_of_a_lock_becomes_a_semaphores_once_nobody_holds_it() {
-        let lock = |session| KeyRow { flags: mutex::FLAGS, ..row("p/.lock", session, "somebody") };
+        let lock = |session| KeyRow {
+            flags: mutex::FLAGS,
+            ..row("p/.lock", session, "somebody")
+        };
         let free = SemaphoreState::of(&[lock(None)], "p/.lock", 2).unwrap();
-        assert_eq!((free.modified, free.document.holders.len(), free.document.limit), (9, 0, 2));
+        assert_eq!(
+            (
+                free.modified,
+                free.document.holders.len(),
+                free.document.limit
+            ),
+            (9, 0, 2)
+        );
         assert!(SemaphoreState::of(&[lock(Some("a"))], "p/.lock", 2).is_err());
     }
 
@@ -213,9 +322,15 @@ mod tests {
             Err(RemoteError::Lasting(why)) => why,
             other => panic!("{other:?}"),
         };
-        assert_eq!(why(&[row("p/.lock", None, HELD)], 3), "-n=3 does not fit p/.lock, which others hold with -n=2: all must agree");
+        assert_eq!(
+            why(&[row("p/.lock", None, HELD)], 3),
+            "-n=3 does not fit p/.lock, which others hold with -n=2: all must agree"
+        );
         assert!(why(&[row("p/.lock", None, "{}")], 2).contains("does not hold"));
-        let foreign = KeyRow { flags: 0, ..row("p/.lock", None, HELD) };
+        let foreign = KeyRow {
+            flags: 0,
+            ..row("p/.lock", None, HELD)
+        };
         assert!(why(&[foreign], 2).contains("p/.lock exists and is not a semaphore"));
     }
 }

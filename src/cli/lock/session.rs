@@ -22,27 +22,49 @@ pub(super) enum EndBehavior {
 impl EndBehavior {
     /// What Consul's clients choose for a lock with `limit` holders.
     pub(super) fn of(limit: u64) -> EndBehavior {
-        if limit == 1 { EndBehavior::Release } else { EndBehavior::Delete }
+        if limit == 1 {
+            EndBehavior::Release
+        } else {
+            EndBehavior::Delete
+        }
     }
 }
 
 /// The node that a session belongs to, if the token may read the session.
 pub(super) async fn node_of(agent: &RemoteAgent, session: &str) -> Option<String> {
-    text_at(agent, &format!("/v1/session/info/{}", path(session)), "/0/Node").await
+    text_at(
+        agent,
+        &format!("/v1/session/info/{}", path(session)),
+        "/0/Node",
+    )
+    .await
 }
 
 /// The name of a session's node, and its address if the token may read the node.
 pub(super) async fn node_and_address(agent: &RemoteAgent, session: &str) -> Option<String> {
     let node = node_of(agent, session).await?;
-    match text_at(agent, &format!("/v1/catalog/node/{}", path(&node)), "/Node/Address").await {
+    match text_at(
+        agent,
+        &format!("/v1/catalog/node/{}", path(&node)),
+        "/Node/Address",
+    )
+    .await
+    {
         Some(address) => Some(format!("{node} {address}")),
         None => Some(node),
     }
 }
 
 async fn text_at(agent: &RemoteAgent, target: &str, pointer: &str) -> Option<String> {
-    let response = agent.ask("GET", target, QueryParams::default(), Vec::new()).await.ok()?;
-    decoded::<serde_json::Value>(&response.body).ok()?.pointer(pointer)?.as_str().map(str::to_owned)
+    let response = agent
+        .ask("GET", target, QueryParams::default(), Vec::new())
+        .await
+        .ok()?;
+    decoded::<serde_json::Value>(&response.body)
+        .ok()?
+        .pointer(pointer)?
+        .as_str()
+        .map(str::to_owned)
 }
 
 /// A session that this process created.
@@ -55,7 +77,12 @@ pub(super) struct LockSession<T = HttpAddress> {
 
 impl<T: AgentTransport> LockSession<T> {
     /// Creates the session on the servers.
-    pub(super) async fn create(agent: RemoteAgent<T>, name: &str, behavior: EndBehavior, terms: HoldTerms) -> Result<Self, RemoteError> {
+    pub(super) async fn create(
+        agent: RemoteAgent<T>,
+        name: &str,
+        behavior: EndBehavior,
+        terms: HoldTerms,
+    ) -> Result<Self, RemoteError> {
         #[derive(Deserialize)]
         struct NewSession {
             #[serde(rename = "ID")]
@@ -65,18 +92,33 @@ impl<T: AgentTransport> LockSession<T> {
             EndBehavior::Release => "release",
             EndBehavior::Delete => "delete",
         };
-        let (ttl, delay) = (duration::format(terms.ttl), duration::format(terms.lock_delay));
+        let (ttl, delay) = (
+            duration::format(terms.ttl),
+            duration::format(terms.lock_delay),
+        );
         let mut body = json!({"Name": name, "TTL": ttl, "LockDelay": delay, "Behavior": behavior});
         if !terms.is_bound_to_node() {
             body["NodeChecks"] = json!([]);
         }
         let asked = T::Runtime::boot_time();
-        let response = agent.ask("PUT", "/v1/session/create", QueryParams::default(), body.to_string().into_bytes()).await?;
+        let response = agent
+            .ask(
+                "PUT",
+                "/v1/session/create",
+                QueryParams::default(),
+                body.to_string().into_bytes(),
+            )
+            .await?;
         if response.status == 404 {
             return Err(RemoteError::Lasting(unexpected(&response)));
         }
         let created: NewSession = decoded(&response.body).map_err(RemoteError::Lasting)?;
-        Ok(LockSession { agent, terms, id: created.id, asked: Cell::new(asked) })
+        Ok(LockSession {
+            agent,
+            terms,
+            id: created.id,
+            asked: Cell::new(asked),
+        })
     }
 
     /// When the last successful renewal was sent.
@@ -87,7 +129,15 @@ impl<T: AgentTransport> LockSession<T> {
     /// Renews the session once, and returns when the request was sent.
     pub(super) async fn renew(&self) -> Result<Instant, RemoteError> {
         let asked = T::Runtime::boot_time();
-        let response = self.agent.ask("PUT", &self.path("renew"), QueryParams::default(), Vec::new()).await?;
+        let response = self
+            .agent
+            .ask(
+                "PUT",
+                &self.path("renew"),
+                QueryParams::default(),
+                Vec::new(),
+            )
+            .await?;
         if response.status == 404 {
             return Err(RemoteError::SessionGone);
         }

@@ -39,9 +39,13 @@ struct ListedContender {
 }
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
-    let (prefix, format) = (checked_prefix(call.args.only_word("PREFIX")?)?, OutputFormat::of(&call.args)?);
+    let (prefix, format) = (
+        checked_prefix(call.args.only_word("PREFIX")?)?,
+        OutputFormat::of(&call.args)?,
+    );
     let agent = call.client()?.remote(&call.args);
-    let listing = Tokio::block_on(read(&agent, prefix)).map_err(|error| format!("Error reading the lock {prefix:?}: {error}"))?;
+    let listing = Tokio::block_on(read(&agent, prefix))
+        .map_err(|error| format!("Error reading the lock {prefix:?}: {error}"))?;
     Ok(match format {
         OutputFormat::Json => Report::json(&listing),
         OutputFormat::Pretty => Report::text(listing.text()),
@@ -49,15 +53,33 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
 }
 
 async fn read(agent: &RemoteAgent, prefix: &str) -> Result<LockListing, RemoteError> {
-    let (dir, query) = (format!("/v1/kv/{}/", path(prefix)), wait_query(None, Duration::ZERO));
-    let keys = rows(&agent.ask("GET", &dir, query.clone().with("recurse", "true"), Vec::new()).await?)?;
+    let (dir, query) = (
+        format!("/v1/kv/{}/", path(prefix)),
+        wait_query(None, Duration::ZERO),
+    );
+    let keys = rows(
+        &agent
+            .ask(
+                "GET",
+                &dir,
+                query.clone().with("recurse", "true"),
+                Vec::new(),
+            )
+            .await?,
+    )?;
     let mut listing = LockListing::of(prefix, &keys)?;
     if listing.limit.is_none() {
         // A list omits unreadable keys, which would look like a free lock. Reading a single key is denied instead.
-        agent.ask("GET", &format!("{dir}.lock"), query, Vec::new()).await?;
+        agent
+            .ask("GET", &format!("{dir}.lock"), query, Vec::new())
+            .await?;
     }
     let everybody = stream::iter(listing.holders.iter_mut().chain(&mut listing.waiters));
-    everybody.for_each_concurrent(LOOKUPS, |one| async move { one.node = node_of(agent, &one.session).await }).await;
+    everybody
+        .for_each_concurrent(LOOKUPS, |one| async move {
+            one.node = node_of(agent, &one.session).await
+        })
+        .await;
     Ok(listing)
 }
 
@@ -67,15 +89,27 @@ impl LockListing {
         let lock = format!("{prefix}/.lock");
         let (limit, holding) = match keys.iter().find(|row| row.key == lock) {
             None => (None, BTreeSet::new()),
-            Some(row) if row.flags == mutex::FLAGS => (Some(1), row.session.iter().cloned().collect()),
-            Some(row) if row.flags == semaphore::FLAGS => semaphore::holders(keys, row).map(|(limit, all)| (Some(limit), all))?,
+            Some(row) if row.flags == mutex::FLAGS => {
+                (Some(1), row.session.iter().cloned().collect())
+            }
+            Some(row) if row.flags == semaphore::FLAGS => {
+                semaphore::holders(keys, row).map(|(limit, all)| (Some(limit), all))?
+            }
             Some(_) => return Err(conflict(&lock, "a lock or a semaphore")),
         };
-        let mut found: BTreeMap<&String, ListedContender> = holding.iter().map(|session| (session, ListedContender::default())).collect();
+        let mut found: BTreeMap<&String, ListedContender> = holding
+            .iter()
+            .map(|session| (session, ListedContender::default()))
+            .collect();
         for row in keys {
-            let Some(session) = &row.session else { continue };
-            if row.key == lock || row.flags == semaphore::FLAGS && row.key == format!("{prefix}/{session}") {
-                found.entry(session).or_default().value = String::from_utf8_lossy(&row.bytes()?).into_owned();
+            let Some(session) = &row.session else {
+                continue;
+            };
+            if row.key == lock
+                || row.flags == semaphore::FLAGS && row.key == format!("{prefix}/{session}")
+            {
+                found.entry(session).or_default().value =
+                    String::from_utf8_lossy(&row.bytes()?).into_owned();
             } else if row.key == roster::key(prefix, session)
                 && let Ok(entry) = serde_json::from_slice::<RosterEntry>(&row.bytes()?)
                 // An entry lags behind the lock for a moment.
@@ -85,10 +119,23 @@ impl LockListing {
                 (listed.since, listed.value) = (Some(entry.since), entry.value);
             }
         }
-        let mut all: Vec<_> = found.into_iter().map(|(session, one)| ListedContender { session: session.clone(), ..one }).collect();
+        let mut all: Vec<_> = found
+            .into_iter()
+            .map(|(session, one)| ListedContender {
+                session: session.clone(),
+                ..one
+            })
+            .collect();
         all.sort_by(|a, b| a.since.cmp(&b.since));
-        let (holders, waiters) = all.into_iter().partition(|one| holding.contains(&one.session));
-        Ok(LockListing { prefix: prefix.to_owned(), limit, holders, waiters })
+        let (holders, waiters) = all
+            .into_iter()
+            .partition(|one| holding.contains(&one.session));
+        Ok(LockListing {
+            prefix: prefix.to_owned(),
+            limit,
+            holders,
+            waiters,
+        })
     }
 
     fn text(&self) -> String {
@@ -100,11 +147,25 @@ impl LockListing {
         let known = |text: &Option<String>| text.as_deref().unwrap_or("-").to_owned();
         let mut lines = vec![header(["Role", "Node", "Since", "Session", "Value"])];
         for (role, all) in [("holder", &self.holders), ("waiter", &self.waiters)] {
-            lines.extend(
-                all.iter().map(|one| [role.to_owned(), known(&one.node), known(&one.since), one.session.clone(), one.value.clone()]),
-            );
+            lines.extend(all.iter().map(|one| {
+                [
+                    role.to_owned(),
+                    known(&one.node),
+                    known(&one.since),
+                    one.session.clone(),
+                    one.value.clone(),
+                ]
+            }));
         }
-        let lines = if lines.len() > 1 { table(&lines) } else { String::new() };
-        format!("{}: {held}, {} waiting\n{lines}", self.prefix, self.waiters.len())
+        let lines = if lines.len() > 1 {
+            table(&lines)
+        } else {
+            String::new()
+        };
+        format!(
+            "{}: {held}, {} waiting\n{lines}",
+            self.prefix,
+            self.waiters.len()
+        )
     }
 }

@@ -25,12 +25,33 @@ const MAX_REPORTED: usize = 500;
 
 /// Starts a proxy that runs until the process exits, and returns its listen address. `flag` names the flag that set the
 /// address.
-pub(in crate::cli) async fn start(agent: &RemoteAgent, settings: ProxySettings, flag: &str) -> Result<ListenAddress, String> {
+pub(in crate::cli) async fn start(
+    agent: &RemoteAgent,
+    settings: ProxySettings,
+    flag: &str,
+) -> Result<ListenAddress, String> {
     let listener = ProxyListener::bind::<Tokio>(&settings.listen).await;
-    let listener = listener.map_err(|error| format!("Cannot listen on {}: {error}; change {flag}", settings.listen))?;
+    let listener = listener.map_err(|error| {
+        format!(
+            "Cannot listen on {}: {error}; change {flag}",
+            settings.listen
+        )
+    })?;
     let listen = listener.address.clone();
-    let proxy = ServiceProxy::new(ProxySettings { listen: listen.clone(), ..settings }, OpenFiles::UNLIMITED);
-    drop(Tokio::spawn(proxy.clone().serve::<Tokio>(listener, InstancesOverHttp { agent: agent.clone(), config: OnceLock::new() })));
+    let proxy = ServiceProxy::new(
+        ProxySettings {
+            listen: listen.clone(),
+            ..settings
+        },
+        OpenFiles::UNLIMITED,
+    );
+    drop(Tokio::spawn(proxy.clone().serve::<Tokio>(
+        listener,
+        InstancesOverHttp {
+            agent: agent.clone(),
+            config: OnceLock::new(),
+        },
+    )));
     drop(Tokio::spawn(keep_reporting(agent.clone(), proxy)));
     Ok(listen)
 }
@@ -39,9 +60,24 @@ async fn keep_reporting(agent: RemoteAgent, proxy: Arc<ServiceProxy>) {
     loop {
         let mut status = proxy.status();
         status.instances.truncate(MAX_REPORTED);
-        let sent = agent.ask("PUT", PROXIES, QueryParams::default(), serde_json::to_vec(&status).unwrap_or_default()).await;
-        let is_refused = matches!(sent, Err(RemoteError::Lasting(_)) | Ok(HttpResponse { status: 404, .. }));
-        sleep::<Tokio>(if is_refused { REPORT_AGAIN } else { REPORT_EVERY }).await;
+        let sent = agent
+            .ask(
+                "PUT",
+                PROXIES,
+                QueryParams::default(),
+                serde_json::to_vec(&status).unwrap_or_default(),
+            )
+            .await;
+        let is_refused = matches!(
+            sent,
+            Err(RemoteError::Lasting(_)) | Ok(HttpResponse { status: 404, .. })
+        );
+        sleep::<Tokio>(if is_refused {
+            REPORT_AGAIN
+        } else {
+            REPORT_EVERY
+        })
+        .await;
     }
 }
 
@@ -54,7 +90,11 @@ struct InstancesOverHttp {
 impl InstancesOverHttp {
     async fn own_node(&self, settings: &ProxySettings) -> Option<&str> {
         if self.config.get().is_none() {
-            let config = match self.agent.ask("GET", "/v1/agent/self", QueryParams::default(), Vec::new()).await {
+            let config = match self
+                .agent
+                .ask("GET", "/v1/agent/self", QueryParams::default(), Vec::new())
+                .await
+            {
                 Ok(answer) => decoded::<Value>(&answer.body).unwrap_or_default()["Config"].clone(),
                 Err(RemoteError::Lasting(_)) => Value::Null,
                 Err(_) => return None,
@@ -62,37 +102,74 @@ impl InstancesOverHttp {
             let _ = self.config.set(config);
         }
         let config = self.config.get()?;
-        config["NodeName"].as_str().filter(|_| settings.datacenter.as_deref().is_none_or(|name| config["Datacenter"] == name))
+        config["NodeName"].as_str().filter(|_| {
+            settings
+                .datacenter
+                .as_deref()
+                .is_none_or(|name| config["Datacenter"] == name)
+        })
     }
 }
 
 impl InstanceSource for InstancesOverHttp {
-    async fn instances(&self, settings: &ProxySettings, index: Index) -> Result<(Index, Vec<Upstream>), String> {
+    async fn instances(
+        &self,
+        settings: &ProxySettings,
+        index: Index,
+    ) -> Result<(Index, Vec<Upstream>), String> {
         let own = self.own_node(settings).await;
-        let query = settings.tags.iter().fold(QueryParams::default().with("cached", true), |query, tag| query.with("tag", tag));
+        let query = settings
+            .tags
+            .iter()
+            .fold(QueryParams::default().with("cached", true), |query, tag| {
+                query.with("tag", tag)
+            });
         let target = format!("/v1/health/service/{}", path(&settings.service));
-        let waiting = query.clone().with("index", index).with("wait", format!("{}s", WAIT.as_secs()));
-        let mut answer = self.agent.wait("GET", &target, waiting, Vec::new(), WAIT).await.map_err(|error| error.to_string())?;
+        let waiting = query
+            .clone()
+            .with("index", index)
+            .with("wait", format!("{}s", WAIT.as_secs()));
+        let mut answer = self
+            .agent
+            .wait("GET", &target, waiting, Vec::new(), WAIT)
+            .await
+            .map_err(|error| error.to_string())?;
         if let Some(near) = &settings.near
-            && let Ok(Ok(sorted)) =
-                timeout::<Tokio, _>(DISTANCES_WITHIN, self.agent.ask("GET", &target, query.with("near", near), Vec::new())).await
+            && let Ok(Ok(sorted)) = timeout::<Tokio, _>(
+                DISTANCES_WITHIN,
+                self.agent
+                    .ask("GET", &target, query.with("near", near), Vec::new()),
+            )
+            .await
         {
             answer = sorted;
         }
         let rows: Vec<Value> = decoded(&answer.body).map_err(|_| unexpected(&answer))?;
-        Ok((answer.index.unwrap_or(0), upstreams(&rows.iter().map(listed).collect::<Vec<_>>(), settings, own)))
+        Ok((
+            answer.index.unwrap_or(0),
+            upstreams(&rows.iter().map(listed).collect::<Vec<_>>(), settings, own),
+        ))
     }
 }
 
 fn listed(row: &Value) -> ProxiedInstance {
-    let (node, service, text) = (&row["Node"], &row["Service"], |value: &Value| value.as_str().unwrap_or_default().to_owned());
-    let statuses: Vec<_> =
-        row["Checks"].as_array().into_iter().flatten().map(|check| CatalogStatus::parse(&text(&check["Status"]))).collect();
-    let [passing, warning] = ["Passing", "Warning"].map(|status| service["Weights"][status].as_i64().unwrap_or(1));
+    let (node, service, text) = (&row["Node"], &row["Service"], |value: &Value| {
+        value.as_str().unwrap_or_default().to_owned()
+    });
+    let statuses: Vec<_> = row["Checks"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|check| CatalogStatus::parse(&text(&check["Status"])))
+        .collect();
+    let [passing, warning] =
+        ["Passing", "Warning"].map(|status| service["Weights"][status].as_i64().unwrap_or(1));
     ProxiedInstance {
         node: text(&node["Node"]),
         id: text(&service["ID"]),
-        host: Some(text(&service["Address"])).filter(|own| !own.is_empty()).unwrap_or_else(|| text(&node["Address"])),
+        host: Some(text(&service["Address"]))
+            .filter(|own| !own.is_empty())
+            .unwrap_or_else(|| text(&node["Address"])),
         port: service["Port"].as_i64().unwrap_or(0),
         socket_path: text(&service["SocketPath"]),
         status: worst_status(statuses.iter()),

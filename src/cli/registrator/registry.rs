@@ -60,30 +60,55 @@ impl HttpRegistry {
     }
 
     async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<T, String> {
-        let answered = self.agent.ask("GET", path, QueryParams::default(), Vec::new()).await.map_err(|error| error.to_string())?;
-        serde_json::from_slice(&answered.body).map_err(|error| format!("{path} is not answered as an agent does: {error}"))
+        let answered = self
+            .agent
+            .ask("GET", path, QueryParams::default(), Vec::new())
+            .await
+            .map_err(|error| error.to_string())?;
+        serde_json::from_slice(&answered.body)
+            .map_err(|error| format!("{path} is not answered as an agent does: {error}"))
     }
 
     async fn make(&self, change: RegistrationChange) -> Result<(), RemoteError> {
         let (target, query, body) = match change {
             RegistrationChange::Register(definition) => {
                 let query = QueryParams::default().with("replace-existing-checks", "true");
-                ("/v1/agent/service/register".to_owned(), query, service_to_json(&definition))
+                (
+                    "/v1/agent/service/register".to_owned(),
+                    query,
+                    service_to_json(&definition),
+                )
             }
-            RegistrationChange::Deregister(id) => {
-                (format!("/v1/agent/service/deregister/{}", path(&id)), QueryParams::default(), json!(null))
-            }
+            RegistrationChange::Deregister(id) => (
+                format!("/v1/agent/service/deregister/{}", path(&id)),
+                QueryParams::default(),
+                json!(null),
+            ),
             RegistrationChange::Report { service, says } => {
                 let body = json!({"Status": says.status.as_str(), "Output": says.output});
-                (format!("/v1/agent/check/update/{}", path(&docker_check_id(&service))), QueryParams::default(), body)
+                (
+                    format!(
+                        "/v1/agent/check/update/{}",
+                        path(&docker_check_id(&service))
+                    ),
+                    QueryParams::default(),
+                    body,
+                )
             }
         };
-        let body = if body.is_null() { Vec::new() } else { body.to_string().into_bytes() };
+        let body = if body.is_null() {
+            Vec::new()
+        } else {
+            body.to_string().into_bytes()
+        };
         self.agent.ask("PUT", &target, query, body).await.map(drop)
     }
 
     /// Applies one service's changes in order. Returns a rejection, if any; fails if the agent is unreachable.
-    async fn make_all(&self, changes: Vec<RegistrationChange>) -> Result<Option<(String, String)>, String> {
+    async fn make_all(
+        &self,
+        changes: Vec<RegistrationChange>,
+    ) -> Result<Option<(String, String)>, String> {
         for change in changes {
             let service = change.service().to_owned();
             match self.make(change).await {
@@ -102,18 +127,31 @@ impl ServiceRegistry for HttpRegistry {
         let mut checks: BTreeMap<String, RemoteCheck> = self.read("/v1/agent/checks").await?;
         let mut registered = RegisteredServices::default();
         for (id, service) in services {
-            registered.add(&self.registrar, &id, &service.meta.unwrap_or_default(), |check| {
-                let RemoteCheck { status, output } = checks.remove(check)?;
-                Some(CheckResult { status: CheckStatus::parse(&status)?, output })
-            });
+            registered.add(
+                &self.registrar,
+                &id,
+                &service.meta.unwrap_or_default(),
+                |check| {
+                    let RemoteCheck { status, output } = checks.remove(check)?;
+                    Some(CheckResult {
+                        status: CheckStatus::parse(&status)?,
+                        output,
+                    })
+                },
+            );
         }
         Ok(registered)
     }
 
-    async fn apply(&self, changes: Vec<RegistrationChange>) -> Result<Vec<(String, String)>, String> {
+    async fn apply(
+        &self,
+        changes: Vec<RegistrationChange>,
+    ) -> Result<Vec<(String, String)>, String> {
         let mut refused = Vec::new();
         for together in in_stages(changes) {
-            let mut made = stream::iter(together).map(|changes| self.make_all(changes)).buffer_unordered(MAX_BATCH_SIZE);
+            let mut made = stream::iter(together)
+                .map(|changes| self.make_all(changes))
+                .buffer_unordered(MAX_BATCH_SIZE);
             while let Some(outcome) = made.next().await {
                 refused.extend(outcome?);
             }
@@ -127,12 +165,18 @@ fn in_stages(changes: Vec<RegistrationChange>) -> Vec<Vec<Vec<RegistrationChange
     let mut stages: Vec<(bool, Vec<Vec<RegistrationChange>>)> = Vec::new();
     for change in changes {
         let removes = matches!(change, RegistrationChange::Deregister(_));
-        if stages.last().is_none_or(|(removing, _)| *removing != removes) {
+        if stages
+            .last()
+            .is_none_or(|(removing, _)| *removing != removes)
+        {
             stages.push((removes, Vec::new()));
         }
         let (_, stage) = stages.last_mut().expect("just pushed");
         // The changes of one service are adjacent.
-        match stage.last_mut().filter(|last| last[0].service() == change.service()) {
+        match stage
+            .last_mut()
+            .filter(|last| last[0].service() == change.service())
+        {
             Some(last) => last.push(change),
             None => stage.push(vec![change]),
         }
@@ -152,11 +196,28 @@ mod tests {
         let remove = |id: &str| RegistrationChange::Deregister(id.to_owned());
         let register = |id: &str| {
             let spec = ServiceSpec::new(id, id);
-            RegistrationChange::Register(Box::new(ServiceDefinition { spec, checks: Vec::new(), token: String::new() }))
+            RegistrationChange::Register(Box::new(ServiceDefinition {
+                spec,
+                checks: Vec::new(),
+                token: String::new(),
+            }))
         };
-        let says = CheckResult { status: CheckStatus::Passing, output: String::new() };
-        let report = |id: &str| RegistrationChange::Report { service: id.to_owned(), says: says.clone() };
-        let changes = vec![remove("a"), remove("b"), register("c"), report("c"), register("d"), remove("e")];
+        let says = CheckResult {
+            status: CheckStatus::Passing,
+            output: String::new(),
+        };
+        let report = |id: &str| RegistrationChange::Report {
+            service: id.to_owned(),
+            says: says.clone(),
+        };
+        let changes = vec![
+            remove("a"),
+            remove("b"),
+            register("c"),
+            report("c"),
+            register("d"),
+            remove("e"),
+        ];
         let expected = vec![
             vec![vec![remove("a")], vec![remove("b")]],
             vec![vec![register("c"), report("c")], vec![register("d")]],

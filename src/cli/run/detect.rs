@@ -29,12 +29,16 @@ const TCP_OUTPUT: &str = "muster run: TCP connect";
 
 /// The kind of probe behind a TTL check with this output, if it is one of ours.
 pub(in crate::cli) fn detected_kind(output: &str) -> Option<&'static str> {
-    [(HTTP_OUTPUT, "http"), (TCP_OUTPUT, "tcp")].into_iter().find_map(|(start, kind)| output.starts_with(start).then_some(kind))
+    [(HTTP_OUTPUT, "http"), (TCP_OUTPUT, "tcp")]
+        .into_iter()
+        .find_map(|(start, kind)| output.starts_with(start).then_some(kind))
 }
 
 /// Prints which check was detected, and how to override it.
 pub(super) fn announce(check: impl std::fmt::Display) {
-    say(format_args!("Health check: {check}. Give another with -check-http, -check-tcp, -check-grpc, -check-cmd or -check-ttl"));
+    say(format_args!(
+        "Health check: {check}. Give another with -check-http, -check-tcp, -check-grpc, -check-cmd or -check-ttl"
+    ));
 }
 
 /// The result of probing a port.
@@ -64,13 +68,28 @@ impl DetectedCheck {
     /// Returns the check to use from now on, and whether this reply passes it.
     fn evaluate(self, reply: &PortReply) -> (DetectedCheck, bool) {
         match (self, reply) {
-            (DetectedCheck::Http { has_succeeded: true }, PortReply::Status(status)) => (self, *status < 500),
-            (_, PortReply::Status(status)) => (DetectedCheck::Http { has_succeeded: *status < 500 }, true),
+            (
+                DetectedCheck::Http {
+                    has_succeeded: true,
+                },
+                PortReply::Status(status),
+            ) => (self, *status < 500),
+            (_, PortReply::Status(status)) => (
+                DetectedCheck::Http {
+                    has_succeeded: *status < 500,
+                },
+                true,
+            ),
             (DetectedCheck::Http { .. }, _) | (_, PortReply::Unreachable(_)) => (self, false),
-            (DetectedCheck::Tcp { http_tries }, PortReply::Silent) => {
-                (DetectedCheck::Tcp { http_tries: http_tries.saturating_sub(1) }, true)
+            (DetectedCheck::Tcp { http_tries }, PortReply::Silent) => (
+                DetectedCheck::Tcp {
+                    http_tries: http_tries.saturating_sub(1),
+                },
+                true,
+            ),
+            (DetectedCheck::Tcp { .. }, PortReply::Open) => {
+                (DetectedCheck::Tcp { http_tries: 0 }, true)
             }
-            (DetectedCheck::Tcp { .. }, PortReply::Open) => (DetectedCheck::Tcp { http_tries: 0 }, true),
         }
     }
 }
@@ -89,12 +108,23 @@ pub(super) struct CheckDetector {
 
 impl CheckDetector {
     pub(super) fn new(host: String, port: u16, timeout: Duration) -> CheckDetector {
-        CheckDetector { host, port, timeout, beats: Cell::new(0), node_address: OnceCell::new(), found: Cell::new(None) }
+        CheckDetector {
+            host,
+            port,
+            timeout,
+            beats: Cell::new(0),
+            node_address: OnceCell::new(),
+            found: Cell::new(None),
+        }
     }
 
     /// The delay until the next probe.
     pub(super) fn pause(&self, default: Duration) -> Duration {
-        if self.found.get().is_none() && self.beats.get() <= QUICK_BEATS { QUICK.min(default) } else { default }
+        if self.found.get().is_none() && self.beats.get() <= QUICK_BEATS {
+            QUICK.min(default)
+        } else {
+            default
+        }
     }
 
     /// Probes once, within the timeout, and returns the TTL update's body.
@@ -103,22 +133,35 @@ impl CheckDetector {
         let (before, started) = (self.found.get(), Tokio::now());
         let found = match before {
             // The first heartbeat is sent without delay.
-            None if beat > 0 => timeout::<Tokio, _>(self.timeout, self.search(agent)).await.ok().flatten(),
+            None if beat > 0 => timeout::<Tokio, _>(self.timeout, self.search(agent))
+                .await
+                .ok()
+                .flatten(),
             known => known,
         };
         let Some((address, check)) = found else {
             if beat == QUICK_BEATS {
-                announce(format_args!("heartbeats only, until port {} accepts a TCP connection", self.port));
+                announce(format_args!(
+                    "heartbeats only, until port {} accepts a TCP connection",
+                    self.port
+                ));
             }
             return json!({"Status": "passing", "Output": ""});
         };
-        let reply = probe(address, check, self.timeout.saturating_sub(Tokio::now().since(started))).await;
+        let reply = probe(
+            address,
+            check,
+            self.timeout.saturating_sub(Tokio::now().since(started)),
+        )
+        .await;
         let (check, passes) = check.evaluate(&reply);
         self.found.set(Some((address, check)));
         let is_http = |check| matches!(check, DetectedCheck::Http { .. });
         match (before.map(|(_, check)| is_http(check)), is_http(check)) {
             (None | Some(false), true) => announce(format_args!("HTTP GET http://{address}/")),
-            (None, false) => announce(format_args!("TCP connect to {address}, which a frozen process still passes")),
+            (None, false) => announce(format_args!(
+                "TCP connect to {address}, which a frozen process still passes"
+            )),
             _ => {}
         }
         let outcome = match reply {
@@ -128,20 +171,35 @@ impl CheckDetector {
             PortReply::Silent => format!("no answer within {}", duration::format(self.timeout)),
             PortReply::Open => "no HTTP answer".to_owned(),
         };
-        let asked = if is_http(check) { format!("{HTTP_OUTPUT} http://{address}/") } else { format!("{TCP_OUTPUT} {address}") };
+        let asked = if is_http(check) {
+            format!("{HTTP_OUTPUT} http://{address}/")
+        } else {
+            format!("{TCP_OUTPUT} {address}")
+        };
         json!({"Status": if passes { "passing" } else { "critical" }, "Output": format!("{asked}: {outcome}")})
     }
 
     /// Finds the address at which the port is open, and the initial check.
     async fn search(&self, agent: &RemoteAgent) -> Option<(SocketAddr, DetectedCheck)> {
         let candidates: Vec<IpAddr> = if self.host.is_empty() {
-            [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()].into_iter().chain(self.node_address(agent).await).collect()
+            [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()]
+                .into_iter()
+                .chain(self.node_address(agent).await)
+                .collect()
         } else {
             Tokio::resolve(&self.host).await.ok()?
         };
-        for address in candidates.into_iter().map(|ip| SocketAddr::new(ip, self.port)) {
+        for address in candidates
+            .into_iter()
+            .map(|ip| SocketAddr::new(ip, self.port))
+        {
             if Tokio::tcp_connect(address).await.is_ok() {
-                return Some((address, DetectedCheck::Tcp { http_tries: HTTP_TRIES }));
+                return Some((
+                    address,
+                    DetectedCheck::Tcp {
+                        http_tries: HTTP_TRIES,
+                    },
+                ));
             }
         }
         None
@@ -152,11 +210,18 @@ impl CheckDetector {
         if let Some(known) = self.node_address.get() {
             return *known;
         }
-        let own = match agent.ask("GET", "/v1/agent/self", QueryParams::default(), Vec::new()).await {
+        let own = match agent
+            .ask("GET", "/v1/agent/self", QueryParams::default(), Vec::new())
+            .await
+        {
             Err(RemoteError::Passing(_)) => return None,
-            answer => answer.ok().and_then(|response| decoded::<Value>(&response.body).ok()),
+            answer => answer
+                .ok()
+                .and_then(|response| decoded::<Value>(&response.body).ok()),
         };
-        *self.node_address.get_or_init(|| own?["Member"]["Addr"].as_str()?.parse().ok())
+        *self
+            .node_address
+            .get_or_init(|| own?["Member"]["Addr"].as_str()?.parse().ok())
     }
 }
 
@@ -177,10 +242,16 @@ async fn probe(address: SocketAddr, check: DetectedCheck, limit: Duration) -> Po
             return;
         }
         reply = PortReply::Silent;
-        let request = format!("GET / HTTP/1.1\r\nHost: {address}\r\nUser-Agent: muster run\r\nConnection: close\r\n\r\n");
+        let request = format!(
+            "GET / HTTP/1.1\r\nHost: {address}\r\nUser-Agent: muster run\r\nConnection: close\r\n\r\n"
+        );
         let mut start = [0; "HTTP/1.1 200".len()];
-        let is_read = stream.write_all(request.as_bytes()).await.is_ok() && stream.read_exact(&mut start).await.is_ok();
-        let status = String::from_utf8_lossy(&start[9..]).parse().ok().filter(|_| is_read && start.starts_with(b"HTTP/1."));
+        let is_read = stream.write_all(request.as_bytes()).await.is_ok()
+            && stream.read_exact(&mut start).await.is_ok();
+        let status = String::from_utf8_lossy(&start[9..])
+            .parse()
+            .ok()
+            .filter(|_| is_read && start.starts_with(b"HTTP/1."));
         reply = status.map_or(PortReply::Open, PortReply::Status);
         if status.is_some() {
             // Drain the response: servers log an error when a client disconnects in the middle of one.
@@ -198,20 +269,33 @@ mod tests {
     use super::PortReply::{self, Open, Silent, Status, Unreachable};
 
     fn classify(replies: &[(PortReply, bool)]) -> DetectedCheck {
-        replies.iter().fold(DetectedCheck::Tcp { http_tries: 2 }, |check, (reply, passes)| {
-            assert_eq!(check.evaluate(reply).1, *passes, "{check:?}, {reply:?}");
-            check.evaluate(reply).0
-        })
+        replies.iter().fold(
+            DetectedCheck::Tcp { http_tries: 2 },
+            |check, (reply, passes)| {
+                assert_eq!(check.evaluate(reply).1, *passes, "{check:?}, {reply:?}");
+                check.evaluate(reply).0
+            },
+        )
     }
 
     #[test]
     fn only_what_has_worked_is_required() {
-        classify(&[(Silent, true), (Status(501), true), (Silent, false), (Status(404), true), (Status(500), false), (Open, false)]);
+        classify(&[
+            (Silent, true),
+            (Status(501), true),
+            (Silent, false),
+            (Status(404), true),
+            (Status(500), false),
+            (Open, false),
+        ]);
     }
 
     #[test]
     fn a_port_without_http_is_not_sent_requests_for_ever() {
-        for replies in [[(Open, true), (Unreachable(String::new()), false)], [(Silent, true), (Silent, true)]] {
+        for replies in [
+            [(Open, true), (Unreachable(String::new()), false)],
+            [(Silent, true), (Silent, true)],
+        ] {
             assert_eq!(classify(&replies), DetectedCheck::Tcp { http_tries: 0 });
         }
     }

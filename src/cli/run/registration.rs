@@ -56,22 +56,40 @@ pub(super) struct Registration {
 }
 
 /// Builds the registration from the flags. `in_shell` wraps a command line in a shell invocation.
-pub(super) fn registration(args: &Args, in_shell: impl Fn(String) -> Vec<String>) -> Result<Registration, String> {
+pub(super) fn registration(
+    args: &Args,
+    in_shell: impl Fn(String) -> Vec<String>,
+) -> Result<Registration, String> {
     let service = of_flags(args, "service")?;
     let id = service.spec.id.clone();
-    let (interval, timeout) =
-        (time(args, "check-interval")?.unwrap_or(DEFAULT_CHECK_INTERVAL), time(args, "check-timeout")?.unwrap_or(DEFAULT_CHECK_INTERVAL));
+    let (interval, timeout) = (
+        time(args, "check-interval")?.unwrap_or(DEFAULT_CHECK_INTERVAL),
+        time(args, "check-timeout")?.unwrap_or(DEFAULT_CHECK_INTERVAL),
+    );
     let after = time(args, "deregister-after")?;
     let check = |kind: &str| {
         let mut check = Map::new();
         check.insert("CheckID".to_owned(), json!(format!("service:{id}:{kind}")));
-        check.extend(after.map(|after| ("DeregisterCriticalServiceAfter".to_owned(), json!(duration::format(after)))));
+        check.extend(after.map(|after| {
+            (
+                "DeregisterCriticalServiceAfter".to_owned(),
+                json!(duration::format(after)),
+            )
+        }));
         check
     };
     let mut checks = Vec::new();
-    for (flag, kind, field) in [("check-http", "http", "HTTP"), ("check-tcp", "tcp", "TCP"), ("check-grpc", "grpc", "GRPC")] {
+    for (flag, kind, field) in [
+        ("check-http", "http", "HTTP"),
+        ("check-tcp", "tcp", "TCP"),
+        ("check-grpc", "grpc", "GRPC"),
+    ] {
         for (place, target) in args.values(flag).enumerate() {
-            let kind = if place == 0 { kind.to_owned() } else { format!("{kind}-{}", place + 1) };
+            let kind = if place == 0 {
+                kind.to_owned()
+            } else {
+                format!("{kind}-{}", place + 1)
+            };
             let mut check = check(&kind);
             check.insert(field.to_owned(), json!(target));
             check.insert("Interval".to_owned(), json!(duration::format(interval)));
@@ -79,15 +97,29 @@ pub(super) fn registration(args: &Args, in_shell: impl Fn(String) -> Vec<String>
             checks.push(Value::Object(check));
         }
     }
-    let program = args.value("check-cmd").map(|line| in_shell(line.to_owned()));
+    let program = args
+        .value("check-cmd")
+        .map(|line| in_shell(line.to_owned()));
     let is_given = !checks.is_empty() || program.is_some() || args.value("check-ttl").is_some();
-    let port = u16::try_from(service.spec.port).ok().filter(|port| *port != 0);
+    let port = u16::try_from(service.spec.port)
+        .ok()
+        .filter(|port| *port != 0);
     let (heartbeat_plan, ttl, beat) = match port.filter(|_| !is_given) {
         Some(port) => {
-            let (interval, timeout) = (time(args, "check-interval")?.unwrap_or(DETECTED), time(args, "check-timeout")?.unwrap_or(DETECTED));
+            let (interval, timeout) = (
+                time(args, "check-interval")?.unwrap_or(DETECTED),
+                time(args, "check-timeout")?.unwrap_or(DETECTED),
+            );
             let detector = CheckDetector::new(service.spec.address.clone(), port, timeout);
             let ttl = DEFAULT_TTL.max(interval + timeout + DETECTED);
-            (HeartbeatMethod::Detected { check: format!("service:{id}:alive"), detector }, Some(ttl), interval)
+            (
+                HeartbeatMethod::Detected {
+                    check: format!("service:{id}:alive"),
+                    detector,
+                },
+                Some(ttl),
+                interval,
+            )
         }
         None => heartbeat_plan(args, &id, (program, interval, timeout), checks.is_empty())?,
     };
@@ -98,7 +130,13 @@ pub(super) fn registration(args: &Args, in_shell: impl Fn(String) -> Vec<String>
     }
     let mut body = service_to_json(&service);
     body["Checks"] = Value::Array(checks);
-    Ok(Registration { id, body: body.to_string().into_bytes(), heartbeat_plan, beat, is_unchecked: !is_given && port.is_none() })
+    Ok(Registration {
+        id,
+        body: body.to_string().into_bytes(),
+        heartbeat_plan,
+        beat,
+        is_unchecked: !is_given && port.is_none(),
+    })
 }
 
 /// Chooses the heartbeat method, its TTL and its interval.
@@ -117,9 +155,19 @@ fn heartbeat_plan(
             let ttl = given.unwrap_or(least + DEFAULT_TTL);
             if ttl <= least {
                 let least = duration::format(least);
-                return Err(format!("-check-ttl must be above {least}, the sum of -check-interval and -check-timeout"));
+                return Err(format!(
+                    "-check-ttl must be above {least}, the sum of -check-interval and -check-timeout"
+                ));
             }
-            Ok((HeartbeatMethod::Program { check, command, timeout }, Some(ttl), interval))
+            Ok((
+                HeartbeatMethod::Program {
+                    check,
+                    command,
+                    timeout,
+                },
+                Some(ttl),
+                interval,
+            ))
         }
         None if is_only || given.is_some() => {
             let ttl = given.unwrap_or(DEFAULT_TTL);
@@ -141,17 +189,35 @@ mod tests {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         let in_shell = |line: String| vec!["/bin/bash".to_owned(), "-c".to_owned(), line];
         let registration = registration(&Args::parse(&words, FLAGS).unwrap(), in_shell)?;
-        Ok((serde_json::from_slice(&registration.body).unwrap(), registration.heartbeat_plan, registration.beat))
+        Ok((
+            serde_json::from_slice(&registration.body).unwrap(),
+            registration.heartbeat_plan,
+            registration.beat,
+        ))
     }
 
     #[test]
     fn a_service_without_a_check_is_kept_alive_by_heartbeats() {
         let (body, heartbeat_plan, beat) = of("-service=web -port=80 -tag=a -id=web-1").unwrap();
-        assert_eq!((&body["Name"], &body["ID"], &body["Port"], &body["Tags"]), (&json!("web"), &json!("web-1"), &json!(80), &json!(["a"])));
-        assert_eq!(body["Checks"], json!([{"CheckID": "service:web-1:alive", "TTL": "15s"}]));
-        assert!(matches!(heartbeat_plan, HeartbeatMethod::Detected { .. }) && beat == Duration::from_secs(5));
+        assert_eq!(
+            (&body["Name"], &body["ID"], &body["Port"], &body["Tags"]),
+            (&json!("web"), &json!("web-1"), &json!(80), &json!(["a"]))
+        );
+        assert_eq!(
+            body["Checks"],
+            json!([{"CheckID": "service:web-1:alive", "TTL": "15s"}])
+        );
+        assert!(
+            matches!(heartbeat_plan, HeartbeatMethod::Detected { .. })
+                && beat == Duration::from_secs(5)
+        );
         for line in ["-service=web", "-service=web -port=80 -check-ttl=15s"] {
-            assert_eq!(of(line).unwrap().1, HeartbeatMethod::Heartbeat { check: "service:web:alive".to_owned() });
+            assert_eq!(
+                of(line).unwrap().1,
+                HeartbeatMethod::Heartbeat {
+                    check: "service:web:alive".to_owned()
+                }
+            );
         }
     }
 
@@ -160,20 +226,50 @@ mod tests {
         let (body, heartbeat_plan, _) =
             of("-service=web -check-http=http://x/ -check-tcp=x:1 -check-interval=1s -deregister-after=1m").unwrap();
         let http = json!({"CheckID": "service:web:http", "HTTP": "http://x/", "Interval": "1s", "Timeout": "10s", "DeregisterCriticalServiceAfter": "1m0s"});
-        assert_eq!((&body["Checks"][0], &body["Checks"][1]["TCP"], heartbeat_plan), (&http, &json!("x:1"), HeartbeatMethod::Watched));
-        let (body, heartbeat_plan, beat) = of("-service=web -check-http=http://x/ -check-ttl=3s").unwrap();
-        assert_eq!((&body["Checks"][1]["TTL"], beat), (&json!("3s"), Duration::from_secs(1)));
+        assert_eq!(
+            (
+                &body["Checks"][0],
+                &body["Checks"][1]["TCP"],
+                heartbeat_plan
+            ),
+            (&http, &json!("x:1"), HeartbeatMethod::Watched)
+        );
+        let (body, heartbeat_plan, beat) =
+            of("-service=web -check-http=http://x/ -check-ttl=3s").unwrap();
+        assert_eq!(
+            (&body["Checks"][1]["TTL"], beat),
+            (&json!("3s"), Duration::from_secs(1))
+        );
         assert!(matches!(heartbeat_plan, HeartbeatMethod::Heartbeat { .. }));
     }
 
     #[test]
     fn a_program_that_tells_has_time_to_end_before_its_silence_counts() {
-        let (body, heartbeat_plan, beat) = of("-service=web -check-cmd=true -check-interval=2s -check-timeout=1s").unwrap();
-        assert_eq!((&body["Checks"][0]["TTL"], beat), (&json!("18s"), Duration::from_secs(2)));
-        assert!(matches!(heartbeat_plan, HeartbeatMethod::Program { command, .. } if command == ["/bin/bash", "-c", "true"]));
-        let refused = of("-service=web -check-cmd=true -check-interval=2s -check-timeout=1s -check-ttl=3s").unwrap_err();
-        assert_eq!(refused, "-check-ttl must be above 3s, the sum of -check-interval and -check-timeout");
-        assert!(of("-service=web -check-ttl=0s").unwrap_err().contains("must be above zero"));
-        assert!(of("-service=web -check-ttl=x").unwrap_err().contains("-check-ttl"));
+        let (body, heartbeat_plan, beat) =
+            of("-service=web -check-cmd=true -check-interval=2s -check-timeout=1s").unwrap();
+        assert_eq!(
+            (&body["Checks"][0]["TTL"], beat),
+            (&json!("18s"), Duration::from_secs(2))
+        );
+        assert!(
+            matches!(heartbeat_plan, HeartbeatMethod::Program { command, .. } if command == ["/bin/bash", "-c", "true"])
+        );
+        let refused =
+            of("-service=web -check-cmd=true -check-interval=2s -check-timeout=1s -check-ttl=3s")
+                .unwrap_err();
+        assert_eq!(
+            refused,
+            "-check-ttl must be above 3s, the sum of -check-interval and -check-timeout"
+        );
+        assert!(
+            of("-service=web -check-ttl=0s")
+                .unwrap_err()
+                .contains("must be above zero")
+        );
+        assert!(
+            of("-service=web -check-ttl=x")
+                .unwrap_err()
+                .contains("-check-ttl")
+        );
     }
 }

@@ -7,7 +7,8 @@ use crate::cli::client::{QueryParams, path, unexpected};
 use crate::cli::remote::{RemoteAgent, RemoteError};
 use crate::cli::report::{CommandResult, Report};
 use crate::cli::supervise::{
-    BoottimeTimer, ChildExit, CommandEvent, GRACE, GuardedCommand, Notices, SignalNotice, finished, now, our_stdin, pause, say,
+    BoottimeTimer, ChildExit, CommandEvent, GRACE, GuardedCommand, Notices, SignalNotice, finished,
+    now, our_stdin, pause, say,
 };
 use crate::model::{Instant, duration};
 use crate::runtime::tokio::Tokio;
@@ -29,38 +30,62 @@ const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
 const OUTPUT: usize = 4096;
 
 /// Runs the service. A rejected registration fails before anything starts; an unreachable agent is retried later.
-pub(super) async fn serve(plan: RunPlan, variables: &[(&str, String)], mut notices: Notices) -> CommandResult {
-    let RunPlan { agent, registration, command, drain } = plan;
+pub(super) async fn serve(
+    plan: RunPlan,
+    variables: &[(&str, String)],
+    mut notices: Notices,
+) -> CommandResult {
+    let RunPlan {
+        agent,
+        registration,
+        command,
+        drain,
+    } = plan;
     let registration = registration.as_ref();
-    let mut heartbeat_plan = registration.map(|registration| Heartbeats { agent: &agent, registration, known: RegistrationState::No });
+    let mut heartbeat_plan = registration.map(|registration| Heartbeats {
+        agent: &agent,
+        registration,
+        known: RegistrationState::No,
+    });
     if let Some(heartbeat_plan) = &mut heartbeat_plan {
         match heartbeat_plan.register().await {
             Ok(()) => {}
-            Err(RemoteError::Lasting(why)) => return Err(format!("Error registering service {:?}: {why}", heartbeat_plan.registration.id)),
+            Err(RemoteError::Lasting(why)) => {
+                return Err(format!(
+                    "Error registering service {:?}: {why}",
+                    heartbeat_plan.registration.id
+                ));
+            }
             Err(cause) => say(format_args!("The service is not registered yet: {cause}")),
         }
     }
-    let mut guarded = match our_stdin().and_then(|stdin| GuardedCommand::start(&command, Some(stdin), GRACE)) {
-        Ok(guarded) => guarded,
-        Err(error) => {
-            deregister(&agent, registration).await;
-            return Err(format!("Error executing command: {error}"));
-        }
-    };
+    let mut guarded =
+        match our_stdin().and_then(|stdin| GuardedCommand::start(&command, Some(stdin), GRACE)) {
+            Ok(guarded) => guarded,
+            Err(error) => {
+                deregister(&agent, registration).await;
+                return Err(format!("Error executing command: {error}"));
+            }
+        };
     // For the connections of `-connect`. Raised only now, so that the program inherits the original limit.
     crate::cli::agent::raise_open_files();
     if registration.is_some_and(|registration| registration.is_unchecked) {
         announce("heartbeats only, as there is no -port; a frozen process still passes");
     }
     let ended = match guarded.run(variables) {
-        Ok(()) => supervise_service(&agent, heartbeat_plan, &mut guarded, &mut notices, drain).await,
+        Ok(()) => {
+            supervise_service(&agent, heartbeat_plan, &mut guarded, &mut notices, drain).await
+        }
         Err(error) => Err(error),
     };
     deregister(&agent, registration).await;
     // After a voluntary exit, leave the service's descendants running.
     guarded.dismiss();
     let end = ended.map_err(|e| format!("Error running the command: {e}"))?;
-    Ok(Report { code: end.exit_code(), ..Report::default() })
+    Ok(Report {
+        code: end.exit_code(),
+        ..Report::default()
+    })
 }
 
 /// Sends heartbeats and forwards signals until the command exits, and returns its status. After a signal, also waits
@@ -72,8 +97,16 @@ async fn supervise_service(
     notices: &mut Notices,
     drain: Duration,
 ) -> io::Result<ChildExit> {
-    let (alarm, registration) = (BoottimeTimer::new()?, heartbeat_plan.as_ref().map(|heartbeat_plan| heartbeat_plan.registration));
-    let (mut next, mut beating): (Instant, Option<futures_util::future::LocalBoxFuture<'_, Result<(), RemoteError>>>) = (now(), None);
+    let (alarm, registration) = (
+        BoottimeTimer::new()?,
+        heartbeat_plan
+            .as_ref()
+            .map(|heartbeat_plan| heartbeat_plan.registration),
+    );
+    let (mut next, mut beating): (
+        Instant,
+        Option<futures_util::future::LocalBoxFuture<'_, Result<(), RemoteError>>>,
+    ) = (now(), None);
     let (mut leaving, mut ended) = (false, None);
     // The signal that is held back until `next`, while the service drains.
     let mut held_back = None;
@@ -157,41 +190,87 @@ impl Heartbeats<'_> {
 
     /// Handles a heartbeat's result and returns when the next is due. Logs a failure once, and the recovery once.
     fn on_result(&mut self, beat: Result<(), RemoteError>) -> Instant {
-        let known = if beat.is_ok() { RegistrationState::Yes } else { RegistrationState::No };
+        let known = if beat.is_ok() {
+            RegistrationState::Yes
+        } else {
+            RegistrationState::No
+        };
         match (beat, std::mem::replace(&mut self.known, known)) {
-            (Ok(()), RegistrationState::No) => say(format_args!("The service {:?} is registered", self.registration.id)),
-            (Err(cause), RegistrationState::Yes) => {
-                say(format_args!("The service {:?} is no longer registered with the agent: {cause}", self.registration.id))
-            }
+            (Ok(()), RegistrationState::No) => say(format_args!(
+                "The service {:?} is registered",
+                self.registration.id
+            )),
+            (Err(cause), RegistrationState::Yes) => say(format_args!(
+                "The service {:?} is no longer registered with the agent: {cause}",
+                self.registration.id
+            )),
             (Ok(()), RegistrationState::Yes) | (Err(_), RegistrationState::No) => {}
         }
         let pause = match (known, &self.registration.heartbeat_plan) {
             (RegistrationState::No, _) => RETRY,
-            (RegistrationState::Yes, HeartbeatMethod::Detected { detector, .. }) => detector.pause(self.registration.beat),
+            (RegistrationState::Yes, HeartbeatMethod::Detected { detector, .. }) => {
+                detector.pause(self.registration.beat)
+            }
             (RegistrationState::Yes, _) => self.registration.beat,
         };
         now() + pause
     }
 }
 
-async fn beat(agent: &RemoteAgent, registration: &Registration, known: RegistrationState) -> Result<(), RemoteError> {
+async fn beat(
+    agent: &RemoteAgent,
+    registration: &Registration,
+    known: RegistrationState,
+) -> Result<(), RemoteError> {
     if known == RegistrationState::No {
         register(agent, registration).await?;
     }
     let sent = match &registration.heartbeat_plan {
         HeartbeatMethod::Heartbeat { check } => {
-            agent.ask("PUT", &format!("/v1/agent/check/pass/{}", path(check)), QueryParams::default(), Vec::new()).await
+            agent
+                .ask(
+                    "PUT",
+                    &format!("/v1/agent/check/pass/{}", path(check)),
+                    QueryParams::default(),
+                    Vec::new(),
+                )
+                .await
         }
         HeartbeatMethod::Detected { check, detector } => {
             let body = detector.probe_once(agent).await.to_string().into_bytes();
-            agent.ask("PUT", &format!("/v1/agent/check/update/{}", path(check)), QueryParams::default(), body).await
+            agent
+                .ask(
+                    "PUT",
+                    &format!("/v1/agent/check/update/{}", path(check)),
+                    QueryParams::default(),
+                    body,
+                )
+                .await
         }
         HeartbeatMethod::Watched => {
-            agent.ask("GET", &format!("/v1/agent/service/{}", path(&registration.id)), QueryParams::default(), Vec::new()).await
+            agent
+                .ask(
+                    "GET",
+                    &format!("/v1/agent/service/{}", path(&registration.id)),
+                    QueryParams::default(),
+                    Vec::new(),
+                )
+                .await
         }
-        HeartbeatMethod::Program { check, command, timeout } => {
+        HeartbeatMethod::Program {
+            check,
+            command,
+            timeout,
+        } => {
             let body = probe_once(command, *timeout).await.to_string().into_bytes();
-            agent.ask("PUT", &format!("/v1/agent/check/update/{}", path(check)), QueryParams::default(), body).await
+            agent
+                .ask(
+                    "PUT",
+                    &format!("/v1/agent/check/update/{}", path(check)),
+                    QueryParams::default(),
+                    body,
+                )
+                .await
         }
     };
     taken(sent?)
@@ -199,16 +278,23 @@ async fn beat(agent: &RemoteAgent, registration: &Registration, known: Registrat
 
 /// Runs the check program and returns the TTL update's body.
 async fn probe_once(command: &[String], timeout: Duration) -> serde_json::Value {
-    let ran =
-        Tokio::run_command(ProgramSpec { args: command.to_vec(), env: Vec::new(), input: Bytes::new(), timeout, output_limit: OUTPUT })
-            .await;
+    let ran = Tokio::run_command(ProgramSpec {
+        args: command.to_vec(),
+        env: Vec::new(),
+        input: Bytes::new(),
+        timeout,
+        output_limit: OUTPUT,
+    })
+    .await;
     let (status, output) = match ran {
         Err(error) => ("critical", error.to_string()),
         Ok(ran) => {
             let status = match ran.ended {
                 ProgramEnd::Exited(0) => "passing",
                 ProgramEnd::Exited(1) => "warning",
-                ProgramEnd::Exited(_) | ProgramEnd::Signalled(_) | ProgramEnd::TimedOut => "critical",
+                ProgramEnd::Exited(_) | ProgramEnd::Signalled(_) | ProgramEnd::TimedOut => {
+                    "critical"
+                }
             };
             (status, ran.output.text().into_owned())
         }
@@ -218,20 +304,37 @@ async fn probe_once(command: &[String], timeout: Duration) -> serde_json::Value 
 
 async fn register(agent: &RemoteAgent, registration: &Registration) -> Result<(), RemoteError> {
     let query = QueryParams::default().with("replace-existing-checks", "true");
-    taken(agent.ask("PUT", "/v1/agent/service/register", query, registration.body.clone()).await?)
+    taken(
+        agent
+            .ask(
+                "PUT",
+                "/v1/agent/service/register",
+                query,
+                registration.body.clone(),
+            )
+            .await?,
+    )
 }
 
 fn taken(response: crate::cli::http::HttpResponse) -> Result<(), RemoteError> {
-    if response.status == 200 { Ok(()) } else { Err(RemoteError::Passing(unexpected(&response))) }
+    if response.status == 200 {
+        Ok(())
+    } else {
+        Err(RemoteError::Passing(unexpected(&response)))
+    }
 }
 
 async fn deregister(agent: &RemoteAgent, registration: Option<&Registration>) {
-    let Some(Registration { id, .. }) = registration else { return };
+    let Some(Registration { id, .. }) = registration else {
+        return;
+    };
     let target = format!("/v1/agent/service/deregister/{}", path(id));
     let asked = agent.ask("PUT", &target, QueryParams::default(), Vec::new());
     match timeout::<Tokio, _>(DEREGISTER_TIMEOUT, asked).await {
         Ok(Ok(_)) => {}
         Ok(Err(cause)) => say(format_args!("Error deregistering service {id:?}: {cause}")),
-        Err(_) => say(format_args!("The deregistration of {id:?} is not confirmed yet: the agent is slow, or waits for a leader")),
+        Err(_) => say(format_args!(
+            "The deregistration of {id:?} is not confirmed yet: the agent is slow, or waits for a leader"
+        )),
     }
 }

@@ -6,24 +6,40 @@ use crate::cli::call::Invocation;
 use crate::cli::client::{QueryParams, path};
 use crate::cli::report::{CommandResult, Report};
 
-pub(crate) const FLAGS: &[FlagSpec] = &[value("id", "id", "ID of the instance to deregister, instead of definition files.")];
+pub(crate) const FLAGS: &[FlagSpec] = &[value(
+    "id",
+    "id",
+    "ID of the instance to deregister, instead of definition files.",
+)];
 
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let ids = match (call.args.value("id"), call.args.words.as_slice()) {
         (None, []) => return Err("Give at least one file, - for standard input, or -id".to_owned()),
         (Some(_), [_, ..]) => return Err("Give either files or -id, not both".to_owned()),
         (Some(id), []) => vec![id.to_owned()],
-        (None, files) => defined_in(files)?.into_iter().map(|service| service.spec.id).collect(),
+        (None, files) => defined_in(files)?
+            .into_iter()
+            .map(|service| service.spec.id)
+            .collect(),
     };
     let client = call.client()?;
     let mut report = Report::default();
     for id in ids {
-        let sent = client.succeed("PUT", &format!("/v1/agent/service/deregister/{}", path(&id)), QueryParams::default(), Vec::new());
+        let sent = client.succeed(
+            "PUT",
+            &format!("/v1/agent/service/deregister/{}", path(&id)),
+            QueryParams::default(),
+            Vec::new(),
+        );
         if let Err(error) = sent {
-            report.err.push_str(&format!("Error deregistering service {id:?}: {error}\n"));
+            report
+                .err
+                .push_str(&format!("Error deregistering service {id:?}: {error}\n"));
             return Ok(Report { code: 1, ..report });
         }
-        report.out.extend(format!("Deregistered service: {id}\n").into_bytes());
+        report
+            .out
+            .extend(format!("Deregistered service: {id}\n").into_bytes());
     }
     Ok(report)
 }

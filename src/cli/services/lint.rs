@@ -38,7 +38,11 @@ impl LintedCheck {
     /// The effective check type. Docker health and the checks that `muster run` detects are reported as TTL checks, but
     /// come from probes.
     fn kind(&self) -> &str {
-        if self.id == docker_check_id(&self.service) { "docker" } else { detected_kind(&self.output).unwrap_or(&self.r#type) }
+        if self.id == docker_check_id(&self.service) {
+            "docker"
+        } else {
+            detected_kind(&self.output).unwrap_or(&self.r#type)
+        }
     }
 }
 
@@ -52,13 +56,24 @@ struct LintFinding {
 
 /// Lints the services defined in files, or the agent's if there are none. LintFindings do not fail the command.
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
-    let findings = if call.args.words.is_empty() { of_agent(call)? } else { of_files(&call.args.words)? };
+    let findings = if call.args.words.is_empty() {
+        of_agent(call)?
+    } else {
+        of_files(&call.args.words)?
+    };
     match OutputFormat::of(&call.args)? {
         OutputFormat::Json => Ok(Report::json(&findings)),
-        OutputFormat::Pretty if findings.is_empty() => Ok(Report::line("Every service has a check that requires a response")),
+        OutputFormat::Pretty if findings.is_empty() => Ok(Report::line(
+            "Every service has a check that requires a response",
+        )),
         OutputFormat::Pretty => {
             let row = |found: &LintFinding| [found.service.clone(), found.finding.clone()];
-            Ok(Report::text(table(&[header(["Service", "LintFinding"])].into_iter().chain(findings.iter().map(row)).collect::<Vec<_>>())))
+            Ok(Report::text(table(
+                &[header(["Service", "LintFinding"])]
+                    .into_iter()
+                    .chain(findings.iter().map(row))
+                    .collect::<Vec<_>>(),
+            )))
         }
     }
 }
@@ -66,7 +81,10 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
 fn of_files(paths: &[String]) -> Result<Vec<LintFinding>, String> {
     let found = defined_in(paths)?.into_iter().filter_map(|service| {
         let finding = lint(&service.checks)?;
-        Some(LintFinding { service: service.spec.id, finding: finding.to_string() })
+        Some(LintFinding {
+            service: service.spec.id,
+            finding: finding.to_string(),
+        })
     });
     Ok(found.collect())
 }
@@ -74,14 +92,31 @@ fn of_files(paths: &[String]) -> Result<Vec<LintFinding>, String> {
 fn of_agent(call: &Invocation<'_>) -> Result<Vec<LintFinding>, String> {
     let client = call.client()?;
     let failed = |e| format!("Error querying the agent's services: {e}");
-    let services: BTreeMap<String, LintedService> = client.json("/v1/agent/services", QueryParams::default()).map_err(failed)?;
-    let checks: BTreeMap<String, LintedCheck> = client.json("/v1/agent/checks", QueryParams::default()).map_err(failed)?;
-    let found = services.into_iter().flat_map(|(service, LintedService { meta })| {
-        let kinds = checks.values().filter(|check| check.service == service).map(LintedCheck::kind);
-        let problem =
-            meta.and_then(|mut meta| meta.remove(PROBLEM_KEY)).map(|problem| format!("its container has an invalid setting: {problem}"));
-        let findings = problem.into_iter().chain(lint_kinds(kinds).map(|finding| finding.to_string()));
-        findings.map(|finding| LintFinding { service: service.clone(), finding }).collect::<Vec<_>>()
-    });
+    let services: BTreeMap<String, LintedService> = client
+        .json("/v1/agent/services", QueryParams::default())
+        .map_err(failed)?;
+    let checks: BTreeMap<String, LintedCheck> = client
+        .json("/v1/agent/checks", QueryParams::default())
+        .map_err(failed)?;
+    let found = services
+        .into_iter()
+        .flat_map(|(service, LintedService { meta })| {
+            let kinds = checks
+                .values()
+                .filter(|check| check.service == service)
+                .map(LintedCheck::kind);
+            let problem = meta
+                .and_then(|mut meta| meta.remove(PROBLEM_KEY))
+                .map(|problem| format!("its container has an invalid setting: {problem}"));
+            let findings = problem
+                .into_iter()
+                .chain(lint_kinds(kinds).map(|finding| finding.to_string()));
+            findings
+                .map(|finding| LintFinding {
+                    service: service.clone(),
+                    finding,
+                })
+                .collect::<Vec<_>>()
+        });
     Ok(found.collect())
 }

@@ -58,7 +58,11 @@ fn defined_in(paths: &[String]) -> Result<Vec<ServiceDefinition>, String> {
         services.extend(source.services().map_err(|e| e.to_string())?);
     }
     if services.is_empty() {
-        let text = [vec![format!("no service is defined in {}", paths.join(", "))], sources.skipped].concat();
+        let text = [
+            vec![format!("no service is defined in {}", paths.join(", "))],
+            sources.skipped,
+        ]
+        .concat();
         return Err(text.join("\n"));
     }
     Ok(services)

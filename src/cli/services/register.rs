@@ -11,13 +11,25 @@ use crate::model::{Mesh, ServiceAddress, ServiceDefinition, ServiceSpec};
 pub(crate) const FLAGS: &[FlagSpec] = &[
     value("address", "address", "Address of the service.").or("the node's"),
     value("id", "id", "ID of the instance.").or("the service name"),
-    value("kind", "string", "Service kind, for an external service mesh."),
+    value(
+        "kind",
+        "string",
+        "Service kind, for an external service mesh.",
+    ),
     value("meta", "key=value", "Service metadata. May be repeated."),
     value("name", "name", "Name of the service."),
     value("port", "n", "Port of the service."),
-    value("socket", "path", "Unix socket of the service, instead of an address and port."),
+    value(
+        "socket",
+        "path",
+        "Unix socket of the service, instead of an address and port.",
+    ),
     value("tag", "string", "Service tag. May be repeated."),
-    value("tagged-address", "name=address[:port]", "Additional address. May be repeated."),
+    value(
+        "tagged-address",
+        "name=address[:port]",
+        "Additional address. May be repeated.",
+    ),
 ];
 
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
@@ -26,8 +38,13 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
             return Err("Give at least one file, - for standard input, or -name and further flags that describe a service".to_owned());
         }
         [] => vec![of_flags(&call.args, "name")?],
-        _ if FLAGS.iter().any(|flag| call.args.value(flag.name).is_some()) => {
-            return Err("Give either files or the flags that describe a service, not both".to_owned());
+        _ if FLAGS
+            .iter()
+            .any(|flag| call.args.value(flag.name).is_some()) =>
+        {
+            return Err(
+                "Give either files or the flags that describe a service, not both".to_owned(),
+            );
         }
         files => defined_in(files)?,
     };
@@ -36,14 +53,25 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     for service in &services {
         let body = service_to_json(service).to_string().into_bytes();
         let name = &service.spec.name;
-        let sent = client.succeed("PUT", "/v1/agent/service/register", QueryParams::default(), body);
+        let sent = client.succeed(
+            "PUT",
+            "/v1/agent/service/register",
+            QueryParams::default(),
+            body,
+        );
         if let Err(error) = sent {
-            report.err.push_str(&format!("Error registering service {name:?}: {error}\n"));
+            report
+                .err
+                .push_str(&format!("Error registering service {name:?}: {error}\n"));
             return Ok(Report { code: 1, ..report });
         }
-        report.out.extend(format!("Registered service: {name}\n").into_bytes());
+        report
+            .out
+            .extend(format!("Registered service: {name}\n").into_bytes());
         if !service.token.is_empty() {
-            report.err.push_str(&format!("service {name:?}: the token in its definition is not sent, -token is\n"));
+            report.err.push_str(&format!(
+                "service {name:?}: the token in its definition is not sent, -token is\n"
+            ));
         }
     }
     Ok(report)
@@ -53,14 +81,25 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
 pub(crate) fn of_flags(args: &Args, name: &str) -> Result<ServiceDefinition, String> {
     let text = |flag: &str| args.value(flag).unwrap_or("").to_owned();
     let name = text(name);
-    let id = args.value("id").filter(|id| !id.is_empty()).map_or_else(|| name.clone(), str::to_owned);
-    let mut spec = ServiceSpec { address: text("address"), socket_path: text("socket"), ..ServiceSpec::new(id, name) };
+    let id = args
+        .value("id")
+        .filter(|id| !id.is_empty())
+        .map_or_else(|| name.clone(), str::to_owned);
+    let mut spec = ServiceSpec {
+        address: text("address"),
+        socket_path: text("socket"),
+        ..ServiceSpec::new(id, name)
+    };
     spec.tags = args.values("tag").map(str::to_owned).collect();
     if let Some(port) = args.value("port") {
-        spec.port = port.parse().map_err(|_| format!("invalid value {port:?} for flag -port: must be a number"))?;
+        spec.port = port
+            .parse()
+            .map_err(|_| format!("invalid value {port:?} for flag -port: must be a number"))?;
     }
     for pair in args.values("meta") {
-        let (key, value) = pair.split_once('=').ok_or_else(|| format!("invalid value {pair:?} for flag -meta: must be key=value"))?;
+        let (key, value) = pair
+            .split_once('=')
+            .ok_or_else(|| format!("invalid value {pair:?} for flag -meta: must be key=value"))?;
         spec.meta.insert(key.to_owned(), value.to_owned());
     }
     for pair in args.values("tagged-address") {
@@ -69,19 +108,36 @@ pub(crate) fn of_flags(args: &Args, name: &str) -> Result<ServiceDefinition, Str
         spec.tagged_addresses.insert(tag, address);
     }
     if let Some(kind) = args.value("kind").filter(|kind| !kind.is_empty()) {
-        spec.mesh = Some(Box::new(Mesh { kind: kind.to_owned(), ..Mesh::default() }));
+        spec.mesh = Some(Box::new(Mesh {
+            kind: kind.to_owned(),
+            ..Mesh::default()
+        }));
     }
-    Ok(ServiceDefinition { spec, checks: Vec::new(), token: String::new() })
+    Ok(ServiceDefinition {
+        spec,
+        checks: Vec::new(),
+        token: String::new(),
+    })
 }
 
 fn tagged_address(pair: &str) -> Option<(String, ServiceAddress)> {
-    let (tag, at) = pair.split_once('=').filter(|(tag, at)| !tag.is_empty() && !at.is_empty())?;
+    let (tag, at) = pair
+        .split_once('=')
+        .filter(|(tag, at)| !tag.is_empty() && !at.is_empty())?;
     let (address, port) = match at.strip_prefix('[').and_then(|inner| inner.split_once(']')) {
         Some((address, "")) => (address, None),
         Some((address, rest)) => (address, Some(rest.strip_prefix(':')?)),
         None if at.matches(':').count() > 1 => (at, None),
-        None => at.split_once(':').map_or((at, None), |(address, port)| (address, Some(port))),
+        None => at
+            .split_once(':')
+            .map_or((at, None), |(address, port)| (address, Some(port))),
     };
     let port = port.map_or(Some(0), |port| port.parse().ok())?;
-    Some((tag.to_owned(), ServiceAddress { address: address.to_owned(), port }))
+    Some((
+        tag.to_owned(),
+        ServiceAddress {
+            address: address.to_owned(),
+            port,
+        },
+    ))
 }

@@ -16,8 +16,17 @@ use std::fmt::Write;
 pub(crate) const FLAGS: &[FlagSpec] = &[
     FORMAT,
     switch("kvdetails", "Break down KV usage by key prefix."),
-    value("kvdepth", "n", "With -kvdetails, the number of path segments in a prefix.").or("2"),
-    value("kvfilter", "prefix", "With -kvdetails, count only keys with this prefix."),
+    value(
+        "kvdepth",
+        "n",
+        "With -kvdetails, the number of path segments in a prefix.",
+    )
+    .or("2"),
+    value(
+        "kvfilter",
+        "prefix",
+        "With -kvdetails, count only keys with this prefix.",
+    ),
 ];
 
 /// Totals for one key prefix.
@@ -57,14 +66,20 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let mut count = |entry: &Entry| {
         if details && entry.key.starts_with(filter) {
             let keys = dirs.entry(dir(&entry.key, depth)).or_default();
-            *keys = Keys { count: keys.count + 1, bytes: keys.bytes + (entry.key.len() + entry.value.len()) as u64 };
+            *keys = Keys {
+                count: keys.count + 1,
+                bytes: keys.bytes + (entry.key.len() + entry.value.len()) as u64,
+            };
         }
     };
-    let (meta, tables, import) = check(file, &open(file)?, &mut count).map_err(|e| format!("Error reading snapshot: {e}"))?;
+    let (meta, tables, import) = check(file, &open(file)?, &mut count)
+        .map_err(|e| format!("Error reading snapshot: {e}"))?;
     let mut dirs: Vec<(String, Keys)> = dirs.into_iter().collect();
     dirs.sort_by_key(|(_, keys)| std::cmp::Reverse(keys.bytes));
     Ok(match format {
-        OutputFormat::Pretty => Report::text(pretty(&meta, &tables, details.then_some(&dirs)) + &import_table(&import)),
+        OutputFormat::Pretty => {
+            Report::text(pretty(&meta, &tables, details.then_some(&dirs)) + &import_table(&import))
+        }
         OutputFormat::Json => Report::json(&InspectionShape {
             import: meta.is_consul().then_some(&import),
             ..shape(&meta, &tables, details.then_some(&dirs))
@@ -80,23 +95,62 @@ pub(in crate::cli) fn import_table(report: &ImportReport) -> String {
             ImportAction::LeftOut => "left out",
             ImportAction::Refused => "refused",
         };
-        [action.to_owned(), line.rows.clone(), line.count.to_string(), line.reason.clone()]
+        [
+            action.to_owned(),
+            line.rows.clone(),
+            line.count.to_string(),
+            line.reason.clone(),
+        ]
     });
-    let rows: Vec<_> = [header(["Import", "Rows", "Count", "Reason"])].into_iter().chain(lines).collect();
-    if report.0.is_empty() { String::new() } else { format!("\n{}", table(&rows)) }
+    let rows: Vec<_> = [header(["Import", "Rows", "Count", "Reason"])]
+        .into_iter()
+        .chain(lines)
+        .collect();
+    if report.0.is_empty() {
+        String::new()
+    } else {
+        format!("\n{}", table(&rows))
+    }
 }
 
 /// The first `depth` parts of a key.
 fn dir(key: &[u8], depth: usize) -> String {
-    let end = key.iter().enumerate().filter(|(_, byte)| **byte == b'/').map(|(at, _)| at).nth(depth - 1).unwrap_or(key.len());
+    let end = key
+        .iter()
+        .enumerate()
+        .filter(|(_, byte)| **byte == b'/')
+        .map(|(at, _)| at)
+        .nth(depth - 1)
+        .unwrap_or(key.len());
     String::from_utf8_lossy(&key[..end]).into_owned()
 }
 
-fn shape<'a>(meta: &'a Meta, tables: &'a [TableSize], dirs: Option<&'a Vec<(String, Keys)>>) -> InspectionShape<'a> {
-    let stats = tables.iter().map(|table| TableLine { name: table.table, sum: table.bytes, count: table.rows }).collect();
-    let of_dir = |(name, keys): &'a (String, Keys)| TableLine { name, sum: keys.bytes, count: keys.count };
+fn shape<'a>(
+    meta: &'a Meta,
+    tables: &'a [TableSize],
+    dirs: Option<&'a Vec<(String, Keys)>>,
+) -> InspectionShape<'a> {
+    let stats = tables
+        .iter()
+        .map(|table| TableLine {
+            name: table.table,
+            sum: table.bytes,
+            count: table.rows,
+        })
+        .collect();
+    let of_dir = |(name, keys): &'a (String, Keys)| TableLine {
+        name,
+        sum: keys.bytes,
+        count: keys.count,
+    };
     let stats_kv = dirs.map(|dirs| dirs.iter().map(of_dir).collect());
-    InspectionShape { meta, stats, stats_kv, import: None, total_size: tables.iter().map(|table| table.bytes).sum() }
+    InspectionShape {
+        meta,
+        stats,
+        stats_kv,
+        import: None,
+        total_size: tables.iter().map(|table| table.bytes).sum(),
+    }
 }
 
 fn pretty(meta: &Meta, tables: &[TableSize], dirs: Option<&Vec<(String, Keys)>>) -> String {
@@ -107,24 +161,49 @@ fn pretty(meta: &Meta, tables: &[TableSize], dirs: Option<&Vec<(String, Keys)>>)
         ("Index", &meta.index),
         ("Term", &meta.term),
         ("Version", &meta.version),
-        ("Product", if meta.product.is_empty() { &"Consul" } else { &meta.product }),
+        (
+            "Product",
+            if meta.product.is_empty() {
+                &"Consul"
+            } else {
+                &meta.product
+            },
+        ),
     ];
     for (name, fact) in facts {
         writeln!(out, " {name:<12} {fact}").expect("a String takes all");
     }
-    let lines = tables.iter().map(|table| (table.table, table.rows, table.bytes));
+    let lines = tables
+        .iter()
+        .map(|table| (table.table, table.rows, table.bytes));
     write_table(&mut out, "Type", lines);
     if let Some(dirs) = dirs {
-        write_table(&mut out, "Key Name", dirs.iter().map(|(name, keys)| (name.as_str(), keys.count, keys.bytes)));
+        write_table(
+            &mut out,
+            "Key Name",
+            dirs.iter()
+                .map(|(name, keys)| (name.as_str(), keys.count, keys.bytes)),
+        );
     }
     out
 }
 
-fn write_table<'a>(out: &mut String, title: &str, lines: impl Iterator<Item = (&'a str, u64, u64)> + Clone) {
+fn write_table<'a>(
+    out: &mut String,
+    title: &str,
+    lines: impl Iterator<Item = (&'a str, u64, u64)> + Clone,
+) {
     let lines = lines.map(|(name, rows, bytes)| (visible(name), rows, bytes));
-    let width = lines.clone().map(|(name, ..)| name.chars().count()).max().unwrap_or(0).max(24);
+    let width = lines
+        .clone()
+        .map(|(name, ..)| name.chars().count())
+        .max()
+        .unwrap_or(0)
+        .max(24);
     let total: u64 = lines.clone().map(|(_, _, bytes)| bytes).sum();
-    let mut line = |name: &str, count: &str, size: &str| writeln!(out, " {name:<width$} {count:<10} {size}").expect("a String takes all");
+    let mut line = |name: &str, count: &str, size: &str| {
+        writeln!(out, " {name:<width$} {count:<10} {size}").expect("a String takes all")
+    };
     line("", "", "");
     line(title, "Count", "Size");
     line("----", "----", "----");
@@ -150,7 +229,18 @@ mod tests {
 
     #[test]
     fn a_directory_is_the_first_parts_of_a_key() {
-        assert_eq!((dir(b"a/b/c/d", 2), dir(b"a/b", 2), dir(b"a", 1), dir(b"/x", 1)), ("a/b".into(), "a/b".into(), "a".into(), "".into()));
-        assert_eq!((size(17), size(2_048), size(3 << 30)), ("17B".into(), "2.0KB".into(), "3.0GB".into()));
+        assert_eq!(
+            (
+                dir(b"a/b/c/d", 2),
+                dir(b"a/b", 2),
+                dir(b"a", 1),
+                dir(b"/x", 1)
+            ),
+            ("a/b".into(), "a/b".into(), "a".into(), "".into())
+        );
+        assert_eq!(
+            (size(17), size(2_048), size(3 << 30)),
+            ("17B".into(), "2.0KB".into(), "3.0GB".into())
+        );
     }
 }

@@ -47,7 +47,11 @@ fn open(file: &str) -> Result<File, String> {
 }
 
 /// Reads and verifies a whole archive in chunks, calling `each` for every key. Only Consul's has a report.
-fn check(file: &str, opened: impl Read, each: &mut dyn FnMut(&Entry)) -> Result<(Meta, Vec<TableSize>, ImportReport), String> {
+fn check(
+    file: &str,
+    opened: impl Read,
+    each: &mut dyn FnMut(&Entry),
+) -> Result<(Meta, Vec<TableSize>, ImportReport), String> {
     let wrong = |e: &dyn std::fmt::Display| format!("{file}: {e}");
     let damaged = |e: ArchiveError| match e {
         ArchiveError::Compression(e) if e.kind() == ErrorKind::UnexpectedEof => {
@@ -55,11 +59,19 @@ fn check(file: &str, opened: impl Read, each: &mut dyn FnMut(&Entry)) -> Result<
         }
         other => wrong(&other),
     };
-    let mut reader = ArchiveReader::open(BufReader::with_capacity(PIECE, opened)).map_err(damaged)?;
+    let mut reader =
+        ArchiveReader::open(BufReader::with_capacity(PIECE, opened)).map_err(damaged)?;
     let meta = reader.meta().clone();
     if meta.is_consul() {
-        let ConsulSnapshot { mut rows, mut report, tables, .. } = import_archive(reader).map_err(damaged)?;
-        std::mem::take(&mut rows.entries).iter().for_each(|entry| each(entry));
+        let ConsulSnapshot {
+            mut rows,
+            mut report,
+            tables,
+            ..
+        } = import_archive(reader).map_err(damaged)?;
+        std::mem::take(&mut rows.entries)
+            .iter()
+            .for_each(|entry| each(entry));
         if let Err(why) = rows.encode() {
             report.add(ImportAction::Refused, "conflicting rows", 1, &why);
         }

@@ -25,19 +25,32 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
         (.., report) = check(file, &opened, &mut |_| ()).map_err(refused)?;
     } else {
         // A pipe can be read only once. The copy stays in memory, since a backup that is piped is often kept off disks.
-        let copy = memfd_create("snapshot", MemfdFlags::CLOEXEC).map_err(|e| refused(format!("{file}: {e}")))?;
-        let mut pipe = CopyingReader { from: opened.take(MAX_PIPED_BYTES), copy: copy.into() };
+        let copy = memfd_create("snapshot", MemfdFlags::CLOEXEC)
+            .map_err(|e| refused(format!("{file}: {e}")))?;
+        let mut pipe = CopyingReader {
+            from: opened.take(MAX_PIPED_BYTES),
+            copy: copy.into(),
+        };
         (.., report) = check(file, &mut pipe, &mut |_| ()).map_err(refused)?;
         opened = pipe.copy;
     }
     report.check().map_err(refused)?;
     // Upload the handle that was verified, even if the path has been replaced since.
-    let body = opened.seek(SeekFrom::Start(0)).and_then(|_| FileBody::of_rest(opened));
+    let body = opened
+        .seek(SeekFrom::Start(0))
+        .and_then(|_| FileBody::of_rest(opened));
     let body = body.map_err(|e| format!("Error reading snapshot: {file}: {e}"))?;
     let query = QueryParams::default().with_some("dc", call.args.value("datacenter"));
-    client.upload("/v1/snapshot", query, body).map_err(|e| format!("Error restoring snapshot: {e}"))?;
-    let left_out = report.texts(ImportAction::LeftOut).map(|rows| format!("\nLeft out: {}", visible(&rows)));
-    Ok(Report::line(format_args!("Restored snapshot{}", left_out.collect::<String>())))
+    client
+        .upload("/v1/snapshot", query, body)
+        .map_err(|e| format!("Error restoring snapshot: {e}"))?;
+    let left_out = report
+        .texts(ImportAction::LeftOut)
+        .map(|rows| format!("\nLeft out: {}", visible(&rows)));
+    Ok(Report::line(format_args!(
+        "Restored snapshot{}",
+        left_out.collect::<String>()
+    )))
 }
 
 /// Writes all that is read to `copy`.

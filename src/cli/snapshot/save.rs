@@ -16,8 +16,17 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
-    value("append-filename", "list", "Add these to the file's name, before its extension: version, dc, node, status (comma-separated)."),
-    value("format", "name", "The archive's format: muster, or consul for one that Consul restores.").or("muster"),
+    value(
+        "append-filename",
+        "list",
+        "Add these to the file's name, before its extension: version, dc, node, status (comma-separated).",
+    ),
+    value(
+        "format",
+        "name",
+        "The archive's format: muster, or consul for one that Consul restores.",
+    )
+    .or("muster"),
 ];
 
 /// What `-append-filename` can add, in the order in which it does.
@@ -30,31 +39,54 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let is_for_consul = match call.args.value("format") {
         None | Some("muster") => false,
         Some("consul") => true,
-        Some(other) => return Err(format!("invalid value {other:?} for flag -format: must be muster or consul")),
+        Some(other) => {
+            return Err(format!(
+                "invalid value {other:?} for flag -format: must be muster or consul"
+            ));
+        }
     };
     let client = call.client()?;
     let file = &with_name_parts(call, &client, given)?;
     let beside = format!("{file}.unverified");
-    let fetched = fetch(&client, QueryParams::default().with_server_flags(&call.args), &beside);
+    let fetched = fetch(
+        &client,
+        QueryParams::default().with_server_flags(&call.args),
+        &beside,
+    );
     let mut lost = Vec::new();
     let placed = fetched.and_then(|index| {
         if is_for_consul {
-            lost = convert(&beside, &datacenter(call, &client)?).map_err(|e| format!("Error converting snapshot: {e}"))?;
+            lost = convert(&beside, &datacenter(call, &client)?)
+                .map_err(|e| format!("Error converting snapshot: {e}"))?;
         }
         let placed = fs::rename(&beside, file).and_then(|()| settle(file));
-        placed.map(|()| index).map_err(|e| format!("Error renaming {beside} to {file}: {e}"))
+        placed
+            .map(|()| index)
+            .map_err(|e| format!("Error renaming {beside} to {file}: {e}"))
     });
     let index = placed.inspect_err(|_| drop(fs::remove_file(&beside)))?;
     let lost = lost.iter().map(|line| format!("\nOnly in Muster: {line}"));
-    Ok(Report::line(format_args!("Saved and verified snapshot to index {index}{}", lost.collect::<String>())))
+    Ok(Report::line(format_args!(
+        "Saved and verified snapshot to index {index}{}",
+        lost.collect::<String>()
+    )))
 }
 
 fn datacenter(call: &Invocation<'_>, client: &Client<'_>) -> Result<String, String> {
-    if let Some(name) = call.args.value("datacenter").filter(|name| !name.is_empty()) {
+    if let Some(name) = call
+        .args
+        .value("datacenter")
+        .filter(|name| !name.is_empty())
+    {
         return Ok(name.to_owned());
     }
-    let agent: Value = client.json("/v1/agent/self", QueryParams::default()).map_err(|e| format!("Error querying the agent: {e}"))?;
-    Ok(agent["Config"]["Datacenter"].as_str().unwrap_or_default().to_owned())
+    let agent: Value = client
+        .json("/v1/agent/self", QueryParams::default())
+        .map_err(|e| format!("Error querying the agent: {e}"))?;
+    Ok(agent["Config"]["Datacenter"]
+        .as_str()
+        .unwrap_or_default()
+        .to_owned())
 }
 
 /// Rewrites an archive in Consul's format, and returns what that cannot hold.
@@ -63,32 +95,72 @@ fn convert(file: &str, datacenter: &str) -> Result<Vec<String>, String> {
     if reader.meta().is_consul() {
         return Ok(Vec::new());
     }
-    let meta = Meta { size: 0, format: String::new(), ..reader.meta().clone() };
+    let meta = Meta {
+        size: 0,
+        format: String::new(),
+        ..reader.meta().clone()
+    };
     let state = reader.load().map_err(|e| e.to_string())?;
-    let rows = StateRows { index: meta.index, ..state.rows() };
+    let rows = StateRows {
+        index: meta.index,
+        ..state.rows()
+    };
     create(file)
-        .and_then(|out| write_encoded(&out, export(rows, datacenter), meta).and_then(|_| out.sync_all()))
+        .and_then(|out| {
+            write_encoded(&out, export(rows, datacenter), meta).and_then(|_| out.sync_all())
+        })
         .map_err(|e| format!("{file}: {e}"))?;
     check(file, &open(file)?, &mut |_| ())?;
     Ok(only_in_muster(&state))
 }
 
 /// `file` with the parts that `-append-filename` asks for.
-fn with_name_parts(call: &Invocation<'_>, client: &Client<'_>, file: &str) -> Result<String, String> {
-    let wanted: Vec<&str> = call.args.values("append-filename").flat_map(|list| list.split(',')).filter(|part| !part.is_empty()).collect();
+fn with_name_parts(
+    call: &Invocation<'_>,
+    client: &Client<'_>,
+    file: &str,
+) -> Result<String, String> {
+    let wanted: Vec<&str> = call
+        .args
+        .values("append-filename")
+        .flat_map(|list| list.split(','))
+        .filter(|part| !part.is_empty())
+        .collect();
     if let Some(unknown) = wanted.iter().find(|part| !NAME_PARTS.contains(part)) {
-        return Err(format!("invalid value {unknown:?} for flag -append-filename: must be one of {}", NAME_PARTS.join(", ")));
+        return Err(format!(
+            "invalid value {unknown:?} for flag -append-filename: must be one of {}",
+            NAME_PARTS.join(", ")
+        ));
     }
     if wanted.is_empty() {
         return Ok(file.to_owned());
     }
-    let agent: Value = client.json("/v1/agent/self", QueryParams::default()).map_err(|e| format!("Error querying the agent: {e}"))?;
+    let agent: Value = client
+        .json("/v1/agent/self", QueryParams::default())
+        .map_err(|e| format!("Error querying the agent: {e}"))?;
     let configured = |key: &str| agent["Config"][key].as_str().unwrap_or_default();
-    let datacenter = call.args.value("datacenter").filter(|name| !name.is_empty()).unwrap_or(configured("Datacenter"));
-    let status = if agent["Stats"]["consul"]["leader"] == "true" { "leader" } else { "follower" };
-    let parts = NAME_PARTS.iter().zip([configured("Version"), datacenter, configured("NodeName"), status]);
-    let extension = Path::new(file).extension().map_or(0, |extension| extension.len() + 1);
-    let (stem, extension) = file.split_at_checked(file.len() - extension).unwrap_or((file, ""));
+    let datacenter = call
+        .args
+        .value("datacenter")
+        .filter(|name| !name.is_empty())
+        .unwrap_or(configured("Datacenter"));
+    let status = if agent["Stats"]["consul"]["leader"] == "true" {
+        "leader"
+    } else {
+        "follower"
+    };
+    let parts = NAME_PARTS.iter().zip([
+        configured("Version"),
+        datacenter,
+        configured("NodeName"),
+        status,
+    ]);
+    let extension = Path::new(file)
+        .extension()
+        .map_or(0, |extension| extension.len() + 1);
+    let (stem, extension) = file
+        .split_at_checked(file.len() - extension)
+        .unwrap_or((file, ""));
     let mut name = stem.to_owned();
     for (_, text) in parts.filter(|(part, _)| wanted.contains(*part)) {
         name.push('-');
@@ -100,14 +172,19 @@ fn with_name_parts(call: &Invocation<'_>, client: &Client<'_>, file: &str) -> Re
 
 /// Downloads to the file `beside`, verifies it, and returns the snapshot's index.
 fn fetch(client: &Client<'_>, query: QueryParams, beside: &str) -> Result<Index, String> {
-    let mut out = create(beside).map_err(|e| format!("Error opening snapshot file: {beside}: {e}"))?;
+    let mut out =
+        create(beside).map_err(|e| format!("Error opening snapshot file: {beside}: {e}"))?;
     let wrong = |e: String| format!("Error saving snapshot: {e}");
-    let answer = client.stream("/v1/snapshot", query, &mut out).map_err(wrong)?;
+    let answer = client
+        .stream("/v1/snapshot", query, &mut out)
+        .map_err(wrong)?;
     if answer.status != 200 {
         return Err(wrong(unexpected(&answer)));
     }
-    out.sync_all().map_err(|e| wrong(format!("{beside}: {e}")))?;
-    let (meta, ..) = check(beside, &open(beside)?, &mut |_| ()).map_err(|e| format!("Error verifying snapshot file: {e}"))?;
+    out.sync_all()
+        .map_err(|e| wrong(format!("{beside}: {e}")))?;
+    let (meta, ..) = check(beside, &open(beside)?, &mut |_| ())
+        .map_err(|e| format!("Error verifying snapshot file: {e}"))?;
     Ok(meta.index)
 }
 
@@ -117,11 +194,17 @@ fn create(path: &str) -> io::Result<File> {
         Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(e),
         Ok(()) | Err(_) => {}
     }
-    File::options().write(true).create_new(true).mode(0o600).open(path)
+    File::options()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)
 }
 
 /// Syncs the directory, to make the rename durable.
 fn settle(file: &str) -> io::Result<()> {
-    let dir = Path::new(file).parent().filter(|dir| !dir.as_os_str().is_empty());
+    let dir = Path::new(file)
+        .parent()
+        .filter(|dir| !dir.as_os_str().is_empty());
     File::open(dir.unwrap_or(Path::new(".")))?.sync_all()
 }

@@ -5,7 +5,10 @@
 use crate::model::Instant;
 use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
-use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create, timerfd_settime};
+use rustix::time::{
+    Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
+    timerfd_settime,
+};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
@@ -24,10 +27,19 @@ pub(in crate::cli) struct BoottimeTimer(AsyncFd<OwnedFd>);
 
 impl BoottimeTimer {
     /// Creates a disarmed timer.
-    #[allow(deprecated, reason = "sound for a descriptor that is owned; the constructor that replaces it is unsafe to call")]
+    #[allow(
+        deprecated,
+        reason = "sound for a descriptor that is owned; the constructor that replaces it is unsafe to call"
+    )]
     pub(in crate::cli) fn new() -> io::Result<BoottimeTimer> {
-        let timer = timerfd_create(TimerfdClockId::Boottime, TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC)?;
-        Ok(BoottimeTimer(AsyncFd::with_interest(timer, Interest::READABLE)?))
+        let timer = timerfd_create(
+            TimerfdClockId::Boottime,
+            TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC,
+        )?;
+        Ok(BoottimeTimer(AsyncFd::with_interest(
+            timer,
+            Interest::READABLE,
+        )?))
     }
 
     /// Waits until [`now`] reaches `deadline`.
@@ -35,9 +47,22 @@ impl BoottimeTimer {
         // Arming clears earlier expirations. A deadline of zero would disarm the timer.
         let nanos = deadline.as_nanos().max(1);
         let clipped = |number: u64| number.try_into().unwrap_or(i64::MAX);
-        let it_value = Timespec { tv_sec: clipped(nanos / SECOND), tv_nsec: clipped(nanos % SECOND) };
-        let never = Timespec { tv_sec: 0, tv_nsec: 0 };
-        timerfd_settime(self.0.get_ref(), TimerfdTimerFlags::ABSTIME, &Itimerspec { it_interval: never, it_value })?;
+        let it_value = Timespec {
+            tv_sec: clipped(nanos / SECOND),
+            tv_nsec: clipped(nanos % SECOND),
+        };
+        let never = Timespec {
+            tv_sec: 0,
+            tv_nsec: 0,
+        };
+        timerfd_settime(
+            self.0.get_ref(),
+            TimerfdTimerFlags::ABSTIME,
+            &Itimerspec {
+                it_interval: never,
+                it_value,
+            },
+        )?;
         while now() < deadline {
             self.0.readable().await?.clear_ready();
         }
@@ -61,7 +86,11 @@ mod tests {
     fn an_alarm_rings_when_its_time_has_come_and_can_be_set_again() {
         Tokio::block_on(async {
             let alarm = BoottimeTimer::new().unwrap();
-            for wait in [Duration::ZERO, Duration::from_millis(20), Duration::from_millis(5)] {
+            for wait in [
+                Duration::ZERO,
+                Duration::from_millis(20),
+                Duration::from_millis(5),
+            ] {
                 let deadline = now() + wait;
                 alarm.at(deadline).await.unwrap();
                 assert!(now() >= deadline);

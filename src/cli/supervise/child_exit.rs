@@ -39,7 +39,9 @@ impl std::fmt::Display for ChildExit {
 
 /// Prints to standard error, ignoring errors.
 pub(in crate::cli) fn say(text: impl std::fmt::Display) {
-    let _ = io::stderr().lock().write_all(format!("{text}\n").as_bytes());
+    let _ = io::stderr()
+        .lock()
+        .write_all(format!("{text}\n").as_bytes());
 }
 
 #[cfg(test)]
@@ -50,7 +52,11 @@ mod tests {
     fn an_end_is_told_as_a_shell_would() {
         let actual = |end: ChildExit| (end.exit_code(), end.is_voluntary());
         assert_eq!(
-            (actual(ChildExit::Code(7)), actual(ChildExit::Signal(15)), actual(ChildExit::Code(143))),
+            (
+                actual(ChildExit::Code(7)),
+                actual(ChildExit::Signal(15)),
+                actual(ChildExit::Code(143))
+            ),
             ((7, true), (143, false), (143, false))
         );
     }

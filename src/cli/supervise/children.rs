@@ -7,7 +7,9 @@
 use super::{BoottimeTimer, ChildExit, now};
 use crate::runtime::tokio::descendants::descendants;
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, set_child_subreaper, wait};
+use rustix::process::{
+    Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, set_child_subreaper, wait,
+};
 use std::io;
 use std::time::Duration;
 
@@ -28,7 +30,10 @@ pub(super) fn signal_all(command: Option<Pid>, signal: Signal) {
     if let Some(group) = command {
         let _ = kill_process_group(group, signal);
     }
-    for process in below.iter().filter(|process| Some(process.group) != command) {
+    for process in below
+        .iter()
+        .filter(|process| Some(process.group) != command)
+    {
         let _ = kill_process(process.id, signal);
     }
 }
@@ -57,8 +62,14 @@ pub(in crate::cli) fn reap() -> io::Result<RemainingChildren> {
     loop {
         return match wait(WaitOptions::NOHANG) {
             Ok(Some((id, status))) => match (status.exit_status(), status.terminating_signal()) {
-                (Some(code), _) => Ok(RemainingChildren::Ended(ReapedChild { id, end: ChildExit::Code(code) })),
-                (None, Some(signal)) => Ok(RemainingChildren::Ended(ReapedChild { id, end: ChildExit::Signal(signal) })),
+                (Some(code), _) => Ok(RemainingChildren::Ended(ReapedChild {
+                    id,
+                    end: ChildExit::Code(code),
+                })),
+                (None, Some(signal)) => Ok(RemainingChildren::Ended(ReapedChild {
+                    id,
+                    end: ChildExit::Signal(signal),
+                })),
                 (None, None) => continue,
             },
             Ok(None) => Ok(RemainingChildren::Running),
@@ -70,7 +81,10 @@ pub(in crate::cli) fn reap() -> io::Result<RemainingChildren> {
 }
 
 /// Waits until all descendants have exited. Those still running at `killed_at` get SIGKILL.
-pub(super) async fn ended(killed_at: crate::model::Instant, alarm: &BoottimeTimer) -> io::Result<()> {
+pub(super) async fn ended(
+    killed_at: crate::model::Instant,
+    alarm: &BoottimeTimer,
+) -> io::Result<()> {
     loop {
         match reap()? {
             RemainingChildren::Ended(_) => {}

@@ -34,13 +34,21 @@ use tokio::signal::unix::{SignalKind, signal};
 /// The name under which `muster` starts itself as a guard.
 pub(in crate::cli) const NAME: &str = "guard";
 
-pub(in crate::cli) const FLAGS: &[FlagSpec] = &[value("grace-millis", "n", "Grace period between SIGTERM and SIGKILL.")];
+pub(in crate::cli) const FLAGS: &[FlagSpec] = &[value(
+    "grace-millis",
+    "n",
+    "Grace period between SIGTERM and SIGKILL.",
+)];
 
 /// The entry point of `guard`. Standard input is a socket to the holder.
 pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
-    let grace = call.args.number("grace-millis")?.ok_or("guard is for `muster lock`, `muster run` and `muster watch` to start")?;
-    let abandoned = Tokio::block_on(guard(Duration::from_millis(grace))).map_err(|e| format!("the guard of a command failed: {e}"))?;
+    let grace = call
+        .args
+        .number("grace-millis")?
+        .ok_or("guard is for `muster lock`, `muster run` and `muster watch` to start")?;
+    let abandoned = Tokio::block_on(guard(Duration::from_millis(grace)))
+        .map_err(|e| format!("the guard of a command failed: {e}"))?;
     if let Some(lock) = abandoned {
         lock.release(call.env)?;
     }
@@ -54,7 +62,10 @@ async fn guard(grace: Duration) -> io::Result<Option<LockHandoff>> {
     let stdin = take_over(&socket)?;
     let mut line = GuardChannel::over(socket)?;
     let (mut children, alarm) = (signal(SignalKind::child())?, BoottimeTimer::new()?);
-    let mut supervised = SupervisedCommand { stdin: Some(stdin), ..SupervisedCommand::default() };
+    let mut supervised = SupervisedCommand {
+        stdin: Some(stdin),
+        ..SupervisedCommand::default()
+    };
     let mut abandoned = None;
     let why = loop {
         let lapse = supervised.lapse;
@@ -89,7 +100,9 @@ async fn guard(grace: Duration) -> io::Result<Option<LockHandoff>> {
     if let Some(why) = why {
         say(format_args!("muster: the command is ended, {why}"));
     }
-    let signaled_at = supervised.signaled_at.unwrap_or_else(|| supervised.end(Signal::TERM));
+    let signaled_at = supervised
+        .signaled_at
+        .unwrap_or_else(|| supervised.end(Signal::TERM));
     children::ended(signaled_at + grace, &alarm).await?;
     Ok(abandoned)
 }
@@ -120,7 +133,11 @@ impl SupervisedCommand {
         match word {
             GuardOrder::Prepare { command, is_poised } => {
                 // If preparing fails, the error surfaces when the command is run.
-                self.poised = if is_poised { ReadyCommand::start(&command).ok() } else { None };
+                self.poised = if is_poised {
+                    ReadyCommand::start(&command).ok()
+                } else {
+                    None
+                };
                 self.words = command;
             }
             GuardOrder::Run { variables } => {
@@ -131,7 +148,9 @@ impl SupervisedCommand {
                 };
                 match started {
                     Ok(command) => self.command = Some(command),
-                    Err(error) => line.send(&GuardReport::Failed { why: error.to_string() })?,
+                    Err(error) => line.send(&GuardReport::Failed {
+                        why: error.to_string(),
+                    })?,
                 }
             }
             GuardOrder::Entrust { lock } => self.lock = lock,
@@ -172,7 +191,9 @@ impl SupervisedCommand {
                     let _ = line.send(&GuardReport::Ended { end: child.end });
                 }
                 RemainingChildren::Ended(_) => {}
-                left @ (RemainingChildren::Running | RemainingChildren::Nothing) => return Ok(left),
+                left @ (RemainingChildren::Running | RemainingChildren::Nothing) => {
+                    return Ok(left);
+                }
             }
         }
     }

@@ -7,7 +7,8 @@ use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
 use rustix::cmsg_space;
 use rustix::net::{
-    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+    SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
 use rustix::process::Signal;
 use serde::de::DeserializeOwned;
@@ -25,7 +26,10 @@ const MAX_MESSAGE_BYTES: usize = 8 << 20;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum GuardOrder {
     /// Announces the command. One without standard input is forked ahead of time (`is_poised`).
-    Prepare { command: Vec<String>, is_poised: bool },
+    Prepare {
+        command: Vec<String>,
+        is_poised: bool,
+    },
     /// Starts the command, with these additional environment variables.
     Run { variables: Vec<(String, String)> },
     /// Extends the lease to this time, in nanoseconds since boot.
@@ -57,7 +61,9 @@ impl GuardOrder {
 
     /// The message that extends the lease to `lapse`.
     pub(super) fn until(lapse: Instant) -> GuardOrder {
-        GuardOrder::Until { nanos: lapse.as_nanos() }
+        GuardOrder::Until {
+            nanos: lapse.as_nanos(),
+        }
     }
 }
 
@@ -75,7 +81,11 @@ impl GuardChannel {
     pub(super) fn over(socket: UnixStream) -> io::Result<GuardChannel> {
         socket.set_nonblocking(true)?;
         let write = socket.try_clone()?;
-        Ok(GuardChannel { write, read: AsyncSocket::from_std(socket)?, heard: Vec::new() })
+        Ok(GuardChannel {
+            write,
+            read: AsyncSocket::from_std(socket)?,
+            heard: Vec::new(),
+        })
     }
 
     /// Sends a message. Fails if the peer has exited, or has not been reading for long.
@@ -92,7 +102,9 @@ impl GuardChannel {
                 let line: Vec<u8> = self.heard.drain(..=end).collect();
                 return serde_json::from_slice(&line).ok();
             }
-            if self.heard.len() > MAX_MESSAGE_BYTES || !matches!(self.read.read_buf(&mut self.heard).await, Ok(1..)) {
+            if self.heard.len() > MAX_MESSAGE_BYTES
+                || !matches!(self.read.read_buf(&mut self.heard).await, Ok(1..))
+            {
                 return None;
             }
         }
@@ -105,7 +117,12 @@ pub(super) fn hand_over(socket: &UnixStream, file: BorrowedFd<'_>) -> io::Result
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     control.push(SendAncillaryMessage::ScmRights(&files));
-    sendmsg(socket, &[IoSlice::new(b"\n")], &mut control, SendFlags::empty())?;
+    sendmsg(
+        socket,
+        &[IoSlice::new(b"\n")],
+        &mut control,
+        SendFlags::empty(),
+    )?;
     Ok(())
 }
 
@@ -113,12 +130,22 @@ pub(super) fn hand_over(socket: &UnixStream, file: BorrowedFd<'_>) -> io::Result
 pub(super) fn take_over(socket: &impl AsFd) -> io::Result<OwnedFd> {
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
-    recvmsg(socket, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::CMSG_CLOEXEC)?;
+    recvmsg(
+        socket,
+        &mut [IoSliceMut::new(&mut [0])],
+        &mut control,
+        RecvFlags::CMSG_CLOEXEC,
+    )?;
     let files = control.drain().find_map(|message| match message {
         RecvAncillaryMessage::ScmRights(mut files) => files.next(),
         _another_kind => None,
     });
-    files.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "no file came with the first byte"))
+    files.ok_or_else(|| {
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            "no file came with the first byte",
+        )
+    })
 }
 
 #[cfg(test)]
@@ -136,19 +163,36 @@ mod tests {
     fn what_is_told_is_heard_whole_and_in_order() {
         Tokio::block_on(async {
             let (one, other) = UnixStream::pair().unwrap();
-            let (mut holder, mut guard) = (GuardChannel::over(one).unwrap(), GuardChannel::over(other).unwrap());
+            let (mut holder, mut guard) = (
+                GuardChannel::over(one).unwrap(),
+                GuardChannel::over(other).unwrap(),
+            );
             let words = [
-                GuardOrder::Prepare { command: vec!["sh".to_owned(), "-c".to_owned(), "echo '\n'".to_owned()], is_poised: true },
-                GuardOrder::Run { variables: vec![("A".to_owned(), "1=\n".to_owned())] },
+                GuardOrder::Prepare {
+                    command: vec!["sh".to_owned(), "-c".to_owned(), "echo '\n'".to_owned()],
+                    is_poised: true,
+                },
+                GuardOrder::Run {
+                    variables: vec![("A".to_owned(), "1=\n".to_owned())],
+                },
                 GuardOrder::Finish,
             ];
             words.iter().for_each(|word| holder.send(word).unwrap());
             for word in words {
                 assert_eq!(guard.next().await, Some(word));
             }
-            guard.send(&GuardReport::Ended { end: ChildExit::Signal(9) }).unwrap();
+            guard
+                .send(&GuardReport::Ended {
+                    end: ChildExit::Signal(9),
+                })
+                .unwrap();
             drop(guard);
-            assert_eq!(holder.next().await, Some(GuardReport::Ended { end: ChildExit::Signal(9) }));
+            assert_eq!(
+                holder.next().await,
+                Some(GuardReport::Ended {
+                    end: ChildExit::Signal(9)
+                })
+            );
             assert_eq!(holder.next::<GuardReport>().await, None);
         });
     }

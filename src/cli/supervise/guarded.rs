@@ -40,7 +40,11 @@ impl GuardedCommand {
     ///
     /// # Errors
     /// The program does not exist, or a process cannot be spawned.
-    pub(in crate::cli) fn start(command: &[String], stdin: Option<OwnedFd>, grace: Duration) -> io::Result<GuardedCommand> {
+    pub(in crate::cli) fn start(
+        command: &[String],
+        stdin: Option<OwnedFd>,
+        grace: Duration,
+    ) -> io::Result<GuardedCommand> {
         parent_death::check(command)?;
         children::adopt_orphans()?;
         let (ours, theirs) = UnixStream::pair()?;
@@ -48,15 +52,29 @@ impl GuardedCommand {
         let stdin = stdin.map_or_else(|| File::open("/dev/null").map(OwnedFd::from), Ok)?;
         hand_over(&ours, stdin.as_fd())?;
         let mut own = Command::new(parent_death::OWN);
-        own.arg(NAME).arg(format!("-grace-millis={}", grace.as_millis())).stdin(OwnedFd::from(theirs)).process_group(0);
-        let mut guarded = GuardedCommand { guard: own.spawn()?, line: GuardChannel::over(ours)?, grace, passed: None };
-        guarded.line.send(&GuardOrder::Prepare { command: command.to_vec(), is_poised })?;
+        own.arg(NAME)
+            .arg(format!("-grace-millis={}", grace.as_millis()))
+            .stdin(OwnedFd::from(theirs))
+            .process_group(0);
+        let mut guarded = GuardedCommand {
+            guard: own.spawn()?,
+            line: GuardChannel::over(ours)?,
+            grace,
+            passed: None,
+        };
+        guarded.line.send(&GuardOrder::Prepare {
+            command: command.to_vec(),
+            is_poised,
+        })?;
         Ok(guarded)
     }
 
     /// Starts the command with these additional environment variables. Fails if the guard is gone.
     pub(in crate::cli) fn run(&mut self, variables: &[(&str, String)]) -> io::Result<()> {
-        let variables = variables.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
+        let variables = variables
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), value.clone()))
+            .collect();
         self.line.send(&GuardOrder::Run { variables })
     }
 
@@ -75,7 +93,9 @@ impl GuardedCommand {
         if [Signal::HUP, Signal::QUIT].contains(&signal) {
             self.passed = Some(now());
         }
-        self.order(&GuardOrder::Pass { signal: signal.as_raw() });
+        self.order(&GuardOrder::Pass {
+            signal: signal.as_raw(),
+        });
     }
 
     /// Whether a command that just exited did so on its own. One that handles a signal may exit with any code.
@@ -85,7 +105,9 @@ impl GuardedCommand {
 
     /// Sends a termination signal to the command and its descendants.
     pub(in crate::cli) fn end(&mut self, signal: Signal) {
-        self.order(&GuardOrder::End { signal: signal.as_raw() });
+        self.order(&GuardOrder::End {
+            signal: signal.as_raw(),
+        });
     }
 
     /// Terminates the descendants of an exited command; [`CommandEvent::Gone`] signals completion.
@@ -132,7 +154,8 @@ pub(in crate::cli) fn our_stdin() -> io::Result<OwnedFd> {
     }
     let (reader, mut writer) = io::pipe()?;
     // The thread ends when the terminal closes, the command exits, or we do.
-    std::thread::Builder::new().spawn(move || io::copy(&mut io::stdin().lock(), &mut writer).map(drop))?;
+    std::thread::Builder::new()
+        .spawn(move || io::copy(&mut io::stdin().lock(), &mut writer).map(drop))?;
     Ok(reader.into())
 }
 

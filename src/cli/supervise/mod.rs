@@ -20,8 +20,12 @@ pub(super) use signals::{Notices, SignalNotice, interruption, pause, termination
 pub(super) const GRACE: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Awaits and removes the future in `slot`. Never completes if the slot is empty.
-pub(super) async fn finished<T>(slot: &mut Option<futures_util::future::LocalBoxFuture<'_, T>>) -> T {
-    let Some(future) = slot else { return std::future::pending().await };
+pub(super) async fn finished<T>(
+    slot: &mut Option<futures_util::future::LocalBoxFuture<'_, T>>,
+) -> T {
+    let Some(future) = slot else {
+        return std::future::pending().await;
+    };
     let value = future.await;
     *slot = None;
     value

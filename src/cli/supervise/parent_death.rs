@@ -20,7 +20,10 @@ pub(in crate::cli) const NAME: &str = "tethered";
 
 pub(in crate::cli) const FLAGS: &[FlagSpec] = &[
     value("parent", "pid", "Kill the command when this process exits."),
-    switch("poised", "Read the command's environment from standard input before starting it."),
+    switch(
+        "poised",
+        "Read the command's environment from standard input before starting it.",
+    ),
 ];
 
 /// This executable, even if its path has been replaced since.
@@ -38,22 +41,37 @@ const NOT_STARTED: u8 = 126;
 /// # Errors
 /// There is no such program, or we may not run it.
 pub(super) fn check(command: &[String]) -> io::Result<()> {
-    let program = command.first().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "no program is named"))?;
+    let program = command
+        .first()
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "no program is named"))?;
     let path = std::env::var("PATH").unwrap_or_else(|_| PATH.to_owned());
-    find(program, &path).map(drop).map_err(|e| io::Error::new(e.kind(), format!("{program}: {e}")))
+    find(program, &path)
+        .map(drop)
+        .map_err(|e| io::Error::new(e.kind(), format!("{program}: {e}")))
 }
 
 /// Builds a process that runs `command` in its own process group and gets SIGTERM when this process dies.
 fn tethered(command: &[String], flags: &[&str]) -> Command {
     let mut own = Command::new(OWN);
-    own.arg(NAME).arg(format!("-parent={}", getpid().as_raw_nonzero())).args(flags).arg("--").args(command);
+    own.arg(NAME)
+        .arg(format!("-parent={}", getpid().as_raw_nonzero()))
+        .args(flags)
+        .arg("--")
+        .args(command);
     own.process_group(0);
     own
 }
 
 /// Starts `command` with the additional environment `variables`.
-pub(super) fn start(command: &[String], variables: &[(String, String)], stdin: Stdio) -> io::Result<Child> {
-    tethered(command, &[]).envs(variables.iter().map(|(name, value)| (name, value))).stdin(stdin).spawn()
+pub(super) fn start(
+    command: &[String],
+    variables: &[(String, String)],
+    stdin: Stdio,
+) -> io::Result<Child> {
+    tethered(command, &[])
+        .envs(variables.iter().map(|(name, value)| (name, value)))
+        .stdin(stdin)
+        .spawn()
 }
 
 /// A command without standard input that is spawned and waiting to exec. It exits if this is dropped first.
@@ -64,7 +82,11 @@ pub(super) struct ReadyCommand {
 impl ReadyCommand {
     /// Spawns the process that will exec `command`.
     pub(super) fn start(command: &[String]) -> io::Result<ReadyCommand> {
-        Ok(ReadyCommand { child: tethered(command, &["-poised"]).stdin(Stdio::piped()).spawn()? })
+        Ok(ReadyCommand {
+            child: tethered(command, &["-poised"])
+                .stdin(Stdio::piped())
+                .spawn()?,
+        })
     }
 
     /// Lets it exec, with these additional environment variables. Fails if the process has exited.
@@ -84,13 +106,25 @@ fn encoded(env: &[(String, String)]) -> Vec<u8> {
 /// Decodes the environment; `None` if the terminator is missing.
 fn variables(encoded: &[u8]) -> Option<Vec<(String, String)>> {
     let text = String::from_utf8(encoded.to_vec()).ok()?;
-    let lines = text.strip_suffix('\0').filter(|lines| lines.is_empty() || lines.ends_with('\0'))?;
-    lines.split_terminator('\0').map(|line| line.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()))).collect()
+    let lines = text
+        .strip_suffix('\0')
+        .filter(|lines| lines.is_empty() || lines.ends_with('\0'))?;
+    lines
+        .split_terminator('\0')
+        .map(|line| {
+            line.split_once('=')
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        })
+        .collect()
 }
 
 /// The file that is run under this name, as execvp(3) finds it.
 fn find(program: &str, path: &str) -> io::Result<PathBuf> {
-    let dirs: Vec<&str> = if program.contains('/') { vec![""] } else { path.split(':').collect() };
+    let dirs: Vec<&str> = if program.contains('/') {
+        vec![""]
+    } else {
+        path.split(':').collect()
+    };
     let mut why = Errno::NOENT;
     for dir in dirs {
         let file = Path::new(dir).join(program);
@@ -105,23 +139,36 @@ fn find(program: &str, path: &str) -> io::Result<PathBuf> {
 
 /// Sets the parent-death signal and execs the command.
 pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
-    let parent = call.args.number("parent")?.ok_or("tethered is for the guard of a command to start")?;
+    let parent = call
+        .args
+        .number("parent")?
+        .ok_or("tethered is for the guard of a command to start")?;
     let (program, args) = call.args.words.split_first().ok_or("no program is named")?;
-    set_parent_process_death_signal(Some(Signal::TERM)).map_err(|e| format!("Error tying {program} to its parent: {e}"))?;
+    set_parent_process_death_signal(Some(Signal::TERM))
+        .map_err(|e| format!("Error tying {program} to its parent: {e}"))?;
     // The parent may have died before the signal was set up.
-    let stands = getppid().is_some_and(|pid| u64::try_from(pid.as_raw_nonzero().get()) == Ok(parent));
+    let stands =
+        getppid().is_some_and(|pid| u64::try_from(pid.as_raw_nonzero().get()) == Ok(parent));
     if !stands && call.args.is_on("poised") {
         // The command was only being prepared, and the parent has reported why it gave up.
-        return Ok(Report { code: 1, ..Report::default() });
+        return Ok(Report {
+            code: 1,
+            ..Report::default()
+        });
     }
     if !stands {
-        return Err(format!("{program} is not started: its parent process {parent} has exited"));
+        return Err(format!(
+            "{program} is not started: its parent process {parent} has exited"
+        ));
     }
     let mut command = Command::new(program);
     command.args(args);
     if call.args.is_on("poised") {
         let mut message = Vec::new();
-        io::stdin().lock().read_to_end(&mut message).map_err(|e| format!("Error reading the variables of {program}: {e}"))?;
+        io::stdin()
+            .lock()
+            .read_to_end(&mut message)
+            .map_err(|e| format!("Error reading the variables of {program}: {e}"))?;
         match variables(&message) {
             Some(variables) => command.envs(variables).stdin(Stdio::null()),
             // The parent no longer wants the command to run.
@@ -129,8 +176,15 @@ pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
         };
     }
     let error = command.exec();
-    let code = if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_STARTED };
-    Ok(Report { code, ..Report::failed(format!("{program}: {error}")) })
+    let code = if error.kind() == io::ErrorKind::NotFound {
+        NOT_FOUND
+    } else {
+        NOT_STARTED
+    };
+    Ok(Report {
+        code,
+        ..Report::failed(format!("{program}: {error}"))
+    })
 }
 
 #[cfg(test)]
@@ -158,9 +212,13 @@ mod tests {
 
     #[test]
     fn variables_are_told_whole_or_the_command_does_not_run() {
-        let env = [("A", "1=\n"), ("B", "")].map(|(name, value)| (name.to_owned(), value.to_owned()));
+        let env =
+            [("A", "1=\n"), ("B", "")].map(|(name, value)| (name.to_owned(), value.to_owned()));
         let whole = encoded(&env);
-        assert_eq!((variables(&whole), variables(&encoded(&[]))), (Some(env.to_vec()), Some(Vec::new())));
+        assert_eq!(
+            (variables(&whole), variables(&encoded(&[]))),
+            (Some(env.to_vec()), Some(Vec::new()))
+        );
         assert!((0..whole.len()).all(|length| variables(&whole[..length]).is_none()));
     }
 

@@ -49,14 +49,21 @@ impl Notices {
             named(SignalKind::window_change(), Signal::WINCH)?,
         ];
         Ok(Notices {
-            end: [named(SignalKind::terminate(), Signal::TERM)?, named(SignalKind::interrupt(), Signal::INT)?],
+            end: [
+                named(SignalKind::terminate(), Signal::TERM)?,
+                named(SignalKind::interrupt(), Signal::INT)?,
+            ],
             pause: signal(SignalKind::from_raw(Signal::TSTP.as_raw()))?,
             forward: hangup.into_iter().chain(others).collect(),
         })
     }
 
     pub(in crate::cli) async fn next(&mut self) -> SignalNotice {
-        let Notices { end, pause, forward } = self;
+        let Notices {
+            end,
+            pause,
+            forward,
+        } = self;
         tokio::select! {
             biased;
             signal = any(end) => SignalNotice::End(signal),
@@ -74,27 +81,38 @@ pub(in crate::cli) fn interruption() -> Result<impl Future<Output = ()> + Send +
 /// Like [`interruption`], and also for SIGQUIT and a hangup. For commands that must clean up.
 pub(in crate::cli) fn termination() -> Result<impl Future<Output = ()> + Send + 'static, String> {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let names = [Signal::TERM, Signal::INT, Signal::QUIT].into_iter().chain((!ignores(&status, Signal::HUP)).then_some(Signal::HUP));
+    let names = [Signal::TERM, Signal::INT, Signal::QUIT]
+        .into_iter()
+        .chain((!ignores(&status, Signal::HUP)).then_some(Signal::HUP));
     first_of(names.collect())
 }
 
 fn first_of(names: Vec<Signal>) -> Result<impl Future<Output = ()> + Send + 'static, String> {
-    let caught = names.into_iter().map(|name| Ok((signal(SignalKind::from_raw(name.as_raw()))?, name)));
-    let mut ends = caught.collect::<io::Result<Vec<_>>>().map_err(|e| format!("Error catching signals: {e}"))?;
+    let caught = names
+        .into_iter()
+        .map(|name| Ok((signal(SignalKind::from_raw(name.as_raw()))?, name)));
+    let mut ends = caught
+        .collect::<io::Result<Vec<_>>>()
+        .map_err(|e| format!("Error catching signals: {e}"))?;
     Ok(async move { _ = any(&mut ends).await })
 }
 
 /// Whether the process of this `/proc/<id>/status` ignores a signal.
 fn ignores(status: &str, signal: Signal) -> bool {
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
+    let mask = mask
+        .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
+        .unwrap_or(0);
     mask >> (signal.as_raw() - 1) & 1 == 1
 }
 
 async fn any(streams: &mut [(unix::Signal, Signal)]) -> Signal {
     std::future::poll_fn(|context| {
-        let mut came = streams.iter_mut().filter_map(|(stream, name)| stream.poll_recv(context).is_ready().then_some(*name));
-        came.next().map_or(std::task::Poll::Pending, std::task::Poll::Ready)
+        let mut came = streams
+            .iter_mut()
+            .filter_map(|(stream, name)| stream.poll_recv(context).is_ready().then_some(*name));
+        came.next()
+            .map_or(std::task::Poll::Pending, std::task::Poll::Ready)
     })
     .await
 }

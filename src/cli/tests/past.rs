@@ -10,31 +10,58 @@ use std::fs;
 use std::io::{Read, Write};
 use std::path::PathBuf;
 
-const NOW: &str = r#"[{"LockIndex":0,"Key":"a","Flags":0,"Value":"bmV3","CreateIndex":1,"ModifyIndex":9}]"#;
-const THEN: &str = r#"[{"LockIndex":0,"Key":"a","Flags":7,"Value":"b2xk","CreateIndex":1,"ModifyIndex":3}]"#;
+const NOW: &str =
+    r#"[{"LockIndex":0,"Key":"a","Flags":0,"Value":"bmV3","CreateIndex":1,"ModifyIndex":9}]"#;
+const THEN: &str =
+    r#"[{"LockIndex":0,"Key":"a","Flags":7,"Value":"b2xk","CreateIndex":1,"ModifyIndex":3}]"#;
 
 #[test]
 fn a_rollback_writes_what_was_there_unless_it_changed_meanwhile() {
-    let answers =
-        |took: &'static str| [("GET /v1/kv/a?at=3", 200, THEN), ("GET /v1/kv/a", 200, NOW), ("PUT /v1/kv/a?flags=7&cas=9", 200, took)];
+    let answers = |took: &'static str| {
+        [
+            ("GET /v1/kv/a?at=3", 200, THEN),
+            ("GET /v1/kv/a", 200, NOW),
+            ("PUT /v1/kv/a?flags=7&cas=9", 200, took),
+        ]
+    };
     let fake = Fake::answering(&answers("true"));
-    assert_eq!(out(&fake.line("kv rollback -index 3 a")), "Success! a is what it was at index 3\n");
+    assert_eq!(
+        out(&fake.line("kv rollback -index 3 a")),
+        "Success! a is what it was at index 3\n"
+    );
     assert_eq!(fake.asked.borrow().last().unwrap().1.body, b"old");
     let raced = Fake::answering(&answers("false"));
     assert!(refusal(&raced.line("kv rollback -index=3 a")).contains("modified concurrently"));
-    assert_eq!(refusal(&fake.line("kv rollback a")), "Error! Missing flag -index");
+    assert_eq!(
+        refusal(&fake.line("kv rollback a")),
+        "Error! Missing flag -index"
+    );
 }
 
 #[test]
 fn a_rollback_to_before_a_key_was_there_deletes_it_and_back_to_life_creates_it() {
-    let fake = Fake::answering(&[("GET /v1/kv/a?at=1", 404, ""), ("GET /v1/kv/a", 200, NOW), ("DELETE /v1/kv/a?cas=9", 200, "true")]);
+    let fake = Fake::answering(&[
+        ("GET /v1/kv/a?at=1", 404, ""),
+        ("GET /v1/kv/a", 200, NOW),
+        ("DELETE /v1/kv/a?cas=9", 200, "true"),
+    ]);
     out(&fake.line("kv rollback -index 1 a"));
-    let fake = Fake::answering(&[("GET /v1/kv/a?at=3", 200, THEN), ("GET /v1/kv/a", 404, ""), ("PUT /v1/kv/a?flags=7&cas=0", 200, "true")]);
+    let fake = Fake::answering(&[
+        ("GET /v1/kv/a?at=3", 200, THEN),
+        ("GET /v1/kv/a", 404, ""),
+        ("PUT /v1/kv/a?flags=7&cas=0", 200, "true"),
+    ]);
     out(&fake.line("kv rollback -index 3 a"));
     let fake = Fake::answering(&[("GET /v1/kv/a?at=3", 404, ""), ("GET /v1/kv/a", 404, "")]);
     assert!(out(&fake.line("kv rollback -index 3 a")).starts_with("Nothing to do"));
-    let fake = Fake::answering(&[("GET /v1/kv/a?at=3", 410, "index 3 is not remembered any more")]);
-    assert!(refusal(&fake.line("kv rollback -index 3 a")).contains("410 (index 3 is not remembered"));
+    let fake = Fake::answering(&[(
+        "GET /v1/kv/a?at=3",
+        410,
+        "index 3 is not remembered any more",
+    )]);
+    assert!(
+        refusal(&fake.line("kv rollback -index 3 a")).contains("410 (index 3 is not remembered")
+    );
 }
 
 #[test]
@@ -59,13 +86,24 @@ fn dir(test: &str) -> PathBuf {
 fn a_snapshot_is_sent_as_it_lies_there() {
     let dir = dir("sent");
     let file = dir.join("s").display().to_string();
-    archive::write(fs::File::create(&file).unwrap(), &State::default(), Meta::new(7, 1, 0)).unwrap();
+    archive::write(
+        fs::File::create(&file).unwrap(),
+        &State::default(),
+        Meta::new(7, 1, 0),
+    )
+    .unwrap();
     let fake = Fake::answering(&[("PUT /v1/snapshot?dc=dc1", 200, "")]);
-    assert_eq!(out(&fake.run(&["snapshot", "restore", "-datacenter=dc1", &file])), "Restored snapshot\n");
+    assert_eq!(
+        out(&fake.run(&["snapshot", "restore", "-datacenter=dc1", &file])),
+        "Restored snapshot\n"
+    );
     assert_eq!(fake.asked.borrow()[0].1.body, fs::read(&file).unwrap());
     let refusing = Fake::answering(&[("PUT /v1/snapshot", 500, "No cluster leader")]);
     let refused = refusal(&refusing.run(&["snapshot", "restore", &file]));
-    assert_eq!(refused, "Error restoring snapshot: Unexpected response code: 500 (No cluster leader)");
+    assert_eq!(
+        refused,
+        "Error restoring snapshot: Unexpected response code: 500 (No cluster leader)"
+    );
     fs::remove_dir_all(dir).unwrap();
 }
 
@@ -73,9 +111,16 @@ fn a_snapshot_is_sent_as_it_lies_there() {
 fn a_damaged_state_is_told_by_its_checksum_and_not_by_the_nonsense_it_reads_as() {
     let dir = dir("damaged");
     let file = dir.join("s").display().to_string();
-    archive::write(fs::File::create(&file).unwrap(), &State::default(), Meta::new(7, 1, 0)).unwrap();
+    archive::write(
+        fs::File::create(&file).unwrap(),
+        &State::default(),
+        Meta::new(7, 1, 0),
+    )
+    .unwrap();
     let mut plain = Vec::new();
-    MultiGzDecoder::new(fs::File::open(&file).unwrap()).read_to_end(&mut plain).unwrap();
+    MultiGzDecoder::new(fs::File::open(&file).unwrap())
+        .read_to_end(&mut plain)
+        .unwrap();
     // Skip the two tar headers and the metadata.
     let state = 512 + 1_024 + 512;
     let fake = Fake::answering(&[]);
@@ -87,7 +132,10 @@ fn a_damaged_state_is_told_by_its_checksum_and_not_by_the_nonsense_it_reads_as()
         packed.finish().unwrap();
         for verb in ["restore", "inspect"] {
             let actual = refusal(&fake.run(&["snapshot", verb, &file]));
-            assert!(actual.ends_with("hash check failed for \"state.bin\""), "{verb}, byte {at}: {actual}");
+            assert!(
+                actual.ends_with("hash check failed for \"state.bin\""),
+                "{verb}, byte {at}: {actual}"
+            );
         }
     }
     assert!(fake.requests().is_empty());
@@ -98,12 +146,28 @@ fn a_damaged_state_is_told_by_its_checksum_and_not_by_the_nonsense_it_reads_as()
 fn what_is_no_snapshot_is_neither_kept_nor_sent() {
     let dir = dir("none");
     let file = dir.join("s").display().to_string();
-    let fake = Fake::answering(&[("GET /v1/snapshot?stale=true", 200, "cut off"), ("PUT /v1/snapshot", 200, "")]);
-    assert!(refusal(&fake.run(&["snapshot", "save", "-stale", &file])).contains("failed to decompress snapshot"));
-    assert_eq!(fs::read_dir(&dir).unwrap().count(), 0, "nothing is left of it");
+    let fake = Fake::answering(&[
+        ("GET /v1/snapshot?stale=true", 200, "cut off"),
+        ("PUT /v1/snapshot", 200, ""),
+    ]);
+    assert!(
+        refusal(&fake.run(&["snapshot", "save", "-stale", &file]))
+            .contains("failed to decompress snapshot")
+    );
+    assert_eq!(
+        fs::read_dir(&dir).unwrap().count(),
+        0,
+        "nothing is left of it"
+    );
     fs::write(&file, "cut off").unwrap();
-    assert!(refusal(&fake.run(&["snapshot", "restore", &file])).contains("failed to decompress snapshot"));
+    assert!(
+        refusal(&fake.run(&["snapshot", "restore", &file]))
+            .contains("failed to decompress snapshot")
+    );
     assert_eq!(fake.requests(), ["GET /v1/snapshot?stale=true"]);
-    assert!(refusal(&fake.run(&["snapshot", "inspect", &file])).contains("failed to decompress snapshot"));
+    assert!(
+        refusal(&fake.run(&["snapshot", "inspect", &file]))
+            .contains("failed to decompress snapshot")
+    );
     fs::remove_dir_all(dir).unwrap();
 }

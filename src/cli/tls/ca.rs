@@ -4,8 +4,8 @@ use super::{keys, pem};
 use crate::model::Timestamp;
 use rcgen::string::Ia5String;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, GeneralSubtree, IsCa, KeyPair, KeyUsagePurpose, NameConstraints,
-    SanType, date_time_ymd,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, GeneralSubtree, IsCa, KeyPair,
+    KeyUsagePurpose, NameConstraints, SanType, date_time_ymd,
 };
 use rustls::pki_types::CertificateDer;
 use std::fmt;
@@ -24,7 +24,9 @@ pub(crate) struct KeyedCertificate {
 impl fmt::Debug for KeyedCertificate {
     /// Without the key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("KeyedCertificate").field("certificate", &self.certificate).finish_non_exhaustive()
+        f.debug_struct("KeyedCertificate")
+            .field("certificate", &self.certificate)
+            .finish_non_exhaustive()
     }
 }
 
@@ -43,29 +45,56 @@ pub(crate) struct NewCa {
 impl NewCa {
     /// Creates the CA, valid from `now`.
     pub(crate) fn make(&self, now: Timestamp, serial: u128) -> Result<KeyedCertificate, String> {
-        let common_name = self.common_name.clone().unwrap_or_else(|| format!("Consul Agent CA {serial}"));
+        let common_name = self
+            .common_name
+            .clone()
+            .unwrap_or_else(|| format!("Consul Agent CA {serial}"));
         let mut params = draft(&common_name, self.days, now, serial);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        params.key_usages = vec![
+            KeyUsagePurpose::DigitalSignature,
+            KeyUsagePurpose::KeyCertSign,
+            KeyUsagePurpose::CrlSign,
+        ];
         params.use_authority_key_identifier_extension = true;
         if let Some(uri) = &self.uri {
             params.subject_alt_names = vec![SanType::URI(ascii(uri)?)];
         }
         if !self.permitted.is_empty() {
-            let permitted_subtrees = self.permitted.iter().cloned().map(GeneralSubtree::DnsName).collect();
-            params.name_constraints = Some(NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
+            let permitted_subtrees = self
+                .permitted
+                .iter()
+                .cloned()
+                .map(GeneralSubtree::DnsName)
+                .collect();
+            params.name_constraints = Some(NameConstraints {
+                permitted_subtrees,
+                excluded_subtrees: Vec::new(),
+            });
         }
         let (pair, key) = keys::generate()?;
-        let certificate = params.self_signed(&pair).map_err(|error| format!("cannot sign the certificate: {error}"))?;
-        Ok(KeyedCertificate { certificate: pem::certificate(certificate.der())?, key })
+        let certificate = params
+            .self_signed(&pair)
+            .map_err(|error| format!("cannot sign the certificate: {error}"))?;
+        Ok(KeyedCertificate {
+            certificate: pem::certificate(certificate.der())?,
+            key,
+        })
     }
 }
 
 /// The parameters common to CA and agent certificates.
-pub(super) fn draft(common_name: &str, days: u32, now: Timestamp, serial: u128) -> CertificateParams {
+pub(super) fn draft(
+    common_name: &str,
+    days: u32,
+    now: Timestamp,
+    serial: u128,
+) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, common_name);
+    params
+        .distinguished_name
+        .push(DnType::CommonName, common_name);
     params.not_before = date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds(now));
     params.not_after = params.not_before + Duration::from_secs(u64::from(days) * 86_400);
     params.serial_number = Some(serial.to_be_bytes().to_vec().into());
@@ -106,41 +135,83 @@ impl CaCertificate {
     /// Reads the first certificate of a PEM file. The error is meant to follow the file name.
     pub(crate) fn read(file: Vec<u8>, now: Timestamp) -> Result<CaCertificate, String> {
         let certificate: CertificateDer<'static> = pem::read(file, "certificate")?;
-        let (_, parsed) = X509Certificate::from_der(&certificate).map_err(|_| "has a damaged certificate".to_owned())?;
-        let may_sign = parsed.key_usage().ok().is_some_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
+        let (_, parsed) = X509Certificate::from_der(&certificate)
+            .map_err(|_| "has a damaged certificate".to_owned())?;
+        let may_sign = parsed
+            .key_usage()
+            .ok()
+            .is_some_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
         if !parsed.is_ca() || !may_sign {
             return Err("is not the certificate of a CA: it may not sign others".to_owned());
         }
         let (validity, now) = (parsed.validity(), seconds(now).cast_signed());
         if validity.not_after.timestamp() < now {
-            return Err(format!("has expired: it was valid until {}", validity.not_after));
+            return Err(format!(
+                "has expired: it was valid until {}",
+                validity.not_after
+            ));
         }
         if validity.not_before.timestamp() > now {
-            return Err(format!("is not yet valid: it will be from {}. Is this host's clock correct?", validity.not_before));
+            return Err(format!(
+                "is not yet valid: it will be from {}. Is this host's clock correct?",
+                validity.not_before
+            ));
         }
-        let key_id = parsed.iter_extensions().find_map(|extension| match extension.parsed_extension() {
-            ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
-            _ => None,
-        });
-        let constraints = parsed.name_constraints().ok().flatten().and_then(|found| found.value.permitted_subtrees.as_ref());
+        let key_id =
+            parsed
+                .iter_extensions()
+                .find_map(|extension| match extension.parsed_extension() {
+                    ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
+                    _ => None,
+                });
+        let constraints = parsed
+            .name_constraints()
+            .ok()
+            .flatten()
+            .and_then(|found| found.value.permitted_subtrees.as_ref());
         let domain = |tree: &x509_parser::extensions::GeneralSubtree<'_>| {
-            if let GeneralName::DNSName(name) = tree.base { Some(name.to_owned()) } else { None }
+            if let GeneralName::DNSName(name) = tree.base {
+                Some(name.to_owned())
+            } else {
+                None
+            }
         };
-        let permitted = constraints.into_iter().flatten().filter_map(domain).collect();
-        let (subject, public_key) = (parsed.subject().as_raw().to_vec(), parsed.public_key().raw.to_vec());
-        Ok(CaCertificate { certificate, subject, key_id, permitted, public_key })
+        let permitted = constraints
+            .into_iter()
+            .flatten()
+            .filter_map(domain)
+            .collect();
+        let (subject, public_key) = (
+            parsed.subject().as_raw().to_vec(),
+            parsed.public_key().raw.to_vec(),
+        );
+        Ok(CaCertificate {
+            certificate,
+            subject,
+            key_id,
+            permitted,
+            public_key,
+        })
     }
 
     /// Whether it may sign for this name.
     pub(super) fn permits(&self, name: &str) -> bool {
         let name = format!(".{}", name.to_ascii_lowercase());
-        let holds = |domain: &String| name.ends_with(&format!(".{}", domain.trim_start_matches('.').to_ascii_lowercase()));
+        let holds = |domain: &String| {
+            name.ends_with(&format!(
+                ".{}",
+                domain.trim_start_matches('.').to_ascii_lowercase()
+            ))
+        };
         self.permitted.is_empty() || self.permitted.iter().any(holds)
     }
 
     /// Pairs the CA with its key from a PEM file. The error is meant to follow the file name.
     pub(crate) fn with_key(self, file: Vec<u8>) -> Result<Ca, String> {
         let key = keys::belonging(file, &self.public_key)?;
-        Ok(Ca { certificate: self, key })
+        Ok(Ca {
+            certificate: self,
+            key,
+        })
     }
 }

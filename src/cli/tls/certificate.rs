@@ -3,7 +3,10 @@
 use super::ca::{Ca, CaCertificate, KeyedCertificate, ascii, draft, seconds};
 use super::{keys, pem};
 use crate::model::Timestamp;
-use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyUsagePurpose, SanType, SigningKey};
+use rcgen::{
+    CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyUsagePurpose,
+    SanType, SigningKey,
+};
 use rustls::RootCertStore;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
@@ -50,35 +53,73 @@ pub(crate) struct NewCertificate {
 
 impl NewCertificate {
     /// Issues the certificate, valid from `now`.
-    pub(crate) fn make(&self, ca: &Ca, now: Timestamp, serial: u128) -> Result<KeyedCertificate, String> {
-        let name = format!("{}.{}.{}", self.holder.as_str(), self.datacenter, self.domain);
+    pub(crate) fn make(
+        &self,
+        ca: &Ca,
+        now: Timestamp,
+        serial: u128,
+    ) -> Result<KeyedCertificate, String> {
+        let name = format!(
+            "{}.{}.{}",
+            self.holder.as_str(),
+            self.datacenter,
+            self.domain
+        );
         let mut params = draft(&name, self.days, now, serial);
         params.subject_alt_names = self.alternative_names(&name, &ca.certificate)?;
         params.is_ca = IsCa::ExplicitNoCa;
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature, KeyUsagePurpose::KeyEncipherment];
+        params.key_usages = vec![
+            KeyUsagePurpose::DigitalSignature,
+            KeyUsagePurpose::KeyEncipherment,
+        ];
         if self.holder != CertificateHolder::Cli {
-            params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+            params.extended_key_usages = vec![
+                ExtendedKeyUsagePurpose::ServerAuth,
+                ExtendedKeyUsagePurpose::ClientAuth,
+            ];
         }
         let (pair, key) = keys::generate()?;
-        let certificate = sign(params, &pair, ca).map_err(|error| format!("cannot sign the certificate: {error}"))?;
+        let certificate = sign(params, &pair, ca)
+            .map_err(|error| format!("cannot sign the certificate: {error}"))?;
         accept(&certificate, ca, name, now)?;
-        Ok(KeyedCertificate { certificate: pem::certificate(&certificate)?, key })
+        Ok(KeyedCertificate {
+            certificate: pem::certificate(&certificate)?,
+            key,
+        })
     }
 
     fn alternative_names(&self, name: &str, ca: &CaCertificate) -> Result<Vec<SanType>, String> {
         let of_node = self.node.iter().map(|node| format!("{node}.{name}"));
-        let names = self.dns_names.iter().cloned().chain(of_node).chain([name.to_owned(), "localhost".to_owned()]);
+        let names = self
+            .dns_names
+            .iter()
+            .cloned()
+            .chain(of_node)
+            .chain([name.to_owned(), "localhost".to_owned()]);
         let names = names.map(|name| match ca.permits(&name) {
             true => ascii(&name).map(SanType::DnsName),
-            false => Err(format!("the CA may not sign for {name}, only for names in {}", ca.permitted.join(", "))),
+            false => Err(format!(
+                "the CA may not sign for {name}, only for names in {}",
+                ca.permitted.join(", ")
+            )),
         });
-        let loopback = (self.holder != CertificateHolder::Cli).then_some(IpAddr::V4(Ipv4Addr::LOCALHOST));
-        let addresses = self.addresses.iter().copied().chain(loopback).map(|address| Ok(SanType::IpAddress(address)));
+        let loopback =
+            (self.holder != CertificateHolder::Cli).then_some(IpAddr::V4(Ipv4Addr::LOCALHOST));
+        let addresses = self
+            .addresses
+            .iter()
+            .copied()
+            .chain(loopback)
+            .map(|address| Ok(SanType::IpAddress(address)));
         names.chain(addresses).collect()
     }
 }
 
-fn sign(mut params: CertificateParams, holder: &impl SigningKey, ca: &Ca) -> Result<CertificateDer<'static>, Box<dyn std::error::Error>> {
+fn sign(
+    mut params: CertificateParams,
+    holder: &impl SigningKey,
+    ca: &Ca,
+) -> Result<CertificateDer<'static>, Box<dyn std::error::Error>> {
     let mut issuer = CertificateParams::default();
     if let Some(id) = &ca.certificate.key_id {
         issuer.key_identifier_method = KeyIdMethod::PreSpecified(id.clone());
@@ -88,24 +129,43 @@ fn sign(mut params: CertificateParams, holder: &impl SigningKey, ca: &Ca) -> Res
     // Clients compare the issuer byte by byte, but `rcgen` keeps only one attribute of each type, losing one of
     // DC=example, DC=com. So splice in the original name and sign again.
     let parts = Vec::<AnyRef<'_>>::from_der(drafted.der())?;
-    let [content, algorithm, _] = parts[..] else { return Err("it has not three parts".into()) };
+    let [content, algorithm, _] = parts[..] else {
+        return Err("it has not three parts".into());
+    };
     let mut fields: Vec<AnyRef<'_>> = content.decode_as()?;
     *fields.get_mut(3).ok_or("it has no issuer")? = AnyRef::from_der(&ca.certificate.subject)?;
     let content = fields.to_der()?;
     let signature = BitStringRef::from_bytes(&ca.key.sign(&content)?)?.to_der()?;
-    let whole = vec![AnyRef::from_der(&content)?, algorithm, AnyRef::from_der(&signature)?];
+    let whole = vec![
+        AnyRef::from_der(&content)?,
+        algorithm,
+        AnyRef::from_der(&signature)?,
+    ];
     Ok(whole.to_der()?.into())
 }
 
 /// Verifies the certificate as a client that trusts the CA would. This catches, for example, an address that the CA may
 /// not sign for.
-fn accept(certificate: &CertificateDer<'_>, ca: &Ca, name: String, now: Timestamp) -> Result<(), String> {
-    let refused = |error: &dyn std::fmt::Display| format!("no client would accept the certificate: {error}");
+fn accept(
+    certificate: &CertificateDer<'_>,
+    ca: &Ca,
+    name: String,
+    now: Timestamp,
+) -> Result<(), String> {
+    let refused =
+        |error: &dyn std::fmt::Display| format!("no client would accept the certificate: {error}");
     let mut roots = RootCertStore::empty();
-    roots.add(ca.certificate.certificate.clone()).map_err(|error| refused(&error))?;
+    roots
+        .add(ca.certificate.certificate.clone())
+        .map_err(|error| refused(&error))?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let client = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider).build().map_err(|error| refused(&error))?;
+    let client = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
+        .build()
+        .map_err(|error| refused(&error))?;
     let name = ServerName::try_from(name).map_err(|error| refused(&error))?;
     let now = UnixTime::since_unix_epoch(Duration::from_secs(seconds(now)));
-    client.verify_server_cert(certificate, &[], &name, &[], now).map(drop).map_err(|error| refused(&error))
+    client
+        .verify_server_cert(certificate, &[], &name, &[], now)
+        .map(drop)
+        .map_err(|error| refused(&error))
 }

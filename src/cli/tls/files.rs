@@ -16,7 +16,9 @@ pub(super) fn names(stem: &str) -> [String; 2] {
 
 /// The first file of `stem` that already exists.
 pub(super) fn taken(dir: &Path, stem: &str) -> Option<String> {
-    names(stem).into_iter().find(|name| fs::symlink_metadata(dir.join(name)).is_ok())
+    names(stem)
+        .into_iter()
+        .find(|name| fs::symlink_metadata(dir.join(name)).is_ok())
 }
 
 /// A certificate and its key in temporary files.
@@ -29,7 +31,11 @@ pub(super) struct UnplacedFiles {
 impl UnplacedFiles {
     pub(super) fn write(dir: &Path, pair: &KeyedCertificate) -> io::Result<UnplacedFiles> {
         let name = |what: &str| dir.join(format!("{what}.{:016x}.unfinished", Tokio::random()));
-        let files = UnplacedFiles { dir: dir.to_owned(), certificate: name("certificate"), key: name("key") };
+        let files = UnplacedFiles {
+            dir: dir.to_owned(),
+            certificate: name("certificate"),
+            key: name("key"),
+        };
         create(&files.key, &pair.key, 0o600)?;
         create(&files.certificate, &pair.certificate, 0o644)?;
         Ok(files)
@@ -56,12 +62,19 @@ impl UnplacedFiles {
 impl Drop for UnplacedFiles {
     /// Removes the temporary files, unless they were renamed.
     fn drop(&mut self) {
-        let _ = (fs::remove_file(&self.key), fs::remove_file(&self.certificate));
+        let _ = (
+            fs::remove_file(&self.key),
+            fs::remove_file(&self.certificate),
+        );
     }
 }
 
 fn create(path: &Path, text: &str, mode: u32) -> io::Result<()> {
-    let mut file = File::options().write(true).create_new(true).mode(mode).open(path)?;
+    let mut file = File::options()
+        .write(true)
+        .create_new(true)
+        .mode(mode)
+        .open(path)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()
 }
@@ -98,9 +111,17 @@ mod tests {
             fs::write(&new, "new").unwrap();
             fs::write(&old, "old").unwrap();
             assert!(!way(&new, &old).unwrap(), "{name}");
-            assert_eq!((fs::read_to_string(&old).unwrap().as_str(), new.exists()), ("old", true), "{name}");
+            assert_eq!(
+                (fs::read_to_string(&old).unwrap().as_str(), new.exists()),
+                ("old", true),
+                "{name}"
+            );
             assert!(way(&new, &free).unwrap(), "{name}");
-            assert_eq!((fs::read_to_string(&free).unwrap().as_str(), new.exists()), ("new", false), "{name}");
+            assert_eq!(
+                (fs::read_to_string(&free).unwrap().as_str(), new.exists()),
+                ("new", false),
+                "{name}"
+            );
         }
     }
 
@@ -108,13 +129,22 @@ mod tests {
     fn a_pair_takes_two_free_names_or_none() {
         let dir = TestDir::new("pair");
         let text = |name: &str| fs::read_to_string(dir.0.join(name)).ok();
-        let pair = KeyedCertificate { certificate: "new".to_owned(), key: "secret".to_owned() };
+        let pair = KeyedCertificate {
+            certificate: "new".to_owned(),
+            key: "secret".to_owned(),
+        };
         fs::write(dir.0.join("a.pem"), "old").unwrap();
         let files = UnplacedFiles::write(&dir.0, &pair).unwrap();
         assert!(!files.place("a").unwrap());
-        assert_eq!((text("a.pem").as_deref(), text("a-key.pem")), (Some("old"), None));
+        assert_eq!(
+            (text("a.pem").as_deref(), text("a-key.pem")),
+            (Some("old"), None)
+        );
         assert!(files.place("b").unwrap());
-        assert_eq!((text("b.pem").as_deref(), text("b-key.pem").as_deref()), (Some("new"), Some("secret")));
+        assert_eq!(
+            (text("b.pem").as_deref(), text("b-key.pem").as_deref()),
+            (Some("new"), Some("secret"))
+        );
         drop(UnplacedFiles::write(&dir.0, &pair).unwrap());
         assert_eq!(fs::read_dir(&dir.0).unwrap().count(), 3);
     }

@@ -11,7 +11,9 @@ pub(super) fn read<T: PemObject>(file: Vec<u8>, what: &str) -> Result<T, String>
     let text = decode_text(file.clone()).map_or(file, String::into_bytes);
     T::from_pem_slice(&text).map_err(|error| match error {
         _ if text.windows(9).any(|word| word == b"ENCRYPTED") => {
-            format!("has an encrypted {what}: decrypt it with 'openssl pkey -in FILE -out NEW-FILE'")
+            format!(
+                "has an encrypted {what}: decrypt it with 'openssl pkey -in FILE -out NEW-FILE'"
+            )
         }
         Error::NoItemsFound => format!("has no {what} in PEM form"),
         _ => format!("has a damaged {what}"),
@@ -20,5 +22,6 @@ pub(super) fn read<T: PemObject>(file: Vec<u8>, what: &str) -> Result<T, String>
 
 /// A file with one certificate.
 pub(super) fn certificate(der: &[u8]) -> Result<String, String> {
-    encode_string("CERTIFICATE", LineEnding::LF, der).map_err(|error| format!("cannot write a certificate: {error}"))
+    encode_string("CERTIFICATE", LineEnding::LF, der)
+        .map_err(|error| format!("cannot write a certificate: {error}"))
 }

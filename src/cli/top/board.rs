@@ -70,7 +70,9 @@ pub(super) struct TopFrame {
 impl TopFrame {
     pub fn plain(&self) -> String {
         let text = |panel: &Panel| {
-            let more = Some(panel.more).filter(|more| *more > 0).map(|more| format!("  and {more} more\n"));
+            let more = Some(panel.more)
+                .filter(|more| *more > 0)
+                .map(|more| format!("  and {more} more\n"));
             [format!("{}\n", panel.title)]
                 .into_iter()
                 .chain(panel.lines.iter().map(|(_, line)| format!("  {line}\n")))
@@ -84,7 +86,10 @@ impl TopFrame {
 /// The time of day in UTC, with the date unless it is today's.
 fn clock(at: Timestamp, now: Timestamp) -> String {
     let [then, today] = [at, now].map(|at| rfc3339(at.as_unix_nanos() / 1_000_000_000));
-    then.strip_prefix(&today[.."2026-01-01T".len()]).unwrap_or(&then).replace('T', " ").replace('Z', "")
+    then.strip_prefix(&today[.."2026-01-01T".len()])
+        .unwrap_or(&then)
+        .replace('T', " ")
+        .replace('Z', "")
 }
 
 fn loads(diagnosis: &Diagnosis) -> BTreeMap<&str, LoadCounters> {
@@ -101,9 +106,15 @@ fn rates(before: &Diagnosis, now: &Diagnosis) -> Option<[f64; 3]> {
     let before = loads(before);
     let each = loads(now).into_iter().filter_map(|(id, new)| {
         let old = before.get(id)?;
-        let millis = new.clock_millis.checked_sub(old.clock_millis).filter(|millis| *millis > 0)?;
-        let counts =
-            [new.commits.checked_sub(old.commits)?, new.reads.checked_sub(old.reads)?, new.dns_queries.checked_sub(old.dns_queries)?];
+        let millis = new
+            .clock_millis
+            .checked_sub(old.clock_millis)
+            .filter(|millis| *millis > 0)?;
+        let counts = [
+            new.commits.checked_sub(old.commits)?,
+            new.reads.checked_sub(old.reads)?,
+            new.dns_queries.checked_sub(old.dns_queries)?,
+        ];
         Some(counts.map(|count| count as f64 * 1_000.0 / millis as f64))
     });
     each.reduce(|sum, one| std::array::from_fn(|at| sum[at] + one[at]))
@@ -111,7 +122,10 @@ fn rates(before: &Diagnosis, now: &Diagnosis) -> Option<[f64; 3]> {
 
 impl Board {
     pub fn new(agent: String) -> Board {
-        Board { agent, ..Board::default() }
+        Board {
+            agent,
+            ..Board::default()
+        }
     }
 
     pub fn note(&mut self, at: Timestamp, change: String) {
@@ -122,22 +136,46 @@ impl Board {
     }
 
     pub fn unhealthy(&self) -> impl Iterator<Item = &str> {
-        self.services.rows.iter().flatten().filter(|(_, row)| row.0 > Severity::Ok).map(|(name, _)| name.as_str())
+        self.services
+            .rows
+            .iter()
+            .flatten()
+            .filter(|(_, row)| row.0 > Severity::Ok)
+            .map(|(name, _)| name.as_str())
     }
 
     pub fn update_servers(&mut self, now: Timestamp, polled: Result<Diagnosis, String>) {
         let new = match polled {
             Ok(new) => new,
-            Err(why) => return (self.lost, self.rates) = (Some((self.lost.take().map_or(now, |(since, _)| since), why)), None),
+            Err(why) => {
+                return (self.lost, self.rates) = (
+                    Some((self.lost.take().map_or(now, |(since, _)| since), why)),
+                    None,
+                );
+            }
         };
         let old = self.diagnosis.take().unwrap_or_default();
         match self.lost.take() {
-            Some((since, _)) => self.note(now, format!("the agent answers again after {} s", now.since(since).as_secs())),
+            Some((since, _)) => self.note(
+                now,
+                format!(
+                    "the agent answers again after {} s",
+                    now.since(since).as_secs()
+                ),
+            ),
             None => self.rates = rates(&old, &new),
         }
         for server in &new.servers {
-            let has_changed = old.servers.iter().any(|before| before.id == server.id && before.role != server.role);
-            if let Some(at) = server.leader_since.as_deref().and_then(Timestamp::parse_rfc3339).or(has_changed.then_some(now)) {
+            let has_changed = old
+                .servers
+                .iter()
+                .any(|before| before.id == server.id && before.role != server.role);
+            if let Some(at) = server
+                .leader_since
+                .as_deref()
+                .and_then(Timestamp::parse_rfc3339)
+                .or(has_changed.then_some(now))
+            {
                 self.note(at, format!("server {}: {}", server.name, server.role));
             }
         }
@@ -151,7 +189,10 @@ impl Board {
             3 => (member.name, (Severity::Unknown, "left", member.addr)),
             _ => (member.name, (Severity::Critical, "failed", member.addr)),
         };
-        for change in self.members.update(polled.map(|members| members.into_iter().map(row).collect())) {
+        for change in self
+            .members
+            .update(polled.map(|members| members.into_iter().map(row).collect()))
+        {
             self.note(now, format!("member {change}"));
         }
     }
@@ -163,89 +204,192 @@ impl Board {
                 (0, _) => (Severity::Warning, "warning"),
                 _ => (Severity::Critical, "critical"),
             };
-            let (instances, checks) = (service.instance_count, service.checks_passing + service.checks_warning + service.checks_critical);
-            (service.name, (severity, status, format!("{instances} registered, {}/{checks} checks pass", service.checks_passing)))
+            let (instances, checks) = (
+                service.instance_count,
+                service.checks_passing + service.checks_warning + service.checks_critical,
+            );
+            (
+                service.name,
+                (
+                    severity,
+                    status,
+                    format!(
+                        "{instances} registered, {}/{checks} checks pass",
+                        service.checks_passing
+                    ),
+                ),
+            )
         };
-        for change in self.services.update(polled.map(|services| services.into_iter().map(row).collect())) {
+        for change in self
+            .services
+            .update(polled.map(|services| services.into_iter().map(row).collect()))
+        {
             self.note(now, format!("service {change}"));
         }
     }
 
     pub fn frame(&self, now: Timestamp) -> TopFrame {
-        let servers = self.diagnosis.as_ref().map_or(&[][..], |diagnosis| &diagnosis.servers);
+        let servers = self
+            .diagnosis
+            .as_ref()
+            .map_or(&[][..], |diagnosis| &diagnosis.servers);
         let health = servers.iter().map(|server| match server.role.as_str() {
             "unreachable" => Severity::Critical,
             "leaderless" => Severity::Warning,
             _ if !server.reachable => Severity::Warning,
             _ => Severity::Ok,
         });
-        let changes =
-            self.changes.iter().rev().map(|(at, change)| (Some(Severity::Ok), format!("{}  {}", clock(*at, now), visible(change))));
+        let changes = self.changes.iter().rev().map(|(at, change)| {
+            (
+                Some(Severity::Ok),
+                format!("{}  {}", clock(*at, now), visible(change)),
+            )
+        });
         let panels = [
-            Panel { title: format!("{} at {} UTC", visible(&self.agent), clock(now, now)), lines: self.summary(now), more: 0 },
-            Panel { title: "Servers".to_owned(), lines: coloured(&server_table(servers), health), more: 0 },
+            Panel {
+                title: format!("{} at {} UTC", visible(&self.agent), clock(now, now)),
+                lines: self.summary(now),
+                more: 0,
+            },
+            Panel {
+                title: "Servers".to_owned(),
+                lines: coloured(&server_table(servers), health),
+                more: 0,
+            },
             self.members.panel("Members", "Address"),
             self.services.panel("Services", "Instances"),
-            Panel { title: "Recent changes".to_owned(), lines: changes.collect(), more: 0 },
+            Panel {
+                title: "Recent changes".to_owned(),
+                lines: changes.collect(),
+                more: 0,
+            },
         ];
-        TopFrame { panels, is_outdated: self.lost.is_some() }
+        TopFrame {
+            panels,
+            is_outdated: self.lost.is_some(),
+        }
     }
 
     fn summary(&self, now: Timestamp) -> Vec<(Option<Severity>, String)> {
         let lines = match (&self.lost, &self.diagnosis) {
             (Some((since, why)), _) => vec![
-                (Severity::Critical, format!("Lost the agent at {}; retrying. This is the last known state.", clock(*since, now))),
+                (
+                    Severity::Critical,
+                    format!(
+                        "Lost the agent at {}; retrying. This is the last known state.",
+                        clock(*since, now)
+                    ),
+                ),
                 (Severity::Critical, why.clone()),
             ],
             (None, None) => vec![(Severity::Unknown, "Waiting for the agent.".to_owned())],
             (None, Some(diagnosis)) => {
-                let [commits, reads, dns] =
-                    std::array::from_fn(|at| self.rates.map_or("-".to_owned(), |rates| format!("{:.0}", rates[at])));
-                let blocking = loads(diagnosis).values().map(|load| load.blocking_queries).reduce(|sum, one| sum + one);
+                let [commits, reads, dns] = std::array::from_fn(|at| {
+                    self.rates
+                        .map_or("-".to_owned(), |rates| format!("{:.0}", rates[at]))
+                });
+                let blocking = loads(diagnosis)
+                    .values()
+                    .map(|load| load.blocking_queries)
+                    .reduce(|sum, one| sum + one);
                 let blocking = blocking.map_or("-".to_owned(), |count| count.to_string());
-                let load = format!("commits/s {commits}   reads/s {reads}   DNS queries/s {dns}   blocking queries {blocking}");
-                let gap = diagnosis.not_asked.first().map(|source| (Severity::Unknown, format!("Not checked: {source}.")));
-                [(diagnosis.status, diagnosis.verdict.clone()), (Severity::Ok, load)].into_iter().chain(gap).collect()
+                let load = format!(
+                    "commits/s {commits}   reads/s {reads}   DNS queries/s {dns}   blocking queries {blocking}"
+                );
+                let gap = diagnosis
+                    .not_asked
+                    .first()
+                    .map(|source| (Severity::Unknown, format!("Not checked: {source}.")));
+                [
+                    (diagnosis.status, diagnosis.verdict.clone()),
+                    (Severity::Ok, load),
+                ]
+                .into_iter()
+                .chain(gap)
+                .collect()
             }
         };
-        lines.into_iter().map(|(severity, line)| (Some(severity), visible(&line).into_owned())).collect()
+        lines
+            .into_iter()
+            .map(|(severity, line)| (Some(severity), visible(&line).into_owned()))
+            .collect()
     }
 }
 
 fn coloured(table: &str, rows: impl Iterator<Item = Severity>) -> Vec<(Option<Severity>, String)> {
-    [None].into_iter().chain(rows.map(Some)).zip(table.lines().map(str::to_owned)).collect()
+    [None]
+        .into_iter()
+        .chain(rows.map(Some))
+        .zip(table.lines().map(str::to_owned))
+        .collect()
 }
 
 impl StatusList {
     /// Returns what has changed.
     fn update(&mut self, polled: Result<StatusRows, String>) -> Vec<String> {
         self.error = polled.as_ref().err().cloned();
-        let (Some(old), Some(new)) = (polled.ok().and_then(|new| self.rows.replace(new)), &self.rows) else { return Vec::new() };
+        let (Some(old), Some(new)) = (
+            polled.ok().and_then(|new| self.rows.replace(new)),
+            &self.rows,
+        ) else {
+            return Vec::new();
+        };
         let changed = new
             .iter()
             .filter(|(name, row)| old.get(*name) != Some(row))
             .map(|(name, (_, status, details))| format!("{name}: {status} ({details})"));
-        changed.chain(old.keys().filter(|name| !new.contains_key(*name)).map(|name| format!("{name}: removed"))).take(MAX_ROWS).collect()
+        changed
+            .chain(
+                old.keys()
+                    .filter(|name| !new.contains_key(*name))
+                    .map(|name| format!("{name}: removed")),
+            )
+            .take(MAX_ROWS)
+            .collect()
     }
 
     fn panel(&self, title: &str, details: &str) -> Panel {
         let mut rows: Vec<_> = self.rows.iter().flatten().collect();
         rows.sort_by_key(|(_, (severity, status, _))| (Reverse(*severity), *status));
-        let counts: Vec<_> =
-            rows.chunk_by(|one, other| one.1.1 == other.1.1).map(|same| format!("{} {}", same.len(), same[0].1.1)).collect();
+        let counts: Vec<_> = rows
+            .chunk_by(|one, other| one.1.1 == other.1.1)
+            .map(|same| format!("{} {}", same.len(), same[0].1.1))
+            .collect();
         let cells = rows
             .iter()
             .take(MAX_ROWS)
-            .map(|(name, (_, status, details))| [(*status).to_owned(), name.chars().take(MAX_NAME_CHARS).collect(), details.clone()]);
-        let text = table(&[header(["Status", "Name", details])].into_iter().chain(cells).collect::<Vec<_>>());
-        let error = self.error.iter().map(|error| (Some(Severity::Critical), format!("Not updated: {}", visible(error))));
+            .map(|(name, (_, status, details))| {
+                [
+                    (*status).to_owned(),
+                    name.chars().take(MAX_NAME_CHARS).collect(),
+                    details.clone(),
+                ]
+            });
+        let text = table(
+            &[header(["Status", "Name", details])]
+                .into_iter()
+                .chain(cells)
+                .collect::<Vec<_>>(),
+        );
+        let error = self.error.iter().map(|error| {
+            (
+                Some(Severity::Critical),
+                format!("Not updated: {}", visible(error)),
+            )
+        });
         let state = match &self.rows {
             None => "unknown".to_owned(),
             Some(_) if rows.is_empty() => "none that the token may read".to_owned(),
             Some(_) => counts.join(", "),
         };
-        let lines = error.chain(coloured(&text, rows.iter().map(|(_, row)| row.0))).collect();
-        Panel { title: format!("{title}: {state}"), lines, more: rows.len().saturating_sub(MAX_ROWS) }
+        let lines = error
+            .chain(coloured(&text, rows.iter().map(|(_, row)| row.0)))
+            .collect();
+        Panel {
+            title: format!("{title}: {state}"),
+            lines,
+            more: rows.len().saturating_sub(MAX_ROWS),
+        }
     }
 }
 
@@ -257,16 +401,29 @@ mod tests {
     fn sample(counters: [(u64, u64); 2]) -> Diagnosis {
         let server = |(id, (clock_millis, reads)): (usize, _)| ServerSummary {
             id: id.to_string(),
-            load: Some(LoadCounters { clock_millis, reads, ..LoadCounters::default() }),
+            load: Some(LoadCounters {
+                clock_millis,
+                reads,
+                ..LoadCounters::default()
+            }),
             ..ServerSummary::default()
         };
-        Diagnosis { servers: counters.into_iter().enumerate().map(server).collect(), ..Diagnosis::default() }
+        Diagnosis {
+            servers: counters.into_iter().enumerate().map(server).collect(),
+            ..Diagnosis::default()
+        }
     }
 
     #[test]
     fn rates_use_each_servers_clock_and_skip_one_that_has_restarted() {
         let before = sample([(1_000, 10), (9_000, 500)]);
-        assert_eq!(rates(&before, &sample([(3_000, 30), (9_500, 550)])), Some([0.0, 110.0, 0.0]));
-        assert_eq!(rates(&before, &sample([(3_000, 30), (9_500, 2)])), Some([0.0, 10.0, 0.0]));
+        assert_eq!(
+            rates(&before, &sample([(3_000, 30), (9_500, 550)])),
+            Some([0.0, 110.0, 0.0])
+        );
+        assert_eq!(
+            rates(&before, &sample([(3_000, 30), (9_500, 2)])),
+            Some([0.0, 10.0, 0.0])
+        );
     }
 }

@@ -21,7 +21,12 @@ use serde_json::Value;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-const INTERVAL: FlagSpec = value("interval", "duration", "Time between updates, from 100ms to 1m.").or("1s");
+const INTERVAL: FlagSpec = value(
+    "interval",
+    "duration",
+    "Time between updates, from 100ms to 1m.",
+)
+.or("1s");
 /// The agent waits for silent servers for up to 4.2 s.
 const AGENT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after a list is this many times as long as the list took, so that a large cluster is not kept busy.
@@ -48,19 +53,37 @@ struct Poller {
 
 fn run(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
-    let interval = call.args.duration("interval")?.unwrap_or(Duration::from_secs(1));
+    let interval = call
+        .args
+        .duration("interval")?
+        .unwrap_or(Duration::from_secs(1));
     if !(100..=60_000).contains(&interval.as_millis()) {
-        return Err(format!("invalid value {interval:?} for flag -interval: must be from 100ms to 1m"));
+        return Err(format!(
+            "invalid value {interval:?} for flag -interval: must be from 100ms to 1m"
+        ));
     }
     let agent = call.client()?.remote(&call.args);
-    let poller = Arc::new(Poller { board: Mutex::new(Board::new(agent.to_string())), agent, interval });
+    let poller = Arc::new(Poller {
+        board: Mutex::new(Board::new(agent.to_string())),
+        agent,
+        interval,
+    });
     Tokio::block_on(async {
         if !call.env.stdout_is_terminal() {
-            return poller.one_frame().await.map(Report::text).map_err(|why| format!("Error: {}", visible(&why)));
+            return poller
+                .one_frame()
+                .await
+                .map(Report::text)
+                .map_err(|why| format!("Error: {}", visible(&why)));
         }
         let (mut interrupted, polling) = (Tokio::spawn(termination()?), poller.clone());
         drop(Tokio::spawn(async move { polling.follow().await }));
-        let next = || (&mut interrupted).now_or_never().is_none().then(|| poller.board().frame(Tokio::wall()));
+        let next = || {
+            (&mut interrupted)
+                .now_or_never()
+                .is_none()
+                .then(|| poller.board().frame(Tokio::wall()))
+        };
         screen::show(call.env.var("NO_COLOR").is_none(), next)
             .map(|()| Report::default())
             .map_err(|error| format!("Error using the terminal: {error}"))
@@ -74,16 +97,40 @@ impl Poller {
 
     /// Lists may be long and links slow, so they get the time of a blocking query.
     async fn fetch<T: DeserializeOwned>(&self, path: &str, flag: &str) -> Result<T, String> {
-        let asked = self.agent.wait("GET", path, QueryParams::default().with(flag, true), Vec::new(), Duration::from_secs(110)).await;
+        let asked = self
+            .agent
+            .wait(
+                "GET",
+                path,
+                QueryParams::default().with(flag, true),
+                Vec::new(),
+                Duration::from_secs(110),
+            )
+            .await;
         asked
             .map_err(|error| error.to_string())
-            .and_then(|response| if response.status == 404 { Err(NO_ROUTE.to_owned()) } else { decoded(&response.body) })
+            .and_then(|response| {
+                if response.status == 404 {
+                    Err(NO_ROUTE.to_owned())
+                } else {
+                    decoded(&response.body)
+                }
+            })
     }
 
     async fn poll_servers(&self) -> Result<(), String> {
-        let late = |_| Err(format!("no answer from {} within {AGENT_TIMEOUT:?}", self.agent));
-        let diagnosis = timeout::<Tokio, _>(AGENT_TIMEOUT, self.fetch("/v1/explain/leader", "quick")).await.unwrap_or_else(late);
-        self.board().update_servers(Tokio::wall(), diagnosis.clone());
+        let late = |_| {
+            Err(format!(
+                "no answer from {} within {AGENT_TIMEOUT:?}",
+                self.agent
+            ))
+        };
+        let diagnosis =
+            timeout::<Tokio, _>(AGENT_TIMEOUT, self.fetch("/v1/explain/leader", "quick"))
+                .await
+                .unwrap_or_else(late);
+        self.board()
+            .update_servers(Tokio::wall(), diagnosis.clone());
         diagnosis.map(drop)
     }
 
@@ -100,12 +147,25 @@ impl Poller {
     /// Adds when the checks that do not pass now began to fail.
     async fn recall_changes(&self) {
         self.poll_services().await;
-        let paths: Vec<_> = self.board().unhealthy().take(MAX_HISTORIES).map(|name| format!("/v1/health/history/{}", path(name))).collect();
-        let histories = join_all(paths.iter().map(|path| self.fetch::<Vec<Value>>(path, "stale")).collect::<Vec<_>>()).await;
+        let paths: Vec<_> = self
+            .board()
+            .unhealthy()
+            .take(MAX_HISTORIES)
+            .map(|name| format!("/v1/health/history/{}", path(name)))
+            .collect();
+        let histories = join_all(
+            paths
+                .iter()
+                .map(|path| self.fetch::<Vec<Value>>(path, "stale"))
+                .collect::<Vec<_>>(),
+        )
+        .await;
         for check in histories.into_iter().flatten().flatten() {
-            let [since, id, node, status] = ["Since", "CheckID", "Node", "Status"].map(|field| check[field].as_str().unwrap_or_default());
+            let [since, id, node, status] = ["Since", "CheckID", "Node", "Status"]
+                .map(|field| check[field].as_str().unwrap_or_default());
             if let Some(at) = Timestamp::parse_rfc3339(since).filter(|_| status != "passing") {
-                self.board().note(at, format!("check {id} on {node}: {status}"));
+                self.board()
+                    .note(at, format!("check {id} on {node}: {status}"));
             }
         }
     }
@@ -135,7 +195,12 @@ impl Poller {
         loop {
             let began = Tokio::now();
             poll().await;
-            sleep::<Tokio>((Tokio::now().since(began) * pause_factor).min(MAX_PAUSE).max(self.interval)).await;
+            sleep::<Tokio>(
+                (Tokio::now().since(began) * pause_factor)
+                    .min(MAX_PAUSE)
+                    .max(self.interval),
+            )
+            .await;
         }
     }
 }

@@ -26,30 +26,59 @@ pub(super) struct CheckDefaults {
 }
 
 /// Parses a check's initial status.
-pub(super) fn status(fields: &Fields<'_>, refusal: &str) -> Result<Option<CheckStatus>, DefinitionError> {
+pub(super) fn status(
+    fields: &Fields<'_>,
+    refusal: &str,
+) -> Result<Option<CheckStatus>, DefinitionError> {
     let word = fields.text("Status")?;
     if word.is_empty() {
         return Ok(None);
     }
-    CheckStatus::parse(&word).map(Some).ok_or_else(|| fields.broken("Status", refusal))
+    CheckStatus::parse(&word)
+        .map(Some)
+        .ok_or_else(|| fields.broken("Status", refusal))
 }
 
 /// Reads a check whose id and name have been chosen.
-pub(super) fn read(fields: &Fields<'_>, defaults: CheckDefaults, initial: Option<CheckStatus>) -> Result<CheckDefinition, DefinitionError> {
-    let given = Timing { interval: fields.span("Interval")?, ttl: fields.span("TTL")? };
-    let unless_given = |given: Duration, default: Duration| if given.is_zero() { default } else { given };
-    let timing = Timing { interval: unless_given(given.interval, defaults.interval), ttl: given.ttl };
-    let timeout = Some(fields.span("Timeout")?).filter(|timeout| !timeout.is_zero()).or(defaults.timeout);
+pub(super) fn read(
+    fields: &Fields<'_>,
+    defaults: CheckDefaults,
+    initial: Option<CheckStatus>,
+) -> Result<CheckDefinition, DefinitionError> {
+    let given = Timing {
+        interval: fields.span("Interval")?,
+        ttl: fields.span("TTL")?,
+    };
+    let unless_given =
+        |given: Duration, default: Duration| if given.is_zero() { default } else { given };
+    let timing = Timing {
+        interval: unless_given(given.interval, defaults.interval),
+        ttl: given.ttl,
+    };
+    let timeout = Some(fields.span("Timeout")?)
+        .filter(|timeout| !timeout.is_zero())
+        .or(defaults.timeout);
     let kinds = ProbeFields::read(fields)?;
     kinds.check_rules(fields, timing, defaults.position)?;
     let output_limit = output_limit(fields)?;
     let thresholds = thresholds(fields)?;
-    let whole = CheckDefaults { interval: timing.interval, timeout, ..defaults.clone() };
+    let whole = CheckDefaults {
+        interval: timing.interval,
+        timeout,
+        ..defaults.clone()
+    };
     let probe = match kinds.ours {
         None => probe::read(fields, kinds, timing)?,
         Some(ours) => match native::read(fields, ours)? {
             Some(native) => native,
-            None => Probe::Tree(tree(fields, &whole, &mut TreeBound { depth: 0, leaves: 0 })?),
+            None => Probe::Tree(tree(
+                fields,
+                &whole,
+                &mut TreeBound {
+                    depth: 0,
+                    leaves: 0,
+                },
+            )?),
         },
     };
     let is_run = !matches!(probe, Probe::Ttl { .. } | Probe::Alias { .. });
@@ -60,10 +89,15 @@ pub(super) fn read(fields: &Fields<'_>, defaults: CheckDefaults, initial: Option
         service_id: defaults.service_id,
         initial,
         probe,
-        interval: if is_run { timing.interval } else { Duration::ZERO },
+        interval: if is_run {
+            timing.interval
+        } else {
+            Duration::ZERO
+        },
         timeout,
         thresholds,
-        deregister_after: Some(fields.span("DeregisterCriticalServiceAfter")?).filter(|after| !after.is_zero()),
+        deregister_after: Some(fields.span("DeregisterCriticalServiceAfter")?)
+            .filter(|after| !after.is_zero()),
         output_limit,
         token: String::new(),
     })
@@ -80,11 +114,19 @@ fn output_limit(fields: &Fields<'_>) -> Result<Option<usize>, DefinitionError> {
 fn thresholds(fields: &Fields<'_>) -> Result<Thresholds, DefinitionError> {
     let thresholds = Thresholds {
         success_before_passing: fields.count("SuccessBeforePassing")?.unwrap_or(0),
-        failures_before_warning: fields.count("FailuresBeforeWarning")?.filter(|count| *count > 0),
+        failures_before_warning: fields
+            .count("FailuresBeforeWarning")?
+            .filter(|count| *count > 0),
         failures_before_critical: fields.count("FailuresBeforeCritical")?.unwrap_or(0),
     };
-    if thresholds.failures_before_warning.is_some_and(|warning| warning > thresholds.failures_before_critical) {
-        return Err(fields.broken("FailuresBeforeWarning", "FailuresBeforeWarning can't be higher than FailuresBeforeCritical"));
+    if thresholds
+        .failures_before_warning
+        .is_some_and(|warning| warning > thresholds.failures_before_critical)
+    {
+        return Err(fields.broken(
+            "FailuresBeforeWarning",
+            "FailuresBeforeWarning can't be higher than FailuresBeforeCritical",
+        ));
     }
     Ok(thresholds)
 }
@@ -96,17 +138,31 @@ struct TreeBound {
 }
 
 /// Reads `All` or `Any`, whichever is given, with its branches.
-fn tree(fields: &Fields<'_>, defaults: &CheckDefaults, bound: &mut TreeBound) -> Result<ProbeTree, DefinitionError> {
-    let (field, join): (_, fn(Vec<ProbeTree>) -> ProbeTree) =
-        if is_given(fields, "All") { ("All", ProbeTree::All) } else { ("Any", ProbeTree::Any) };
+fn tree(
+    fields: &Fields<'_>,
+    defaults: &CheckDefaults,
+    bound: &mut TreeBound,
+) -> Result<ProbeTree, DefinitionError> {
+    let (field, join): (_, fn(Vec<ProbeTree>) -> ProbeTree) = if is_given(fields, "All") {
+        ("All", ProbeTree::All)
+    } else {
+        ("Any", ProbeTree::Any)
+    };
     if bound.depth == DEEPEST_TREE {
-        return Err(fields.broken(field, format!("a tree of checks must not nest deeper than {DEEPEST_TREE} levels")));
+        return Err(fields.broken(
+            field,
+            format!("a tree of checks must not nest deeper than {DEEPEST_TREE} levels"),
+        ));
     }
     bound.depth += 1;
     let mut branches = Vec::new();
     for (at, (value, path)) in fields.objects(field)?.into_iter().enumerate() {
         let branch = Fields::open(value, &field_names::BRANCH, fields.dialect, path)?;
-        let defaults = CheckDefaults { id: format!("{}/{}", defaults.id, at + 1), position: CheckPosition::Leaf, ..defaults.clone() };
+        let defaults = CheckDefaults {
+            id: format!("{}/{}", defaults.id, at + 1),
+            position: CheckPosition::Leaf,
+            ..defaults.clone()
+        };
         branches.push(branch_of(&branch, defaults, bound)?);
     }
     bound.depth -= 1;
@@ -116,32 +172,58 @@ fn tree(fields: &Fields<'_>, defaults: &CheckDefaults, bound: &mut TreeBound) ->
     Ok(join(branches))
 }
 
-fn branch_of(fields: &Fields<'_>, defaults: CheckDefaults, bound: &mut TreeBound) -> Result<ProbeTree, DefinitionError> {
+fn branch_of(
+    fields: &Fields<'_>,
+    defaults: CheckDefaults,
+    bound: &mut TreeBound,
+) -> Result<ProbeTree, DefinitionError> {
     if is_given(fields, "All") || is_given(fields, "Any") {
         ProbeFields::read(fields)?.check_rules(
             fields,
-            Timing { interval: defaults.interval, ttl: fields.span("TTL")? },
+            Timing {
+                interval: defaults.interval,
+                ttl: fields.span("TTL")?,
+            },
             CheckPosition::Leaf,
         )?;
         return tree(fields, &defaults, bound);
     }
     bound.leaves += 1;
     if bound.leaves > MAX_LEAVES {
-        return Err(DefinitionError::rule(fields.path.clone(), format!("a tree must not have more than {MAX_LEAVES} checks")));
+        return Err(DefinitionError::rule(
+            fields.path.clone(),
+            format!("a tree must not have more than {MAX_LEAVES} checks"),
+        ));
     }
     if !fields.span("DeregisterCriticalServiceAfter")?.is_zero() {
-        return Err(fields.broken("DeregisterCriticalServiceAfter", "belongs to the tree as a whole"));
+        return Err(fields.broken(
+            "DeregisterCriticalServiceAfter",
+            "belongs to the tree as a whole",
+        ));
     }
-    let name = Some(fields.text("Name")?).filter(|name| !name.is_empty()).unwrap_or_else(|| defaults.id.clone());
-    let initial = status(fields, "Status for checks must 'passing', 'warning', 'critical'")?;
-    read(fields, CheckDefaults { name, ..defaults }, initial).map(|leaf| ProbeTree::Leaf(Box::new(leaf)))
+    let name = Some(fields.text("Name")?)
+        .filter(|name| !name.is_empty())
+        .unwrap_or_else(|| defaults.id.clone());
+    let initial = status(
+        fields,
+        "Status for checks must 'passing', 'warning', 'critical'",
+    )?;
+    read(fields, CheckDefaults { name, ..defaults }, initial)
+        .map(|leaf| ProbeTree::Leaf(Box::new(leaf)))
 }
 
 /// Reads a standalone check: `ID` (default: the name), `Name`, `ServiceID`.
-pub(super) fn standalone(value: &DefinitionValue, dialect: Dialect) -> Result<CheckDefinition, DefinitionError> {
+pub(super) fn standalone(
+    value: &DefinitionValue,
+    dialect: Dialect,
+) -> Result<CheckDefinition, DefinitionError> {
     let fields = Fields::open(value, &field_names::CHECK, dialect, String::new())?;
     super::refuse_enterprise(&fields)?;
-    let (id, name, token) = (fields.text("ID")?, fields.text("Name")?, fields.text("Token")?);
+    let (id, name, token) = (
+        fields.text("ID")?,
+        fields.text("Name")?,
+        fields.text("Token")?,
+    );
     if name.is_empty() {
         return Err(fields.broken("Name", "Missing check name"));
     }
@@ -156,14 +238,24 @@ pub(super) fn standalone(value: &DefinitionValue, dialect: Dialect) -> Result<Ch
         timeout: None,
     };
     let check = read(&fields, defaults, initial).map_err(as_invalid_check)?;
-    Ok(CheckDefinition { token: if dialect == Dialect::File { token } else { String::new() }, ..check })
+    Ok(CheckDefinition {
+        token: if dialect == Dialect::File {
+            token
+        } else {
+            String::new()
+        },
+        ..check
+    })
 }
 
 /// Adds Consul's prefix to a check's validation error.
 pub(super) fn as_invalid_check(error: DefinitionError) -> DefinitionError {
     match error.mistake {
         super::MistakeKind::Unreadable | super::MistakeKind::UnknownKey => error,
-        super::MistakeKind::Rule => DefinitionError { text: format!("Invalid check: {}", error.text), ..error },
+        super::MistakeKind::Rule => DefinitionError {
+            text: format!("Invalid check: {}", error.text),
+            ..error
+        },
     }
 }
 

@@ -26,13 +26,20 @@ pub struct DefinitionError {
 
 impl DefinitionError {
     pub(super) fn unreadable(field: impl Into<String>, text: impl Into<String>) -> DefinitionError {
-        DefinitionError { mistake: MistakeKind::Unreadable, field: field.into(), text: text.into() }
+        DefinitionError {
+            mistake: MistakeKind::Unreadable,
+            field: field.into(),
+            text: text.into(),
+        }
     }
 
     /// Prefixes the field with `path`.
     pub(in crate::config) fn below(self, path: &str) -> DefinitionError {
         let dot = if self.field.is_empty() { "" } else { "." };
-        DefinitionError { field: format!("{path}{dot}{}", self.field), ..self }
+        DefinitionError {
+            field: format!("{path}{dot}{}", self.field),
+            ..self
+        }
     }
 
     /// The message for an HTTP client: Consul's wording, prefixed with the field where that is ambiguous.
@@ -40,12 +47,23 @@ impl DefinitionError {
     /// A registration may have five durations, and `time: missing unit in duration "5"` alone fits each.
     pub fn named(&self) -> String {
         let name = self.field.rsplit('.').next().unwrap_or_default();
-        let is_named = self.text.to_ascii_lowercase().contains(&name.to_ascii_lowercase());
-        if is_named { self.text.clone() } else { format!("{}: {}", self.field, self.text) }
+        let is_named = self
+            .text
+            .to_ascii_lowercase()
+            .contains(&name.to_ascii_lowercase());
+        if is_named {
+            self.text.clone()
+        } else {
+            format!("{}: {}", self.field, self.text)
+        }
     }
 
     pub(super) fn rule(field: impl Into<String>, text: impl Into<String>) -> DefinitionError {
-        DefinitionError { mistake: MistakeKind::Rule, field: field.into(), text: text.into() }
+        DefinitionError {
+            mistake: MistakeKind::Rule,
+            field: field.into(),
+            text: text.into(),
+        }
     }
 }
 
@@ -54,8 +72,12 @@ impl fmt::Display for DefinitionError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.mistake {
             MistakeKind::UnknownKey => write!(f, "invalid config key {}{}", self.field, self.text),
-            MistakeKind::Unreadable | MistakeKind::Rule if self.field.is_empty() => f.write_str(&self.text),
-            MistakeKind::Unreadable | MistakeKind::Rule => write!(f, "{}: {}", self.field, self.text),
+            MistakeKind::Unreadable | MistakeKind::Rule if self.field.is_empty() => {
+                f.write_str(&self.text)
+            }
+            MistakeKind::Unreadable | MistakeKind::Rule => {
+                write!(f, "{}: {}", self.field, self.text)
+            }
         }
     }
 }

@@ -4,7 +4,10 @@
 
 use super::fields::{FieldSpec, ObjectShape, aliased, field};
 
-pub(super) static SERVICE: ObjectShape = ObjectShape { name: "ServiceDefinition", fields: &[SERVICE_FIELDS, ENTERPRISE_FIELDS] };
+pub(super) static SERVICE: ObjectShape = ObjectShape {
+    name: "ServiceDefinition",
+    fields: &[SERVICE_FIELDS, ENTERPRISE_FIELDS],
+};
 
 const SERVICE_FIELDS: &[FieldSpec] = &[
     field("ID", "id"),
@@ -16,7 +19,11 @@ const SERVICE_FIELDS: &[FieldSpec] = &[
     aliased("TaggedAddresses", "tagged_addresses", &["tagged_addresses"]),
     field("Meta", "meta"),
     field("Weights", "weights"),
-    aliased("EnableTagOverride", "enable_tag_override", &["enable_tag_override"]),
+    aliased(
+        "EnableTagOverride",
+        "enable_tag_override",
+        &["enable_tag_override"],
+    ),
     field("Check", "check"),
     field("Checks", "checks"),
     field("Kind", "kind"),
@@ -28,29 +35,52 @@ const SERVICE_FIELDS: &[FieldSpec] = &[
 ];
 
 /// Enterprise-only fields. Only `default` and the empty string are accepted.
-const ENTERPRISE_FIELDS: &[FieldSpec] = &[field("Namespace", "namespace"), field("Partition", "partition")];
+const ENTERPRISE_FIELDS: &[FieldSpec] = &[
+    field("Namespace", "namespace"),
+    field("Partition", "partition"),
+];
 
-pub(super) static WEIGHTS: ObjectShape =
-    ObjectShape { name: "Weights", fields: &[&[field("Passing", "passing"), field("Warning", "warning")]] };
+pub(super) static WEIGHTS: ObjectShape = ObjectShape {
+    name: "Weights",
+    fields: &[&[field("Passing", "passing"), field("Warning", "warning")]],
+};
 
-pub(super) static ADDRESS: ObjectShape =
-    ObjectShape { name: "ServiceAddress", fields: &[&[field("Address", "address"), field("Port", "port")]] };
+pub(super) static ADDRESS: ObjectShape = ObjectShape {
+    name: "ServiceAddress",
+    fields: &[&[field("Address", "address"), field("Port", "port")]],
+};
 
-pub(super) static NAMED_PORT: ObjectShape =
-    ObjectShape { name: "ServicePort", fields: &[&[field("Name", "name"), field("Port", "port"), field("Default", "default")]] };
+pub(super) static NAMED_PORT: ObjectShape = ObjectShape {
+    name: "ServicePort",
+    fields: &[&[
+        field("Name", "name"),
+        field("Port", "port"),
+        field("Default", "default"),
+    ]],
+};
 
-pub(super) static LOCALITY: ObjectShape = ObjectShape { name: "Locality", fields: &[&[field("Region", "region"), field("Zone", "zone")]] };
+pub(super) static LOCALITY: ObjectShape = ObjectShape {
+    name: "Locality",
+    fields: &[&[field("Region", "region"), field("Zone", "zone")]],
+};
 
 pub(super) static CONNECT: ObjectShape = ObjectShape {
     name: "ServiceConnect",
-    fields: &[&[field("Native", "native"), aliased("SidecarService", "sidecar_service", &["sidecar_service"])]],
+    fields: &[&[
+        field("Native", "native"),
+        aliased("SidecarService", "sidecar_service", &["sidecar_service"]),
+    ]],
 };
 
 /// A check inside a service.
 pub(super) static CHECK_OF_SERVICE: ObjectShape = ObjectShape {
     name: "CheckType",
     fields: &[
-        &[aliased("CheckID", "id", &["id"]), field("ProxyHTTP", "proxy_http"), field("ProxyGRPC", "proxy_grpc")],
+        &[
+            aliased("CheckID", "id", &["id"]),
+            field("ProxyHTTP", "proxy_http"),
+            field("ProxyGRPC", "proxy_grpc"),
+        ],
         OF_ANOTHER_PLACE,
         CHECK_FIELDS,
         PROBE_FIELDS,
@@ -59,19 +89,31 @@ pub(super) static CHECK_OF_SERVICE: ObjectShape = ObjectShape {
 
 /// A standalone check's field, which some clients send for every check. Ignored inside a service, since the check
 /// belongs to that service.
-const OF_ANOTHER_PLACE: &[FieldSpec] = &[aliased("ServiceID", "service_id", &["service_id"]), field("Token", "token")];
+const OF_ANOTHER_PLACE: &[FieldSpec] = &[
+    aliased("ServiceID", "service_id", &["service_id"]),
+    field("Token", "token"),
+];
 
 /// A check inside a service in a file, where its ID has two spellings.
 pub(super) static CHECK_OF_SERVICE_IN_FILE: ObjectShape = ObjectShape {
     name: "CheckType",
-    fields: &[&[aliased("CheckID", "id", &["check_id", "checkid"])], OF_ANOTHER_PLACE, CHECK_FIELDS, PROBE_FIELDS],
+    fields: &[
+        &[aliased("CheckID", "id", &["check_id", "checkid"])],
+        OF_ANOTHER_PLACE,
+        CHECK_FIELDS,
+        PROBE_FIELDS,
+    ],
 };
 
 /// A standalone check.
 pub(super) static CHECK: ObjectShape = ObjectShape {
     name: "CheckDefinition",
     fields: &[
-        &[field("ID", "id"), aliased("ServiceID", "service_id", &["service_id"]), field("Token", "token")],
+        &[
+            field("ID", "id"),
+            aliased("ServiceID", "service_id", &["service_id"]),
+            field("Token", "token"),
+        ],
         CHECK_FIELDS,
         PROBE_FIELDS,
         ENTERPRISE_FIELDS,
@@ -79,7 +121,10 @@ pub(super) static CHECK: ObjectShape = ObjectShape {
 };
 
 /// A branch of a tree.
-pub(super) static BRANCH: ObjectShape = ObjectShape { name: "CheckType", fields: &[CHECK_FIELDS, PROBE_FIELDS] };
+pub(super) static BRANCH: ObjectShape = ObjectShape {
+    name: "CheckType",
+    fields: &[CHECK_FIELDS, PROBE_FIELDS],
+};
 
 const CHECK_FIELDS: &[FieldSpec] = &[
     field("Name", "name"),
@@ -90,20 +135,32 @@ const CHECK_FIELDS: &[FieldSpec] = &[
     field("SuccessBeforePassing", "success_before_passing"),
     field("FailuresBeforeWarning", "failures_before_warning"),
     field("FailuresBeforeCritical", "failures_before_critical"),
-    aliased("DeregisterCriticalServiceAfter", "deregister_critical_service_after", &["deregister_critical_service_after"]),
+    aliased(
+        "DeregisterCriticalServiceAfter",
+        "deregister_critical_service_after",
+        &["deregister_critical_service_after"],
+    ),
     field("OutputMaxSize", "output_max_size"),
 ];
 
 const PROBE_FIELDS: &[FieldSpec] = &[
     field("TTL", "ttl"),
     aliased("ScriptArgs", "args", &["args", "script_args", "scriptargs"]),
-    aliased("DockerContainerID", "docker_container_id", &["docker_container_id"]),
+    aliased(
+        "DockerContainerID",
+        "docker_container_id",
+        &["docker_container_id"],
+    ),
     field("Shell", "shell"),
     field("HTTP", "http"),
     field("Method", "method"),
     field("Header", "header"),
     field("Body", "body"),
-    aliased("DisableRedirects", "disable_redirects", &["disable_redirects"]),
+    aliased(
+        "DisableRedirects",
+        "disable_redirects",
+        &["disable_redirects"],
+    ),
     field("HTTPBody", "http_body"),
     field("HTTPStatus", "http_status"),
     field("TCP", "tcp"),
@@ -145,22 +202,43 @@ pub(super) static DATABASE: ObjectShape = ObjectShape {
 /// The parameters of Redis checks.
 pub(super) static REDIS: ObjectShape = ObjectShape {
     name: "RedisCheck",
-    fields: &[ADDRESS_FIELD, &[field("User", "user"), field("Password", "password"), field("Role", "role")]],
+    fields: &[
+        ADDRESS_FIELD,
+        &[
+            field("User", "user"),
+            field("Password", "password"),
+            field("Role", "role"),
+        ],
+    ],
 };
 
 /// The parameters of DNS checks.
-pub(super) static DNS: ObjectShape =
-    ObjectShape { name: "DNSCheck", fields: &[ADDRESS_FIELD, &[field("Name", "name"), field("Type", "type")]] };
+pub(super) static DNS: ObjectShape = ObjectShape {
+    name: "DNSCheck",
+    fields: &[
+        ADDRESS_FIELD,
+        &[field("Name", "name"), field("Type", "type")],
+    ],
+};
 
 /// The parameters of SMTP checks.
-pub(super) static SMTP: ObjectShape =
-    ObjectShape { name: "SMTPCheck", fields: &[ADDRESS_FIELD, &[field("From", "from"), field("Helo", "helo")]] };
+pub(super) static SMTP: ObjectShape = ObjectShape {
+    name: "SMTPCheck",
+    fields: &[
+        ADDRESS_FIELD,
+        &[field("From", "from"), field("Helo", "helo")],
+    ],
+};
 
 const ADDRESS_FIELD: &[FieldSpec] = &[field("Address", "address")];
 
 impl ObjectShape {
     /// The names, as files spell them, of all fields but the address.
     pub(super) fn parameters(&self) -> impl Iterator<Item = &'static FieldSpec> {
-        self.fields.iter().copied().flatten().filter(|field| field.name != "Address")
+        self.fields
+            .iter()
+            .copied()
+            .flatten()
+            .filter(|field| field.name != "Address")
     }
 }

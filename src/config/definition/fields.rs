@@ -20,7 +20,13 @@ pub enum Dialect {
 const NUMBERS: [&str; 2] = ["int", "uint64"];
 
 /// Objects that Consul decodes through an anonymous struct, so its errors name only the field.
-const NAMELESS: [&str; 5] = ["ServiceDefinition", "CheckDefinition", "CheckType", "NodeService", "HealthCheckDefinition"];
+const NAMELESS: [&str; 5] = [
+    "ServiceDefinition",
+    "CheckDefinition",
+    "CheckType",
+    "NodeService",
+    "HealthCheckDefinition",
+];
 
 /// Fields removed in Consul 1.0, with their replacements.
 const REPLACED: [(&str, &str); 2] = [("Script", "ScriptArgs"), ("Tag", "Tags")];
@@ -38,17 +44,32 @@ pub(crate) struct FieldSpec {
 
 /// A field whose file spelling is not accepted in requests.
 pub(crate) const fn field(name: &'static str, file: &'static str) -> FieldSpec {
-    FieldSpec { name, file, aliases: &[] }
+    FieldSpec {
+        name,
+        file,
+        aliases: &[],
+    }
 }
 
 /// A field with aliases that are accepted everywhere.
-pub(crate) const fn aliased(name: &'static str, file: &'static str, aliases: &'static [&'static str]) -> FieldSpec {
-    FieldSpec { name, file, aliases }
+pub(crate) const fn aliased(
+    name: &'static str,
+    file: &'static str,
+    aliases: &'static [&'static str],
+) -> FieldSpec {
+    FieldSpec {
+        name,
+        file,
+        aliases,
+    }
 }
 
 impl FieldSpec {
     fn is_called(&self, given: &str, dialect: Dialect) -> bool {
-        let among_aliases = self.aliases.iter().any(|alias| alias.eq_ignore_ascii_case(given));
+        let among_aliases = self
+            .aliases
+            .iter()
+            .any(|alias| alias.eq_ignore_ascii_case(given));
         let spelt = match dialect {
             Dialect::Http => self.name.eq_ignore_ascii_case(given),
             Dialect::File => {
@@ -72,9 +93,21 @@ pub(crate) struct ObjectShape {
 impl ObjectShape {
     /// Drops the fields that this shape does not have, for the few bodies in which Consul ignores unknown fields.
     pub(crate) fn overlook_unknown(&self, value: &DefinitionValue) -> DefinitionValue {
-        let is_known = |name: &str| self.fields.iter().copied().flatten().any(|field| field.is_called(name, Dialect::Http));
+        let is_known = |name: &str| {
+            self.fields
+                .iter()
+                .copied()
+                .flatten()
+                .any(|field| field.is_called(name, Dialect::Http))
+        };
         match value {
-            DefinitionValue::Object(given) => DefinitionValue::Object(given.iter().filter(|(name, _)| is_known(name)).cloned().collect()),
+            DefinitionValue::Object(given) => DefinitionValue::Object(
+                given
+                    .iter()
+                    .filter(|(name, _)| is_known(name))
+                    .cloned()
+                    .collect(),
+            ),
             other => other.clone(),
         }
     }
@@ -98,14 +131,21 @@ impl<'a> Fields<'a> {
         dialect: Dialect,
         path: String,
     ) -> Result<Fields<'a>, DefinitionError> {
-        let mut fields = Fields { dialect, path, shape, found: BTreeMap::new() };
+        let mut fields = Fields {
+            dialect,
+            path,
+            shape,
+            found: BTreeMap::new(),
+        };
         match value {
             DefinitionValue::Null => {}
             DefinitionValue::Object(given) => fields.take_in(given)?,
             // HCL makes a list of a repeated block.
             DefinitionValue::List(blocks) if dialect == Dialect::File && !blocks.is_empty() => {
                 for block in blocks {
-                    let DefinitionValue::Object(given) = block else { return Err(fields.no_object(block)) };
+                    let DefinitionValue::Object(given) = block else {
+                        return Err(fields.no_object(block));
+                    };
                     fields.take_in(given)?;
                 }
             }
@@ -123,7 +163,11 @@ impl<'a> Fields<'a> {
 
     fn no_object(&self, found: &DefinitionValue) -> DefinitionError {
         let text = match self.dialect {
-            Dialect::Http => format!("json: cannot unmarshal {} into Go value of type structs.{}", found.json_kind(), self.shape.name),
+            Dialect::Http => format!(
+                "json: cannot unmarshal {} into Go value of type structs.{}",
+                found.json_kind(),
+                self.shape.name
+            ),
             Dialect::File => format!("must be a block, not {}", found.kind()),
         };
         DefinitionError::unreadable(self.path.clone(), text)
@@ -131,7 +175,13 @@ impl<'a> Fields<'a> {
 
     fn take_in(&mut self, given: &'a [(String, DefinitionValue)]) -> Result<(), DefinitionError> {
         for (name, value) in given {
-            let known = self.shape.fields.iter().copied().flatten().find(|field| field.is_called(name, self.dialect));
+            let known = self
+                .shape
+                .fields
+                .iter()
+                .copied()
+                .flatten()
+                .find(|field| field.is_called(name, self.dialect));
             let known = known.ok_or_else(|| self.unknown(name))?;
             if *value == DefinitionValue::Null {
                 // Do not override a value given under another spelling.
@@ -147,34 +197,73 @@ impl<'a> Fields<'a> {
         let field = self.path_to(name);
         match self.dialect {
             Dialect::Http => {
-                let hint = self.replaced(name).map(|known| format!("; {} does that now", known.name)).unwrap_or_default();
-                DefinitionError::unreadable(field, format!("json: unknown field {}{hint}", crate::model::quote(name)))
+                let hint = self
+                    .replaced(name)
+                    .map(|known| format!("; {} does that now", known.name))
+                    .unwrap_or_default();
+                DefinitionError::unreadable(
+                    field,
+                    format!("json: unknown field {}{hint}", crate::model::quote(name)),
+                )
             }
             Dialect::File => {
                 if let Some(known) = self.replaced(name) {
-                    return DefinitionError { mistake: MistakeKind::UnknownKey, field, text: format!("; {} does that now", known.file) };
+                    return DefinitionError {
+                        mistake: MistakeKind::UnknownKey,
+                        field,
+                        text: format!("; {} does that now", known.file),
+                    };
                 }
-                let known = self.shape.fields.iter().copied().flatten().map(|field| field.file);
+                let known = self
+                    .shape
+                    .fields
+                    .iter()
+                    .copied()
+                    .flatten()
+                    .map(|field| field.file);
                 let near = nearest(&name.to_ascii_lowercase(), known);
-                let text = near.map(|near| format!("; did you mean {near}?")).unwrap_or_default();
-                DefinitionError { mistake: MistakeKind::UnknownKey, field, text }
+                let text = near
+                    .map(|near| format!("; did you mean {near}?"))
+                    .unwrap_or_default();
+                DefinitionError {
+                    mistake: MistakeKind::UnknownKey,
+                    field,
+                    text,
+                }
             }
         }
     }
 
     /// The replacement of the legacy field `name`, if this object has it.
     fn replaced(&self, name: &str) -> Option<&'static FieldSpec> {
-        let (_, new) = REPLACED.iter().find(|(old, _)| old.eq_ignore_ascii_case(name))?;
-        self.shape.fields.iter().copied().flatten().find(|field| field.name == *new)
+        let (_, new) = REPLACED
+            .iter()
+            .find(|(old, _)| old.eq_ignore_ascii_case(name))?;
+        self.shape
+            .fields
+            .iter()
+            .copied()
+            .flatten()
+            .find(|field| field.name == *new)
     }
 
     fn path_to(&self, name: &str) -> String {
-        if self.path.is_empty() { name.to_owned() } else { format!("{}.{name}", self.path) }
+        if self.path.is_empty() {
+            name.to_owned()
+        } else {
+            format!("{}.{name}", self.path)
+        }
     }
 
     /// A field's path, as its dialect spells it.
     pub(crate) fn path_of(&self, field: &'static str) -> String {
-        let known = self.shape.fields.iter().copied().flatten().find(|known| known.name == field);
+        let known = self
+            .shape
+            .fields
+            .iter()
+            .copied()
+            .flatten()
+            .find(|known| known.name == field);
         let known = known.unwrap_or_else(|| panic!("{} has no field {field}", self.shape.name));
         self.path_to(match self.dialect {
             Dialect::Http => known.name,
@@ -184,13 +273,26 @@ impl<'a> Fields<'a> {
 
     /// A field's value, if it is given and not null.
     pub(crate) fn given(&self, field: &'static str) -> Option<&'a DefinitionValue> {
-        debug_assert!(self.shape.fields.iter().copied().flatten().any(|known| known.name == field), "{field}");
-        self.found.get(field).copied().filter(|value| **value != DefinitionValue::Null)
+        debug_assert!(
+            self.shape
+                .fields
+                .iter()
+                .copied()
+                .flatten()
+                .any(|known| known.name == field),
+            "{field}"
+        );
+        self.found
+            .get(field)
+            .copied()
+            .filter(|value| **value != DefinitionValue::Null)
     }
 
     /// Whether a field is explicitly null. Most fields treat that as absent.
     pub(crate) fn is_null(&self, field: &'static str) -> bool {
-        self.found.get(field).is_some_and(|value| **value == DefinitionValue::Null)
+        self.found
+            .get(field)
+            .is_some_and(|value| **value == DefinitionValue::Null)
     }
 
     /// A validation error for a field.
@@ -199,12 +301,28 @@ impl<'a> Fields<'a> {
     }
 
     /// A type error, with the expected type's name in Go and in Muster's configuration.
-    fn wrong(&self, field: &'static str, value: &DefinitionValue, go: &str, ours: &str) -> DefinitionError {
+    fn wrong(
+        &self,
+        field: &'static str,
+        value: &DefinitionValue,
+        go: &str,
+        ours: &str,
+    ) -> DefinitionError {
         let text = match self.dialect {
             Dialect::Http => {
-                let kind = if NUMBERS.contains(&go) { value.json_kind_or_number() } else { value.json_kind().to_owned() };
-                let within = if NAMELESS.contains(&self.shape.name) { "" } else { self.shape.name };
-                format!("json: cannot unmarshal {kind} into Go struct field {within}.{field} of type {go}")
+                let kind = if NUMBERS.contains(&go) {
+                    value.json_kind_or_number()
+                } else {
+                    value.json_kind().to_owned()
+                };
+                let within = if NAMELESS.contains(&self.shape.name) {
+                    ""
+                } else {
+                    self.shape.name
+                };
+                format!(
+                    "json: cannot unmarshal {kind} into Go struct field {within}.{field} of type {go}"
+                )
             }
             Dialect::File => format!("must be {ours}, not {}", value.kind()),
         };
@@ -253,8 +371,11 @@ impl<'a> Fields<'a> {
 
     /// A count. Negative values are rejected, whereas Consul treats them as zero.
     pub(crate) fn count(&self, field: &'static str) -> Result<Option<u32>, DefinitionError> {
-        let Some(n) = self.int(field)? else { return Ok(None) };
-        let count = u32::try_from(n).map_err(|_| self.broken(field, format!("{n} must be between 0 and {}", u32::MAX)))?;
+        let Some(n) = self.int(field)? else {
+            return Ok(None);
+        };
+        let count = u32::try_from(n)
+            .map_err(|_| self.broken(field, format!("{n} must be between 0 and {}", u32::MAX)))?;
         Ok(Some(count))
     }
 
@@ -263,15 +384,25 @@ impl<'a> Fields<'a> {
         let nanos = |nanos: f64| Duration::from_nanos(nanos as u64);
         match (self.given(field), self.dialect) {
             (None, _) => Ok(Duration::ZERO),
-            (Some(DefinitionValue::Int(n)), Dialect::Http) => Ok(Duration::from_nanos(u64::try_from(*n).unwrap_or(0))),
+            (Some(DefinitionValue::Int(n)), Dialect::Http) => {
+                Ok(Duration::from_nanos(u64::try_from(*n).unwrap_or(0)))
+            }
             (Some(DefinitionValue::Big(n)), Dialect::Http) => Ok(Duration::from_nanos(*n)),
             (Some(DefinitionValue::Float(x)), Dialect::Http) => Ok(nanos(*x)),
             (Some(DefinitionValue::Text(text)), _) => match duration::parse(text) {
                 Ok(span) => Ok(span),
                 Err(duration::DurationError::Negative(_)) => Ok(Duration::ZERO),
-                Err(error) => Err(DefinitionError::unreadable(self.path_of(field), error.to_string())),
+                Err(error) => Err(DefinitionError::unreadable(
+                    self.path_of(field),
+                    error.to_string(),
+                )),
             },
-            (Some(other), _) => Err(self.wrong(field, other, "time.Duration", "a string with a unit, like \"10s\"")),
+            (Some(other), _) => Err(self.wrong(
+                field,
+                other,
+                "time.Duration",
+                "a string with a unit, like \"10s\"",
+            )),
         }
     }
 
@@ -283,8 +414,14 @@ impl<'a> Fields<'a> {
         }
     }
 
-    fn texts_in(&self, field: &'static str, value: &DefinitionValue) -> Result<Vec<String>, DefinitionError> {
-        let DefinitionValue::List(items) = value else { return Err(self.wrong(field, value, "[]string", "a list of strings")) };
+    fn texts_in(
+        &self,
+        field: &'static str,
+        value: &DefinitionValue,
+    ) -> Result<Vec<String>, DefinitionError> {
+        let DefinitionValue::List(items) = value else {
+            return Err(self.wrong(field, value, "[]string", "a list of strings"));
+        };
         let text = |item: &DefinitionValue| match item {
             DefinitionValue::Text(text) => Ok(text.clone()),
             // Go's decoder leaves the item as it was: empty.
@@ -295,14 +432,21 @@ impl<'a> Fields<'a> {
     }
 
     /// The pairs of a map; a repeated key's last value wins.
-    pub(crate) fn pairs(&self, field: &'static str) -> Result<Vec<(&'a String, &'a DefinitionValue)>, DefinitionError> {
+    pub(crate) fn pairs(
+        &self,
+        field: &'static str,
+    ) -> Result<Vec<(&'a String, &'a DefinitionValue)>, DefinitionError> {
         match self.given(field) {
             None => Ok(Vec::new()),
-            Some(DefinitionValue::Object(pairs)) => Ok(pairs.iter().map(|(key, value)| (key, value)).collect()),
+            Some(DefinitionValue::Object(pairs)) => {
+                Ok(pairs.iter().map(|(key, value)| (key, value)).collect())
+            }
             Some(DefinitionValue::List(blocks)) if self.dialect == Dialect::File => {
                 let mut all = Vec::new();
                 for block in blocks {
-                    let DefinitionValue::Object(pairs) = block else { return Err(self.wrong(field, block, "map", "a block")) };
+                    let DefinitionValue::Object(pairs) = block else {
+                        return Err(self.wrong(field, block, "map", "a block"));
+                    };
                     all.extend(pairs.iter().map(|(key, value)| (key, value)));
                 }
                 Ok(all)
@@ -312,7 +456,10 @@ impl<'a> Fields<'a> {
     }
 
     /// A map of strings.
-    pub(crate) fn text_map(&self, field: &'static str) -> Result<BTreeMap<String, String>, DefinitionError> {
+    pub(crate) fn text_map(
+        &self,
+        field: &'static str,
+    ) -> Result<BTreeMap<String, String>, DefinitionError> {
         let mut map = BTreeMap::new();
         for (key, value) in self.pairs(field)? {
             let text = match value {
@@ -326,7 +473,10 @@ impl<'a> Fields<'a> {
     }
 
     /// A map of string lists.
-    pub(crate) fn texts_map(&self, field: &'static str) -> Result<BTreeMap<String, Vec<String>>, DefinitionError> {
+    pub(crate) fn texts_map(
+        &self,
+        field: &'static str,
+    ) -> Result<BTreeMap<String, Vec<String>>, DefinitionError> {
         let pairs = self.pairs(field)?.into_iter();
         pairs
             .filter(|(_, value)| **value != DefinitionValue::Null)
@@ -335,16 +485,28 @@ impl<'a> Fields<'a> {
     }
 
     /// The items of a list of objects with their paths. In a file one object may stand for a list of one.
-    pub(crate) fn objects(&self, field: &'static str) -> Result<Vec<(&'a DefinitionValue, String)>, DefinitionError> {
+    pub(crate) fn objects(
+        &self,
+        field: &'static str,
+    ) -> Result<Vec<(&'a DefinitionValue, String)>, DefinitionError> {
         let path = self.path_of(field);
         match self.given(field) {
             None => Ok(Vec::new()),
             Some(DefinitionValue::List(items)) => {
-                let items = items.iter().enumerate().filter(|(_, item)| **item != DefinitionValue::Null);
-                Ok(items.map(|(at, item)| (item, format!("{path}[{at}]"))).collect())
+                let items = items
+                    .iter()
+                    .enumerate()
+                    .filter(|(_, item)| **item != DefinitionValue::Null);
+                Ok(items
+                    .map(|(at, item)| (item, format!("{path}[{at}]")))
+                    .collect())
             }
-            Some(one @ DefinitionValue::Object(_)) if self.dialect == Dialect::File => Ok(vec![(one, path)]),
-            Some(other) => Err(self.wrong(field, other, "[]*structs.CheckType", "a list of blocks")),
+            Some(one @ DefinitionValue::Object(_)) if self.dialect == Dialect::File => {
+                Ok(vec![(one, path)])
+            }
+            Some(other) => {
+                Err(self.wrong(field, other, "[]*structs.CheckType", "a list of blocks"))
+            }
         }
     }
 }

@@ -19,19 +19,28 @@ pub(in crate::config) enum MetaOwner {
 
 impl MetaOwner {
     fn may_use(self, letter: char) -> bool {
-        letter.is_ascii_alphanumeric() || matches!(letter, '-' | '_') || (self == MetaOwner::Service && matches!(letter, '.' | '/' | ':'))
+        letter.is_ascii_alphanumeric()
+            || matches!(letter, '-' | '_')
+            || (self == MetaOwner::Service && matches!(letter, '.' | '/' | ':'))
     }
 }
 
 /// Every rule that `meta` breaks, in Consul's words.
-pub(in crate::config) fn broken_rules(owner: MetaOwner, meta: &BTreeMap<String, String>) -> Vec<String> {
+pub(in crate::config) fn broken_rules(
+    owner: MetaOwner,
+    meta: &BTreeMap<String, String>,
+) -> Vec<String> {
     let mut broken = Vec::new();
     if meta.len() > MAX_PAIRS {
-        broken.push(format!("Node metadata cannot contain more than {MAX_PAIRS} key/value pairs"));
+        broken.push(format!(
+            "Node metadata cannot contain more than {MAX_PAIRS} key/value pairs"
+        ));
     }
     for (key, value) in meta {
         if let Some(rule) = broken_by(owner, key, value) {
-            broken.push(format!("Couldn't load metadata pair ('{key}', '{value}'): {rule}"));
+            broken.push(format!(
+                "Couldn't load metadata pair ('{key}', '{value}'): {rule}"
+            ));
         }
     }
     broken
@@ -45,7 +54,9 @@ pub fn fault_of_pair(key: &str, value: &str) -> Option<&'static str> {
 fn broken_by(owner: MetaOwner, key: &str, value: &str) -> Option<&'static str> {
     match key {
         "" => Some("Key cannot be blank"),
-        key if !key.chars().all(|letter| owner.may_use(letter)) => Some("Key contains invalid characters"),
+        key if !key.chars().all(|letter| owner.may_use(letter)) => {
+            Some("Key contains invalid characters")
+        }
         key if key.len() > 128 => Some("Key is too long (limit: 128 characters)"),
         key if key.starts_with("consul-") && !RESERVED_BUT_ALLOWED.contains(&key) => {
             Some("Key prefix 'consul-' is reserved for internal use")

@@ -43,7 +43,9 @@ pub fn service_from_json(body: &[u8]) -> Result<ServiceDefinition, DefinitionErr
 pub fn names_ports(body: &[u8]) -> bool {
     const KEY: &[u8] = br#""Ports""#;
     // This is rare, so scan for the key before parsing the body a second time.
-    body.windows(KEY.len()).any(|part| part.eq_ignore_ascii_case(KEY)) && parse(body).is_ok_and(|value| service::names_ports(&value))
+    body.windows(KEY.len())
+        .any(|part| part.eq_ignore_ascii_case(KEY))
+        && parse(body).is_ok_and(|value| service::names_ports(&value))
 }
 
 /// Reads the body of a check's registration.
@@ -67,15 +69,17 @@ pub(super) fn check_from_file(block: &ConfigTree) -> Result<CheckDefinition, Def
 /// Invalid UTF-8 becomes U+FFFD, as in Go's decoder; Windows encodings are accepted. The parser limits nesting.
 pub(crate) fn parse(body: &[u8]) -> Result<DefinitionValue, DefinitionError> {
     let text = match body {
-        [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
-            Cow::Owned(decode_text(body.to_vec()).map_err(|error| DefinitionError::unreadable("", error.to_string()))?)
-        }
+        [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Cow::Owned(
+            decode_text(body.to_vec())
+                .map_err(|error| DefinitionError::unreadable("", error.to_string()))?,
+        ),
         body => String::from_utf8_lossy(body),
     };
     if text.trim().is_empty() {
         return Err(DefinitionError::unreadable("", "EOF"));
     }
-    serde_json::from_str(&text).map_err(|error| DefinitionError::unreadable("", json_fault(&text, &error)))
+    serde_json::from_str(&text)
+        .map_err(|error| DefinitionError::unreadable("", json_fault(&text, &error)))
 }
 
 /// Rejects any namespace or partition but the default.
@@ -84,8 +88,13 @@ pub(crate) fn refuse_enterprise(fields: &Fields<'_>) -> Result<(), DefinitionErr
         let name = fields.text(field)?;
         if !name.is_empty() && name != "default" {
             let text = match fields.dialect {
-                Dialect::Http => format!("json: unknown field \"{field}\" - {field}s are a Consul Enterprise feature"),
-                Dialect::File => format!("must be empty or \"default\": {}s are not in this version", field.to_ascii_lowercase()),
+                Dialect::Http => format!(
+                    "json: unknown field \"{field}\" - {field}s are a Consul Enterprise feature"
+                ),
+                Dialect::File => format!(
+                    "must be empty or \"default\": {}s are not in this version",
+                    field.to_ascii_lowercase()
+                ),
             };
             return Err(DefinitionError::unreadable(fields.path_of(field), text));
         }

@@ -21,20 +21,38 @@ fn protocol(field: &str) -> Option<(Protocol, &'static ObjectShape)> {
 
 /// Reads the check that `field` holds: `"127.0.0.1:5432"`, or `{"Address": "127.0.0.1:5432", "User": "probe"}`. `None`
 /// if the field does not name a protocol.
-pub(super) fn read(fields: &Fields<'_>, field: &'static str) -> Result<Option<Probe>, DefinitionError> {
-    let (Some((protocol, shape)), Some(value)) = (protocol(field), fields.given(field)) else { return Ok(None) };
+pub(super) fn read(
+    fields: &Fields<'_>,
+    field: &'static str,
+) -> Result<Option<Probe>, DefinitionError> {
+    let (Some((protocol, shape)), Some(value)) = (protocol(field), fields.given(field)) else {
+        return Ok(None);
+    };
     let (addr, params) = match value {
         DefinitionValue::Text(addr) => (addr.clone(), BTreeMap::new()),
-        block => parameters(&Fields::open(block, shape, fields.dialect, fields.path_of(field))?, shape)?,
+        block => parameters(
+            &Fields::open(block, shape, fields.dialect, fields.path_of(field))?,
+            shape,
+        )?,
     };
     if !is_address(&addr) {
         let shown = crate::model::quote(&crate::model::without_credentials(&addr));
-        return Err(fields.broken(field, format!("{field} must be an address, host or host:port, not {shown}")));
+        return Err(fields.broken(
+            field,
+            format!("{field} must be an address, host or host:port, not {shown}"),
+        ));
     }
-    Ok(Some(Probe::Native(NativeProbe { protocol, addr, params })))
+    Ok(Some(Probe::Native(NativeProbe {
+        protocol,
+        addr,
+        params,
+    })))
 }
 
-fn parameters(block: &Fields<'_>, shape: &'static ObjectShape) -> Result<(String, BTreeMap<String, String>), DefinitionError> {
+fn parameters(
+    block: &Fields<'_>,
+    shape: &'static ObjectShape,
+) -> Result<(String, BTreeMap<String, String>), DefinitionError> {
     let mut params = BTreeMap::new();
     for field in shape.parameters() {
         let text = block.text(field.name)?;
@@ -52,10 +70,14 @@ fn is_address(text: &str) -> bool {
         Some(Some((host, rest))) => (host, Some(rest.strip_prefix(':').unwrap_or(""))),
         Some(None) => return false,
         None if text.matches(':').count() > 1 => (text, None),
-        None => text.split_once(':').map_or((text, None), |(host, port)| (host, Some(port))),
+        None => text
+            .split_once(':')
+            .map_or((text, None), |(host, port)| (host, Some(port))),
     };
     let names_port = |port: &str| port.parse::<u16>().is_ok_and(|port| port > 0);
-    !host.is_empty() && !host.contains(|c: char| c.is_whitespace() || "/@?#[]".contains(c)) && port.is_none_or(names_port)
+    !host.is_empty()
+        && !host.contains(|c: char| c.is_whitespace() || "/@?#[]".contains(c))
+        && port.is_none_or(names_port)
 }
 
 #[cfg(test)]
@@ -67,7 +89,19 @@ mod tests {
         for text in ["db", "db:5432", "127.0.0.1:1", "::1", "[::1]", "[::1]:6379"] {
             assert!(is_address(text), "{text}");
         }
-        for text in ["", ":5432", "db:", "db:0", "db:65536", "db:x", "postgres://db", "u@db:1", "[::1", "[::1]6379", "a b"] {
+        for text in [
+            "",
+            ":5432",
+            "db:",
+            "db:0",
+            "db:65536",
+            "db:x",
+            "postgres://db",
+            "u@db:1",
+            "[::1",
+            "[::1]6379",
+            "a b",
+        ] {
             assert!(!is_address(text), "{text}");
         }
     }

@@ -65,18 +65,33 @@ impl ProbeFields {
 
     /// Whether the check runs periodically.
     fn is_run(&self) -> bool {
-        let texts = [&self.http, &self.tcp, &self.udp, &self.grpc, &self.h2ping, &self.os_service];
+        let texts = [
+            &self.http,
+            &self.tcp,
+            &self.udp,
+            &self.grpc,
+            &self.h2ping,
+            &self.os_service,
+        ];
         self.ours.is_some() || !self.script.is_empty() || texts.iter().any(|text| !text.is_empty())
     }
 
     /// Validates Consul's rules in its order, and Muster's own.
-    pub(super) fn check_rules(&self, fields: &Fields<'_>, timing: Timing, position: CheckPosition) -> Result<(), DefinitionError> {
+    pub(super) fn check_rules(
+        &self,
+        fields: &Fields<'_>,
+        timing: Timing,
+        position: CheckPosition,
+    ) -> Result<(), DefinitionError> {
         let Timing { interval, ttl } = timing;
         if !interval.is_zero() && !ttl.is_zero() {
             return Err(fields.broken("Interval", "Interval and TTL cannot both be specified"));
         }
         if self.is_run() && interval.is_zero() {
-            return Err(fields.broken("Interval", "Interval must be > 0 for Script, HTTP, H2PING, or TCP checks"));
+            return Err(fields.broken(
+                "Interval",
+                "Interval must be > 0 for Script, HTTP, H2PING, or TCP checks",
+            ));
         }
         if self.is_run() && self.is_alias() {
             return Err(fields.broken("Interval", "Interval cannot be set for Alias checks"));
@@ -85,13 +100,19 @@ impl ProbeFields {
             return Err(fields.broken("TTL", "TTL must be not be set for Alias checks"));
         }
         if position == CheckPosition::Leaf && !self.is_run() {
-            return Err(DefinitionError::rule(fields.path.clone(), "Part of a tree must be a check that is run, not a TTL or Alias check"));
+            return Err(DefinitionError::rule(
+                fields.path.clone(),
+                "Part of a tree must be a check that is run, not a TTL or Alias check",
+            ));
         }
         if !self.is_run() && !self.is_alias() && ttl.is_zero() {
             return Err(fields.broken("TTL", "TTL must be > 0 for TTL checks"));
         }
         if !self.os_service.is_empty() {
-            return Err(fields.broken("OSService", "OSService checks ask Windows for a service, and this agent does not run there"));
+            return Err(fields.broken(
+                "OSService",
+                "OSService checks ask Windows for a service, and this agent does not run there",
+            ));
         }
         self.only_one_of_ours(fields)
     }
@@ -116,7 +137,11 @@ pub(super) fn is_given(fields: &Fields<'_>, name: &'static str) -> bool {
 
 /// Reads the probe of one of Consul's check kinds. All fields are read regardless, so that type errors are always
 /// reported.
-pub(super) fn read(fields: &Fields<'_>, kinds: ProbeFields, timing: Timing) -> Result<Probe, DefinitionError> {
+pub(super) fn read(
+    fields: &Fields<'_>,
+    kinds: ProbeFields,
+    timing: Timing,
+) -> Result<Probe, DefinitionError> {
     let tls = tls(fields)?;
     let http = http(fields, &kinds.http, tls.clone())?;
     let (docker, shell) = (fields.text("DockerContainerID")?, fields.text("Shell")?);
@@ -128,29 +153,56 @@ pub(super) fn read(fields: &Fields<'_>, kinds: ProbeFields, timing: Timing) -> R
     } else if !kinds.http.is_empty() {
         Probe::Http(http)
     } else if !kinds.tcp.is_empty() {
-        Probe::Tcp { addr: kinds.tcp, tls: over_tls(tcp_tls == Some(true)) }
+        Probe::Tcp {
+            addr: kinds.tcp,
+            tls: over_tls(tcp_tls == Some(true)),
+        }
     } else if !kinds.udp.is_empty() {
         Probe::Udp { addr: kinds.udp }
     } else if !kinds.grpc.is_empty() {
-        Probe::Grpc { target: kinds.grpc, tls: over_tls(grpc_tls == Some(true)) }
+        Probe::Grpc {
+            target: kinds.grpc,
+            tls: over_tls(grpc_tls == Some(true)),
+        }
     } else if !kinds.script.is_empty() && !docker.is_empty() {
-        Probe::Docker { container: docker, shell, args: kinds.script }
+        Probe::Docker {
+            container: docker,
+            shell,
+            args: kinds.script,
+        }
     } else if !kinds.script.is_empty() {
         Probe::Script { args: kinds.script }
     } else if !kinds.h2ping.is_empty() {
-        Probe::H2Ping { addr: kinds.h2ping, tls: over_tls(h2ping_tls) }
+        Probe::H2Ping {
+            addr: kinds.h2ping,
+            tls: over_tls(h2ping_tls),
+        }
     } else {
-        Probe::Alias { node: kinds.alias_node, service: kinds.alias_service }
+        Probe::Alias {
+            node: kinds.alias_node,
+            service: kinds.alias_service,
+        }
     })
 }
 
 fn tls(fields: &Fields<'_>) -> Result<TlsProbe, DefinitionError> {
-    let trust = if fields.switch("TLSSkipVerify")? == Some(true) { CertificateTrust::Any } else { CertificateTrust::Verified };
-    Ok(TlsProbe { trust, server_name: fields.text("TLSServerName")? })
+    let trust = if fields.switch("TLSSkipVerify")? == Some(true) {
+        CertificateTrust::Any
+    } else {
+        CertificateTrust::Verified
+    };
+    Ok(TlsProbe {
+        trust,
+        server_name: fields.text("TLSServerName")?,
+    })
 }
 
 fn http(fields: &Fields<'_>, url: &str, tls: TlsProbe) -> Result<HttpProbe, DefinitionError> {
-    let redirects = if fields.switch("DisableRedirects")? == Some(true) { Redirects::Refuse } else { Redirects::Follow };
+    let redirects = if fields.switch("DisableRedirects")? == Some(true) {
+        Redirects::Refuse
+    } else {
+        Redirects::Follow
+    };
     Ok(HttpProbe {
         url: url.to_owned(),
         method: fields.text("Method")?,
@@ -169,17 +221,32 @@ fn expectation(fields: &Fields<'_>, url: &str) -> Result<Option<HttpExpectation>
     if body.is_empty() && status.is_none() {
         return Ok(None);
     }
-    let expected = if body.is_empty() { "HTTPStatus" } else { "HTTPBody" };
+    let expected = if body.is_empty() {
+        "HTTPStatus"
+    } else {
+        "HTTPBody"
+    };
     if url.is_empty() {
-        return Err(fields.broken(expected, format!("{expected} constrains an HTTP response: set HTTP too")));
+        return Err(fields.broken(
+            expected,
+            format!("{expected} constrains an HTTP response: set HTTP too"),
+        ));
     }
-    if let Err(error) = regex::RegexBuilder::new(&body).size_limit(MAX_PATTERN_BYTES).build() {
-        return Err(fields.broken("HTTPBody", format!("HTTPBody must be a regular expression: {error}")));
+    if let Err(error) = regex::RegexBuilder::new(&body)
+        .size_limit(MAX_PATTERN_BYTES)
+        .build()
+    {
+        return Err(fields.broken(
+            "HTTPBody",
+            format!("HTTPBody must be a regular expression: {error}"),
+        ));
     }
     let status = match status.map(u16::try_from) {
         None => None,
         Some(Ok(status)) if (100..=999).contains(&status) => Some(status),
-        Some(_) => return Err(fields.broken("HTTPStatus", "HTTPStatus must be a status: 100 to 999")),
+        Some(_) => {
+            return Err(fields.broken("HTTPStatus", "HTTPStatus must be a status: 100 to 999"));
+        }
     };
     Ok(Some(HttpExpectation { status, body }))
 }

@@ -8,7 +8,10 @@ use super::meta::{self, MetaOwner};
 use super::probe::CheckPosition;
 use super::stored_fields::{service_meta, service_port};
 use super::value::DefinitionValue;
-use crate::model::{CheckDefinition, Mesh, Probe, ServiceAddress, ServiceDefinition, ServiceSpec, TagAuthority, Weights};
+use crate::model::{
+    CheckDefinition, Mesh, Probe, ServiceAddress, ServiceDefinition, ServiceSpec, TagAuthority,
+    Weights,
+};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -16,13 +19,24 @@ use std::time::Duration;
 /// Wildcard addresses, at which a service cannot be reached.
 const NOWHERE: [&str; 3] = ["0.0.0.0", "::", "[::]"];
 
-pub(super) fn read(value: &DefinitionValue, dialect: Dialect) -> Result<ServiceDefinition, DefinitionError> {
+pub(super) fn read(
+    value: &DefinitionValue,
+    dialect: Dialect,
+) -> Result<ServiceDefinition, DefinitionError> {
     let fields = Fields::open(value, &field_names::SERVICE, dialect, String::new())?;
     super::refuse_enterprise(&fields)?;
     let spec = spec(&fields)?;
     let checks = checks(&fields, &spec)?;
     let token = fields.text("Token")?;
-    Ok(ServiceDefinition { spec, checks, token: if dialect == Dialect::File { token } else { String::new() } })
+    Ok(ServiceDefinition {
+        spec,
+        checks,
+        token: if dialect == Dialect::File {
+            token
+        } else {
+            String::new()
+        },
+    })
 }
 
 /// Whether `Ports` is non-empty.
@@ -43,7 +57,11 @@ fn spec(fields: &Fields<'_>) -> Result<ServiceSpec, DefinitionError> {
         tagged_addresses: tagged_addresses(fields)?,
         meta: fields.text_map("Meta")?,
         weights: weights(fields)?,
-        tag_authority: if fields.switch("EnableTagOverride")? == Some(true) { TagAuthority::Catalog } else { TagAuthority::Agent },
+        tag_authority: if fields.switch("EnableTagOverride")? == Some(true) {
+            TagAuthority::Catalog
+        } else {
+            TagAuthority::Agent
+        },
         mesh: mesh(fields)?,
         name,
     };
@@ -64,25 +82,48 @@ fn spec(fields: &Fields<'_>) -> Result<ServiceSpec, DefinitionError> {
     Ok(spec)
 }
 
-fn tagged_addresses(fields: &Fields<'_>) -> Result<BTreeMap<String, ServiceAddress>, DefinitionError> {
+fn tagged_addresses(
+    fields: &Fields<'_>,
+) -> Result<BTreeMap<String, ServiceAddress>, DefinitionError> {
     let path = fields.path_of("TaggedAddresses");
     let mut tagged = BTreeMap::new();
     for (tag, value) in fields.pairs("TaggedAddresses")? {
-        let address = Fields::open(value, &field_names::ADDRESS, fields.dialect, format!("{path}.{tag}"))?;
-        tagged.insert(tag.clone(), ServiceAddress { address: address.text("Address")?, port: address.int("Port")?.unwrap_or(0) });
+        let address = Fields::open(
+            value,
+            &field_names::ADDRESS,
+            fields.dialect,
+            format!("{path}.{tag}"),
+        )?;
+        tagged.insert(
+            tag.clone(),
+            ServiceAddress {
+                address: address.text("Address")?,
+                port: address.int("Port")?.unwrap_or(0),
+            },
+        );
     }
     Ok(tagged)
 }
 
 /// In a request a weight that is left out of `Weights` is zero, in a file it is one.
 fn weights(fields: &Fields<'_>) -> Result<Weights, DefinitionError> {
-    let Some(value) = fields.given("Weights") else { return Ok(Weights::default()) };
-    let given = Fields::open(value, &field_names::WEIGHTS, fields.dialect, fields.path_of("Weights"))?;
+    let Some(value) = fields.given("Weights") else {
+        return Ok(Weights::default());
+    };
+    let given = Fields::open(
+        value,
+        &field_names::WEIGHTS,
+        fields.dialect,
+        fields.path_of("Weights"),
+    )?;
     let left_out = match fields.dialect {
         Dialect::Http => 0,
         Dialect::File => 1,
     };
-    Ok(Weights { passing: given.int("Passing")?.unwrap_or(left_out), warning: given.int("Warning")?.unwrap_or(left_out) })
+    Ok(Weights {
+        passing: given.int("Passing")?.unwrap_or(left_out),
+        warning: given.int("Warning")?.unwrap_or(left_out),
+    })
 }
 
 fn mesh(fields: &Fields<'_>) -> Result<Option<Box<Mesh>>, DefinitionError> {
@@ -91,23 +132,41 @@ fn mesh(fields: &Fields<'_>) -> Result<Option<Box<Mesh>>, DefinitionError> {
         None => String::new(),
         Some(DefinitionValue::Object(_)) => {
             // With sorted keys, as it comes back from the disk: otherwise it would count as changed after a restart.
-            serde_json::to_value(fields.given("Proxy")).expect("a value without a schema has text for keys").to_string()
+            serde_json::to_value(fields.given("Proxy"))
+                .expect("a value without a schema has text for keys")
+                .to_string()
         }
         Some(other) => {
-            return Err(DefinitionError::unreadable(fields.path_of("Proxy"), format!("Proxy must be an object, not {}", other.kind())));
+            return Err(DefinitionError::unreadable(
+                fields.path_of("Proxy"),
+                format!("Proxy must be an object, not {}", other.kind()),
+            ));
         }
     };
     let mut native = false;
     if let Some(value) = fields.given("Connect") {
-        let connect = Fields::open(value, &field_names::CONNECT, fields.dialect, fields.path_of("Connect"))?;
+        let connect = Fields::open(
+            value,
+            &field_names::CONNECT,
+            fields.dialect,
+            fields.path_of("Connect"),
+        )?;
         native = connect.switch("Native")? == Some(true);
         if connect.given("SidecarService").is_some() {
             let text = "a sidecar proxy belongs to a service mesh, which this agent does not have: register the service without it";
             return Err(connect.broken("SidecarService", text));
         }
     }
-    let mesh = Mesh { kind, proxy, native };
-    Ok(if mesh == Mesh::default() { None } else { Some(Box::new(mesh)) })
+    let mesh = Mesh {
+        kind,
+        proxy,
+        native,
+    };
+    Ok(if mesh == Mesh::default() {
+        None
+    } else {
+        Some(Box::new(mesh))
+    })
 }
 
 /// As Consul's agent does when it registers a service whose address is a literal one.
@@ -118,16 +177,24 @@ fn add_address_by_family(spec: &mut ServiceSpec) {
         Err(_) => return,
     };
     for tag in tags {
-        let own = ServiceAddress { address: spec.address.clone(), port: spec.port };
+        let own = ServiceAddress {
+            address: spec.address.clone(),
+            port: spec.port,
+        };
         spec.tagged_addresses.entry(tag.to_owned()).or_insert(own);
     }
 }
 
 /// The checks of `Check` and `Checks`, numbered in this order where they have no id of their own.
-fn checks(fields: &Fields<'_>, spec: &ServiceSpec) -> Result<Vec<CheckDefinition>, DefinitionError> {
+fn checks(
+    fields: &Fields<'_>,
+    spec: &ServiceSpec,
+) -> Result<Vec<CheckDefinition>, DefinitionError> {
     let mut given = Vec::new();
     match fields.given("Check") {
-        Some(DefinitionValue::List(_)) if fields.dialect == Dialect::File => given.extend(fields.objects("Check")?),
+        Some(DefinitionValue::List(_)) if fields.dialect == Dialect::File => {
+            given.extend(fields.objects("Check")?)
+        }
         Some(one) if !one.is_blank() => given.push((one, fields.path_of("Check"))),
         Some(_) | None => {}
     }
@@ -135,14 +202,25 @@ fn checks(fields: &Fields<'_>, spec: &ServiceSpec) -> Result<Vec<CheckDefinition
     let count = given.len();
     let mut checks: Vec<CheckDefinition> = Vec::with_capacity(count);
     for (at, (value, path)) in given.into_iter().enumerate() {
-        let fields = Fields::open(value, check::shape_in_service(fields.dialect), fields.dialect, path)?;
-        let number = if count > 1 { format!(":{}", at + 1) } else { String::new() };
+        let fields = Fields::open(
+            value,
+            check::shape_in_service(fields.dialect),
+            fields.dialect,
+            path,
+        )?;
+        let number = if count > 1 {
+            format!(":{}", at + 1)
+        } else {
+            String::new()
+        };
         let mut check = one_check(&fields, spec, number)?;
         match matches!(check.probe, Probe::Ttl { .. }) {
             // A TTL check is updated by its ID, so the later duplicate wins.
             true => checks.retain(|earlier| earlier.id != check.id),
             // Otherwise keep both, so that a failing one is not hidden by the other.
-            false if checks.iter().any(|earlier| earlier.id == check.id) => check.id = format!("{}:{}", check.id, at + 1),
+            false if checks.iter().any(|earlier| earlier.id == check.id) => {
+                check.id = format!("{}:{}", check.id, at + 1)
+            }
             false => {}
         }
         checks.push(check);
@@ -150,17 +228,31 @@ fn checks(fields: &Fields<'_>, spec: &ServiceSpec) -> Result<Vec<CheckDefinition
     Ok(checks)
 }
 
-fn one_check(fields: &Fields<'_>, spec: &ServiceSpec, number: String) -> Result<CheckDefinition, DefinitionError> {
-    let unless_empty = |given: String, default: String| if given.is_empty() { default } else { given };
+fn one_check(
+    fields: &Fields<'_>,
+    spec: &ServiceSpec,
+    number: String,
+) -> Result<CheckDefinition, DefinitionError> {
+    let unless_empty =
+        |given: String, default: String| if given.is_empty() { default } else { given };
     let defaults = CheckDefaults {
-        id: unless_empty(fields.text("CheckID")?, format!("service:{}{number}", spec.id)),
-        name: unless_empty(fields.text("Name")?, format!("Service '{}' check", spec.name)),
+        id: unless_empty(
+            fields.text("CheckID")?,
+            format!("service:{}{number}", spec.id),
+        ),
+        name: unless_empty(
+            fields.text("Name")?,
+            format!("Service '{}' check", spec.name),
+        ),
         service_id: spec.id.clone(),
         position: CheckPosition::Whole,
         interval: Duration::ZERO,
         timeout: None,
     };
     let check = check::read(fields, defaults, None).map_err(check::as_invalid_check)?;
-    let initial = check::status(fields, "Status for checks must 'passing', 'warning', 'critical'")?;
+    let initial = check::status(
+        fields,
+        "Status for checks must 'passing', 'warning', 'critical'",
+    )?;
     Ok(CheckDefinition { initial, ..check })
 }

@@ -59,7 +59,9 @@ impl DefinitionValue {
         match self {
             DefinitionValue::Null => "null",
             DefinitionValue::Bool(_) => "bool",
-            DefinitionValue::Int(_) | DefinitionValue::Big(_) | DefinitionValue::Float(_) => "number",
+            DefinitionValue::Int(_) | DefinitionValue::Big(_) | DefinitionValue::Float(_) => {
+                "number"
+            }
             DefinitionValue::Text(_) => "string",
             DefinitionValue::List(_) => "array",
             DefinitionValue::Object(_) => "object",
@@ -85,7 +87,9 @@ impl DefinitionValue {
         match self {
             DefinitionValue::Null => "null",
             DefinitionValue::Bool(_) => "a boolean",
-            DefinitionValue::Int(_) | DefinitionValue::Big(_) | DefinitionValue::Float(_) => "a number",
+            DefinitionValue::Int(_) | DefinitionValue::Big(_) | DefinitionValue::Float(_) => {
+                "a number"
+            }
             DefinitionValue::Text(_) => "a string",
             DefinitionValue::List(_) => "a list",
             DefinitionValue::Object(_) => "a block",
@@ -96,7 +100,8 @@ impl DefinitionValue {
 /// Parses a string that contains only an integer.
 pub(in crate::config) fn written_number(text: &str) -> Option<i128> {
     let digits = text.strip_prefix('-').unwrap_or(text);
-    let is_number = (1..=20).contains(&digits.len()) && digits.bytes().all(|digit| digit.is_ascii_digit());
+    let is_number =
+        (1..=20).contains(&digits.len()) && digits.bytes().all(|digit| digit.is_ascii_digit());
     is_number.then(|| text.parse().ok()).flatten()
 }
 
@@ -108,10 +113,15 @@ impl From<&ConfigTree> for DefinitionValue {
             ConfigTree::Int(n) => DefinitionValue::Int(*n),
             ConfigTree::Float(x) => DefinitionValue::Float(*x),
             ConfigTree::Text(text) => DefinitionValue::Text(text.clone()),
-            ConfigTree::List(items) => DefinitionValue::List(items.iter().map(DefinitionValue::from).collect()),
-            ConfigTree::Object(object) => {
-                DefinitionValue::Object(object.iter().map(|(key, tree)| (key.clone(), DefinitionValue::from(tree))).collect())
+            ConfigTree::List(items) => {
+                DefinitionValue::List(items.iter().map(DefinitionValue::from).collect())
             }
+            ConfigTree::Object(object) => DefinitionValue::Object(
+                object
+                    .iter()
+                    .map(|(key, tree)| (key.clone(), DefinitionValue::from(tree)))
+                    .collect(),
+            ),
         }
     }
 }
@@ -128,7 +138,9 @@ impl Serialize for DefinitionValue {
             DefinitionValue::List(items) => to.collect_seq(items),
             DefinitionValue::Object(fields) => {
                 let mut map = to.serialize_map(Some(fields.len()))?;
-                fields.iter().try_for_each(|(key, value)| map.serialize_entry(key, value))?;
+                fields
+                    .iter()
+                    .try_for_each(|(key, value)| map.serialize_entry(key, value))?;
                 map.end()
             }
         }

@@ -46,8 +46,13 @@ impl JoinEntry {
         check_host_and_port(text)?;
         let is_srv = matches!(text.split('.').collect::<Vec<_>>()[..], [service, "_tcp" | "_udp", _, ..] if service.starts_with('_'));
         match is_srv {
-            true if text.contains(':') => Err("is an SRV name, whose records have the ports: remove the port".to_owned()),
-            true => Ok(JoinEntry::Srv { name: text.to_owned(), nameserver: None }),
+            true if text.contains(':') => {
+                Err("is an SRV name, whose records have the ports: remove the port".to_owned())
+            }
+            true => Ok(JoinEntry::Srv {
+                name: text.to_owned(),
+                nameserver: None,
+            }),
             false => Ok(JoinEntry::Host(text.to_owned())),
         }
     }
@@ -58,7 +63,14 @@ impl JoinEntry {
             JoinEntry::Host(name) | JoinEntry::Srv { name, .. } => name.clone(),
             JoinEntry::Exec(command) => {
                 // A command line may begin with `TOKEN=secret`.
-                format!("exec={}", command.split_whitespace().next().filter(|word| !word.contains('=')).unwrap_or("..."))
+                format!(
+                    "exec={}",
+                    command
+                        .split_whitespace()
+                        .next()
+                        .filter(|word| !word.contains('='))
+                        .unwrap_or("...")
+                )
             }
             JoinEntry::Cloud(query) => format!("provider={}", query.provider.name()),
         }
@@ -72,10 +84,14 @@ fn check_host_and_port(text: &str) -> Result<(), &'static str> {
         return Ok(());
     }
     if let Some(inner) = text.strip_prefix('[') {
-        let ip = inner.strip_suffix(']').and_then(|ip| ip.parse::<IpAddr>().ok());
+        let ip = inner
+            .strip_suffix(']')
+            .and_then(|ip| ip.parse::<IpAddr>().ok());
         return ip.map(|_| ()).ok_or(rule);
     }
-    let (host, port) = text.split_once(':').map_or((text, None), |(host, port)| (host, Some(port)));
+    let (host, port) = text
+        .split_once(':')
+        .map_or((text, None), |(host, port)| (host, Some(port)));
     let in_host = |c: char| c.is_alphanumeric() || c == '-' || c == '.' || c == '_';
     match port.map(str::parse::<u16>) {
         None | Some(Ok(1..)) if !host.is_empty() && host.chars().all(in_host) => Ok(()),

@@ -4,16 +4,24 @@ use std::collections::BTreeMap;
 
 /// Parses the pairs. Unlike Consul, it takes `=` in a value without quotes, as in base64 and label selectors.
 pub(super) fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
-    let (mut pairs, mut rest, mut place) = (BTreeMap::new(), text.trim(), "at its start".to_owned());
+    let (mut pairs, mut rest, mut place) =
+        (BTreeMap::new(), text.trim(), "at its start".to_owned());
     while !rest.is_empty() {
         // A stray word may be half of a secret, so errors name only the key before it.
-        let stray = || format!("must have key=value {place}; put a value with spaces in double quotes");
+        let stray =
+            || format!("must have key=value {place}; put a value with spaces in double quotes");
         let (key, after) = word(rest, |c| c == '=' || c.is_whitespace()).map_err(|_| stray())?;
-        let after = after.trim_start().strip_prefix('=').filter(|_| is_name(&key)).ok_or_else(stray)?;
+        let after = after
+            .trim_start()
+            .strip_prefix('=')
+            .filter(|_| is_name(&key))
+            .ok_or_else(stray)?;
         let start = after.trim_start();
-        let (value, following) = word(start, char::is_whitespace).map_err(|why| format!("has {why} in the value of {key}"))?;
+        let (value, following) = word(start, char::is_whitespace)
+            .map_err(|why| format!("has {why} in the value of {key}"))?;
         // In `tag_key= tag_value=x`, a template's variable was empty.
-        let is_next_pair = start.len() < after.len() && !start.starts_with('"') && value.contains('=');
+        let is_next_pair =
+            start.len() < after.len() && !start.starts_with('"') && value.contains('=');
         if start.is_empty() || is_next_pair {
             return Err(format!("has no value for {key}"));
         }
@@ -28,7 +36,10 @@ pub(super) fn parse(text: &str) -> Result<BTreeMap<String, String>, String> {
 
 /// Whether `text` looks like the name of a key or provider, and so may be shown.
 pub(super) fn is_name(text: &str) -> bool {
-    (1..=32).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-')
+    (1..=32).contains(&text.len())
+        && text
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'-')
 }
 
 /// The first word of `text`, and the rest. A word in double quotes has Go's escapes.
@@ -41,7 +52,9 @@ fn word(text: &str, ends: impl Fn(char) -> bool) -> Result<(String, &str), &'sta
     loop {
         match chars.next().ok_or("a quote that is not closed")? {
             '"' => return Ok((word, chars.as_str())),
-            '\\' => word.push(escaped(&mut chars).ok_or("an unknown escape (a backslash is written \\\\)")?),
+            '\\' => word.push(
+                escaped(&mut chars).ok_or("an unknown escape (a backslash is written \\\\)")?,
+            ),
             other => word.push(other),
         }
     }
@@ -53,7 +66,11 @@ fn escaped(chars: &mut std::str::Chars<'_>) -> Option<char> {
         'u' => (16, 4, String::new()),
         'U' => (16, 8, String::new()),
         first @ '0'..='7' => (8, 2, first.to_string()),
-        letter => return "abfnrtv\\\"".find(letter).and_then(|at| "\x07\x08\x0c\n\r\t\x0b\\\"".chars().nth(at)),
+        letter => {
+            return "abfnrtv\\\""
+                .find(letter)
+                .and_then(|at| "\x07\x08\x0c\n\r\t\x0b\\\"".chars().nth(at));
+        }
     };
     for _ in 0..length {
         digits.push(chars.next().filter(|digit| digit.is_digit(radix))?);

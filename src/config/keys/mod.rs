@@ -60,16 +60,44 @@ pub(super) struct ConfigKey {
     about: &'static str,
 }
 
-const fn used(path: &'static str, kind: ValueType, default: &'static str, about: &'static str) -> ConfigKey {
-    ConfigKey { path, kind, effect: KeyEffect::Used, default, about }
+const fn used(
+    path: &'static str,
+    kind: ValueType,
+    default: &'static str,
+    about: &'static str,
+) -> ConfigKey {
+    ConfigKey {
+        path,
+        kind,
+        effect: KeyEffect::Used,
+        default,
+        about,
+    }
 }
 
-const fn live(path: &'static str, kind: ValueType, default: &'static str, about: &'static str) -> ConfigKey {
-    ConfigKey { path, kind, effect: KeyEffect::Live, default, about }
+const fn live(
+    path: &'static str,
+    kind: ValueType,
+    default: &'static str,
+    about: &'static str,
+) -> ConfigKey {
+    ConfigKey {
+        path,
+        kind,
+        effect: KeyEffect::Live,
+        default,
+        about,
+    }
 }
 
 const fn later(path: &'static str, kind: ValueType) -> ConfigKey {
-    ConfigKey { path, kind, effect: KeyEffect::NotYet, default: "", about: "" }
+    ConfigKey {
+        path,
+        kind,
+        effect: KeyEffect::NotYet,
+        default: "",
+        about: "",
+    }
 }
 
 /// The result of looking up a dotted name.
@@ -84,7 +112,11 @@ pub(super) enum KeyLookup {
 
 /// The key or block called `path`, in lower case.
 pub(super) fn find(path: &str) -> KeyLookup {
-    let in_block = |key: &&ConfigKey| key.path.strip_prefix(path).is_some_and(|rest| rest.starts_with('.'));
+    let in_block = |key: &&ConfigKey| {
+        key.path
+            .strip_prefix(path)
+            .is_some_and(|rest| rest.starts_with('.'))
+    };
     match all().find(|key| key.path == path) {
         Some(key) => KeyLookup::Key(key),
         None if all().any(|key| in_block(&key)) => KeyLookup::Block,
@@ -115,25 +147,45 @@ const RENAMED: [(&str, &str); 12] = [
 /// Suggests a known key or block for an unknown one: by former name, flag name, edit distance, or the same name in
 /// another block.
 pub(super) fn nearest(path: &str) -> Option<&'static str> {
-    let renamed = RENAMED.iter().find(|(old, _)| *old == path).map(|(_, new)| *new);
-    if let Some(meant) = renamed.or_else(|| Flag::find(&path.replace('_', "-")).map(|flag| flag.key().path)) {
+    let renamed = RENAMED
+        .iter()
+        .find(|(old, _)| *old == path)
+        .map(|(_, new)| *new);
+    if let Some(meant) =
+        renamed.or_else(|| Flag::find(&path.replace('_', "-")).map(|flag| flag.key().path))
+    {
         return Some(meant);
     }
-    let names = all().flat_map(|key| key.path.match_indices('.').map(|(dot, _)| &key.path[..dot]).chain([key.path]));
-    let for_lan = || path.strip_suffix("_lan").and_then(|plain| all().map(|key| key.path).find(|known| *known == plain));
-    super::nearest_by_words(path, names).or_else(for_lan).or_else(|| elsewhere(path))
+    let names = all().flat_map(|key| {
+        key.path
+            .match_indices('.')
+            .map(|(dot, _)| &key.path[..dot])
+            .chain([key.path])
+    });
+    let for_lan = || {
+        path.strip_suffix("_lan")
+            .and_then(|plain| all().map(|key| key.path).find(|known| *known == plain))
+    };
+    super::nearest_by_words(path, names)
+        .or_else(for_lan)
+        .or_else(|| elsewhere(path))
 }
 
 /// The key of this name in another block. A name of one word, such as `enabled`, means something else in each.
 fn elsewhere(path: &str) -> Option<&'static str> {
     let (block, leaf) = path.rsplit_once('.').unwrap_or(("", path));
-    let mut namesakes =
-        all().filter(|key| key.effect != KeyEffect::NotYet && key.path.rsplit('.').next() == Some(leaf)).map(|key| key.path);
+    let mut namesakes = all()
+        .filter(|key| key.effect != KeyEffect::NotYet && key.path.rsplit('.').next() == Some(leaf))
+        .map(|key| key.path);
     if block == "tls" {
         return namesakes.find(|known| known.starts_with("tls.defaults."));
     }
-    let is_telling = (leaf.contains('_') || leaf == "recursors") && !block.starts_with("tls.") && !block.starts_with("ports");
-    namesakes.next().filter(|_| is_telling && namesakes.next().is_none())
+    let is_telling = (leaf.contains('_') || leaf == "recursors")
+        && !block.starts_with("tls.")
+        && !block.starts_with("ports");
+    namesakes
+        .next()
+        .filter(|_| is_telling && namesakes.next().is_none())
 }
 
 #[cfg(test)]
@@ -147,7 +199,12 @@ mod tests {
         assert_eq!(paths.len(), all().count());
         for path in &paths {
             assert_eq!(*path, path.to_ascii_lowercase());
-            assert!(!paths.iter().any(|other| other.strip_prefix(path).is_some_and(|rest| rest.starts_with('.'))), "{path}");
+            assert!(
+                !paths.iter().any(|other| other
+                    .strip_prefix(path)
+                    .is_some_and(|rest| rest.starts_with('.'))),
+                "{path}"
+            );
         }
     }
 

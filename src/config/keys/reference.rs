@@ -11,7 +11,8 @@ const WIDTH: usize = 120;
 pub fn key_reference() -> String {
     let mut keys: Vec<&ConfigKey> = all().collect();
     keys.sort_by_key(|key| key.path);
-    let mut text = "| key | type | default | reload | meaning |\n|---|---|---|---|---|\n".to_owned();
+    let mut text =
+        "| key | type | default | reload | meaning |\n|---|---|---|---|---|\n".to_owned();
     let mut ignored = Vec::new();
     for key in keys {
         let (reload, about) = match key.effect {
@@ -23,13 +24,27 @@ pub fn key_reference() -> String {
             }
         };
         let flag = Flag::all().iter().find(|flag| flag.key().path == key.path);
-        let flag = flag.map(|flag| format!(" (`-{}`)", flag.name)).unwrap_or_default();
-        let default = if key.default.is_empty() { String::new() } else { format!("`{}`", key.default) };
-        _ = writeln!(text, "| `{}`{flag} | {} | {default} | {reload} | {about} |", key.path, type_name(key.kind));
+        let flag = flag
+            .map(|flag| format!(" (`-{}`)", flag.name))
+            .unwrap_or_default();
+        let default = if key.default.is_empty() {
+            String::new()
+        } else {
+            format!("`{}`", key.default)
+        };
+        _ = writeln!(
+            text,
+            "| `{}`{flag} | {} | {default} | {reload} | {about} |",
+            key.path,
+            type_name(key.kind)
+        );
     }
     let mut line = "\nThese are accepted and have no effect:".to_owned();
     for (at, path) in ignored.iter().enumerate() {
-        let word = format!("`{path}`{}", if at + 1 == ignored.len() { '.' } else { ',' });
+        let word = format!(
+            "`{path}`{}",
+            if at + 1 == ignored.len() { '.' } else { ',' }
+        );
         if line.len() + 1 + word.len() > WIDTH {
             _ = writeln!(text, "{}", std::mem::replace(&mut line, word));
         } else {
@@ -48,7 +63,11 @@ fn type_name(kind: ValueType) -> &'static str {
         ValueType::Span => "duration",
         ValueType::Texts => "list of strings",
         ValueType::TextMap => "map of strings",
-        ValueType::Services | ValueType::Checks | ValueType::Watches | ValueType::Proxies | ValueType::Open => "blocks",
+        ValueType::Services
+        | ValueType::Checks
+        | ValueType::Watches
+        | ValueType::Proxies
+        | ValueType::Open => "blocks",
     }
 }
 
@@ -63,12 +82,27 @@ mod tests {
 
     #[test]
     fn setting_a_key_to_its_documented_default_changes_nothing() {
-        let of = |text: &str| Config { given: MergedSettings::default(), ..parse(text).unwrap() };
+        let of = |text: &str| Config {
+            given: MergedSettings::default(),
+            ..parse(text).unwrap()
+        };
         for key in all().filter(|key| !key.default.is_empty()) {
             let is_text = matches!(key.kind, ValueType::Text | ValueType::Span);
-            let value = if is_text { format!("{:?}", key.default) } else { key.default.to_owned() };
-            let setting = format!("{} = {value} {}", key.path.replace('.', " { "), "}".repeat(key.path.matches('.').count()));
-            let base = if BASE.contains(&format!("{} =", key.path)) { "" } else { BASE };
+            let value = if is_text {
+                format!("{:?}", key.default)
+            } else {
+                key.default.to_owned()
+            };
+            let setting = format!(
+                "{} = {value} {}",
+                key.path.replace('.', " { "),
+                "}".repeat(key.path.matches('.').count())
+            );
+            let base = if BASE.contains(&format!("{} =", key.path)) {
+                ""
+            } else {
+                BASE
+            };
             assert!(of(&format!("{base}\n{setting}")) == of(base), "{setting}");
         }
     }
@@ -76,7 +110,11 @@ mod tests {
     #[test]
     fn every_key_with_an_effect_says_what_it_means() {
         for key in all().filter(|key| matches!(key.effect, KeyEffect::Used | KeyEffect::Live)) {
-            assert!(!key.about.is_empty() && !key.about.contains('|'), "{}", key.path);
+            assert!(
+                !key.about.is_empty() && !key.about.contains('|'),
+                "{}",
+                key.path
+            );
         }
     }
 }

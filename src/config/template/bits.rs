@@ -40,12 +40,20 @@ impl AddressBits {
             IpAddr::V4(v4) => (u128::from(u32::from(v4)), 32),
             IpAddr::V6(v6) => (u128::from(v6), 128),
         };
-        AddressBits { value, width, host_mask: ones(width - prefix.min(width)) }
+        AddressBits {
+            value,
+            width,
+            host_mask: ones(width - prefix.min(width)),
+        }
     }
 
     /// The address with this numeric value, wrapping at the width.
     fn ip(&self, value: u128) -> IpAddr {
-        if self.width == 32 { IpAddr::V4(Ipv4Addr::from(value as u32)) } else { IpAddr::V6(Ipv6Addr::from(value)) }
+        if self.width == 32 {
+            IpAddr::V4(Ipv4Addr::from(value as u32))
+        } else {
+            IpAddr::V6(Ipv6Addr::from(value))
+        }
     }
 
     fn first(&self) -> u128 {
@@ -69,8 +77,15 @@ fn ones(count: u8) -> u128 {
 
 /// The canonical name of an attribute.
 pub(super) fn attribute_name(name: &str) -> Result<&'static str, String> {
-    let known = ATTRIBUTES.iter().find(|known| known.eq_ignore_ascii_case(name));
-    known.copied().ok_or_else(|| format!("names the attribute {name:?}, which is not known; known are {}", ATTRIBUTES.join(", ")))
+    let known = ATTRIBUTES
+        .iter()
+        .find(|known| known.eq_ignore_ascii_case(name));
+    known.copied().ok_or_else(|| {
+        format!(
+            "names the attribute {name:?}, which is not known; known are {}",
+            ATTRIBUTES.join(", ")
+        )
+    })
 }
 
 /// An attribute of an address; `None` if its type of address has none of this name.
@@ -93,9 +108,10 @@ pub(super) fn attribute(address: &HostAddress, name: &str) -> Option<String> {
         // Interfaces have addresses without ports.
         "port" => "0".to_owned(),
         // Only ::/0 has more addresses than fit: 2^128.
-        "size" => {
-            bits.host_mask.checked_add(1).map_or_else(|| "340282366920938463463374607431768211456".to_owned(), |size| size.to_string())
-        }
+        "size" => bits.host_mask.checked_add(1).map_or_else(
+            || "340282366920938463463374607431768211456".to_owned(),
+            |size| size.to_string(),
+        ),
         "string" => with_prefix(ip, prefix),
         "type" => if ip.is_ipv4() { "IPv4" } else { "IPv6" }.to_owned(),
         "uint32" if ip.is_ipv4() => bits.value.to_string(),
@@ -107,7 +123,11 @@ pub(super) fn attribute(address: &HostAddress, name: &str) -> Option<String> {
 /// `10.1.2.0/24`; a network of one address is written as that address.
 fn with_prefix(ip: IpAddr, prefix: u8) -> String {
     let longest = if ip.is_ipv4() { 32 } else { 128 };
-    if prefix >= longest { ip.to_string() } else { format!("{ip}/{prefix}") }
+    if prefix >= longest {
+        ip.to_string()
+    } else {
+        format!("{ip}/{prefix}")
+    }
 }
 
 fn octets(ip: IpAddr) -> String {
@@ -115,7 +135,11 @@ fn octets(ip: IpAddr) -> String {
         IpAddr::V4(v4) => v4.octets().to_vec(),
         IpAddr::V6(v6) => v6.octets().to_vec(),
     };
-    octets.iter().map(u8::to_string).collect::<Vec<_>>().join(" ")
+    octets
+        .iter()
+        .map(u8::to_string)
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 /// What `math` does to an address.
@@ -139,7 +163,9 @@ impl AddressMath {
                     .map(AddressMath::Mask)
                     .ok_or_else(|| format!("has math \"mask\" {value:?}, which must be the length of a prefix, such as \"24\""))
             }
-            _ => Err(format!("has math {of:?}, which is not known; known are address, network and mask")),
+            _ => Err(format!(
+                "has math {of:?}, which is not known; known are address, network and mask"
+            )),
         }
     }
 
@@ -160,10 +186,20 @@ impl AddressMath {
 
 /// `+1` or `-1`, negative numbers as their two's complement.
 fn signed(value: &str) -> Result<u128, String> {
-    let digits = value.strip_prefix(['+', '-']).filter(|digits| digits.bytes().all(|digit| digit.is_ascii_digit()));
+    let digits = value
+        .strip_prefix(['+', '-'])
+        .filter(|digits| digits.bytes().all(|digit| digit.is_ascii_digit()));
     let number = digits.and_then(|digits| digits.parse::<u128>().ok());
-    let number = number.map(|number| if value.starts_with('-') { number.wrapping_neg() } else { number });
-    number.ok_or_else(|| format!("has math with {value:?}, which must be a number with its sign, such as \"+1\""))
+    let number = number.map(|number| {
+        if value.starts_with('-') {
+            number.wrapping_neg()
+        } else {
+            number
+        }
+    });
+    number.ok_or_else(|| {
+        format!("has math with {value:?}, which must be a number with its sign, such as \"+1\"")
+    })
 }
 
 #[cfg(test)]
@@ -185,7 +221,11 @@ mod tests {
             ("first_usable", "127.0.0.1", "2001:db8::"),
             ("hex", "7f000002", "20010db8000000000000000000000102"),
             ("host", "127.0.0.2", "2001:db8::102"),
-            ("last_usable", "127.255.255.254", "2001:db8::ffff:ffff:ffff:ffff"),
+            (
+                "last_usable",
+                "127.255.255.254",
+                "2001:db8::ffff:ffff:ffff:ffff",
+            ),
             ("mask_bits", "8", "64"),
             ("name", "eth0", "eth0"),
             ("netmask", "255.0.0.0", "ffff:ffff:ffff:ffff::"),
@@ -198,11 +238,22 @@ mod tests {
             ("uint128", "", "42540766411282592856903984951653826818"),
             ("uint32", "2130706434", ""),
         ] {
-            assert_eq!((v4(name).unwrap_or_default(), v6(name).unwrap_or_default()), (in_v4.to_owned(), in_v6.to_owned()), "{name}");
+            assert_eq!(
+                (v4(name).unwrap_or_default(), v6(name).unwrap_or_default()),
+                (in_v4.to_owned(), in_v6.to_owned()),
+                "{name}"
+            );
         }
         assert_eq!(v4("binary").unwrap(), "01111111000000000000000000000010");
-        assert!(ATTRIBUTES.iter().all(|name| v4(name).or(v6(name)).is_some()));
-        assert_eq!(of("::1", 0)("size").unwrap(), "340282366920938463463374607431768211456");
+        assert!(
+            ATTRIBUTES
+                .iter()
+                .all(|name| v4(name).or(v6(name)).is_some())
+        );
+        assert_eq!(
+            of("::1", 0)("size").unwrap(),
+            "340282366920938463463374607431768211456"
+        );
         let one = of("10.0.0.1", 32);
         assert_eq!(
             ["network", "first_usable", "last_usable", "size"].map(|name| one(name).unwrap()),
@@ -215,7 +266,13 @@ mod tests {
         for (ip, prefix, of, value, result) in [
             ("127.255.255.255", 8, "address", "+1", "128.0.0.0/8"),
             ("0.0.0.0", 8, "address", "-1", "255.255.255.255/8"),
-            ("::", 64, "address", "-1", "ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff/64"),
+            (
+                "::",
+                64,
+                "address",
+                "-1",
+                "ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff/64",
+            ),
             ("10.1.2.3", 24, "network", "+1", "10.1.2.1/24"),
             ("10.1.2.3", 24, "network", "+257", "10.1.2.1/24"),
             ("127.0.0.1", 8, "network", "-1", "127.255.255.255/8"),
@@ -226,7 +283,11 @@ mod tests {
             let mut address = host(&[("eth0", ip, "")]).addresses.remove(0);
             address.prefix = prefix;
             AddressMath::parse(of, value).unwrap().apply(&mut address);
-            assert_eq!(attribute(&address, "string").unwrap(), result, "{ip}/{prefix} {of} {value}");
+            assert_eq!(
+                attribute(&address, "string").unwrap(),
+                result,
+                "{ip}/{prefix} {of} {value}"
+            );
         }
     }
 }

@@ -30,17 +30,36 @@ pub(super) fn expand(host: &Host, key: &str, text: &str) -> Result<String, Probl
     let (mut out, mut rest) = (String::new(), text);
     while let Some((before, after)) = rest.split_once("{{") {
         let Some((template, after)) = after.split_once("}}") else {
-            return Err(Problem::value(key, format!("{text:?}"), "must close its template with }}"));
+            return Err(Problem::value(
+                key,
+                format!("{text:?}"),
+                "must close its template with }}",
+            ));
         };
         // A hyphen next to a space inside the braces trims the whitespace outside them.
-        let left = template.strip_prefix('-').filter(|inner| inner.starts_with(char::is_whitespace));
+        let left = template
+            .strip_prefix('-')
+            .filter(|inner| inner.starts_with(char::is_whitespace));
         let inner = left.unwrap_or(template);
-        let right = inner.strip_suffix('-').filter(|inner| inner.ends_with(char::is_whitespace));
-        out.push_str(if left.is_some() { before.trim_end() } else { before });
-        let refused = |rule: String| Problem::value(key, format!("{{{{ {} }}}}", template.trim()), rule);
-        let found = stages(right.unwrap_or(inner)).and_then(|stages| evaluate(host, &stages)).map_err(refused)?;
+        let right = inner
+            .strip_suffix('-')
+            .filter(|inner| inner.ends_with(char::is_whitespace));
+        out.push_str(if left.is_some() {
+            before.trim_end()
+        } else {
+            before
+        });
+        let refused =
+            |rule: String| Problem::value(key, format!("{{{{ {} }}}}", template.trim()), rule);
+        let found = stages(right.unwrap_or(inner))
+            .and_then(|stages| evaluate(host, &stages))
+            .map_err(refused)?;
         out.push_str(&found);
-        rest = if right.is_some() { after.trim_start() } else { after };
+        rest = if right.is_some() {
+            after.trim_start()
+        } else {
+            after
+        };
     }
     out.push_str(rest);
     Ok(out)
@@ -74,20 +93,39 @@ fn stages(template: &str) -> Result<Vec<Vec<String>>, String> {
     stages.push(words);
     match quote {
         Some(open) => Err(format!("must close its quote with {open}")),
-        None if stages.len() > STAGES => Err(format!("must have at most {STAGES} parts with | between them")),
+        None if stages.len() > STAGES => Err(format!(
+            "must have at most {STAGES} parts with | between them"
+        )),
         None => Ok(stages),
     }
 }
 
 /// What a template prints, empty if it finds nothing.
 fn evaluate(host: &Host, stages: &[Vec<String>]) -> Result<String, String> {
-    let stages: Vec<Vec<&str>> = stages.iter().map(|words| words.iter().map(String::as_str).collect()).collect();
-    let [source, filters @ ..] = stages.as_slice() else { return Err(UNKNOWN.to_owned()) };
+    let stages: Vec<Vec<&str>> = stages
+        .iter()
+        .map(|words| words.iter().map(String::as_str).collect())
+        .collect();
+    let [source, filters @ ..] = stages.as_slice() else {
+        return Err(UNKNOWN.to_owned());
+    };
     let all = || host.addresses.iter().cloned();
     // An address is usable from other hosts only if its interface is up and it is forwardable.
     let useful = |address: &HostAddress| address.is_up && is_forwardable(address.ip);
-    let private = || by_preference(all().filter(useful).filter(|address| is_private(address.ip)));
-    let public = || by_preference(all().filter(useful).filter(|address| !is_private(address.ip)));
+    let private = || {
+        by_preference(
+            all()
+                .filter(useful)
+                .filter(|address| is_private(address.ip)),
+        )
+    };
+    let public = || {
+        by_preference(
+            all()
+                .filter(useful)
+                .filter(|address| !is_private(address.ip)),
+        )
+    };
     let (found, one) = match source.as_slice() {
         ["GetPrivateIP"] => (private(), Some(true)),
         ["GetPrivateIPs"] => (private(), Some(false)),
@@ -98,15 +136,23 @@ fn evaluate(host: &Host, stages: &[Vec<String>]) -> Result<String, String> {
         ["GetAllInterfaces"] => (all().collect(), None),
         ["GetPrivateInterfaces"] => (private(), None),
         ["GetPublicInterfaces"] => (public(), None),
-        ["GetDefaultInterfaces"] => (all().filter(|address| address.on_default_route).collect(), None),
+        ["GetDefaultInterfaces"] => (
+            all().filter(|address| address.on_default_route).collect(),
+            None,
+        ),
         _ => return Err(UNKNOWN.to_owned()),
     };
     match (one, filters) {
         (Some(true), []) => printed(&found, &["attr", "address"]),
         (Some(false), []) => printed(&found, &["join", "address", " "]),
-        (Some(_), _) => Err(format!("must end after {}: only the sources whose names end in Interfaces can be filtered", source[0])),
+        (Some(_), _) => Err(format!(
+            "must end after {}: only the sources whose names end in Interfaces can be filtered",
+            source[0]
+        )),
         (None, [filters @ .., print]) => {
-            let found = filters.iter().try_fold(found, |found, filter| filtered(found, filter))?;
+            let found = filters
+                .iter()
+                .try_fold(found, |found, filter| filtered(found, filter))?;
             printed(&found, print)
         }
         (None, []) => printed(&found, &[]),
@@ -116,19 +162,31 @@ fn evaluate(host: &Host, stages: &[Vec<String>]) -> Result<String, String> {
 /// Those of the default route first, then IPv4 before IPv6, then larger networks.
 fn by_preference(found: impl Iterator<Item = HostAddress>) -> Vec<HostAddress> {
     let mut found: Vec<HostAddress> = found.collect();
-    found.sort_by_key(|address| (!address.on_default_route, address.ip.is_ipv6(), address.prefix));
+    found.sort_by_key(|address| {
+        (
+            !address.on_default_route,
+            address.ip.is_ipv6(),
+            address.prefix,
+        )
+    });
     found
 }
 
 fn of_interface(host: &Host, name: &str) -> Result<Vec<HostAddress>, String> {
     let name = pattern(name)?;
-    let mut found: Vec<HostAddress> = host.addresses.iter().filter(|address| name.is_match(&address.interface)).cloned().collect();
+    let mut found: Vec<HostAddress> = host
+        .addresses
+        .iter()
+        .filter(|address| name.is_match(&address.interface))
+        .cloned()
+        .collect();
     found.sort_by_key(|address| (address.ip.is_ipv6(), address.prefix));
     Ok(found)
 }
 
 fn pattern(text: &str) -> Result<Regex, String> {
-    Regex::new(text).map_err(|_| format!("has the pattern {text:?}, which must be a regular expression"))
+    Regex::new(text)
+        .map_err(|_| format!("has the pattern {text:?}, which must be a regular expression"))
 }
 
 fn filtered(mut found: Vec<HostAddress>, filter: &[&str]) -> Result<Vec<HostAddress>, String> {
@@ -145,13 +203,23 @@ fn filtered(mut found: Vec<HostAddress>, filter: &[&str]) -> Result<Vec<HostAddr
             found.retain(|address| seen.insert(attribute(address, by)));
         }
         ["limit", count] => {
-            let count = count.parse().map_err(|_| format!("has the limit {count:?}, which must be a number from 0"))?;
+            let count = count
+                .parse()
+                .map_err(|_| format!("has the limit {count:?}, which must be a number from 0"))?;
             found.truncate(count);
         }
         ["offset", count] => {
-            let count: isize = count.parse().map_err(|_| format!("has the offset {count:?}, which must be a whole number"))?;
+            let count: isize = count
+                .parse()
+                .map_err(|_| format!("has the offset {count:?}, which must be a whole number"))?;
             let steps = count.unsigned_abs().min(found.len());
-            found.drain(..if count < 0 { found.len() - steps } else { steps });
+            found.drain(
+                ..if count < 0 {
+                    found.len() - steps
+                } else {
+                    steps
+                },
+            );
         }
         ["attr" | "join", ..] => return Err(format!("must have {} at its end", filter[0])),
         _ => return Err(UNKNOWN.to_owned()),
@@ -163,8 +231,15 @@ fn filtered(mut found: Vec<HostAddress>, filter: &[&str]) -> Result<Vec<HostAddr
 fn sort(found: &mut [HostAddress], keys: &str) -> Result<(), String> {
     // Sort by the last key first; the sorts are stable.
     for key in keys.rsplit(',').map(str::trim) {
-        let (name, falls) = key.strip_prefix('-').map_or((key.strip_prefix('+').unwrap_or(key), false), |name| (name, true));
-        let order: fn(&HostAddress, &HostAddress) -> Ordering = match name.to_ascii_lowercase().as_str() {
+        let (name, falls) = key
+            .strip_prefix('-')
+            .map_or((key.strip_prefix('+').unwrap_or(key), false), |name| {
+                (name, true)
+            });
+        let order: fn(&HostAddress, &HostAddress) -> Ordering = match name
+            .to_ascii_lowercase()
+            .as_str()
+        {
             "address" => |a, b| a.ip.cmp(&b.ip),
             "default" => |a, b| b.on_default_route.cmp(&a.on_default_route),
             "name" => |a, b| a.interface.cmp(&b.interface),
@@ -189,12 +264,27 @@ fn printed(found: &[HostAddress], print: &[&str]) -> Result<String, String> {
         ["attr", name] => (attribute_name(name)?, "", 1),
         ["join", name, between] => (attribute_name(name)?, *between, found.len()),
         // Report Go's template keywords, such as `end`, before hinting at a missing argument.
-        [] | ["include" | "exclude" | "math" | "sort" | "unique" | "limit" | "offset" | "attr" | "join", ..] => {
-            return Err("must say at its end what to print: attr \"address\", or join \"address\" \" \"".to_owned());
+        []
+        | [
+            "include" | "exclude" | "math" | "sort" | "unique" | "limit" | "offset" | "attr"
+            | "join",
+            ..,
+        ] => {
+            return Err(
+                "must say at its end what to print: attr \"address\", or join \"address\" \" \""
+                    .to_owned(),
+            );
         }
         _ => return Err(UNKNOWN.to_owned()),
     };
-    let one =
-        |address: &HostAddress| attribute(address, name).ok_or_else(|| format!("asks for {name}, which {} does not have", address.ip));
-    Ok(found.iter().take(count).map(one).collect::<Result<Vec<_>, _>>()?.join(between))
+    let one = |address: &HostAddress| {
+        attribute(address, name)
+            .ok_or_else(|| format!("asks for {name}, which {} does not have", address.ip))
+    };
+    Ok(found
+        .iter()
+        .take(count)
+        .map(one)
+        .collect::<Result<Vec<_>, _>>()?
+        .join(between))
 }

@@ -42,12 +42,23 @@ const NETWORKS: &[(u16, &str)] = &[
 
 /// The networks of the RFC with this number.
 pub(super) fn networks(number: &str) -> Result<Vec<Network>, String> {
-    let known = NETWORKS.iter().find(|(known, _)| number.parse() == Ok(*known));
+    let known = NETWORKS
+        .iter()
+        .find(|(known, _)| number.parse() == Ok(*known));
     let (_, networks) = known.ok_or_else(|| {
-        let known: Vec<String> = NETWORKS.iter().map(|(known, _)| known.to_string()).collect();
-        format!("names the RFC {number:?}, whose networks are not known; known are {}", known.join(", "))
+        let known: Vec<String> = NETWORKS
+            .iter()
+            .map(|(known, _)| known.to_string())
+            .collect();
+        format!(
+            "names the RFC {number:?}, whose networks are not known; known are {}",
+            known.join(", ")
+        )
     })?;
-    Ok(networks.split_whitespace().filter_map(Network::parse).collect())
+    Ok(networks
+        .split_whitespace()
+        .filter_map(Network::parse)
+        .collect())
 }
 
 #[cfg(test)]
@@ -57,7 +68,11 @@ mod tests {
     #[test]
     fn every_network_is_well_formed() {
         for (number, listed) in NETWORKS {
-            assert_eq!(networks(&number.to_string()).unwrap().len(), listed.split_whitespace().count(), "{number}");
+            assert_eq!(
+                networks(&number.to_string()).unwrap().len(),
+                listed.split_whitespace().count(),
+                "{number}"
+            );
         }
     }
 }

@@ -29,7 +29,12 @@ enum AddressFlag {
 }
 
 /// The addresses for which the predicate given by `by` and `value` equals `wanted`.
-pub(super) fn select(found: Vec<HostAddress>, by: &str, value: &str, wanted: bool) -> Result<Vec<HostAddress>, String> {
+pub(super) fn select(
+    found: Vec<HostAddress>,
+    by: &str,
+    value: &str,
+    wanted: bool,
+) -> Result<Vec<HostAddress>, String> {
     let test = AddressTest::parse(by, value)?;
     let mut kept = Vec::new();
     for address in found {
@@ -44,9 +49,20 @@ impl AddressTest {
     fn parse(by: &str, value: &str) -> Result<AddressTest, String> {
         let parts = || value.split('|').map(str::trim);
         match by.to_ascii_lowercase().as_str() {
-            "network" => parts().map(network).collect::<Result<_, _>>().map(AddressTest::Networks),
-            "rfc" | "rfcs" => Ok(AddressTest::Networks(parts().map(rfc::networks).collect::<Result<Vec<_>, _>>()?.concat())),
-            "type" => parts().map(type_of_address).collect::<Result<_, _>>().map(AddressTest::Types),
+            "network" => parts()
+                .map(network)
+                .collect::<Result<_, _>>()
+                .map(AddressTest::Networks),
+            "rfc" | "rfcs" => Ok(AddressTest::Networks(
+                parts()
+                    .map(rfc::networks)
+                    .collect::<Result<Vec<_>, _>>()?
+                    .concat(),
+            )),
+            "type" => parts()
+                .map(type_of_address)
+                .collect::<Result<_, _>>()
+                .map(AddressTest::Types),
             "name" => pattern(value).map(AddressTest::Name),
             "address" => pattern(value).map(AddressTest::Address),
             "size" => {
@@ -55,17 +71,25 @@ impl AddressTest {
                     .map(AddressTest::Size)
                     .ok_or_else(|| format!("has the size {value:?}, which must be the length of a prefix, such as \"24\""))
             }
-            "flag" | "flags" => parts().map(flag).collect::<Result<_, _>>().map(AddressTest::Flags),
-            "port" => {
-                value.parse().map(AddressTest::Port).map_err(|_| format!("has the port {value:?}, which must be a number up to 65535"))
-            }
-            _ => Err(format!("filters by {by:?}, which is not known; known are address, flags, name, network, port, rfc, size and type")),
+            "flag" | "flags" => parts()
+                .map(flag)
+                .collect::<Result<_, _>>()
+                .map(AddressTest::Flags),
+            "port" => value
+                .parse()
+                .map(AddressTest::Port)
+                .map_err(|_| format!("has the port {value:?}, which must be a number up to 65535")),
+            _ => Err(format!(
+                "filters by {by:?}, which is not known; known are address, flags, name, network, port, rfc, size and type"
+            )),
         }
     }
 
     fn holds(&self, address: &HostAddress) -> Result<bool, String> {
         Ok(match self {
-            AddressTest::Networks(networks) => networks.iter().any(|network| network.holds(address.ip)),
+            AddressTest::Networks(networks) => {
+                networks.iter().any(|network| network.holds(address.ip))
+            }
             AddressTest::Types(types) => types.iter().any(|is_of| is_of(address.ip)),
             AddressTest::Name(pattern) => pattern.is_match(&address.interface),
             AddressTest::Address(pattern) => pattern.is_match(&address.ip.to_string()),
@@ -90,7 +114,12 @@ impl AddressFlag {
             AddressFlag::Known(holds) => Ok(holds(address)),
             AddressFlag::Interface(name, bit) => {
                 let flags = address.interface_flags;
-                let unknown = || format!("asks for the flag {name:?}, which this system does not tell of {}", address.interface);
+                let unknown = || {
+                    format!(
+                        "asks for the flag {name:?}, which this system does not tell of {}",
+                        address.interface
+                    )
+                };
                 flags.map(|flags| flags & bit != 0).ok_or_else(unknown)
             }
         }
@@ -98,7 +127,9 @@ impl AddressFlag {
 }
 
 fn network(text: &str) -> Result<Network, String> {
-    Network::parse(text).ok_or_else(|| format!("has the network {text:?}, which must be written like \"10.0.0.0/8\""))
+    Network::parse(text).ok_or_else(|| {
+        format!("has the network {text:?}, which must be written like \"10.0.0.0/8\"")
+    })
 }
 
 fn type_of_address(name: &str) -> Result<fn(IpAddr) -> bool, String> {
@@ -108,7 +139,9 @@ fn type_of_address(name: &str) -> Result<fn(IpAddr) -> bool, String> {
         "ipv6" => Ok(|ip| ip.is_ipv6()),
         // Sockets in the file system belong to no interface.
         "unix" => Ok(|_| false),
-        _ => Err(format!("has the type {name:?}, which is not known; known are ip, ipv4, ipv6 and unix")),
+        _ => Err(format!(
+            "has the type {name:?}, which is not known; known are ip, ipv4, ipv6 and unix"
+        )),
     }
 }
 
@@ -131,7 +164,9 @@ fn flag(name: &str) -> Result<AddressFlag, String> {
             IpAddr::V4(v4) => v4.octets()[..3] == [224, 0, 0],
             IpAddr::V6(v6) => v6.segments()[0] & 0xff0f == 0xff02,
         },
-        "interface-local multicast" => |address| matches!(address.ip, IpAddr::V6(v6) if v6.segments()[0] & 0xff0f == 0xff01),
+        "interface-local multicast" => {
+            |address| matches!(address.ip, IpAddr::V6(v6) if v6.segments()[0] & 0xff0f == 0xff01)
+        }
         _ => {
             return Err(format!(
                 "asks for the flag {name:?}, which is not known; known are broadcast, down, forwardable, global unicast, interface-local \

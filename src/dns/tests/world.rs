@@ -1,10 +1,13 @@
 //! A test catalog, and a client that decodes responses with hickory-proto.
 
 use crate::dns::{
-    ComposedAnswer, Composer, DnsRequest, DnsSettings, Domain, InstanceOrder, LookedUpRecord, LookupResult, Name, NamesBelow, OwnedName,
-    QuestionContext, QuestionPlan, RecordType, Transport, question,
+    ComposedAnswer, Composer, DnsRequest, DnsSettings, Domain, InstanceOrder, LookedUpRecord,
+    LookupResult, Name, NamesBelow, OwnedName, QuestionContext, QuestionPlan, RecordType,
+    Transport, question,
 };
-use crate::model::{CatalogStatus, CheckStatus, Datacenter, NodeId, NodeName, ServiceSpec, Timestamp};
+use crate::model::{
+    CatalogStatus, CheckStatus, Datacenter, NodeId, NodeName, ServiceSpec, Timestamp,
+};
 use crate::state::checks::CheckSpec;
 use crate::state::nodes::NodeSpec;
 use crate::state::queries::{QueryCommand, QuerySpec, ServiceQuery};
@@ -36,10 +39,21 @@ pub struct QueryOptions<'a> {
     pub followed: &'a [LookedUpRecord],
 }
 
-pub const PLAIN: QueryOptions<'static> =
-    QueryOptions { transport: Transport::Udp, edns: None, known: true, age: Duration::ZERO, followed: &[] };
-pub const TCP: QueryOptions<'static> = QueryOptions { transport: Transport::Tcp, ..PLAIN };
-pub const EDNS: QueryOptions<'static> = QueryOptions { edns: Some((4096, &[])), ..PLAIN };
+pub const PLAIN: QueryOptions<'static> = QueryOptions {
+    transport: Transport::Udp,
+    edns: None,
+    known: true,
+    age: Duration::ZERO,
+    followed: &[],
+};
+pub const TCP: QueryOptions<'static> = QueryOptions {
+    transport: Transport::Tcp,
+    ..PLAIN
+};
+pub const EDNS: QueryOptions<'static> = QueryOptions {
+    edns: Some((4096, &[])),
+    ..PLAIN
+};
 
 /// A decoded response.
 #[derive(Debug)]
@@ -53,7 +67,10 @@ pub struct Received {
 
 impl Received {
     pub fn rcode(&self) -> &'static str {
-        assert_eq!(u16::from(self.message.metadata.response_code), self.composed.rcode.number());
+        assert_eq!(
+            u16::from(self.message.metadata.response_code),
+            self.composed.rcode.number()
+        );
         self.composed.rcode.as_str()
     }
 
@@ -82,12 +99,18 @@ fn sorted(records: &[ReadRecord]) -> Vec<String> {
 }
 
 pub fn pairs(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
-    pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect()
+    pairs
+        .iter()
+        .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+        .collect()
 }
 
 /// An instance with a port.
 pub fn web(port: i64) -> ServiceSpec {
-    ServiceSpec { port, ..ServiceSpec::new(format!("web-{port}"), "web") }
+    ServiceSpec {
+        port,
+        ..ServiceSpec::new(format!("web-{port}"), "web")
+    }
 }
 
 pub fn name(text: &str) -> OwnedName {
@@ -96,23 +119,57 @@ pub fn name(text: &str) -> OwnedName {
 
 impl World {
     pub fn new() -> World {
-        let settings = DnsSettings::new(Domain::parse("consul").unwrap(), None, Datacenter::parse("dc1").unwrap());
-        World { state: State::default(), settings, index: 0, composer: Composer::default(), draws: ChaCha8Rng::seed_from_u64(1) }
+        let settings = DnsSettings::new(
+            Domain::parse("consul").unwrap(),
+            None,
+            Datacenter::parse("dc1").unwrap(),
+        );
+        World {
+            state: State::default(),
+            settings,
+            index: 0,
+            composer: Composer::default(),
+            draws: ChaCha8Rng::seed_from_u64(1),
+        }
     }
 
     /// A prepared query for `web`.
     pub fn prepare(&mut self, name: &str) {
         self.index += 1;
-        let service = ServiceQuery { service: "web".to_owned(), ..ServiceQuery::default() };
-        let query = QuerySpec { name: name.to_owned(), service, ..QuerySpec::default() };
+        let service = ServiceQuery {
+            service: "web".to_owned(),
+            ..ServiceQuery::default()
+        };
+        let query = QuerySpec {
+            name: name.to_owned(),
+            service,
+            ..QuerySpec::default()
+        };
         let id = NodeId::from_u128(self.index.into()).to_string();
-        self.state.apply(self.index, &Stamped { at: Timestamp::default(), command: Command::Query(QueryCommand::Create { id, query }) });
+        self.state.apply(
+            self.index,
+            &Stamped {
+                at: Timestamp::default(),
+                command: Command::Query(QueryCommand::Create { id, query }),
+            },
+        );
     }
 
     fn register(&mut self, node: NodeSpec, service: Option<ServiceSpec>, checks: Vec<CheckSpec>) {
-        let command = CatalogCommand::Register { node, update: NodeUpdate::Apply, service, checks };
+        let command = CatalogCommand::Register {
+            node,
+            update: NodeUpdate::Apply,
+            service,
+            checks,
+        };
         self.index += 1;
-        self.state.apply(self.index, &Stamped { at: Timestamp::default(), command: Command::Catalog(command) });
+        self.state.apply(
+            self.index,
+            &Stamped {
+                at: Timestamp::default(),
+                command: Command::Catalog(command),
+            },
+        );
     }
 
     pub fn node(&mut self, name: &str, address: &str, meta: &[(&str, &str)]) {
@@ -122,15 +179,28 @@ impl World {
     /// Adds a check to an existing node.
     pub fn check_node(&mut self, name: &str, status: CheckStatus) {
         let node = self.state.nodes().get(name).expect("a node").spec.clone();
-        self.register(node, None, vec![CheckSpec::of_node("of-node", "of node", status, "")]);
+        self.register(
+            node,
+            None,
+            vec![CheckSpec::of_node("of-node", "of node", status, "")],
+        );
     }
 
     /// Adds an instance to an existing node, with checks in these statuses.
     pub fn service(&mut self, node: &str, service: ServiceSpec, statuses: &[&str]) {
         let node = self.state.nodes().get(node).expect("a node").spec.clone();
         let checks = statuses.iter().enumerate().map(|(at, status)| {
-            let check = CheckSpec::of_node(&format!("{}-{at}", service.id), "c", CheckStatus::Passing, "");
-            CheckSpec { service_id: service.id.clone(), status: CatalogStatus::parse(status), ..check }
+            let check = CheckSpec::of_node(
+                &format!("{}-{at}", service.id),
+                "c",
+                CheckStatus::Passing,
+                "",
+            );
+            CheckSpec {
+                service_id: service.id.clone(),
+                status: CatalogStatus::parse(status),
+                ..check
+            }
         });
         let checks = checks.collect();
         self.register(node, Some(service), checks);
@@ -152,7 +222,12 @@ impl World {
         self.ask_name(name(text).as_name(), kind, options)
     }
 
-    pub fn ask_name(&mut self, name: Name<'_>, kind: RecordType, options: QueryOptions<'_>) -> Received {
+    pub fn ask_name(
+        &mut self,
+        name: Name<'_>,
+        kind: RecordType,
+        options: QueryOptions<'_>,
+    ) -> Received {
         let mut message = question(0x1234, name, kind);
         if let Some((size, options)) = options.edns {
             message[11] = 1;
@@ -166,15 +241,26 @@ impl World {
         let plan = QuestionPlan::of(request.name, request.kind, &self.settings);
         let answer = match &plan {
             QuestionPlan::Ask(ask) => Some(ask.query.answer(&self.state)),
-            QuestionPlan::Settled(_) | QuestionPlan::PreparedQuery { .. } | QuestionPlan::Recurse => None,
+            QuestionPlan::Settled(_)
+            | QuestionPlan::PreparedQuery { .. }
+            | QuestionPlan::Recurse => None,
         };
         let found = match &answer {
             _ if !options.known => LookupResult::Unknown,
-            Some(answer) => LookupResult::Rows { rows: &answer.rows, order: InstanceOrder::Shuffled, age: options.age },
+            Some(answer) => LookupResult::Rows {
+                rows: &answer.rows,
+                order: InstanceOrder::Shuffled,
+                age: options.age,
+            },
             None if matches!(plan, QuestionPlan::PreparedQuery { .. }) => LookupResult::NoQuery,
             None => LookupResult::Nothing,
         };
-        let mut query = QuestionContext { settings: &self.settings, request: &request, plan: &plan, found };
+        let mut query = QuestionContext {
+            settings: &self.settings,
+            request: &request,
+            plan: &plan,
+            found,
+        };
         let below = match query.names_below() {
             Some(NamesBelow::Certain) => true,
             Some(NamesBelow::Ask(below)) => query.has_below(&below.answer(&self.state).rows),
@@ -184,18 +270,43 @@ impl World {
             query.found = LookupResult::Between;
         }
         let follow = self.composer.choose(&query, &mut self.draws);
-        let composed = self.composer.compose(&query, options.followed, Timestamp::from_unix_nanos(1_700_000_000_999_999_999));
+        let composed = self.composer.compose(
+            &query,
+            options.followed,
+            Timestamp::from_unix_nanos(1_700_000_000_999_999_999),
+        );
         response(&request, self.composer.message(), composed, follow)
     }
 }
 
 /// Decodes a response and asserts the invariants of all responses.
-pub fn response(request: &DnsRequest<'_>, bytes: &[u8], composed: ComposedAnswer, follow: Vec<OwnedName>) -> Received {
+pub fn response(
+    request: &DnsRequest<'_>,
+    bytes: &[u8],
+    composed: ComposedAnswer,
+    follow: Vec<OwnedName>,
+) -> Received {
     let message = Message::from_vec(bytes).expect("a message that another parser reads");
     assert!(bytes.len() <= request.limit());
-    assert_eq!((message.metadata.id, message.queries.len(), message.edns.is_some()), (request.id, 1, request.edns.is_some()));
-    assert_eq!(bytes[12..12 + request.name.as_bytes().len()], *request.name.as_bytes(), "the question comes back as it was written");
-    Received { message, bytes: bytes.to_vec(), composed, follow }
+    assert_eq!(
+        (
+            message.metadata.id,
+            message.queries.len(),
+            message.edns.is_some()
+        ),
+        (request.id, 1, request.edns.is_some())
+    );
+    assert_eq!(
+        bytes[12..12 + request.name.as_bytes().len()],
+        *request.name.as_bytes(),
+        "the question comes back as it was written"
+    );
+    Received {
+        message,
+        bytes: bytes.to_vec(),
+        composed,
+        follow,
+    }
 }
 
 fn spec(name: &str, address: &str, meta: &[(&str, &str)]) -> NodeSpec {

@@ -59,14 +59,26 @@ impl RecordContent<'_> {
 
 impl MessageWriter<'_> {
     /// Appends a record's data. `None` if it contains an invalid name.
-    pub(super) fn content(&mut self, section: MessageSection, content: RecordContent<'_>) -> Option<()> {
+    pub(super) fn content(
+        &mut self,
+        section: MessageSection,
+        content: RecordContent<'_>,
+    ) -> Option<()> {
         match content {
-            RecordContent::Address(IpAddr::V4(address)) => self.buffer(section).extend_from_slice(&address.octets()),
-            RecordContent::Address(IpAddr::V6(address)) => self.buffer(section).extend_from_slice(&address.octets()),
-            RecordContent::Cname(target) | RecordContent::Ns(target) | RecordContent::Ptr(target) => {
-                self.name(section, target, Compression::On)?
+            RecordContent::Address(IpAddr::V4(address)) => {
+                self.buffer(section).extend_from_slice(&address.octets())
             }
-            RecordContent::Srv { weight, port, target } => {
+            RecordContent::Address(IpAddr::V6(address)) => {
+                self.buffer(section).extend_from_slice(&address.octets())
+            }
+            RecordContent::Cname(target)
+            | RecordContent::Ns(target)
+            | RecordContent::Ptr(target) => self.name(section, target, Compression::On)?,
+            RecordContent::Srv {
+                weight,
+                port,
+                target,
+            } => {
                 let to = self.buffer(section);
                 to.extend_from_slice(&[0, 1]);
                 to.extend_from_slice(&weight.to_be_bytes());
@@ -78,13 +90,29 @@ impl MessageWriter<'_> {
             RecordContent::Pairs(pairs) => push_pairs(self.buffer(section), pairs),
             RecordContent::Soa { serial, soa } => {
                 self.name(section, NameTarget::BelowZone("ns"), Compression::On)?;
-                self.name(section, NameTarget::BelowZone("hostmaster"), Compression::On)?;
+                self.name(
+                    section,
+                    NameTarget::BelowZone("hostmaster"),
+                    Compression::On,
+                )?;
                 let to = self.buffer(section);
-                for number in [serial, soa.refresh, soa.retry, soa.expire, soa.min_ttl.as_secs()] {
+                for number in [
+                    serial,
+                    soa.refresh,
+                    soa.retry,
+                    soa.expire,
+                    soa.min_ttl.as_secs(),
+                ] {
                     to.extend_from_slice(&number.to_be_bytes());
                 }
             }
-            RecordContent::Service { target, alpn, port, hint, .. } => {
+            RecordContent::Service {
+                target,
+                alpn,
+                port,
+                hint,
+                ..
+            } => {
                 self.buffer(section).extend_from_slice(&[0, 1]);
                 // RFC 9460 section 2.2: a target is not compressed.
                 self.name(section, target, Compression::Off)?;
@@ -103,7 +131,11 @@ const BARE: &str = "rfc1035-";
 fn push_pair(to: &mut Vec<u8>, key: &str, value: &str) {
     let at = to.len();
     to.push(0);
-    if key.as_bytes().get(..BARE.len()).is_some_and(|start| start.eq_ignore_ascii_case(BARE.as_bytes())) {
+    if key
+        .as_bytes()
+        .get(..BARE.len())
+        .is_some_and(|start| start.eq_ignore_ascii_case(BARE.as_bytes()))
+    {
         to.extend_from_slice(value.as_bytes());
     } else {
         push_quoted(to, key, value);
@@ -143,7 +175,10 @@ fn divide(to: &mut Vec<u8>, mut at: usize) {
 /// string.
 fn push_pairs(to: &mut Vec<u8>, pairs: &Pairs) {
     let begun = to.len();
-    for (key, value) in pairs.iter().filter(|(key, _)| !key.is_empty() && !key.contains('=')) {
+    for (key, value) in pairs
+        .iter()
+        .filter(|(key, _)| !key.is_empty() && !key.contains('='))
+    {
         let length = key.len() + 1 + value.len();
         if length <= MAX_STRING_LEN {
             to.push(length as u8);

@@ -78,7 +78,12 @@ impl ZoneWord {
 
 impl WrittenNames {
     pub(super) fn at(domain: Option<usize>) -> WrittenNames {
-        WrittenNames { domain, node: None, addr: None, service: None }
+        WrittenNames {
+            domain,
+            node: None,
+            addr: None,
+            service: None,
+        }
     }
 
     fn of(&mut self, word: ZoneWord) -> &mut Option<usize> {
@@ -92,7 +97,12 @@ impl WrittenNames {
 
 impl MessageWriter<'_> {
     /// Appends a name. `None` if it is invalid; part of it may have been appended.
-    pub(super) fn name(&mut self, section: MessageSection, target: NameTarget<'_>, compression: Compression) -> Option<()> {
+    pub(super) fn name(
+        &mut self,
+        section: MessageSection,
+        target: NameTarget<'_>,
+        compression: Compression,
+    ) -> Option<()> {
         let squeeze = match (compression, self.naming.compression) {
             (Compression::On, Compression::On) => PointerUse::Yes,
             (Compression::Off, _) | (_, Compression::Off) => PointerUse::No,
@@ -145,10 +155,16 @@ impl MessageWriter<'_> {
 
     fn point(&mut self, section: MessageSection, at: usize) {
         assert!(at <= MAX_POINTER, "a pointer has fourteen bits");
-        self.buffer(section).extend_from_slice(&(0xC000 | at as u16).to_be_bytes());
+        self.buffer(section)
+            .extend_from_slice(&(0xC000 | at as u16).to_be_bytes());
     }
 
-    fn question(&mut self, section: MessageSection, begun: usize, squeeze: PointerUse) -> Option<()> {
+    fn question(
+        &mut self,
+        section: MessageSection,
+        begun: usize,
+        squeeze: PointerUse,
+    ) -> Option<()> {
         let question = self.question;
         self.fits(section, begun, question.as_bytes().len())?;
         match squeeze {
@@ -170,10 +186,20 @@ impl MessageWriter<'_> {
     }
 
     /// Appends `word.<dc>` and the zone.
-    fn ours(&mut self, section: MessageSection, begun: usize, word: ZoneWord, squeeze: PointerUse) -> Option<()> {
+    fn ours(
+        &mut self,
+        section: MessageSection,
+        begun: usize,
+        word: ZoneWord,
+        squeeze: PointerUse,
+    ) -> Option<()> {
         let squeezed = squeeze == PointerUse::Yes;
         let (datacenter, domain) = (self.naming.datacenter, self.naming.zone.name());
-        self.fits(section, begun, word.as_str().len() + datacenter.len() + 2 + domain.as_bytes().len())?;
+        self.fits(
+            section,
+            begun,
+            word.as_str().len() + datacenter.len() + 2 + domain.as_bytes().len(),
+        )?;
         if let Some(at) = self.known.of(word).filter(|_| squeezed) {
             self.point(section, at);
             return Some(());
@@ -220,7 +246,12 @@ fn push_hex(to: &mut Vec<u8>, address: IpAddr) {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut push = |bytes: &[u8]| {
         to.push(2 * bytes.len() as u8);
-        bytes.iter().for_each(|byte| to.extend_from_slice(&[DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]));
+        bytes.iter().for_each(|byte| {
+            to.extend_from_slice(&[
+                DIGITS[usize::from(byte >> 4)],
+                DIGITS[usize::from(byte & 15)],
+            ])
+        });
     };
     match address {
         IpAddr::V4(address) => push(&address.octets()),

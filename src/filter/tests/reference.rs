@@ -17,13 +17,22 @@ fn holds(expression: &Expression, record: &Value) -> bool {
 
 /// Follows the selector. A record has all its fields, so only a map can lack one.
 fn reached(one: &Match, selector: &[String], value: &Value) -> bool {
-    let Some((name, rest)) = selector.split_first() else { return judged(one, value) };
+    let Some((name, rest)) = selector.split_first() else {
+        return judged(one, value);
+    };
     match value {
         Value::Array(items) => items.iter().any(|item| reached(one, selector, item)),
         Value::Object(fields) => match fields.get(name) {
             Some(field) => reached(one, rest, field),
             None => {
-                matches!(one.operator, Operator::NotEqual | Operator::NotIn | Operator::Matches | Operator::NotMatches | Operator::IsEmpty)
+                matches!(
+                    one.operator,
+                    Operator::NotEqual
+                        | Operator::NotIn
+                        | Operator::Matches
+                        | Operator::NotMatches
+                        | Operator::IsEmpty
+                )
             }
         },
         _ => panic!("a selector goes through {value}"),
@@ -67,29 +76,49 @@ fn address() -> impl Strategy<Value = Address> {
 }
 
 fn checks() -> impl Strategy<Value = Vec<Check>> {
-    let check = (letters(), proptest::collection::vec(letters(), 0..3)).prop_map(|(status, tags)| Check { status, tags });
+    let check = (letters(), proptest::collection::vec(letters(), 0..3))
+        .prop_map(|(status, tags)| Check { status, tags });
     proptest::collection::vec(check, 0..3)
 }
 
 fn samples() -> impl Strategy<Value = Sample> {
-    let maps = (proptest::collection::btree_map("[ab]", letters(), 0..3), proptest::collection::btree_map("[ab]", address(), 0..3));
-    let plain = (letters(), 0..3i64, any::<bool>(), proptest::collection::vec(letters(), 0..3), address());
-    (plain, maps, checks(), checks()).prop_map(|((name, port, r#override, tags, address), (meta, addresses), checks, nodes)| Sample {
-        name,
-        port,
-        r#override,
-        tags,
-        meta,
-        address,
-        addresses,
-        checks,
-        nodes,
-    })
+    let maps = (
+        proptest::collection::btree_map("[ab]", letters(), 0..3),
+        proptest::collection::btree_map("[ab]", address(), 0..3),
+    );
+    let plain = (
+        letters(),
+        0..3i64,
+        any::<bool>(),
+        proptest::collection::vec(letters(), 0..3),
+        address(),
+    );
+    (plain, maps, checks(), checks()).prop_map(
+        |((name, port, r#override, tags, address), (meta, addresses), checks, nodes)| Sample {
+            name,
+            port,
+            r#override,
+            tags,
+            meta,
+            address,
+            addresses,
+            checks,
+            nodes,
+        },
+    )
 }
 
 fn a_match() -> impl Strategy<Value = Expression> {
     use Operator::{Equal, In, IsEmpty, IsNotEmpty, Matches, NotEqual, NotIn, NotMatches};
-    let texts = ["Name", "Meta.a", "Meta.b", "Address.Address", "Addresses.a.Address", "Checks.Status", "Nodes.Status"];
+    let texts = [
+        "Name",
+        "Meta.a",
+        "Meta.b",
+        "Address.Address",
+        "Addresses.a.Address",
+        "Checks.Status",
+        "Nodes.Status",
+    ];
     let text = (
         proptest::sample::select(texts.to_vec()),
         proptest::sample::select(vec![Equal, NotEqual, In, NotIn, Matches, NotMatches]),
@@ -101,13 +130,36 @@ fn a_match() -> impl Strategy<Value = Expression> {
         proptest::sample::select(vec![Equal, NotEqual]),
         (0..3i64).prop_map(|n| n.to_string()),
     );
-    let truth = (Just("Override"), proptest::sample::select(vec![Equal, NotEqual]), any::<bool>().prop_map(|truth| truth.to_string()));
+    let truth = (
+        Just("Override"),
+        proptest::sample::select(vec![Equal, NotEqual]),
+        any::<bool>().prop_map(|truth| truth.to_string()),
+    );
     let lists = ["Tags", "Meta", "Addresses", "Checks.Tags", "Nodes.Tags"];
-    let list = (proptest::sample::select(lists.to_vec()), proptest::sample::select(vec![In, NotIn]), letters());
-    let empties = ["Tags", "Meta", "Addresses", "Checks", "Nodes", "Checks.Tags"];
-    let empty = (proptest::sample::select(empties.to_vec()), proptest::sample::select(vec![IsEmpty, IsNotEmpty]), Just(String::new()));
+    let list = (
+        proptest::sample::select(lists.to_vec()),
+        proptest::sample::select(vec![In, NotIn]),
+        letters(),
+    );
+    let empties = [
+        "Tags",
+        "Meta",
+        "Addresses",
+        "Checks",
+        "Nodes",
+        "Checks.Tags",
+    ];
+    let empty = (
+        proptest::sample::select(empties.to_vec()),
+        proptest::sample::select(vec![IsEmpty, IsNotEmpty]),
+        Just(String::new()),
+    );
     prop_oneof![text, number, truth, list, empty].prop_map(|(selector, operator, value)| {
-        Expression::Match(Match { selector: selector.split('.').map(str::to_owned).collect(), operator, value })
+        Expression::Match(Match {
+            selector: selector.split('.').map(str::to_owned).collect(),
+            operator,
+            value,
+        })
     })
 }
 

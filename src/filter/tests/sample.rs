@@ -4,8 +4,14 @@ use crate::filter::{Field, FieldType, FieldValue, Filterable, TextList};
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-const ADDRESS: &[Field] = &[Field::new("Address", FieldType::Text), Field::new("Port", FieldType::Integer)];
-const CHECK: &[Field] = &[Field::new("Status", FieldType::Text), Field::new("Tags", FieldType::Texts)];
+const ADDRESS: &[Field] = &[
+    Field::new("Address", FieldType::Text),
+    Field::new("Port", FieldType::Integer),
+];
+const CHECK: &[Field] = &[
+    Field::new("Status", FieldType::Text),
+    Field::new("Tags", FieldType::Texts),
+];
 
 pub(super) const FIELDS: &[Field] = &[
     Field::new("Name", FieldType::Text),
@@ -48,8 +54,14 @@ pub(super) struct Sample {
 }
 
 pub(super) fn sample() -> Sample {
-    let address = Address { address: "10.0.0.1".to_owned(), port: 8080 };
-    let check = |status: &str, tags: &[&str]| Check { status: status.to_owned(), tags: tags.iter().map(|tag| (*tag).to_owned()).collect() };
+    let address = Address {
+        address: "10.0.0.1".to_owned(),
+        port: 8080,
+    };
+    let check = |status: &str, tags: &[&str]| Check {
+        status: status.to_owned(),
+        tags: tags.iter().map(|tag| (*tag).to_owned()).collect(),
+    };
     Sample {
         name: "web".to_owned(),
         port: 80,

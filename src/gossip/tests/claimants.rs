@@ -1,7 +1,9 @@
 //! Nodes that join with a name that is already taken.
 
 use super::net::{Net, addr, name, setup, start};
-use crate::gossip::{Gossip, GossipInput, GossipOutput, GossipSetup, IdentityConflict, MemberStatus};
+use crate::gossip::{
+    Gossip, GossipInput, GossipOutput, GossipSetup, IdentityConflict, MemberStatus,
+};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -18,17 +20,34 @@ impl Net {
 
     /// Starts a node with an empty disk, a new address and the name of `called`, and joins it through member 1.
     fn come_as(&mut self, n: usize, called: usize) {
-        self.machines.insert(n, Gossip::new(self.now, GossipSetup { name: name(called), ..setup(n) }));
+        self.machines.insert(
+            n,
+            Gossip::new(
+                self.now,
+                GossipSetup {
+                    name: name(called),
+                    ..setup(n)
+                },
+            ),
+        );
         self.try_to_join(n);
     }
 
     fn try_to_join(&mut self, n: usize) {
-        self.input(n, GossipInput::Join { ticket: n as u64, addrs: vec![addr(1)] });
+        self.input(
+            n,
+            GossipInput::Join {
+                ticket: n as u64,
+                addrs: vec![addr(1)],
+            },
+        );
     }
 
     /// The address and status that members 1 to 4 have for this name.
     fn place_of(&self, called: usize) -> Vec<(SocketAddr, MemberStatus)> {
-        let by = [1, 2, 3, 4].iter().map(|n| self.machines[n].member(&name(called)).expect("it is known"));
+        let by = [1, 2, 3, 4]
+            .iter()
+            .map(|n| self.machines[n].member(&name(called)).expect("it is known"));
         let mut places: Vec<_> = by.map(|member| (member.addr(), member.status)).collect();
         places.dedup();
         places
@@ -37,7 +56,13 @@ impl Net {
     fn conflicts_told_by(&self, n: usize) -> usize {
         self.outputs
             .iter()
-            .filter(|(by, output)| *by == n && matches!(output, GossipOutput::Conflict(IdentityConflict::Name { .. })))
+            .filter(|(by, output)| {
+                *by == n
+                    && matches!(
+                        output,
+                        GossipOutput::Conflict(IdentityConflict::Name { .. })
+                    )
+            })
             .count()
     }
 }
@@ -47,16 +72,40 @@ fn a_pod_that_was_killed_has_its_name_back_at_a_new_address_within_seconds() {
     for incarnation in [0, 7] {
         let mut net = Net::formed(5);
         if incarnation > 0 {
-            net.machines.insert(5, Gossip::new(start(), GossipSetup { incarnation, ..setup(5) }));
-            net.input(5, GossipInput::Join { ticket: 1, addrs: vec![addr(1)] });
+            net.machines.insert(
+                5,
+                Gossip::new(
+                    start(),
+                    GossipSetup {
+                        incarnation,
+                        ..setup(5)
+                    },
+                ),
+            );
+            net.input(
+                5,
+                GossipInput::Join {
+                    ticket: 1,
+                    addrs: vec![addr(1)],
+                },
+            );
             net.run_for(secs(3));
         }
         net.kill(5);
         net.run_for(Duration::from_millis(100));
         net.come_as(15, 5);
         net.run_for(secs(6));
-        assert_eq!(net.place_of(5), [(addr(15), MemberStatus::Alive)], "{}", net.trace.join("\n"));
-        assert_eq!(net.status(15, 1), MemberStatus::Alive, "it was called back and knows the pool");
+        assert_eq!(
+            net.place_of(5),
+            [(addr(15), MemberStatus::Alive)],
+            "{}",
+            net.trace.join("\n")
+        );
+        assert_eq!(
+            net.status(15, 1),
+            MemberStatus::Alive,
+            "it was called back and knows the pool"
+        );
     }
 }
 
@@ -95,7 +144,11 @@ fn who_is_only_cut_off_or_stands_still_keeps_its_name() {
             net.run_for(secs(5));
             net.try_to_join(15);
         }
-        assert_eq!(net.place_of(5), [(addr(5), MemberStatus::Failed)], "it may still live");
+        assert_eq!(
+            net.place_of(5),
+            [(addr(5), MemberStatus::Failed)],
+            "it may still live"
+        );
         net.heal();
         net.frozen.clear();
         net.run_for(secs(15));
@@ -119,15 +172,25 @@ fn two_living_nodes_of_one_name_are_told_of_each_other_and_a_short_outage_decide
     let mut net = Net::formed(5);
     net.come_as(15, 5);
     net.run_for(secs(1));
-    assert!(net.conflicts_told_by(5) > 0 && net.conflicts_told_by(15) > 0 && net.conflicts_told_by(1) > 0);
-    assert!(matches!(&net.outputs.iter().rfind(|(by, output)| *by == 15 && matches!(output, GossipOutput::Joined { .. })).unwrap().1,
-        GossipOutput::Joined { contacted: 0, failures, .. } if failures[0].1.starts_with("node name n5 is taken")));
+    assert!(
+        net.conflicts_told_by(5) > 0
+            && net.conflicts_told_by(15) > 0
+            && net.conflicts_told_by(1) > 0
+    );
+    assert!(
+        matches!(&net.outputs.iter().rfind(|(by, output)| *by == 15 && matches!(output, GossipOutput::Joined { .. })).unwrap().1,
+        GossipOutput::Joined { contacted: 0, failures, .. } if failures[0].1.starts_with("node name n5 is taken"))
+    );
     net.kill(5);
     for _ in 0..4 {
         net.run_for(secs(5));
         net.try_to_join(15);
     }
-    assert_eq!(net.place_of(5), [(addr(5), MemberStatus::Failed)], "it is restarted, perhaps");
+    assert_eq!(
+        net.place_of(5),
+        [(addr(5), MemberStatus::Failed)],
+        "it is restarted, perhaps"
+    );
     net.vacant.clear();
     net.machines.insert(5, Gossip::new(net.now, setup(5)));
     net.try_to_join(5);
@@ -138,12 +201,24 @@ fn two_living_nodes_of_one_name_are_told_of_each_other_and_a_short_outage_decide
 #[test]
 fn a_pod_may_come_back_at_its_old_address() {
     let mut net = Net::formed(5);
-    net.machines.insert(5, Gossip::new(net.now, GossipSetup { tags: super::net::tags(15), ..setup(5) }));
+    net.machines.insert(
+        5,
+        Gossip::new(
+            net.now,
+            GossipSetup {
+                tags: super::net::tags(15),
+                ..setup(5)
+            },
+        ),
+    );
     net.try_to_join(5);
     net.run_for(secs(3));
     assert_eq!(net.place_of(5), [(addr(5), MemberStatus::Alive)]);
     assert_eq!(
         net.machines[&1].member(&name(5)).unwrap().profile.id(),
-        setup(15).tags.get("id").and_then(|id| crate::model::NodeId::parse(id).ok())
+        setup(15)
+            .tags
+            .get("id")
+            .and_then(|id| crate::model::NodeId::parse(id).ok())
     );
 }

@@ -4,8 +4,8 @@ use crate::config::GossipTuning;
 use crate::gossip::frame::{self, SyncFrame};
 use crate::gossip::packet::{self, Alive, Claim, ClaimKind, Packet, ProbeMessage, Rumor};
 use crate::gossip::{
-    Clocks, Gossip, GossipInput, GossipOutput, GossipSetup, MemberEvent, MemberStatus, Profile, RejoinKind, StreamEvent, StreamId, Tags,
-    Versions,
+    Clocks, Gossip, GossipInput, GossipOutput, GossipSetup, MemberEvent, MemberStatus, Profile,
+    RejoinKind, StreamEvent, StreamId, Tags, Versions,
 };
 use crate::model::{Datacenter, Instant, Machine, NodeName};
 use bytes::Bytes;
@@ -29,11 +29,22 @@ pub fn id(n: usize) -> String {
 }
 
 pub fn tags(n: usize) -> Tags {
-    Tags::parse([("dc", "dc1"), ("id", id(n).as_str())].map(|(k, v)| (k.to_owned(), v.to_owned())).into()).unwrap()
+    Tags::parse(
+        [("dc", "dc1"), ("id", id(n).as_str())]
+            .map(|(k, v)| (k.to_owned(), v.to_owned()))
+            .into(),
+    )
+    .unwrap()
 }
 
 pub fn profile(n: usize) -> Arc<Profile> {
-    Profile { name: name(n), addr: addr(n), tags: tags(n), versions: Versions::OURS }.into()
+    Profile {
+        name: name(n),
+        addr: addr(n),
+        tags: tags(n),
+        versions: Versions::OURS,
+    }
+    .into()
 }
 
 pub fn setup(n: usize) -> GossipSetup {
@@ -65,22 +76,47 @@ pub fn start() -> Instant {
 }
 
 pub fn alive(n: usize, incarnation: u64) -> Rumor {
-    Rumor::Alive(Alive { profile: profile(n), incarnation })
+    Rumor::Alive(Alive {
+        profile: profile(n),
+        incarnation,
+    })
 }
 
 pub fn claim(kind: ClaimKind, about: usize, incarnation: u64, by: usize) -> Rumor {
-    Rumor::Claim(Claim { kind, about: name(about), incarnation, by: name(by) })
+    Rumor::Claim(Claim {
+        kind,
+        about: name(about),
+        incarnation,
+        by: name(by),
+    })
 }
 
 /// Feeds rumors in one datagram from member `from`, and returns the outputs.
-pub fn tell(machine: &mut Gossip, now: Instant, from: usize, rumors: Vec<Rumor>) -> Vec<GossipOutput> {
+pub fn tell(
+    machine: &mut Gossip,
+    now: Instant,
+    from: usize,
+    rumors: Vec<Rumor>,
+) -> Vec<GossipOutput> {
     say(machine, now, from, None, rumors)
 }
 
 /// Feeds a packet from member `from`, and returns the outputs.
-pub fn say(machine: &mut Gossip, now: Instant, from: usize, head: Option<ProbeMessage>, rumors: Vec<Rumor>) -> Vec<GossipOutput> {
+pub fn say(
+    machine: &mut Gossip,
+    now: Instant,
+    from: usize,
+    head: Option<ProbeMessage>,
+    rumors: Vec<Rumor>,
+) -> Vec<GossipOutput> {
     let bytes = packet::encode(&Packet { head, rumors }).into();
-    machine.handle(now, GossipInput::Datagram { from: addr(from), bytes });
+    machine.handle(
+        now,
+        GossipInput::Datagram {
+            from: addr(from),
+            bytes,
+        },
+    );
     drain(machine)
 }
 
@@ -101,18 +137,31 @@ pub fn pass(machine: &mut Gossip, until: Instant) -> Vec<GossipOutput> {
 
 pub fn packets(outputs: &[GossipOutput]) -> Vec<(SocketAddr, Packet)> {
     let sent = outputs.iter().filter_map(|output| match output {
-        GossipOutput::Send { to, bytes } => Some((*to, packet::decode(bytes).expect("our own packet"))),
+        GossipOutput::Send { to, bytes } => {
+            Some((*to, packet::decode(bytes).expect("our own packet")))
+        }
         _ => None,
     });
     sent.collect()
 }
 
 pub fn events(outputs: &[GossipOutput]) -> Vec<MemberEvent> {
-    outputs.iter().filter_map(|output| if let GossipOutput::Event(event) = output { Some(event.clone()) } else { None }).collect()
+    outputs
+        .iter()
+        .filter_map(|output| {
+            if let GossipOutput::Event(event) = output {
+                Some(event.clone())
+            } else {
+                None
+            }
+        })
+        .collect()
 }
 
 pub fn status(machine: &Gossip, n: usize) -> MemberStatus {
-    machine.member(&name(n)).map_or(MemberStatus::None, |member| member.status)
+    machine
+        .member(&name(n))
+        .map_or(MemberStatus::None, |member| member.status)
 }
 
 #[derive(Debug)]
@@ -145,7 +194,9 @@ pub struct Net {
 
 impl Net {
     pub fn strangers(members: usize) -> Net {
-        let machines = (1..=members).map(|n| (n, Gossip::new(start(), setup(n)))).collect();
+        let machines = (1..=members)
+            .map(|n| (n, Gossip::new(start(), setup(n))))
+            .collect();
         Net {
             now: start(),
             machines,
@@ -173,7 +224,10 @@ impl Net {
 
     pub fn input(&mut self, n: usize, input: GossipInput) {
         let now = self.now;
-        self.machines.get_mut(&n).expect("it is there").handle(now, input);
+        self.machines
+            .get_mut(&n)
+            .expect("it is there")
+            .handle(now, input);
         self.drain(n);
     }
 
@@ -199,8 +253,15 @@ impl Net {
         let until = self.now + time;
         loop {
             let message = self.queue.first_key_value().map(|((at, _), _)| *at);
-            let awake = self.machines.iter().filter(|(n, _)| !self.frozen.contains(n));
-            let timer = awake.filter_map(|(n, machine)| machine.poll_timeout().map(|due| (due.at.max(self.now), *n))).min();
+            let awake = self
+                .machines
+                .iter()
+                .filter(|(n, _)| !self.frozen.contains(n));
+            let timer = awake
+                .filter_map(|(n, machine)| {
+                    machine.poll_timeout().map(|due| (due.at.max(self.now), *n))
+                })
+                .min();
             match (message, timer) {
                 (Some(at), timer) if at <= until && timer.is_none_or(|(due, _)| at <= due) => {
                     self.now = at;
@@ -209,7 +270,10 @@ impl Net {
                 }
                 (_, Some((due, n))) if due <= until => {
                     self.now = due;
-                    self.machines.get_mut(&n).expect("it is there").handle_timeout(due);
+                    self.machines
+                        .get_mut(&n)
+                        .expect("it is there")
+                        .handle_timeout(due);
                     self.drain(n);
                 }
                 _ => break,
@@ -223,7 +287,13 @@ impl Net {
             return;
         }
         match what {
-            Delivery::Datagram(bytes) => self.input(to, GossipInput::Datagram { from: addr(from), bytes }),
+            Delivery::Datagram(bytes) => self.input(
+                to,
+                GossipInput::Datagram {
+                    from: addr(from),
+                    bytes,
+                },
+            ),
             Delivery::Stream(id, event) => {
                 if matches!(event, StreamEvent::Closed { .. }) {
                     self.streams.remove(&(to, id));
@@ -235,7 +305,13 @@ impl Net {
                 let ours = StreamId::Accepted(self.accepted);
                 self.streams.insert((to, ours), (from, id));
                 self.streams.insert((from, id), (to, ours));
-                self.input(to, GossipInput::Stream { id: ours, event: StreamEvent::Opened });
+                self.input(
+                    to,
+                    GossipInput::Stream {
+                        id: ours,
+                        event: StreamEvent::Opened,
+                    },
+                );
                 self.send(to, from, Delivery::Stream(id, StreamEvent::Opened));
             }
         }
@@ -243,7 +319,8 @@ impl Net {
 
     fn send(&mut self, from: usize, to: usize, what: Delivery) {
         self.order += 1;
-        self.queue.insert((self.now + LATENCY, self.order), (from, to, what));
+        self.queue
+            .insert((self.now + LATENCY, self.order), (from, to, what));
     }
 
     fn drain(&mut self, n: usize) {
@@ -259,18 +336,30 @@ impl Net {
                 GossipOutput::Dial { id, to } => {
                     let to = member_at(*to);
                     if self.vacant.contains(&to) && !self.tcp_cut.contains(&(n, to)) {
-                        let refused = StreamEvent::Refused { reason: "connection refused".to_owned() };
+                        let refused = StreamEvent::Refused {
+                            reason: "connection refused".to_owned(),
+                        };
                         self.send(to, n, Delivery::Stream(*id, refused));
                     } else if self.tcp_cut.contains(&(n, to)) || !self.machines.contains_key(&to) {
-                        let closed = StreamEvent::Closed { reason: "no route".to_owned() };
+                        let closed = StreamEvent::Closed {
+                            reason: "no route".to_owned(),
+                        };
                         self.send(to, n, Delivery::Stream(*id, closed));
                     } else {
                         self.send(n, to, Delivery::Syn(*id));
                     }
                 }
-                GossipOutput::StreamSend { id, frame } => self.on_stream(n, *id, StreamEvent::Frame(frame.clone())),
+                GossipOutput::StreamSend { id, frame } => {
+                    self.on_stream(n, *id, StreamEvent::Frame(frame.clone()))
+                }
                 GossipOutput::StreamClose { id } => {
-                    self.on_stream(n, *id, StreamEvent::Closed { reason: "closed".to_owned() });
+                    self.on_stream(
+                        n,
+                        *id,
+                        StreamEvent::Closed {
+                            reason: "closed".to_owned(),
+                        },
+                    );
                     self.streams.remove(&(n, *id));
                 }
                 GossipOutput::Event(event) => self.events.push((self.now, n, event.clone())),
@@ -299,19 +388,38 @@ impl Net {
             GossipOutput::Send { to, bytes } => {
                 let packet = packet::decode(bytes).expect("our own packet");
                 let quiet = packet.rumors.is_empty()
-                    && matches!(packet.head, Some(ProbeMessage::Ping { .. } | ProbeMessage::Ack { .. } | ProbeMessage::AckAt { .. }));
+                    && matches!(
+                        packet.head,
+                        Some(
+                            ProbeMessage::Ping { .. }
+                                | ProbeMessage::Ack { .. }
+                                | ProbeMessage::AckAt { .. }
+                        )
+                    );
                 if quiet {
                     return;
                 }
                 format!("n{n} -> n{}: {}", member_at(*to), in_words(&packet))
             }
             GossipOutput::Dial { to, .. } => format!("n{n} dials n{}", member_at(*to)),
-            GossipOutput::StreamSend { frame, .. } => format!("n{n}: {}", frame_in_words(&frame::decode(frame).expect("our own frame"))),
+            GossipOutput::StreamSend { frame, .. } => format!(
+                "n{n}: {}",
+                frame_in_words(&frame::decode(frame).expect("our own frame"))
+            ),
             GossipOutput::StreamClose { .. } => return,
             GossipOutput::Event(event) => {
                 let by: Vec<&str> = event.by.iter().map(NodeName::as_str).collect();
-                let by = if by.is_empty() { String::new() } else { format!(" by {}", by.join(", ")) };
-                format!("n{n} sees {} {:?}@{}{by}", event.member.name(), event.kind, event.member.incarnation)
+                let by = if by.is_empty() {
+                    String::new()
+                } else {
+                    format!(" by {}", by.join(", "))
+                };
+                format!(
+                    "n{n} sees {} {:?}@{}{by}",
+                    event.member.name(),
+                    event.kind,
+                    event.member.incarnation
+                )
             }
             GossipOutput::Conflict(conflict) => format!("n{n}: {conflict}"),
             GossipOutput::Joined { contacted, .. } => format!("n{n} joined {contacted}"),
@@ -319,7 +427,11 @@ impl Net {
             GossipOutput::Fired(event) => format!("n{n} hears {}@{}", event.name, event.at),
             GossipOutput::Asked(query) => format!("n{n} is asked {}@{}", query.name, query.at),
             GossipOutput::Said { by, word, .. } => format!("n{n} hears {by} say {word:?}"),
-            GossipOutput::Finished { tally, .. } => format!("n{n} has heard all but {} of {}", tally.silent.len(), tally.members),
+            GossipOutput::Finished { tally, .. } => format!(
+                "n{n} has heard all but {} of {}",
+                tally.silent.len(),
+                tally.members
+            ),
         };
         let at = self.now.since(start()).as_secs_f64();
         self.trace.push(format!("{at:>7.3}  {line}"));
@@ -338,14 +450,22 @@ fn in_words(packet: &Packet) -> String {
         ProbeMessage::Ping { to, .. } => format!("ping {to}"),
         ProbeMessage::Ack { .. } | ProbeMessage::AckAt { .. } => "ack".to_owned(),
         ProbeMessage::Say(saying) => format!("{} says {:?}", saying.by, saying.word),
-        ProbeMessage::Pass { to, saying } => format!("tell {to} that {} says {:?}", saying.by, saying.word),
+        ProbeMessage::Pass { to, saying } => {
+            format!("tell {to} that {} says {:?}", saying.by, saying.word)
+        }
         ProbeMessage::Nack { .. } => "nack".to_owned(),
         ProbeMessage::AskPing { to, .. } => format!("ping {to} for me"),
     });
     let rumors = packet.rumors.iter().map(|rumor| match rumor {
         Rumor::Alive(alive) => format!("{} alive@{}", alive.profile.name, alive.incarnation),
         Rumor::Claim(claim) => {
-            format!("{} {}@{} by {}", claim.about, format!("{:?}", claim.kind).to_lowercase(), claim.incarnation, claim.by)
+            format!(
+                "{} {}@{} by {}",
+                claim.about,
+                format!("{:?}", claim.kind).to_lowercase(),
+                claim.incarnation,
+                claim.by
+            )
         }
         Rumor::Event(event) => format!("{}@{}", event.name, event.at),
         Rumor::Question(query) => format!("{}@{}?", query.name, query.at),
@@ -357,14 +477,26 @@ fn frame_in_words(frame: &SyncFrame) -> String {
     match frame {
         SyncFrame::Ping { to } => format!("are you {to}?"),
         SyncFrame::Ack => "I am".to_owned(),
-        SyncFrame::Open(open) => format!("let us compare{}", if open.own.is_some() { ", here am I" } else { "" }),
+        SyncFrame::Open(open) => format!(
+            "let us compare{}",
+            if open.own.is_some() {
+                ", here am I"
+            } else {
+                ""
+            }
+        ),
         SyncFrame::Same => "all the same".to_owned(),
-        SyncFrame::Told(reported) => format!("it is {}, {} events", reported.clock, reported.events.len()),
+        SyncFrame::Told(reported) => {
+            format!("it is {}, {} events", reported.clock, reported.events.len())
+        }
         SyncFrame::Refused { reason } => format!("refused: {reason}"),
         SyncFrame::Buckets { .. } => "my buckets".to_owned(),
         SyncFrame::Digests { buckets } => format!("{} of them differ", buckets.len()),
         SyncFrame::Rows { rows, wanted, .. } => {
-            let rows: Vec<String> = rows.iter().map(|row| format!("{} {:?}@{}", row.profile.name, row.mark, row.incarnation)).collect();
+            let rows: Vec<String> = rows
+                .iter()
+                .map(|row| format!("{} {:?}@{}", row.profile.name, row.mark, row.incarnation))
+                .collect();
             format!("rows [{}], wants {}", rows.join(", "), wanted.len())
         }
     }

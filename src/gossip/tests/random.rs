@@ -11,17 +11,26 @@ fn news() -> impl Strategy<Value = Rumor> {
     let lasting = select(vec![ClaimKind::Failed, ClaimKind::Leaving, ClaimKind::Left]);
     prop_oneof![
         (2..5usize, 0..5u64).prop_map(|(n, incarnation)| alive(n, incarnation)),
-        (lasting, 2..5usize, 0..5u64, 7..9usize).prop_map(|(kind, about, incarnation, by)| claim(kind, about, incarnation, by)),
+        (lasting, 2..5usize, 0..5u64, 7..9usize).prop_map(|(kind, about, incarnation, by)| claim(
+            kind,
+            about,
+            incarnation,
+            by
+        )),
     ]
 }
 
 /// Incarnation and state of each member.
 fn beliefs(machine: &Gossip) -> Vec<(u64, u8)> {
-    (2..5).filter_map(|n| machine.member(&name(n))).map(|member| (member.incarnation, member.status.code())).collect()
+    (2..5)
+        .filter_map(|n| machine.member(&name(n)))
+        .map(|member| (member.incarnation, member.status.code()))
+        .collect()
 }
 
 fn shuffled() -> impl Strategy<Value = (Vec<Rumor>, Vec<Rumor>)> {
-    proptest::collection::vec(news(), 1..20).prop_flat_map(|news| (Just(news.clone()), Just(news).prop_shuffle()))
+    proptest::collection::vec(news(), 1..20)
+        .prop_flat_map(|news| (Just(news.clone()), Just(news).prop_shuffle()))
 }
 
 proptest! {

@@ -8,9 +8,21 @@ use std::time::Duration;
 fn three_meet_one_is_lost_and_returns() {
     let mut net = Net::strangers(3);
     net.trace.push("-- n2 and n3 join n1".to_owned());
-    net.input(2, GossipInput::Join { ticket: 1, addrs: vec![addr(1)] });
+    net.input(
+        2,
+        GossipInput::Join {
+            ticket: 1,
+            addrs: vec![addr(1)],
+        },
+    );
     net.run_for(Duration::from_millis(500));
-    net.input(3, GossipInput::Join { ticket: 2, addrs: vec![addr(1)] });
+    net.input(
+        3,
+        GossipInput::Join {
+            ticket: 2,
+            addrs: vec![addr(1)],
+        },
+    );
     net.run_for(Duration::from_millis(4500));
     net.trace.push("-- n3 is cut off".to_owned());
     net.cut_off(3);

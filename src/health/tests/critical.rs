@@ -6,7 +6,10 @@ use crate::model::CheckDefinition;
 use crate::model::CheckStatus::{Critical, Passing, Warning};
 
 fn giving_up(after: u64) -> CheckDefinition {
-    CheckDefinition { deregister_after: Some(secs(after)), ..super::world::ttl("t", secs(3600)) }
+    CheckDefinition {
+        deregister_after: Some(secs(after)),
+        ..super::world::ttl("t", secs(3600))
+    }
 }
 
 #[test]
@@ -15,7 +18,10 @@ fn a_service_is_given_up_once_it_was_critical_for_long_enough_and_again_while_th
     let begin = world.now;
     world.watch(giving_up(90));
     world.run_for(secs(160));
-    assert_eq!(world.given_up("t"), [begin + secs(90), begin + secs(120), begin + secs(150)]);
+    assert_eq!(
+        world.given_up("t"),
+        [begin + secs(90), begin + secs(120), begin + secs(150)]
+    );
 }
 
 #[test]
@@ -56,7 +62,10 @@ fn another_output_or_another_registration_is_no_recovery() {
 #[test]
 fn a_check_of_the_node_and_one_without_a_limit_give_nothing_up() {
     let mut world = World::new();
-    world.watch(CheckDefinition { service_id: String::new(), ..giving_up(60) });
+    world.watch(CheckDefinition {
+        service_id: String::new(),
+        ..giving_up(60)
+    });
     world.watch(tcp("c"));
     world.run_for(secs(9));
     world.input(HealthInput::Forget("c".into()));

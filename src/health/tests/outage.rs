@@ -20,7 +20,10 @@ fn runs_that_fell_due_meanwhile_are_spread_out() {
         tenths[at.since(thawed).as_secs() as usize] += 1;
     }
     assert_eq!(world.heard.len(), 1000, "all within their interval");
-    assert!(tenths.iter().all(|runs| (60..=140).contains(runs)), "{tenths:?}");
+    assert!(
+        tenths.iter().all(|runs| (60..=140).contains(runs)),
+        "{tenths:?}"
+    );
 }
 
 #[test]
@@ -31,10 +34,16 @@ fn after_a_short_outage_runs_catch_up_within_as_long() {
     }
     world.freeze(secs(3));
     let at_once = world.heard.len();
-    assert!((190..=210).contains(&at_once), "what fell due within the last second starts: {at_once}");
+    assert!(
+        (190..=210).contains(&at_once),
+        "what fell due within the last second starts: {at_once}"
+    );
     world.run_for(secs(3));
     let caught_up = world.heard.len() - at_once;
-    assert!((790..=810).contains(&caught_up), "what was missed and what is due: {caught_up}");
+    assert!(
+        (790..=810).contains(&caught_up),
+        "what was missed and what is due: {caught_up}"
+    );
 }
 
 #[test]
@@ -84,7 +93,10 @@ fn the_failure_of_a_run_that_was_under_way_is_believed_the_second_time() {
 #[test]
 fn after_an_outage_the_time_to_giving_up_begins_again() {
     let mut world = World::new();
-    world.watch(CheckDefinition { deregister_after: Some(secs(90)), ..ttl("t", secs(3600)) });
+    world.watch(CheckDefinition {
+        deregister_after: Some(secs(90)),
+        ..ttl("t", secs(3600))
+    });
     world.run_for(secs(60));
     world.freeze(secs(600));
     let thawed = world.now;

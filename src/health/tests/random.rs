@@ -42,7 +42,13 @@ impl Heard {
         match &self.verdict {
             last if now.since(self.at) < self.ttl => last.clone(),
             last if last.output.starts_with("TTL expired") => says(Critical, &last.output),
-            last => says(Critical, &format!("TTL expired (last output before timeout follows): {}", last.output)),
+            last => says(
+                Critical,
+                &format!(
+                    "TTL expired (last output before timeout follows): {}",
+                    last.output
+                ),
+            ),
         }
     }
 }

@@ -14,7 +14,13 @@ fn a_silent_check_turns_critical_at_exactly_its_ttl() {
     world.heartbeat("t", Passing, "fine");
     world.run_for(secs(60));
     let text = "TTL expired (last output before timeout follows): fine";
-    assert_eq!(world.changes("t"), [(reported, says(Passing, "fine")), (reported + secs(5), says(Critical, text))]);
+    assert_eq!(
+        world.changes("t"),
+        [
+            (reported, says(Passing, "fine")),
+            (reported + secs(5), says(Critical, text))
+        ]
+    );
 }
 
 #[test]
@@ -24,7 +30,10 @@ fn a_check_nobody_ever_spoke_for_says_so() {
     world.watch_as(ttl("t", secs(5)), says(Passing, ""));
     world.run_for(secs(20));
     let text = "TTL expired (last output before timeout follows): ";
-    assert_eq!(world.changes("t"), [(begin + secs(5), says(Critical, text))]);
+    assert_eq!(
+        world.changes("t"),
+        [(begin + secs(5), says(Critical, text))]
+    );
 }
 
 #[test]
@@ -41,7 +50,11 @@ fn a_thousand_heartbeats_a_second_say_nothing_and_move_no_timer() {
     assert_eq!(world.heard.len(), message);
     let last = world.now;
     world.run_for(secs(30));
-    assert_eq!(world.changes("t").last().unwrap().0, last + secs(10), "the last heartbeat counts");
+    assert_eq!(
+        world.changes("t").last().unwrap().0,
+        last + secs(10),
+        "the last heartbeat counts"
+    );
 }
 
 #[test]
@@ -62,7 +75,10 @@ fn a_check_that_is_told_to_be_critical_expires_too() {
     world.watch(ttl("t", secs(5)));
     world.heartbeat("t", Critical, "broken");
     world.run_for(secs(5));
-    assert_eq!(world.machine.verdict("t").unwrap().output, "TTL expired (last output before timeout follows): broken");
+    assert_eq!(
+        world.machine.verdict("t").unwrap().output,
+        "TTL expired (last output before timeout follows): broken"
+    );
 }
 
 #[test]
@@ -94,7 +110,10 @@ fn long_news_is_cut() {
     check.output_limit = Some(4);
     world.watch(check);
     world.heartbeat("t", Passing, "wordy");
-    assert_eq!(world.machine.verdict("t"), Some(&says(Passing, "word ... (captured 4 of 5 bytes)")));
+    assert_eq!(
+        world.machine.verdict("t"),
+        Some(&says(Passing, "word ... (captured 4 of 5 bytes)"))
+    );
     world.input(HealthInput::OutputLimit(2));
     world.heartbeat("t", Passing, "words");
     assert_eq!(

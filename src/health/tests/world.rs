@@ -21,7 +21,10 @@ pub fn tcp(id: &str) -> CheckDefinition {
         notes: String::new(),
         service_id: "web".to_owned(),
         initial: None,
-        probe: Probe::Tcp { addr: "127.0.0.1:80".to_owned(), tls: None },
+        probe: Probe::Tcp {
+            addr: "127.0.0.1:80".to_owned(),
+            tls: None,
+        },
         interval: secs(10),
         timeout: None,
         thresholds: Thresholds::default(),
@@ -33,11 +36,18 @@ pub fn tcp(id: &str) -> CheckDefinition {
 
 /// A TTL check of the service `web`.
 pub fn ttl(id: &str, ttl: Duration) -> CheckDefinition {
-    CheckDefinition { probe: Probe::Ttl { ttl }, interval: Duration::ZERO, ..tcp(id) }
+    CheckDefinition {
+        probe: Probe::Ttl { ttl },
+        interval: Duration::ZERO,
+        ..tcp(id)
+    }
 }
 
 pub fn says(status: CheckStatus, output: &str) -> CheckResult {
-    CheckResult { status, output: output.to_owned() }
+    CheckResult {
+        status,
+        output: output.to_owned(),
+    }
 }
 
 /// Critical, with empty output.
@@ -58,7 +68,11 @@ impl World {
     }
 
     pub fn seeded(seed: u64) -> World {
-        World { machine: Checks::new(HealthSetup::consul(seed)), now: Instant::ZERO + secs(1000), heard: Vec::new() }
+        World {
+            machine: Checks::new(HealthSetup::consul(seed)),
+            now: Instant::ZERO + secs(1000),
+            heard: Vec::new(),
+        }
     }
 
     fn drain(&mut self) {
@@ -78,21 +92,35 @@ impl World {
     }
 
     pub fn watch_as(&mut self, definition: CheckDefinition, verdict: CheckResult) {
-        self.input(HealthInput::Watch { definition: Arc::new(definition), verdict });
+        self.input(HealthInput::Watch {
+            definition: Arc::new(definition),
+            verdict,
+        });
     }
 
     pub fn heartbeat(&mut self, check: &str, status: CheckStatus, output: &str) {
-        self.input(HealthInput::Heartbeat { check: check.into(), verdict: says(status, output) });
+        self.input(HealthInput::Heartbeat {
+            check: check.into(),
+            verdict: says(status, output),
+        });
     }
 
     pub fn done(&mut self, check: &str, run: RunNumber, verdict: CheckResult) {
-        self.input(HealthInput::Done { check: check.into(), run, verdict });
+        self.input(HealthInput::Done {
+            check: check.into(),
+            run,
+            verdict,
+        });
     }
 
     /// Advances the clock, handling each timer on time.
     pub fn run_for(&mut self, time: Duration) {
         let end = self.now + time;
-        while let Some(deadline) = self.machine.poll_timeout().filter(|deadline| deadline.at <= end) {
+        while let Some(deadline) = self
+            .machine
+            .poll_timeout()
+            .filter(|deadline| deadline.at <= end)
+        {
             self.now = self.now.max(deadline.at);
             self.machine.handle_timeout(self.now);
             self.drain();
@@ -128,7 +156,10 @@ impl World {
     fn starts(&self, from: usize, id: &str) -> Vec<RunNumber> {
         let start = |(_, output): &(Instant, HealthOutput)| match output {
             HealthOutput::Start { check, run, .. } if **check == *id => Some(*run),
-            HealthOutput::Start { .. } | HealthOutput::Cancel(_) | HealthOutput::Changed { .. } | HealthOutput::GiveUp { .. } => None,
+            HealthOutput::Start { .. }
+            | HealthOutput::Cancel(_)
+            | HealthOutput::Changed { .. }
+            | HealthOutput::GiveUp { .. } => None,
         };
         self.heard[from..].iter().filter_map(start).collect()
     }
@@ -137,7 +168,9 @@ impl World {
     pub fn started(&self, id: &str) -> Vec<Instant> {
         self.heard
             .iter()
-            .filter(|(_, output)| matches!(output, HealthOutput::Start { check, .. } if **check == *id))
+            .filter(
+                |(_, output)| matches!(output, HealthOutput::Start { check, .. } if **check == *id),
+            )
             .map(|(at, _)| *at)
             .collect()
     }
@@ -145,8 +178,13 @@ impl World {
     /// The check's result after each change.
     pub fn changes(&self, id: &str) -> Vec<(Instant, CheckResult)> {
         let change = |(at, output): &(Instant, HealthOutput)| match output {
-            HealthOutput::Changed { check, verdict } if **check == *id => Some((*at, verdict.clone())),
-            HealthOutput::Start { .. } | HealthOutput::Cancel(_) | HealthOutput::Changed { .. } | HealthOutput::GiveUp { .. } => None,
+            HealthOutput::Changed { check, verdict } if **check == *id => {
+                Some((*at, verdict.clone()))
+            }
+            HealthOutput::Start { .. }
+            | HealthOutput::Cancel(_)
+            | HealthOutput::Changed { .. }
+            | HealthOutput::GiveUp { .. } => None,
         };
         self.heard.iter().filter_map(change).collect()
     }
@@ -164,7 +202,9 @@ impl World {
     pub fn cancelled(&self) -> Vec<RunNumber> {
         let cancel = |(_, output): &(Instant, HealthOutput)| match output {
             HealthOutput::Cancel(run) => Some(*run),
-            HealthOutput::Start { .. } | HealthOutput::Changed { .. } | HealthOutput::GiveUp { .. } => None,
+            HealthOutput::Start { .. }
+            | HealthOutput::Changed { .. }
+            | HealthOutput::GiveUp { .. } => None,
         };
         self.heard.iter().filter_map(cancel).collect()
     }

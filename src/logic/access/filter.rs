@@ -24,29 +24,46 @@ pub fn filter_rows(rows: &mut Rows, rights: &Rights) -> bool {
         Rows::Changes { changes, .. } => keep(changes, |change| sees.key(&change.key)),
         Rows::Nodes(nodes) => keep(nodes, |node| sees.node(node)),
         Rows::Checks(checks) => keep(checks, |check| sees.check(check)),
-        Rows::CheckHistories(rows) => keep(rows, |row| sees.service_name(&row.service) && sees.check(&row.check)),
+        Rows::CheckHistories(rows) => keep(rows, |row| {
+            sees.service_name(&row.service) && sees.check(&row.check)
+        }),
         Rows::ServiceNames(names) => keep(names, |(name, _)| sees.service_name(name)),
-        Rows::Instances(instances) => instances.change(|rows| keep(rows, |instance| sees.instance(instance))),
-        Rows::Executed(Ok(found)) => found.instances.change(|rows| keep(rows, |instance| sees.instance(instance))),
+        Rows::Instances(instances) => {
+            instances.change(|rows| keep(rows, |instance| sees.instance(instance)))
+        }
+        Rows::Executed(Ok(found)) => found
+            .instances
+            .change(|rows| keep(rows, |instance| sees.instance(instance))),
         Rows::NodeServices(found) => {
             found.take_if(|found| !sees.node(&found.node)).is_some()
-                || found.as_mut().is_some_and(|found| keep(&mut found.services, |service| sees.service(service)))
+                || found
+                    .as_mut()
+                    .is_some_and(|found| keep(&mut found.services, |service| sees.service(service)))
         }
         Rows::WholeNode(found) => {
-            found.take_if(|found| !sees.node(&found.node)).is_some() || found.as_mut().is_some_and(|found| sees.trim(found))
+            found.take_if(|found| !sees.node(&found.node)).is_some()
+                || found.as_mut().is_some_and(|found| sees.trim(found))
         }
         Rows::WholeNodes(nodes) => {
             let lost_nodes = keep(nodes, |found| sees.node(&found.node));
-            nodes.iter_mut().fold(lost_nodes, |lost, found| sees.trim(found) | lost)
+            nodes
+                .iter_mut()
+                .fold(lost_nodes, |lost, found| sees.trim(found) | lost)
         }
-        Rows::Sessions(sessions) => keep(sessions, |session| rights.allows(Resource::Session.read(), session.spec.node.as_str())),
+        Rows::Sessions(sessions) => keep(sessions, |session| {
+            rights.allows(Resource::Session.read(), session.spec.node.as_str())
+        }),
         Rows::Located(located) => keep(located, |row| sees.node_name(row.node.as_str())),
         Rows::Txn(reply) => filter_txn(reply, rights),
         Rows::PreparedQueries(_) | Rows::Acl(_) | Rows::Auth(_) if manages() => false,
         Rows::PreparedQueries(queries) => {
             queries.retain(|query| query.spec.is_named());
-            let lost = keep(queries, |query| rights.allows(Resource::Query.read(), &query.spec.name));
-            queries.iter_mut().for_each(|query| Arc::make_mut(query).spec.hide_token());
+            let lost = keep(queries, |query| {
+                rights.allows(Resource::Query.read(), &query.spec.name)
+            });
+            queries
+                .iter_mut()
+                .for_each(|query| Arc::make_mut(query).spec.hide_token());
             lost
         }
         Rows::Acl(rows) => {
@@ -62,7 +79,9 @@ pub fn filter_rows(rows: &mut Rows, rights: &Rights) -> bool {
             let hidden = Secret::new(Secret::HIDDEN);
             for row in rows {
                 match row {
-                    AuthRow::Acl(AclRow::Token(token), _) => Arc::make_mut(token).secret = hidden.clone(),
+                    AuthRow::Acl(AclRow::Token(token), _) => {
+                        Arc::make_mut(token).secret = hidden.clone()
+                    }
                     AuthRow::Method(method) => hide_credentials(&mut Arc::make_mut(method).spec),
                     AuthRow::Acl(..) | AuthRow::Rule(..) => {}
                 }
@@ -85,7 +104,9 @@ pub fn filter_rows(rows: &mut Rows, rights: &Rights) -> bool {
 
 /// Like `filter_rows`, for a transaction's result.
 pub fn filter_txn(reply: &mut TxnReply, rights: &Rights) -> bool {
-    let (TxnReply::Done(rows), sees) = (reply, Visibility::of(rights)) else { return false };
+    let (TxnReply::Done(rows), sees) = (reply, Visibility::of(rights)) else {
+        return false;
+    };
     // A service write returns its row without node permission. Reads of it were already replaced.
     keep(rows, |row| match row {
         TxnRow::Entry(entry) => sees.key(&entry.key),
@@ -161,7 +182,8 @@ impl Visibility<'_> {
     }
 
     pub(super) fn check(&self, check: &Check) -> bool {
-        self.node_name(check.node().as_str()) && (check.service_id().is_empty() || self.service_name(check.service_name()))
+        self.node_name(check.node().as_str())
+            && (check.service_id().is_empty() || self.service_name(check.service_name()))
     }
 
     pub(super) fn instance(&self, instance: &Instance) -> bool {
@@ -169,6 +191,7 @@ impl Visibility<'_> {
     }
 
     fn trim(&self, node: &mut WholeNode) -> bool {
-        keep(&mut node.services, |service| self.service(service)) | keep(&mut node.checks, |check| self.check(check))
+        keep(&mut node.services, |service| self.service(service))
+            | keep(&mut node.checks, |check| self.check(check))
     }
 }

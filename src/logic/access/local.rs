@@ -3,7 +3,8 @@
 use crate::acl::{Denial, Resource, Rights};
 use crate::gossip::Scope;
 use crate::logic::local::{
-    AliasTarget, LocalChange, LocalCheck, LocalError, LocalService, LocalView, NODE_MAINTENANCE, SERVICE_MAINTENANCE, alias_target,
+    AliasTarget, LocalChange, LocalCheck, LocalError, LocalService, LocalView, NODE_MAINTENANCE,
+    SERVICE_MAINTENANCE, alias_target,
 };
 use crate::model::{CheckDefinition, NodeName, quote};
 use crate::state::checks::SERF_HEALTH;
@@ -13,13 +14,28 @@ const MAX_NAME_IN_ID: usize = 256;
 
 /// Denies `change` unless `rights` cover what it writes and what it replaces. Removing or updating a missing entry
 /// needs no permission, since it changes nothing.
-pub fn authorize_local(change: &LocalChange, view: &LocalView, node: &NodeName, rights: &Rights) -> Result<(), Denial> {
+pub fn authorize_local(
+    change: &LocalChange,
+    view: &LocalView,
+    node: &NodeName,
+    rights: &Rights,
+) -> Result<(), Denial> {
     let owner = |service_id: &str| {
         let (resource, name) = protector(view, node, service_id);
         rights.require(resource.write(), name)
     };
-    let known_service = |id: &str| if view.services.contains_key(id) { owner(id) } else { Ok(()) };
-    let known_check = |id: &str| view.checks.get(id).map_or(Ok(()), |check| owner(&check.definition.service_id));
+    let known_service = |id: &str| {
+        if view.services.contains_key(id) {
+            owner(id)
+        } else {
+            Ok(())
+        }
+    };
+    let known_check = |id: &str| {
+        view.checks
+            .get(id)
+            .map_or(Ok(()), |check| owner(&check.definition.service_id))
+    };
     // These IDs control the maintenance mode of the node or of another service.
     let reserved_id = |id: &str| match id.strip_prefix(SERVICE_MAINTENANCE) {
         Some(service) => owner(service),
@@ -28,12 +44,23 @@ pub fn authorize_local(change: &LocalChange, view: &LocalView, node: &NodeName, 
     };
     // An alias check reveals its target's status and check output.
     let alias = |check: &CheckDefinition| match alias_target(&check.probe, node) {
-        Some(AliasTarget::Here { service }) if service.is_empty() => rights.require(Resource::Node.read(), node.as_str()),
+        Some(AliasTarget::Here { service }) if service.is_empty() => {
+            rights.require(Resource::Node.read(), node.as_str())
+        }
         // A target that is registered later is authorized then.
-        Some(AliasTarget::Here { service }) => view.services.get(&service).map_or(Ok(()), |target| {
-            let denial = || Denial::Forbidden(format!("an alias check needs 'service:read' on its target {}", quote(&service)));
-            rights.require(Resource::Service.read(), &target.spec.name).map_err(|_| denial())
-        }),
+        Some(AliasTarget::Here { service }) => {
+            view.services.get(&service).map_or(Ok(()), |target| {
+                let denial = || {
+                    Denial::Forbidden(format!(
+                        "an alias check needs 'service:read' on its target {}",
+                        quote(&service)
+                    ))
+                };
+                rights
+                    .require(Resource::Service.read(), &target.spec.name)
+                    .map_err(|_| denial())
+            })
+        }
         // It is looked up with the check's token.
         Some(AliasTarget::Elsewhere { .. }) | None => Ok(()),
     };
@@ -41,18 +68,30 @@ pub fn authorize_local(change: &LocalChange, view: &LocalView, node: &NodeName, 
         // Its checks cannot replace another service's: they get different IDs.
         LocalChange::RegisterService { definition, .. } => {
             rights.require(Resource::Service.write(), &definition.spec.name)?;
-            definition.checks.iter().try_for_each(|check| reserved_id(&check.id))?;
+            definition
+                .checks
+                .iter()
+                .try_for_each(|check| reserved_id(&check.id))?;
             definition.checks.iter().try_for_each(alias)?;
             known_service(&definition.spec.id)
         }
-        LocalChange::DeregisterService { id } | LocalChange::ServiceMaintenance { id, .. } => known_service(id),
+        LocalChange::DeregisterService { id } | LocalChange::ServiceMaintenance { id, .. } => {
+            known_service(id)
+        }
         LocalChange::RegisterCheck { definition } => {
             owner(&definition.service_id)?;
             reserved_id(&definition.id)?;
             alias(definition)?;
-            let is_of_node = view.checks.get(definition.id.as_str()).is_some_and(|old| old.definition.service_id.is_empty());
+            let is_of_node = view
+                .checks
+                .get(definition.id.as_str())
+                .is_some_and(|old| old.definition.service_id.is_empty());
             // A check moves between its node and a service, but never from one service to another.
-            if is_of_node || definition.service_id.is_empty() { known_check(&definition.id) } else { Ok(()) }
+            if is_of_node || definition.service_id.is_empty() {
+                known_check(&definition.id)
+            } else {
+                Ok(())
+            }
         }
         LocalChange::DeregisterCheck { id } | LocalChange::Heartbeat { id, .. } => known_check(id),
         LocalChange::NodeMaintenance(_) => owner(""),
@@ -66,7 +105,11 @@ pub fn authorize_scope(scope: &mut Scope, rights: &Rights) -> Result<(), Denial>
         return Ok(());
     }
     let name = scope.service.trim_start_matches('^').trim_end_matches('$');
-    if !name.chars().all(|letter| letter.is_alphanumeric() || "-_.".contains(letter)) || !rights.allows(Resource::Service.read(), name) {
+    if !name
+        .chars()
+        .all(|letter| letter.is_alphanumeric() || "-_.".contains(letter))
+        || !rights.allows(Resource::Service.read(), name)
+    {
         return Err(Denial::Forbidden(
             "a service filter needs 'service:read' on that service, or on all if it is an expression".to_owned(),
         ));
@@ -79,32 +122,54 @@ pub fn authorize_scope(scope: &mut Scope, rights: &Rights) -> Result<(), Denial>
 pub fn unknown_target(change: &LocalChange, view: &LocalView) -> Option<LocalError> {
     match change {
         LocalChange::DeregisterService { id } | LocalChange::ServiceMaintenance { id, .. } => {
-            (!view.services.contains_key(id.as_str())).then(|| LocalError::UnknownService(id.clone()))
+            (!view.services.contains_key(id.as_str()))
+                .then(|| LocalError::UnknownService(id.clone()))
         }
         LocalChange::DeregisterCheck { id } | LocalChange::Heartbeat { id, .. } => {
             (!view.checks.contains_key(id.as_str())).then(|| LocalError::UnknownCheck(id.clone()))
         }
-        LocalChange::RegisterService { .. } | LocalChange::RegisterCheck { .. } | LocalChange::NodeMaintenance(_) => None,
+        LocalChange::RegisterService { .. }
+        | LocalChange::RegisterCheck { .. }
+        | LocalChange::NodeMaintenance(_) => None,
     }
 }
 
 /// The instance `id`, if `rights` may see it. Hidden and missing instances are indistinguishable: both are unknown if
 /// the ID starts with a readable service's name (`web-1` for `web`), and denied otherwise.
-pub fn local_service<'a>(view: &'a LocalView, id: &str, rights: &Rights) -> Result<Option<&'a LocalService>, Denial> {
+pub fn local_service<'a>(
+    view: &'a LocalView,
+    id: &str,
+    rights: &Rights,
+) -> Result<Option<&'a LocalService>, Denial> {
     let reads = |name: &[u8]| rights.allows(Resource::Service.read(), name);
-    match view.services.get(id).filter(|service| reads(service.spec.name.as_bytes())) {
+    match view
+        .services
+        .get(id)
+        .filter(|service| reads(service.spec.name.as_bytes()))
+    {
         Some(service) => Ok(Some(service)),
-        None if (1..id.len().min(MAX_NAME_IN_ID)).any(|end| reads(&id.as_bytes()[..end])) => Ok(None),
+        None if (1..id.len().min(MAX_NAME_IN_ID)).any(|end| reads(&id.as_bytes()[..end])) => {
+            Ok(None)
+        }
         None => rights.require(Resource::Service.read(), id).map(|()| None),
     }
 }
 
 /// Whether `rights` may see `check`.
-pub fn sees_local_check(check: &LocalCheck, view: &LocalView, node: &NodeName, rights: &Rights) -> bool {
+pub fn sees_local_check(
+    check: &LocalCheck,
+    view: &LocalView,
+    node: &NodeName,
+    rights: &Rights,
+) -> bool {
     let (resource, name) = protector(view, node, &check.definition.service_id);
     rights.allows(resource.read(), name)
 }
 
 fn protector<'a>(view: &'a LocalView, node: &'a NodeName, service_id: &str) -> (Resource, &'a str) {
-    view.services.get(service_id).map_or((Resource::Node, node.as_str()), |service| (Resource::Service, &service.spec.name))
+    view.services
+        .get(service_id)
+        .map_or((Resource::Node, node.as_str()), |service| {
+            (Resource::Service, &service.spec.name)
+        })
 }

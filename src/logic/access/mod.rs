@@ -19,7 +19,9 @@ mod write;
 
 pub use by_node::AnswerByNode;
 pub use filter::{filter_rows, filter_txn};
-pub use local::{authorize_local, authorize_scope, local_service, sees_local_check, unknown_target};
+pub use local::{
+    authorize_local, authorize_scope, local_service, sees_local_check, unknown_target,
+};
 pub use outage::rights_in_outage;
 pub use read::{AccessContext, Unprotected, answer_for};
 pub use resolver::RightsCache;

@@ -5,7 +5,9 @@ use super::txn_reads::hide_txn_reads;
 use super::write::{authorize_txn_read, txn_errors};
 use crate::acl::{Access, Denial, Permission, Resource, Rights};
 use crate::logic::query::browse::Browse;
-use crate::logic::query::{AclQuery, Answer, AuthQuery, Execution, Query, RowFilter, Rows, VisibleRows, kv};
+use crate::logic::query::{
+    AclQuery, Answer, AuthQuery, Execution, Query, RowFilter, Rows, VisibleRows, kv,
+};
 use crate::model::simulation::if_planted;
 use crate::model::{Key, Secret};
 use crate::state::queries::{PreparedQuery, QuerySpec, Resolved};
@@ -36,12 +38,22 @@ impl AccessContext for Unprotected {
 }
 
 /// Executes `query`, restricted to `rights`.
-pub fn answer_for(query: &Query, state: &State, rights: &Rights, context: &dyn AccessContext) -> Result<Answer, Denial> {
+pub fn answer_for(
+    query: &Query,
+    state: &State,
+    rights: &Rights,
+    context: &dyn AccessContext,
+) -> Result<Answer, Denial> {
     crate::model::simulation::evaluated(query);
     if rights.is_unrestricted() {
         return Ok(query.answer(state));
     }
-    let mut answer = RestrictedRead { state, rights, context }.answer(query)?;
+    let mut answer = RestrictedRead {
+        state,
+        rights,
+        context,
+    }
+    .answer(query)?;
     answer.marks = answer.marks.at_least(state.restored_at());
     // Anonymous callers are not told that results were filtered.
     answer.filtered &= !rights.is_anonymous();
@@ -59,19 +71,29 @@ impl RestrictedRead<'_> {
         let RestrictedRead { state, rights, .. } = *self;
         let sees_key = |key: &Key| rights.allows(Resource::Key.read(), &**key);
         Ok(match query {
-            Query::Acl(AclQuery::TokenOf(_) | AclQuery::GrantOf(..) | AclQuery::Auth(AuthQuery::TokenOf(..))) => query.answer(state),
+            Query::Acl(
+                AclQuery::TokenOf(_)
+                | AclQuery::GrantOf(..)
+                | AclQuery::Auth(AuthQuery::TokenOf(..)),
+            ) => query.answer(state),
             Query::LastChange | Query::Trust => query.answer(state),
             Query::KvGet { key } | Query::KvAt { key, .. } | Query::KvHistory { key } => {
                 rights.require(Resource::Key.read(), &**key)?;
                 query.answer(state)
             }
             // The index of a key list covers only visible keys, so hidden changes do not wake blocking queries.
-            Query::KvList { prefix } => self.may_list(prefix).map(|()| self.dated(kv::list(state.kv(), prefix, sees_key)))?,
-            Query::KvKeys { prefix, separator } => {
-                self.may_list(prefix).map(|()| self.dated(kv::keys(state.kv(), prefix, separator, sees_key)))?
+            Query::KvList { prefix } => self
+                .may_list(prefix)
+                .map(|()| self.dated(kv::list(state.kv(), prefix, sees_key)))?,
+            Query::KvKeys { prefix, separator } => self
+                .may_list(prefix)
+                .map(|()| self.dated(kv::keys(state.kv(), prefix, separator, sees_key)))?,
+            Query::KvListAt { prefix, .. } => {
+                self.may_list(prefix).map(|()| self.filtered(query))?
             }
-            Query::KvListAt { prefix, .. } => self.may_list(prefix).map(|()| self.filtered(query))?,
-            Query::KvChanges { prefix, .. } => self.may_list(prefix).map(|()| self.changes(query))?,
+            Query::KvChanges { prefix, .. } => {
+                self.may_list(prefix).map(|()| self.changes(query))?
+            }
             Query::CatalogNodes { .. }
             | Query::CatalogServices { .. }
             | Query::CatalogService { .. }
@@ -92,8 +114,12 @@ impl RestrictedRead<'_> {
             | Query::PreparedQueries { id: None } => self.dated(self.filtered(query)),
             Query::Browse(browse) => self.page(browse)?,
             Query::ViewOf { view, .. } => self.answer(&view.query())?,
-            Query::AutopilotConfiguration | Query::Usage => rights.require(Resource::Operator.read(), "").map(|()| query.answer(state))?,
-            Query::PreparedQueries { id: Some(_) } | Query::ExplainPrepared { .. } => self.dated(self.definition(query)?),
+            Query::AutopilotConfiguration | Query::Usage => rights
+                .require(Resource::Operator.read(), "")
+                .map(|()| query.answer(state))?,
+            Query::PreparedQueries { id: Some(_) } | Query::ExplainPrepared { .. } => {
+                self.dated(self.definition(query)?)
+            }
             Query::PreparedBelow { .. } => {
                 // Any token may execute a prepared query, so DNS may learn that it exists. Its definition stays hidden.
                 let mut answer = query.answer(state);
@@ -103,16 +129,27 @@ impl RestrictedRead<'_> {
                 answer
             }
             Query::ExecutePrepared { name, execution } => self.executed(name, execution)?,
-            Query::ExecuteForOther { .. } => Answer { filtered: false, ..self.filtered(query) },
-            Query::Txn { reads } => match txn_errors(reads, |read| authorize_txn_read(read, rights)) {
-                Some(errors) => Answer::new(IndexMarks::at(state.last_change()), Rows::Txn(TxnReply::Failed(errors))),
-                None => {
-                    let mut reads = reads.clone();
-                    let has_hidden = hide_txn_reads(&mut reads, state, rights);
-                    let answer = self.filtered(&Query::Txn { reads });
-                    Answer { filtered: answer.filtered || has_hidden, ..answer }
-                }
+            Query::ExecuteForOther { .. } => Answer {
+                filtered: false,
+                ..self.filtered(query)
             },
+            Query::Txn { reads } => {
+                match txn_errors(reads, |read| authorize_txn_read(read, rights)) {
+                    Some(errors) => Answer::new(
+                        IndexMarks::at(state.last_change()),
+                        Rows::Txn(TxnReply::Failed(errors)),
+                    ),
+                    None => {
+                        let mut reads = reads.clone();
+                        let has_hidden = hide_txn_reads(&mut reads, state, rights);
+                        let answer = self.filtered(&Query::Txn { reads });
+                        Answer {
+                            filtered: answer.filtered || has_hidden,
+                            ..answer
+                        }
+                    }
+                }
+            }
             Query::Acl(
                 AclQuery::Token(_)
                 | AclQuery::Tokens
@@ -122,24 +159,37 @@ impl RestrictedRead<'_> {
                 | AclQuery::Roles
                 | AclQuery::Auth(_)
                 | AclQuery::Grant(..),
-            ) => rights.require(Resource::Acl.read(), "").map(|()| self.dated(self.filtered(query)))?,
+            ) => rights
+                .require(Resource::Acl.read(), "")
+                .map(|()| self.dated(self.filtered(query)))?,
         })
     }
 
     fn page(&self, browse: &Browse) -> Result<Answer, Denial> {
-        browse.subject.key_prefix().map_or(Ok(()), |prefix| self.may_list(&prefix))?;
+        browse
+            .subject
+            .key_prefix()
+            .map_or(Ok(()), |prefix| self.may_list(&prefix))?;
         Ok(self.dated(browse.answer(self.state, self.rights)))
     }
 
     fn may_list(&self, prefix: &Key) -> Result<(), Denial> {
-        let list = Permission { resource: Resource::Key, access: Access::List };
-        if self.context.key_list_policy() { self.rights.require(list, &**prefix) } else { Ok(()) }
+        let list = Permission {
+            resource: Resource::Key,
+            access: Access::List,
+        };
+        if self.context.key_list_policy() {
+            self.rights.require(list, &**prefix)
+        } else {
+            Ok(())
+        }
     }
 
     fn filtered(&self, query: &Query) -> Answer {
         let mut answer = query.answer_among(self.state, &Visibility::of(self.rights));
         if_planted!("filter-before-hiding" => answer = query.answer(self.state));
-        answer.filtered = filter_rows(&mut answer.rows, self.rights) || !self.rights.reads_catalog() && self.hides_rows(query);
+        answer.filtered = filter_rows(&mut answer.rows, self.rights)
+            || !self.rights.reads_catalog() && self.hides_rows(query);
         answer
     }
 
@@ -152,16 +202,33 @@ impl RestrictedRead<'_> {
             Query::CatalogServices { choice } if !choice.takes_all() => {
                 let visible = Visibility::of(rights);
                 state.nodes().names().any(|name| {
-                    state.services().on(name).any(|service| state.nodes().at(name).is_some_and(|node| !visible.has_instance(node, service)))
+                    state.services().on(name).any(|service| {
+                        state
+                            .nodes()
+                            .at(name)
+                            .is_some_and(|node| !visible.has_instance(node, service))
+                    })
                 })
             }
-            Query::CatalogNode { node, .. } => has_hidden(&Query::CatalogNode { node: node.clone(), choice: RowFilter::default() }),
+            Query::CatalogNode { node, .. } => has_hidden(&Query::CatalogNode {
+                node: node.clone(),
+                choice: RowFilter::default(),
+            }),
             Query::HealthHistory { .. } | Query::Coordinates { .. } => has_hidden(query),
             // Any client may have written the query, so its conditions could be guesses too.
             Query::ExecutePrepared { name, execution } => {
-                let explained = Query::ExplainPrepared { name: name.clone(), segment: execution.segment.clone() }.answer(state);
-                let Rows::Explained(Ok(found)) = &*explained.rows else { return false };
-                has_hidden(&Query::CatalogService { service: found.spec.service.service.clone(), choice: RowFilter::default() })
+                let explained = Query::ExplainPrepared {
+                    name: name.clone(),
+                    segment: execution.segment.clone(),
+                }
+                .answer(state);
+                let Rows::Explained(Ok(found)) = &*explained.rows else {
+                    return false;
+                };
+                has_hidden(&Query::CatalogService {
+                    service: found.spec.service.service.clone(),
+                    choice: RowFilter::default(),
+                })
             }
             _ => without_guesses(query).is_some_and(|all| has_hidden(&all)),
         }
@@ -169,13 +236,20 @@ impl RestrictedRead<'_> {
 
     /// Raises the result's index, since a list also changes when the token's permissions do.
     fn dated(&self, answer: Answer) -> Answer {
-        Answer { marks: answer.marks.at_least(self.rights.changed_at()), ..answer }
+        Answer {
+            marks: answer.marks.at_least(self.rights.changed_at()),
+            ..answer
+        }
     }
 
     fn changes(&self, query: &Query) -> Answer {
         let mut answer = self.filtered(query);
         // A full page is sent even if all of it is hidden: the client must get past it to see what follows.
-        if let Rows::Changes { window, changes, through } = &*answer.rows
+        if let Rows::Changes {
+            window,
+            changes,
+            through,
+        } = &*answer.rows
             && *through == window.newest
         {
             answer.marks.changed = changes.last().map_or(0, |change| change.index);
@@ -187,7 +261,9 @@ impl RestrictedRead<'_> {
     fn definition(&self, query: &Query) -> Result<Answer, Denial> {
         let mut answer = query.answer(self.state);
         let spec: Option<&mut QuerySpec> = match &mut *answer.rows {
-            Rows::PreparedQueries(found) => found.first_mut().map(|row| &mut Arc::make_mut(row).spec),
+            Rows::PreparedQueries(found) => {
+                found.first_mut().map(|row| &mut Arc::make_mut(row).spec)
+            }
             Rows::Explained(found) => found.as_mut().ok().map(|row| &mut row.spec),
             _ => None,
         };
@@ -206,9 +282,18 @@ impl RestrictedRead<'_> {
             Resolved::Query(query) => Secret::given(&query.spec.token),
             Resolved::TemplateById | Resolved::Nothing => None,
         };
-        let rights = stored.map_or_else(|| Ok(self.rights.clone()), |secret| self.context.rights_of(self.state, &secret))?;
-        Ok(RestrictedRead { rights: &rights, ..*self }
-            .filtered(&Query::ExecutePrepared { name: name.to_owned(), execution: execution.clone() }))
+        let rights = stored.map_or_else(
+            || Ok(self.rights.clone()),
+            |secret| self.context.rights_of(self.state, &secret),
+        )?;
+        Ok(RestrictedRead {
+            rights: &rights,
+            ..*self
+        }
+        .filtered(&Query::ExecutePrepared {
+            name: name.to_owned(),
+            execution: execution.clone(),
+        }))
     }
 }
 
@@ -224,6 +309,13 @@ fn without_guesses(query: &Query) -> Option<Query> {
     else {
         return None;
     };
-    let asked = std::mem::replace(choice, RowFilter { health: choice.health, ..RowFilter::default() });
-    (!asked.filter.is_empty() || !asked.tags.is_empty() || !asked.node_meta.is_empty()).then_some(wider)
+    let asked = std::mem::replace(
+        choice,
+        RowFilter {
+            health: choice.health,
+            ..RowFilter::default()
+        },
+    );
+    (!asked.filter.is_empty() || !asked.tags.is_empty() || !asked.node_meta.is_empty())
+        .then_some(wider)
 }

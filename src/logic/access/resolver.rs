@@ -22,22 +22,40 @@ pub struct RightsCache {
 impl RightsCache {
     /// An empty cache.
     pub fn new(datacenter: Datacenter, default: DefaultPolicy) -> RightsCache {
-        RightsCache { datacenter, default, known: BTreeMap::new() }
+        RightsCache {
+            datacenter,
+            default,
+            known: BTreeMap::new(),
+        }
     }
 
     /// The permissions of `secret` in `state`, ignoring the current time.
     pub fn resolve(&mut self, state: &State, secret: &Secret) -> Result<Rights, Denial> {
-        let (version, digest) = (state.acl().index().max(state.restored_at()), secret.digest());
-        if let Some((_, rights)) = self.known.get(digest).filter(|(checked, _)| *checked == version) {
+        let (version, digest) = (
+            state.acl().index().max(state.restored_at()),
+            secret.digest(),
+        );
+        if let Some((_, rights)) = self
+            .known
+            .get(digest)
+            .filter(|(checked, _)| *checked == version)
+        {
             return Ok(rights.clone());
         }
         let before = self.known.remove(digest).map(|(_, rights)| rights);
         let grant = Arc::new(state.acl().resolve(secret, &self.datacenter)?);
         // Most changes concern other tokens, and comparing is far cheaper than compiling.
-        let rights = before.filter(|rights| rights.grant() == Some(&grant)).unwrap_or_else(|| Rights::of(grant, self.default));
+        let rights = before
+            .filter(|rights| rights.grant() == Some(&grant))
+            .unwrap_or_else(|| Rights::of(grant, self.default));
         if self.known.len() >= MAX_TOKENS {
             // Digests are uniformly distributed, so evicting the neighbour is random eviction.
-            let neighbour = self.known.range(*digest..).chain(&self.known).next().map(|(digest, _)| *digest);
+            let neighbour = self
+                .known
+                .range(*digest..)
+                .chain(&self.known)
+                .next()
+                .map(|(digest, _)| *digest);
             self.known.remove(&neighbour.expect("the table is full"));
         }
         self.known.insert(*digest, (version, rights.clone()));

@@ -1,9 +1,12 @@
-use super::{AnswerByNode, Unprotected, answer_for, answer_from, authorize_write, rights_in_outage};
+use super::{
+    AnswerByNode, Unprotected, answer_for, answer_from, authorize_write, rights_in_outage,
+};
 use crate::acl::{Grant, GrantedPolicy, Resource, Rights};
 use crate::api::{registration, txn};
 use crate::config::{AclSettings, DefaultPolicy, DownPolicy};
 use crate::logic::query::{
-    Answer, BlockingDecision, Execution, HealthFilter, ListPlan, Query, ReaderRole, RowFilter, Rows, Selection, ServiceList, Wait,
+    Answer, BlockingDecision, Execution, HealthFilter, ListPlan, Query, ReaderRole, RowFilter,
+    Rows, Selection, ServiceList, Wait,
 };
 use crate::model::{AclId, Key, Secret, Timestamp};
 use crate::state::acl::AclCommand;
@@ -16,29 +19,66 @@ use std::time::Duration;
 
 /// Rights from a short form: `service:web:write node_prefix::read`.
 pub(super) fn rights(rules: &str) -> Rights {
-    let words = rules.split_whitespace().map(|rule| rule.split(':').collect::<Vec<_>>());
-    let rules: String = words.map(|rule| format!("{} {:?} {{ policy = {:?} }}\n", rule[0], rule[1], rule[2])).collect();
-    let policies = vec![GrantedPolicy { name: "p".to_owned(), role: None, rules: rules.into() }];
-    Rights::of(Arc::new(Grant { policies, ..Grant::empty(AclId::from_u128(999)) }), DefaultPolicy::Deny)
+    let words = rules
+        .split_whitespace()
+        .map(|rule| rule.split(':').collect::<Vec<_>>());
+    let rules: String = words
+        .map(|rule| format!("{} {:?} {{ policy = {:?} }}\n", rule[0], rule[1], rule[2]))
+        .collect();
+    let policies = vec![GrantedPolicy {
+        name: "p".to_owned(),
+        role: None,
+        rules: rules.into(),
+    }];
+    Rights::of(
+        Arc::new(Grant {
+            policies,
+            ..Grant::empty(AclId::from_u128(999))
+        }),
+        DefaultPolicy::Deny,
+    )
 }
 
 fn apply(state: &mut State, command: Command) {
-    state.apply(state.last_change() + 1, &Stamped { at: Timestamp::default(), command }).0.settled().unwrap();
+    state
+        .apply(
+            state.last_change() + 1,
+            &Stamped {
+                at: Timestamp::default(),
+                command,
+            },
+        )
+        .0
+        .settled()
+        .unwrap();
 }
 
 fn register(node: &str, rest: &str) -> Command {
     Command::Catalog(
-        registration::parse_registration(format!(r#"{{"Node":"{node}","Address":"10.0.0.1",{rest}}}"#).as_bytes()).unwrap().command,
+        registration::parse_registration(
+            format!(r#"{{"Node":"{node}","Address":"10.0.0.1",{rest}}}"#).as_bytes(),
+        )
+        .unwrap()
+        .command,
     )
 }
 
 fn transaction(ops: &str) -> Command {
-    let txn::Txn::Changes(ops) = txn::parse(ops.as_bytes(), txn::TxnLimits { ops: 64, value: 64 }).unwrap() else { panic!("it writes") };
+    let txn::Txn::Changes(ops) =
+        txn::parse(ops.as_bytes(), txn::TxnLimits { ops: 64, value: 64 }).unwrap()
+    else {
+        panic!("it writes")
+    };
     Command::Txn(ops)
 }
 
 fn put(key: &str) -> Command {
-    Command::Kv(KvCommand::Put { key: key.into(), value: "1".into(), flags: 0, condition: Condition::Always })
+    Command::Kv(KvCommand::Put {
+        key: key.into(),
+        value: "1".into(),
+        flags: 0,
+        condition: Condition::Always,
+    })
 }
 
 fn read(query: &Query, state: &State, rights: &Rights) -> Answer {
@@ -47,29 +87,68 @@ fn read(query: &Query, state: &State, rights: &Rights) -> Answer {
 
 #[test]
 fn a_write_to_the_catalog_needs_the_right_on_all_that_it_replaces() {
-    let (mut state, id) = (State::default(), r#""ID":"11111111-2222-3333-4444-555555555555""#);
+    let (mut state, id) = (
+        State::default(),
+        r#""ID":"11111111-2222-3333-4444-555555555555""#,
+    );
     apply(
         &mut state,
-        register("n", &format!(r#"{id},"Service":{{"Service":"db"}},"Checks":[{{"Name":"own"}},{{"Name":"c","ServiceID":"db"}}]"#)),
+        register(
+            "n",
+            &format!(
+                r#"{id},"Service":{{"Service":"db"}},"Checks":[{{"Name":"own"}},{{"Name":"c","ServiceID":"db"}}]"#
+            ),
+        ),
     );
     let web = r#""Service":{"Service":"web"}"#;
-    let with_check = |name: &str| register("n", &format!(r#"{web},"Check":{{"Name":"{name}","ServiceID":"web"}}"#));
+    let with_check = |name: &str| {
+        register(
+            "n",
+            &format!(r#"{web},"Check":{{"Name":"{name}","ServiceID":"web"}}"#),
+        )
+    };
     let check = r#"{"Check":{"Verb":"set","Check":{"Node":"n","CheckID":"x","Name":"x","ServiceID":"web"}}}"#;
     for (command, needed) in [
         (with_check("new"), "service:web"),
         (with_check("c"), "service:web service:db"),
         (with_check("own"), "service:web node:n"),
-        (register("new", &format!(r#"{web},"SkipNodeUpdate":true"#)), "service:web node:new"),
-        (register("n", &format!(r#"{web},"NodeMeta":{{"a":"b"}}"#)), "service:web node:n"),
-        (register("n", r#""Service":{"ID":"db","Service":"web"}"#), "service:web service:db"),
+        (
+            register("new", &format!(r#"{web},"SkipNodeUpdate":true"#)),
+            "service:web node:new",
+        ),
+        (
+            register("n", &format!(r#"{web},"NodeMeta":{{"a":"b"}}"#)),
+            "service:web node:n",
+        ),
+        (
+            register("n", r#""Service":{"ID":"db","Service":"web"}"#),
+            "service:web service:db",
+        ),
         (register("renamed", id), "node:renamed node:n"),
         (register("N", r#""NodeMeta":{}"#), "node:N node:n"),
-        (transaction(&format!(r#"[{{"Node":{{"Verb":"delete","Node":{{"Node":"mine",{id}}}}}}}]"#)), "node:n"),
-        (transaction(&format!(r#"[{{"Service":{{"Verb":"set","Node":"n",{web}}}}},{check}]"#)), "service:web"),
+        (
+            transaction(&format!(
+                r#"[{{"Node":{{"Verb":"delete","Node":{{"Node":"mine",{id}}}}}}}]"#
+            )),
+            "node:n",
+        ),
+        (
+            transaction(&format!(
+                r#"[{{"Service":{{"Verb":"set","Node":"n",{web}}}}},{check}]"#
+            )),
+            "service:web",
+        ),
     ] {
         for lacking in needed.split(' ').chain([""]) {
-            let rules: String = needed.split(' ').map(|one| format!("{one}:{} ", if one == lacking { "read" } else { "write" })).collect();
-            assert_eq!(authorize_write(&command, &state, &rights(&rules)).is_ok(), lacking.is_empty(), "{rules}: {command:?}");
+            let rules: String = needed
+                .split(' ')
+                .map(|one| format!("{one}:{} ", if one == lacking { "read" } else { "write" }))
+                .collect();
+            assert_eq!(
+                authorize_write(&command, &state, &rights(&rules)).is_ok(),
+                lacking.is_empty(),
+                "{rules}: {command:?}"
+            );
         }
     }
 }
@@ -77,8 +156,17 @@ fn a_write_to_the_catalog_needs_the_right_on_all_that_it_replaces() {
 #[test]
 fn no_client_can_issue_the_token_of_a_login() {
     use crate::state::acl::{AuthCommand, TokenIds, VerifiedLogin};
-    let ids = TokenIds { accessor: Default::default(), secret: crate::model::Secret::new("s") };
-    let login = VerifiedLogin { ids, method: String::new(), verified_at: 0, description: String::new(), links: Default::default() };
+    let ids = TokenIds {
+        accessor: Default::default(),
+        secret: crate::model::Secret::new("s"),
+    };
+    let login = VerifiedLogin {
+        ids,
+        method: String::new(),
+        verified_at: 0,
+        description: String::new(),
+        links: Default::default(),
+    };
     let command = Command::Acl(AclCommand::Auth(AuthCommand::IssueToken(login)));
     assert!(authorize_write(&command, &State::default(), &rights("key_prefix::write")).is_err());
 }
@@ -102,14 +190,44 @@ fn a_blocking_query_sleeps_through_what_its_token_may_not_see() {
     let rights = rights("key_prefix:open:read node_prefix:open:read service:web:read");
     let instance = |node: &str| register(node, r#""Service":{"Service":"web"}"#);
     let cases: [(Query, fn(&str) -> Command); 4] = [
-        (Query::KvList { prefix: Key::default() }, put),
-        (Query::KvKeys { prefix: Key::default(), separator: "/".into() }, put),
-        (Query::KvChanges { prefix: Key::default(), after: 1 }, put),
-        (Query::HealthService { service: "web".to_owned(), choice: RowFilter::default() }, instance),
+        (
+            Query::KvList {
+                prefix: Key::default(),
+            },
+            put,
+        ),
+        (
+            Query::KvKeys {
+                prefix: Key::default(),
+                separator: "/".into(),
+            },
+            put,
+        ),
+        (
+            Query::KvChanges {
+                prefix: Key::default(),
+                after: 1,
+            },
+            put,
+        ),
+        (
+            Query::HealthService {
+                service: "web".to_owned(),
+                choice: RowFilter::default(),
+            },
+            instance,
+        ),
     ];
     for (query, write) in cases {
         let (mut state, mut wait) = (State::default(), Wait::new(1));
-        let changes = [write("open1"), write("hidden"), Command::Kv(KvCommand::DeleteTree { prefix: "hidden".into() }), write("open2")];
+        let changes = [
+            write("open1"),
+            write("hidden"),
+            Command::Kv(KvCommand::DeleteTree {
+                prefix: "hidden".into(),
+            }),
+            write("open2"),
+        ];
         let sent = changes.map(|change| {
             apply(&mut state, change);
             wait.look(state.last_change(), &read(&query, &state, &rights)) == BlockingDecision::Send
@@ -122,31 +240,75 @@ fn a_blocking_query_sleeps_through_what_its_token_may_not_see() {
 fn a_filter_expression_learns_nothing_about_hidden_rows() {
     let mut state = State::default();
     apply(&mut state, register("hidden", r#""NodeMeta":{"pin":"7"}"#));
-    let guess = |pin| Query::CatalogNodes { choice: RowFilter { filter: format!("Meta.pin == \"{pin}\""), ..RowFilter::default() } };
+    let guess = |pin| Query::CatalogNodes {
+        choice: RowFilter {
+            filter: format!("Meta.pin == \"{pin}\""),
+            ..RowFilter::default()
+        },
+    };
     let [right, wrong] = [7, 8].map(|pin| read(&guess(pin), &state, &rights("")));
     assert!(right == wrong && right.filtered && *right.rows == Rows::Nodes(Vec::new()));
 }
 
 #[test]
 fn a_prepared_query_uses_its_token_without_showing_it_and_its_limit_counts_visible_instances() {
-    let (mut state, rights) = (State::default(), rights("node:n7:read service:web:read query_prefix::read"));
-    (0..20).for_each(|n| apply(&mut state, register(&format!("n{n}"), r#""Service":{"Service":"web"}"#)));
+    let (mut state, rights) = (
+        State::default(),
+        rights("node:n7:read service:web:read query_prefix::read"),
+    );
+    (0..20).for_each(|n| {
+        apply(
+            &mut state,
+            register(&format!("n{n}"), r#""Service":{"Service":"web"}"#),
+        )
+    });
     for (name, token, instances) in [("plain", "", 1), ("mighty", "s3cret", 2)] {
-        let service = ServiceQuery { service: "web".to_owned(), ..ServiceQuery::default() };
-        let (id, name) = (AclId::from_u128(instances as u128).to_string(), format!("{name}.q"));
-        let query = QuerySpec { name: name.clone(), token: token.to_owned(), service, ..QuerySpec::default() };
-        apply(&mut state, Command::Query(QueryCommand::Create { id: id.clone(), query }));
-        let execute = Query::ExecutePrepared { name: name.clone(), execution: Execution { limit: 2, ..Execution::default() } };
+        let service = ServiceQuery {
+            service: "web".to_owned(),
+            ..ServiceQuery::default()
+        };
+        let (id, name) = (
+            AclId::from_u128(instances as u128).to_string(),
+            format!("{name}.q"),
+        );
+        let query = QuerySpec {
+            name: name.clone(),
+            token: token.to_owned(),
+            service,
+            ..QuerySpec::default()
+        };
+        apply(
+            &mut state,
+            Command::Query(QueryCommand::Create {
+                id: id.clone(),
+                query,
+            }),
+        );
+        let execute = Query::ExecutePrepared {
+            name: name.clone(),
+            execution: Execution {
+                limit: 2,
+                ..Execution::default()
+            },
+        };
         assert!(
             matches!(read(&execute, &state, &rights).rows.into_rows(), Rows::Executed(Ok(found)) if found.instances.len() == instances)
         );
         for query in [
             Query::PreparedQueries { id: None },
             Query::PreparedQueries { id: Some(id) },
-            Query::ExplainPrepared { name, segment: String::new() },
-            Query::PreparedBelow { name: "q".to_owned() },
+            Query::ExplainPrepared {
+                name,
+                segment: String::new(),
+            },
+            Query::PreparedBelow {
+                name: "q".to_owned(),
+            },
         ] {
-            assert!(!format!("{:?}", read(&query, &state, &rights)).contains("s3cret"), "{query:?}");
+            assert!(
+                !format!("{:?}", read(&query, &state, &rights)).contains("s3cret"),
+                "{query:?}"
+            );
         }
     }
 }
@@ -155,21 +317,37 @@ fn a_prepared_query_uses_its_token_without_showing_it_and_its_limit_counts_visib
 fn the_down_policy_decides_once_the_ttl_is_over() {
     // For a token within its TTL, one beyond it, and an unknown one.
     for (down_policy, role, expected) in [
-        (DownPolicy::ExtendCache, ReaderRole::Client, ["own", "own", "500"]),
-        (DownPolicy::AsyncCache, ReaderRole::Client, ["own", "own", "500"]),
+        (
+            DownPolicy::ExtendCache,
+            ReaderRole::Client,
+            ["own", "own", "500"],
+        ),
+        (
+            DownPolicy::AsyncCache,
+            ReaderRole::Client,
+            ["own", "own", "500"],
+        ),
         (DownPolicy::Deny, ReaderRole::Client, ["own", "403", "500"]),
         (DownPolicy::Allow, ReaderRole::Client, ["own", "all", "all"]),
         (DownPolicy::Allow, ReaderRole::Server, ["own", "own", "500"]),
     ] {
-        let settings = AclSettings { down_policy, token_ttl: Duration::from_secs(30), ..AclSettings::default() };
-        let known = [Some(30), Some(31), None].map(|age| age.map(|age| (rights(""), Duration::from_secs(age))));
-        let verdicts = known.map(|known| match rights_in_outage(&settings, role, &Secret::new("t"), known) {
-            Some(Ok(rights)) if rights.allows(Resource::Acl.read(), "") => "management",
-            Some(Ok(rights)) if rights.allows(Resource::Key.write(), "k") => "all",
-            Some(Ok(_)) => "own",
-            Some(Err(_)) => "403",
-            None => "500",
-        });
+        let settings = AclSettings {
+            down_policy,
+            token_ttl: Duration::from_secs(30),
+            ..AclSettings::default()
+        };
+        let known = [Some(30), Some(31), None]
+            .map(|age| age.map(|age| (rights(""), Duration::from_secs(age))));
+        let verdicts =
+            known.map(
+                |known| match rights_in_outage(&settings, role, &Secret::new("t"), known) {
+                    Some(Ok(rights)) if rights.allows(Resource::Acl.read(), "") => "management",
+                    Some(Ok(rights)) if rights.allows(Resource::Key.write(), "k") => "all",
+                    Some(Ok(_)) => "own",
+                    Some(Err(_)) => "403",
+                    None => "500",
+                },
+            );
         assert_eq!(verdicts, expected, "{down_policy:?} on a {role:?}");
     }
 }
@@ -190,7 +368,9 @@ impl ListFollower {
             assert_eq!(answer, read(query, state, rights), "{query:?}");
             return visited;
         }
-        let Some((subject, choice)) = query.large_list(state) else { return 0 };
+        let Some((subject, choice)) = query.large_list(state) else {
+            return 0;
+        };
         let (list, copied) = match self.list.take() {
             Some(known) if known.is_of(state) => (known, 0),
             known => {
@@ -254,22 +434,48 @@ proptest! {
 }
 
 fn tagged(number: usize, per_node: usize, tag: &str) -> Command {
-    register(&format!("n{}", number / per_node), &format!(r#""Service":{{"ID":"{number}","Service":"web","Tags":["{tag}"]}}"#))
+    register(
+        &format!("n{}", number / per_node),
+        &format!(r#""Service":{{"ID":"{number}","Service":"web","Tags":["{tag}"]}}"#),
+    )
 }
 
 fn large_service(per_node: usize, tag: &str) -> (State, Query) {
     let mut state = State::default();
-    (0..2_000).for_each(|number| apply(&mut state, tagged(number, per_node, if number % 2 == 0 { tag } else { "old" })));
-    let choice = RowFilter { tags: vec!["primary".to_owned()], ..RowFilter::default() };
-    (state, Query::HealthService { service: "web".into(), choice })
+    (0..2_000).for_each(|number| {
+        apply(
+            &mut state,
+            tagged(number, per_node, if number % 2 == 0 { tag } else { "old" }),
+        )
+    });
+    let choice = RowFilter {
+        tags: vec!["primary".to_owned()],
+        ..RowFilter::default()
+    };
+    (
+        state,
+        Query::HealthService {
+            service: "web".into(),
+            choice,
+        },
+    )
 }
 
 #[test]
 fn an_update_visits_the_rows_near_a_change_until_that_is_forgotten() {
-    for (per_node, rights) in [(2_000, Rights::UNRESTRICTED), (1, rights("service:web:read node_prefix::read node_prefix:n1:deny"))] {
+    for (per_node, rights) in [
+        (2_000, Rights::UNRESTRICTED),
+        (
+            1,
+            rights("service:web:read node_prefix::read node_prefix:n1:deny"),
+        ),
+    ] {
         let (mut state, query) = large_service(per_node, "primary");
         let [mut awake, mut late] = [(); 2].map(|()| ListFollower::default());
-        assert_eq!([&mut awake, &mut late].map(|follower| follower.follow(&query, &state, &rights)), [4_000; 2]);
+        assert_eq!(
+            [&mut awake, &mut late].map(|follower| follower.follow(&query, &state, &rights)),
+            [4_000; 2]
+        );
         for changed in 1..=130 {
             let before = state.clone();
             apply(&mut state, tagged(7, per_node, &changed.to_string()));
@@ -278,30 +484,64 @@ fn an_update_visits_the_rows_near_a_change_until_that_is_forgotten() {
                 assert!((2..=128).contains(&awake.follow(&query, state, &rights)));
             }
         }
-        assert_eq!(late.follow(&query, &state, &rights), 4_000, "a service of 2,000 remembers 124 changes at most");
+        assert_eq!(
+            late.follow(&query, &state, &rights),
+            4_000,
+            "a service of 2,000 remembers 124 changes at most"
+        );
     }
 }
 
 #[test]
 fn a_filter_over_the_catalog_visits_the_changed_node_until_that_is_forgotten() {
     let (mut state, _) = large_service(20, "primary");
-    let query = Query::CatalogServices { choice: RowFilter { filter: "new in ServiceTags".to_owned(), ..RowFilter::default() } };
-    let follow = |follower: &mut ListFollower, state: &State| follower.follow(&query, state, &Rights::UNRESTRICTED);
+    let query = Query::CatalogServices {
+        choice: RowFilter {
+            filter: "new in ServiceTags".to_owned(),
+            ..RowFilter::default()
+        },
+    };
+    let follow = |follower: &mut ListFollower, state: &State| {
+        follower.follow(&query, state, &Rights::UNRESTRICTED)
+    };
     let [mut awake, mut late] = [(); 2].map(|()| ListFollower::default());
-    assert_eq!([follow(&mut awake, &state), follow(&mut late, &state)], [2_100; 2]);
+    assert_eq!(
+        [follow(&mut awake, &state), follow(&mut late, &state)],
+        [2_100; 2]
+    );
     for changed in 0..200 {
-        apply(&mut state, tagged(changed / 2 * 7, 20, ["new", "gone"][changed % 2]));
+        apply(
+            &mut state,
+            tagged(changed / 2 * 7, 20, ["new", "gone"][changed % 2]),
+        );
         assert_eq!(follow(&mut awake, &state), 21);
     }
     assert_eq!(follow(&mut late, &state), 2_100);
     // One command that changes more nodes than are remembered.
     let set = |number: usize| {
         let node = if number == 0 { 0 } else { 1 + number % 99 };
-        format!(r#"{{"Service":{{"Verb":"set","Node":"n{node}","Service":{{"Service":"s{number}","Tags":["new"]}}}}}}"#)
+        format!(
+            r#"{{"Service":{{"Verb":"set","Node":"n{node}","Service":{{"Service":"s{number}","Tags":["new"]}}}}}}"#
+        )
     };
     let ops = format!("[{}]", (0..200).map(set).collect::<Vec<_>>().join(","));
-    let txn::Txn::Changes(ops) = txn::parse(ops.as_bytes(), txn::TxnLimits { ops: 200, value: 64 }).unwrap() else { panic!("it writes") };
-    state.apply(state.last_change() + 1, &Stamped { at: Timestamp::default(), command: Command::Txn(ops) });
+    let txn::Txn::Changes(ops) = txn::parse(
+        ops.as_bytes(),
+        txn::TxnLimits {
+            ops: 200,
+            value: 64,
+        },
+    )
+    .unwrap() else {
+        panic!("it writes")
+    };
+    state.apply(
+        state.last_change() + 1,
+        &Stamped {
+            at: Timestamp::default(),
+            command: Command::Txn(ops),
+        },
+    );
     assert_eq!(follow(&mut awake, &state), 2_300);
 }
 
@@ -309,35 +549,89 @@ fn a_filter_over_the_catalog_visits_the_changed_node_until_that_is_forgotten() {
 fn hidden_nodes_take_little_memory_and_are_told_of_until_the_last_is_gone() {
     let mut state = State::default();
     (0..500).for_each(|number| apply(&mut state, tagged(number, 1, "t")));
-    let (query, rights) = (Query::CatalogNodes { choice: RowFilter::default() }, rights("node_prefix:n1:read node_prefix:n2:read"));
+    let (query, rights) = (
+        Query::CatalogNodes {
+            choice: RowFilter::default(),
+        },
+        rights("node_prefix:n1:read node_prefix:n2:read"),
+    );
     let (mut follower, mut scans) = (ListFollower::default(), 0);
     follower.follow(&query, &state, &rights);
     let mut with_one_node = ListFollower::default();
     with_one_node.follow(&query, &state, &self::rights("node:n1:read"));
     assert!(with_one_node.by_node.bytes() < 8_000);
-    let hidden: Vec<_> = state.nodes().names().filter(|name| !name.starts_with("n1") && !name.starts_with("n2")).cloned().collect();
+    let hidden: Vec<_> = state
+        .nodes()
+        .names()
+        .filter(|name| !name.starts_with("n1") && !name.starts_with("n2"))
+        .cloned()
+        .collect();
     for name in hidden {
         let node = crate::model::NodeName::parse(&name).unwrap();
-        apply(&mut state, Command::Catalog(crate::state::CatalogCommand::DeregisterNode { node, only_id: None }));
+        apply(
+            &mut state,
+            Command::Catalog(crate::state::CatalogCommand::DeregisterNode {
+                node,
+                only_id: None,
+            }),
+        );
         scans += usize::from(follower.follow(&query, &state, &rights) > 1);
     }
-    assert_eq!((scans, read(&query, &state, &rights).filtered), (4, false), "one scan for 64 of the 278");
+    assert_eq!(
+        (scans, read(&query, &state, &rights).filtered),
+        (4, false),
+        "one scan for 64 of the 278"
+    );
 }
 
 #[test]
 fn a_list_from_before_a_restore_is_not_updated() {
     // Both have the same indexes, and other rows.
-    let ((mut state, query), (other, _)) = (large_service(20, "primary"), large_service(20, "other"));
+    let ((mut state, query), (other, _)) =
+        (large_service(20, "primary"), large_service(20, "other"));
     let mut follower = ListFollower::default();
     follower.follow(&query, &state, &Rights::UNRESTRICTED);
     let archive: Vec<u8> = other.archived().flatten().collect();
-    let begin = RestoreCommand::Begin { restore: 1, bytes: archive.len() as u64 };
-    let steps = [begin, RestoreCommand::Piece { restore: 1, offset: 0, bytes: archive.into() }, RestoreCommand::Commit { restore: 1 }];
+    let begin = RestoreCommand::Begin {
+        restore: 1,
+        bytes: archive.len() as u64,
+    };
+    let steps = [
+        begin,
+        RestoreCommand::Piece {
+            restore: 1,
+            offset: 0,
+            bytes: archive.into(),
+        },
+        RestoreCommand::Commit { restore: 1 },
+    ];
     for (step, log) in steps.into_iter().zip(3_000..) {
-        state.apply(log, &Stamped { at: Timestamp::default(), command: Command::Restore(step) }).0.settled().unwrap();
+        state
+            .apply(
+                log,
+                &Stamped {
+                    at: Timestamp::default(),
+                    command: Command::Restore(step),
+                },
+            )
+            .0
+            .settled()
+            .unwrap();
     }
-    let mut second = ListFollower { list: follower.list.clone(), ..ListFollower::default() };
-    assert_eq!(follower.follow(&query, &state, &Rights::UNRESTRICTED), 4_000);
-    state.apply(4_000, &Stamped { at: Timestamp::default(), command: tagged(7, 20, "primary") });
+    let mut second = ListFollower {
+        list: follower.list.clone(),
+        ..ListFollower::default()
+    };
+    assert_eq!(
+        follower.follow(&query, &state, &Rights::UNRESTRICTED),
+        4_000
+    );
+    state.apply(
+        4_000,
+        &Stamped {
+            at: Timestamp::default(),
+            command: tagged(7, 20, "primary"),
+        },
+    );
     assert_eq!(second.follow(&query, &state, &Rights::UNRESTRICTED), 4_000);
 }

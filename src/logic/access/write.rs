@@ -19,21 +19,38 @@ pub enum WriteDenial {
 }
 
 /// Denies `command` unless `rights` allow all that it would change in `state`.
-pub fn authorize_write(command: &Command, state: &State, rights: &Rights) -> Result<(), WriteDenial> {
+pub fn authorize_write(
+    command: &Command,
+    state: &State,
+    rights: &Rights,
+) -> Result<(), WriteDenial> {
     let mut catalog = CatalogAccess::new(state, rights);
     let allowed = match command {
         Command::Kv(command) => key(command, rights),
-        Command::Fenced { token, then } => key(then, rights).and_then(|()| rights.require(Resource::Key.read(), &*token.key)),
-        Command::Sequence { fence, write: KvCommand::Put { key, .. } | KvCommand::PutFor { key, .. } | KvCommand::Lock { key, .. } } => {
+        Command::Fenced { token, then } => {
+            key(then, rights).and_then(|()| rights.require(Resource::Key.read(), &*token.key))
+        }
+        Command::Sequence {
+            fence,
+            write:
+                KvCommand::Put { key, .. } | KvCommand::PutFor { key, .. } | KvCommand::Lock { key, .. },
+        } => {
             // The new key's name is not known yet.
-            rights.require_tree(key).and_then(|()| fence.iter().try_for_each(|lock| rights.require(Resource::Key.read(), &*lock.key)))
+            rights.require_tree(key).and_then(|()| {
+                fence
+                    .iter()
+                    .try_for_each(|lock| rights.require(Resource::Key.read(), &*lock.key))
+            })
         }
         Command::Sequence { .. } => servers_only(rights),
         Command::Catalog(command) => catalog.command(command),
         Command::Ordered { order, command } => catalog.ordered(order, command),
         Command::Autopilot { .. } => rights.require(Resource::Operator.write(), ""),
         Command::Session(SessionCommand::Create { spec, .. }) => {
-            let node = state.nodes().get(spec.node.as_str()).map_or(&spec.node, |node| &node.spec.name);
+            let node = state
+                .nodes()
+                .get(spec.node.as_str())
+                .map_or(&spec.node, |node| &node.spec.name);
             rights.require(Resource::Session.write(), node.as_str())
         }
         Command::Session(SessionCommand::Destroy { id }) => session(*id, state, rights),
@@ -49,11 +66,15 @@ pub fn authorize_write(command: &Command, state: &State, rights: &Rights) -> Res
         }
         Command::Query(command) => {
             let (id, new) = match command {
-                QueryCommand::Create { id, query } | QueryCommand::Update { id, query } => (id, Some(query)),
+                QueryCommand::Create { id, query } | QueryCommand::Update { id, query } => {
+                    (id, Some(query))
+                }
                 QueryCommand::Delete { id } => (id, None),
             };
             let old = state.queries().get(id).map(|old| &old.spec);
-            new.into_iter().chain(old).try_for_each(|spec| prepared_query(spec, state, rights))
+            new.into_iter()
+                .chain(old)
+                .try_for_each(|spec| prepared_query(spec, state, rights))
         }
         // The state machine allows it only once.
         Command::Acl(AclCommand::Bootstrap { .. }) => Ok(()),
@@ -76,7 +97,9 @@ pub fn authorize_write(command: &Command, state: &State, rights: &Rights) -> Res
         | Command::Migration(_)
         | Command::RaiseFormat(_)
         | Command::NameCluster(_)
-        | Command::Acl(AclCommand::Initialize(_) | AclCommand::Replicate(_) | AclCommand::DeleteExpired) => servers_only(rights),
+        | Command::Acl(
+            AclCommand::Initialize(_) | AclCommand::Replicate(_) | AclCommand::DeleteExpired,
+        ) => servers_only(rights),
     };
     allowed.map_err(WriteDenial::Whole)
 }
@@ -93,7 +116,9 @@ pub fn authorize_renewal(timer: &Timer, state: &State, rights: &Rights) -> Resul
 /// Assertions need permission up front. Plain reads are executed and their rows filtered afterwards.
 pub(super) fn authorize_txn_read(read: &TxnRead, rights: &Rights) -> Result<(), Denial> {
     match read {
-        TxnRead::CheckIndex { key, .. } | TxnRead::CheckSession { key, .. } => rights.require(Resource::Key.read(), &**key),
+        TxnRead::CheckIndex { key, .. } | TxnRead::CheckSession { key, .. } => {
+            rights.require(Resource::Key.read(), &**key)
+        }
         TxnRead::CheckToken { token } => rights.require(Resource::Key.read(), &*token.key),
         TxnRead::CheckNotExists { key } => rights.require(Resource::Key.write(), &**key),
         TxnRead::Get { .. }
@@ -107,17 +132,28 @@ pub(super) fn authorize_txn_read(read: &TxnRead, rights: &Rights) -> Result<(), 
 }
 
 /// The operations that are denied; `None` if all are allowed.
-pub(super) fn txn_errors<'a, T>(ops: &'a [T], mut authorize: impl FnMut(&'a T) -> Result<(), Denial>) -> Option<Vec<TxnError>> {
-    let errors: Vec<TxnError> =
-        (0..).zip(ops).filter_map(|(op, one)| Some(TxnError { op, what: authorize(one).err()?.to_string() })).collect();
+pub(super) fn txn_errors<'a, T>(
+    ops: &'a [T],
+    mut authorize: impl FnMut(&'a T) -> Result<(), Denial>,
+) -> Option<Vec<TxnError>> {
+    let errors: Vec<TxnError> = (0..)
+        .zip(ops)
+        .filter_map(|(op, one)| {
+            Some(TxnError {
+                op,
+                what: authorize(one).err()?.to_string(),
+            })
+        })
+        .collect();
     (!errors.is_empty()).then_some(errors)
 }
 
 fn auth(command: &AuthCommand, state: &State, rights: &Rights) -> Result<(), Denial> {
     match command {
-        AuthCommand::SetMethod(_) | AuthCommand::DeleteMethod(_) | AuthCommand::SetRule(..) | AuthCommand::DeleteRule(_) => {
-            rights.require(Resource::Acl.write(), "")
-        }
+        AuthCommand::SetMethod(_)
+        | AuthCommand::DeleteMethod(_)
+        | AuthCommand::SetRule(..)
+        | AuthCommand::DeleteRule(_) => rights.require(Resource::Acl.write(), ""),
         // These two carry their own credential.
         AuthCommand::Login(_) => Ok(()),
         AuthCommand::Logout(secret) => state.acl().login_of(secret).map(drop),
@@ -139,17 +175,26 @@ fn key(command: &KvCommand, rights: &Rights) -> Result<(), Denial> {
 
 /// A missing session needs no permission, since nothing changes.
 fn session(id: SessionId, state: &State, rights: &Rights) -> Result<(), Denial> {
-    state.sessions().get(id).map_or(Ok(()), |session| rights.require(Resource::Session.write(), session.spec.node.as_str()))
+    state.sessions().get(id).map_or(Ok(()), |session| {
+        rights.require(Resource::Session.write(), session.spec.node.as_str())
+    })
 }
 
 /// An unnamed query belongs to its session and needs the session's permission.
 fn prepared_query(spec: &QuerySpec, state: &State, rights: &Rights) -> Result<(), Denial> {
-    match SessionId::parse(&spec.session).ok().filter(|id| !spec.is_named() && state.sessions().get(*id).is_some()) {
+    match SessionId::parse(&spec.session)
+        .ok()
+        .filter(|id| !spec.is_named() && state.sessions().get(*id).is_some())
+    {
         Some(id) => session(id, state, rights),
         None => rights.require(Resource::Query.write(), &spec.name),
     }
 }
 
 fn servers_only(rights: &Rights) -> Result<(), Denial> {
-    if rights.is_unrestricted() { Ok(()) } else { Err(Denial::Forbidden("only a server may do this".to_owned())) }
+    if rights.is_unrestricted() {
+        Ok(())
+    } else {
+        Err(Denial::Forbidden("only a server may do this".to_owned()))
+    }
 }

@@ -17,7 +17,10 @@ impl AntiEntropy {
     pub(super) fn compare(&mut self, now: Instant, found: Option<WholeNode>) {
         self.due = DueWrites::default();
         self.held = DueWrites::default();
-        if found.as_ref().is_some_and(|found| self.is_of_another(&found.node)) {
+        if found
+            .as_ref()
+            .is_some_and(|found| self.is_of_another(&found.node))
+        {
             // The name belongs to a node with another ID, so its rows are not ours to remove. The catalog decides
             // whether we may take the name.
             self.beliefs = Beliefs::default();
@@ -38,12 +41,35 @@ impl AntiEntropy {
     /// Adopts the fetched rows, except those written during the fetch, which may be stale.
     fn believe(&mut self, now: Instant, found: Option<WholeNode>) {
         let before = std::mem::take(&mut self.beliefs);
-        let mut beliefs = Beliefs { read: CatalogRead::Once, node: Belief::Absent, ..Beliefs::default() };
+        let mut beliefs = Beliefs {
+            read: CatalogRead::Once,
+            node: Belief::Absent,
+            ..Beliefs::default()
+        };
         if let Some(found) = found {
-            beliefs.node = Belief::Is { row: found.node.spec.clone(), since: now };
-            let services = found.services.iter().map(|row| (row.id().into(), Belief::Is { row: row.spec(), since: now }));
+            beliefs.node = Belief::Is {
+                row: found.node.spec.clone(),
+                since: now,
+            };
+            let services = found.services.iter().map(|row| {
+                (
+                    row.id().into(),
+                    Belief::Is {
+                        row: row.spec(),
+                        since: now,
+                    },
+                )
+            });
             beliefs.services = services.collect();
-            let checks = found.checks.iter().map(|row| (row.id().into(), Belief::Is { row: row.spec(), since: now }));
+            let checks = found.checks.iter().map(|row| {
+                (
+                    row.id().into(),
+                    Belief::Is {
+                        row: row.spec(),
+                        since: now,
+                    },
+                )
+            });
             beliefs.checks = checks.collect();
         }
         for subject in std::mem::take(&mut self.tainted) {
@@ -68,16 +94,22 @@ impl AntiEntropy {
                 self.own_tags.stored(row);
             }
             let wanted = self.wanted_service(&service);
-            if service.spec.tag_authority == TagAuthority::Catalog && wanted.tags != service.spec.tags {
+            if service.spec.tag_authority == TagAuthority::Catalog
+                && wanted.tags != service.spec.tags
+            {
                 self.own_tags.overridden(&service.spec);
-                self.outputs.push_back(SyncOutput::TakeTags { service: id.clone(), tags: wanted.tags.clone() });
+                self.outputs.push_back(SyncOutput::TakeTags {
+                    service: id.clone(),
+                    tags: wanted.tags.clone(),
+                });
             }
             if !self.beliefs.service(&id).is(&wanted) {
                 self.due.add_service(&id);
             }
         }
         // Remove what is in the catalog but not registered locally. The leader manages the `consul` service.
-        let gone = |id: &&Arc<str>| !self.view.services.contains_key(*id) && ***id != *CONSUL_SERVICE;
+        let gone =
+            |id: &&Arc<str>| !self.view.services.contains_key(*id) && ***id != *CONSUL_SERVICE;
         let gone: Vec<Arc<str>> = self.beliefs.services.keys().filter(gone).cloned().collect();
         gone.iter().for_each(|id| self.due.add_service(id));
     }
@@ -86,19 +118,33 @@ impl AntiEntropy {
         for (id, check) in self.view.checks.clone() {
             let wanted = check.catalog_spec();
             let belief = self.beliefs.check(&id);
-            let waits = self.deferred.contains(&id) && belief.row().is_some_and(|row| differ_in_output_alone(row, &wanted));
+            let waits = self.deferred.contains(&id)
+                && belief
+                    .row()
+                    .is_some_and(|row| differ_in_output_alone(row, &wanted));
             if !waits && !belief.is(&wanted) {
-                self.due.add_check(&id, service_of(&check.definition.service_id));
+                self.due
+                    .add_check(&id, service_of(&check.definition.service_id));
             }
         }
         let gone = |(id, belief): &(&Arc<str>, &Belief<CheckSpec>)| {
-            let known = self.view.checks.contains_key(*id) || ***id == *SERF_HEALTH || id.starts_with(CATALOG_MAINTENANCE);
+            let known = self.view.checks.contains_key(*id)
+                || ***id == *SERF_HEALTH
+                || id.starts_with(CATALOG_MAINTENANCE);
             // The check is removed together with its service.
-            let goes =
-                belief.row().is_some_and(|row| self.due.services.contains_key(row.service_id.as_str()) && self.is_gone(&row.service_id));
+            let goes = belief.row().is_some_and(|row| {
+                self.due.services.contains_key(row.service_id.as_str())
+                    && self.is_gone(&row.service_id)
+            });
             !known && !goes
         };
-        let gone: Vec<Arc<str>> = self.beliefs.checks.iter().filter(gone).map(|(id, _)| id.clone()).collect();
+        let gone: Vec<Arc<str>> = self
+            .beliefs
+            .checks
+            .iter()
+            .filter(gone)
+            .map(|(id, _)| id.clone())
+            .collect();
         self.due.checks.extend(gone);
     }
 
@@ -113,5 +159,12 @@ pub(super) fn service_of(id: &str) -> Option<Arc<str>> {
 }
 
 fn differ_in_output_alone(a: &CheckSpec, b: &CheckSpec) -> bool {
-    a.output != b.output && CheckSpec { output: String::new(), ..a.clone() } == CheckSpec { output: String::new(), ..b.clone() }
+    a.output != b.output
+        && CheckSpec {
+            output: String::new(),
+            ..a.clone()
+        } == CheckSpec {
+            output: String::new(),
+            ..b.clone()
+        }
 }

@@ -47,7 +47,16 @@ impl DeferredWrites {
     }
 
     pub fn check_invariants(&self) {
-        assert!(self.queue.iter().all(|(at, check)| self.until.get(check) == Some(at)), "what is queued is put off");
-        assert_eq!(self.queue.len(), self.until.len(), "what is put off is queued");
+        assert!(
+            self.queue
+                .iter()
+                .all(|(at, check)| self.until.get(check) == Some(at)),
+            "what is queued is put off"
+        );
+        assert_eq!(
+            self.queue.len(),
+            self.until.len(),
+            "what is put off is queued"
+        );
     }
 }

@@ -87,7 +87,10 @@ pub enum WriteOutcome {
 
 /// An action for the driver.
 #[derive(Debug, Clone, PartialEq)]
-#[expect(clippy::large_enum_variant, reason = "nearly all outputs are writes, at most a handful at once")]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "nearly all outputs are writes, at most a handful at once"
+)]
 pub enum SyncOutput {
     /// Read all of the node's rows ([`crate::logic::query::Query::WholeNode`], not stale), and report
     /// [`SyncInput::Fetched`] or [`SyncInput::FetchFailed`].

@@ -146,12 +146,19 @@ impl AntiEntropy {
     pub fn is_attempted(&self, touched: &TouchedRegistration) -> bool {
         match touched {
             TouchedRegistration::Service(id) => {
-                !self.due.services.contains_key(id) && !self.unsure.contains(id) && !self.is_busy(&WriteSubject::Service(id.clone()))
+                !self.due.services.contains_key(id)
+                    && !self.unsure.contains(id)
+                    && !self.is_busy(&WriteSubject::Service(id.clone()))
             }
             TouchedRegistration::Check(id) | TouchedRegistration::Output(id) => {
-                let service = self.view.checks.get(id).map(|check| check.definition.service_id.as_str());
+                let service = self
+                    .view
+                    .checks
+                    .get(id)
+                    .map(|check| check.definition.service_id.as_str());
                 let checks = service.and_then(|service| self.due.services.get(service));
-                let waits = self.due.checks.contains(id) || checks.is_some_and(|checks| checks.contains(id));
+                let waits = self.due.checks.contains(id)
+                    || checks.is_some_and(|checks| checks.contains(id));
                 !waits && !self.is_busy(&WriteSubject::Check(id.clone()))
             }
         }
@@ -171,12 +178,15 @@ impl AntiEntropy {
                 }
                 TouchedRegistration::Check(id) => self.check_touched(now, &before, id),
                 // The first output explains the check's status, so it is not deferred.
-                TouchedRegistration::Output(id) if self.check_update_interval.is_zero() || !self.has_output(&id) => {
+                TouchedRegistration::Output(id)
+                    if self.check_update_interval.is_zero() || !self.has_output(&id) =>
+                {
                     self.check_touched(now, &before, id);
                 }
                 TouchedRegistration::Output(id) => {
                     // Jitter between 0.5 and 1.5 intervals, so that agents started together do not write together.
-                    let wait = self.check_update_interval / 2 + part(self.check_update_interval, &mut self.rng);
+                    let wait = self.check_update_interval / 2
+                        + part(self.check_update_interval, &mut self.rng);
                     self.deferred.add(&id, now + wait);
                 }
             }
@@ -185,7 +195,10 @@ impl AntiEntropy {
 
     /// Whether the catalog is known to have any output of a check.
     fn has_output(&self, check: &str) -> bool {
-        self.beliefs.check(check).row().is_some_and(|row| !row.output.is_empty())
+        self.beliefs
+            .check(check)
+            .row()
+            .is_some_and(|row| !row.output.is_empty())
     }
 
     fn service_touched(&mut self, now: Instant, id: Arc<str>) {
@@ -193,7 +206,9 @@ impl AntiEntropy {
         let fresh = matches!(belief, Belief::Is { since, .. } if now.since(*since) < CONFIRMED);
         match self.view.services.get(&id) {
             // Many clients re-register unchanged services every few seconds. That must not cost a write.
-            Some(service) if fresh && belief.is(&service.spec) => return self.own_tags.stored(&service.spec),
+            Some(service) if fresh && belief.is(&service.spec) => {
+                return self.own_tags.stored(&service.spec);
+            }
             Some(service) if service.spec.tag_authority == TagAuthority::Catalog => {
                 self.unsure.insert(id);
                 self.pace.by(now);
@@ -211,8 +226,15 @@ impl AntiEntropy {
 
     fn check_touched(&mut self, now: Instant, before: &LocalView, id: Arc<str>) {
         self.deferred.remove(&id);
-        let was = before.checks.get(&id).map(|check| check.definition.service_id.as_str());
-        let is = self.view.checks.get(&id).map(|check| check.definition.service_id.as_str());
+        let was = before
+            .checks
+            .get(&id)
+            .map(|check| check.definition.service_id.as_str());
+        let is = self
+            .view
+            .checks
+            .get(&id)
+            .map(|check| check.definition.service_id.as_str());
         // The check was added, removed or moved to another service: update the index by service.
         if was != is {
             if let Some(was) = was
@@ -227,7 +249,8 @@ impl AntiEntropy {
                 self.owned.entry(is.into()).or_default().insert(id.clone());
             }
         }
-        if matches!(self.beliefs.check(&id), Belief::Is { since, .. } if now.since(*since) >= CONFIRMED) {
+        if matches!(self.beliefs.check(&id), Belief::Is { since, .. } if now.since(*since) >= CONFIRMED)
+        {
             self.beliefs.checks.insert(id.clone(), Belief::Unknown);
         }
         match (was, is) {
@@ -236,7 +259,8 @@ impl AntiEntropy {
                 self.due.add_check(&id, service);
             }
             // The check is removed together with its service.
-            (Some(service), None) if !service.is_empty() && !self.view.services.contains_key(service) => {}
+            (Some(service), None)
+                if !service.is_empty() && !self.view.services.contains_key(service) => {}
             (_, None) => self.due.add_check(&id, None),
         }
     }
@@ -270,7 +294,12 @@ impl AntiEntropy {
         self.numbers.set_barrier(write, fetch);
         self.counts.writes += 1;
         self.under_way.insert(write, Vec::new());
-        self.outputs.push_back(SyncOutput::Write { write, order, command: self.barrier(), token: String::new() });
+        self.outputs.push_back(SyncOutput::Write {
+            write,
+            order,
+            command: self.barrier(),
+            token: String::new(),
+        });
     }
 
     pub(super) fn fetch_failed(&mut self, now: Instant, fetch: FetchId) {
@@ -295,18 +324,33 @@ impl AntiEntropy {
 
     /// Starts writes while slots are free. While anything is held, only one write at a time probes the servers.
     fn pump(&mut self) {
-        let room = if self.held.is_empty() { MAX_UNDER_WAY } else { 1 };
+        let room = if self.held.is_empty() {
+            MAX_UNDER_WAY
+        } else {
+            1
+        };
         // Independent rows are written concurrently; `busy` serializes the writes to one row.
         while !is_at_bound("catalog-writes", self.under_way.len(), room, 1) {
             let Some(plan) = self.plan() else { return };
             let (write, order) = self.numbers.next(self.under_way.keys());
             self.counts.writes += 1;
             self.busy.extend(plan.sent.iter().map(WritePart::subject));
-            for id in plan.sent.iter().filter_map(|sent| if let WritePart::Check(id, _) = sent { Some(id) } else { None }) {
+            for id in plan.sent.iter().filter_map(|sent| {
+                if let WritePart::Check(id, _) = sent {
+                    Some(id)
+                } else {
+                    None
+                }
+            }) {
                 self.deferred.remove(id);
             }
             self.under_way.insert(write, plan.sent);
-            self.outputs.push_back(SyncOutput::Write { write, order, command: plan.command, token: plan.token });
+            self.outputs.push_back(SyncOutput::Write {
+                write,
+                order,
+                command: plan.command,
+                token: plan.token,
+            });
         }
     }
 }
@@ -338,7 +382,11 @@ impl Machine for AntiEntropy {
 
     fn handle_timeout(&mut self, now: Instant) {
         while let Some(check) = self.deferred.pop(now) {
-            let service = self.view.checks.get(&check).and_then(|check| service_of(&check.definition.service_id));
+            let service = self
+                .view
+                .checks
+                .get(&check)
+                .and_then(|check| service_of(&check.definition.service_id));
             self.due.add_check(&check, service);
         }
         if let Some(fetch) = self.pace.begin(now) {
@@ -352,17 +400,43 @@ impl Machine for AntiEntropy {
     }
 
     fn poll_timeout(&self) -> Option<Deadline> {
-        let full = self.pace.due().map(|at| Deadline { at, reason: "full sync" });
-        let output = self.deferred.first().map(|at| Deadline { at, reason: "output" });
-        full.into_iter().chain(output).min_by_key(|deadline| deadline.at)
+        let full = self.pace.due().map(|at| Deadline {
+            at,
+            reason: "full sync",
+        });
+        let output = self.deferred.first().map(|at| Deadline {
+            at,
+            reason: "output",
+        });
+        full.into_iter()
+            .chain(output)
+            .min_by_key(|deadline| deadline.at)
     }
 
     fn check_invariants(&self) {
-        assert!(self.under_way.len() <= MAX_UNDER_WAY + 1, "few writes are under way, and a barrier");
-        let busy: Vec<WriteSubject> = self.under_way.values().flatten().map(WritePart::subject).collect();
-        assert_eq!(busy.len(), self.busy.len(), "nothing is written twice at once");
-        assert!(busy.iter().all(|subject| self.busy.contains(subject)), "what is under way is known to be");
-        assert!(!self.due.checks.contains(SERF_HEALTH) || self.view.checks.contains_key(SERF_HEALTH), "the leader's check is not ours");
+        assert!(
+            self.under_way.len() <= MAX_UNDER_WAY + 1,
+            "few writes are under way, and a barrier"
+        );
+        let busy: Vec<WriteSubject> = self
+            .under_way
+            .values()
+            .flatten()
+            .map(WritePart::subject)
+            .collect();
+        assert_eq!(
+            busy.len(),
+            self.busy.len(),
+            "nothing is written twice at once"
+        );
+        assert!(
+            busy.iter().all(|subject| self.busy.contains(subject)),
+            "what is under way is known to be"
+        );
+        assert!(
+            !self.due.checks.contains(SERF_HEALTH) || self.view.checks.contains_key(SERF_HEALTH),
+            "the leader's check is not ours"
+        );
         self.deferred.check_invariants();
     }
 }

@@ -22,7 +22,9 @@ mod plan;
 #[cfg(test)]
 mod tests;
 
-pub use interface::{FetchId, SyncInput, SyncOutput, SyncSetup, WriteId, WriteOutcome, WriteSubject};
+pub use interface::{
+    FetchId, SyncInput, SyncOutput, SyncSetup, WriteId, WriteOutcome, WriteSubject,
+};
 pub use machine::{AntiEntropy, SyncStatus};
 pub use node::{node_meta, node_spec};
 pub(crate) use obstacles::SyncObstacle;
@@ -33,7 +35,10 @@ pub use plan::{MAX_CHECKS_OF_A_WRITE, MAX_UNDER_WAY};
 /// from the catalog by hand.
 pub const CONFIRMED: std::time::Duration = std::time::Duration::from_secs(30);
 
-const _: () = assert!(CONFIRMED.as_nanos() < FULL_INTERVAL.as_nanos(), "a belief is refreshed by each full sync, and old before the next");
+const _: () = assert!(
+    CONFIRMED.as_nanos() < FULL_INTERVAL.as_nanos(),
+    "a belief is refreshed by each full sync, and old before the next"
+);
 
 /// The servers' own service. The leader manages it, not the agents.
 pub const CONSUL_SERVICE: &str = "consul";

@@ -25,17 +25,42 @@ impl AntiEntropy {
         let owner = |subject: &WriteSubject| match subject {
             WriteSubject::Node => Arc::default(),
             WriteSubject::Service(id) => id.clone(),
-            WriteSubject::Check(id) => {
-                self.view.checks.get(id).map(|check| check.definition.service_id.as_str().into()).unwrap_or_default()
-            }
+            WriteSubject::Check(id) => self
+                .view
+                .checks
+                .get(id)
+                .map(|check| check.definition.service_id.as_str().into())
+                .unwrap_or_default(),
         };
-        let unwritten = self.view.services.keys().filter(|id| self.beliefs.services.get(*id).and_then(|belief| belief.row()).is_none());
-        let mut obstacles: BTreeMap<_, _> = unwritten.map(|id| (id.clone(), SyncObstacle::Pending)).collect();
+        let unwritten = self.view.services.keys().filter(|id| {
+            self.beliefs
+                .services
+                .get(*id)
+                .and_then(|belief| belief.row())
+                .is_none()
+        });
+        let mut obstacles: BTreeMap<_, _> = unwritten
+            .map(|id| (id.clone(), SyncObstacle::Pending))
+            .collect();
         let held_node = (self.held.node || !self.held.checks.is_empty()).then(Arc::default);
-        obstacles.extend(self.held.services.keys().cloned().chain(held_node).map(|id| (id, SyncObstacle::Unanswered)));
-        obstacles.extend(self.refused.iter().map(|(subject, reason)| match Denial::is_text_of(reason) {
-            true => (owner(subject), SyncObstacle::Denied),
-            false => (owner(subject), SyncObstacle::Rejected(reason[..reason.floor_char_boundary(MAX_REASON_BYTES)].to_owned())),
+        obstacles.extend(
+            self.held
+                .services
+                .keys()
+                .cloned()
+                .chain(held_node)
+                .map(|id| (id, SyncObstacle::Unanswered)),
+        );
+        obstacles.extend(self.refused.iter().map(|(subject, reason)| {
+            match Denial::is_text_of(reason) {
+                true => (owner(subject), SyncObstacle::Denied),
+                false => (
+                    owner(subject),
+                    SyncObstacle::Rejected(
+                        reason[..reason.floor_char_boundary(MAX_REASON_BYTES)].to_owned(),
+                    ),
+                ),
+            }
         }));
         obstacles
     }

@@ -22,14 +22,32 @@ pub(super) struct WriteNumbers {
 impl WriteNumbers {
     pub fn new(node: NodeId, life: u64) -> WriteNumbers {
         // Writes from before the restart may still be in flight.
-        WriteNumbers { node, life, last: 0, began: 0, adrift: (life > 1).then_some(0), barrier: None }
+        WriteNumbers {
+            node,
+            life,
+            last: 0,
+            began: 0,
+            adrift: (life > 1).then_some(0),
+            barrier: None,
+        }
     }
 
     /// Numbers the next write. `open` are the older writes that are still awaited.
     pub fn next<'a>(&mut self, open: impl Iterator<Item = &'a WriteId>) -> (WriteId, WriteOrder) {
         self.last += 1;
-        let open = open.map(|write| write.0).filter(|number| *number > self.began).collect();
-        (WriteId(self.last), WriteOrder { node: self.node, life: self.life, number: self.last, open })
+        let open = open
+            .map(|write| write.0)
+            .filter(|number| *number > self.began)
+            .collect();
+        (
+            WriteId(self.last),
+            WriteOrder {
+                node: self.node,
+                life: self.life,
+                number: self.last,
+                open,
+            },
+        )
     }
 
     /// Records that a write was abandoned.
@@ -67,7 +85,9 @@ impl WriteNumbers {
 
     /// The fetch for which `write` was the barrier, if any.
     pub fn take_barrier(&mut self, write: WriteId) -> Option<FetchId> {
-        self.barrier.take_if(|(barrier, _)| *barrier == write).map(|(_, fetch)| fetch)
+        self.barrier
+            .take_if(|(barrier, _)| *barrier == write)
+            .map(|(_, fetch)| fetch)
     }
 }
 
@@ -82,9 +102,17 @@ mod tests {
         let mut numbers = WriteNumbers::new(NodeId::from(7), life);
         let attempt = |_: &usize| {
             let (_, mut order) = numbers.next([].iter());
-            let refused = is_checked.then(|| state.admit_order(&mut order).err()).flatten();
-            let command = CatalogCommand::DeregisterCheck { node: NodeName::parse("n").unwrap(), check: "c".to_owned() };
-            let stamped = Stamped { at: Timestamp::default(), command: Command::Ordered { order, command } };
+            let refused = is_checked
+                .then(|| state.admit_order(&mut order).err())
+                .flatten();
+            let command = CatalogCommand::DeregisterCheck {
+                node: NodeName::parse("n").unwrap(),
+                check: "c".to_owned(),
+            };
+            let stamped = Stamped {
+                at: Timestamp::default(),
+                command: Command::Ordered { order, command },
+            };
             let reply = refused.unwrap_or_else(|| state.apply(state.last_change() + 1, &stamped).0);
             if let Reply::Superseded { life } = reply {
                 numbers.outlive(life);
@@ -97,8 +125,15 @@ mod tests {
     #[test]
     fn no_life_freezes_a_node_and_a_frozen_one_recovers() {
         let mut state = State::default();
-        assert_eq!([1, u64::MAX - 1, u64::MAX, 2].map(|life| refusals(&mut state, life, true)), [0, 1, 1, 1]);
+        assert_eq!(
+            [1, u64::MAX - 1, u64::MAX, 2].map(|life| refusals(&mut state, life, true)),
+            [0, 1, 1, 1]
+        );
         assert_eq!(refusals(&mut state, u64::MAX - 1, false), 0);
-        assert_eq!([u64::MAX, 2, 1].map(|life| refusals(&mut state, life, true)), [1, 0, 1], "and its writes are still ordered");
+        assert_eq!(
+            [u64::MAX, 2, 1].map(|life| refusals(&mut state, life, true)),
+            [1, 0, 1],
+            "and its writes are still ordered"
+        );
     }
 }

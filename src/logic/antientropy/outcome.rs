@@ -19,9 +19,13 @@ use crate::state::checks::CheckSpec;
 
 impl AntiEntropy {
     pub(super) fn written(&mut self, now: Instant, write: WriteId, outcome: WriteOutcome) {
-        let Some(sent) = self.under_way.remove(&write) else { return };
+        let Some(sent) = self.under_way.remove(&write) else {
+            return;
+        };
         match &outcome {
-            WriteOutcome::Done | WriteOutcome::Refused(_) | WriteOutcome::Denied(_) => self.numbers.arrived(write),
+            WriteOutcome::Done | WriteOutcome::Refused(_) | WriteOutcome::Denied(_) => {
+                self.numbers.arrived(write)
+            }
             WriteOutcome::Superseded { life } => self.numbers.outlive(*life),
             WriteOutcome::Unknown => self.numbers.given_up(),
         }
@@ -29,9 +33,10 @@ impl AntiEntropy {
         if let Some(fetch) = self.numbers.take_barrier(write) {
             match outcome {
                 WriteOutcome::Unknown => self.fetch_failed(now, fetch),
-                WriteOutcome::Done | WriteOutcome::Refused(_) | WriteOutcome::Denied(_) | WriteOutcome::Superseded { .. } => {
-                    self.begin_fetch(fetch)
-                }
+                WriteOutcome::Done
+                | WriteOutcome::Refused(_)
+                | WriteOutcome::Denied(_)
+                | WriteOutcome::Superseded { .. } => self.begin_fetch(fetch),
             }
             return;
         }
@@ -81,13 +86,25 @@ impl AntiEntropy {
                         self.own_tags.stored(row);
                     } else {
                         // Its checks were removed with it, so after re-registration they have no output in the catalog.
-                        let with_it = |belief: &&mut Belief<CheckSpec>| belief.row().is_some_and(|row| *row.service_id == *id);
-                        self.beliefs.checks.values_mut().filter(with_it).for_each(|belief| *belief = Belief::Absent);
+                        let with_it = |belief: &&mut Belief<CheckSpec>| {
+                            belief.row().is_some_and(|row| *row.service_id == *id)
+                        };
+                        self.beliefs
+                            .checks
+                            .values_mut()
+                            .filter(with_it)
+                            .for_each(|belief| *belief = Belief::Absent);
                     }
-                    self.beliefs.services.insert(id, row.map_or(Belief::Absent, |row| Belief::Is { row, since: now }));
+                    self.beliefs.services.insert(
+                        id,
+                        row.map_or(Belief::Absent, |row| Belief::Is { row, since: now }),
+                    );
                 }
                 WritePart::Check(id, row) => {
-                    self.beliefs.checks.insert(id, row.map_or(Belief::Absent, |row| Belief::Is { row, since: now }));
+                    self.beliefs.checks.insert(
+                        id,
+                        row.map_or(Belief::Absent, |row| Belief::Is { row, since: now }),
+                    );
                 }
             }
         }
@@ -101,15 +118,22 @@ impl AntiEntropy {
             self.pace.back_off(now, &mut self.rng);
         }
         // One write may carry a node, a service and its checks. Report the service, since that is what was registered.
-        let about = sent.iter().rev().map(WritePart::subject).find(|subject| matches!(subject, WriteSubject::Service(_)));
+        let about = sent
+            .iter()
+            .rev()
+            .map(WritePart::subject)
+            .find(|subject| matches!(subject, WriteSubject::Service(_)));
         let about = about.or_else(|| sent.last().map(WritePart::subject));
-        let known = about.as_ref().is_some_and(|about| self.refused.get(about) == Some(&reason));
+        let known = about
+            .as_ref()
+            .is_some_and(|about| self.refused.get(about) == Some(&reason));
         for sent in sent {
             self.doubt(&sent);
             self.refused.insert(sent.subject(), reason.clone());
         }
         if let Some(subject) = about.filter(|_| !known) {
-            self.outputs.push_back(SyncOutput::Refused { subject, reason });
+            self.outputs
+                .push_back(SyncOutput::Refused { subject, reason });
         }
     }
 
@@ -139,7 +163,11 @@ impl AntiEntropy {
                 WritePart::Node(_) => again.node = true,
                 WritePart::Service(id, _) => again.add_service(&id),
                 WritePart::Check(id, _) => {
-                    let service = self.view.checks.get(&id).and_then(|check| service_of(&check.definition.service_id));
+                    let service = self
+                        .view
+                        .checks
+                        .get(&id)
+                        .and_then(|check| service_of(&check.definition.service_id));
                     again.add_check(&id, service);
                 }
             }

@@ -13,15 +13,29 @@ impl OwnTags {
     /// The service `id` was registered or removed between these two views.
     pub fn registered(&mut self, id: &str, before: &LocalView, after: &LocalView) {
         let last = self.0.remove(id);
-        let Some(service) = after.services.get(id).filter(|service| service.spec.tag_authority == TagAuthority::Catalog) else { return };
-        let last = last.or_else(|| before.services.get(id).map(|old| (old.spec.tags.clone(), false)));
+        let Some(service) = after
+            .services
+            .get(id)
+            .filter(|service| service.spec.tag_authority == TagAuthority::Catalog)
+        else {
+            return;
+        };
+        let last = last.or_else(|| {
+            before
+                .services
+                .get(id)
+                .map(|old| (old.spec.tags.clone(), false))
+        });
         let are_new = last.is_some_and(|(tags, were_new)| were_new || tags != service.spec.tags);
-        self.0.insert(id.to_owned(), (service.spec.tags.clone(), are_new));
+        self.0
+            .insert(id.to_owned(), (service.spec.tags.clone(), are_new));
     }
 
     /// Called before the tags of `own` are replaced with the catalog's.
     pub fn overridden(&mut self, own: &ServiceSpec) {
-        self.0.entry(own.id.clone()).or_insert_with(|| (own.tags.clone(), false));
+        self.0
+            .entry(own.id.clone())
+            .or_insert_with(|| (own.tags.clone(), false));
     }
 
     /// Records that the catalog holds `row`.

@@ -53,7 +53,14 @@ pub(super) struct SyncPace {
 impl SyncPace {
     /// The first full sync is due at once.
     pub fn new(now: Instant) -> SyncPace {
-        SyncPace { due: Some(now), fetching: None, last_fetch: 0, members: 1, refusals: 0, quick_retries: (0, now) }
+        SyncPace {
+            due: Some(now),
+            fetching: None,
+            last_fetch: 0,
+            members: 1,
+            refusals: 0,
+            quick_retries: (0, now),
+        }
     }
 
     /// When the next full sync is due; `None` while one is in progress.
@@ -145,7 +152,10 @@ mod tests {
     #[test]
     fn full_syncs_become_rarer_as_the_pool_grows() {
         let times = |members| full_interval(members).as_secs() / FULL_INTERVAL.as_secs();
-        let found: Vec<u64> = [0, 1, 128, 129, 256, 257, 512, 1000, 4096].into_iter().map(times).collect();
+        let found: Vec<u64> = [0, 1, 128, 129, 256, 257, 512, 1000, 4096]
+            .into_iter()
+            .map(times)
+            .collect();
         assert_eq!(found, [1, 1, 1, 2, 2, 3, 3, 4, 6]);
     }
 }

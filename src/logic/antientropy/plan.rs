@@ -14,7 +14,10 @@ use std::sync::Arc;
 /// Maximum writes in flight.
 pub const MAX_UNDER_WAY: usize = 8;
 
-const _: () = assert!(MAX_UNDER_WAY < MAX_OPEN_WRITES, "a write can name all others under way, and a barrier, as still waited for");
+const _: () = assert!(
+    MAX_UNDER_WAY < MAX_OPEN_WRITES,
+    "a write can name all others under way, and a barrier, as still waited for"
+);
 
 /// Maximum checks per write. A service's remaining checks follow in further writes.
 pub const MAX_CHECKS_OF_A_WRITE: usize = 64;
@@ -50,7 +53,9 @@ pub(super) struct ReadyWrite {
 impl AntiEntropy {
     /// The next write for due rows that differ, if any. Rows found to be in sync are no longer due.
     pub(super) fn plan(&mut self) -> Option<ReadyWrite> {
-        self.plan_service().or_else(|| self.plan_check()).or_else(|| self.plan_node())
+        self.plan_service()
+            .or_else(|| self.plan_check())
+            .or_else(|| self.plan_node())
     }
 
     fn plan_service(&mut self) -> Option<ReadyWrite> {
@@ -58,7 +63,8 @@ impl AntiEntropy {
         while let Some(id) = next {
             let service = self.view.services.get(&id).cloned();
             // A write for a service's checks must not arrive after the service's removal.
-            let waits = self.is_busy(&WriteSubject::Service(id.clone())) || service.is_none() && !self.is_quiet(&id);
+            let waits = self.is_busy(&WriteSubject::Service(id.clone()))
+                || service.is_none() && !self.is_quiet(&id);
             if !waits {
                 let checks = self.due.services.remove(&id).unwrap_or_default();
                 let plan = match service {
@@ -70,34 +76,64 @@ impl AntiEntropy {
                 }
             }
             let after = (std::ops::Bound::Excluded(id), std::ops::Bound::Unbounded);
-            next = self.due.services.range::<Arc<str>, _>(after).next().map(|(id, _)| id.clone());
+            next = self
+                .due
+                .services
+                .range::<Arc<str>, _>(after)
+                .next()
+                .map(|(id, _)| id.clone());
         }
         None
     }
 
-    fn plan_registration(&mut self, id: &Arc<str>, service: &LocalService, due: BTreeSet<Arc<str>>) -> Option<ReadyWrite> {
-        if service.spec.tag_authority == TagAuthority::Catalog && *self.beliefs.service(id) == Belief::Unknown {
+    fn plan_registration(
+        &mut self,
+        id: &Arc<str>,
+        service: &LocalService,
+        due: BTreeSet<Arc<str>>,
+    ) -> Option<ReadyWrite> {
+        if service.spec.tag_authority == TagAuthority::Catalog
+            && *self.beliefs.service(id) == Belief::Unknown
+        {
             // The catalog's tags must not be overwritten; the next full sync reads them.
             return None;
         }
         let wanted = self.wanted_service(service);
         let differs = !self.beliefs.service(id).is(&wanted);
         // If the catalog lost the service, it may have lost its checks too.
-        let candidates = if differs { self.owned.get(id).cloned().unwrap_or_default() } else { due };
+        let candidates = if differs {
+            self.owned.get(id).cloned().unwrap_or_default()
+        } else {
+            due
+        };
         let mut checks = Vec::new();
         let mut rest = BTreeSet::new();
         for check in candidates {
-            let Some(local) = self.view.checks.get(&check).filter(|local| local.definition.service_id == **id).cloned() else { continue };
+            let Some(local) = self
+                .view
+                .checks
+                .get(&check)
+                .filter(|local| local.definition.service_id == **id)
+                .cloned()
+            else {
+                continue;
+            };
             let spec = local.catalog_spec();
             // Postponed: a write of this check is in flight, or this write is full.
-            if self.is_busy(&WriteSubject::Check(check.clone())) || checks.len() >= MAX_CHECKS_OF_A_WRITE {
+            if self.is_busy(&WriteSubject::Check(check.clone()))
+                || checks.len() >= MAX_CHECKS_OF_A_WRITE
+            {
                 rest.insert(check);
             } else if differs || !self.beliefs.check(&check).is(&spec) {
                 checks.push(WritePart::Check(check, Some(spec)));
             }
         }
         if !rest.is_empty() {
-            self.due.services.entry(id.clone()).or_default().extend(rest);
+            self.due
+                .services
+                .entry(id.clone())
+                .or_default()
+                .extend(rest);
         }
         if !differs && checks.is_empty() {
             return None;
@@ -111,15 +147,25 @@ impl AntiEntropy {
         if *self.beliefs.service(id) == Belief::Absent {
             return None;
         }
-        let command = CatalogCommand::DeregisterService { node: self.node.name.clone(), service: id.as_ref().to_owned() };
-        Some(ReadyWrite { command, token: String::new(), sent: vec![WritePart::Service(id.clone(), None)] })
+        let command = CatalogCommand::DeregisterService {
+            node: self.node.name.clone(),
+            service: id.as_ref().to_owned(),
+        };
+        Some(ReadyWrite {
+            command,
+            token: String::new(),
+            sent: vec![WritePart::Service(id.clone(), None)],
+        })
     }
 
     fn plan_check(&mut self) -> Option<ReadyWrite> {
         let (mut checks, mut token) = (Vec::new(), None);
         let mut next = self.due.checks.first().cloned();
         while let Some(id) = next {
-            let after = (std::ops::Bound::Excluded(id.clone()), std::ops::Bound::Unbounded);
+            let after = (
+                std::ops::Bound::Excluded(id.clone()),
+                std::ops::Bound::Unbounded,
+            );
             next = self.due.checks.range::<Arc<str>, _>(after).next().cloned();
             if self.is_busy(&WriteSubject::Check(id.clone())) {
                 continue;
@@ -127,7 +173,8 @@ impl AntiEntropy {
             match self.view.checks.get(&id).cloned() {
                 Some(check) if check.definition.service_id.is_empty() => {
                     // A write has one token, so checks registered with different ones cannot share it.
-                    let token: &String = token.get_or_insert_with(|| check.definition.token.clone());
+                    let token: &String =
+                        token.get_or_insert_with(|| check.definition.token.clone());
                     if *token == check.definition.token && checks.len() < MAX_CHECKS_OF_A_WRITE {
                         self.due.checks.remove(&id);
                         self.add_if_other(&id, &check, &mut checks);
@@ -136,14 +183,22 @@ impl AntiEntropy {
                 // It now belongs to a service and is written with that.
                 Some(check) => {
                     self.due.checks.remove(&id);
-                    self.due.add_check(&id, Some(check.definition.service_id.as_str().into()));
+                    self.due
+                        .add_check(&id, Some(check.definition.service_id.as_str().into()));
                 }
                 // A removal is a command of its own. With checks collected already, it waits for the next call.
                 None if checks.is_empty() => {
                     self.due.checks.remove(&id);
                     if *self.beliefs.check(&id) != Belief::Absent {
-                        let command = CatalogCommand::DeregisterCheck { node: self.node.name.clone(), check: id.as_ref().to_owned() };
-                        return Some(ReadyWrite { command, token: String::new(), sent: vec![WritePart::Check(id, None)] });
+                        let command = CatalogCommand::DeregisterCheck {
+                            node: self.node.name.clone(),
+                            check: id.as_ref().to_owned(),
+                        };
+                        return Some(ReadyWrite {
+                            command,
+                            token: String::new(),
+                            sent: vec![WritePart::Check(id, None)],
+                        });
                     }
                 }
                 None => {}
@@ -164,20 +219,36 @@ impl AntiEntropy {
             return None;
         }
         self.due.node = false;
-        (!self.beliefs.node.is(&self.node)).then(|| self.registration(String::new(), None, Vec::new()))
+        (!self.beliefs.node.is(&self.node))
+            .then(|| self.registration(String::new(), None, Vec::new()))
     }
 
     /// A write that changes nothing if the node exists.
     pub(super) fn barrier(&self) -> CatalogCommand {
-        CatalogCommand::Register { node: self.node.clone(), update: NodeUpdate::Skip, service: None, checks: Vec::new() }
+        CatalogCommand::Register {
+            node: self.node.clone(),
+            update: NodeUpdate::Skip,
+            service: None,
+            checks: Vec::new(),
+        }
     }
 
     /// A registration of these rows, and of the node unless the catalog already has it.
-    fn registration(&self, token: String, service: Option<WritePart>, checks: Vec<WritePart>) -> ReadyWrite {
+    fn registration(
+        &self,
+        token: String,
+        service: Option<WritePart>,
+        checks: Vec<WritePart>,
+    ) -> ReadyWrite {
         // Sending the node along costs nothing, and the write succeeds even if the node was removed a moment ago.
-        let skips_node = self.beliefs.node.is(&self.node) || self.node_apart && (service.is_some() || !checks.is_empty());
+        let skips_node = self.beliefs.node.is(&self.node)
+            || self.node_apart && (service.is_some() || !checks.is_empty());
         let with_node = !skips_node && !self.is_busy(&WriteSubject::Node);
-        let mut sent: Vec<WritePart> = with_node.then(|| WritePart::Node(self.node.clone())).into_iter().chain(service).collect();
+        let mut sent: Vec<WritePart> = with_node
+            .then(|| WritePart::Node(self.node.clone()))
+            .into_iter()
+            .chain(service)
+            .collect();
         sent.extend(checks);
         let spec_of_check = |sent: &WritePart| match sent {
             WritePart::Check(_, spec) => spec.clone(),
@@ -189,18 +260,31 @@ impl AntiEntropy {
         };
         let command = CatalogCommand::Register {
             node: self.node.clone(),
-            update: if skips_node { NodeUpdate::Skip } else { NodeUpdate::Apply },
+            update: if skips_node {
+                NodeUpdate::Skip
+            } else {
+                NodeUpdate::Apply
+            },
             service: sent.iter().find_map(spec_of_service),
             checks: sent.iter().filter_map(spec_of_check).collect(),
         };
-        ReadyWrite { command, token, sent }
+        ReadyWrite {
+            command,
+            token,
+            sent,
+        }
     }
 
     /// The desired catalog row of a service. With tag override it keeps the catalog's tags.
     pub(super) fn wanted_service(&self, service: &LocalService) -> ServiceSpec {
         let mut wanted = service.spec.clone();
-        match (service.spec.tag_authority, self.beliefs.service(&service.spec.id).row()) {
-            (TagAuthority::Catalog, Some(row)) if !self.own_tags.are_new(&service.spec.id) => wanted.tags.clone_from(&row.tags),
+        match (
+            service.spec.tag_authority,
+            self.beliefs.service(&service.spec.id).row(),
+        ) {
+            (TagAuthority::Catalog, Some(row)) if !self.own_tags.are_new(&service.spec.id) => {
+                wanted.tags.clone_from(&row.tags)
+            }
             (TagAuthority::Catalog | TagAuthority::Agent, _) => {}
         }
         wanted

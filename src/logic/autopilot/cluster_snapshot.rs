@@ -29,14 +29,29 @@ pub struct PooledServer {
 impl PooledServer {
     /// Parses a member's tags. `None` if it is not a server of `datacenter` or the tags are invalid.
     pub fn of(member: &Member, datacenter: &Datacenter) -> Option<PooledServer> {
-        let ServerTags { port, read_replica, format, expect: _ } = ServerTags::of(member, datacenter)?;
+        let ServerTags {
+            port,
+            read_replica,
+            format,
+            expect: _,
+        } = ServerTags::of(member, datacenter)?;
         Some(PooledServer {
             id: member.profile.id()?,
             name: member.name().clone(),
             addr: SocketAddr::new(member.addr().ip(), port),
             status: member.status,
-            version: member.tag("build").unwrap_or("").split(':').next().unwrap_or("").to_owned(),
-            desired: if read_replica { Suffrage::NonVoter } else { Suffrage::Voter },
+            version: member
+                .tag("build")
+                .unwrap_or("")
+                .split(':')
+                .next()
+                .unwrap_or("")
+                .to_owned(),
+            desired: if read_replica {
+                Suffrage::NonVoter
+            } else {
+                Suffrage::Voter
+            },
             format,
         })
     }
@@ -71,12 +86,16 @@ pub struct ObservedServer {
 impl ObservedServer {
     /// Whether it is alive in gossip.
     pub fn is_alive(&self) -> bool {
-        self.pooled.as_ref().is_some_and(|pooled| pooled.status == MemberStatus::Alive)
+        self.pooled
+            .as_ref()
+            .is_some_and(|pooled| pooled.status == MemberStatus::Alive)
     }
 
     /// Whether it is a voter.
     pub fn votes(&self) -> bool {
-        self.raft_member.as_ref().is_some_and(|raft_member| raft_member.suffrage == Suffrage::Voter)
+        self.raft_member
+            .as_ref()
+            .is_some_and(|raft_member| raft_member.suffrage == Suffrage::Voter)
     }
 
     /// Time since it last responded to the leader.
@@ -113,17 +132,36 @@ impl ClusterSnapshot {
     ) -> ClusterSnapshot {
         let mut servers: BTreeMap<NodeId, ObservedServer> = BTreeMap::new();
         for raft_member in raft_members {
-            servers.insert(raft_member.id, ObservedServer { pooled: None, raft_member: Some(raft_member) });
+            servers.insert(
+                raft_member.id,
+                ObservedServer {
+                    pooled: None,
+                    raft_member: Some(raft_member),
+                },
+            );
         }
         for member in pooled {
-            let server = servers.entry(member.id).or_insert(ObservedServer { pooled: None, raft_member: None });
+            let server = servers.entry(member.id).or_insert(ObservedServer {
+                pooled: None,
+                raft_member: None,
+            });
             server.pooled = Some(member);
         }
-        ClusterSnapshot { ours, last_index, last_term, format: FormatLevel::FIRST, voter_sets, servers }
+        ClusterSnapshot {
+            ours,
+            last_index,
+            last_term,
+            format: FormatLevel::FIRST,
+            voter_sets,
+            servers,
+        }
     }
 
     /// The servers that are voters.
     pub fn voters(&self) -> impl Iterator<Item = (NodeId, &ObservedServer)> {
-        self.servers.iter().filter(|(_, server)| server.votes()).map(|(id, server)| (*id, server))
+        self.servers
+            .iter()
+            .filter(|(_, server)| server.votes())
+            .map(|(id, server)| (*id, server))
     }
 }

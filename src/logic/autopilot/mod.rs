@@ -128,11 +128,19 @@ pub struct Autopilot {
 impl Autopilot {
     /// Creates the state for a newly elected leader.
     pub fn new(failed_votes: FailedVotes) -> Autopilot {
-        Autopilot { failed_votes, ..Autopilot::default() }
+        Autopilot {
+            failed_votes,
+            ..Autopilot::default()
+        }
     }
 
     /// Evaluates all servers at `now`, and returns the next configuration change, if any.
-    pub fn look(&mut self, now: Instant, snapshot: &ClusterSnapshot, settings: &AutopilotSettings) -> Option<ConfigurationStep> {
+    pub fn look(
+        &mut self,
+        now: Instant,
+        snapshot: &ClusterSnapshot,
+        settings: &AutopilotSettings,
+    ) -> Option<ConfigurationStep> {
         self.evaluate(now, snapshot, settings);
         if snapshot.voter_sets.is_joint() {
             // No other change is possible during joint consensus.
@@ -145,22 +153,34 @@ impl Autopilot {
             .or_else(|| demotion(snapshot, settings))
             .or_else(|| self.promotion(now, snapshot, settings))
             .or_else(|| self.cleanup(now, snapshot, settings));
-        if let Some(ConfigurationStep::Remove { id, .. } | ConfigurationStep::Demote { id }) = &step {
+        if let Some(ConfigurationStep::Remove { id, .. } | ConfigurationStep::Demote { id }) = &step
+        {
             assert!(*id != snapshot.ours, "the leader does not remove itself");
-            assert!(can_spare(snapshot, *id, settings), "removing {id} would lose the quorum");
+            assert!(
+                can_spare(snapshot, *id, settings),
+                "removing {id} would lose the quorum"
+            );
         }
         step
     }
 
     fn evaluate(&mut self, now: Instant, snapshot: &ClusterSnapshot, settings: &AutopilotSettings) {
         self.began.get_or_insert(now);
-        self.health.retain(|id, _| snapshot.servers.contains_key(id));
-        self.missing.retain(|id, _| snapshot.servers.contains_key(id));
+        self.health
+            .retain(|id, _| snapshot.servers.contains_key(id));
+        self.missing
+            .retain(|id, _| snapshot.servers.contains_key(id));
         for (id, server) in &snapshot.servers {
             let condition = condition(snapshot, *id, server, settings);
-            let health = self.health.entry(*id).or_insert(HealthSince { condition, since: now });
+            let health = self.health.entry(*id).or_insert(HealthSince {
+                condition,
+                since: now,
+            });
             if health.condition != condition {
-                *health = HealthSince { condition, since: now };
+                *health = HealthSince {
+                    condition,
+                    since: now,
+                };
             }
             if is_missing(server, settings) {
                 self.missing.entry(*id).or_insert(now);
@@ -173,17 +193,36 @@ impl Autopilot {
 
 /// Healthy means alive in gossip, and within the contact and lag thresholds. Terms need no check: a follower that
 /// acknowledges this leader's appends is in its term.
-fn condition(snapshot: &ClusterSnapshot, id: NodeId, server: &ObservedServer, settings: &AutopilotSettings) -> ServerCondition {
+fn condition(
+    snapshot: &ClusterSnapshot,
+    id: NodeId,
+    server: &ObservedServer,
+    settings: &AutopilotSettings,
+) -> ServerCondition {
     let ours = id == snapshot.ours;
-    let received = ours || server.contact().is_some_and(|contact| contact <= settings.last_contact_threshold);
-    let matched = server.raft_member.as_ref().and_then(|raft_member| raft_member.matched);
-    let follows = ours || matched.is_some_and(|at| snapshot.last_index.saturating_sub(at) <= settings.max_trailing_logs);
-    if server.is_alive() && received && follows { ServerCondition::Healthy } else { ServerCondition::Unhealthy }
+    let received = ours
+        || server
+            .contact()
+            .is_some_and(|contact| contact <= settings.last_contact_threshold);
+    let matched = server
+        .raft_member
+        .as_ref()
+        .and_then(|raft_member| raft_member.matched);
+    let follows = ours
+        || matched
+            .is_some_and(|at| snapshot.last_index.saturating_sub(at) <= settings.max_trailing_logs);
+    if server.is_alive() && received && follows {
+        ServerCondition::Healthy
+    } else {
+        ServerCondition::Unhealthy
+    }
 }
 
 /// Whether the server responds to the leader, which proves it alive whatever gossip says.
 fn answers(server: &ObservedServer, settings: &AutopilotSettings) -> bool {
-    server.contact().is_some_and(|contact| contact <= settings.last_contact_threshold.max(ANSWERS))
+    server
+        .contact()
+        .is_some_and(|contact| contact <= settings.last_contact_threshold.max(ANSWERS))
 }
 
 /// Whether the server is in the configuration, unresponsive, and failed or unknown in gossip.
@@ -196,52 +235,106 @@ fn is_missing(server: &ObservedServer, settings: &AutopilotSettings) -> bool {
 }
 
 /// Removes a server that has left. The leave was deliberate, so `min_quorum` does not apply.
-fn departure(snapshot: &ClusterSnapshot, settings: &AutopilotSettings) -> Option<ConfigurationStep> {
+fn departure(
+    snapshot: &ClusterSnapshot,
+    settings: &AutopilotSettings,
+) -> Option<ConfigurationStep> {
     let left = |server: &ObservedServer| {
-        server.pooled.as_ref().is_some_and(|pooled| pooled.status == MemberStatus::Left) && server.raft_member.is_some()
+        server
+            .pooled
+            .as_ref()
+            .is_some_and(|pooled| pooled.status == MemberStatus::Left)
+            && server.raft_member.is_some()
     };
-    let mut found = snapshot.servers.iter().filter(|(id, server)| **id != snapshot.ours && left(server));
-    found.find(|(id, _)| can_spare(snapshot, **id, settings)).map(|(id, _)| ConfigurationStep::Remove { id: *id, why: RemovalReason::Left })
+    let mut found = snapshot
+        .servers
+        .iter()
+        .filter(|(id, server)| **id != snapshot.ours && left(server));
+    found
+        .find(|(id, _)| can_spare(snapshot, **id, settings))
+        .map(|(id, _)| ConfigurationStep::Remove {
+            id: *id,
+            why: RemovalReason::Left,
+        })
 }
 
 /// Removes an unresponsive server whose name or address now belongs to another live one: its host was rebuilt.
-fn replacement(snapshot: &ClusterSnapshot, settings: &AutopilotSettings) -> Option<ConfigurationStep> {
-    let seated = snapshot.servers.iter().filter_map(|(id, server)| Some((*id, server, server.raft_member.as_ref()?)));
+fn replacement(
+    snapshot: &ClusterSnapshot,
+    settings: &AutopilotSettings,
+) -> Option<ConfigurationStep> {
+    let seated = snapshot
+        .servers
+        .iter()
+        .filter_map(|(id, server)| Some((*id, server, server.raft_member.as_ref()?)));
     let mut stale = seated.filter(|(id, server, raft_member)| {
         let taken = snapshot.servers.iter().any(|(other, by)| {
-            let takes =
-                |pooled: &PooledServer| pooled.name == raft_member.name || (by.raft_member.is_none() && pooled.addr == raft_member.addr);
+            let takes = |pooled: &PooledServer| {
+                pooled.name == raft_member.name
+                    || (by.raft_member.is_none() && pooled.addr == raft_member.addr)
+            };
             other != id && by.is_alive() && by.pooled.as_ref().is_some_and(takes)
         });
         *id != snapshot.ours && taken && !server.is_alive() && !answers(server, settings)
     });
     stale
         .find(|(id, _, _)| can_spare(snapshot, *id, settings))
-        .map(|(id, _, _)| ConfigurationStep::Remove { id, why: RemovalReason::Replaced })
+        .map(|(id, _, _)| ConfigurationStep::Remove {
+            id,
+            why: RemovalReason::Replaced,
+        })
 }
 
 /// Adds a live server that is not in the configuration, if it supports the active format and its address is unused.
 fn arrival(snapshot: &ClusterSnapshot) -> Option<ConfigurationStep> {
     let free = |addr: SocketAddr| {
-        !snapshot.servers.values().any(|server| server.raft_member.as_ref().is_some_and(|raft_member| raft_member.addr == addr))
+        !snapshot.servers.values().any(|server| {
+            server
+                .raft_member
+                .as_ref()
+                .is_some_and(|raft_member| raft_member.addr == addr)
+        })
     };
-    let waiting =
-        snapshot.servers.values().filter(|server| server.raft_member.is_none() && server.is_alive() && server.reads(snapshot.format));
-    let pooled = waiting.filter_map(|server| server.pooled.as_ref()).find(|pooled| free(pooled.addr))?;
-    Some(ConfigurationStep::Add { id: pooled.id, name: pooled.name.clone(), addr: pooled.addr })
+    let waiting = snapshot.servers.values().filter(|server| {
+        server.raft_member.is_none() && server.is_alive() && server.reads(snapshot.format)
+    });
+    let pooled = waiting
+        .filter_map(|server| server.pooled.as_ref())
+        .find(|pooled| free(pooled.addr))?;
+    Some(ConfigurationStep::Add {
+        id: pooled.id,
+        name: pooled.name.clone(),
+        addr: pooled.addr,
+    })
 }
 
 /// Updates a live server whose name or address differs from the configuration.
 fn correction(snapshot: &ClusterSnapshot) -> Option<ConfigurationStep> {
     let alive = snapshot.servers.values().filter(|server| server.is_alive());
-    let both = alive.filter_map(|server| Some((server.pooled.as_ref()?, server.raft_member.as_ref()?)));
-    let (pooled, _) = both.into_iter().find(|(pooled, raft_member)| pooled.addr != raft_member.addr || pooled.name != raft_member.name)?;
-    Some(ConfigurationStep::Correct { id: pooled.id, name: pooled.name.clone(), addr: pooled.addr })
+    let both =
+        alive.filter_map(|server| Some((server.pooled.as_ref()?, server.raft_member.as_ref()?)));
+    let (pooled, _) = both.into_iter().find(|(pooled, raft_member)| {
+        pooled.addr != raft_member.addr || pooled.name != raft_member.name
+    })?;
+    Some(ConfigurationStep::Correct {
+        id: pooled.id,
+        name: pooled.name.clone(),
+        addr: pooled.addr,
+    })
 }
 
 /// Demotes a voter that came back as a read replica.
 fn demotion(snapshot: &ClusterSnapshot, settings: &AutopilotSettings) -> Option<ConfigurationStep> {
-    let replica = |server: &ObservedServer| server.pooled.as_ref().is_some_and(|pooled| pooled.desired == Suffrage::NonVoter);
-    let mut found = snapshot.voters().filter(|(id, server)| *id != snapshot.ours && server.is_alive() && replica(server));
-    found.find(|(id, _)| can_spare(snapshot, *id, settings)).map(|(id, _)| ConfigurationStep::Demote { id })
+    let replica = |server: &ObservedServer| {
+        server
+            .pooled
+            .as_ref()
+            .is_some_and(|pooled| pooled.desired == Suffrage::NonVoter)
+    };
+    let mut found = snapshot
+        .voters()
+        .filter(|(id, server)| *id != snapshot.ours && server.is_alive() && replica(server));
+    found
+        .find(|(id, _)| can_spare(snapshot, *id, settings))
+        .map(|(id, _)| ConfigurationStep::Demote { id })
 }

@@ -55,31 +55,67 @@ pub struct ServerReport {
 impl Autopilot {
     /// The servers' health as of the last [`Autopilot::look`], which saw `snapshot`.
     pub fn report(&self, now: Instant, snapshot: &ClusterSnapshot) -> AutopilotReport {
-        let servers: Vec<ServerReport> = snapshot.servers.keys().filter_map(|id| self.server_report(now, snapshot, *id)).collect();
-        let healthy = |id| self.health.get(&id).is_some_and(|health| health.condition == ServerCondition::Healthy);
-        let all_well = servers.iter().all(|server| server.condition == ServerCondition::Healthy);
+        let servers: Vec<ServerReport> = snapshot
+            .servers
+            .keys()
+            .filter_map(|id| self.server_report(now, snapshot, *id))
+            .collect();
+        let healthy = |id| {
+            self.health
+                .get(&id)
+                .is_some_and(|health| health.condition == ServerCondition::Healthy)
+        };
+        let all_well = servers
+            .iter()
+            .all(|server| server.condition == ServerCondition::Healthy);
         AutopilotReport {
             leader: snapshot.ours,
-            condition: if all_well { ServerCondition::Healthy } else { ServerCondition::Unhealthy },
+            condition: if all_well {
+                ServerCondition::Healthy
+            } else {
+                ServerCondition::Unhealthy
+            },
             failure_tolerance: snapshot.voter_sets.spare(healthy).unwrap_or(0) as u32,
             servers,
         }
     }
 
-    fn server_report(&self, now: Instant, snapshot: &ClusterSnapshot, id: NodeId) -> Option<ServerReport> {
+    fn server_report(
+        &self,
+        now: Instant,
+        snapshot: &ClusterSnapshot,
+        id: NodeId,
+    ) -> Option<ServerReport> {
         let server = snapshot.servers.get(&id)?;
         let (raft_member, pooled) = (server.raft_member.as_ref()?, server.pooled.as_ref());
         let health = self.health.get(&id);
         let ours = id == snapshot.ours;
         Some(ServerReport {
             id,
-            name: pooled.map_or_else(|| raft_member.name.to_string(), |pooled| pooled.name.to_string()),
+            name: pooled.map_or_else(
+                || raft_member.name.to_string(),
+                |pooled| pooled.name.to_string(),
+            ),
             addr: raft_member.addr,
             status: pooled.map_or(MemberStatus::None, |pooled| pooled.status),
-            version: pooled.map(|pooled| pooled.version.clone()).unwrap_or_default(),
-            contact: if ours { Some(Duration::ZERO) } else { raft_member.contact },
-            last_term: if ours || raft_member.matched.is_some() { snapshot.last_term } else { 0 },
-            last_index: if ours { snapshot.last_index } else { raft_member.matched.unwrap_or(0) },
+            version: pooled
+                .map(|pooled| pooled.version.clone())
+                .unwrap_or_default(),
+            contact: if ours {
+                Some(Duration::ZERO)
+            } else {
+                raft_member.contact
+            },
+            last_term: if ours || raft_member.matched.is_some() {
+                snapshot.last_term
+            } else {
+                0
+            },
+            last_index: if ours {
+                snapshot.last_index
+            } else {
+                raft_member.matched.unwrap_or(0)
+            },
             condition: health.map_or(ServerCondition::Unhealthy, |health| health.condition),
             stable_for: health.map_or(Duration::ZERO, |health| now.since(health.since)),
             suffrage: raft_member.suffrage,
@@ -115,12 +151,20 @@ impl AutopilotReport {
     /// The body of `/v1/operator/autopilot/state`. `wall` is the current time. Without redundancy zones, the optimistic
     /// failure tolerance equals the plain one.
     pub fn to_state(&self, wall: Timestamp) -> AutopilotState {
-        let voters = self.servers.iter().filter(|server| server.suffrage == Suffrage::Voter).map(|server| server.id.to_string());
+        let voters = self
+            .servers
+            .iter()
+            .filter(|server| server.suffrage == Suffrage::Voter)
+            .map(|server| server.id.to_string());
         AutopilotState {
             healthy: self.condition == ServerCondition::Healthy,
             failure_tolerance: self.failure_tolerance,
             optimistic_failure_tolerance: self.failure_tolerance,
-            servers: self.servers.iter().map(|server| (server.id.to_string(), self.server_state(server, wall))).collect(),
+            servers: self
+                .servers
+                .iter()
+                .map(|server| (server.id.to_string(), self.server_state(server, wall)))
+                .collect(),
             leader: self.leader.to_string(),
             voters: voters.collect(),
         }
@@ -158,11 +202,14 @@ impl AutopilotReport {
 impl ServerReport {
     /// The last contact as a Go duration; `-1ns` if there was none, as in Consul.
     fn contact_text(&self) -> String {
-        self.contact.map_or_else(|| "-1ns".to_owned(), duration::format)
+        self.contact
+            .map_or_else(|| "-1ns".to_owned(), duration::format)
     }
 
     fn stable_since(&self, wall: Timestamp) -> String {
-        let nanos = wall.as_unix_nanos().saturating_sub(u64::try_from(self.stable_for.as_nanos()).unwrap_or(u64::MAX));
+        let nanos = wall
+            .as_unix_nanos()
+            .saturating_sub(u64::try_from(self.stable_for.as_nanos()).unwrap_or(u64::MAX));
         date::rfc3339(nanos / 1_000_000_000)
     }
 }

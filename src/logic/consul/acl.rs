@@ -1,36 +1,68 @@
 //! ACL rows in Consul's form. What cannot be read is an error, since leaving it out could drop a `deny`.
 
 use super::record::{ConsulRow, compact, merged};
-use crate::acl::{GLOBAL_MANAGEMENT, PolicyTemplate, UnknownWords, parse_rules, translate_legacy_rules};
+use crate::acl::{
+    GLOBAL_MANAGEMENT, PolicyTemplate, UnknownWords, parse_rules, translate_legacy_rules,
+};
 use crate::api::from_base64;
 use crate::config::parse_hcl_or_json;
 use crate::model::{AclId, Secret, Timestamp, duration, quote, sha256};
 use crate::state::acl::{
-    AclLink, AclLinks, AclPolicy, AclRole, AclRow, AclToken, AclVersion, AuthEntry, AuthMethodSpec, AuthRow, BindType, BindingRuleSpec,
-    PolicySpec, RoleSpec, TemplatedPolicy, TokenSpec,
+    AclLink, AclLinks, AclPolicy, AclRole, AclRow, AclToken, AclVersion, AuthEntry, AuthMethodSpec,
+    AuthRow, BindType, BindingRuleSpec, PolicySpec, RoleSpec, TemplatedPolicy, TokenSpec,
 };
 use serde_json::{Value, json};
 use std::sync::Arc;
 
 fn read_version(row: ConsulRow<'_>) -> Result<AclVersion, String> {
     let [create_index, modify_index] = row.indexes()?;
-    let hash = from_base64(row.text("Hash")?).ok().and_then(|hash| hash.try_into().ok());
-    Ok(AclVersion { hash: hash.unwrap_or_else(|| sha256(&modify_index.to_be_bytes())), create_index, modify_index })
+    let hash = from_base64(row.text("Hash")?)
+        .ok()
+        .and_then(|hash| hash.try_into().ok());
+    Ok(AclVersion {
+        hash: hash.unwrap_or_else(|| sha256(&modify_index.to_be_bytes())),
+        create_index,
+        modify_index,
+    })
 }
 
 fn read_links(row: ConsulRow<'_>) -> Result<AclLinks, String> {
-    let link = |one: ConsulRow<'_>| Ok(AclLink { id: Some(one.id("ID", AclId::parse)?), name: one.field("Name")? });
+    let link = |one: ConsulRow<'_>| {
+        Ok(AclLink {
+            id: Some(one.id("ID", AclId::parse)?),
+            name: one.field("Name")?,
+        })
+    };
     // The name becomes part of the template's rules.
     let templated = |template: PolicyTemplate, name: &str, datacenters| {
         let name = if template.takes_name() { name } else { "" };
-        template.check_name(name).map_err(|rule| format!("{} has the invalid name {}. {rule}", template.name(), quote(name)))?;
-        Ok(TemplatedPolicy { template, name: name.to_owned(), datacenters })
+        template.check_name(name).map_err(|rule| {
+            format!(
+                "{} has the invalid name {}. {rule}",
+                template.name(),
+                quote(name)
+            )
+        })?;
+        Ok(TemplatedPolicy {
+            template,
+            name: name.to_owned(),
+            datacenters,
+        })
     };
-    let services = row
-        .child("ServiceIdentities")
-        .each(|one| templated(PolicyTemplate::Service, one.text("ServiceName")?, one.field("Datacenters")?))?;
-    let nodes =
-        row.child("NodeIdentities").each(|one| templated(PolicyTemplate::Node, one.text("NodeName")?, vec![one.field("Datacenter")?]))?;
+    let services = row.child("ServiceIdentities").each(|one| {
+        templated(
+            PolicyTemplate::Service,
+            one.text("ServiceName")?,
+            one.field("Datacenters")?,
+        )
+    })?;
+    let nodes = row.child("NodeIdentities").each(|one| {
+        templated(
+            PolicyTemplate::Node,
+            one.text("NodeName")?,
+            vec![one.field("Datacenter")?],
+        )
+    })?;
     Ok(AclLinks {
         policies: row.child("Policies").each(link)?,
         roles: row.child("Roles").each(link)?,
@@ -48,12 +80,23 @@ fn read_links(row: ConsulRow<'_>) -> Result<AclLinks, String> {
 /// All five lists, even empty ones.
 pub(crate) fn links_json(links: &AclLinks) -> Value {
     let linked = |links: &[AclLink]| -> Value {
-        links.iter().map(|link| compact(json!({"ID": link.id.map(|id| id.to_string()), "Name": link.name}))).collect()
+        links
+            .iter()
+            .map(|link| compact(json!({"ID": link.id.map(|id| id.to_string()), "Name": link.name})))
+            .collect()
     };
-    let of = |template| links.identities.iter().filter(move |one| one.template == template);
-    let services: Value =
-        of(PolicyTemplate::Service).map(|one| compact(json!({"ServiceName": one.name, "Datacenters": one.datacenters}))).collect();
-    let nodes: Value = of(PolicyTemplate::Node).map(|one| json!({"NodeName": one.name, "Datacenter": one.datacenters.first()})).collect();
+    let of = |template| {
+        links
+            .identities
+            .iter()
+            .filter(move |one| one.template == template)
+    };
+    let services: Value = of(PolicyTemplate::Service)
+        .map(|one| compact(json!({"ServiceName": one.name, "Datacenters": one.datacenters})))
+        .collect();
+    let nodes: Value = of(PolicyTemplate::Node)
+        .map(|one| json!({"NodeName": one.name, "Datacenter": one.datacenters.first()}))
+        .collect();
     let templated = links.templated.iter().map(|one| {
         let variables = one.template.takes_name().then(|| json!({"Name": one.name}));
         compact(json!({"TemplateName": one.template.name(), "TemplateVariables": variables, "Datacenters": one.datacenters}))
@@ -75,16 +118,35 @@ pub(crate) fn read_token(row: ConsulRow<'_>) -> Result<Vec<AuthRow>, String> {
     let (secret, version) = (Secret::new(row.text("SecretID")?), read_version(row)?);
     let accessor = match row.text("AccessorID")? {
         // Consul assigns these to legacy tokens in the background.
-        "" => AclId::from_random(*sha256(secret.digest()).first_chunk().expect("a hash has 32 bytes")),
+        "" => AclId::from_random(
+            *sha256(secret.digest())
+                .first_chunk()
+                .expect("a hash has 32 bytes"),
+        ),
         _ => row.id("AccessorID", AclId::parse)?,
     };
-    let (mut links, mut legacy) = (read_links(row).map_err(|why| format!("token {accessor}: {why}"))?, None);
+    let (mut links, mut legacy) = (
+        read_links(row).map_err(|why| format!("token {accessor}: {why}"))?,
+        None,
+    );
     if row.text("Type")? == "management" && links == AclLinks::default() {
         links.policies.push(GLOBAL_MANAGEMENT.into());
     } else if !row.text("Rules")?.is_empty() && links == AclLinks::default() {
-        let rules = translate_legacy_rules(row.text("Rules")?, UnknownWords::Ignored).map_err(|why| format!("token {accessor}: {why}"))?;
-        let spec = PolicySpec { name: format!("legacy-{accessor}"), rules: rules.into(), ..PolicySpec::default() };
-        legacy = Some(AuthRow::Acl(AclRow::Policy(Arc::new(AclPolicy { id: legacy_twin(accessor), spec, version })), None));
+        let rules = translate_legacy_rules(row.text("Rules")?, UnknownWords::Ignored)
+            .map_err(|why| format!("token {accessor}: {why}"))?;
+        let spec = PolicySpec {
+            name: format!("legacy-{accessor}"),
+            rules: rules.into(),
+            ..PolicySpec::default()
+        };
+        legacy = Some(AuthRow::Acl(
+            AclRow::Policy(Arc::new(AclPolicy {
+                id: legacy_twin(accessor),
+                spec,
+                version,
+            })),
+            None,
+        ));
         links.policies.push(legacy_twin(accessor).into());
     }
     let spec = TokenSpec {
@@ -94,9 +156,20 @@ pub(crate) fn read_token(row: ConsulRow<'_>) -> Result<Vec<AuthRow>, String> {
         expires: row.time("ExpirationTime")?,
         ..TokenSpec::default()
     };
-    let token = AclToken { accessor, secret, spec, created: row.time("CreateTime")?.unwrap_or(Timestamp::from_unix_nanos(0)), version };
+    let token = AclToken {
+        accessor,
+        secret,
+        spec,
+        created: row
+            .time("CreateTime")?
+            .unwrap_or(Timestamp::from_unix_nanos(0)),
+        version,
+    };
     let method = Some(row.field::<String>("AuthMethod")?).filter(|name| !name.is_empty());
-    Ok([AuthRow::Acl(AclRow::Token(Arc::new(token)), method)].into_iter().chain(legacy).collect())
+    Ok([AuthRow::Acl(AclRow::Token(Arc::new(token)), method)]
+        .into_iter()
+        .chain(legacy)
+        .collect())
 }
 
 /// Without its secret and times.
@@ -115,7 +188,11 @@ pub(crate) fn read_policy(row: ConsulRow<'_>) -> Result<Vec<AuthRow>, String> {
         rules: rules.into(),
         datacenters: row.field("Datacenters")?,
     };
-    let policy = AclPolicy { id: row.id("ID", AclId::parse)?, spec, version: read_version(row)? };
+    let policy = AclPolicy {
+        id: row.id("ID", AclId::parse)?,
+        spec,
+        version: read_version(row)?,
+    };
     let unreadable = |why: String| format!("policy {}: {why}", quote(&policy.spec.name));
     if !policy.is_built_in() {
         parse_rules(rules, UnknownWords::Ignored).map_err(|why| unreadable(why.to_string()))?;
@@ -123,27 +200,51 @@ pub(crate) fn read_policy(row: ConsulRow<'_>) -> Result<Vec<AuthRow>, String> {
             return Err(unreadable("its Syntax must be 0".to_owned()));
         }
         // Only Consul Enterprise, whose rows have this field, applies the rules inside such a block.
-        let is_scope = |word: &String| ["namespace", "partition"].contains(&word.to_lowercase().trim_end_matches("_prefix"));
-        if let Some(word) = parse_hcl_or_json(rules)?.into_keys().find(is_scope).filter(|_| row.0.get("Namespace").is_some()) {
-            return Err(unreadable(format!("Muster would ignore the rules inside {word}: move them to the top level")));
+        let is_scope = |word: &String| {
+            ["namespace", "partition"].contains(&word.to_lowercase().trim_end_matches("_prefix"))
+        };
+        if let Some(word) = parse_hcl_or_json(rules)?
+            .into_keys()
+            .find(is_scope)
+            .filter(|_| row.0.get("Namespace").is_some())
+        {
+            return Err(unreadable(format!(
+                "Muster would ignore the rules inside {word}: move them to the top level"
+            )));
         }
     }
     Ok(vec![AuthRow::Acl(AclRow::Policy(Arc::new(policy)), None)])
 }
 
 pub(crate) fn policy_json(spec: &PolicySpec) -> Value {
-    compact(json!({"Name": spec.name, "Description": spec.description, "Rules": *spec.rules, "Datacenters": spec.datacenters}))
+    compact(
+        json!({"Name": spec.name, "Description": spec.description, "Rules": *spec.rules, "Datacenters": spec.datacenters}),
+    )
 }
 
 pub(crate) fn read_role(row: ConsulRow<'_>) -> Result<Vec<AuthRow>, String> {
     let name: String = row.field("Name")?;
     let links = read_links(row).map_err(|why| format!("role {}: {why}", quote(&name)))?;
-    let spec = RoleSpec { name, description: row.field("Description")?, links };
-    Ok(vec![AuthRow::Acl(AclRow::Role(Arc::new(AclRole { id: row.id("ID", AclId::parse)?, spec, version: read_version(row)? })), None)])
+    let spec = RoleSpec {
+        name,
+        description: row.field("Description")?,
+        links,
+    };
+    Ok(vec![AuthRow::Acl(
+        AclRow::Role(Arc::new(AclRole {
+            id: row.id("ID", AclId::parse)?,
+            spec,
+            version: read_version(row)?,
+        })),
+        None,
+    )])
 }
 
 pub(crate) fn role_json(spec: &RoleSpec) -> Value {
-    compact(merged(links_json(&spec.links), json!({"Name": spec.name, "Description": spec.description})))
+    compact(merged(
+        links_json(&spec.links),
+        json!({"Name": spec.name, "Description": spec.description}),
+    ))
 }
 
 pub(crate) fn read_method(row: ConsulRow<'_>) -> Result<Vec<AuthRow>, String> {
@@ -157,7 +258,11 @@ pub(crate) fn read_method(row: ConsulRow<'_>) -> Result<Vec<AuthRow>, String> {
         config: Secret::new(&Value::Object(row.field("Config")?).to_string()),
     };
     let [create_index, modify_index] = row.indexes()?;
-    Ok(vec![AuthRow::Method(Arc::new(AuthEntry { spec, create_index, modify_index }))])
+    Ok(vec![AuthRow::Method(Arc::new(AuthEntry {
+        spec,
+        create_index,
+        modify_index,
+    }))])
 }
 
 pub(crate) fn method_json(spec: &AuthMethodSpec) -> Value {
@@ -182,7 +287,14 @@ pub(crate) fn read_rule(row: ConsulRow<'_>) -> Result<Vec<AuthRow>, String> {
         bind_variable: row.child("BindVars").field("Name")?,
     };
     let [create_index, modify_index] = row.indexes()?;
-    Ok(vec![AuthRow::Rule(row.id("ID", AclId::parse)?, Arc::new(AuthEntry { spec, create_index, modify_index }))])
+    Ok(vec![AuthRow::Rule(
+        row.id("ID", AclId::parse)?,
+        Arc::new(AuthEntry {
+            spec,
+            create_index,
+            modify_index,
+        }),
+    )])
 }
 
 pub(crate) fn rule_json(spec: &BindingRuleSpec) -> Value {

@@ -3,8 +3,8 @@
 use super::record::{ConsulRow, compact};
 use crate::api::registration::stored_definition;
 use crate::model::{
-    CatalogStatus, Mesh, NamedPort, NodeId, NodeName, RegionAndZone, ServiceAddress, ServiceSpec, StoredMeta, TagAuthority, Weights,
-    field_key,
+    CatalogStatus, Mesh, NamedPort, NodeId, NodeName, RegionAndZone, ServiceAddress, ServiceSpec,
+    StoredMeta, TagAuthority, Weights, field_key,
 };
 use crate::state::NodeRows;
 use crate::state::checks::CheckSpec;
@@ -19,7 +19,13 @@ fn read_meta(row: ConsulRow<'_>, name: &str) -> Result<MetaPairs, String> {
     if row.0[name] == json!({}) {
         meta.insert(field_key::EMPTY_META.to_owned(), String::new());
     }
-    meta.extend(RegionAndZone { region: locality.text("Region")?, zone: locality.text("Zone")? }.pairs());
+    meta.extend(
+        RegionAndZone {
+            region: locality.text("Region")?,
+            zone: locality.text("Zone")?,
+        }
+        .pairs(),
+    );
     Ok(meta)
 }
 
@@ -34,7 +40,9 @@ pub(crate) fn read_node(row: ConsulRow<'_>, meta: &str) -> Result<NodeSpec, Stri
         meta.insert(field_key::EMPTY_ADDRESSES.to_owned(), String::new());
     }
     Ok(NodeSpec {
-        id: (!row.text("ID")?.is_empty()).then(|| row.id("ID", NodeId::parse)).transpose()?,
+        id: (!row.text("ID")?.is_empty())
+            .then(|| row.id("ID", NodeId::parse))
+            .transpose()?,
         name: row.id("Node", NodeName::parse)?,
         address: row.field("Address")?,
         tagged_addresses: row.field("TaggedAddresses")?,
@@ -44,7 +52,8 @@ pub(crate) fn read_node(row: ConsulRow<'_>, meta: &str) -> Result<NodeSpec, Stri
 
 /// The node's part of a registration.
 pub(crate) fn node_json(node: &NodeSpec) -> Value {
-    let addresses = Some(&node.tagged_addresses).filter(|all| !all.is_empty() || node.meta.contains_key(field_key::EMPTY_ADDRESSES));
+    let addresses = Some(&node.tagged_addresses)
+        .filter(|all| !all.is_empty() || node.meta.contains_key(field_key::EMPTY_ADDRESSES));
     compact(json!({
         "ID": node.id.map(|id| id.to_string()), "Node": node.name.as_str(), "Address": node.address, "TaggedAddresses": addresses,
         "NodeMeta": meta_json(&node.meta), "Locality": node.meta.locality(),
@@ -61,37 +70,79 @@ pub(crate) fn read_service(row: ConsulRow<'_>) -> Result<Option<ServiceSpec>, St
         return Err("a service must have an ID and a name".to_owned());
     }
     let address = |(tag, at): (String, Value)| {
-        Ok((tag, ServiceAddress { address: ConsulRow(&at).field("Address")?, port: ConsulRow(&at).field("Port")? }))
+        Ok((
+            tag,
+            ServiceAddress {
+                address: ConsulRow(&at).field("Address")?,
+                port: ConsulRow(&at).field("Port")?,
+            },
+        ))
     };
-    let weights = Weights { passing: row.child("Weights").field("Passing")?, warning: row.child("Weights").field("Warning")? };
+    let weights = Weights {
+        passing: row.child("Weights").field("Passing")?,
+        warning: row.child("Weights").field("Warning")?,
+    };
     let mut meta = read_meta(row, "Meta")?;
-    let ports = row
-        .child("Ports")
-        .each(|one| Ok(NamedPort { name: one.field("Name")?, port: one.field("Port")?, default: one.field("Default")? }))?;
+    let ports = row.child("Ports").each(|one| {
+        Ok(NamedPort {
+            name: one.field("Name")?,
+            port: one.field("Port")?,
+            default: one.field("Default")?,
+        })
+    })?;
     if !ports.is_empty() {
-        meta.insert(field_key::PORTS.to_owned(), serde_json::to_string(&ports).expect("texts and numbers are JSON"));
+        meta.insert(
+            field_key::PORTS.to_owned(),
+            serde_json::to_string(&ports).expect("texts and numbers are JSON"),
+        );
     }
     Ok(Some(ServiceSpec {
         tags: row.field("Tags")?,
         address: row.field("Address")?,
-        port: Some(row.field("Port")?).filter(|port| *port != 0).or(ports.iter().find(|one| one.default).map(|one| one.port)).unwrap_or(0),
+        port: Some(row.field("Port")?)
+            .filter(|port| *port != 0)
+            .or(ports.iter().find(|one| one.default).map(|one| one.port))
+            .unwrap_or(0),
         socket_path: row.field("SocketPath")?,
-        tagged_addresses: row.field::<BTreeMap<_, _>>("TaggedAddresses")?.into_iter().map(address).collect::<Result<_, String>>()?,
+        tagged_addresses: row
+            .field::<BTreeMap<_, _>>("TaggedAddresses")?
+            .into_iter()
+            .map(address)
+            .collect::<Result<_, String>>()?,
         meta,
-        weights: if weights.broken_rule().is_none() { weights } else { Weights::default() },
-        tag_authority: if row.field("EnableTagOverride")? { TagAuthority::Catalog } else { TagAuthority::Agent },
-        mesh: row.child("Connect").field::<bool>("Native")?.then(|| Box::new(Mesh { native: true, ..Mesh::default() })),
+        weights: if weights.broken_rule().is_none() {
+            weights
+        } else {
+            Weights::default()
+        },
+        tag_authority: if row.field("EnableTagOverride")? {
+            TagAuthority::Catalog
+        } else {
+            TagAuthority::Agent
+        },
+        mesh: row.child("Connect").field::<bool>("Native")?.then(|| {
+            Box::new(Mesh {
+                native: true,
+                ..Mesh::default()
+            })
+        }),
         ..ServiceSpec::new(row.text("ID")?, row.text("Service")?)
     }))
 }
 
 pub(crate) fn is_proxy(service: &ServiceSpec) -> bool {
-    service.mesh.as_ref().is_some_and(|mesh| !mesh.kind.is_empty())
+    service
+        .mesh
+        .as_ref()
+        .is_some_and(|mesh| !mesh.kind.is_empty())
 }
 
 pub(crate) fn service_json(service: &ServiceSpec) -> Value {
-    let addresses: BTreeMap<_, _> =
-        service.tagged_addresses.iter().map(|(tag, at)| (tag, json!({"Address": at.address, "Port": at.port}))).collect();
+    let addresses: BTreeMap<_, _> = service
+        .tagged_addresses
+        .iter()
+        .map(|(tag, at)| (tag, json!({"Address": at.address, "Port": at.port})))
+        .collect();
     compact(json!({
         "ID": service.id, "Service": service.name, "Tags": service.tags, "Address": service.address, "Port": service.port,
         "SocketPath": service.socket_path, "TaggedAddresses": (!addresses.is_empty()).then_some(addresses),
@@ -115,7 +166,8 @@ pub(crate) fn read_check(row: ConsulRow<'_>) -> Result<CheckSpec, String> {
         kind: row.field("Type")?,
         interval: row.field("Interval")?,
         timeout: row.field("Timeout")?,
-        definition: stored_definition(definition.as_bytes()).map_err(|error| format!("Definition: {}", error.text))?,
+        definition: stored_definition(definition.as_bytes())
+            .map_err(|error| format!("Definition: {}", error.text))?,
     })
 }
 
@@ -130,13 +182,20 @@ pub(crate) fn check_json(node: &NodeName, check: &CheckSpec) -> Value {
 /// Spells `id` as `rows` does, and returns whether it is among them. Consul's references ignore case.
 pub(super) fn respell<T>(id: &mut String, rows: &BTreeMap<String, T>) -> bool {
     rows.contains_key(id)
-        || rows.keys().find(|known| known.eq_ignore_ascii_case(id)).is_some_and(|known| {
-            id.clone_from(known);
-            true
-        })
+        || rows
+            .keys()
+            .find(|known| known.eq_ignore_ascii_case(id))
+            .is_some_and(|known| {
+                id.clone_from(known);
+                true
+            })
 }
 
 /// Removes the checks of missing services, and returns their number.
 pub(crate) fn drop_orphaned_checks(rows: &mut NodeRows) -> usize {
-    rows.checks.extract_if(.., |_, (check, _)| !check.service_id.is_empty() && !respell(&mut check.service_id, &rows.services)).count()
+    rows.checks
+        .extract_if(.., |_, (check, _)| {
+            !check.service_id.is_empty() && !respell(&mut check.service_id, &rows.services)
+        })
+        .count()
 }

@@ -64,7 +64,12 @@ fn describe(kind: u8) -> (&'static str, &'static str, ImportAction, &'static str
         kind::ROLE => ("ACLRole", "roles", Taken, ""),
         kind::RULE => ("ACLBindingRule", "binding rules", Taken, ""),
         kind::METHOD => ("ACLAuthMethod", "auth methods", Taken, ""),
-        4 | 11 => ("ACL", "ACLs from before 1.4", Refused, "restore the snapshot in Consul 1.7 to 1.14, and save it again"),
+        4 | 11 => (
+            "ACL",
+            "ACLs from before 1.4",
+            Refused,
+            "restore the snapshot in Consul 1.7 to 1.14, and save it again",
+        ),
         // A restore raises every index, so it needs no tombstones. No write in a chunk was acknowledged.
         5 => ("Tombstone", "", LeftOut, ""),
         29 => ("ChunkingState", "", LeftOut, ""),
@@ -77,8 +82,18 @@ fn describe(kind: u8) -> (&'static str, &'static str, ImportAction, &'static str
         35 => ("Peering", "peerings", LeftOut, NO_PEERING),
         38 | 40 => ("PeeringCredentials", "", LeftOut, ""),
         42 => ("Resource", "v2 resources", LeftOut, NO_MESH),
-        64.. => ("Enterprise", "Enterprise records", LeftOut, "Muster has no namespaces or partitions"),
-        _ => ("Unknown", "unknown records", Refused, "Consul 1.7 to 1.21 writes no such type"),
+        64.. => (
+            "Enterprise",
+            "Enterprise records",
+            LeftOut,
+            "Muster has no namespaces or partitions",
+        ),
+        _ => (
+            "Unknown",
+            "unknown records",
+            Refused,
+            "Consul 1.7 to 1.21 writes no such type",
+        ),
     }
 }
 
@@ -117,10 +132,16 @@ pub struct ConsulSnapshot {
 ///
 /// # Errors
 /// If it is corrupt. Rows that cannot be imported are in the report instead.
-pub fn import_archive<R: Read>(mut reader: ArchiveReader<R>) -> Result<ConsulSnapshot, ArchiveError> {
+pub fn import_archive<R: Read>(
+    mut reader: ArchiveReader<R>,
+) -> Result<ConsulSnapshot, ArchiveError> {
     let index = reader.meta().index;
     if !reader.meta().is_consul() {
-        return Ok(ConsulSnapshot { rows: reader.load()?.rows(), ..ConsulSnapshot::default() }.finish(index));
+        return Ok(ConsulSnapshot {
+            rows: reader.load()?.rows(),
+            ..ConsulSnapshot::default()
+        }
+        .finish(index));
     }
     let (mut snapshot, mut rest, mut decoded) = (ConsulSnapshot::default(), Vec::new(), Ok(()));
     while let Some(piece) = reader.piece(PIECE)? {
@@ -130,7 +151,9 @@ pub fn import_archive<R: Read>(mut reader: ArchiveReader<R>) -> Result<ConsulSna
             snapshot.take_records(&mut rest)
         });
     }
-    decoded.and_then(|()| snapshot.end(&rest, index)).map_err(|why| ArchiveError::Shape(format!("state.bin is not Consul's: {why}")))
+    decoded
+        .and_then(|()| snapshot.end(&rest, index))
+        .map_err(|why| ArchiveError::Shape(format!("state.bin is not Consul's: {why}")))
 }
 
 /// Reads a bare `state.bin`.
@@ -150,7 +173,9 @@ fn value_length(bytes: &[u8]) -> Result<Option<usize>, String> {
     decoder.set_max_depth(MAX_DEPTH);
     match IgnoredAny::deserialize(&mut decoder) {
         Ok(IgnoredAny) => Ok(Some(bytes.len() - rest.len())),
-        Err(PackError::InvalidMarkerRead(error) | PackError::InvalidDataRead(error)) if error.kind() == ErrorKind::UnexpectedEof => {
+        Err(PackError::InvalidMarkerRead(error) | PackError::InvalidDataRead(error))
+            if error.kind() == ErrorKind::UnexpectedEof =>
+        {
             Ok(None)
         }
         Err(error) => Err(error.to_string()),
@@ -172,16 +197,30 @@ impl ConsulSnapshot {
             (value, rest) = after.split_at(length);
             match kind.first() {
                 Some(kind) => self.take_record(*kind, value),
-                None => self.rows.index = unpack::<PackedRecord>(value)?.0["LastIndex"].as_u64().ok_or("it must begin with LastIndex")?,
+                None => {
+                    self.rows.index = unpack::<PackedRecord>(value)?.0["LastIndex"]
+                        .as_u64()
+                        .ok_or("it must begin with LastIndex")?
+                }
             }
             self.has_header = true;
         }
         bytes.drain(..bytes.len() - rest.len());
-        if bytes.len() > MAX_RECORD_BYTES { Err(format!("a record is longer than {MAX_RECORD_BYTES} bytes, the limit")) } else { Ok(()) }
+        if bytes.len() > MAX_RECORD_BYTES {
+            Err(format!(
+                "a record is longer than {MAX_RECORD_BYTES} bytes, the limit"
+            ))
+        } else {
+            Ok(())
+        }
     }
 
     fn end(self, rest: &[u8], index: Index) -> Result<ConsulSnapshot, String> {
-        if self.has_header && rest.is_empty() { Ok(self.finish(index)) } else { Err("its last record is cut off".to_owned()) }
+        if self.has_header && rest.is_empty() {
+            Ok(self.finish(index))
+        } else {
+            Err("its last record is cut off".to_owned())
+        }
     }
 
     fn take_record(&mut self, kind: u8, value: &[u8]) {
@@ -189,12 +228,22 @@ impl ConsulSnapshot {
         let bytes = 1 + value.len() as u64;
         match self.tables.iter_mut().rfind(|known| known.table == table) {
             Some(known) => (known.rows, known.bytes) = (known.rows + 1, known.bytes + bytes),
-            None => self.tables.push(TableSize { table, rows: 1, bytes }),
+            None => self.tables.push(TableSize {
+                table,
+                rows: 1,
+                bytes,
+            }),
         }
         let taken = match action {
-            ImportAction::Taken if kind == kind::KEY => unpack(value).and_then(|key| self.take_key(&key)),
-            ImportAction::Taken => unpack(value).and_then(|PackedRecord(row)| self.take_row(kind, ConsulRow(&row))),
-            ImportAction::LeftOut => return self.leave_out(rows, usize::from(!rows.is_empty()), reason),
+            ImportAction::Taken if kind == kind::KEY => {
+                unpack(value).and_then(|key| self.take_key(&key))
+            }
+            ImportAction::Taken => {
+                unpack(value).and_then(|PackedRecord(row)| self.take_row(kind, ConsulRow(&row)))
+            }
+            ImportAction::LeftOut => {
+                return self.leave_out(rows, usize::from(!rows.is_empty()), reason);
+            }
             ImportAction::Refused => Err(format!("record type {kind}: {reason}")),
         };
         if let Err(why) = taken {
@@ -209,46 +258,93 @@ impl ConsulSnapshot {
     /// Notes a row's indexes. `LastIndex` does not cover every table.
     fn seen(&mut self, indexes: [Index; 2]) -> [Index; 2] {
         self.rows.index = indexes.into_iter().fold(self.rows.index, Index::max);
-        indexes.map(|index| if index == 0 { self.rows.index.max(1) } else { index })
+        indexes.map(|index| {
+            if index == 0 {
+                self.rows.index.max(1)
+            } else {
+                index
+            }
+        })
     }
 
     fn take_key(&mut self, row: &PackedKey<'_>) -> Result<(), String> {
-        check_tenancy(row.namespace.unwrap_or_default(), row.partition.unwrap_or_default())?;
-        let key = Key::new(row.key.filter(|key| !key.is_empty()).ok_or("Key must not be empty")?);
+        check_tenancy(
+            row.namespace.unwrap_or_default(),
+            row.partition.unwrap_or_default(),
+        )?;
+        let key = Key::new(
+            row.key
+                .filter(|key| !key.is_empty())
+                .ok_or("Key must not be empty")?,
+        );
         let hold = sessions::read_lock(row.lock_index, row.session.unwrap_or_default())?;
         let [create_index, modify_index] = self.seen([row.create_index, row.modify_index]);
-        let value = row.value.map_or_else(Box::default, |value| value[..].into());
-        self.rows.entries.push(Arc::new(Entry { key, value, flags: row.flags, hold, create_index, modify_index }));
+        let value = row
+            .value
+            .map_or_else(Box::default, |value| value[..].into());
+        self.rows.entries.push(Arc::new(Entry {
+            key,
+            value,
+            flags: row.flags,
+            hold,
+            create_index,
+            modify_index,
+        }));
         Ok(())
     }
 
     fn take_row(&mut self, kind: u8, row: ConsulRow<'_>) -> Result<(), String> {
         if kind == kind::COORDINATES {
             // Agents report theirs again, so an invalid one is no loss.
-            self.rows.coordinates.extend(row.each(|one| Ok(read_coordinate(one).ok()))?.into_iter().flatten());
+            self.rows.coordinates.extend(
+                row.each(|one| Ok(read_coordinate(one).ok()))?
+                    .into_iter()
+                    .flatten(),
+            );
             return Ok(());
         }
         row.check_tenancy()?;
         let indexes = self.seen(row.indexes()?);
         match kind {
             kind::REGISTER => self.take_registration(row, indexes)?,
-            kind::SESSION => self.rows.sessions.push(Arc::new(sessions::read_session(row)?)),
+            kind::SESSION => self
+                .rows
+                .sessions
+                .push(Arc::new(sessions::read_session(row)?)),
             kind::QUERY => {
                 let query = sessions::read_query(row)?;
-                let peers = row.child("Service").child("Failover").child("Targets").each(|one| one.text("Peer"))?;
-                self.leave_out("failover targets", peers.iter().filter(|peer| !peer.is_empty()).count(), NO_PEERING);
+                let peers = row
+                    .child("Service")
+                    .child("Failover")
+                    .child("Targets")
+                    .each(|one| one.text("Peer"))?;
+                self.leave_out(
+                    "failover targets",
+                    peers.iter().filter(|peer| !peer.is_empty()).count(),
+                    NO_PEERING,
+                );
                 self.leave_out("prepared queries", query.is_none().into(), NO_PEERING);
                 self.rows.queries.extend(query.map(Arc::new));
             }
             kind::AUTOPILOT => self.rows.autopilot = Some(read_autopilot(row, indexes)?),
-            kind::INDEX if row.text("Key")? == BOOTSTRAP_KEY => self.rows.bootstrap = self.seen([row.field("Value")?; 2])[0],
-            kind::TOKEN if row.text("SecretID")?.is_empty() => return Err("SecretID must not be empty".to_owned()),
+            kind::INDEX if row.text("Key")? == BOOTSTRAP_KEY => {
+                self.rows.bootstrap = self.seen([row.field("Value")?; 2])[0]
+            }
+            kind::TOKEN if row.text("SecretID")?.is_empty() => {
+                return Err("SecretID must not be empty".to_owned());
+            }
             kind::TOKEN => self.rows.acl.extend(acl::read_token(row)?),
             kind::POLICY => self.rows.acl.extend(acl::read_policy(row)?),
             kind::ROLE => self.rows.acl.extend(acl::read_role(row)?),
             kind::RULE => self.rows.acl.extend(acl::read_rule(row)?),
-            kind::METHOD if matches!(row.text("Type")?, "jwt" | "kubernetes") => self.rows.acl.extend(acl::read_method(row)?),
-            kind::METHOD => self.leave_out("auth methods", 1, "Muster has only the types jwt and kubernetes; tokens from logins are kept"),
+            kind::METHOD if matches!(row.text("Type")?, "jwt" | "kubernetes") => {
+                self.rows.acl.extend(acl::read_method(row)?)
+            }
+            kind::METHOD => self.leave_out(
+                "auth methods",
+                1,
+                "Muster has only the types jwt and kubernetes; tokens from logins are kept",
+            ),
             _ => {}
         }
         Ok(())
@@ -257,28 +353,52 @@ impl ConsulSnapshot {
     /// Each record repeats the node, and has at most one service or check.
     fn take_registration(&mut self, row: ConsulRow<'_>, indexes: [Index; 2]) -> Result<(), String> {
         let (service, check) = (row.child("Service"), row.child("Check"));
-        if [row.text("PeerName")?, service.text("PeerName")?, check.text("PeerName")?].iter().any(|peer| !peer.is_empty()) {
+        if [
+            row.text("PeerName")?,
+            service.text("PeerName")?,
+            check.text("PeerName")?,
+        ]
+        .iter()
+        .any(|peer| !peer.is_empty())
+        {
             self.leave_out("registrations of peers", 1, NO_PEERING);
             return Ok(());
         }
         // An external node may have been registered with any datacenter.
-        if !row.text("Datacenter")?.is_empty() && (self.datacenter.is_none() || service.text("ID")? == SERVERS) {
+        if !row.text("Datacenter")?.is_empty()
+            && (self.datacenter.is_none() || service.text("ID")? == SERVERS)
+        {
             self.datacenter = Some(row.text("Datacenter")?.to_lowercase());
         }
-        let (of_service, of_check, node) =
-            (self.seen(service.indexes()?), self.seen(check.indexes()?), catalog::read_node(row, "NodeMeta")?);
-        let rows = self.rows.catalog.entry(fold(node.name.as_str())).or_insert(NodeRows {
-            node: (node, indexes),
-            services: BTreeMap::new(),
-            checks: BTreeMap::new(),
-        });
+        let (of_service, of_check, node) = (
+            self.seen(service.indexes()?),
+            self.seen(check.indexes()?),
+            catalog::read_node(row, "NodeMeta")?,
+        );
+        let rows = self
+            .rows
+            .catalog
+            .entry(fold(node.name.as_str()))
+            .or_insert(NodeRows {
+                node: (node, indexes),
+                services: BTreeMap::new(),
+                checks: BTreeMap::new(),
+            });
         if !check.0.is_null() {
-            rows.checks.insert(check.field("CheckID")?, (catalog::read_check(check)?, of_check));
+            rows.checks.insert(
+                check.field("CheckID")?,
+                (catalog::read_check(check)?, of_check),
+            );
         }
-        match (!service.0.is_null()).then(|| catalog::read_service(service)).transpose()? {
-            Some(Some(spec)) if spec.id == SERVERS => {
-                self.leave_out("services", 1, "the new servers register the service consul themselves")
-            }
+        match (!service.0.is_null())
+            .then(|| catalog::read_service(service))
+            .transpose()?
+        {
+            Some(Some(spec)) if spec.id == SERVERS => self.leave_out(
+                "services",
+                1,
+                "the new servers register the service consul themselves",
+            ),
             Some(Some(spec)) => drop(rows.services.insert(spec.id.clone(), (spec, of_service))),
             Some(None) => self.leave_out("proxies and gateways", 1, NO_MESH),
             None => {}
@@ -289,11 +409,24 @@ impl ConsulSnapshot {
     /// Drops what depends on rows that were left out, and counts the rest.
     fn finish(mut self, index: Index) -> ConsulSnapshot {
         self.rows.index = self.rows.index.max(index);
-        let checks = self.rows.catalog.values_mut().map(catalog::drop_orphaned_checks).sum();
+        let checks = self
+            .rows
+            .catalog
+            .values_mut()
+            .map(catalog::drop_orphaned_checks)
+            .sum();
         self.leave_out("checks", checks, "their service is left out");
-        self.rows.coordinates.retain(|row| self.rows.catalog.contains_key(&fold(row.node.as_str())));
+        self.rows
+            .coordinates
+            .retain(|row| self.rows.catalog.contains_key(&fold(row.node.as_str())));
         self.end_orphaned_sessions();
-        let name = |row: &AuthRow| if let AuthRow::Method(method) = row { Some(method.spec.name.to_ascii_lowercase()) } else { None };
+        let name = |row: &AuthRow| {
+            if let AuthRow::Method(method) = row {
+                Some(method.spec.name.to_ascii_lowercase())
+            } else {
+                None
+            }
+        };
         let methods: BTreeSet<String> = self.rows.acl.iter().filter_map(name).collect();
         let rules = self
             .rows
@@ -304,26 +437,51 @@ impl ConsulSnapshot {
         let rows = &self.rows;
         let counts = [
             ("keys", rows.entries.len()),
-            ("held locks", rows.entries.iter().filter(|entry| entry.session().is_some()).count()),
+            (
+                "held locks",
+                rows.entries
+                    .iter()
+                    .filter(|entry| entry.session().is_some())
+                    .count(),
+            ),
             ("sessions", rows.sessions.len()),
             ("nodes", rows.catalog.len()),
-            ("services", rows.catalog.values().map(|node| node.services.len()).sum()),
-            ("checks", rows.catalog.values().map(|node| node.checks.len()).sum()),
+            (
+                "services",
+                rows.catalog.values().map(|node| node.services.len()).sum(),
+            ),
+            (
+                "checks",
+                rows.catalog.values().map(|node| node.checks.len()).sum(),
+            ),
             ("prepared queries", rows.queries.len()),
         ];
-        for (what, count) in counts.into_iter().chain(rows.acl.iter().map(|row| (describe(kind_of(row)).1, 1))) {
+        for (what, count) in counts
+            .into_iter()
+            .chain(rows.acl.iter().map(|row| (describe(kind_of(row)).1, 1)))
+        {
             self.report.add(ImportAction::Taken, what, count, "");
         }
         self.report.0.sort_by_key(|line| line.action);
-        self.tables.sort_by_key(|table| std::cmp::Reverse(table.bytes));
+        self.tables
+            .sort_by_key(|table| std::cmp::Reverse(table.bytes));
         self
     }
 
     fn end_orphaned_sessions(&mut self) {
-        let StateRows { sessions, catalog, entries, queries, index, .. } = &mut self.rows;
+        let StateRows {
+            sessions,
+            catalog,
+            entries,
+            queries,
+            index,
+            ..
+        } = &mut self.rows;
         let orphans = sessions.extract_if(.., |session| {
             let spec = &mut Arc::make_mut(session).spec;
-            let Some(rows) = catalog.get(&fold(spec.node.as_str())) else { return true };
+            let Some(rows) = catalog.get(&fold(spec.node.as_str())) else {
+                return true;
+            };
             spec.node = rows.node.0.name.clone();
             !spec
                 .node_checks
@@ -331,20 +489,36 @@ impl ConsulSnapshot {
                 .chain(spec.service_checks.iter_mut().map(|check| &mut check.id))
                 .all(|id| catalog::respell(id, &rows.checks))
         });
-        let ended: BTreeMap<SessionId, Behavior> = orphans.map(|session| (session.id, session.spec.behavior)).collect();
+        let ended: BTreeMap<SessionId, Behavior> = orphans
+            .map(|session| (session.id, session.spec.behavior))
+            .collect();
         let living: BTreeSet<SessionId> = sessions.iter().map(|session| session.id).collect();
         let mut locks = 0;
         entries.retain_mut(|entry| {
-            let Some(holder) = entry.session().filter(|id| !living.contains(id)) else { return true };
+            let Some(holder) = entry.session().filter(|id| !living.contains(id)) else {
+                return true;
+            };
             let entry = Arc::make_mut(entry);
             entry.hold.iter_mut().for_each(|hold| hold.session = None);
             (entry.modify_index, locks) = (*index, locks + 1);
             ended.get(&holder) != Some(&Behavior::Delete)
         });
-        let is_lost = |session: &str| !session.is_empty() && !SessionId::parse(session).is_ok_and(|id| living.contains(&id));
-        let queries = queries.extract_if(.., |query| is_lost(&query.spec.session)).count();
-        self.leave_out("sessions", ended.len(), "their node or one of their checks is left out");
-        self.leave_out("held locks", locks, "their session is left out, so the key is released or deleted");
+        let is_lost = |session: &str| {
+            !session.is_empty() && !SessionId::parse(session).is_ok_and(|id| living.contains(&id))
+        };
+        let queries = queries
+            .extract_if(.., |query| is_lost(&query.spec.session))
+            .count();
+        self.leave_out(
+            "sessions",
+            ended.len(),
+            "their node or one of their checks is left out",
+        );
+        self.leave_out(
+            "held locks",
+            locks,
+            "their session is left out, so the key is released or deleted",
+        );
         self.leave_out("prepared queries", queries, "their session is left out");
     }
 
@@ -354,7 +528,11 @@ impl ConsulSnapshot {
     /// What is refused.
     pub fn check(&self, datacenter: &str) -> Result<(), String> {
         // Policies and identities that name a datacenter would grant and deny something else.
-        if let Some(saved) = self.datacenter.as_ref().filter(|saved| !saved.eq_ignore_ascii_case(datacenter)) {
+        if let Some(saved) = self
+            .datacenter
+            .as_ref()
+            .filter(|saved| !saved.eq_ignore_ascii_case(datacenter))
+        {
             let [saved, own] = [saved, datacenter].map(quote);
             return Err(format!(
                 "the snapshot is from the datacenter {saved}, and this is {own}: start the servers with datacenter = {saved}"
@@ -376,11 +554,22 @@ pub(super) fn kind_of(row: &AuthRow) -> u8 {
 
 fn read_coordinate(row: ConsulRow<'_>) -> Result<Arc<Located>, String> {
     let at = row.child("Coord");
-    let coordinate = Coordinate::parse(&at.field::<Vec<f64>>("Vec")?, at.field("Error")?, at.field("Adjustment")?, at.field("Height")?);
-    Ok(Arc::new(Located { node: row.id("Node", NodeName::parse)?, coordinate: coordinate.map_err(|error| error.to_string())? }))
+    let coordinate = Coordinate::parse(
+        &at.field::<Vec<f64>>("Vec")?,
+        at.field("Error")?,
+        at.field("Adjustment")?,
+        at.field("Height")?,
+    );
+    Ok(Arc::new(Located {
+        node: row.id("Node", NodeName::parse)?,
+        coordinate: coordinate.map_err(|error| error.to_string())?,
+    }))
 }
 
-fn read_autopilot(row: ConsulRow<'_>, [create_index, modify_index]: [Index; 2]) -> Result<AutopilotRow, String> {
+fn read_autopilot(
+    row: ConsulRow<'_>,
+    [create_index, modify_index]: [Index; 2],
+) -> Result<AutopilotRow, String> {
     let settings = AutopilotSettings {
         cleanup_dead_servers: row.field("CleanupDeadServers")?,
         last_contact_threshold: row.span("LastContactThreshold")?,
@@ -391,5 +580,9 @@ fn read_autopilot(row: ConsulRow<'_>, [create_index, modify_index]: [Index; 2]) 
         disable_upgrade_migration: row.field("DisableUpgradeMigration")?,
         upgrade_version_tag: row.field("UpgradeVersionTag")?,
     };
-    Ok(AutopilotRow { settings, create_index, modify_index })
+    Ok(AutopilotRow {
+        settings,
+        create_index,
+        modify_index,
+    })
 }

@@ -22,13 +22,15 @@ struct PackedValue(Value);
 
 impl<'de> Deserialize<'de> for PackedRecord {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<PackedRecord, D::Error> {
-        from.deserialize_any(PackedVisitor { is_record: true }).map(PackedRecord)
+        from.deserialize_any(PackedVisitor { is_record: true })
+            .map(PackedRecord)
     }
 }
 
 impl<'de> Deserialize<'de> for PackedValue {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<PackedValue, D::Error> {
-        from.deserialize_any(PackedVisitor { is_record: false }).map(PackedValue)
+        from.deserialize_any(PackedVisitor { is_record: false })
+            .map(PackedValue)
     }
 }
 
@@ -62,19 +64,26 @@ impl<'de> Visitor<'de> for PackedVisitor {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
-        std::iter::from_fn(|| items.next_element::<PackedValue>().transpose()).map(|item| Ok(item?.0)).collect()
+        std::iter::from_fn(|| items.next_element::<PackedValue>().transpose())
+            .map(|item| Ok(item?.0))
+            .collect()
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut pairs: A) -> Result<Value, A::Error> {
         let mut fields = Map::new();
         while let Some(PackedValue(name)) = pairs.next_key()? {
-            let Value::String(name) = name else { return Err(A::Error::custom("the keys of a map must be strings")) };
-            let mut bytes = || pairs.next_value::<Option<serde_bytes::ByteBuf>>().map(Option::unwrap_or_default);
+            let Value::String(name) = name else {
+                return Err(A::Error::custom("the keys of a map must be strings"));
+            };
+            let mut bytes = || {
+                pairs
+                    .next_value::<Option<serde_bytes::ByteBuf>>()
+                    .map(Option::unwrap_or_default)
+            };
             let value = match name.as_str() {
                 "Hash" if self.is_record => STANDARD.encode(bytes()?).into(),
-                "CreateTime" | "ExpirationTime" if self.is_record => {
-                    read_time(&bytes()?).ok_or_else(|| A::Error::custom(format!("{name} must be a time")))?
-                }
+                "CreateTime" | "ExpirationTime" if self.is_record => read_time(&bytes()?)
+                    .ok_or_else(|| A::Error::custom(format!("{name} must be a time")))?,
                 _ => pairs.next_value::<PackedValue>()?.0,
             };
             fields.insert(name, value);
@@ -90,14 +99,32 @@ fn read_time(bytes: &[u8]) -> Option<Value> {
         (Some(1), 15) | (Some(2), 16) => {}
         _ => return None,
     }
-    let (seconds, nanos) = (i64::from_be_bytes(*bytes[1..].first_chunk()?), u32::from_be_bytes(*bytes[9..].first_chunk()?));
-    let unix = ((i128::from(seconds) - i128::from(UNIX_EPOCH)) * i128::from(NANOS) + i128::from(nanos)).clamp(0, i64::MAX.into());
-    Some(if seconds == 0 { Value::Null } else { Timestamp::from_unix_nanos(unix as u64).rfc3339().into() })
+    let (seconds, nanos) = (
+        i64::from_be_bytes(*bytes[1..].first_chunk()?),
+        u32::from_be_bytes(*bytes[9..].first_chunk()?),
+    );
+    let unix = ((i128::from(seconds) - i128::from(UNIX_EPOCH)) * i128::from(NANOS)
+        + i128::from(nanos))
+    .clamp(0, i64::MAX.into());
+    Some(if seconds == 0 {
+        Value::Null
+    } else {
+        Timestamp::from_unix_nanos(unix as u64).rfc3339().into()
+    })
 }
 
 pub(super) fn time_bytes(at: Timestamp) -> Vec<u8> {
-    let (seconds, nanos) = ((at.as_unix_nanos() / NANOS) as i64 + UNIX_EPOCH, (at.as_unix_nanos() % NANOS) as u32);
-    [&[1][..], &seconds.to_be_bytes(), &nanos.to_be_bytes(), &[0xff, 0xff]].concat()
+    let (seconds, nanos) = (
+        (at.as_unix_nanos() / NANOS) as i64 + UNIX_EPOCH,
+        (at.as_unix_nanos() % NANOS) as u32,
+    );
+    [
+        &[1][..],
+        &seconds.to_be_bytes(),
+        &nanos.to_be_bytes(),
+        &[0xff, 0xff],
+    ]
+    .concat()
 }
 
 /// `start` followed by `value`. If that is an object, it also gets the fields in `binary`.
@@ -128,7 +155,10 @@ fn write(out: &mut ByteBuf, value: &Value, binary: &[(&str, &[u8])]) {
                 write_raw(out, name.as_bytes());
                 write(out, value, &[]);
             }
-            binary.iter().flat_map(|(name, bytes)| [name.as_bytes(), bytes]).for_each(|bytes| write_raw(out, bytes));
+            binary
+                .iter()
+                .flat_map(|(name, bytes)| [name.as_bytes(), bytes])
+                .for_each(|bytes| write_raw(out, bytes));
         }
     }
 }
@@ -136,7 +166,9 @@ fn write(out: &mut ByteBuf, value: &Value, binary: &[(&str, &[u8])]) {
 /// Consul writes the first version of MessagePack, which has no `str 8`.
 fn write_raw(out: &mut ByteBuf, bytes: &[u8]) {
     match u8::try_from(bytes.len()) {
-        Ok(length @ 32..) => out.as_mut_vec().extend([rmp::Marker::Str16.to_u8(), 0, length]),
+        Ok(length @ 32..) => out
+            .as_mut_vec()
+            .extend([rmp::Marker::Str16.to_u8(), 0, length]),
         _ => _ = encode::write_str_len(out, bytes.len() as u32),
     }
     out.as_mut_vec().extend_from_slice(bytes);

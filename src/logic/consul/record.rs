@@ -15,7 +15,9 @@ impl<'a> ConsulRow<'a> {
         if !self.0.is_object() && !self.0.is_null() {
             return Err(format!("{name} must be a field of an object"));
         }
-        Option::<T>::deserialize(&self.0[name]).map(Option::unwrap_or_default).map_err(|error| format!("{name}: {error}"))
+        Option::<T>::deserialize(&self.0[name])
+            .map(Option::unwrap_or_default)
+            .map_err(|error| format!("{name}: {error}"))
     }
 
     pub fn text(self, name: &str) -> Result<&'a str, String> {
@@ -27,7 +29,10 @@ impl<'a> ConsulRow<'a> {
     }
 
     /// Parses each item of this list.
-    pub fn each<T>(self, parse: impl FnMut(ConsulRow<'a>) -> Result<T, String>) -> Result<Vec<T>, String> {
+    pub fn each<T>(
+        self,
+        parse: impl FnMut(ConsulRow<'a>) -> Result<T, String>,
+    ) -> Result<Vec<T>, String> {
         match self.0 {
             Value::Null => Ok(Vec::new()),
             Value::Array(items) => items.iter().map(ConsulRow).map(parse).collect(),
@@ -36,7 +41,8 @@ impl<'a> ConsulRow<'a> {
     }
 
     pub fn id<T>(self, name: &str, parse: fn(&str) -> Result<T, IdError>) -> Result<T, String> {
-        parse(self.text(name)?).map_err(|error| format!("{name} {} {}", quote(&error.value), error.rule))
+        parse(self.text(name)?)
+            .map_err(|error| format!("{name} {} {}", quote(&error.value), error.rule))
     }
 
     /// A duration, in nanoseconds or as text.
@@ -44,7 +50,9 @@ impl<'a> ConsulRow<'a> {
         match self.0[name].as_str() {
             Some("") => Ok(Duration::ZERO),
             Some(text) => duration::parse(text).map_err(|error| format!("{name}: {error}")),
-            None => Ok(Duration::from_nanos(self.field::<i64>(name)?.try_into().unwrap_or(0))),
+            None => Ok(Duration::from_nanos(
+                self.field::<i64>(name)?.try_into().unwrap_or(0),
+            )),
         }
     }
 
@@ -52,7 +60,9 @@ impl<'a> ConsulRow<'a> {
         match self.text(name)? {
             "" | "0001-01-01T00:00:00Z" => Ok(None),
             text if text >= "2262" => Ok(Some(Timestamp::from_unix_nanos(i64::MAX as u64))),
-            text => Timestamp::parse_rfc3339(text).map(Some).ok_or_else(|| format!("{name} {} must be a time", quote(text))),
+            text => Timestamp::parse_rfc3339(text)
+                .map(Some)
+                .ok_or_else(|| format!("{name} {} must be a time", quote(text))),
         }
     }
 
@@ -67,8 +77,14 @@ impl<'a> ConsulRow<'a> {
 
 /// Refuses a row outside the default namespace and partition.
 pub(super) fn check_tenancy(namespace: &str, partition: &str) -> Result<(), String> {
-    match [("namespace", namespace), ("partition", partition)].into_iter().find(|(_, name)| !matches!(*name, "" | "default")) {
-        Some((kind, name)) => Err(format!("it is in the {kind} {}, and Muster has only \"default\"", quote(name))),
+    match [("namespace", namespace), ("partition", partition)]
+        .into_iter()
+        .find(|(_, name)| !matches!(*name, "" | "default"))
+    {
+        Some((kind, name)) => Err(format!(
+            "it is in the {kind} {}, and Muster has only \"default\"",
+            quote(name)
+        )),
         None => Ok(()),
     }
 }
@@ -77,7 +93,11 @@ pub(super) fn check_tenancy(namespace: &str, partition: &str) -> Result<(), Stri
 pub(crate) fn compact(mut object: Value) -> Value {
     if let Some(fields) = object.as_object_mut() {
         fields.retain(|_, value| {
-            !(value.is_null() || *value == "" || *value == 0 || *value == false || value.as_array().is_some_and(Vec::is_empty))
+            !(value.is_null()
+                || *value == ""
+                || *value == 0
+                || *value == false
+                || value.as_array().is_some_and(Vec::is_empty))
         });
     }
     object

@@ -37,17 +37,33 @@ pub struct ImportReport(pub Vec<ImportLine>);
 
 impl ImportReport {
     pub(crate) fn add(&mut self, action: ImportAction, rows: &str, count: usize, reason: &str) {
-        let reason = if self.0.len() >= MAX_LINES && action == ImportAction::Refused { "further reasons" } else { reason };
-        match self.0.iter_mut().find(|line| (line.action, &*line.rows, &*line.reason) == (action, rows, reason)) {
+        let reason = if self.0.len() >= MAX_LINES && action == ImportAction::Refused {
+            "further reasons"
+        } else {
+            reason
+        };
+        match self
+            .0
+            .iter_mut()
+            .find(|line| (line.action, &*line.rows, &*line.reason) == (action, rows, reason))
+        {
             Some(line) => line.count += count as u64,
             None if count == 0 => {}
-            None => self.0.push(ImportLine { action, rows: rows.to_owned(), count: count as u64, reason: reason.to_owned() }),
+            None => self.0.push(ImportLine {
+                action,
+                rows: rows.to_owned(),
+                count: count as u64,
+                reason: reason.to_owned(),
+            }),
         }
     }
 
     /// The lines with `action`, as text.
     pub fn texts(&self, action: ImportAction) -> impl Iterator<Item = String> {
-        self.0.iter().filter(move |line| line.action == action).map(|line| format!("{} ({}): {}", line.rows, line.count, line.reason))
+        self.0
+            .iter()
+            .filter(move |line| line.action == action)
+            .map(|line| format!("{} ({}): {}", line.rows, line.count, line.reason))
     }
 
     /// Fails if any rows are refused.
@@ -55,9 +71,16 @@ impl ImportReport {
     /// # Errors
     /// The first reasons.
     pub fn check(&self) -> Result<(), String> {
-        match self.texts(ImportAction::Refused).take(3).collect::<Vec<_>>().join("; ") {
+        match self
+            .texts(ImportAction::Refused)
+            .take(3)
+            .collect::<Vec<_>>()
+            .join("; ")
+        {
             none if none.is_empty() => Ok(()),
-            why => Err(format!("cannot import Consul's {why}. Nothing was changed; 'muster snapshot inspect' lists every reason")),
+            why => Err(format!(
+                "cannot import Consul's {why}. Nothing was changed; 'muster snapshot inspect' lists every reason"
+            )),
         }
     }
 }

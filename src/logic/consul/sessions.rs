@@ -8,8 +8,17 @@ use crate::state::sessions::{Behavior, ServiceCheck, Session, SessionSpec, Sessi
 use serde_json::{Value, json};
 
 pub(crate) fn read_lock(lock_index: u64, session: &str) -> Result<Option<Box<LockAndTtl>>, String> {
-    let session = (!session.is_empty()).then(|| SessionId::parse(session)).transpose().map_err(|error| error.to_string())?;
-    Ok((lock_index > 0 || session.is_some()).then(|| Box::new(LockAndTtl { lock_index, session, ttl: None })))
+    let session = (!session.is_empty())
+        .then(|| SessionId::parse(session))
+        .transpose()
+        .map_err(|error| error.to_string())?;
+    Ok((lock_index > 0 || session.is_some()).then(|| {
+        Box::new(LockAndTtl {
+            lock_index,
+            session,
+            ttl: None,
+        })
+    }))
 }
 
 pub(crate) fn read_session(row: ConsulRow<'_>) -> Result<Session, String> {
@@ -20,25 +29,45 @@ pub(crate) fn read_session(row: ConsulRow<'_>) -> Result<Session, String> {
         behavior: match row.text("Behavior")? {
             "" | "release" => Behavior::Release,
             "delete" => Behavior::Delete,
-            other => return Err(format!("Behavior {} must be release or delete", quote(other))),
+            other => {
+                return Err(format!(
+                    "Behavior {} must be release or delete",
+                    quote(other)
+                ));
+            }
         },
-        ttl: Some(SessionTtl { text: row.field("TTL")?, length: row.span("TTL")? }).filter(|ttl| !ttl.text.is_empty()),
+        ttl: Some(SessionTtl {
+            text: row.field("TTL")?,
+            length: row.span("TTL")?,
+        })
+        .filter(|ttl| !ttl.text.is_empty()),
         node_checks: row.field("NodeChecks")?,
-        service_checks: row
-            .child("ServiceChecks")
-            .each(|one| Ok(ServiceCheck { id: one.field("ID")?, namespace: one.field("Namespace")? }))?,
+        service_checks: row.child("ServiceChecks").each(|one| {
+            Ok(ServiceCheck {
+                id: one.field("ID")?,
+                namespace: one.field("Namespace")?,
+            })
+        })?,
     };
     let (mut older, known) = (row.field::<Vec<String>>("Checks")?, spec.checks());
     older.retain(|id| !known.contains(id.as_str()));
     spec.node_checks.extend(older);
     let [create_index, modify_index] = row.indexes()?;
-    Ok(Session { id: row.id("ID", SessionId::parse)?, spec, create_index, modify_index })
+    Ok(Session {
+        id: row.id("ID", SessionId::parse)?,
+        spec,
+        create_index,
+        modify_index,
+    })
 }
 
 /// Empty fields stay, because a missing `NodeChecks` or `LockDelay` means the default.
 pub(crate) fn session_json(spec: &SessionSpec) -> Value {
-    let checks: Vec<Value> =
-        spec.service_checks.iter().map(|check| compact(json!({"ID": check.id, "Namespace": check.namespace}))).collect();
+    let checks: Vec<Value> = spec
+        .service_checks
+        .iter()
+        .map(|check| compact(json!({"ID": check.id, "Namespace": check.namespace})))
+        .collect();
     json!({
         "Name": spec.name, "Node": spec.node.as_str(), "LockDelay": nanos(spec.lock_delay),
         "Behavior": if spec.behavior == Behavior::Delete { "delete" } else { "release" },
@@ -55,7 +84,10 @@ pub(crate) fn read_query(row: ConsulRow<'_>) -> Result<Option<PreparedQuery>, St
         return Ok(None);
     }
     let failover = service.child("Failover");
-    let targets = failover.child("Targets").each(|one| one.check_tenancy().and_then(|()| one.field::<String>("Datacenter")))?;
+    let targets = failover.child("Targets").each(|one| {
+        one.check_tenancy()
+            .and_then(|()| one.field::<String>("Datacenter"))
+    })?;
     let mut datacenters: Vec<String> = failover.field("Datacenters")?;
     datacenters.extend(targets.into_iter().filter(|name| !name.is_empty()));
     let spec = QuerySpec {
@@ -82,12 +114,24 @@ pub(crate) fn read_query(row: ConsulRow<'_>) -> Result<Option<PreparedQuery>, St
         dns_ttl: row.child("DNS").field("TTL")?,
     };
     check_template(&spec).map_err(|error| format!("template {}: {error}", quote(&spec.name)))?;
-    Ok(Some(PreparedQuery::imported(row.text("ID")?.to_lowercase(), spec, row.indexes()?)))
+    Ok(Some(PreparedQuery::imported(
+        row.text("ID")?.to_lowercase(),
+        spec,
+        row.indexes()?,
+    )))
 }
 
 pub(crate) fn query_json(spec: &QuerySpec) -> Value {
-    let QuerySpec { name, session, token, template, service, dns_ttl } = spec;
-    let [node_meta, service_meta] = [&service.node_meta, &service.service_meta].map(|pairs| (!pairs.is_empty()).then_some(pairs));
+    let QuerySpec {
+        name,
+        session,
+        token,
+        template,
+        service,
+        dns_ttl,
+    } = spec;
+    let [node_meta, service_meta] = [&service.node_meta, &service.service_meta]
+        .map(|pairs| (!pairs.is_empty()).then_some(pairs));
     json!({
         "Name": name, "Session": session, "Token": token, "DNS": {"TTL": dns_ttl},
         "Template": {"Type": template.kind, "Regexp": template.regexp, "RemoveEmptyTags": template.remove_empty_tags},

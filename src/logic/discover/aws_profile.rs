@@ -19,11 +19,22 @@ pub fn profiles(config: &str, credentials: &str) -> BTreeMap<String, AwsProfile>
             nested = None;
             if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
                 let name = name.trim();
-                section = Some(name.strip_prefix("profile ").unwrap_or(name).trim().trim_matches('"'));
-            } else if let (Some(name), Some((key, value))) = (section, line.split_once(['=', ':'])) {
+                section = Some(
+                    name.strip_prefix("profile ")
+                        .unwrap_or(name)
+                        .trim()
+                        .trim_matches('"'),
+                );
+            } else if let (Some(name), Some((key, value))) = (section, line.split_once(['=', ':']))
+            {
                 match unquoted(value.trim()) {
                     "" => nested = Some(indent),
-                    value => _ = profiles.entry(name.to_owned()).or_default().insert(key.trim().to_ascii_lowercase(), value.to_owned()),
+                    value => {
+                        _ = profiles
+                            .entry(name.to_owned())
+                            .or_default()
+                            .insert(key.trim().to_ascii_lowercase(), value.to_owned())
+                    }
                 }
             }
         }
@@ -33,11 +44,25 @@ pub fn profiles(config: &str, credentials: &str) -> BTreeMap<String, AwsProfile>
 
 /// A comment begins with `#` or `;` at the start of a line or after whitespace.
 fn without_comment(line: &str) -> &str {
-    let starts = |(at, _): &(usize, &str)| line[..*at].chars().next_back().is_none_or(char::is_whitespace);
-    line[..line.match_indices(['#', ';']).find(starts).map_or(line.len(), |(at, _)| at)].trim()
+    let starts = |(at, _): &(usize, &str)| {
+        line[..*at]
+            .chars()
+            .next_back()
+            .is_none_or(char::is_whitespace)
+    };
+    line[..line
+        .match_indices(['#', ';'])
+        .find(starts)
+        .map_or(line.len(), |(at, _)| at)]
+        .trim()
 }
 
 fn unquoted(value: &str) -> &str {
-    let inside = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote).filter(|inner| !inner.contains(quote));
+    let inside = |quote: char| {
+        value
+            .strip_prefix(quote)?
+            .strip_suffix(quote)
+            .filter(|inner| !inner.contains(quote))
+    };
     inside('"').or_else(|| inside('\'')).unwrap_or(value)
 }

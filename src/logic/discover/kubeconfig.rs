@@ -58,32 +58,68 @@ impl KubeAccess {
     pub fn of_files(files: &[(PathBuf, String)]) -> Result<KubeAccess, String> {
         let mut parsed = Vec::new();
         for (path, text) in files {
-            parsed.push((path.parent().unwrap_or(Path::new("")), yaml(text).map_err(|why| format!("{}: {why}", path.display()))?));
+            parsed.push((
+                path.parent().unwrap_or(Path::new("")),
+                yaml(text).map_err(|why| format!("{}: {why}", path.display()))?,
+            ));
         }
         let find = |kind: &str, name: &str| {
-            let found =
-                parsed.iter().find_map(|(dir, file)| Some((*dir, elements(file, &format!("/{kind}s")).find(|item| item["name"] == name)?)));
-            found.map(|(dir, item)| (dir, &item[kind])).ok_or_else(|| format!("there is no {kind} {name:?}"))
+            let found = parsed.iter().find_map(|(dir, file)| {
+                Some((
+                    *dir,
+                    elements(file, &format!("/{kind}s")).find(|item| item["name"] == name)?,
+                ))
+            });
+            found
+                .map(|(dir, item)| (dir, &item[kind]))
+                .ok_or_else(|| format!("there is no {kind} {name:?}"))
         };
-        let current = parsed.iter().find_map(|(_, file)| text(file, "/current-context")).ok_or("current-context is not set")?;
+        let current = parsed
+            .iter()
+            .find_map(|(_, file)| text(file, "/current-context"))
+            .ok_or("current-context is not set")?;
         let (_, context) = find("context", current)?;
         let (dir, cluster) = find("cluster", text(context, "/cluster").unwrap_or_default())?;
-        let (user_dir, user) = text(context, "/user").map_or(Ok((dir, &Value::Null)), |name| find("user", name))?;
-        let unsupported = [(user, "auth-provider"), (user, "as"), (cluster, "proxy-url")];
-        if let Some((_, key)) = unsupported.iter().find(|(block, key)| !block[*key].is_null()) {
-            return Err(format!("{key} is not supported: use a token, a client certificate or exec, and HTTPS_PROXY for a proxy"));
+        let (user_dir, user) =
+            text(context, "/user").map_or(Ok((dir, &Value::Null)), |name| find("user", name))?;
+        let unsupported = [
+            (user, "auth-provider"),
+            (user, "as"),
+            (cluster, "proxy-url"),
+        ];
+        if let Some((_, key)) = unsupported
+            .iter()
+            .find(|(block, key)| !block[*key].is_null())
+        {
+            return Err(format!(
+                "{key} is not supported: use a token, a client certificate or exec, and HTTPS_PROXY for a proxy"
+            ));
         }
-        let identity = match (source(user, "client-certificate", user_dir)?, source(user, "client-key", user_dir)?) {
+        let identity = match (
+            source(user, "client-certificate", user_dir)?,
+            source(user, "client-key", user_dir)?,
+        ) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
             (None, None) => None,
             _ => return Err("client-certificate and client-key must be set together".to_owned()),
         };
         let token_file = text(user, "/tokenFile").map(|path| KubeSource::File(user_dir.join(path)));
-        let basic = |name| format!("Basic {}", STANDARD.encode(format!("{name}:{}", text(user, "/password").unwrap_or_default())));
+        let basic = |name| {
+            format!(
+                "Basic {}",
+                STANDARD.encode(format!(
+                    "{name}:{}",
+                    text(user, "/password").unwrap_or_default()
+                ))
+            )
+        };
         Ok(KubeAccess {
             server: owned(cluster, "/server").ok_or("the cluster has no server")?,
             ca: source(cluster, "certificate-authority", dir)?,
-            is_insecure: matches!(text(cluster, "/insecure-skip-tls-verify"), Some("true" | "True" | "TRUE" | "yes")),
+            is_insecure: matches!(
+                text(cluster, "/insecure-skip-tls-verify"),
+                Some("true" | "True" | "TRUE" | "yes")
+            ),
             server_name: owned(cluster, "/tls-server-name"),
             identity,
             token: token_file.or_else(|| inline(user, "/token")),
@@ -98,7 +134,8 @@ impl KubeAccess {
     /// If there are none.
     pub fn add_plugin_output(&mut self, output: &[u8]) -> Result<(), String> {
         let printed = json(output)?;
-        let identity = inline(&printed, "/status/clientCertificateData").zip(inline(&printed, "/status/clientKeyData"));
+        let identity = inline(&printed, "/status/clientCertificateData")
+            .zip(inline(&printed, "/status/clientKeyData"));
         self.token = inline(&printed, "/status/token");
         if self.token.is_none() && identity.is_none() {
             return Err("status.token is missing".to_owned());
@@ -118,16 +155,35 @@ fn source(block: &Value, key: &str, dir: &Path) -> Result<Option<KubeSource>, St
         return Ok(text(&block[key], "").map(|path| KubeSource::File(dir.join(path))));
     };
     let decoded = STANDARD.decode(encoded.split_whitespace().collect::<String>());
-    decoded.map(|bytes| Some(KubeSource::Inline(bytes))).map_err(|_| format!("{key}-data must be base64"))
+    decoded
+        .map(|bytes| Some(KubeSource::Inline(bytes)))
+        .map_err(|_| format!("{key}-data must be base64"))
 }
 
 fn plugin(exec: &Value, dir: &Path) -> Option<KubePlugin> {
     let command = text(exec, "/command")?;
-    let program = if command.contains('/') { dir.join(command).display().to_string() } else { command.to_owned() };
-    let args = [program].into_iter().chain(elements(exec, "/args").filter_map(|arg| arg.as_str().map(str::to_owned))).collect();
+    let program = if command.contains('/') {
+        dir.join(command).display().to_string()
+    } else {
+        command.to_owned()
+    };
+    let args = [program]
+        .into_iter()
+        .chain(elements(exec, "/args").filter_map(|arg| arg.as_str().map(str::to_owned)))
+        .collect();
     let request = serde_json::json!({"apiVersion": exec["apiVersion"], "kind": "ExecCredential", "spec": {"interactive": false}});
-    let env = elements(exec, "/env").filter_map(|pair| Some((owned(pair, "/name")?, owned(pair, "/value").unwrap_or_default())));
-    Some(KubePlugin { args, env: env.chain([("KUBERNETES_EXEC_INFO".to_owned(), request.to_string())]).collect() })
+    let env = elements(exec, "/env").filter_map(|pair| {
+        Some((
+            owned(pair, "/name")?,
+            owned(pair, "/value").unwrap_or_default(),
+        ))
+    });
+    Some(KubePlugin {
+        args,
+        env: env
+            .chain([("KUBERNETES_EXEC_INFO".to_owned(), request.to_string())])
+            .collect(),
+    })
 }
 
 /// The first document, with every scalar but null as a string.
@@ -136,12 +192,21 @@ fn yaml(text: &str) -> Result<Value, String> {
     // The open collections, each with the key that waits for its value.
     let mut open: Vec<(Value, Option<String>)> = Vec::new();
     loop {
-        let (event, at) = parser.next_token().map_err(|error| format!("invalid YAML in line {}", error.marker().line()))?;
+        let (event, at) = parser
+            .next_token()
+            .map_err(|error| format!("invalid YAML in line {}", error.marker().line()))?;
         let value = match event {
-            Event::Scalar(text, TScalarStyle::Plain, ..) if matches!(text.as_str(), "" | "~" | "null") => Value::Null,
+            Event::Scalar(text, TScalarStyle::Plain, ..)
+                if matches!(text.as_str(), "" | "~" | "null") =>
+            {
+                Value::Null
+            }
             Event::Scalar(text, ..) => Value::String(text),
             Event::SequenceStart(..) | Event::MappingStart(..) if open.len() == MAX_DEPTH => {
-                return Err(format!("line {}: nested deeper than {MAX_DEPTH} levels", at.line()));
+                return Err(format!(
+                    "line {}: nested deeper than {MAX_DEPTH} levels",
+                    at.line()
+                ));
             }
             Event::SequenceStart(..) => {
                 open.push((Value::Array(Vec::new()), None));
@@ -151,12 +216,19 @@ fn yaml(text: &str) -> Result<Value, String> {
                 open.push((Value::Object(Map::new()), None));
                 continue;
             }
-            Event::SequenceEnd | Event::MappingEnd => open.pop().map_or(Value::Null, |(collection, _)| collection),
+            Event::SequenceEnd | Event::MappingEnd => {
+                open.pop().map_or(Value::Null, |(collection, _)| collection)
+            }
             Event::Alias(_) => {
-                return Err(format!("line {}: aliases are not supported; 'kubectl config view --raw' expands them", at.line()));
+                return Err(format!(
+                    "line {}: aliases are not supported; 'kubectl config view --raw' expands them",
+                    at.line()
+                ));
             }
             Event::StreamEnd => return Ok(Value::Null),
-            Event::Nothing | Event::StreamStart | Event::DocumentStart | Event::DocumentEnd => continue,
+            Event::Nothing | Event::StreamStart | Event::DocumentStart | Event::DocumentEnd => {
+                continue;
+            }
         };
         match open.last_mut() {
             Some((Value::Array(items), _)) => items.push(value),

@@ -54,8 +54,16 @@ pub struct CloudList {
 
 impl CloudList {
     /// A list whose pages are JSON objects.
-    fn of_json(first: CloudRequest, cursor: PageCursor, read: impl Fn(&Value) -> CloudPage + Send + Sync + 'static) -> CloudList {
-        CloudList { first, cursor, parse: Box::new(move |body| json(body).map(|page| read(&page))) }
+    fn of_json(
+        first: CloudRequest,
+        cursor: PageCursor,
+        read: impl Fn(&Value) -> CloudPage + Send + Sync + 'static,
+    ) -> CloudList {
+        CloudList {
+            first,
+            cursor,
+            parse: Box::new(move |body| json(body).map(|page| read(&page))),
+        }
     }
 
     /// The request for the first page, or for the one at `cursor`.
@@ -64,11 +72,17 @@ impl CloudList {
     /// A link to another host, which must not get the credentials.
     pub fn request(&self, cursor: Option<&str>) -> Result<CloudRequest, String> {
         let mut request = self.first.clone();
-        let Some(cursor) = cursor else { return Ok(request) };
+        let Some(cursor) = cursor else {
+            return Ok(request);
+        };
         match (self.cursor, &mut request.body) {
-            (PageCursor::Body(name), RequestBody::Form(fields)) => fields.push((name, cursor.to_owned())),
+            (PageCursor::Body(name), RequestBody::Form(fields)) => {
+                fields.push((name, cursor.to_owned()))
+            }
             (PageCursor::Body(name), RequestBody::Json(object)) => object[name] = cursor.into(),
-            (PageCursor::Query(name) | PageCursor::Body(name), _) => return Ok(request.query(name, Some(cursor))),
+            (PageCursor::Query(name) | PageCursor::Body(name), _) => {
+                return Ok(request.query(name, Some(cursor)));
+            }
             (PageCursor::Link, _) => {
                 request.url = cursor.to_owned();
                 if request.origin() != self.first.origin() {
@@ -96,7 +110,11 @@ pub fn json(body: &[u8]) -> Result<Value, String> {
     match serde_json::from_slice(body) {
         Ok(object @ Value::Object(_)) => Ok(object),
         Ok(_) => Err("expected a JSON object".to_owned()),
-        Err(error) => Err(format!("invalid JSON at line {}, column {}", error.line(), error.column())),
+        Err(error) => Err(format!(
+            "invalid JSON at line {}, column {}",
+            error.line(),
+            error.column()
+        )),
     }
 }
 
@@ -110,7 +128,10 @@ pub fn required(object: &Value, pointer: &str) -> Result<String, String> {
 
 /// The string at a JSON pointer, unless it is empty.
 fn text<'a>(value: &'a Value, pointer: &str) -> Option<&'a str> {
-    value.pointer(pointer)?.as_str().filter(|text| !text.is_empty())
+    value
+        .pointer(pointer)?
+        .as_str()
+        .filter(|text| !text.is_empty())
 }
 
 fn owned(value: &Value, pointer: &str) -> Option<String> {
@@ -119,5 +140,9 @@ fn owned(value: &Value, pointer: &str) -> Option<String> {
 
 /// The elements of the array at a JSON pointer. APIs omit empty arrays.
 fn elements<'a>(value: &'a Value, pointer: &str) -> std::slice::Iter<'a, Value> {
-    value.pointer(pointer).and_then(Value::as_array).map_or(&[][..], Vec::as_slice).iter()
+    value
+        .pointer(pointer)
+        .and_then(Value::as_array)
+        .map_or(&[][..], Vec::as_slice)
+        .iter()
 }

@@ -56,12 +56,20 @@ impl Concern {
 
     /// Whether an agent with this name, tags and services matches.
     pub fn takes(&self, node: &str, tags: &Tags, view: &LocalView) -> bool {
-        let tagged = |tags: &[String]| self.tag.as_ref().is_none_or(|tag| tags.iter().any(|one| tag.is_match(one)));
+        let tagged = |tags: &[String]| {
+            self.tag
+                .as_ref()
+                .is_none_or(|tag| tags.iter().any(|one| tag.is_match(one)))
+        };
         let served = |service: &Regex| {
             let found = view.services.values().map(|service| &service.spec);
-            found.into_iter().any(|spec| service.is_match(&spec.name) && tagged(&spec.tags))
+            found
+                .into_iter()
+                .any(|spec| service.is_match(&spec.name) && tagged(&spec.tags))
         };
-        self.node.as_ref().is_none_or(|expression| expression.is_match(node))
+        self.node
+            .as_ref()
+            .is_none_or(|expression| expression.is_match(node))
             && self.service.as_ref().is_none_or(served)
             && self.member_tags.matches(&MemberTags::among(tags.as_map()))
     }
@@ -74,7 +82,13 @@ fn expression(which: &'static str, text: &str) -> Result<Option<Regex>, ScopeErr
     let built = RegexBuilder::new(text).size_limit(MAX_REGEX_BYTES).build();
     let expression = built.map_err(|error| {
         // The last line is the message; the earlier ones only mark the position.
-        let why = error.to_string().lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned();
+        let why = error
+            .to_string()
+            .lines()
+            .last()
+            .unwrap_or_default()
+            .trim_start_matches("error: ")
+            .to_owned();
         ScopeError::Expression { which, why }
     })?;
     Ok(Some(expression))
@@ -89,21 +103,37 @@ mod tests {
     use std::sync::Arc;
 
     fn scope(node: &str, service: &str, tag: &str) -> Scope {
-        Scope { node: node.to_owned(), service: service.to_owned(), tag: tag.to_owned() }
+        Scope {
+            node: node.to_owned(),
+            service: service.to_owned(),
+            tag: tag.to_owned(),
+        }
     }
 
     fn view() -> LocalView {
         let mut view = LocalView::default();
         for (id, tags) in [("web", &["v1", "eu"][..]), ("db", &["primary"][..])] {
             let tags = tags.iter().map(|tag| (*tag).to_owned()).collect();
-            let spec = ServiceSpec { tags, ..ServiceSpec::new(id, id) };
-            view.services.insert(id.into(), Arc::new(LocalService { spec, origin: RegistrationOrigin::Api, token: String::new() }));
+            let spec = ServiceSpec {
+                tags,
+                ..ServiceSpec::new(id, id)
+            };
+            view.services.insert(
+                id.into(),
+                Arc::new(LocalService {
+                    spec,
+                    origin: RegistrationOrigin::Api,
+                    token: String::new(),
+                }),
+            );
         }
         view
     }
 
     fn takes(node: &str, service: &str, tag: &str) -> bool {
-        Concern::of(&scope(node, service, tag)).unwrap().takes("web-17", &Tags::default(), &view())
+        Concern::of(&scope(node, service, tag))
+            .unwrap()
+            .takes("web-17", &Tags::default(), &view())
     }
 
     #[test]
@@ -121,21 +151,45 @@ mod tests {
     #[test]
     fn member_tags_narrow_a_scope_and_older_agents_are_never_in_it() {
         let tags = Tags::parse([("tag.role".to_owned(), "web".to_owned())].into()).unwrap();
-        for (node, filter, taken) in [("", "role=web", true), ("17", "role=web", true), ("18", "role=web", false), ("|", "role=db", false)]
-        {
+        for (node, filter, taken) in [
+            ("", "role=web", true),
+            ("17", "role=web", true),
+            ("18", "role=web", false),
+            ("|", "role=db", false),
+        ] {
             let scope = scope(node, "", "").with_member_tags(&[filter]);
-            assert_eq!(Concern::of(&scope).unwrap().takes("web-17", &tags, &view()), taken, "{scope:?}");
-            assert!(super::expression("node", &scope.node).is_err(), "this is how older agents read it");
+            assert_eq!(
+                Concern::of(&scope).unwrap().takes("web-17", &tags, &view()),
+                taken,
+                "{scope:?}"
+            );
+            assert!(
+                super::expression("node", &scope.node).is_err(),
+                "this is how older agents read it"
+            );
         }
     }
 
     #[test]
     fn what_is_no_scope_is_refused() {
-        assert_eq!(Concern::of(&scope("", "", "v1")).unwrap_err(), ScopeError::TagAlone);
-        for (bad, which) in [(scope("(", "", ""), "node"), (scope("", "(", ""), "service"), (scope("", "x", "["), "tag")] {
+        assert_eq!(
+            Concern::of(&scope("", "", "v1")).unwrap_err(),
+            ScopeError::TagAlone
+        );
+        for (bad, which) in [
+            (scope("(", "", ""), "node"),
+            (scope("", "(", ""), "service"),
+            (scope("", "x", "["), "tag"),
+        ] {
             let text = Concern::of(&bad).unwrap_err().to_string();
-            assert!(text.starts_with(&format!("Invalid {which} filter: ")), "{text}");
+            assert!(
+                text.starts_with(&format!("Invalid {which} filter: ")),
+                "{text}"
+            );
         }
-        assert!(Concern::of(&scope("(a{1000}){1000}", "", "")).is_err(), "and nothing large is built");
+        assert!(
+            Concern::of(&scope("(a{1000}){1000}", "", "")).is_err(),
+            "and nothing large is built"
+        );
     }
 }

@@ -27,19 +27,35 @@ impl EventRing {
     /// The events whose names are visible.
     #[must_use]
     pub fn visible(&self, is_visible: impl Fn(&str) -> bool) -> EventRing {
-        EventRing { events: self.events.iter().filter(|event| is_visible(&event.name)).cloned().collect() }
+        EventRing {
+            events: self
+                .events
+                .iter()
+                .filter(|event| is_visible(&event.name))
+                .cloned()
+                .collect(),
+        }
     }
 
     /// The events with this name, or all events; oldest first.
     pub fn of<'a>(&'a self, name: Option<&'a str>) -> impl Iterator<Item = &'a Arc<UserEvent>> {
-        self.events.iter().filter(move |event| name.is_none_or(|name| event.name == name))
+        self.events
+            .iter()
+            .filter(move |event| name.is_none_or(|name| event.name == name))
     }
 
     /// Like `of`, but only after the event with ID `last`. If that is no longer buffered, returns all.
-    pub fn after<'a>(&'a self, last: Option<u128>, name: Option<&'a str>) -> impl Iterator<Item = &'a Arc<UserEvent>> {
+    pub fn after<'a>(
+        &'a self,
+        last: Option<u128>,
+        name: Option<&'a str>,
+    ) -> impl Iterator<Item = &'a Arc<UserEvent>> {
         let known = last.and_then(|last| self.events.iter().rposition(|event| event.id == last));
         let reported = known.map_or(0, |at| at + 1);
-        self.events.iter().skip(reported).filter(move |event| name.is_none_or(|name| event.name == name))
+        self.events
+            .iter()
+            .skip(reported)
+            .filter(move |event| name.is_none_or(|name| event.name == name))
     }
 
     /// The `X-Consul-Index` of these events: [`index_of`] the newest, or 1 if there is none. It is not monotonic, so a
@@ -70,7 +86,15 @@ mod tests {
     use proptest::prelude::*;
 
     fn event(id: u128, name: &str) -> std::sync::Arc<UserEvent> {
-        UserEvent { id, at: 1, name: name.to_owned(), payload: Default::default(), scope: Scope::default(), after: Vec::new() }.into()
+        UserEvent {
+            id,
+            at: 1,
+            name: name.to_owned(),
+            payload: Default::default(),
+            scope: Scope::default(),
+            after: Vec::new(),
+        }
+        .into()
     }
 
     #[test]
@@ -78,26 +102,53 @@ mod tests {
         let mut ring = EventRing::default();
         assert_eq!(ring.index(None), 1);
         for n in 0..REMEMBERED as u128 + 10 {
-            ring.push(event((n << 64) | 0xff, if n % 2 == 0 { "even" } else { "odd" }));
+            ring.push(event(
+                (n << 64) | 0xff,
+                if n % 2 == 0 { "even" } else { "odd" },
+            ));
         }
         assert_eq!(ring.of(None).count(), REMEMBERED);
-        assert_eq!(ring.of(None).next().map(|event| event.id >> 64), Some(10), "oldest first");
+        assert_eq!(
+            ring.of(None).next().map(|event| event.id >> 64),
+            Some(10),
+            "oldest first"
+        );
         assert_eq!(ring.index(Some("even")), 264 ^ 0xff);
-        assert_eq!((ring.index(None), ring.index(Some("other"))), (265 ^ 0xff, 1));
+        assert_eq!(
+            (ring.index(None), ring.index(Some("other"))),
+            (265 ^ 0xff, 1)
+        );
     }
 
     #[test]
     fn what_came_after_an_event_is_found_or_all_if_it_is_forgotten() {
         let mut ring = EventRing::default();
         (1..=4).for_each(|id| ring.push(event(id, if id == 3 { "other" } else { "e" })));
-        let after = |last: Option<u128>, name: Option<&str>| ring.after(last, name).map(|event| event.id).collect::<Vec<_>>();
-        assert_eq!((after(Some(2), None), after(Some(2), Some("e"))), (vec![3, 4], vec![4]));
-        assert_eq!((after(None, Some("e")), after(Some(99), None), after(Some(4), None)), (vec![1, 2, 4], vec![1, 2, 3, 4], vec![]));
+        let after = |last: Option<u128>, name: Option<&str>| {
+            ring.after(last, name)
+                .map(|event| event.id)
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(
+            (after(Some(2), None), after(Some(2), Some("e"))),
+            (vec![3, 4], vec![4])
+        );
+        assert_eq!(
+            (
+                after(None, Some("e")),
+                after(Some(99), None),
+                after(Some(4), None)
+            ),
+            (vec![1, 2, 4], vec![1, 2, 3, 4], vec![])
+        );
     }
 
     #[test]
     fn an_index_is_the_halves_of_the_id_laid_over_one_another() {
-        assert_eq!(index_of(0xb5fa_5ba0_94bb_4ee8_b3d3_7e4a_4ab2_c411), 0xb5fa_5ba0_94bb_4ee8 ^ 0xb3d3_7e4a_4ab2_c411);
+        assert_eq!(
+            index_of(0xb5fa_5ba0_94bb_4ee8_b3d3_7e4a_4ab2_c411),
+            0xb5fa_5ba0_94bb_4ee8 ^ 0xb3d3_7e4a_4ab2_c411
+        );
     }
 
     proptest! {

@@ -30,7 +30,11 @@ pub(super) struct RunningClock {
 
 impl RunningClock {
     pub(super) fn new(now: Instant) -> RunningClock {
-        RunningClock { seen: now, time: Duration::ZERO, settled: now }
+        RunningClock {
+            seen: now,
+            time: Duration::ZERO,
+            settled: now,
+        }
     }
 
     /// Advances to `now`. A late tick counts only up to when it was due. While no timer runs, none is due.

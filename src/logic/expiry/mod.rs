@@ -173,24 +173,37 @@ impl ExpiryTimers {
     }
 
     /// Applies `snapshot`, then returns the minimum time left on `timer`. `None` if there is no such timer.
-    pub fn time_left(&mut self, now: Instant, snapshot: TimerSnapshot, timer: &Timer) -> Option<Duration> {
+    pub fn time_left(
+        &mut self,
+        now: Instant,
+        snapshot: TimerSnapshot,
+        timer: &Timer,
+    ) -> Option<Duration> {
         self.tick(now);
         self.see(snapshot);
         if self.doomed.contains(timer) {
             return Some(Duration::ZERO);
         }
-        self.running.get(timer).map(|running| self.clock.when(running.due).since(now))
+        self.running
+            .get(timer)
+            .map(|running| self.clock.when(running.due).since(now))
     }
 
     fn tick(&mut self, now: Instant) {
-        let looks = if self.running.is_empty() { ClockWatch::None } else { ClockWatch::Due };
+        let looks = if self.running.is_empty() {
+            ClockWatch::None
+        } else {
+            ClockWatch::Due
+        };
         self.clock.tick(now, looks);
     }
 
     /// How long a timer runs.
     fn length(&self, timer: &Timer, span: Span) -> Duration {
         match timer {
-            Timer::Session(_) if is_planted("early-ttl") => span.length * self.rules.session_permille / 1_111,
+            Timer::Session(_) if is_planted("early-ttl") => {
+                span.length * self.rules.session_permille / 1_111
+            }
             Timer::Session(_) => span.length.saturating_mul(self.rules.session_permille) / 1_000,
             Timer::Key(_) | Timer::LockDelay(_) => span.length,
         }
@@ -200,7 +213,9 @@ impl ExpiryTimers {
         if self.doomed.contains(timer) {
             return Renewal::Undecided;
         }
-        let Some(running) = self.running.get(timer) else { return Renewal::NoTimer };
+        let Some(running) = self.running.get(timer) else {
+            return Renewal::NoTimer;
+        };
         let due = self.clock.time() + self.length(timer, running.span);
         if let Some(running) = self.running.get_mut(timer) {
             // The later deadline is requeued lazily, when the old one comes up.
@@ -225,11 +240,23 @@ impl ExpiryTimers {
         }
         for change in old.rows.diff(&rows) {
             match change {
-                DiffItem::Add(Timer::Session(_), _) if is_planted("unarmed-ttls") && old.as_of == 0 => {}
-                DiffItem::Add(timer @ Timer::LockDelay(_), span) if is_planted("forgotten-lock-delay") && old.as_of == 0 => {
-                    self.set(timer, Span { length: Duration::ZERO, ..*span });
+                DiffItem::Add(Timer::Session(_), _)
+                    if is_planted("unarmed-ttls") && old.as_of == 0 => {}
+                DiffItem::Add(timer @ Timer::LockDelay(_), span)
+                    if is_planted("forgotten-lock-delay") && old.as_of == 0 =>
+                {
+                    self.set(
+                        timer,
+                        Span {
+                            length: Duration::ZERO,
+                            ..*span
+                        },
+                    );
                 }
-                DiffItem::Add(timer, span) | DiffItem::Update { new: (timer, span), .. } => self.set(timer, *span),
+                DiffItem::Add(timer, span)
+                | DiffItem::Update {
+                    new: (timer, span), ..
+                } => self.set(timer, *span),
                 DiffItem::Remove(timer, _) => self.drop(timer),
             }
         }
@@ -239,7 +266,14 @@ impl ExpiryTimers {
         self.drop(timer);
         let due = self.clock.time() + self.length(timer, span);
         self.queue.insert((due, timer.clone()));
-        self.running.insert(timer.clone(), RunningTimer { span, due, queued: due });
+        self.running.insert(
+            timer.clone(),
+            RunningTimer {
+                span,
+                due,
+                queued: due,
+            },
+        );
     }
 
     fn drop(&mut self, timer: &Timer) {
@@ -252,7 +286,12 @@ impl ExpiryTimers {
     /// The first timer that is due. Timers renewed since they were queued are requeued on the way.
     fn first_due(&mut self) -> Option<Timer> {
         let time = self.clock.time();
-        while let Some((queued, timer)) = self.queue.first().cloned().filter(|(queued, _)| *queued <= time) {
+        while let Some((queued, timer)) = self
+            .queue
+            .first()
+            .cloned()
+            .filter(|(queued, _)| *queued <= time)
+        {
             let running = self.running.get_mut(&timer).expect("what is queued runs");
             if running.due <= time {
                 return Some(timer);
@@ -285,14 +324,30 @@ impl ExpiryTimers {
 
     /// Returns a batch to the queue. Its timers are still due, but renewable again.
     fn spare(&mut self, batch: Vec<Expiry>) {
-        for Expiry { timer, since: measured } in batch {
-            let stands = self.snapshot.rows.get(&timer).copied().filter(|span| since(*span, self.snapshot.restored_at) == measured);
+        for Expiry {
+            timer,
+            since: measured,
+        } in batch
+        {
+            let stands = self
+                .snapshot
+                .rows
+                .get(&timer)
+                .copied()
+                .filter(|span| since(*span, self.snapshot.restored_at) == measured);
             if self.doomed.remove(&timer)
                 && let Some(span) = stands
             {
                 let due = self.clock.time();
                 self.queue.insert((due, timer.clone()));
-                self.running.insert(timer, RunningTimer { span, due, queued: due });
+                self.running.insert(
+                    timer,
+                    RunningTimer {
+                        span,
+                        due,
+                        queued: due,
+                    },
+                );
             }
         }
     }
@@ -314,7 +369,9 @@ impl ExpiryTimers {
     }
 
     fn decided(&mut self, now: Instant, fate: ProposalResult) {
-        let ExpiryPhase::Deciding(batch) = &mut self.phase else { return };
+        let ExpiryPhase::Deciding(batch) = &mut self.phase else {
+            return;
+        };
         let batch = std::mem::take(batch);
         match fate {
             ProposalResult::Committed => {
@@ -350,7 +407,10 @@ impl ExpiryTimers {
                 self.output = Some(ExpiryOutput::Expire(batch.clone()));
                 self.phase = ExpiryPhase::Deciding(batch);
             }
-            ExpiryPhase::Idle(_) | ExpiryPhase::Repeating(..) | ExpiryPhase::Proving | ExpiryPhase::Deciding(_) => {}
+            ExpiryPhase::Idle(_)
+            | ExpiryPhase::Repeating(..)
+            | ExpiryPhase::Proving
+            | ExpiryPhase::Deciding(_) => {}
         }
     }
 }
@@ -360,7 +420,10 @@ impl Machine for ExpiryTimers {
     type Output = ExpiryOutput;
 
     fn handle(&mut self, now: Instant, input: ExpiryInput) {
-        assert!(self.output.is_none(), "outputs are drained before the next input");
+        assert!(
+            self.output.is_none(),
+            "outputs are drained before the next input"
+        );
         self.tick(now);
         match input {
             ExpiryInput::Timers(snapshot) => self.see(snapshot),
@@ -372,7 +435,10 @@ impl Machine for ExpiryTimers {
     }
 
     fn handle_timeout(&mut self, now: Instant) {
-        assert!(self.output.is_none(), "outputs are drained before the next input");
+        assert!(
+            self.output.is_none(),
+            "outputs are drained before the next input"
+        );
         if self.poll_timeout().is_none_or(|deadline| deadline.at > now) {
             return;
         }
@@ -385,29 +451,53 @@ impl Machine for ExpiryTimers {
     }
 
     fn poll_timeout(&self) -> Option<Deadline> {
-        let beat = (!self.running.is_empty()).then(|| Deadline { at: self.clock.next_beat(), reason: "beat" });
+        let beat = (!self.running.is_empty()).then(|| Deadline {
+            at: self.clock.next_beat(),
+            reason: "beat",
+        });
         let own = match &self.phase {
-            ExpiryPhase::Idle(from) => {
-                self.queue.first().map(|(due, _)| Deadline { at: self.clock.when(*due).max(*from), reason: "expiry" })
-            }
-            ExpiryPhase::Repeating(from, _) => Some(Deadline { at: *from, reason: "repetition" }),
+            ExpiryPhase::Idle(from) => self.queue.first().map(|(due, _)| Deadline {
+                at: self.clock.when(*due).max(*from),
+                reason: "expiry",
+            }),
+            ExpiryPhase::Repeating(from, _) => Some(Deadline {
+                at: *from,
+                reason: "repetition",
+            }),
             ExpiryPhase::Proving | ExpiryPhase::Deciding(_) => None,
         };
-        [own, beat].into_iter().flatten().min_by_key(|deadline| deadline.at)
+        [own, beat]
+            .into_iter()
+            .flatten()
+            .min_by_key(|deadline| deadline.at)
     }
 
     fn check_invariants(&self) {
-        assert_eq!(self.queue.len(), self.running.len(), "everything that runs is queued once");
+        assert_eq!(
+            self.queue.len(),
+            self.running.len(),
+            "everything that runs is queued once"
+        );
         for (timer, running) in &self.running {
-            assert!(self.queue.contains(&(running.queued, timer.clone())), "{timer:?} is queued where it says");
+            assert!(
+                self.queue.contains(&(running.queued, timer.clone())),
+                "{timer:?} is queued where it says"
+            );
             assert!(running.queued <= running.due, "{timer:?} is polled in time");
-            assert_eq!(self.snapshot.rows.get(timer), Some(&running.span), "{timer:?} is one of the state's");
+            assert_eq!(
+                self.snapshot.rows.get(timer),
+                Some(&running.span),
+                "{timer:?} is one of the state's"
+            );
             assert!(!self.doomed.contains(timer), "{timer:?} runs or is doomed");
         }
         let taken = match &self.phase {
             ExpiryPhase::Idle(_) | ExpiryPhase::Proving => 0,
             ExpiryPhase::Deciding(batch) | ExpiryPhase::Repeating(_, batch) => batch.len(),
         };
-        assert!(self.doomed.len() <= taken && taken <= MAX_BATCH_SIZE, "only a batch whose fate is unknown is doomed");
+        assert!(
+            self.doomed.len() <= taken && taken <= MAX_BATCH_SIZE,
+            "only a batch whose fate is unknown is doomed"
+        );
     }
 }

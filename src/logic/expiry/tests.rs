@@ -1,4 +1,7 @@
-use super::{ExpiryInput, ExpiryOutput, ExpiryTimers, LeaderProof, Lifetimes, ProposalResult, Renewal, TimerRows, TimerSnapshot};
+use super::{
+    ExpiryInput, ExpiryOutput, ExpiryTimers, LeaderProof, Lifetimes, ProposalResult, Renewal,
+    TimerRows, TimerSnapshot,
+};
 use crate::model::{Instant, Key, Machine, SessionId};
 use crate::state::timers::{Expiry, Span, Timer};
 use std::time::Duration;
@@ -28,7 +31,12 @@ impl World {
     fn new() -> World {
         let now = Instant::ZERO + Duration::from_secs(100);
         World {
-            timers: ExpiryTimers::new(Lifetimes { session_permille: 2_000 }, now),
+            timers: ExpiryTimers::new(
+                Lifetimes {
+                    session_permille: 2_000,
+                },
+                now,
+            ),
             rows: TimerRows::new(),
             as_of: 0,
             restored_at: 0,
@@ -38,7 +46,13 @@ impl World {
 
     fn set(&mut self, timer: Timer, length: Duration) {
         self.as_of += 1;
-        self.rows.insert(timer, Span { length, since: self.as_of });
+        self.rows.insert(
+            timer,
+            Span {
+                length,
+                since: self.as_of,
+            },
+        );
         self.tell();
     }
 
@@ -53,7 +67,11 @@ impl World {
     }
 
     fn snapshot(&self) -> TimerSnapshot {
-        TimerSnapshot { as_of: self.as_of, rows: self.rows.clone(), restored_at: self.restored_at }
+        TimerSnapshot {
+            as_of: self.as_of,
+            rows: self.rows.clone(),
+            restored_at: self.restored_at,
+        }
     }
 
     /// Simulates a snapshot restore.
@@ -81,7 +99,11 @@ impl World {
             if let Some(output) = self.timers.poll_output() {
                 return Some(output);
             }
-            match self.timers.poll_timeout().filter(|deadline| deadline.at <= until) {
+            match self
+                .timers
+                .poll_timeout()
+                .filter(|deadline| deadline.at <= until)
+            {
                 Some(deadline) => self.now = self.now.max(deadline.at),
                 None => {
                     self.now = until;
@@ -115,7 +137,10 @@ fn a_session_ends_at_twice_its_ttl_a_key_and_a_lock_delay_at_once() {
     world.set(session(1), millis(10_000));
     assert_eq!(world.pass(millis(19_999)), None);
     assert_eq!(world.expire(millis(1)), [expiry(session(1), 1)]);
-    for timer in [Timer::Key(Key::from("k")), Timer::LockDelay(SessionId::from_u128(1))] {
+    for timer in [
+        Timer::Key(Key::from("k")),
+        Timer::LockDelay(SessionId::from_u128(1)),
+    ] {
         let mut world = World::new();
         world.set(timer.clone(), millis(1_000));
         assert_eq!(world.pass(millis(999)), None);
@@ -133,7 +158,11 @@ fn what_is_renewed_begins_again_also_while_a_proof_is_under_way() {
     assert_eq!(world.pass(millis(5_000)), Some(ExpiryOutput::Prove));
     assert_eq!(world.renew(&session(2)), Renewal::Renewed);
     world.input(ExpiryInput::Proof(LeaderProof::Leads));
-    assert_eq!(world.timers.poll_output(), None, "renewals go before expiries");
+    assert_eq!(
+        world.timers.poll_output(),
+        None,
+        "renewals go before expiries"
+    );
     assert_eq!(world.pass(millis(14_999)), None);
     assert_eq!(world.expire(millis(1)), [expiry(session(1), 1)]);
 }
@@ -164,8 +193,15 @@ fn nobody_is_told_of_a_renewal_while_the_end_is_undecided() {
     world.expire(millis(20_000));
     assert_eq!(world.renew(&session(1)), Renewal::Undecided);
     world.input(ExpiryInput::Proposed(ProposalResult::Unknown));
-    assert_eq!(world.renew(&session(1)), Renewal::Undecided, "it may be in the log");
-    assert_eq!(world.pass(millis(100)), Some(ExpiryOutput::Expire(vec![expiry(session(1), 1)])));
+    assert_eq!(
+        world.renew(&session(1)),
+        Renewal::Undecided,
+        "it may be in the log"
+    );
+    assert_eq!(
+        world.pass(millis(100)),
+        Some(ExpiryOutput::Expire(vec![expiry(session(1), 1)]))
+    );
     world.remove(&session(1));
     world.input(ExpiryInput::Proposed(ProposalResult::Committed));
     assert_eq!(world.renew(&session(1)), Renewal::NoTimer);
@@ -235,7 +271,11 @@ fn what_is_left_of_a_timer_is_told_and_nothing_of_one_that_is_about_to_end() {
     assert_eq!(world.pass(millis(950)), None);
     assert_eq!(left(&mut world), Some(millis(50)));
     world.freeze(Duration::from_secs(60));
-    assert_eq!(left(&mut world), Some(millis(1_000)), "after an outage clients are heard first");
+    assert_eq!(
+        left(&mut world),
+        Some(millis(1_000)),
+        "after an outage clients are heard first"
+    );
     assert_eq!(world.expire(millis(1_000)), [expiry(delay.clone(), 1)]);
     assert_eq!(left(&mut world), Some(Duration::ZERO));
     world.remove(&delay);
@@ -276,9 +316,17 @@ fn after_a_restore_everything_begins_again_also_what_was_there_before() {
     assert_eq!(world.pass(millis(14_000)), None);
     world.set(session(3), millis(10_000));
     world.restore(saved);
-    assert_eq!(world.renew(&session(3)), Renewal::NoTimer, "it came later than what was restored");
+    assert_eq!(
+        world.renew(&session(3)),
+        Renewal::NoTimer,
+        "it came later than what was restored"
+    );
     assert_eq!(world.pass(millis(14_999)), None);
-    assert_eq!(world.expire(millis(1)), [expiry(Timer::LockDelay(SessionId::from_u128(2)), 4)], "named by the restore");
+    assert_eq!(
+        world.expire(millis(1)),
+        [expiry(Timer::LockDelay(SessionId::from_u128(2)), 4)],
+        "named by the restore"
+    );
     world.remove(&Timer::LockDelay(SessionId::from_u128(2)));
     world.input(ExpiryInput::Proposed(ProposalResult::Committed));
     assert_eq!(world.pass(millis(4_999)), None);
@@ -287,16 +335,28 @@ fn after_a_restore_everything_begins_again_also_what_was_there_before() {
 
 #[test]
 fn what_was_to_end_when_it_was_restored_lives_and_can_be_renewed() {
-    for fate in [ProposalResult::Committed, ProposalResult::Refused, ProposalResult::Unknown] {
+    for fate in [
+        ProposalResult::Committed,
+        ProposalResult::Refused,
+        ProposalResult::Unknown,
+    ] {
         let mut world = World::new();
         world.set(session(1), millis(10_000));
         let saved = world.rows.clone();
         assert_eq!(world.expire(millis(20_000)), [expiry(session(1), 1)]);
         world.restore(saved);
-        assert_eq!(world.renew(&session(1)), Renewal::Renewed, "the decision was about another");
+        assert_eq!(
+            world.renew(&session(1)),
+            Renewal::Renewed,
+            "the decision was about another"
+        );
         world.input(ExpiryInput::Proposed(fate));
         if fate == ProposalResult::Unknown {
-            assert_eq!(world.pass(millis(100)), Some(ExpiryOutput::Expire(vec![expiry(session(1), 1)])), "it may be in the log");
+            assert_eq!(
+                world.pass(millis(100)),
+                Some(ExpiryOutput::Expire(vec![expiry(session(1), 1)])),
+                "it may be in the log"
+            );
             world.input(ExpiryInput::Proposed(ProposalResult::Committed));
         }
         assert_eq!(world.pass(millis(19_899)), None);

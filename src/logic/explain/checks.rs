@@ -14,29 +14,66 @@ impl Inquiry {
     }
 
     /// Adds the finding "`subject` is hidden: cause" for a check that has not passed since `began`.
-    pub(super) fn blame(&mut self, check: &Check, subject: &str, began: Option<Timestamp>) -> &mut Finding {
+    pub(super) fn blame(
+        &mut self,
+        check: &Check,
+        subject: &str,
+        began: Option<Timestamp>,
+    ) -> &mut Finding {
         let (node, when) = (check.node().as_str(), since(began, self.now));
         let (code, cause, next_step) = match check.id() {
-            SERF_HEALTH => ("node-dead", format!("node {node} is dead or unreachable{when}"), revive(node)),
+            SERF_HEALTH => (
+                "node-dead",
+                format!("node {node} is dead or unreachable{when}"),
+                revive(node),
+            ),
             NODE_MAINTENANCE => (
                 "node-maintenance",
-                format!("node {node} is in maintenance{}{when}", excerpt(check.notes())),
+                format!(
+                    "node {node} is in maintenance{}{when}",
+                    excerpt(check.notes())
+                ),
                 format!("When the work is done, run 'muster maint -disable' on {node}."),
             ),
             id if id.starts_with(CATALOG_MAINTENANCE) => {
-                let (code, what) = if id == CATALOG_MAINTENANCE { ("node-maintenance", node) } else { ("service-maintenance", "it") };
-                let next_step = format!("When the work is done, end it in the web UI, or deregister the check {id} from the catalog.");
-                (code, format!("{what} is in maintenance{}{when}", excerpt(check.notes())), next_step)
+                let (code, what) = if id == CATALOG_MAINTENANCE {
+                    ("node-maintenance", node)
+                } else {
+                    ("service-maintenance", "it")
+                };
+                let next_step = format!(
+                    "When the work is done, end it in the web UI, or deregister the check {id} from the catalog."
+                );
+                (
+                    code,
+                    format!("{what} is in maintenance{}{when}", excerpt(check.notes())),
+                    next_step,
+                )
             }
             id if is_maintenance(id) => (
                 "service-maintenance",
                 format!("it is in maintenance{}{when}", excerpt(check.notes())),
-                format!("When the work is done, run 'muster maint -disable -service={}' on {node}.", argument(check.service_id())),
+                format!(
+                    "When the work is done, run 'muster maint -disable -service={}' on {node}.",
+                    argument(check.service_id())
+                ),
             ),
             id => {
-                let owner = if check.service_id().is_empty() { "the node's" } else { "its" };
+                let owner = if check.service_id().is_empty() {
+                    "the node's"
+                } else {
+                    "its"
+                };
                 let (code, state, next_step) = failure(check);
-                (code, format!("{owner} {}check {id} {state}{when}{}", kind(check), excerpt(check.output())), next_step)
+                (
+                    code,
+                    format!(
+                        "{owner} {}check {id} {state}{when}{}",
+                        kind(check),
+                        excerpt(check.output())
+                    ),
+                    next_step,
+                )
             }
         };
         let effect = match (check.status().is_critical(), self.only_passing) {
@@ -44,25 +81,59 @@ impl Inquiry {
             (false, true) => "is hidden by dns_config.only_passing",
             (false, false) => "is in DNS, but not in ?passing queries",
         };
-        let severity = if HealthGrade::of(check) == HealthGrade::Critical { Severity::Critical } else { Severity::Warning };
-        self.add(severity, code, format!("{subject} {effect}: {cause}.")).about(node, check.service_id()).began(began).advise(next_step)
+        let severity = if HealthGrade::of(check) == HealthGrade::Critical {
+            Severity::Critical
+        } else {
+            Severity::Warning
+        };
+        self.add(severity, code, format!("{subject} {effect}: {cause}."))
+            .about(node, check.service_id())
+            .began(began)
+            .advise(next_step)
     }
 }
 
 pub(super) fn revive(node: &str) -> String {
-    format!("Start the agent on {node}, or check its gossip port. If it is gone for good, run 'muster force-leave {}'.", argument(node))
+    format!(
+        "Start the agent on {node}, or check its gossip port. If it is gone for good, run 'muster force-leave {}'.",
+        argument(node)
+    )
 }
 
 fn failure(check: &Check) -> (&'static str, &'static str, String) {
-    let heartbeat = || format!("Check that the program on {} runs, and calls /v1/agent/check/pass/ within the TTL.", check.node());
-    let repair = || format!("Fix what the check reports on {}, or correct its definition.", check.node());
+    let heartbeat = || {
+        format!(
+            "Check that the program on {} runs, and calls /v1/agent/check/pass/ within the TTL.",
+            check.node()
+        )
+    };
+    let repair = || {
+        format!(
+            "Fix what the check reports on {}, or correct its definition.",
+            check.node()
+        )
+    };
     let is_untouched = check.output().is_empty() && check.create_index() == check.modify_index();
     match check.kind() {
         _ if !check.status().is_critical() => ("check-warning", "has warned", repair()),
-        "ttl" if check.output().starts_with("TTL expired") => ("ttl-expired", "has been expired", heartbeat()),
-        "ttl" if is_untouched => ("check-pending", "has waited for its first heartbeat", heartbeat()),
-        "" => ("check-failing", "has failed", "No agent runs this check. Update it through /v1/catalog/register.".to_owned()),
-        _ if is_untouched => ("check-pending", "has waited for its first run", "Wait for one interval.".to_owned()),
+        "ttl" if check.output().starts_with("TTL expired") => {
+            ("ttl-expired", "has been expired", heartbeat())
+        }
+        "ttl" if is_untouched => (
+            "check-pending",
+            "has waited for its first heartbeat",
+            heartbeat(),
+        ),
+        "" => (
+            "check-failing",
+            "has failed",
+            "No agent runs this check. Update it through /v1/catalog/register.".to_owned(),
+        ),
+        _ if is_untouched => (
+            "check-pending",
+            "has waited for its first run",
+            "Wait for one interval.".to_owned(),
+        ),
         _ => ("check-failing", "has failed", repair()),
     }
 }

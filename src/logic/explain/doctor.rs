@@ -39,18 +39,42 @@ const EXPOSURES: [(Exposure, &str, &str, &str); 5] = [
         "The HTTP port is open to the network without TLS",
         "Serve HTTPS, and keep addresses.http on loopback.",
     ),
-    (Exposure::Rpc, "open-rpc", "The RPC port accepts any peer, without mTLS", "Set verify_incoming, as docs/security.md describes."),
-    (Exposure::Gossip, "open-gossip", "Gossip is not encrypted, so anyone can join", "Set encrypt, as docs/security.md describes."),
+    (
+        Exposure::Rpc,
+        "open-rpc",
+        "The RPC port accepts any peer, without mTLS",
+        "Set verify_incoming, as docs/security.md describes.",
+    ),
+    (
+        Exposure::Gossip,
+        "open-gossip",
+        "Gossip is not encrypted, so anyone can join",
+        "Set encrypt, as docs/security.md describes.",
+    ),
 ];
 
 impl Inquiry {
-    pub fn explain_cluster(&mut self, servers: &[ServerEvidence], agents: &[AgentEvidence], catalog: &[WholeNode]) {
+    pub fn explain_cluster(
+        &mut self,
+        servers: &[ServerEvidence],
+        agents: &[AgentEvidence],
+        catalog: &[WholeNode],
+    ) {
         if self.explain_leader(servers, true) == Some(0) {
-            let voters = self.diagnosis.servers.iter().filter(|server| server.voter).count();
-            let summary =
-                format!("There is no failure tolerance with {}: the next server failure stops all writes.", counted(voters, "voter"));
+            let voters = self
+                .diagnosis
+                .servers
+                .iter()
+                .filter(|server| server.voter)
+                .count();
+            let summary = format!(
+                "There is no failure tolerance with {}: the next server failure stops all writes.",
+                counted(voters, "voter")
+            );
             match voters < 3 {
-                true => self.add(Severity::Warning, "no-tolerance", summary).advise("Run 3 or 5 servers."),
+                true => self
+                    .add(Severity::Warning, "no-tolerance", summary)
+                    .advise("Run 3 or 5 servers."),
                 false => self
                     .add(Severity::Critical, "no-tolerance", summary)
                     .advise("Restore the missing servers before you restart any other."),
@@ -63,15 +87,37 @@ impl Inquiry {
         let services = self.judge_catalog(catalog);
         for resource in [Resource::Node, Resource::Service] {
             if !self.rights.reads_all(resource) {
-                self.could_not_ask(format!("any {} on which the token lacks {}", resource.as_str(), resource.read()));
+                self.could_not_ask(format!(
+                    "any {} on which the token lacks {}",
+                    resource.as_str(),
+                    resource.read()
+                ));
             }
         }
-        let status = self.worst().max(if self.diagnosis.not_asked.is_empty() { Severity::Ok } else { Severity::Unknown });
-        let problems = self.diagnosis.findings.iter().filter(|finding| finding.severity >= Severity::Warning);
+        let status = self.worst().max(if self.diagnosis.not_asked.is_empty() {
+            Severity::Ok
+        } else {
+            Severity::Unknown
+        });
+        let problems = self
+            .diagnosis
+            .findings
+            .iter()
+            .filter(|finding| finding.severity >= Severity::Warning);
         let verdict = match problems.clone().find(|finding| finding.severity == status) {
-            Some(worst) => format!("{}. {}", counted(problems.count(), "problem"), worst.summary),
-            None if status == Severity::Unknown => "No problem found, but not everything could be asked.".to_owned(),
-            None => format!("No problem found in {} and {}.", counted(agents.len(), "agent"), counted(services, "service")),
+            Some(worst) => format!(
+                "{}. {}",
+                counted(problems.count(), "problem"),
+                worst.summary
+            ),
+            None if status == Severity::Unknown => {
+                "No problem found, but not everything could be asked.".to_owned()
+            }
+            None => format!(
+                "No problem found in {} and {}.",
+                counted(agents.len(), "agent"),
+                counted(services, "service")
+            ),
         };
         self.conclude(status, verdict);
     }
@@ -80,7 +126,12 @@ impl Inquiry {
     pub(super) fn judge_agents(&mut self, agents: &[AgentEvidence]) {
         let is_operator = self.rights.allows(Resource::Operator.read(), "");
         for agent in agents {
-            for row in agent.vitals.unsynced.iter().filter(|row| row.obstacle != SyncObstacle::Pending) {
+            for row in agent
+                .vitals
+                .unsynced
+                .iter()
+                .filter(|row| row.obstacle != SyncObstacle::Pending)
+            {
                 // Which instances fit into the response depends on those of all services.
                 if row.id.is_empty() || self.rights.reads_all(Resource::Service) {
                     self.report_unsynced(row);
@@ -97,10 +148,20 @@ impl Inquiry {
             self.could_not_ask("unsynced instances: without service:read on all, only 'muster explain service' shows them".to_owned());
         }
         for (kind, code, text, next_step) in EXPOSURES.into_iter().filter(|_| is_operator) {
-            let nodes = listed(agents.iter().filter(|agent| agent.vitals.exposures.contains(&kind)).map(|agent| &agent.node));
+            let nodes = listed(
+                agents
+                    .iter()
+                    .filter(|agent| agent.vitals.exposures.contains(&kind))
+                    .map(|agent| &agent.node),
+            );
             if !nodes.is_empty() {
-                let severity = if kind == Exposure::Scripts { Severity::Critical } else { Severity::Warning };
-                self.add(severity, code, format!("{text}: {nodes}.")).advise(next_step);
+                let severity = if kind == Exposure::Scripts {
+                    Severity::Critical
+                } else {
+                    Severity::Warning
+                };
+                self.add(severity, code, format!("{text}: {nodes}."))
+                    .advise(next_step);
             }
         }
     }
@@ -108,30 +169,48 @@ impl Inquiry {
     pub fn note_truncation(&mut self, AgentEvidence { node, vitals, .. }: &AgentEvidence) {
         if vitals.more_unsynced > 0 {
             let rest = counted(vitals.more_unsynced, "more unsynced instance");
-            self.could_not_ask(format!("{rest} on {node}: they do not fit into its response, and are not counted"));
+            self.could_not_ask(format!(
+                "{rest} on {node}: they do not fit into its response, and are not counted"
+            ));
         }
     }
 
     pub(super) fn report_unsynced(&mut self, row: &UnsyncedRow) {
-        let UnsyncedRow { node, id, service, .. } = row;
+        let UnsyncedRow {
+            node, id, service, ..
+        } = row;
         let (subject, permission, remedy) = match (id.is_empty(), service.is_empty()) {
-            (true, _) => {
-                ("the node or its checks".to_owned(), format!("node:write on {node}"), "Run 'muster acl set-agent-token agent TOKEN' there")
-            }
-            (false, true) => {
-                (format!("the removal of {id}"), format!("node:write on {node}"), "Run 'muster acl set-agent-token agent TOKEN' there")
-            }
-            (false, false) => (id.clone(), format!("service:write on {service}"), "Register it again"),
+            (true, _) => (
+                "the node or its checks".to_owned(),
+                format!("node:write on {node}"),
+                "Run 'muster acl set-agent-token agent TOKEN' there",
+            ),
+            (false, true) => (
+                format!("the removal of {id}"),
+                format!("node:write on {node}"),
+                "Run 'muster acl set-agent-token agent TOKEN' there",
+            ),
+            (false, false) => (
+                id.clone(),
+                format!("service:write on {service}"),
+                "Register it again",
+            ),
         };
         let (code, state, next_step) = match &row.obstacle {
             SyncObstacle::Denied => (
                 "sync-denied",
-                format!("may not write {subject} to the catalog: its ACL token is invalid or lacks the permission {permission}"),
+                format!(
+                    "may not write {subject} to the catalog: its ACL token is invalid or lacks the permission {permission}"
+                ),
                 format!("{remedy}, with a token that has this permission."),
             ),
             SyncObstacle::Rejected(reason) => {
                 // The reason is in that agent's log, and may name other nodes.
-                let reason = if self.rights.allows(Resource::Agent.read(), node) { excerpt(reason) } else { String::new() };
+                let reason = if self.rights.allows(Resource::Agent.read(), node) {
+                    excerpt(reason)
+                } else {
+                    String::new()
+                };
                 (
                     "sync-rejected",
                     format!("cannot write {subject} to the catalog: the servers reject it{reason}"),
@@ -149,32 +228,63 @@ impl Inquiry {
                 format!("If this lasts, run 'muster explain leader' on {node}."),
             ),
         };
-        self.add(Severity::Warning, code, format!("The agent on {node} {state}.")).about(node, id).advise(next_step);
+        self.add(
+            Severity::Warning,
+            code,
+            format!("The agent on {node} {state}."),
+        )
+        .about(node, id)
+        .advise(next_step);
     }
 
     fn judge_host(&mut self, AgentEvidence { node, vitals, .. }: &AgentEvidence) {
         const REPLACE: &str = "Replace the file, and run 'muster reload'.";
-        const RENEW: &str = "Its renewal is overdue. Check that the agent reaches a leader, and read its log.";
+        const RENEW: &str =
+            "Its renewal is overdue. Check that the agent reaches a leader, and read its log.";
         let [own, ca] = vitals.expiry;
-        for (end, what, next_step) in
-            [(own, "certificate", REPLACE), (ca, "CA certificate", REPLACE), (vitals.overdue, "certificate", RENEW)]
-        {
-            let Some(end) = end.filter(|end| end.since(self.now) < EXPIRY_WARNING) else { continue };
-            let severity = if end.since(self.now) < EXPIRY_CRITICAL { Severity::Critical } else { Severity::Warning };
+        for (end, what, next_step) in [
+            (own, "certificate", REPLACE),
+            (ca, "CA certificate", REPLACE),
+            (vitals.overdue, "certificate", RENEW),
+        ] {
+            let Some(end) = end.filter(|end| end.since(self.now) < EXPIRY_WARNING) else {
+                continue;
+            };
+            let severity = if end.since(self.now) < EXPIRY_CRITICAL {
+                Severity::Critical
+            } else {
+                Severity::Warning
+            };
             let when = if end > self.now {
                 format!("expires in {}", span(end.since(self.now)))
             } else {
                 format!("expired {} ago", span(self.now.since(end)))
             };
-            self.add(severity, "certificate-expiry", format!("The {what} of {node} {when}.")).about(node, "").advise(next_step);
+            self.add(
+                severity,
+                "certificate-expiry",
+                format!("The {what} of {node} {when}."),
+            )
+            .about(node, "")
+            .advise(next_step);
         }
-        let is_low = |(free, total): &(u64, u64)| *free < total / 10 || *free < MIN_FREE_BYTES.min(total / 4);
+        let is_low = |(free, total): &(u64, u64)| {
+            *free < total / 10 || *free < MIN_FREE_BYTES.min(total / 4)
+        };
         if let Some((free, total)) = vitals.disk.filter(is_low) {
-            let severity = if free < total / 50 || free < MIN_FREE_BYTES { Severity::Critical } else { Severity::Warning };
+            let severity = if free < total / 50 || free < MIN_FREE_BYTES {
+                Severity::Critical
+            } else {
+                Severity::Warning
+            };
             self.add(
                 severity,
                 "disk-full",
-                format!("The disk with data_dir on {node} is nearly full: {} of {} MiB are free.", free >> 20, total >> 20),
+                format!(
+                    "The disk with data_dir on {node} is nearly full: {} of {} MiB are free.",
+                    free >> 20,
+                    total >> 20
+                ),
             )
             .about(node, "")
             .advise("Free space or grow the disk. A full disk rejects writes.");
@@ -185,13 +295,23 @@ impl Inquiry {
     /// compared with the median one, because the clock of the agent that asks may be the wrong one.
     fn judge_clocks(&mut self, agents: &[AgentEvidence]) {
         let nanos = |at: Timestamp| i128::from(at.as_unix_nanos());
-        let offset = |agent: &AgentEvidence| [1, 0].map(|end| nanos(agent.vitals.clock) - nanos(agent.between[end]));
-        let mut offsets: Vec<_> = agents.iter().map(|agent| (offset(agent), &agent.node)).collect();
+        let offset = |agent: &AgentEvidence| {
+            [1, 0].map(|end| nanos(agent.vitals.clock) - nanos(agent.between[end]))
+        };
+        let mut offsets: Vec<_> = agents
+            .iter()
+            .map(|agent| (offset(agent), &agent.node))
+            .collect();
         offsets.sort();
-        let Some(&([low, high], reference)) = offsets.get(offsets.len().saturating_sub(1) / 2) else { return };
+        let Some(&([low, high], reference)) = offsets.get(offsets.len().saturating_sub(1) / 2)
+        else {
+            return;
+        };
         for ([least, most], node) in offsets {
             if (least - high).max(low - most) > MAX_SKEW.as_nanos() as i128 {
-                let skew = span(Duration::from_secs_f64(((least - low).abs() as f64 / 1e9).round()));
+                let skew = span(Duration::from_secs_f64(
+                    ((least - low).abs() as f64 / 1e9).round(),
+                ));
                 let direction = if least > high { "ahead of" } else { "behind" };
                 self.add(
                     Severity::Warning,
@@ -206,27 +326,59 @@ impl Inquiry {
 
     fn judge_members(&mut self, servers: &[ServerEvidence]) {
         let members = self.members.clone();
-        let with = |status| members.values().filter(move |member| member.status == status);
-        for node in
-            with(MemberStatus::Failed).map(|member| member.name().as_str()).filter(|node| servers.iter().all(|one| one.name != *node))
+        let with = |status| {
+            members
+                .values()
+                .filter(move |member| member.status == status)
+        };
+        for node in with(MemberStatus::Failed)
+            .map(|member| member.name().as_str())
+            .filter(|node| servers.iter().all(|one| one.name != *node))
         {
-            self.add(Severity::Warning, "node-dead", format!("Node {node} is dead or unreachable.")).about(node, "").advise(revive(node));
+            self.add(
+                Severity::Warning,
+                "node-dead",
+                format!("Node {node} is dead or unreachable."),
+            )
+            .about(node, "")
+            .advise(revive(node));
         }
-        if let Some(releases) = differences(with(MemberStatus::Alive).map(|member| (release_of(member), member.name().as_str()))) {
-            self.add(Severity::Warning, "mixed-releases", format!("The agents run mixed releases: {releases}."))
-                .advise("Finish the upgrade, as docs/upgrading.md describes.");
+        if let Some(releases) = differences(
+            with(MemberStatus::Alive).map(|member| (release_of(member), member.name().as_str())),
+        ) {
+            self.add(
+                Severity::Warning,
+                "mixed-releases",
+                format!("The agents run mixed releases: {releases}."),
+            )
+            .advise("Finish the upgrade, as docs/upgrading.md describes.");
         }
     }
 
     fn judge_settings(&mut self, agents: &[AgentEvidence]) {
         let mut by_key: BTreeMap<&str, Vec<(&str, &str)>> = BTreeMap::new();
         for agent in agents {
-            agent.vitals.settings.iter().for_each(|(key, value)| by_key.entry(key).or_default().push((value, &agent.node)));
+            agent
+                .vitals
+                .settings
+                .iter()
+                .for_each(|(key, value)| by_key.entry(key).or_default().push((value, &agent.node)));
         }
-        for (key, values) in by_key.into_iter().filter_map(|(key, values)| Some((key, differences(values.into_iter())?))) {
-            let (code, kind) = if key.starts_with("acl.") { ("mixed-acls", "ACL") } else { ("mixed-timers", "timer") };
-            self.add(Severity::Warning, code, format!("The agents have mixed {kind} settings: {key} is {values}."))
-                .advise("Use one value everywhere.");
+        for (key, values) in by_key
+            .into_iter()
+            .filter_map(|(key, values)| Some((key, differences(values.into_iter())?)))
+        {
+            let (code, kind) = if key.starts_with("acl.") {
+                ("mixed-acls", "ACL")
+            } else {
+                ("mixed-timers", "timer")
+            };
+            self.add(
+                Severity::Warning,
+                code,
+                format!("The agents have mixed {kind} settings: {key} is {values}."),
+            )
+            .advise("Use one value everywhere.");
         }
     }
 
@@ -235,22 +387,45 @@ impl Inquiry {
         let (mut services, mut weak) = (BTreeMap::<&str, (usize, usize)>::new(), Vec::new());
         for node in catalog {
             let mut checks: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-            node.checks.iter().for_each(|check| checks.entry(check.service_id()).or_default().push(check));
+            node.checks
+                .iter()
+                .for_each(|check| checks.entry(check.service_id()).or_default().push(check));
             let of = |id: &str| checks.get(id).into_iter().flatten().copied();
             for service in &node.services {
                 let (hidden, all) = services.entry(service.folded_name()).or_default();
-                *hidden += usize::from(of("").chain(of(service.id())).any(|check| self.is_hidden_by(check)));
+                *hidden += usize::from(
+                    of("")
+                        .chain(of(service.id()))
+                        .any(|check| self.is_hidden_by(check)),
+                );
                 *all += 1;
-                weak.extend(weakness(service.name(), of(service.id())).map(|lint| (lint, &**service.name())));
+                weak.extend(
+                    weakness(service.name(), of(service.id()))
+                        .map(|lint| (lint, &**service.name())),
+                );
             }
         }
         self.report_weak_checks(weak.into_iter(), Severity::Warning);
-        for (name, (hidden, all)) in services.iter().filter(|(name, (hidden, _))| *hidden > 0 && **name != crate::logic::reconcile::SERVERS)
+        for (name, (hidden, all)) in services
+            .iter()
+            .filter(|(name, (hidden, _))| *hidden > 0 && **name != crate::logic::reconcile::SERVERS)
         {
             // Single instances come and go with every deployment.
-            let (severity, code) = if hidden == all { (Severity::Warning, "service-down") } else { (Severity::Ok, "service-degraded") };
-            self.add(severity, code, format!("Service {name} has {} of {} served.", all - hidden, counted(*all, "instance")))
-                .advise(format!("Run 'muster explain service {}'.", argument(name)));
+            let (severity, code) = if hidden == all {
+                (Severity::Warning, "service-down")
+            } else {
+                (Severity::Ok, "service-degraded")
+            };
+            self.add(
+                severity,
+                code,
+                format!(
+                    "Service {name} has {} of {} served.",
+                    all - hidden,
+                    counted(*all, "instance")
+                ),
+            )
+            .advise(format!("Run 'muster explain service {}'.", argument(name)));
         }
         services.len()
     }
@@ -260,7 +435,13 @@ impl Inquiry {
 fn differences<'a>(values: impl Iterator<Item = (&'a str, &'a str)>) -> Option<String> {
     let mut nodes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     values.for_each(|(value, node)| nodes.entry(value).or_default().push(node));
-    (nodes.len() > 1).then(|| nodes.iter().map(|(value, nodes)| format!("{value} on {}", listed(nodes))).collect::<Vec<_>>().join("; "))
+    (nodes.len() > 1).then(|| {
+        nodes
+            .iter()
+            .map(|(value, nodes)| format!("{value} on {}", listed(nodes)))
+            .collect::<Vec<_>>()
+            .join("; ")
+    })
 }
 
 #[cfg(test)]
@@ -275,14 +456,25 @@ mod tests {
 
     /// The nodes that are blamed, for a query at second 100 and each agent's clock and time of arrival.
     fn skewed(replies: &[(u64, u64)]) -> Vec<String> {
-        let agents = replies.iter().enumerate().map(|(node, (clock, arrival))| AgentEvidence {
-            node: format!("n{node}"),
-            vitals: AgentVitals { clock: at(*clock), ..AgentVitals::default() },
-            between: [at(100), at(*arrival)],
-        });
+        let agents = replies
+            .iter()
+            .enumerate()
+            .map(|(node, (clock, arrival))| AgentEvidence {
+                node: format!("n{node}"),
+                vitals: AgentVitals {
+                    clock: at(*clock),
+                    ..AgentVitals::default()
+                },
+                between: [at(100), at(*arrival)],
+            });
         let mut inquiry = Inquiry::new(at(100), Rights::UNRESTRICTED, &[]);
         inquiry.judge_clocks(&agents.collect::<Vec<_>>());
-        inquiry.finish().findings.into_iter().filter_map(|finding| finding.node).collect()
+        inquiry
+            .finish()
+            .findings
+            .into_iter()
+            .filter_map(|finding| finding.node)
+            .collect()
     }
 
     #[test]
@@ -295,13 +487,24 @@ mod tests {
     #[test]
     fn disks_and_certificates_are_judged_at_their_thresholds() {
         let judged = |free: u64, days: u64| {
-            let vitals =
-                AgentVitals { disk: Some((free << 30, 100 << 30)), expiry: [None, Some(at(days * 86_400))], ..AgentVitals::default() };
+            let vitals = AgentVitals {
+                disk: Some((free << 30, 100 << 30)),
+                expiry: [None, Some(at(days * 86_400))],
+                ..AgentVitals::default()
+            };
             let mut inquiry = Inquiry::new(at(0), Rights::UNRESTRICTED, &[]);
-            inquiry.judge_host(&AgentEvidence { vitals, ..AgentEvidence::default() });
+            inquiry.judge_host(&AgentEvidence {
+                vitals,
+                ..AgentEvidence::default()
+            });
             inquiry.worst()
         };
-        let expected = [Severity::Ok, Severity::Warning, Severity::Warning, Severity::Critical];
+        let expected = [
+            Severity::Ok,
+            Severity::Warning,
+            Severity::Warning,
+            Severity::Critical,
+        ];
         assert_eq!([10, 9, 2, 1].map(|free| judged(free, 99)), expected);
         assert_eq!([28, 27, 7, 6].map(|days| judged(99, days)), expected);
     }

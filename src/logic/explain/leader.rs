@@ -45,42 +45,87 @@ impl ServerEvidence {
     /// Whether this agent cannot reach it, but `leader` can. A leader itself has then answered through a follower.
     fn is_only_far(&self, leader: Option<&ServerEvidence>) -> bool {
         let reaches = |leader: &ServerEvidence| {
-            leader.vitals.as_ref().is_some_and(|vitals| leader.id == self.id || vitals.in_contact.contains(&self.name))
+            leader.vitals.as_ref().is_some_and(|vitals| {
+                leader.id == self.id || vitals.in_contact.contains(&self.name)
+            })
         };
         self.opinion.is_err() && leader.is_some_and(reaches)
     }
 
     /// Whether it responds, but cannot acknowledge a write in time.
     fn is_stalled(&self) -> bool {
-        self.vitals.as_ref().is_some_and(|vitals| vitals.behind.max(vitals.pending_fsync) > Some(MAX_BEHIND))
+        self.vitals
+            .as_ref()
+            .is_some_and(|vitals| vitals.behind.max(vitals.pending_fsync) > Some(MAX_BEHIND))
     }
 }
 
 impl Inquiry {
     /// Without `is_detailed` it tells only what `/v1/status/` and errors tell anyone. Returns the failure tolerance if
     /// writes can commit.
-    pub fn explain_leader(&mut self, servers: &[ServerEvidence], is_detailed: bool) -> Option<usize> {
-        let followers = |leader: &ServerEvidence| servers.iter().filter(|server| server.leader() == Some(leader.id)).count();
-        let voters_of = |server: &ServerEvidence| server.opinion.as_ref().ok().map(|opinion| (opinion.index, opinion.voters.clone()));
-        let claimant = servers.iter().filter(|server| followers(server) > 0).max_by_key(|server| followers(server));
-        let voters = claimant.and_then(voters_of).or_else(|| servers.iter().filter_map(voters_of).max()).unwrap_or_default().1;
+    pub fn explain_leader(
+        &mut self,
+        servers: &[ServerEvidence],
+        is_detailed: bool,
+    ) -> Option<usize> {
+        let followers = |leader: &ServerEvidence| {
+            servers
+                .iter()
+                .filter(|server| server.leader() == Some(leader.id))
+                .count()
+        };
+        let voters_of = |server: &ServerEvidence| {
+            server
+                .opinion
+                .as_ref()
+                .ok()
+                .map(|opinion| (opinion.index, opinion.voters.clone()))
+        };
+        let claimant = servers
+            .iter()
+            .filter(|server| followers(server) > 0)
+            .max_by_key(|server| followers(server));
+        let voters = claimant
+            .and_then(voters_of)
+            .or_else(|| servers.iter().filter_map(voters_of).max())
+            .unwrap_or_default()
+            .1;
         // Followers still name a leader for a moment after it has stepped down.
-        let leader = claimant.filter(|server| server.opinion.is_err() || server.leader() == Some(server.id));
+        let leader =
+            claimant.filter(|server| server.opinion.is_err() || server.leader() == Some(server.id));
         let voting = || servers.iter().filter(|server| voters.contains(&server.id));
         if is_detailed {
-            servers.iter().for_each(|server| self.judge_server(server, leader));
+            servers
+                .iter()
+                .for_each(|server| self.judge_server(server, leader));
             self.judge_links(servers);
-            self.diagnosis.servers = servers.iter().map(|server| summary(server, leader, &voters)).collect();
+            self.diagnosis.servers = servers
+                .iter()
+                .map(|server| summary(server, leader, &voters))
+                .collect();
         } else {
-            self.could_not_ask("the servers' names, links and disks: they need a token with operator:read".to_owned());
+            self.could_not_ask(
+                "the servers' names, links and disks: they need a token with operator:read"
+                    .to_owned(),
+            );
         }
         let Some(leader) = leader else {
-            self.explain_no_leader(servers, voting().filter(|server| server.opinion.is_ok()).count(), voters.len());
+            self.explain_no_leader(
+                servers,
+                voting().filter(|server| server.opinion.is_ok()).count(),
+                voters.len(),
+            );
             return None;
         };
-        let is_apart =
-            |server: &&ServerEvidence| voters_of(server).is_some_and(|(_, own)| own.contains(&server.id) && own.is_disjoint(&voters));
-        let apart: Vec<_> = servers.iter().filter(|server| is_detailed && server.leader().is_some()).filter(is_apart).collect();
+        let is_apart = |server: &&ServerEvidence| {
+            voters_of(server)
+                .is_some_and(|(_, own)| own.contains(&server.id) && own.is_disjoint(&voters))
+        };
+        let apart: Vec<_> = servers
+            .iter()
+            .filter(|server| is_detailed && server.leader().is_some())
+            .filter(is_apart)
+            .collect();
         if !apart.is_empty() {
             self.add(
                 Severity::Critical,
@@ -89,13 +134,32 @@ impl Inquiry {
             )
             .advise("Save a snapshot of both. Restart the servers of one with an empty data_dir and without bootstrap.");
         }
-        let name = if is_detailed { leader.name.clone() } else { leader.address.to_string() };
-        let when = since(leader.vitals.as_ref().and_then(|vitals| vitals.leader_since), self.now);
-        let following = voting().filter(|server| server.leader() == Some(leader.id) || server.is_only_far(Some(leader)));
-        let (reached, count) = (following.clone().count(), following.filter(|server| !server.is_stalled()).count());
+        let name = if is_detailed {
+            leader.name.clone()
+        } else {
+            leader.address.to_string()
+        };
+        let when = since(
+            leader
+                .vitals
+                .as_ref()
+                .and_then(|vitals| vitals.leader_since),
+            self.now,
+        );
+        let following = voting().filter(|server| {
+            server.leader() == Some(leader.id) || server.is_only_far(Some(leader))
+        });
+        let (reached, count) = (
+            following.clone().count(),
+            following.filter(|server| !server.is_stalled()).count(),
+        );
         let share = format!("{count} of {}", counted(voters.len(), "voter"));
         let tolerance = count.saturating_sub(majority(voters.len()));
-        let status = self.worst().max(if count < voters.len() { Severity::Warning } else { Severity::Ok });
+        let status = self.worst().max(if count < voters.len() {
+            Severity::Warning
+        } else {
+            Severity::Ok
+        });
         match (leader.opinion.is_ok() || leader.is_only_far(Some(leader))) && reached >= majority(voters.len()) {
             true if count < majority(voters.len()) => {
                 let verdict = format!("{name} is the leader, but writes do not commit: only {share} can store them.");
@@ -114,8 +178,15 @@ impl Inquiry {
 
     fn explain_no_leader(&mut self, servers: &[ServerEvidence], responding: usize, voters: usize) {
         let present = servers.iter().filter(|server| server.opinion.is_ok());
-        let expected: BTreeSet<u32> = present.clone().map(|server| server.expect).filter(|expect| *expect > 0).collect();
-        let (code, verdict, next_step) = match (present.count(), Vec::from_iter(expected).as_slice()) {
+        let expected: BTreeSet<u32> = present
+            .clone()
+            .map(|server| server.expect)
+            .filter(|expect| *expect > 0)
+            .collect();
+        let (code, verdict, next_step) = match (
+            present.count(),
+            Vec::from_iter(expected).as_slice(),
+        ) {
             _ if servers.is_empty() => (
                 "no-servers",
                 "No leader is known: this agent knows no server.".to_owned(),
@@ -123,41 +194,72 @@ impl Inquiry {
             ),
             (0, _) => (
                 "no-servers",
-                format!("No leader is known: 0 of {} respond to this agent.", counted(servers.len(), "server")),
+                format!(
+                    "No leader is known: 0 of {} respond to this agent.",
+                    counted(servers.len(), "server")
+                ),
                 "Start the servers. If they run, check this agent's TLS settings and its path to their RPC port.",
             ),
             (joined, expected) if voters == 0 => {
                 let why = match expected {
                     [] => "no server has bootstrap_expect".to_owned(),
-                    [expect] => format!("bootstrap_expect is {expect}, with {} joined", counted(joined, "server")),
-                    values => format!("the servers disagree on bootstrap_expect ({})", listed(values.iter().map(u32::to_string))),
+                    [expect] => format!(
+                        "bootstrap_expect is {expect}, with {} joined",
+                        counted(joined, "server")
+                    ),
+                    values => format!(
+                        "the servers disagree on bootstrap_expect ({})",
+                        listed(values.iter().map(u32::to_string))
+                    ),
                 };
                 let next_step = "Give all servers the same bootstrap_expect, start that many, and check their retry_join.";
-                ("not-bootstrapped", format!("There is no leader, because the cluster has not formed: {why}."), next_step)
+                (
+                    "not-bootstrapped",
+                    format!("There is no leader, because the cluster has not formed: {why}."),
+                    next_step,
+                )
             }
             _ if responding < majority(voters) => (
                 "no-quorum",
-                format!("There is no leader: the quorum is {}, and this agent reaches {responding} of {voters} voters.", majority(voters)),
+                format!(
+                    "There is no leader: the quorum is {}, and this agent reaches {responding} of {voters} voters.",
+                    majority(voters)
+                ),
                 "Start or reconnect the missing servers. If they are lost, see 'Recover from a lost majority' in docs/operations.md.",
             ),
             _ => (
                 "election",
-                format!("There is no leader, although {responding} of {voters} voters respond: an election is under way."),
+                format!(
+                    "There is no leader, although {responding} of {voters} voters respond: an election is under way."
+                ),
                 "Ask again in a few seconds. If it lasts, check the links between the servers and their disks.",
             ),
         };
-        self.add(Severity::Critical, code, verdict.clone()).advise(next_step);
+        self.add(Severity::Critical, code, verdict.clone())
+            .advise(next_step);
         self.conclude(Severity::Critical, verdict);
     }
 
     fn judge_server(&mut self, server: &ServerEvidence, leader: Option<&ServerEvidence>) {
         let (name, vitals) = (&server.name, server.vitals.clone().unwrap_or_default());
         if let (Err(why), true) = (&server.opinion, server.is_only_far(leader)) {
-            let other = if leader.is_some_and(|leader| leader.id == server.id) { "a follower" } else { "the leader" };
-            self.add(Severity::Warning, "link-down", format!("This agent cannot reach server {name} ({why}), although {other} can."))
-                .advise("Check this agent's firewall, routes and TLS settings.");
+            let other = if leader.is_some_and(|leader| leader.id == server.id) {
+                "a follower"
+            } else {
+                "the leader"
+            };
+            self.add(
+                Severity::Warning,
+                "link-down",
+                format!("This agent cannot reach server {name} ({why}), although {other} can."),
+            )
+            .advise("Check this agent's firewall, routes and TLS settings.");
         } else if let Err(why) = &server.opinion {
-            let gossip = if server.is_alive { "Gossip still shows it alive" } else { "It has failed in gossip too" };
+            let gossip = if server.is_alive {
+                "Gossip still shows it alive"
+            } else {
+                "It has failed in gossip too"
+            };
             self.add(
                 Severity::Warning,
                 "server-unreachable",
@@ -165,30 +267,51 @@ impl Inquiry {
             )
             .about(name, "")
             .advise(format!("Start it, or check its RPC port. If it is gone for good, run 'muster force-leave {}'.", argument(name)));
-        } else if leader.and_then(|leader| leader.vitals.as_ref()).is_some_and(|vitals| vitals.too_old.contains(name)) {
+        } else if leader
+            .and_then(|leader| leader.vitals.as_ref())
+            .is_some_and(|vitals| vitals.too_old.contains(name))
+        {
             self.add(
                 Severity::Warning,
                 "server-too-old",
-                format!("Server {name} is not added: release {} cannot read the cluster's format.", server.version),
+                format!(
+                    "Server {name} is not added: release {} cannot read the cluster's format.",
+                    server.version
+                ),
             )
             .about(name, "")
             .advise("Upgrade it.");
         } else if server.leader().is_none() && (leader.is_some() || vitals.behind.is_some()) {
-            let began = vitals
-                .behind
-                .map(|age| crate::model::Timestamp::from_unix_nanos(self.now.as_unix_nanos().saturating_sub(age.as_nanos() as u64)));
+            let began = vitals.behind.map(|age| {
+                crate::model::Timestamp::from_unix_nanos(
+                    self.now
+                        .as_unix_nanos()
+                        .saturating_sub(age.as_nanos() as u64),
+                )
+            });
             self.add(
                 Severity::Warning,
                 "server-leaderless",
-                format!("Server {name} responds, but has had no leader{}.", since(began, self.now)),
+                format!(
+                    "Server {name} responds, but has had no leader{}.",
+                    since(began, self.now)
+                ),
             )
             .about(name, "")
             .began(began)
-            .advise(if leader.is_some() { "Check its link to the leader, and its log." } else { "" });
+            .advise(if leader.is_some() {
+                "Check its link to the leader, and its log."
+            } else {
+                ""
+            });
         } else if let Some(behind) = vitals.behind.filter(|behind| *behind > MAX_BEHIND) {
-            self.add(Severity::Warning, "server-lagging", format!("Server {name} lags {} behind the leader.", span(behind)))
-                .about(name, "")
-                .advise("Check its disk, its CPU and its link to the leader.");
+            self.add(
+                Severity::Warning,
+                "server-lagging",
+                format!("Server {name} lags {} behind the leader.", span(behind)),
+            )
+            .about(name, "")
+            .advise("Check its disk, its CPU and its link to the leader.");
         }
         if let Some(pending) = vitals.pending_fsync.filter(|pending| *pending > MAX_BEHIND) {
             self.add(
@@ -212,8 +335,15 @@ impl Inquiry {
     /// One finding for each pair of responding servers whose link is down or slow.
     fn judge_links(&mut self, servers: &[ServerEvidence]) {
         let mut links = BTreeMap::new();
-        for (from, vitals) in servers.iter().filter_map(|server| Some((&server.name, server.vitals.as_ref()?))) {
-            for (to, link) in vitals.links.iter().filter(|(to, _)| servers.iter().any(|one| one.name == **to && one.opinion.is_ok())) {
+        for (from, vitals) in servers
+            .iter()
+            .filter_map(|server| Some((&server.name, server.vitals.as_ref()?)))
+        {
+            for (to, link) in vitals.links.iter().filter(|(to, _)| {
+                servers
+                    .iter()
+                    .any(|one| one.name == **to && one.opinion.is_ok())
+            }) {
                 let seen = (link, from, to, &vitals.link_advice);
                 let worst = links.entry((from.min(to), from.max(to))).or_insert(seen);
                 *worst = seen.max(*worst);
@@ -224,10 +354,15 @@ impl Inquiry {
                 Ok(time) if *time < SLOW_LINK => continue,
                 Ok(time) => (
                     "slow-link",
-                    format!("The link between {from} and {to} is slow: a round trip takes {}.", span(*time)),
-                    advice.as_ref().map_or("Every write waits for a round trip to a quorum. Check the link's load.".to_owned(), |text| {
-                        format!("On {from}, {text}.")
-                    }),
+                    format!(
+                        "The link between {from} and {to} is slow: a round trip takes {}.",
+                        span(*time)
+                    ),
+                    advice.as_ref().map_or(
+                        "Every write waits for a round trip to a quorum. Check the link's load."
+                            .to_owned(),
+                        |text| format!("On {from}, {text}."),
+                    ),
                 ),
                 Err(why) => (
                     "link-down",
@@ -240,9 +375,21 @@ impl Inquiry {
     }
 }
 
-fn summary(server: &ServerEvidence, leader: Option<&ServerEvidence>, voters: &BTreeSet<NodeId>) -> ServerSummary {
-    let follows = if server.is_only_far(leader) { leader.map(|leader| leader.id) } else { server.leader() };
-    let (vitals, voter, leads) = (server.vitals.as_ref(), voters.contains(&server.id), follows == Some(server.id));
+fn summary(
+    server: &ServerEvidence,
+    leader: Option<&ServerEvidence>,
+    voters: &BTreeSet<NodeId>,
+) -> ServerSummary {
+    let follows = if server.is_only_far(leader) {
+        leader.map(|leader| leader.id)
+    } else {
+        server.leader()
+    };
+    let (vitals, voter, leads) = (
+        server.vitals.as_ref(),
+        voters.contains(&server.id),
+        follows == Some(server.id),
+    );
     let role = match follows {
         None if server.opinion.is_err() => "unreachable",
         None => "leaderless",
@@ -258,9 +405,18 @@ fn summary(server: &ServerEvidence, leader: Option<&ServerEvidence>, voters: &BT
         voter,
         reachable: server.opinion.is_ok(),
         version: server.version.clone(),
-        leader_since: vitals.and_then(|vitals| vitals.leader_since).filter(|_| leads).map(rfc3339),
-        lag: if leads { Some(0) } else { leader.and_then(|leader| leader.vitals.as_ref()?.lags.get(&server.name).copied()) },
-        fsync_micros: vitals.and_then(|vitals| vitals.fsync).map(|time| time.as_micros() as u64),
+        leader_since: vitals
+            .and_then(|vitals| vitals.leader_since)
+            .filter(|_| leads)
+            .map(rfc3339),
+        lag: if leads {
+            Some(0)
+        } else {
+            leader.and_then(|leader| leader.vitals.as_ref()?.lags.get(&server.name).copied())
+        },
+        fsync_micros: vitals
+            .and_then(|vitals| vitals.fsync)
+            .map(|time| time.as_micros() as u64),
         load: vitals.map(|vitals| vitals.load),
     }
 }
@@ -272,7 +428,10 @@ mod tests {
     use crate::model::Timestamp;
 
     fn server(number: u8, leader: Option<u128>, voters: &[u128]) -> ServerEvidence {
-        let (leader, voters) = (leader.map(NodeId::from_u128), voters.iter().copied().map(NodeId::from_u128).collect());
+        let (leader, voters) = (
+            leader.map(NodeId::from_u128),
+            voters.iter().copied().map(NodeId::from_u128).collect(),
+        );
         ServerEvidence {
             id: NodeId::from_u128(number.into()),
             name: format!("s{number}"),
@@ -280,7 +439,11 @@ mod tests {
             version: "0.1.0".to_owned(),
             is_alive: true,
             expect: 0,
-            opinion: Ok(RaftOpinion { leader, voters, index: 1 }),
+            opinion: Ok(RaftOpinion {
+                leader,
+                voters,
+                index: 1,
+            }),
             vitals: Some(ServerVitals::default()),
         }
     }
@@ -288,13 +451,30 @@ mod tests {
     fn summary(servers: &[ServerEvidence], code: &str) -> Option<String> {
         let mut inquiry = Inquiry::new(Timestamp::from_unix_nanos(0), Rights::UNRESTRICTED, &[]);
         inquiry.explain_leader(servers, true);
-        inquiry.finish().findings.into_iter().find(|finding| finding.code == code).map(|finding| finding.summary)
+        inquiry
+            .finish()
+            .findings
+            .into_iter()
+            .find(|finding| finding.code == code)
+            .map(|finding| finding.summary)
     }
 
     #[test]
     fn a_second_cluster_is_named_and_a_deposed_leader_is_not() {
-        let with = |third| summary(&[server(1, Some(1), &[1, 2]), server(2, Some(1), &[1, 2]), third], "split-cluster");
-        assert_eq!(with(server(3, Some(3), &[3])).as_deref(), Some("A second cluster with its own leader has formed: s3."));
+        let with = |third| {
+            summary(
+                &[
+                    server(1, Some(1), &[1, 2]),
+                    server(2, Some(1), &[1, 2]),
+                    third,
+                ],
+                "split-cluster",
+            )
+        };
+        assert_eq!(
+            with(server(3, Some(3), &[3])).as_deref(),
+            Some("A second cluster with its own leader has formed: s3.")
+        );
         assert_eq!(with(server(3, Some(3), &[1, 2, 3])), None);
     }
 
@@ -302,7 +482,13 @@ mod tests {
     fn a_server_that_cannot_read_the_format_is_named() {
         let mut servers = [server(1, Some(1), &[1]), server(2, None, &[])];
         assert_eq!(summary(&servers, "server-too-old"), None);
-        servers[0].vitals = Some(ServerVitals { too_old: vec!["s2".to_owned()], ..ServerVitals::default() });
-        assert!(summary(&servers, "server-too-old").is_some_and(|text| text.contains("s2 is not added: release 0.1.0")));
+        servers[0].vitals = Some(ServerVitals {
+            too_old: vec!["s2".to_owned()],
+            ..ServerVitals::default()
+        });
+        assert!(
+            summary(&servers, "server-too-old")
+                .is_some_and(|text| text.contains("s2 is not added: release 0.1.0"))
+        );
     }
 }

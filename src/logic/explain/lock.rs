@@ -25,19 +25,38 @@ pub(crate) struct LockEvidence {
 /// The limit and the listed holders, if `entry` is the coordination key of a semaphore.
 pub(crate) fn semaphore_of(entry: &Entry) -> Option<(u64, Vec<SessionId>)> {
     let record: serde_json::Value = serde_json::from_slice(&entry.value).ok()?;
-    let holders = record["Holders"].as_object()?.iter().filter(|(_, holds)| **holds == true);
-    Some((record["Limit"].as_u64()?, holders.filter_map(|(id, _)| SessionId::parse(id).ok()).collect()))
+    let holders = record["Holders"]
+        .as_object()?
+        .iter()
+        .filter(|(_, holds)| **holds == true);
+    Some((
+        record["Limit"].as_u64()?,
+        holders
+            .filter_map(|(id, _)| SessionId::parse(id).ok())
+            .collect(),
+    ))
 }
 
 impl Inquiry {
     pub fn explain_lock(&mut self, evidence: &LockEvidence) {
-        let LockEvidence { key, entry, timers, .. } = evidence;
+        let LockEvidence {
+            key, entry, timers, ..
+        } = evidence;
         let holder = |entry: &Option<Arc<Entry>>| entry.as_ref().and_then(|entry| entry.session());
-        let handover =
-            evidence.history.iter().filter(|change| holder(&change.before) != holder(&change.after)).max_by_key(|change| change.index);
-        let began = handover.filter(|change| holder(&change.after) == holder(entry)).map(|change| change.at);
+        let handover = evidence
+            .history
+            .iter()
+            .filter(|change| holder(&change.before) != holder(&change.after))
+            .max_by_key(|change| change.index);
+        let began = handover
+            .filter(|change| holder(&change.after) == holder(entry))
+            .map(|change| change.at);
         if !self.rights.allows(Resource::Key.write(), key) {
-            self.add(Severity::Ok, "limited-token", format!("This token cannot take the lock: it lacks key:write on {key}."));
+            self.add(
+                Severity::Ok,
+                "limited-token",
+                format!("This token cannot take the lock: it lacks key:write on {key}."),
+            );
         }
         if let Some(id) = holder(entry) {
             return self.explain_holder(evidence, id, began);
@@ -46,8 +65,15 @@ impl Inquiry {
             return self.explain_semaphore(evidence, limit, &holders);
         }
         match timers {
-            Some(LockTimers { is_delayed: true, left }) => {
-                let (when, left) = (since(began, self.now), left.map(|left| format!(" for another {}", span(left))).unwrap_or_default());
+            Some(LockTimers {
+                is_delayed: true,
+                left,
+            }) => {
+                let (when, left) = (
+                    since(began, self.now),
+                    left.map(|left| format!(" for another {}", span(left)))
+                        .unwrap_or_default(),
+                );
                 self.add(
                     Severity::Warning,
                     "lock-delay",
@@ -55,13 +81,26 @@ impl Inquiry {
                 )
                 .began(began)
                 .advise("Wait; a new leader restarts the delay. To avoid it, release before the session ends, or lower its LockDelay.");
-                self.conclude(Severity::Warning, format!("{key} is not held, but its lock-delay blocks it{left}."));
+                self.conclude(
+                    Severity::Warning,
+                    format!("{key} is not held, but its lock-delay blocks it{left}."),
+                );
             }
-            None => self.conclude(Severity::Unknown, format!("{key} is not held. Whether a lock-delay runs is unknown.")),
-            Some(_) if entry.is_none() => {
-                self.conclude(Severity::Ok, format!("{key} is free: the key does not exist.{}", suggestion(key, &evidence.others)))
-            }
-            Some(_) => self.conclude(Severity::Ok, format!("{key} is free{}.", since(began, self.now))),
+            None => self.conclude(
+                Severity::Unknown,
+                format!("{key} is not held. Whether a lock-delay runs is unknown."),
+            ),
+            Some(_) if entry.is_none() => self.conclude(
+                Severity::Ok,
+                format!(
+                    "{key} is free: the key does not exist.{}",
+                    suggestion(key, &evidence.others)
+                ),
+            ),
+            Some(_) => self.conclude(
+                Severity::Ok,
+                format!("{key} is free{}.", since(began, self.now)),
+            ),
         }
     }
 
@@ -73,45 +112,93 @@ impl Inquiry {
             session.map_or(format!("session {id}"), |one| described(one)),
             since(began, self.now)
         );
-        self.hint_at_hidden(Resource::Session, "sessions on other nodes are not described");
+        self.hint_at_hidden(
+            Resource::Session,
+            "sessions on other nodes are not described",
+        );
         if let Some(Session { spec, .. }) = session.map(|session| &**session) {
-            let left = evidence.timers.and_then(|timers| timers.left).map(|left| format!(", in {} unless renewed", span(left)));
-            let ttl = spec.ttl.as_ref().map(|ttl| format!("when its TTL of {} expires{}", ttl.text, left.unwrap_or_default()));
-            let checks =
-                Some(spec.checks()).filter(|checks| !checks.is_empty()).map(|checks| format!("when a check fails ({})", listed(checks)));
-            let finding = match ttl.into_iter().chain(checks).collect::<Vec<_>>().join(", or ") {
+            let left = evidence
+                .timers
+                .and_then(|timers| timers.left)
+                .map(|left| format!(", in {} unless renewed", span(left)));
+            let ttl = spec.ttl.as_ref().map(|ttl| {
+                format!(
+                    "when its TTL of {} expires{}",
+                    ttl.text,
+                    left.unwrap_or_default()
+                )
+            });
+            let checks = Some(spec.checks())
+                .filter(|checks| !checks.is_empty())
+                .map(|checks| format!("when a check fails ({})", listed(checks)));
+            let finding = match ttl
+                .into_iter()
+                .chain(checks)
+                .collect::<Vec<_>>()
+                .join(", or ")
+            {
                 ends if ends.is_empty() => self.add(
                     Severity::Warning,
                     "endless-session",
                     "The session has no TTL and no check, so it outlives its program.".to_owned(),
                 ),
-                ends => {
-                    self.add(Severity::Ok, "lock-held", format!("The session ends {ends}. Its lock-delay is {}.", span(spec.lock_delay)))
-                }
+                ends => self.add(
+                    Severity::Ok,
+                    "lock-held",
+                    format!(
+                        "The session ends {ends}. Its lock-delay is {}.",
+                        span(spec.lock_delay)
+                    ),
+                ),
             };
             finding
                 .about(spec.node.as_str(), "")
                 .began(began)
-                .advise(format!("To take the lock away, stop the holder, then PUT /v1/session/destroy/{id}."));
+                .advise(format!(
+                    "To take the lock away, stop the holder, then PUT /v1/session/destroy/{id}."
+                ));
         }
         self.conclude(self.worst(), verdict);
     }
 
     fn explain_semaphore(&mut self, evidence: &LockEvidence, limit: u64, holders: &[SessionId]) {
-        let alive: Vec<_> = evidence.sessions.iter().filter(|session| holders.contains(&session.id)).collect();
+        let alive: Vec<_> = evidence
+            .sessions
+            .iter()
+            .filter(|session| holders.contains(&session.id))
+            .collect();
         for session in &alive {
-            self.add(Severity::Ok, "lock-held", format!("One slot is held by {}.", described(session)))
-                .about(session.spec.node.as_str(), "");
+            self.add(
+                Severity::Ok,
+                "lock-held",
+                format!("One slot is held by {}.", described(session)),
+            )
+            .about(session.spec.node.as_str(), "");
         }
         // The key lists a dead holder until the next contender removes it.
-        let held = match self.hint_at_hidden(Resource::Session, "sessions on other nodes are not described") {
+        let held = match self.hint_at_hidden(
+            Resource::Session,
+            "sessions on other nodes are not described",
+        ) {
             true => format!("at most {}", holders.len()),
             false => alive.len().to_string(),
         };
-        self.conclude(Severity::Ok, format!("{} is a semaphore, with {held} of {} held.", evidence.key, counted(limit as usize, "slot")));
+        self.conclude(
+            Severity::Ok,
+            format!(
+                "{} is a semaphore, with {held} of {} held.",
+                evidence.key,
+                counted(limit as usize, "slot")
+            ),
+        );
     }
 }
 
 fn described(session: &Session) -> String {
-    format!("session {}{} on node {}", session.id, excerpt(&session.spec.name), session.spec.node)
+    format!(
+        "session {}{} on node {}",
+        session.id,
+        excerpt(&session.spec.name),
+        session.spec.node
+    )
 }

@@ -17,7 +17,9 @@ pub(crate) use dns::DnsTarget;
 pub(crate) use leader::{RaftOpinion, SLOW_LINK, ServerEvidence};
 pub(crate) use lock::{LockEvidence, semaphore_of};
 pub(crate) use service::ServiceEvidence;
-pub(crate) use vitals::{AgentEvidence, AgentVitals, Exposure, LockTimers, ServerVitals, UnsyncedRow};
+pub(crate) use vitals::{
+    AgentEvidence, AgentVitals, Exposure, LockTimers, ServerVitals, UnsyncedRow,
+};
 pub(crate) use words::{listed, suggestion};
 
 use crate::acl::{Resource, Rights};
@@ -45,14 +47,30 @@ pub(crate) struct Inquiry {
 
 impl Inquiry {
     pub fn new(now: Timestamp, rights: Rights, members: &[Member]) -> Inquiry {
-        let is_visible = |one: &&Member| one.status != MemberStatus::None && rights.allows(Resource::Node.read(), one.name().as_str());
-        let members = members.iter().filter(is_visible).map(|one| (fold(one.name().as_str()), one.clone())).collect();
-        Inquiry { now, rights, members, only_passing: false, diagnosis: Diagnosis::default() }
+        let is_visible = |one: &&Member| {
+            one.status != MemberStatus::None
+                && rights.allows(Resource::Node.read(), one.name().as_str())
+        };
+        let members = members
+            .iter()
+            .filter(is_visible)
+            .map(|one| (fold(one.name().as_str()), one.clone()))
+            .collect();
+        Inquiry {
+            now,
+            rights,
+            members,
+            only_passing: false,
+            diagnosis: Diagnosis::default(),
+        }
     }
 
     /// Records that rows come from a server that last had a leader `age` ago.
     pub fn used_stale(&mut self, age: Duration) {
-        self.diagnosis.stale_millis = self.diagnosis.stale_millis.max(Some(age.as_millis() as u64));
+        self.diagnosis.stale_millis = self
+            .diagnosis
+            .stale_millis
+            .max(Some(age.as_millis() as u64));
     }
 
     pub fn could_not_ask(&mut self, source: String) {
@@ -63,13 +81,25 @@ impl Inquiry {
 
     /// The verdict if the rows about `name` could not be read.
     pub fn undecided(&mut self, name: &str) {
-        self.add(Severity::Unknown, "no-evidence", "No server of its datacenter answered.".to_owned())
-            .advise("Run 'muster explain leader' at an agent of that datacenter.");
-        self.conclude(Severity::Unknown, format!("The state of {name} is unknown."));
+        self.add(
+            Severity::Unknown,
+            "no-evidence",
+            "No server of its datacenter answered.".to_owned(),
+        )
+        .advise("Run 'muster explain leader' at an agent of that datacenter.");
+        self.conclude(
+            Severity::Unknown,
+            format!("The state of {name} is unknown."),
+        );
     }
 
     fn add(&mut self, severity: Severity, code: &str, summary: String) -> &mut Finding {
-        self.diagnosis.findings.push_mut(Finding { severity, code: code.to_owned(), summary, ..Finding::default() })
+        self.diagnosis.findings.push_mut(Finding {
+            severity,
+            code: code.to_owned(),
+            summary,
+            ..Finding::default()
+        })
     }
 
     fn conclude(&mut self, status: Severity, verdict: String) {
@@ -77,16 +107,28 @@ impl Inquiry {
     }
 
     fn worst(&self) -> Severity {
-        self.diagnosis.findings.iter().map(|finding| finding.severity).max().unwrap_or_default()
+        self.diagnosis
+            .findings
+            .iter()
+            .map(|finding| finding.severity)
+            .max()
+            .unwrap_or_default()
     }
 
     /// Says that rows of `resource` may be missing, if the token's rules allow that. Returns whether they do.
     fn hint_at_hidden(&mut self, resource: Resource, effect: &str) -> bool {
         let is_limited = !self.rights.reads_all(resource);
         if is_limited {
-            let summary = format!("The token does not have {} on every {}: {effect}.", resource.read(), resource.as_str());
+            let summary = format!(
+                "The token does not have {} on every {}: {effect}.",
+                resource.read(),
+                resource.as_str()
+            );
             self.add(Severity::Ok, "limited-token", summary)
-                .advise(format!("To see all, use a token with {}_prefix \"\" {{ policy = \"read\" }}.", resource.as_str()));
+                .advise(format!(
+                    "To see all, use a token with {}_prefix \"\" {{ policy = \"read\" }}.",
+                    resource.as_str()
+                ));
         }
         is_limited
     }
@@ -94,16 +136,23 @@ impl Inquiry {
     pub fn finish(mut self) -> Diagnosis {
         if let Some(millis) = self.diagnosis.stale_millis {
             let age = words::span(Duration::from_millis(millis));
-            self.could_not_ask(format!("the leader: this is a server's state of {age} ago; see 'muster explain leader'"));
+            self.could_not_ask(format!(
+                "the leader: this is a server's state of {age} ago; see 'muster explain leader'"
+            ));
         }
         let mut diagnosis = self.diagnosis;
         if diagnosis.stale_millis.is_some() {
             diagnosis.status = diagnosis.status.max(Severity::Unknown);
         }
-        diagnosis.findings.sort_by_key(|finding| Reverse(finding.severity));
+        diagnosis
+            .findings
+            .sort_by_key(|finding| Reverse(finding.severity));
         diagnosis.omitted += diagnosis.findings.len().saturating_sub(MAX_FINDINGS);
         diagnosis.findings.truncate(MAX_FINDINGS);
-        Diagnosis { time: words::rfc3339(self.now), ..diagnosis }
+        Diagnosis {
+            time: words::rfc3339(self.now),
+            ..diagnosis
+        }
     }
 }
 
@@ -115,7 +164,10 @@ impl Finding {
 
     /// `service_id` is empty for the node itself.
     fn about(&mut self, node: &str, service_id: &str) -> &mut Finding {
-        (self.node, self.service_id) = (Some(node.to_owned()), Some(service_id.to_owned()).filter(|id| !id.is_empty()));
+        (self.node, self.service_id) = (
+            Some(node.to_owned()),
+            Some(service_id.to_owned()).filter(|id| !id.is_empty()),
+        );
         self
     }
 
@@ -127,5 +179,8 @@ impl Finding {
 
 /// Muster's release, from a member's tag `build`.
 pub(crate) fn release_of(member: &Member) -> &str {
-    member.tag("build").and_then(|build| build.rsplit(':').next()).unwrap_or_default()
+    member
+        .tag("build")
+        .and_then(|build| build.rsplit(':').next())
+        .unwrap_or_default()
 }

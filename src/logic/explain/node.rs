@@ -25,35 +25,83 @@ impl Inquiry {
     ) {
         let gossip = self.members.get(&fold(name)).map(|member| member.status);
         self.judge_agents(agents);
-        let Some(rows) = rows else { return self.explain_unlisted_node(name, gossip, others) };
-        let failed = || rows.checks.iter().filter(|check| check.status().is_critical());
+        let Some(rows) = rows else {
+            return self.explain_unlisted_node(name, gossip, others);
+        };
+        let failed = || {
+            rows.checks
+                .iter()
+                .filter(|check| check.status().is_critical())
+        };
         let (is_dead, hidden) = (
             failed().any(|check| check.id() == SERF_HEALTH),
-            rows.checks.iter().filter(|check| self.is_hidden_by(check)).map(|check| check.service_id()).collect::<BTreeSet<_>>(),
+            rows.checks
+                .iter()
+                .filter(|check| self.is_hidden_by(check))
+                .map(|check| check.service_id())
+                .collect::<BTreeSet<_>>(),
         );
-        for check in rows.checks.iter().filter(|check| !check.status().is_passing() && (!is_dead || check.id() == SERF_HEALTH)) {
-            let subject = if check.service_id().is_empty() { "Every instance" } else { check.service_id() };
+        for check in rows
+            .checks
+            .iter()
+            .filter(|check| !check.status().is_passing() && (!is_dead || check.id() == SERF_HEALTH))
+        {
+            let subject = if check.service_id().is_empty() {
+                "Every instance"
+            } else {
+                check.service_id()
+            };
             self.blame(check, subject, changed.get(check.id()).copied());
         }
         let state = match gossip {
             _ if is_dead => "is dead or unreachable",
             Some(MemberStatus::Failed) => {
-                self.add(Severity::Critical, "node-dead", format!("Gossip shows that {name} has failed, but no leader has recorded that."))
-                    .about(name, "")
-                    .advise(revive(name));
+                self.add(
+                    Severity::Critical,
+                    "node-dead",
+                    format!(
+                        "Gossip shows that {name} has failed, but no leader has recorded that."
+                    ),
+                )
+                .about(name, "")
+                .advise(revive(name));
                 "is dead or unreachable"
             }
-            _ if failed().any(|check| matches!(check.id(), NODE_MAINTENANCE | CATALOG_MAINTENANCE)) => "is in maintenance",
+            _ if failed()
+                .any(|check| matches!(check.id(), NODE_MAINTENANCE | CATALOG_MAINTENANCE)) =>
+            {
+                "is in maintenance"
+            }
             Some(MemberStatus::Leaving | MemberStatus::Left) => "is leaving",
-            None if rows.checks.iter().all(|check| check.id() != SERF_HEALTH) => "is an external node without an agent",
+            None if rows.checks.iter().all(|check| check.id() != SERF_HEALTH) => {
+                "is an external node without an agent"
+            }
             _ => "is alive",
         };
-        self.hint_at_hidden(Resource::Service, "instances of other services are not counted");
-        let served = rows.services.iter().filter(|service| !hidden.contains("") && !hidden.contains(service.id())).count();
-        self.conclude(self.worst(), format!("{name} {state}, with {served} of {} served.", counted(rows.services.len(), "instance")));
+        self.hint_at_hidden(
+            Resource::Service,
+            "instances of other services are not counted",
+        );
+        let served = rows
+            .services
+            .iter()
+            .filter(|service| !hidden.contains("") && !hidden.contains(service.id()))
+            .count();
+        self.conclude(
+            self.worst(),
+            format!(
+                "{name} {state}, with {served} of {} served.",
+                counted(rows.services.len(), "instance")
+            ),
+        );
     }
 
-    fn explain_unlisted_node(&mut self, name: &str, gossip: Option<MemberStatus>, others: &[String]) {
+    fn explain_unlisted_node(
+        &mut self,
+        name: &str,
+        gossip: Option<MemberStatus>,
+        others: &[String],
+    ) {
         let (code, verdict, next_step) = match gossip {
             Some(MemberStatus::Alive) => (
                 "not-in-catalog",
@@ -70,7 +118,8 @@ impl Inquiry {
                 "Check the name, and the retry_join and log of its agent.".to_owned(),
             ),
         };
-        self.add(Severity::Critical, code, verdict.clone()).advise(next_step);
+        self.add(Severity::Critical, code, verdict.clone())
+            .advise(next_step);
         self.conclude(Severity::Critical, verdict);
     }
 }

@@ -37,12 +37,21 @@ type ChangesByCheck<'a> = BTreeMap<(&'a str, &'a str), &'a [StatusChange]>;
 impl Inquiry {
     /// Returns the instances that are served.
     pub fn explain_service<'a>(&mut self, evidence: &'a ServiceEvidence) -> Vec<&'a Instance> {
-        let ServiceEvidence { name, instances, .. } = evidence;
-        let changes: ChangesByCheck<'_> = evidence.histories.iter().map(|row| (row.check.place(), &row.changes[..])).collect();
+        let ServiceEvidence {
+            name, instances, ..
+        } = evidence;
+        let changes: ChangesByCheck<'_> = evidence
+            .histories
+            .iter()
+            .map(|row| (row.check.place(), &row.changes[..]))
+            .collect();
         let mut served = self.match_tags(evidence);
         served.retain(|instance| self.judge_instance(instance, &changes));
         let mut total = instances.len();
-        let places: BTreeSet<_> = instances.iter().map(|one| (one.service.folded_node(), one.service.id())).collect();
+        let places: BTreeSet<_> = instances
+            .iter()
+            .map(|one| (one.service.folded_node(), one.service.id()))
+            .collect();
         for row in &evidence.unsynced {
             let is_listed = places.contains(&(&*fold(&row.node), row.id.as_str()));
             let is_missing = !is_listed && fold(&row.service) == fold(name);
@@ -51,44 +60,114 @@ impl Inquiry {
             }
             total += usize::from(is_missing);
         }
-        self.report_weak_checks(served.iter().filter_map(|one| Some((weakness(name, &one.checks)?, one.service.id()))), Severity::Ok);
-        let whole = evidence.tags.first().map(|tag| fold(&format!("{tag}.{name}")));
-        let dotted = evidence.others.iter().find(|other| Some(fold(other)) == whole).map(|other| &**other);
-        if let Some(dotted) = dotted.or(Some(name.as_str()).filter(|name| name.contains('.') && total > 0)) {
-            self.add(Severity::Ok, "dotted-name", format!("DNS takes what is before the last dot of the service {dotted} for a tag."))
-                .advise(format!("Ask for _{dotted}._tcp.service instead, or rename the service."));
+        self.report_weak_checks(
+            served
+                .iter()
+                .filter_map(|one| Some((weakness(name, &one.checks)?, one.service.id()))),
+            Severity::Ok,
+        );
+        let whole = evidence
+            .tags
+            .first()
+            .map(|tag| fold(&format!("{tag}.{name}")));
+        let dotted = evidence
+            .others
+            .iter()
+            .find(|other| Some(fold(other)) == whole)
+            .map(|other| &**other);
+        if let Some(dotted) =
+            dotted.or(Some(name.as_str()).filter(|name| name.contains('.') && total > 0))
+        {
+            self.add(
+                Severity::Ok,
+                "dotted-name",
+                format!("DNS takes what is before the last dot of the service {dotted} for a tag."),
+            )
+            .advise(format!(
+                "Ask for _{dotted}._tcp.service instead, or rename the service."
+            ));
         }
-        let is_limited = self.hint_at_hidden(Resource::Node, "instances on other nodes are not counted");
+        let is_limited =
+            self.hint_at_hidden(Resource::Node, "instances on other nodes are not counted");
         if total == 0 {
             self.add(Severity::Critical, "not-registered", format!("The catalog shows no instance of {name}."))
                 .advise("Check the name and the datacenter, or register it with 'muster services register'.");
-            let state = if is_limited { "has no instance that this token may read" } else { "is not registered" };
-            self.conclude(Severity::Critical, format!("{name} {state}.{}", suggestion(name, &evidence.others)));
+            let state = if is_limited {
+                "has no instance that this token may read"
+            } else {
+                "is not registered"
+            };
+            self.conclude(
+                Severity::Critical,
+                format!("{name} {state}.{}", suggestion(name, &evidence.others)),
+            );
             return served;
         }
         let (status, count) = match served.len() {
             0 => (Severity::Critical, "none is".to_owned()),
-            count => (self.worst().min(Severity::Warning), format!("{count} {}", if count == 1 { "is" } else { "are" })),
+            count => (
+                self.worst().min(Severity::Warning),
+                format!("{count} {}", if count == 1 { "is" } else { "are" }),
+            ),
         };
-        let tagged = if evidence.tags.is_empty() { String::new() } else { format!(" with the tag {}", listed(&evidence.tags)) };
-        self.conclude(status, format!("{name} has {}, {count} served{tagged}.", counted(total, "instance")));
+        let tagged = if evidence.tags.is_empty() {
+            String::new()
+        } else {
+            format!(" with the tag {}", listed(&evidence.tags))
+        };
+        self.conclude(
+            status,
+            format!(
+                "{name} has {}, {count} served{tagged}.",
+                counted(total, "instance")
+            ),
+        );
         served
     }
 
     fn match_tags<'a>(&mut self, evidence: &'a ServiceEvidence) -> Vec<&'a Instance> {
-        let has = |one: &Instance, tag: &str| one.service.tags().iter().any(|own| fold(own) == fold(tag));
-        let (tagged, others): (Vec<_>, Vec<_>) = evidence.instances.iter().partition(|one| evidence.tags.iter().all(|tag| has(one, tag)));
+        let has =
+            |one: &Instance, tag: &str| one.service.tags().iter().any(|own| fold(own) == fold(tag));
+        let (tagged, others): (Vec<_>, Vec<_>) = evidence
+            .instances
+            .iter()
+            .partition(|one| evidence.tags.iter().all(|tag| has(one, tag)));
         if tagged.is_empty() && !others.is_empty() {
-            let known = Vec::from_iter(others.iter().flat_map(|one| one.service.tags()).collect::<BTreeSet<_>>());
-            let summary = match evidence.tags.iter().find(|tag| !others.iter().any(|one| has(one, tag))) {
+            let known = Vec::from_iter(
+                others
+                    .iter()
+                    .flat_map(|one| one.service.tags())
+                    .collect::<BTreeSet<_>>(),
+            );
+            let summary = match evidence
+                .tags
+                .iter()
+                .find(|tag| !others.iter().any(|one| has(one, tag)))
+            {
                 Some(tag) => format!("No instance has the tag {tag}.{}", suggestion(tag, &known)),
-                None => format!("No instance has all of the tags {}.", listed(&evidence.tags)),
+                None => format!(
+                    "No instance has all of the tags {}.",
+                    listed(&evidence.tags)
+                ),
             };
-            let in_use = if known.is_empty() { "none".to_owned() } else { listed(&known) };
+            let in_use = if known.is_empty() {
+                "none".to_owned()
+            } else {
+                listed(&known)
+            };
             self.add(Severity::Critical, "no-such-tag", summary)
-                .advise(format!("Change the query or the registration. Tags in use: {in_use}."));
+                .advise(format!(
+                    "Change the query or the registration. Tags in use: {in_use}."
+                ));
         } else if !others.is_empty() {
-            self.add(Severity::Ok, "other-tags", format!("Without the tag: {}.", listed(others.iter().map(|one| one.service.id()))));
+            self.add(
+                Severity::Ok,
+                "other-tags",
+                format!(
+                    "Without the tag: {}.",
+                    listed(others.iter().map(|one| one.service.id()))
+                ),
+            );
         }
         tagged
     }
@@ -96,42 +175,95 @@ impl Inquiry {
     /// Reports what is wrong with an instance, and returns whether it is served.
     fn judge_instance(&mut self, instance: &Instance, changes: &ChangesByCheck<'_>) -> bool {
         let (id, node) = (instance.service.id(), instance.service.node().as_str());
-        let is_critical = instance.checks.iter().any(|check| check.status().is_critical());
+        let is_critical = instance
+            .checks
+            .iter()
+            .any(|check| check.status().is_critical());
         let is_served = !instance.checks.iter().any(|check| self.is_hidden_by(check));
         // The other checks of a dead node show only what was last known.
-        let is_dead = instance.checks.iter().any(|check| check.id() == SERF_HEALTH && check.status().is_critical());
-        for check in instance.checks.iter().filter(|check| !is_dead || check.id() == SERF_HEALTH) {
+        let is_dead = instance
+            .checks
+            .iter()
+            .any(|check| check.id() == SERF_HEALTH && check.status().is_critical());
+        for check in instance
+            .checks
+            .iter()
+            .filter(|check| !is_dead || check.id() == SERF_HEALTH)
+        {
             let history = changes.get(&check.place()).copied().unwrap_or_default();
             if !check.status().is_passing() && check.status().is_critical() == is_critical {
-                self.blame(check, id, history.first().map(|change| change.at)).about(node, id);
+                self.blame(check, id, history.first().map(|change| change.at))
+                    .about(node, id);
             }
-            let flaps = history.iter().filter(|change| self.now.since(change.at) < FLAP_WINDOW).count();
+            let flaps = history
+                .iter()
+                .filter(|change| self.now.since(change.at) < FLAP_WINDOW)
+                .count();
             if flaps >= FLAP_CHANGES {
-                self.add(Severity::Warning, "check-flapping", format!("{id} flaps: check {} changed {flaps} times in 10 min.", check.id()))
-                    .about(node, id)
-                    .advise(format!(
-                        "See 'muster services history {}', and set failures_before_critical.",
-                        argument(instance.service.name())
-                    ));
+                self.add(
+                    Severity::Warning,
+                    "check-flapping",
+                    format!(
+                        "{id} flaps: check {} changed {flaps} times in 10 min.",
+                        check.id()
+                    ),
+                )
+                .about(node, id)
+                .advise(format!(
+                    "See 'muster services history {}', and set failures_before_critical.",
+                    argument(instance.service.name())
+                ));
             }
         }
-        if is_served && self.members.get(instance.service.folded_node()).is_some_and(|member| member.status == MemberStatus::Failed) {
-            self.add(Severity::Warning, "node-dead", format!("{id} is still served, but gossip shows that node {node} has failed."))
-                .about(node, id)
-                .advise("Only a leader can hide it. If this lasts, run 'muster explain leader'.");
+        if is_served
+            && self
+                .members
+                .get(instance.service.folded_node())
+                .is_some_and(|member| member.status == MemberStatus::Failed)
+        {
+            self.add(
+                Severity::Warning,
+                "node-dead",
+                format!("{id} is still served, but gossip shows that node {node} has failed."),
+            )
+            .about(node, id)
+            .advise("Only a leader can hide it. If this lasts, run 'muster explain leader'.");
         }
         is_served
     }
 
     /// One finding for each kind of weakness, with the names that have it.
-    pub(super) fn report_weak_checks<'a>(&mut self, weak: impl Iterator<Item = (Lint, &'a str)>, without_check: Severity) {
+    pub(super) fn report_weak_checks<'a>(
+        &mut self,
+        weak: impl Iterator<Item = (Lint, &'a str)>,
+        without_check: Severity,
+    ) {
         let weak: Vec<_> = weak.collect();
         for (lint, severity, code, text) in [
-            (Lint::NoCheck, without_check, "no-check", "No check, so served whether it works or not"),
-            (Lint::OnlyPort, Severity::Ok, "weak-check", "Only a check of the port, which a hung process still passes"),
-            (Lint::OnlyHeartbeat, Severity::Ok, "weak-check", "Only a TTL check, which does not show that requests succeed"),
+            (
+                Lint::NoCheck,
+                without_check,
+                "no-check",
+                "No check, so served whether it works or not",
+            ),
+            (
+                Lint::OnlyPort,
+                Severity::Ok,
+                "weak-check",
+                "Only a check of the port, which a hung process still passes",
+            ),
+            (
+                Lint::OnlyHeartbeat,
+                Severity::Ok,
+                "weak-check",
+                "Only a TTL check, which does not show that requests succeed",
+            ),
         ] {
-            let names: BTreeSet<_> = weak.iter().filter(|(kind, _)| *kind == lint).map(|(_, name)| name).collect();
+            let names: BTreeSet<_> = weak
+                .iter()
+                .filter(|(kind, _)| *kind == lint)
+                .map(|(_, name)| name)
+                .collect();
             if !names.is_empty() {
                 self.add(severity, code, format!("{text}: {}.", listed(names)))
                     .advise("Add a check that sends a request, such as HTTP or gRPC.");
@@ -141,6 +273,15 @@ impl Inquiry {
 }
 
 /// Why the checks of an instance of `service` prove little. A node's checks do not count.
-pub(super) fn weakness<'a>(service: &str, checks: impl IntoIterator<Item = &'a Arc<Check>>) -> Option<Lint> {
-    lint_kinds(checks.into_iter().filter(|check| !check.service_id().is_empty()).map(|check| check.kind())).filter(|_| service != SERVERS)
+pub(super) fn weakness<'a>(
+    service: &str,
+    checks: impl IntoIterator<Item = &'a Arc<Check>>,
+) -> Option<Lint> {
+    lint_kinds(
+        checks
+            .into_iter()
+            .filter(|check| !check.service_id().is_empty())
+            .map(|check| check.kind()),
+    )
+    .filter(|_| service != SERVERS)
 }

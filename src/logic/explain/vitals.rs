@@ -59,29 +59,63 @@ impl AgentVitals {
     /// The part that follows from the configuration.
     pub fn configured(config: &Config, acl: &AclSettings, encrypts_gossip: bool) -> AgentVitals {
         let (listen, gossip) = (&config.listen, &config.gossip_lan);
-        let is_open = |addresses: &[SocketAddr]| addresses.iter().any(|address| !address.ip().is_loopback());
-        let admits_anyone = is_open(&listen.http) || is_open(&listen.https) && !config.tls.https.verify_incoming;
-        let has_open_api = admits_anyone && !(acl.enabled && acl.default_policy == DefaultPolicy::Deny);
-        let runs_programs = config.check_tuning.scripts == crate::config::ScriptChecks::All || !config.disable_remote_exec;
+        let is_open =
+            |addresses: &[SocketAddr]| addresses.iter().any(|address| !address.ip().is_loopback());
+        let admits_anyone =
+            is_open(&listen.http) || is_open(&listen.https) && !config.tls.https.verify_incoming;
+        let has_open_api =
+            admits_anyone && !(acl.enabled && acl.default_policy == DefaultPolicy::Deny);
+        let runs_programs = config.check_tuning.scripts == crate::config::ScriptChecks::All
+            || !config.disable_remote_exec;
         let exposures = [
             (Exposure::Scripts, has_open_api && runs_programs),
             (Exposure::Api, has_open_api),
             (Exposure::Http, is_open(&listen.http)),
-            (Exposure::Rpc, config.server && is_open(listen.rpc.as_slice()) && !config.tls.rpc.verify_incoming),
-            (Exposure::Gossip, is_open(&[listen.serf_lan]) && !encrypts_gossip),
+            (
+                Exposure::Rpc,
+                config.server && is_open(listen.rpc.as_slice()) && !config.tls.rpc.verify_incoming,
+            ),
+            (
+                Exposure::Gossip,
+                is_open(&[listen.serf_lan]) && !encrypts_gossip,
+            ),
         ];
         let settings = [
-            ("performance.raft_multiplier", config.server.then(|| config.raft.multiplier.to_string())),
-            ("gossip_lan.probe_interval", Some(duration::format(gossip.probe_interval))),
-            ("gossip_lan.probe_timeout", Some(duration::format(gossip.probe_timeout))),
-            ("gossip_lan.gossip_interval", Some(duration::format(gossip.gossip_interval))),
-            ("gossip_lan.suspicion_mult", Some(gossip.suspicion_mult.to_string())),
+            (
+                "performance.raft_multiplier",
+                config.server.then(|| config.raft.multiplier.to_string()),
+            ),
+            (
+                "gossip_lan.probe_interval",
+                Some(duration::format(gossip.probe_interval)),
+            ),
+            (
+                "gossip_lan.probe_timeout",
+                Some(duration::format(gossip.probe_timeout)),
+            ),
+            (
+                "gossip_lan.gossip_interval",
+                Some(duration::format(gossip.gossip_interval)),
+            ),
+            (
+                "gossip_lan.suspicion_mult",
+                Some(gossip.suspicion_mult.to_string()),
+            ),
             ("acl.enabled", Some(acl.enabled.to_string())),
-            ("acl.default_policy", acl.enabled.then(|| acl.default_policy.as_str().to_owned())),
+            (
+                "acl.default_policy",
+                acl.enabled.then(|| acl.default_policy.as_str().to_owned()),
+            ),
         ];
         AgentVitals {
-            settings: settings.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect(),
-            exposures: exposures.into_iter().filter_map(|(kind, applies)| applies.then_some(kind)).collect(),
+            settings: settings
+                .into_iter()
+                .filter_map(|(key, value)| Some((key.to_owned(), value?)))
+                .collect(),
+            exposures: exposures
+                .into_iter()
+                .filter_map(|(kind, applies)| applies.then_some(kind))
+                .collect(),
             ..AgentVitals::default()
         }
     }

@@ -38,7 +38,10 @@ pub struct WanServer {
 impl WanServer {
     /// `None` for one that has left.
     pub fn of(member: &Member, distance: Option<Duration>) -> Option<WanServer> {
-        let datacenter = member.profile.datacenter().filter(|_| member.status != MemberStatus::Left)?;
+        let datacenter = member
+            .profile
+            .datacenter()
+            .filter(|_| member.status != MemberStatus::Left)?;
         let tags = ServerTags::of(member, &datacenter)?;
         Some(WanServer {
             id: member.profile.id()?,
@@ -72,27 +75,62 @@ struct RememberedServer {
 impl KnownServers {
     /// Merges the current WAN members. Servers of the datacenter `own` are skipped: the LAN pool finds them.
     pub fn learn(&mut self, now: Timestamp, members: &[Member], own: &Datacenter) {
-        self.servers.values_mut().for_each(|server| _ = server.missing_since.get_or_insert(now));
-        members.iter().filter(|member| member.status == MemberStatus::Left).for_each(|member| _ = self.forget(member.name().as_str()));
-        let mut servers: Vec<_> = members.iter().filter_map(|member| Some((member, WanServer::of(member, None)?))).collect();
+        self.servers
+            .values_mut()
+            .for_each(|server| _ = server.missing_since.get_or_insert(now));
+        members
+            .iter()
+            .filter(|member| member.status == MemberStatus::Left)
+            .for_each(|member| _ = self.forget(member.name().as_str()));
+        let mut servers: Vec<_> = members
+            .iter()
+            .filter_map(|member| Some((member, WanServer::of(member, None)?)))
+            .collect();
         // A server with a cluster ID takes precedence over those without.
         servers.sort_by_key(|(_, server)| server.cluster.is_none());
-        for (member, server) in servers.into_iter().filter(|(_, server)| server.datacenter != *own) {
+        for (member, server) in servers
+            .into_iter()
+            .filter(|(_, server)| server.datacenter != *own)
+        {
             let (id, name) = (server.id.to_string(), member.name().clone());
             // After a restart a server advertises its cluster only once it has applied its log.
-            let cluster = server.cluster.or_else(|| self.servers.get(&id)?.cluster.clone());
-            let mut holders = self.servers.values().filter(|old| old.datacenter == server.datacenter && old.cluster.is_some()).peekable();
-            if holders.peek().is_none() || cluster.is_some() && holders.any(|old| old.cluster == cluster) {
-                let missing_since = (!server.is_alive).then(|| self.named(&name).and_then(|old| old.missing_since).unwrap_or(now));
+            let cluster = server
+                .cluster
+                .or_else(|| self.servers.get(&id)?.cluster.clone());
+            let mut holders = self
+                .servers
+                .values()
+                .filter(|old| old.datacenter == server.datacenter && old.cluster.is_some())
+                .peekable();
+            if holders.peek().is_none()
+                || cluster.is_some() && holders.any(|old| old.cluster == cluster)
+            {
+                let missing_since = (!server.is_alive).then(|| {
+                    self.named(&name)
+                        .and_then(|old| old.missing_since)
+                        .unwrap_or(now)
+                });
                 self.forget(name.as_str());
-                self.servers
-                    .insert(id, RememberedServer { name, datacenter: server.datacenter, cluster, gossip: member.addr(), missing_since });
+                self.servers.insert(
+                    id,
+                    RememberedServer {
+                        name,
+                        datacenter: server.datacenter,
+                        cluster,
+                        gossip: member.addr(),
+                        missing_since,
+                    },
+                );
             } else {
                 self.servers.remove(&id);
             }
         }
         while self.servers.len() > MAX_SERVERS {
-            let oldest = self.servers.iter().min_by_key(|(_, server)| server.missing_since.unwrap_or(now)).map(|(id, _)| id.clone());
+            let oldest = self
+                .servers
+                .iter()
+                .min_by_key(|(_, server)| server.missing_since.unwrap_or(now))
+                .map(|(id, _)| id.clone());
             self.servers.remove(&oldest.unwrap_or_default());
         }
     }
@@ -108,27 +146,39 @@ impl KnownServers {
 
     /// The cluster ID of each server that has advertised one.
     pub fn clusters(&self) -> ClustersByServer {
-        self.servers.values().filter_map(|server| Some((server.name.clone(), server.cluster.clone()?))).collect()
+        self.servers
+            .values()
+            .filter_map(|server| Some((server.name.clone(), server.cluster.clone()?)))
+            .collect()
     }
 
     /// Removes a server. Returns whether it was known.
     pub fn forget(&mut self, name: &str) -> bool {
         let before = self.servers.len();
-        self.servers.retain(|_, server| server.name.as_str() != name);
+        self.servers
+            .retain(|_, server| server.name.as_str() != name);
         self.servers.len() < before
     }
 
     /// The last gossip addresses of the servers that are not alive in the pool.
     pub fn missing(&self) -> Vec<SocketAddr> {
-        self.servers.values().filter(|server| server.missing_since.is_some()).map(|server| server.gossip).collect()
+        self.servers
+            .values()
+            .filter(|server| server.missing_since.is_some())
+            .map(|server| server.gossip)
+            .collect()
     }
 
     /// The known datacenters, each with the time since which all its servers have been missing, if so.
     pub fn datacenters(&self) -> BTreeMap<Datacenter, Option<Timestamp>> {
         let mut found = BTreeMap::new();
         for server in self.servers.values() {
-            let since = found.entry(server.datacenter.clone()).or_insert(server.missing_since);
-            *since = since.zip(server.missing_since).map(|(one, other)| one.max(other));
+            let since = found
+                .entry(server.datacenter.clone())
+                .or_insert(server.missing_since);
+            *since = since
+                .zip(server.missing_since)
+                .map(|(one, other)| one.max(other));
         }
         found
     }

@@ -7,5 +7,7 @@ mod tests;
 mod translate;
 
 pub use known_servers::{KnownServers, SECONDARY_TAG, WanServer};
-pub use routes::{DatacenterRoutes, KnownDatacenter, NoRoute, RouteChoice, ServerStanding, failover_order};
+pub use routes::{
+    DatacenterRoutes, KnownDatacenter, NoRoute, RouteChoice, ServerStanding, failover_order,
+};
 pub use translate::{translate, translate_for_dns, translate_instances};

@@ -31,7 +31,10 @@ pub fn translate_instances(instances: &mut [Instance]) {
 /// since an agent that does not translate might resolve the node's name.
 pub fn translate_for_dns(rows: &mut Rows) {
     change_instances(rows, |instances| {
-        for Instance { node, service, .. } in instances.iter_mut().filter(|instance| instance.service.address().is_empty()) {
+        for Instance { node, service, .. } in instances
+            .iter_mut()
+            .filter(|instance| instance.service.address().is_empty())
+        {
             if let Some(address) = wan_address(node) {
                 *service = Arc::new(service.reached_at(address, service.port()));
             }
@@ -49,7 +52,10 @@ fn change_instances(rows: &mut Rows, change: impl FnOnce(&mut [Instance])) {
 }
 
 fn wan_address(node: &Node) -> Option<&String> {
-    node.spec.tagged_addresses.get(WAN).filter(|address| !address.is_empty() && **address != node.spec.address)
+    node.spec
+        .tagged_addresses
+        .get(WAN)
+        .filter(|address| !address.is_empty() && **address != node.spec.address)
 }
 
 fn translate_node(node: &mut Arc<Node>) {
@@ -59,8 +65,23 @@ fn translate_node(node: &mut Arc<Node>) {
 }
 
 fn translate_service(service: &mut Arc<Service>) {
-    if let Some(wan) = service.tagged_addresses().iter().find(|tagged| &*tagged.tag == WAN) {
-        let address = if wan.address.is_empty() { service.address() } else { &wan.address };
-        *service = Arc::new(service.reached_at(address, if wan.port == 0 { service.port() } else { wan.port }));
+    if let Some(wan) = service
+        .tagged_addresses()
+        .iter()
+        .find(|tagged| &*tagged.tag == WAN)
+    {
+        let address = if wan.address.is_empty() {
+            service.address()
+        } else {
+            &wan.address
+        };
+        *service = Arc::new(service.reached_at(
+            address,
+            if wan.port == 0 {
+                service.port()
+            } else {
+                wan.port
+            },
+        ));
     }
 }

@@ -30,23 +30,43 @@ pub enum AliasTarget {
 
 /// The target of a check on `node`, if it is an alias.
 pub fn alias_target(probe: &Probe, node: &NodeName) -> Option<AliasTarget> {
-    let Probe::Alias { node: of, service } = probe else { return None };
+    let Probe::Alias { node: of, service } = probe else {
+        return None;
+    };
     let here = of.is_empty() || of.to_lowercase() == node.as_str().to_lowercase();
     Some(match here {
-        true => AliasTarget::Here { service: service.as_str().into() },
-        false => AliasTarget::Elsewhere { node: of.clone(), service: service.clone() },
+        true => AliasTarget::Here {
+            service: service.as_str().into(),
+        },
+        false => AliasTarget::Elsewhere {
+            node: of.clone(),
+            service: service.clone(),
+        },
     })
 }
 
 /// The health of a remote service, or of its node if `service` is empty, from the node's catalog rows. `instances` are
 /// the IDs of its services. `serfHealth` counts, so anything on a failed node is critical.
-pub fn verdict_of_rows<'a>(node: &str, service: &str, instances: impl IntoIterator<Item = &'a str>, checks: &[Arc<Check>]) -> CheckResult {
+pub fn verdict_of_rows<'a>(
+    node: &str,
+    service: &str,
+    instances: impl IntoIterator<Item = &'a str>,
+    checks: &[Arc<Check>],
+) -> CheckResult {
     if !service.is_empty() && !instances.into_iter().any(|id| id == service) {
         return missing(node, service);
     }
-    let concerns = |check: &&Arc<Check>| check.service_id().is_empty() || check.service_id() == service;
-    let stands = |check: &Arc<Check>| CheckStatus::parse(check.status().as_str()).unwrap_or(CheckStatus::Critical);
-    worst(checks.iter().filter(concerns).map(|check| (stands(check), check.name(), check.output())))
+    let concerns =
+        |check: &&Arc<Check>| check.service_id().is_empty() || check.service_id() == service;
+    let stands = |check: &Arc<Check>| {
+        CheckStatus::parse(check.status().as_str()).unwrap_or(CheckStatus::Critical)
+    };
+    worst(
+        checks
+            .iter()
+            .filter(concerns)
+            .map(|check| (stands(check), check.name(), check.output())),
+    )
 }
 
 /// The result of the first check with the worst status.
@@ -54,14 +74,19 @@ fn worst<'a>(checks: impl Iterator<Item = (CheckStatus, &'a str, &'a str)>) -> C
     let worst = checks.reduce(|a, b| if b.0 > a.0 { b } else { a });
     let (status, output) = match worst {
         None => (CheckStatus::Passing, "No checks found.".to_owned()),
-        Some((CheckStatus::Passing, ..)) => (CheckStatus::Passing, "All checks passing.".to_owned()),
+        Some((CheckStatus::Passing, ..)) => {
+            (CheckStatus::Passing, "All checks passing.".to_owned())
+        }
         Some((status, name, output)) => (status, format!("Check {name:?} is {status}: {output}")),
     };
     CheckResult { status, output }
 }
 
 fn missing(node: &str, service: &str) -> CheckResult {
-    CheckResult { status: CheckStatus::Critical, output: format!("Service {service} is not registered on node {node}") }
+    CheckResult {
+        status: CheckStatus::Critical,
+        output: format!("Service {service} is not registered on node {node}"),
+    }
 }
 
 impl Local {
@@ -82,11 +107,24 @@ impl Local {
         let mut changed: Vec<Arc<str>> = vec![service.into()];
         while let Some(service) = changed.pop() {
             // A node check affects every service on the node.
-            let targets: Vec<&Arc<str>> = if service.is_empty() { self.aliases.keys().collect() } else { vec![&service] };
-            for alias in targets.into_iter().filter_map(|target| self.aliases.get(target)).flatten() {
+            let targets: Vec<&Arc<str>> = if service.is_empty() {
+                self.aliases.keys().collect()
+            } else {
+                vec![&service]
+            };
+            for alias in targets
+                .into_iter()
+                .filter_map(|target| self.aliases.get(target))
+                .flatten()
+            {
                 if seen.insert(alias.clone()) {
                     self.target(alias, effects);
-                    changed.extend(self.view.checks.get(alias).map(|check| check.definition.service_id.as_str().into()));
+                    changed.extend(
+                        self.view
+                            .checks
+                            .get(alias)
+                            .map(|check| check.definition.service_id.as_str().into()),
+                    );
                 }
             }
         }
@@ -94,30 +132,55 @@ impl Local {
 
     /// Reports a local target's health to its alias check. Remote targets are skipped.
     pub(super) fn target(&self, alias: &Arc<str>, effects: &mut Effects) {
-        let Some(check) = self.view.checks.get(alias) else { return };
+        let Some(check) = self.view.checks.get(alias) else {
+            return;
+        };
         if let Some(target) = self.followed(&check.definition) {
             let verdict = self.verdict_of(alias, &target);
-            effects.health.push(health::HealthInput::Target { check: alias.clone(), verdict });
+            effects.health.push(health::HealthInput::Target {
+                check: alias.clone(),
+                verdict,
+            });
         }
     }
 
     /// The token that authorizes an alias check; `None` if it is unrestricted.
     fn token_of(&self, alias: &LocalCheck) -> Option<Option<Secret>> {
-        let service = self.view.services.get(alias.definition.service_id.as_str()).filter(|_| alias.embedding == Embedding::InService);
-        let token = || Secret::given(&alias.definition.token).or_else(|| Secret::given(&service?.token));
+        let service = self
+            .view
+            .services
+            .get(alias.definition.service_id.as_str())
+            .filter(|_| alias.embedding == Embedding::InService);
+        let token =
+            || Secret::given(&alias.definition.token).or_else(|| Secret::given(&service?.token));
         (alias.origin == RegistrationOrigin::Api).then(token)
     }
 
     /// The tokens whose permissions [`authorize_aliases`](Local::authorize_aliases) needs.
     pub fn alias_tokens(&self) -> BTreeSet<Option<Secret>> {
-        self.aliases.values().flatten().filter_map(|alias| self.token_of(self.view.checks.get(alias)?)).collect()
+        self.aliases
+            .values()
+            .flatten()
+            .filter_map(|alias| self.token_of(self.view.checks.get(alias)?))
+            .collect()
     }
 
     /// Applies the current permissions of those tokens. Targets and tokens can change long after registration.
-    pub fn authorize_aliases(&mut self, has_acls: bool, rights: OrdMap<Option<Secret>, Rights>) -> Effects {
+    pub fn authorize_aliases(
+        &mut self,
+        has_acls: bool,
+        rights: OrdMap<Option<Secret>, Rights>,
+    ) -> Effects {
         let (mut effects, known) = (Effects::default(), &self.alias_rights);
-        let is_known = |(token, rights): (&Option<Secret>, &Rights)| known.get(token).is_some_and(|known| known.is_same_as(rights));
-        if has_acls != self.settings.has_acls || rights.len() != known.len() || !rights.iter().all(is_known) {
+        let is_known = |(token, rights): (&Option<Secret>, &Rights)| {
+            known
+                .get(token)
+                .is_some_and(|known| known.is_same_as(rights))
+        };
+        if has_acls != self.settings.has_acls
+            || rights.len() != known.len()
+            || !rights.iter().all(is_known)
+        {
             (self.settings.has_acls, self.alias_rights) = (has_acls, rights);
             self.retarget("", &mut effects);
         }
@@ -130,11 +193,21 @@ impl Local {
     /// A target that the alias's token may not read counts as missing. Other hidden checks count, but without name and
     /// output. So do all checks while the token is unresolved: an ACL outage must not make a service critical.
     fn verdict_of(&self, alias: &str, target: &Arc<str>) -> CheckResult {
-        let token = self.view.checks.get(alias).and_then(|alias| self.token_of(alias)).filter(|_| self.settings.has_acls);
-        let rights = token.map_or(Some(&Rights::UNRESTRICTED), |token| self.alias_rights.get(&token));
+        let token = self
+            .view
+            .checks
+            .get(alias)
+            .and_then(|alias| self.token_of(alias))
+            .filter(|_| self.settings.has_acls);
+        let rights = token.map_or(Some(&Rights::UNRESTRICTED), |token| {
+            self.alias_rights.get(&token)
+        });
         let reads = |owner: &str| match self.view.services.get(owner) {
-            Some(service) => rights.map(|rights| rights.allows(Resource::Service.read(), &service.spec.name)),
-            None => rights.map(|rights| rights.allows(Resource::Node.read(), self.settings.node.as_str())),
+            Some(service) => {
+                rights.map(|rights| rights.allows(Resource::Service.read(), &service.spec.name))
+            }
+            None => rights
+                .map(|rights| rights.allows(Resource::Node.read(), self.settings.node.as_str())),
         };
         if !target.is_empty() && reads(target) == Some(false) {
             return missing(self.settings.node.as_str(), target);
@@ -149,17 +222,37 @@ impl Local {
             if !service.is_empty() && !self.view.services.contains_key(&service) {
                 return missing(self.settings.node.as_str(), &service);
             }
-            for id in self.owned.get(&service).into_iter().flatten().filter(|id| ***id != *alias) {
-                let Some(check) = self.view.checks.get(id) else { continue };
+            for id in self
+                .owned
+                .get(&service)
+                .into_iter()
+                .flatten()
+                .filter(|id| ***id != *alias)
+            {
+                let Some(check) = self.view.checks.get(id) else {
+                    continue;
+                };
                 match self.followed(&check.definition) {
                     Some(further) => targets.push(further),
                     None => found.push(check),
                 }
             }
         }
-        worst(found.into_iter().map(|check| match reads(&check.definition.service_id) {
-            Some(true) => (check.status, check.definition.name.as_str(), check.output.as_str()),
-            Some(false) | None => (check.status, Secret::HIDDEN, "the token of this alias check may not read it"),
-        }))
+        worst(
+            found
+                .into_iter()
+                .map(|check| match reads(&check.definition.service_id) {
+                    Some(true) => (
+                        check.status,
+                        check.definition.name.as_str(),
+                        check.output.as_str(),
+                    ),
+                    Some(false) | None => (
+                        check.status,
+                        Secret::HIDDEN,
+                        "the token of this alias check may not read it",
+                    ),
+                }),
+        )
     }
 }

@@ -84,12 +84,33 @@ mod tests {
     #[test]
     fn interval_and_timeout_are_shown_of_what_was_registered_alone() {
         let mut definition = check_of("", "c");
-        (definition.probe, definition.interval) = (Probe::Script { args: vec!["true".to_owned()] }, Duration::from_secs(10));
+        (definition.probe, definition.interval) = (
+            Probe::Script {
+                args: vec!["true".to_owned()],
+            },
+            Duration::from_secs(10),
+        );
         let alone = held(definition);
         let spec = alone.catalog_spec();
-        assert_eq!((spec.kind.as_str(), spec.interval.as_str(), spec.timeout.as_str()), ("script", "10s", "0s"));
-        assert_eq!((spec.status, spec.definition.as_str()), (CheckStatus::Critical.into(), ""));
-        let embedded = LocalCheck { embedding: Embedding::InService, ..alone };
-        assert_eq!((embedded.interval().as_str(), embedded.timeout().as_str()), ("", ""));
+        assert_eq!(
+            (
+                spec.kind.as_str(),
+                spec.interval.as_str(),
+                spec.timeout.as_str()
+            ),
+            ("script", "10s", "0s")
+        );
+        assert_eq!(
+            (spec.status, spec.definition.as_str()),
+            (CheckStatus::Critical.into(), "")
+        );
+        let embedded = LocalCheck {
+            embedding: Embedding::InService,
+            ..alone
+        };
+        assert_eq!(
+            (embedded.interval().as_str(), embedded.timeout().as_str()),
+            ("", "")
+        );
     }
 }

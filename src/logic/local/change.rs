@@ -87,7 +87,9 @@ pub enum LocalError {
     #[error("ServiceID \"{0}\" does not exist")]
     NoServiceForCheck(String),
     /// Script checks may not be registered over HTTP.
-    #[error("Scripts are disabled on this agent from remote calls; to enable, configure 'enable_script_checks' to true")]
+    #[error(
+        "Scripts are disabled on this agent from remote calls; to enable, configure 'enable_script_checks' to true"
+    )]
     ScriptsDisabled,
     /// The check cannot be run.
     #[error("Invalid check: {id:?}: {fault}")]
@@ -98,7 +100,10 @@ pub enum LocalError {
         fault: TreeFault,
     },
     /// The check's ID is taken, and it cannot be given another.
-    #[error("CheckID {id:?} is taken by a check of {}: give this check an ID of its own", holder_text(holder))]
+    #[error(
+        "CheckID {id:?} is taken by a check of {}: give this check an ID of its own",
+        holder_text(holder)
+    )]
     CheckIdTaken {
         /// The contested ID.
         id: String,
@@ -114,5 +119,9 @@ pub enum LocalError {
 }
 
 fn holder_text(service: &str) -> String {
-    if service.is_empty() { "the node".to_owned() } else { format!("service {service:?}") }
+    if service.is_empty() {
+        "the node".to_owned()
+    } else {
+        format!("service {service:?}")
+    }
 }

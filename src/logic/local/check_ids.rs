@@ -19,7 +19,10 @@ pub(super) struct IdHolder {
 
 impl IdHolder {
     pub fn of(check: &CheckDefinition, embedding: Embedding) -> IdHolder {
-        IdHolder { service: check.service_id.clone(), embedding }
+        IdHolder {
+            service: check.service_id.clone(),
+            embedding,
+        }
     }
 
     fn of_registered(check: &LocalCheck) -> IdHolder {
@@ -29,8 +32,11 @@ impl IdHolder {
     /// Whether both refer to the same check. A standalone check may move between its node and a service, so that a
     /// client can correct its owner.
     pub fn is_same_as(&self, other: &IdHolder) -> bool {
-        let moves = [self, other].iter().all(|holder| holder.embedding == Embedding::Alone);
-        self.service == other.service || moves && (self.service.is_empty() || other.service.is_empty())
+        let moves = [self, other]
+            .iter()
+            .all(|holder| holder.embedding == Embedding::Alone);
+        self.service == other.service
+            || moves && (self.service.is_empty() || other.service.is_empty())
     }
 }
 
@@ -45,11 +51,16 @@ pub(super) struct IdRequest<'a> {
 
 impl<'a> IdRequest<'a> {
     /// The requests for a service's checks. Also sets each check's service.
-    pub fn of_service(definition: &'a mut ServiceDefinition) -> impl Iterator<Item = IdRequest<'a>> {
+    pub fn of_service(
+        definition: &'a mut ServiceDefinition,
+    ) -> impl Iterator<Item = IdRequest<'a>> {
         let ServiceDefinition { spec, checks, .. } = definition;
         checks.iter_mut().map(|check| {
             check.service_id.clone_from(&spec.id);
-            IdRequest { check, embedding: Embedding::InService }
+            IdRequest {
+                check,
+                embedding: Embedding::InService,
+            }
         })
     }
 }
@@ -64,28 +75,40 @@ struct GivenId {
 impl Local {
     /// Assigns IDs to checks that are being registered over HTTP.
     pub(super) fn give_ids(&self, requests: Vec<IdRequest<'_>>) -> Result<(), LocalError> {
-        give_ids(requests, |id, _| self.view.checks.get(id).map(|check| IdHolder::of_registered(check)))
+        give_ids(requests, |id, _| {
+            self.view
+                .checks
+                .get(id)
+                .map(|check| IdHolder::of_registered(check))
+        })
     }
 
     /// Assigns IDs to all checks from definition files. Earlier file definitions are ignored, so that a restart and a
     /// reload give the same IDs. A TTL check also wins over a `stored` check, which is renamed ([`Local::free_id`]) so
     /// that the agent can start.
-    pub(super) fn give_file_ids(&self, requests: Vec<IdRequest<'_>>, stored: &StoredIds) -> Result<(), LocalError> {
+    pub(super) fn give_file_ids(
+        &self,
+        requests: Vec<IdRequest<'_>>,
+        stored: &StoredIds,
+    ) -> Result<(), LocalError> {
         give_ids(requests, |id, wanted| {
-            let registered = self
-                .view
-                .checks
-                .get(id)
-                .filter(|check| check.origin != RegistrationOrigin::File || check.definition.service_id == wanted.service_id);
+            let registered = self.view.checks.get(id).filter(|check| {
+                check.origin != RegistrationOrigin::File
+                    || check.definition.service_id == wanted.service_id
+            });
             let stored = || stored.get(id).filter(|_| !keeps_id(wanted)).cloned();
-            registered.map(|check| IdHolder::of_registered(check)).or_else(stored)
+            registered
+                .map(|check| IdHolder::of_registered(check))
+                .or_else(stored)
         })
     }
 
     /// An alternative ID for a check whose own is taken; `None` for a node check.
     pub(super) fn free_id(&self, check: &CheckDefinition) -> Option<String> {
         let is_free = |id: &String| !self.view.checks.contains_key(id.as_str());
-        (!check.service_id.is_empty()).then(|| candidates(check).find(is_free)).flatten()
+        (!check.service_id.is_empty())
+            .then(|| candidates(check).find(is_free))
+            .flatten()
     }
 }
 
@@ -93,7 +116,9 @@ impl Local {
 fn candidates(check: &CheckDefinition) -> impl Iterator<Item = String> {
     let with_service = format!("{}:{}", check.id, check.service_id);
     let numbered = with_service.clone();
-    [check.id.clone(), with_service].into_iter().chain((2u32..).map(move |n| format!("{numbered}:{n}")))
+    [check.id.clone(), with_service]
+        .into_iter()
+        .chain((2u32..).map(move |n| format!("{numbered}:{n}")))
 }
 
 /// Whether a check cannot be renamed: clients update it by ID, or it has no service ID to append.
@@ -109,14 +134,24 @@ pub(super) fn make_way_for_heartbeats<'a>(
     stored: impl Iterator<Item = &'a CheckDefinition>,
 ) {
     let is_ttl = |check: &CheckDefinition| matches!(check.probe, Probe::Ttl { .. });
-    let reported: BTreeMap<&str, &str> = stored.filter(|check| is_ttl(check)).map(|check| (&*check.id, &*check.service_id)).collect();
+    let reported: BTreeMap<&str, &str> = stored
+        .filter(|check| is_ttl(check))
+        .map(|check| (&*check.id, &*check.service_id))
+        .collect();
     let make_way = |check: &mut CheckDefinition, service: &str| {
-        if is_ttl(check) && !service.is_empty() && reported.get(&*check.id).is_some_and(|other| *other != service) {
+        if is_ttl(check)
+            && !service.is_empty()
+            && reported
+                .get(&*check.id)
+                .is_some_and(|other| *other != service)
+        {
             check.id = format!("{}:{service}", check.id);
         }
     };
     for ServiceDefinition { spec, checks, .. } in services {
-        checks.iter_mut().for_each(|check| make_way(check, &spec.id));
+        checks
+            .iter_mut()
+            .for_each(|check| make_way(check, &spec.id));
     }
     for check in checks {
         let service = check.service_id.clone();
@@ -125,7 +160,10 @@ pub(super) fn make_way_for_heartbeats<'a>(
 }
 
 /// Assigns IDs to a batch of checks. `registered` returns an ID's current holder.
-fn give_ids(mut requests: Vec<IdRequest<'_>>, registered: impl Fn(&str, &CheckDefinition) -> Option<IdHolder>) -> Result<(), LocalError> {
+fn give_ids(
+    mut requests: Vec<IdRequest<'_>>,
+    registered: impl Fn(&str, &CheckDefinition) -> Option<IdHolder>,
+) -> Result<(), LocalError> {
     let mut given: BTreeMap<String, GivenId> = BTreeMap::new();
     // Checks that cannot be renamed go first.
     requests.sort_by_key(|request| !keeps_id(request.check));
@@ -133,19 +171,39 @@ fn give_ids(mut requests: Vec<IdRequest<'_>>, registered: impl Fn(&str, &CheckDe
         let holder = IdHolder::of(check, embedding);
         let known = |id: &str| registered(id, check).map(|other| other.is_same_as(&holder));
         // Of two definitions of one check, the later wins.
-        let is_given_away = |id: &str| given.get(id).is_some_and(|given| given.wanted != check.id || !given.holder.is_same_as(&holder));
+        let is_given_away = |id: &str| {
+            given
+                .get(id)
+                .is_some_and(|given| given.wanted != check.id || !given.holder.is_same_as(&holder))
+        };
         let id = if !keeps_id(check) {
             // A re-registered check keeps its ID, even if the requested one is free by now.
-            let own = candidates(check).take(2).find(|id| known(id) == Some(true) && !is_given_away(id));
-            let free = || candidates(check).find(|id| known(id) != Some(false) && !is_given_away(id));
-            own.or_else(free).expect("there are more candidates than checks")
+            let own = candidates(check)
+                .take(2)
+                .find(|id| known(id) == Some(true) && !is_given_away(id));
+            let free =
+                || candidates(check).find(|id| known(id) != Some(false) && !is_given_away(id));
+            own.or_else(free)
+                .expect("there are more candidates than checks")
         } else if known(&check.id) != Some(false) && !is_given_away(&check.id) {
             check.id.clone()
         } else {
-            let other = given.get(&check.id).map(|given| given.holder.clone()).or_else(|| registered(&check.id, check));
-            return Err(LocalError::CheckIdTaken { id: check.id.clone(), holder: other.map(|other| other.service).unwrap_or_default() });
+            let other = given
+                .get(&check.id)
+                .map(|given| given.holder.clone())
+                .or_else(|| registered(&check.id, check));
+            return Err(LocalError::CheckIdTaken {
+                id: check.id.clone(),
+                holder: other.map(|other| other.service).unwrap_or_default(),
+            });
         };
-        given.insert(id.clone(), GivenId { holder, wanted: std::mem::replace(&mut check.id, id) });
+        given.insert(
+            id.clone(),
+            GivenId {
+                holder,
+                wanted: std::mem::replace(&mut check.id, id),
+            },
+        );
     }
     Ok(())
 }

@@ -26,7 +26,8 @@ impl Effects {
     }
 
     pub(super) fn remove(&mut self, folder: RecordFolder, id: &str) {
-        self.files.push(FileChange::Remove(RecordFile::of(folder, id)));
+        self.files
+            .push(FileChange::Remove(RecordFile::of(folder, id)));
     }
 
     pub(super) fn touch(&mut self, touched: TouchedRegistration) {
@@ -62,7 +63,10 @@ pub struct RecordFile {
 impl RecordFile {
     /// The file of the record of this id.
     pub fn of(folder: RecordFolder, id: &str) -> RecordFile {
-        RecordFile { folder, name: super::fingerprint::file_name(id) }
+        RecordFile {
+            folder,
+            name: super::fingerprint::file_name(id),
+        }
     }
 }
 
@@ -80,7 +84,11 @@ pub enum RecordFolder {
 
 impl RecordFolder {
     /// All directories, in load order.
-    pub const ALL: [RecordFolder; 3] = [RecordFolder::States, RecordFolder::Services, RecordFolder::Checks];
+    pub const ALL: [RecordFolder; 3] = [
+        RecordFolder::States,
+        RecordFolder::Services,
+        RecordFolder::Checks,
+    ];
 
     /// The path relative to the data directory.
     pub const fn path(self) -> &'static str {

@@ -9,7 +9,9 @@ const PRIME: u128 = 0x0000_0000_0100_0000_0000_0000_0000_013b;
 
 /// Fingerprint of `bytes`.
 fn fingerprint(bytes: &[u8]) -> u128 {
-    bytes.iter().fold(BASIS, |hash, byte| (hash ^ u128::from(*byte)).wrapping_mul(PRIME))
+    bytes.iter().fold(BASIS, |hash, byte| {
+        (hash ^ u128::from(*byte)).wrapping_mul(PRIME)
+    })
 }
 
 /// A safe file name for an arbitrary ID: 32 hexadecimal digits.
@@ -47,7 +49,10 @@ mod tests {
     #[test]
     fn a_content_hash_changes_with_the_definition_alone() {
         let web = ServiceSpec::new("web", "web");
-        let moved = ServiceSpec { port: 80, ..web.clone() };
+        let moved = ServiceSpec {
+            port: 80,
+            ..web.clone()
+        };
         assert_eq!(content_hash(&web), content_hash(&web.clone()));
         assert_eq!(content_hash(&web).len(), 16);
         assert_ne!(content_hash(&web), content_hash(&moved));

@@ -44,16 +44,26 @@ impl MaintenanceTarget<'_> {
 
     /// The maintenance check, or `None` if maintenance is off.
     pub fn check(self, maintenance: &Maintenance) -> Option<CheckDefinition> {
-        let Maintenance::On { reason, token } = maintenance else { return None };
+        let Maintenance::On { reason, token } = maintenance else {
+            return None;
+        };
         let (name, what, service_id) = match self {
             MaintenanceTarget::Node => ("Node Maintenance Mode", "node", ""),
             MaintenanceTarget::Service(id) => ("Service Maintenance Mode", "service", id),
         };
-        let unexplained = || format!("Maintenance mode is enabled for this {what}, but no reason was provided. This is a default message.");
+        let unexplained = || {
+            format!(
+                "Maintenance mode is enabled for this {what}, but no reason was provided. This is a default message."
+            )
+        };
         Some(CheckDefinition {
             id: self.check_id(),
             name: name.to_owned(),
-            notes: if reason.is_empty() { unexplained() } else { reason.clone() },
+            notes: if reason.is_empty() {
+                unexplained()
+            } else {
+                reason.clone()
+            },
             service_id: service_id.to_owned(),
             initial: Some(CheckStatus::Critical),
             probe: Probe::Maintenance,
@@ -62,7 +72,11 @@ impl MaintenanceTarget<'_> {
             thresholds: Thresholds::default(),
             deregister_after: None,
             output_limit: None,
-            token: token.as_ref().filter(|_| self == MaintenanceTarget::Node).map_or("", Secret::reveal).to_owned(),
+            token: token
+                .as_ref()
+                .filter(|_| self == MaintenanceTarget::Node)
+                .map_or("", Secret::reveal)
+                .to_owned(),
         })
     }
 }

@@ -29,7 +29,9 @@ pub use change::{LocalChange, LocalError, Maintenance, OtherChecks};
 pub use effects::{Effects, FileChange, RecordFile, RecordFolder, TouchedRegistration};
 pub use fingerprint::{content_hash, definition_hash};
 pub use lint::{Lint, lint, lint_kinds};
-pub use maintenance::{CATALOG_MAINTENANCE, NODE_MAINTENANCE, SERVICE_MAINTENANCE, is_maintenance, maintenance_of};
+pub use maintenance::{
+    CATALOG_MAINTENANCE, NODE_MAINTENANCE, SERVICE_MAINTENANCE, is_maintenance, maintenance_of,
+};
 pub use overlay::OwnVerdicts;
 pub use record::{CheckState, LifeSign, RecordError, SignOfLife, StoredRecord};
 pub use registry::{Local, LocalSettings, MAX_CHECKS, MAX_SERVICES};

@@ -25,15 +25,28 @@ impl OwnVerdicts {
     /// The results in `view`, the registrations of `node`.
     pub fn new(node: NodeName, view: Arc<LocalView>) -> OwnVerdicts {
         let mut failing: BTreeMap<String, Vec<_>> = BTreeMap::new();
-        for check in view.checks.values().filter(|check| check.status != crate::model::CheckStatus::Passing) {
-            failing.entry(check.definition.service_id.clone()).or_default().push(check.clone());
+        for check in view
+            .checks
+            .values()
+            .filter(|check| check.status != crate::model::CheckStatus::Passing)
+        {
+            failing
+                .entry(check.definition.service_id.clone())
+                .or_default()
+                .push(check.clone());
         }
-        OwnVerdicts { node, view, failing, is_revised: false }
+        OwnVerdicts {
+            node,
+            view,
+            failing,
+            is_revised: false,
+        }
     }
 
     /// Whether `view` has the same results, ignoring check output.
     pub fn agrees_with(&self, view: &LocalView) -> bool {
-        let [old, new] = [&*self.view, view].map(|view| view.checks.iter().map(|(id, check)| (id, check.status)));
+        let [old, new] = [&*self.view, view]
+            .map(|view| view.checks.iter().map(|(id, check)| (id, check.status)));
         old.eq(new) && self.view.services.keys().eq(view.services.keys())
     }
 
@@ -41,7 +54,9 @@ impl OwnVerdicts {
     pub fn concern(query: &Query) -> bool {
         match query {
             Query::HealthService { .. } | Query::ExecutePrepared { .. } => true,
-            Query::HealthChecks { choice, .. } | Query::HealthNode { choice, .. } => choice.filter.is_empty(),
+            Query::HealthChecks { choice, .. } | Query::HealthNode { choice, .. } => {
+                choice.filter.is_empty()
+            }
             _ => false,
         }
     }
@@ -55,11 +70,15 @@ impl OwnVerdicts {
     pub fn answer(&self, query: &Query, wide: &Answer) -> Answer {
         let mut wide = wide.clone();
         match &mut *wide.rows {
-            Rows::Instances(instances) => instances.change(|rows| rows.retain_mut(|instance| self.correct_instance(instance))),
-            Rows::Checks(checks) => checks.retain_mut(|check| self.correct_check(check)),
-            Rows::Executed(Ok(found)) => {
-                found.instances.change(|rows| rows.retain_mut(|one| self.correct_instance(one) && found.query.accepts(&one.checks)))
+            Rows::Instances(instances) => {
+                instances.change(|rows| rows.retain_mut(|instance| self.correct_instance(instance)))
             }
+            Rows::Checks(checks) => checks.retain_mut(|check| self.correct_check(check)),
+            Rows::Executed(Ok(found)) => found.instances.change(|rows| {
+                rows.retain_mut(|one| {
+                    self.correct_instance(one) && found.query.accepts(&one.checks)
+                })
+            }),
             _ => {}
         }
         query.narrow(&wide)
@@ -70,12 +89,24 @@ impl OwnVerdicts {
         if instance.node.spec.name != self.node {
             return true;
         }
-        instance.checks.retain_mut(|check| self.correct_check(check));
+        instance
+            .checks
+            .retain_mut(|check| self.correct_check(check));
         let id = instance.service.id();
         // Such as maintenance that began during the outage.
-        for own in ["", id].into_iter().filter_map(|owner| self.failing.get(owner)).flatten() {
-            if instance.checks.iter().all(|check| check.id() != own.definition.id) {
-                instance.checks.push(Arc::new(check_row(&self.node, &self.view, own)));
+        for own in ["", id]
+            .into_iter()
+            .filter_map(|owner| self.failing.get(owner))
+            .flatten()
+        {
+            if instance
+                .checks
+                .iter()
+                .all(|check| check.id() != own.definition.id)
+            {
+                instance
+                    .checks
+                    .push(Arc::new(check_row(&self.node, &self.view, own)));
             }
         }
         id == CONSUL_SERVICE || self.view.services.contains_key(id)
@@ -86,8 +117,14 @@ impl OwnVerdicts {
         if *check.node() != self.node {
             return true;
         }
-        let own = self.view.checks.get(check.id()).filter(|own| own.definition.service_id == check.service_id());
-        let Some(own) = own else { return !is_maintenance(check.id()) };
+        let own = self
+            .view
+            .checks
+            .get(check.id())
+            .filter(|own| own.definition.service_id == check.service_id());
+        let Some(own) = own else {
+            return !is_maintenance(check.id());
+        };
         if *check.status() != own.status {
             *check = Arc::new(check_row(&self.node, &self.view, own));
         }

@@ -89,15 +89,23 @@ impl StoredRecord {
     pub fn file(&self) -> RecordFile {
         match self {
             StoredRecord::Service { spec, .. } => RecordFile::of(RecordFolder::Services, &spec.id),
-            StoredRecord::Check { definition, .. } => RecordFile::of(RecordFolder::Checks, &definition.id),
+            StoredRecord::Check { definition, .. } => {
+                RecordFile::of(RecordFolder::Checks, &definition.id)
+            }
             StoredRecord::State(state) => RecordFile::of(RecordFolder::States, &state.check),
-            StoredRecord::Life(_) => RecordFile { folder: RecordFolder::States, name: LIFE.to_owned() },
+            StoredRecord::Life(_) => RecordFile {
+                folder: RecordFolder::States,
+                name: LIFE.to_owned(),
+            },
         }
     }
 
     /// The change that writes it.
     pub(super) fn write(&self) -> FileChange {
-        FileChange::Write { file: self.file(), bytes: self.encode() }
+        FileChange::Write {
+            file: self.file(),
+            bytes: self.encode(),
+        }
     }
 
     /// Encodes the record with its checksum.
@@ -115,7 +123,11 @@ impl StoredRecord {
             return Err(RecordError::Damaged);
         }
         let record: StoredRecord = codec::decode(WHAT, VERSION, body)?;
-        if record.file() == *file { Ok(record) } else { Err(RecordError::Misplaced(file.clone())) }
+        if record.file() == *file {
+            Ok(record)
+        } else {
+            Err(RecordError::Misplaced(file.clone()))
+        }
     }
 }
 
@@ -128,14 +140,25 @@ mod tests {
 
     fn state() -> StoredRecord {
         let at = Timestamp::from_unix_nanos(7);
-        StoredRecord::State(CheckState { check: "web".to_owned(), status: CheckStatus::Warning, output: "hm".to_owned(), at })
+        StoredRecord::State(CheckState {
+            check: "web".to_owned(),
+            status: CheckStatus::Warning,
+            output: "hm".to_owned(),
+            at,
+        })
     }
 
     #[test]
     fn what_was_written_is_read() {
-        let life = StoredRecord::Life(SignOfLife { at: Timestamp::from_unix_nanos(8), sign: LifeSign::Rests });
+        let life = StoredRecord::Life(SignOfLife {
+            at: Timestamp::from_unix_nanos(8),
+            sign: LifeSign::Rests,
+        });
         for record in [state(), life] {
-            assert_eq!(StoredRecord::decode(&record.file(), &record.encode()), Ok(record));
+            assert_eq!(
+                StoredRecord::decode(&record.file(), &record.encode()),
+                Ok(record)
+            );
         }
     }
 
@@ -148,14 +171,20 @@ mod tests {
             assert!(StoredRecord::decode(&file, &damaged).is_err(), "bit {bit}");
         }
         for length in 0..bytes.len() {
-            assert!(StoredRecord::decode(&file, &bytes[..length]).is_err(), "cut to {length}");
+            assert!(
+                StoredRecord::decode(&file, &bytes[..length]).is_err(),
+                "cut to {length}"
+            );
         }
     }
 
     #[test]
     fn a_record_in_another_file_is_refused() {
         let other = RecordFile::of(RecordFolder::States, "db");
-        assert_eq!(StoredRecord::decode(&other, &state().encode()), Err(RecordError::Misplaced(other)));
+        assert_eq!(
+            StoredRecord::decode(&other, &state().encode()),
+            Err(RecordError::Misplaced(other))
+        );
     }
 
     proptest! {

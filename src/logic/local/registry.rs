@@ -8,7 +8,10 @@ use super::record::{CheckState, SignOfLife, StoredRecord};
 use super::view::{Embedding, LocalCheck, LocalService, LocalView, RegistrationOrigin};
 use crate::acl::Rights;
 use crate::health::{self, CheckResult, examine};
-use crate::model::{CheckDefinition, CheckStatus, NodeName, Probe, Secret, ServiceDefinition, ServiceSpec, Timestamp};
+use crate::model::{
+    CheckDefinition, CheckStatus, NodeName, Probe, Secret, ServiceDefinition, ServiceSpec,
+    Timestamp,
+};
 use imbl::{OrdMap, OrdSet};
 use std::sync::Arc;
 
@@ -34,7 +37,12 @@ pub struct LocalSettings {
 impl LocalSettings {
     /// The default settings for `node`.
     pub const fn of(node: NodeName) -> LocalSettings {
-        LocalSettings { node, services: MAX_SERVICES, checks: MAX_CHECKS, has_acls: false }
+        LocalSettings {
+            node,
+            services: MAX_SERVICES,
+            checks: MAX_CHECKS,
+            has_acls: false,
+        }
     }
 }
 
@@ -102,7 +110,10 @@ impl Local {
     pub fn apply(&mut self, wall: Timestamp, change: LocalChange) -> Result<Effects, LocalError> {
         let mut effects = Effects::default();
         match change {
-            LocalChange::RegisterService { mut definition, others } => {
+            LocalChange::RegisterService {
+                mut definition,
+                others,
+            } => {
                 self.give_ids(IdRequest::of_service(&mut definition).collect())?;
                 self.admit(&definition.checks, Some(&definition.spec.id))?;
                 self.register_service(wall, *definition, others, &mut effects);
@@ -112,24 +123,45 @@ impl Local {
                 self.remove_service(&id, &mut effects);
             }
             LocalChange::RegisterCheck { mut definition } => {
-                if !definition.service_id.is_empty() && !self.view.services.contains_key(definition.service_id.as_str()) {
+                if !definition.service_id.is_empty()
+                    && !self
+                        .view
+                        .services
+                        .contains_key(definition.service_id.as_str())
+                {
                     return Err(LocalError::NoServiceForCheck(definition.service_id.clone()));
                 }
-                self.give_ids(vec![IdRequest { check: &mut definition, embedding: Embedding::Alone }])?;
+                self.give_ids(vec![IdRequest {
+                    check: &mut definition,
+                    embedding: Embedding::Alone,
+                }])?;
                 self.admit(std::slice::from_ref(&*definition), None)?;
-                let placing = CheckOrigin { origin: RegistrationOrigin::Api, embedding: Embedding::Alone, first: InitialStatus::AsDefined };
+                let placing = CheckOrigin {
+                    origin: RegistrationOrigin::Api,
+                    embedding: Embedding::Alone,
+                    first: InitialStatus::AsDefined,
+                };
                 self.place_check(wall, *definition, placing, &mut effects);
             }
             LocalChange::DeregisterCheck { id } => {
                 self.check(&id)?;
                 self.remove_check(&id, &mut effects);
             }
-            LocalChange::Heartbeat { id, status, output } => self.heartbeat(wall, &id, CheckResult { status, output }, &mut effects)?,
+            LocalChange::Heartbeat { id, status, output } => {
+                self.heartbeat(wall, &id, CheckResult { status, output }, &mut effects)?
+            }
             LocalChange::ServiceMaintenance { id, maintenance } => {
                 self.service(&id)?;
-                self.maintain(wall, MaintenanceTarget::Service(&id), &maintenance, &mut effects);
+                self.maintain(
+                    wall,
+                    MaintenanceTarget::Service(&id),
+                    &maintenance,
+                    &mut effects,
+                );
             }
-            LocalChange::NodeMaintenance(maintenance) => self.maintain(wall, MaintenanceTarget::Node, &maintenance, &mut effects),
+            LocalChange::NodeMaintenance(maintenance) => {
+                self.maintain(wall, MaintenanceTarget::Node, &maintenance, &mut effects)
+            }
         }
         Ok(effects)
     }
@@ -137,65 +169,126 @@ impl Local {
     /// Records a result from the check runner. Ignored if the check is not registered.
     pub fn settle(&mut self, wall: Timestamp, id: &str, verdict: CheckResult) -> Effects {
         let mut effects = Effects::default();
-        let Ok(check) = self.check(id).cloned() else { return effects };
+        let Ok(check) = self.check(id).cloned() else {
+            return effects;
+        };
         let key: Arc<str> = id.into();
         let turned = check.status != verdict.status;
         if !turned && check.output == verdict.output {
             return effects;
         }
-        let settled = LocalCheck { status: verdict.status, output: verdict.output, ..LocalCheck::clone(&check) };
+        let settled = LocalCheck {
+            status: verdict.status,
+            output: verdict.output,
+            ..LocalCheck::clone(&check)
+        };
         self.view.checks.insert(key.clone(), Arc::new(settled));
         if turned || self.state_is_old(wall, &check.definition) {
             self.keep_state(wall, id, &mut effects);
         }
-        effects.touch(if turned { TouchedRegistration::Check(key) } else { TouchedRegistration::Output(key) });
+        effects.touch(if turned {
+            TouchedRegistration::Check(key)
+        } else {
+            TouchedRegistration::Output(key)
+        });
         self.retarget(&check.definition.service_id, &mut effects);
         effects
     }
 
     /// Adopts the catalog's tags for a service with tag override ([`crate::model::TagAuthority::Catalog`]).
     pub fn take_tags(&mut self, service: &str, tags: Vec<String>) {
-        if let Some(known) = self.view.services.get(service).filter(|known| known.spec.tags != tags) {
-            let spec = ServiceSpec { tags, ..known.spec.clone() };
-            let taken = LocalService { spec, ..LocalService::clone(known) };
+        if let Some(known) = self
+            .view
+            .services
+            .get(service)
+            .filter(|known| known.spec.tags != tags)
+        {
+            let spec = ServiceSpec {
+                tags,
+                ..known.spec.clone()
+            };
+            let taken = LocalService {
+                spec,
+                ..LocalService::clone(known)
+            };
             self.view.services.insert(service.into(), Arc::new(taken));
         }
     }
 
     pub(super) fn service(&self, id: &str) -> Result<&Arc<LocalService>, LocalError> {
-        self.view.services.get(id).ok_or_else(|| LocalError::UnknownService(id.to_owned()))
+        self.view
+            .services
+            .get(id)
+            .ok_or_else(|| LocalError::UnknownService(id.to_owned()))
     }
 
     pub(super) fn check(&self, id: &str) -> Result<&Arc<LocalCheck>, LocalError> {
-        self.view.checks.get(id).ok_or_else(|| LocalError::UnknownCheck(id.to_owned()))
+        self.view
+            .checks
+            .get(id)
+            .ok_or_else(|| LocalError::UnknownCheck(id.to_owned()))
     }
 
     /// Validates these checks, and that they and the service fit within the limits.
-    pub(super) fn admit(&self, checks: &[CheckDefinition], service: Option<&str>) -> Result<(), LocalError> {
+    pub(super) fn admit(
+        &self,
+        checks: &[CheckDefinition],
+        service: Option<&str>,
+    ) -> Result<(), LocalError> {
         for check in checks {
             if let Probe::Tree(tree) = &check.probe {
-                examine(tree).map_err(|fault| LocalError::InvalidCheck { id: check.id.clone(), fault })?;
+                examine(tree).map_err(|fault| LocalError::InvalidCheck {
+                    id: check.id.clone(),
+                    fault,
+                })?;
             }
         }
         let max = self.settings.services;
-        if service.is_some_and(|id| !self.view.services.contains_key(id)) && self.view.services.len() >= max {
-            return Err(LocalError::Full(format!("this agent has {max} services, as many as it may")));
+        if service.is_some_and(|id| !self.view.services.contains_key(id))
+            && self.view.services.len() >= max
+        {
+            return Err(LocalError::Full(format!(
+                "this agent has {max} services, as many as it may"
+            )));
         }
-        let fresh = checks.iter().filter(|check| !self.view.checks.contains_key(check.id.as_str())).count();
+        let fresh = checks
+            .iter()
+            .filter(|check| !self.view.checks.contains_key(check.id.as_str()))
+            .count();
         let max = self.settings.checks;
         if self.view.checks.len() + fresh > max {
-            return Err(LocalError::Full(format!("this agent may have {max} checks and has {}", self.view.checks.len())));
+            return Err(LocalError::Full(format!(
+                "this agent may have {max} checks and has {}",
+                self.view.checks.len()
+            )));
         }
         Ok(())
     }
 
-    fn register_service(&mut self, wall: Timestamp, definition: ServiceDefinition, others: OtherChecks, effects: &mut Effects) {
-        let ServiceDefinition { spec, checks, token } = definition;
+    fn register_service(
+        &mut self,
+        wall: Timestamp,
+        definition: ServiceDefinition,
+        others: OtherChecks,
+        effects: &mut Effects,
+    ) {
+        let ServiceDefinition {
+            spec,
+            checks,
+            token,
+        } = definition;
         let id: Arc<str> = spec.id.as_str().into();
         self.place_service(spec, token, RegistrationOrigin::Api, effects);
-        let named: OrdSet<Arc<str>> = checks.iter().map(|check| Arc::from(check.id.as_str())).collect();
+        let named: OrdSet<Arc<str>> = checks
+            .iter()
+            .map(|check| Arc::from(check.id.as_str()))
+            .collect();
         for check in checks {
-            let placing = CheckOrigin { origin: RegistrationOrigin::Api, embedding: Embedding::InService, first: InitialStatus::AsDefined };
+            let placing = CheckOrigin {
+                origin: RegistrationOrigin::Api,
+                embedding: Embedding::InService,
+                first: InitialStatus::AsDefined,
+            };
             self.place_check(wall, check, placing, effects);
         }
         match others {
@@ -203,30 +296,56 @@ impl Local {
             OtherChecks::Drop => {
                 let of_service = self.owned.get(&id).cloned().unwrap_or_default();
                 // Only an operator ends maintenance; a registration never does.
-                for other in of_service.iter().filter(|other| !named.contains(*other) && !is_maintenance(other)) {
+                for other in of_service
+                    .iter()
+                    .filter(|other| !named.contains(*other) && !is_maintenance(other))
+                {
                     self.remove_check(other, effects);
                 }
             }
         }
     }
 
-    pub(super) fn place_service(&mut self, spec: ServiceSpec, token: String, origin: RegistrationOrigin, effects: &mut Effects) {
+    pub(super) fn place_service(
+        &mut self,
+        spec: ServiceSpec,
+        token: String,
+        origin: RegistrationOrigin,
+        effects: &mut Effects,
+    ) {
         let id: Arc<str> = spec.id.as_str().into();
-        let service = LocalService { spec, origin, token };
-        let before = self.view.services.insert(id.clone(), Arc::new(service.clone()));
+        let service = LocalService {
+            spec,
+            origin,
+            token,
+        };
+        let before = self
+            .view
+            .services
+            .insert(id.clone(), Arc::new(service.clone()));
         match (origin, before.as_ref().map(|before| before.origin)) {
-            (RegistrationOrigin::File, None | Some(RegistrationOrigin::File | RegistrationOrigin::Agent))
+            (
+                RegistrationOrigin::File,
+                None | Some(RegistrationOrigin::File | RegistrationOrigin::Agent),
+            )
             | (RegistrationOrigin::Agent, _) => {}
-            (RegistrationOrigin::File, Some(RegistrationOrigin::Api)) => effects.remove(RecordFolder::Services, &id),
+            (RegistrationOrigin::File, Some(RegistrationOrigin::Api)) => {
+                effects.remove(RecordFolder::Services, &id)
+            }
             (RegistrationOrigin::Api, _) if before.as_deref() == Some(&service) => {}
-            (RegistrationOrigin::Api, _) => effects.write(&StoredRecord::Service { spec: service.spec, token: service.token }),
+            (RegistrationOrigin::Api, _) => effects.write(&StoredRecord::Service {
+                spec: service.spec,
+                token: service.token,
+            }),
         }
         effects.touch(TouchedRegistration::Service(id.clone()));
         self.retarget(&id, effects);
     }
 
     pub(super) fn remove_service(&mut self, id: &str, effects: &mut Effects) {
-        let Some(service) = self.view.services.remove(id) else { return };
+        let Some(service) = self.view.services.remove(id) else {
+            return;
+        };
         if service.origin != RegistrationOrigin::File {
             effects.remove(RecordFolder::Services, id);
         }
@@ -237,12 +356,19 @@ impl Local {
         self.retarget(id, effects);
     }
 
-    pub(super) fn place_check(&mut self, wall: Timestamp, definition: CheckDefinition, placing: CheckOrigin, effects: &mut Effects) {
+    pub(super) fn place_check(
+        &mut self,
+        wall: Timestamp,
+        definition: CheckDefinition,
+        placing: CheckOrigin,
+        effects: &mut Effects,
+    ) {
         let id: Arc<str> = definition.id.as_str().into();
         let before = self.view.checks.get(&id).cloned();
         // The ID belonged to a different check from a file, whose status does not carry over.
         let is_other = before.as_ref().is_some_and(|before| {
-            !IdHolder::of(&before.definition, before.embedding).is_same_as(&IdHolder::of(&definition, placing.embedding))
+            !IdHolder::of(&before.definition, before.embedding)
+                .is_same_as(&IdHolder::of(&definition, placing.embedding))
         });
         if is_other {
             self.remove_check(&id, effects);
@@ -250,17 +376,30 @@ impl Local {
         }
         let verdict = self.first_verdict(wall, &definition, placing.first);
         let definition = Arc::new(definition);
-        let CheckOrigin { origin, embedding, .. } = placing;
-        let check =
-            LocalCheck { definition: definition.clone(), status: verdict.status, output: verdict.output.clone(), origin, embedding };
+        let CheckOrigin {
+            origin, embedding, ..
+        } = placing;
+        let check = LocalCheck {
+            definition: definition.clone(),
+            status: verdict.status,
+            output: verdict.output.clone(),
+            origin,
+            embedding,
+        };
         match (origin, before.as_ref()) {
-            (RegistrationOrigin::File, Some(before)) if before.origin != RegistrationOrigin::File => {
+            (RegistrationOrigin::File, Some(before))
+                if before.origin != RegistrationOrigin::File =>
+            {
                 effects.remove(RecordFolder::Checks, &id)
             }
             (RegistrationOrigin::File, _) => {}
-            (RegistrationOrigin::Api | RegistrationOrigin::Agent, Some(before)) if is_same(before, &check) => {}
+            (RegistrationOrigin::Api | RegistrationOrigin::Agent, Some(before))
+                if is_same(before, &check) => {}
             (RegistrationOrigin::Api | RegistrationOrigin::Agent, _) => {
-                effects.write(&StoredRecord::Check { definition: CheckDefinition::clone(&definition), embedding });
+                effects.write(&StoredRecord::Check {
+                    definition: CheckDefinition::clone(&definition),
+                    embedding,
+                });
             }
         }
         if let Some(before) = &before {
@@ -269,16 +408,25 @@ impl Local {
         self.link(&id, &definition);
         self.view.checks.insert(id.clone(), Arc::new(check));
         // Registration restarts a TTL. A recalled state is already on disk, and a restart does not renew it.
-        if !self.kept.contains_key(&id) || (before.is_some() && self.state_is_old(wall, &definition)) {
+        if !self.kept.contains_key(&id)
+            || (before.is_some() && self.state_is_old(wall, &definition))
+        {
             self.keep_state(wall, &id, effects);
         }
         match (&definition.probe, &before) {
             (Probe::Maintenance, None) => {}
-            (Probe::Maintenance, Some(_)) => effects.health.push(health::HealthInput::Forget(id.clone())),
-            (_, _) => effects.health.push(health::HealthInput::Watch { definition: definition.clone(), verdict }),
+            (Probe::Maintenance, Some(_)) => {
+                effects.health.push(health::HealthInput::Forget(id.clone()))
+            }
+            (_, _) => effects.health.push(health::HealthInput::Watch {
+                definition: definition.clone(),
+                verdict,
+            }),
         }
         effects.touch(TouchedRegistration::Check(id.clone()));
-        if let Some(before) = before.filter(|before| before.definition.service_id != definition.service_id) {
+        if let Some(before) =
+            before.filter(|before| before.definition.service_id != definition.service_id)
+        {
             self.retarget(&before.definition.service_id, effects);
         }
         self.retarget(&definition.service_id, effects);
@@ -286,7 +434,9 @@ impl Local {
     }
 
     pub(super) fn remove_check(&mut self, id: &str, effects: &mut Effects) {
-        let Some(check) = self.view.checks.remove(id) else { return };
+        let Some(check) = self.view.checks.remove(id) else {
+            return;
+        };
         self.unlink(&check);
         if check.origin != RegistrationOrigin::File {
             effects.remove(RecordFolder::Checks, id);
@@ -301,23 +451,43 @@ impl Local {
         self.retarget(&check.definition.service_id, effects);
     }
 
-    fn maintain(&mut self, wall: Timestamp, subject: MaintenanceTarget<'_>, maintenance: &Maintenance, effects: &mut Effects) {
+    fn maintain(
+        &mut self,
+        wall: Timestamp,
+        subject: MaintenanceTarget<'_>,
+        maintenance: &Maintenance,
+        effects: &mut Effects,
+    ) {
         let id = subject.check_id();
-        match (subject.check(maintenance), self.view.checks.get(id.as_str())) {
+        match (
+            subject.check(maintenance),
+            self.view.checks.get(id.as_str()),
+        ) {
             // If already in maintenance, the first reason stays.
             (Some(_), Some(_)) | (None, None) => {}
             (Some(check), None) => {
-                let placing =
-                    CheckOrigin { origin: RegistrationOrigin::Agent, embedding: Embedding::Alone, first: InitialStatus::AsDefined };
+                let placing = CheckOrigin {
+                    origin: RegistrationOrigin::Agent,
+                    embedding: Embedding::Alone,
+                    first: InitialStatus::AsDefined,
+                };
                 self.place_check(wall, check, placing, effects);
             }
             (None, Some(_)) => self.remove_check(&id, effects),
         }
     }
 
-    fn first_verdict(&mut self, wall: Timestamp, definition: &CheckDefinition, first: InitialStatus) -> CheckResult {
+    fn first_verdict(
+        &mut self,
+        wall: Timestamp,
+        definition: &CheckDefinition,
+        first: InitialStatus,
+    ) -> CheckResult {
         if let Some(check) = self.view.checks.get(definition.id.as_str()) {
-            return CheckResult { status: check.status, output: check.output.clone() };
+            return CheckResult {
+                status: check.status,
+                output: check.output.clone(),
+            };
         }
         if let Some(recalled) = self.recall(wall, definition) {
             return recalled;
@@ -326,7 +496,10 @@ impl Local {
             InitialStatus::AsDefined => definition.initial.unwrap_or(CheckStatus::Critical),
             InitialStatus::Critical => CheckStatus::Critical,
         };
-        CheckResult { status, output: String::new() }
+        CheckResult {
+            status,
+            output: String::new(),
+        }
     }
 
     /// Panics if the indexes disagree with the registrations.
@@ -335,21 +508,43 @@ impl Local {
         for (id, check) in &self.view.checks {
             let service = check.definition.service_id.as_str();
             assert_eq!(**id, *check.definition.id, "a check is found by its id");
-            assert!(service.is_empty() || self.view.services.contains_key(service), "a check of a service belongs to one that is there");
+            assert!(
+                service.is_empty() || self.view.services.contains_key(service),
+                "a check of a service belongs to one that is there"
+            );
             owned.entry(service.into()).or_default().insert(id.clone());
             if let Some(target) = self.followed(&check.definition) {
                 aliases.entry(target).or_default().insert(id.clone());
             }
         }
         assert!(owned == self.owned, "checks are found by their service");
-        assert!(aliases == self.aliases, "alias checks are found by what they follow");
-        assert!(self.view.services.iter().all(|(id, service)| **id == *service.spec.id), "a service is found by its id");
-        let judged = self.view.checks.iter().filter(|(_, check)| check.definition.probe != Probe::Maintenance);
-        assert!(judged.map(|(id, _)| id).eq(self.kept.keys()), "states are kept of what is registered");
+        assert!(
+            aliases == self.aliases,
+            "alias checks are found by what they follow"
+        );
+        assert!(
+            self.view
+                .services
+                .iter()
+                .all(|(id, service)| **id == *service.spec.id),
+            "a service is found by its id"
+        );
+        let judged = self
+            .view
+            .checks
+            .iter()
+            .filter(|(_, check)| check.definition.probe != Probe::Maintenance);
+        assert!(
+            judged.map(|(id, _)| id).eq(self.kept.keys()),
+            "states are kept of what is registered"
+        );
     }
 
     fn link(&mut self, id: &Arc<str>, definition: &CheckDefinition) {
-        self.owned.entry(definition.service_id.as_str().into()).or_default().insert(id.clone());
+        self.owned
+            .entry(definition.service_id.as_str().into())
+            .or_default()
+            .insert(id.clone());
         if let Some(target) = self.followed(definition) {
             self.aliases.entry(target).or_default().insert(id.clone());
         }

@@ -29,13 +29,31 @@ impl Local {
         mut checks: Vec<CheckDefinition>,
         stored: &StoredIds,
     ) -> Result<Effects, LocalError> {
-        let alone = checks.iter_mut().map(|check| IdRequest { check, embedding: Embedding::Alone });
-        self.give_file_ids(services.iter_mut().flat_map(IdRequest::of_service).chain(alone).collect(), stored)?;
+        let alone = checks.iter_mut().map(|check| IdRequest {
+            check,
+            embedding: Embedding::Alone,
+        });
+        self.give_file_ids(
+            services
+                .iter_mut()
+                .flat_map(IdRequest::of_service)
+                .chain(alone)
+                .collect(),
+            stored,
+        )?;
         let mut next = self.clone();
-        let embedded = services.iter().flat_map(|service| &service.checks).map(|check| (check, Embedding::InService));
-        for (check, embedding) in embedded.chain(checks.iter().map(|check| (check, Embedding::Alone))) {
+        let embedded = services
+            .iter()
+            .flat_map(|service| &service.checks)
+            .map(|check| (check, Embedding::InService));
+        for (check, embedding) in
+            embedded.chain(checks.iter().map(|check| (check, Embedding::Alone)))
+        {
             // The stored check's status does not carry over to the check that takes its ID.
-            if stored.get(&check.id).is_some_and(|holder| !holder.is_same_as(&IdHolder::of(check, embedding))) {
+            if stored
+                .get(&check.id)
+                .is_some_and(|holder| !holder.is_same_as(&IdHolder::of(check, embedding)))
+            {
                 next.past.remove(check.id.as_str());
             }
         }
@@ -46,7 +64,9 @@ impl Local {
         }
         next.drop_services(&kept, &mut effects);
         for check in checks {
-            if !check.service_id.is_empty() && !next.view.services.contains_key(check.service_id.as_str()) {
+            if !check.service_id.is_empty()
+                && !next.view.services.contains_key(check.service_id.as_str())
+            {
                 return Err(LocalError::NoServiceForCheck(check.service_id));
             }
             next.define_check(wall, check, Embedding::Alone, &mut kept, &mut effects)?;
@@ -63,11 +83,17 @@ impl Local {
         kept: &mut FileDefinitions,
         effects: &mut Effects,
     ) -> Result<(), LocalError> {
-        let ServiceDefinition { spec, checks, token } = definition;
+        let ServiceDefinition {
+            spec,
+            checks,
+            token,
+        } = definition;
         self.admit(&[], Some(&spec.id))?;
         kept.services.insert(spec.id.as_str().into());
         let known = self.view.services.get(spec.id.as_str());
-        if known.is_none_or(|known| known.origin != RegistrationOrigin::File || known.spec != spec || known.token != token) {
+        if known.is_none_or(|known| {
+            known.origin != RegistrationOrigin::File || known.spec != spec || known.token != token
+        }) {
             self.place_service(spec, token, RegistrationOrigin::File, effects);
         }
         for check in checks {
@@ -88,24 +114,33 @@ impl Local {
         kept.checks.insert(definition.id.as_str().into());
         let known = self.view.checks.get(definition.id.as_str());
         let settled = known.is_some_and(|known| {
-            known.origin == RegistrationOrigin::File && *known.definition == definition && known.embedding == embedding
+            known.origin == RegistrationOrigin::File
+                && *known.definition == definition
+                && known.embedding == embedding
         });
         if !settled {
-            let placing = CheckOrigin { origin: RegistrationOrigin::File, embedding, first: InitialStatus::AsDefined };
+            let placing = CheckOrigin {
+                origin: RegistrationOrigin::File,
+                embedding,
+                first: InitialStatus::AsDefined,
+            };
             self.place_check(wall, definition, placing, effects);
         }
         Ok(())
     }
 
     fn drop_services(&mut self, kept: &FileDefinitions, effects: &mut Effects) {
-        let services =
-            self.view.services.iter().filter(|(id, known)| known.origin == RegistrationOrigin::File && !kept.services.contains(*id));
+        let services = self.view.services.iter().filter(|(id, known)| {
+            known.origin == RegistrationOrigin::File && !kept.services.contains(*id)
+        });
         let gone: Vec<Arc<str>> = services.map(|(id, _)| id.clone()).collect();
         gone.iter().for_each(|id| self.remove_service(id, effects));
     }
 
     fn drop_checks(&mut self, kept: &FileDefinitions, effects: &mut Effects) {
-        let checks = self.view.checks.iter().filter(|(id, known)| known.origin == RegistrationOrigin::File && !kept.checks.contains(*id));
+        let checks = self.view.checks.iter().filter(|(id, known)| {
+            known.origin == RegistrationOrigin::File && !kept.checks.contains(*id)
+        });
         let gone: Vec<Arc<str>> = checks.map(|(id, _)| id.clone()).collect();
         gone.iter().for_each(|id| self.remove_check(id, effects));
     }

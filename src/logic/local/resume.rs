@@ -26,9 +26,14 @@ impl Local {
         for record in records {
             match record {
                 StoredRecord::Service { spec, token } => served.push((spec, token)),
-                StoredRecord::Check { definition, embedding } => checked.push((definition, embedding)),
+                StoredRecord::Check {
+                    definition,
+                    embedding,
+                } => checked.push((definition, embedding)),
                 StoredRecord::State(state) => {
-                    local.past.insert(state.check.as_str().into(), Arc::new(state));
+                    local
+                        .past
+                        .insert(state.check.as_str().into(), Arc::new(state));
                 }
                 StoredRecord::Life(life) => local.last_life = Some(life),
             }
@@ -42,15 +47,31 @@ impl Local {
                 local.place_service(spec, token, RegistrationOrigin::Api, &mut effects);
             }
         }
-        let is_served =
-            |id: &str| id.is_empty() || local.view.services.contains_key(id) || services.iter().any(|service| service.spec.id == id);
-        let served: Vec<&(CheckDefinition, Embedding)> = checked.iter().filter(|(check, _)| is_served(&check.service_id)).collect();
-        let stored = served.iter().map(|(check, embedding)| (check.id.clone(), IdHolder::of(check, *embedding))).collect();
-        make_way_for_heartbeats(&mut services, &mut checks, served.iter().map(|(check, _)| check));
+        let is_served = |id: &str| {
+            id.is_empty()
+                || local.view.services.contains_key(id)
+                || services.iter().any(|service| service.spec.id == id)
+        };
+        let served: Vec<&(CheckDefinition, Embedding)> = checked
+            .iter()
+            .filter(|(check, _)| is_served(&check.service_id))
+            .collect();
+        let stored = served
+            .iter()
+            .map(|(check, embedding)| (check.id.clone(), IdHolder::of(check, *embedding)))
+            .collect();
+        make_way_for_heartbeats(
+            &mut services,
+            &mut checks,
+            served.iter().map(|(check, _)| check),
+        );
         let defined = local.define_beside(wall, services, checks, &stored)?;
         effects.files.extend(defined.files);
         effects.health.extend(defined.health);
-        defined.touched.into_iter().for_each(|touched| effects.touch(touched));
+        defined
+            .touched
+            .into_iter()
+            .for_each(|touched| effects.touch(touched));
         let mut renamed = BTreeSet::new();
         for (definition, embedding) in checked {
             renamed.extend(local.restore_check(wall, definition, embedding, &mut effects));
@@ -62,7 +83,9 @@ impl Local {
         // every state on disk.
         effects.files.retain(|change| match change {
             FileChange::Remove(_) => true,
-            FileChange::Write { file, .. } => file.folder == RecordFolder::States || renamed.contains(file),
+            FileChange::Write { file, .. } => {
+                file.folder == RecordFolder::States || renamed.contains(file)
+            }
         });
         Ok((local, effects))
     }
@@ -75,10 +98,15 @@ impl Local {
         embedding: Embedding,
         effects: &mut Effects,
     ) -> Option<RecordFile> {
-        let homeless = !definition.service_id.is_empty() && !self.view.services.contains_key(definition.service_id.as_str());
+        let homeless = !definition.service_id.is_empty()
+            && !self
+                .view
+                .services
+                .contains_key(definition.service_id.as_str());
         let mut renamed = None;
         if let Some(known) = self.view.checks.get(definition.id.as_str()) {
-            let is_same = IdHolder::of(&known.definition, known.embedding).is_same_as(&IdHolder::of(&definition, embedding));
+            let is_same = IdHolder::of(&known.definition, known.embedding)
+                .is_same_as(&IdHolder::of(&definition, embedding));
             renamed = self.free_id(&definition).filter(|_| !is_same);
         }
         if homeless || renamed.is_none() && self.view.checks.contains_key(definition.id.as_str()) {
@@ -89,8 +117,21 @@ impl Local {
             effects.remove(RecordFolder::Checks, &definition.id);
             definition.id.clone_from(id);
         }
-        let origin = if definition.probe == Probe::Maintenance { RegistrationOrigin::Agent } else { RegistrationOrigin::Api };
-        self.place_check(wall, definition, CheckOrigin { origin, embedding, first: InitialStatus::Critical }, effects);
+        let origin = if definition.probe == Probe::Maintenance {
+            RegistrationOrigin::Agent
+        } else {
+            RegistrationOrigin::Api
+        };
+        self.place_check(
+            wall,
+            definition,
+            CheckOrigin {
+                origin,
+                embedding,
+                first: InitialStatus::Critical,
+            },
+            effects,
+        );
         renamed.map(|id| RecordFile::of(RecordFolder::Checks, &id))
     }
 }

@@ -12,6 +12,9 @@ pub fn service_row(node: &NodeName, service: &LocalService) -> Service {
 
 /// A check as a row of `node`, with its service's details from `view`.
 pub fn check_row(node: &NodeName, view: &LocalView, check: &LocalCheck) -> Check {
-    let service = view.services.get(check.definition.service_id.as_str()).map(|service| service_row(node, service));
+    let service = view
+        .services
+        .get(check.definition.service_id.as_str())
+        .map(|service| service_row(node, service));
     Check::new(node, &check.catalog_spec(), service.as_ref(), 0, 0)
 }

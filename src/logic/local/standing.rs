@@ -20,7 +20,10 @@ pub enum ServiceStanding {
 impl ServiceStanding {
     /// The worst of these checks.
     pub fn of<'a>(checks: impl Iterator<Item = &'a LocalCheck>) -> ServiceStanding {
-        checks.map(ServiceStanding::of_one).max().unwrap_or(ServiceStanding::Passing)
+        checks
+            .map(ServiceStanding::of_one)
+            .max()
+            .unwrap_or(ServiceStanding::Passing)
     }
 
     fn of_one(check: &LocalCheck) -> ServiceStanding {

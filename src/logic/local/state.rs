@@ -24,20 +24,36 @@ fn refresh(ttl: Duration) -> Duration {
 }
 
 impl Local {
-    pub(super) fn heartbeat(&mut self, wall: Timestamp, id: &str, verdict: CheckResult, effects: &mut Effects) -> Result<(), LocalError> {
+    pub(super) fn heartbeat(
+        &mut self,
+        wall: Timestamp,
+        id: &str,
+        verdict: CheckResult,
+        effects: &mut Effects,
+    ) -> Result<(), LocalError> {
         let check = self.check(id)?.clone();
-        let Probe::Ttl { .. } = &check.definition.probe else { return Err(LocalError::NoTtl(id.to_owned())) };
+        let Probe::Ttl { .. } = &check.definition.probe else {
+            return Err(LocalError::NoTtl(id.to_owned()));
+        };
         // Changes are persisted by `settle`.
-        if check.status == verdict.status && check.output == verdict.output && self.state_is_old(wall, &check.definition) {
+        if check.status == verdict.status
+            && check.output == verdict.output
+            && self.state_is_old(wall, &check.definition)
+        {
             self.keep_state(wall, id, effects);
         }
-        effects.health.push(health::HealthInput::Heartbeat { check: id.into(), verdict });
+        effects.health.push(health::HealthInput::Heartbeat {
+            check: id.into(),
+            verdict,
+        });
         Ok(())
     }
 
     /// Whether a TTL check's persisted heartbeat is due for a rewrite.
     pub(super) fn state_is_old(&self, wall: Timestamp, definition: &CheckDefinition) -> bool {
-        let Probe::Ttl { ttl } = definition.probe else { return false };
+        let Probe::Ttl { ttl } = definition.probe else {
+            return false;
+        };
         match self.kept.get(definition.id.as_str()) {
             Some(at) => *at > wall || wall.since(*at) >= refresh(ttl),
             None => true,
@@ -47,7 +63,13 @@ impl Local {
     /// The record to write every few seconds, after any pending states: the agent is running and all states on disk are
     /// valid. `None` if there are no states.
     pub fn sign_of_life(&self, wall: Timestamp) -> Option<FileChange> {
-        (!self.kept.is_empty()).then(|| StoredRecord::Life(SignOfLife { at: wall, sign: LifeSign::Alive }).write())
+        (!self.kept.is_empty()).then(|| {
+            StoredRecord::Life(SignOfLife {
+                at: wall,
+                sign: LifeSign::Alive,
+            })
+            .write()
+        })
     }
 
     pub(super) fn keep_state(&mut self, wall: Timestamp, id: &str, effects: &mut Effects) {
@@ -58,8 +80,17 @@ impl Local {
     }
 
     fn state(&self, id: &str, at: Timestamp) -> Option<CheckState> {
-        let check = self.view.checks.get(id).filter(|check| check.definition.probe != Probe::Maintenance)?;
-        Some(CheckState { check: id.to_owned(), status: check.status, output: check.output.clone(), at })
+        let check = self
+            .view
+            .checks
+            .get(id)
+            .filter(|check| check.definition.probe != Probe::Maintenance)?;
+        Some(CheckState {
+            check: id.to_owned(),
+            status: check.status,
+            output: check.output.clone(),
+            at,
+        })
     }
 
     /// The writes for a graceful shutdown, in order. `left` returns a check's remaining TTL, or `None` if it has
@@ -76,24 +107,39 @@ impl Local {
                 None => effects.remove(RecordFolder::States, id),
             }
         }
-        effects.write(&StoredRecord::Life(SignOfLife { at: wall, sign: LifeSign::Rests }));
+        effects.write(&StoredRecord::Life(SignOfLife {
+            at: wall,
+            sign: LifeSign::Rests,
+        }));
         effects
     }
 
     /// A check's state from before the restart, if still valid. An unexpired TTL restarts, since clients could not
     /// update the check while the agent was down.
-    pub(super) fn recall(&mut self, wall: Timestamp, definition: &CheckDefinition) -> Option<CheckResult> {
+    pub(super) fn recall(
+        &mut self,
+        wall: Timestamp,
+        definition: &CheckDefinition,
+    ) -> Option<CheckResult> {
         let state = self.past.remove(definition.id.as_str())?;
         let holds = match definition.probe.ttl() {
             Some(ttl) => is_within(wall, state.at, ttl + self.unwritten(ttl)),
-            None => is_within(wall, self.last_life.map_or(state.at, |life| life.at.max(state.at)), FRESH),
+            None => is_within(
+                wall,
+                self.last_life
+                    .map_or(state.at, |life| life.at.max(state.at)),
+                FRESH,
+            ),
         };
         if !holds {
             return None;
         }
         self.kept.insert(definition.id.as_str().into(), state.at);
         let state = Arc::unwrap_or_clone(state);
-        Some(CheckResult { status: state.status, output: state.output })
+        Some(CheckResult {
+            status: state.status,
+            output: state.output,
+        })
     }
 
     /// How much later than its persisted timestamp a check's last heartbeat may have been.

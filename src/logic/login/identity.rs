@@ -5,9 +5,15 @@ use crate::filter::{Field, FieldType, FieldValue, Filter, FilterError, Filterabl
 use crate::model::quote;
 use std::collections::{BTreeMap, BTreeSet};
 
-const OF_JWT: &[Field] = &[Field::new("value", FieldType::TextMap), Field::new("list", FieldType::TextsMap)];
-const ACCOUNT: &[Field] =
-    &[Field::new("namespace", FieldType::Text), Field::new("name", FieldType::Text), Field::new("uid", FieldType::Text)];
+const OF_JWT: &[Field] = &[
+    Field::new("value", FieldType::TextMap),
+    Field::new("list", FieldType::TextsMap),
+];
+const ACCOUNT: &[Field] = &[
+    Field::new("namespace", FieldType::Text),
+    Field::new("name", FieldType::Text),
+    Field::new("uid", FieldType::Text),
+];
 const OF_KUBERNETES: &[Field] = &[Field::new("serviceaccount", FieldType::Record(ACCOUNT))];
 /// No name that can be bound is longer.
 const MAX_NAME_BYTES: usize = 256;
@@ -35,7 +41,11 @@ pub enum LoginIdentity {
 impl LoginIdentity {
     /// Evaluates a selector. An empty one matches. Whether it fails depends only on the kind of identity.
     pub fn matches(&self, selector: &str) -> Result<bool, FilterError> {
-        let fields = if matches!(self, LoginIdentity::Jwt(_)) { OF_JWT } else { OF_KUBERNETES };
+        let fields = if matches!(self, LoginIdentity::Jwt(_)) {
+            OF_JWT
+        } else {
+            OF_KUBERNETES
+        };
         Ok(selector.is_empty() || Filter::parse(selector, fields)?.strict().takes(self))
     }
 
@@ -45,7 +55,9 @@ impl LoginIdentity {
         let mut name = parts.next().unwrap_or_default().to_owned();
         for part in parts {
             let (variable, rest) = part.split_once('}').ok_or("a \"${\" is not closed")?;
-            let value = self.variable(variable.trim()).ok_or_else(|| format!("the auth method has no variable {}", quote(variable)))?;
+            let value = self
+                .variable(variable.trim())
+                .ok_or_else(|| format!("the auth method has no variable {}", quote(variable)))?;
             name.extend([&value.to_ascii_lowercase(), rest]);
             if name.len() > MAX_NAME_BYTES {
                 return Err(format!("the name has more than {MAX_NAME_BYTES} bytes"));
@@ -56,10 +68,14 @@ impl LoginIdentity {
 
     fn variable(&self, variable: &str) -> Option<&str> {
         match (self, variable.split_once('.')?) {
-            (LoginIdentity::Jwt(claims), ("value", name)) => {
-                claims.values.get(name).map(String::as_str).or(claims.absent.contains(name).then_some(""))
+            (LoginIdentity::Jwt(claims), ("value", name)) => claims
+                .values
+                .get(name)
+                .map(String::as_str)
+                .or(claims.absent.contains(name).then_some("")),
+            (LoginIdentity::Kubernetes(account), ("serviceaccount", name)) => {
+                account.attribute(name)
             }
-            (LoginIdentity::Kubernetes(account), ("serviceaccount", name)) => account.attribute(name),
             _ => None,
         }
     }
@@ -89,6 +105,9 @@ impl ServiceAccount {
 
 impl Filterable for ServiceAccount {
     fn field(&self, name: &str, judge: &mut dyn FnMut(FieldValue<'_>) -> bool) -> bool {
-        judge(self.attribute(name).map_or(FieldValue::Nothing, FieldValue::Text))
+        judge(
+            self.attribute(name)
+                .map_or(FieldValue::Nothing, FieldValue::Text),
+        )
     }
 }

@@ -10,18 +10,30 @@ pub const MAX_BEARER_BYTES: usize = 64 << 10;
 
 impl JwtConfig {
     /// The mapped claims of `token`, if one of `keys` has signed it and it is valid at `now`.
-    pub fn verify(&self, keys: &JwtKeys, token: &str, now: Timestamp) -> Result<MappedClaims, LoginError> {
+    pub fn verify(
+        &self,
+        keys: &JwtKeys,
+        token: &str,
+        now: Timestamp,
+    ) -> Result<MappedClaims, LoginError> {
         let token = token.trim();
         let header = self.header(token).map_err(LoginError::Rejected)?;
-        self.accept(&keys.signed_claims(&header, token)?, now).map_err(LoginError::Rejected)
+        self.accept(&keys.signed_claims(&header, token)?, now)
+            .map_err(LoginError::Rejected)
     }
 
     /// Validates and maps claims whose signature was verified.
     pub fn accept(&self, claims: &Value, now: Timestamp) -> Result<MappedClaims, String> {
         self.check_times(claims, now)?;
         self.check_parties(claims)?;
-        let find =
-            |name: &str| if name.starts_with('/') { claims.pointer(name) } else { claims.get(name) }.filter(|found| !found.is_null());
+        let find = |name: &str| {
+            if name.starts_with('/') {
+                claims.pointer(name)
+            } else {
+                claims.get(name)
+            }
+            .filter(|found| !found.is_null())
+        };
         let mut mapped = MappedClaims::default();
         for (claim, name) in &self.claim_mappings {
             match find(claim) {
@@ -31,8 +43,13 @@ impl JwtConfig {
         }
         for (claim, name) in &self.list_claim_mappings {
             if let Some(value) = find(claim) {
-                let items = as_list(value).iter().filter(|item| *item != "").map(|item| scalar(claim, item));
-                mapped.lists.insert(name.clone(), items.collect::<Result<_, _>>()?);
+                let items = as_list(value)
+                    .iter()
+                    .filter(|item| *item != "")
+                    .map(|item| scalar(claim, item));
+                mapped
+                    .lists
+                    .insert(name.clone(), items.collect::<Result<_, _>>()?);
             }
         }
         Ok(mapped)
@@ -40,11 +57,18 @@ impl JwtConfig {
 
     fn header(&self, token: &str) -> Result<jsonwebtoken::Header, String> {
         if token.len() > MAX_BEARER_BYTES {
-            return Err(format!("the JWT has {} bytes, the most are {MAX_BEARER_BYTES}", token.len()));
+            return Err(format!(
+                "the JWT has {} bytes, the most are {MAX_BEARER_BYTES}",
+                token.len()
+            ));
         }
-        let header = jsonwebtoken::decode_header(token).map_err(|_| "the bearer token is not a JWT with a supported algorithm")?;
+        let header = jsonwebtoken::decode_header(token)
+            .map_err(|_| "the bearer token is not a JWT with a supported algorithm")?;
         if !self.algorithms.contains(&header.alg) {
-            return Err(format!("the JWT's algorithm {:?} is not in JWTSupportedAlgs", header.alg));
+            return Err(format!(
+                "the JWT's algorithm {:?} is not in JWTSupportedAlgs",
+                header.alg
+            ));
         }
         if header.crit.is_some() {
             return Err("the JWT's header has \"crit\", and no extension is supported".to_owned());
@@ -64,11 +88,19 @@ impl JwtConfig {
         let (start, end) = match (time("nbf")?.max(time("iat")?), time("exp")?) {
             (Some(start), Some(end)) => (start, end),
             (None, Some(end)) if is_oidc => (0, end),
-            (None, Some(end)) => (end.saturating_sub_unsigned(self.not_before_leeway.as_secs()), end),
-            (Some(start), None) if !is_oidc => (start, start.saturating_add_unsigned(self.expiration_leeway.as_secs())),
+            (None, Some(end)) => (
+                end.saturating_sub_unsigned(self.not_before_leeway.as_secs()),
+                end,
+            ),
+            (Some(start), None) if !is_oidc => (
+                start,
+                start.saturating_add_unsigned(self.expiration_leeway.as_secs()),
+            ),
             (_, None) => return Err("the JWT has no exp".to_owned()),
         };
-        let [start, end] = [start, end].map(|at| Timestamp::from_unix_nanos(at.max(0).saturating_mul(1_000_000_000).unsigned_abs()));
+        let [start, end] = [start, end].map(|at| {
+            Timestamp::from_unix_nanos(at.max(0).saturating_mul(1_000_000_000).unsigned_abs())
+        });
         if now.since(end) > self.clock_skew {
             return Err(format!("the JWT expired at {}", end.rfc3339()));
         }
@@ -79,19 +111,37 @@ impl JwtConfig {
     }
 
     fn check_parties(&self, claims: &Value) -> Result<(), String> {
-        let discovered = if let KeySource::Discovery(issuer) = &self.source { issuer.as_str() } else { "" };
-        for (setting, issuer) in [("BoundIssuer", self.issuer.as_str()), ("OIDCDiscoveryURL", discovered)] {
+        let discovered = if let KeySource::Discovery(issuer) = &self.source {
+            issuer.as_str()
+        } else {
+            ""
+        };
+        for (setting, issuer) in [
+            ("BoundIssuer", self.issuer.as_str()),
+            ("OIDCDiscoveryURL", discovered),
+        ] {
             if !issuer.is_empty() && claims["iss"] != issuer {
-                return Err(format!("the JWT's iss {} is not the {setting}", claims["iss"]));
+                return Err(format!(
+                    "the JWT's iss {} is not the {setting}",
+                    claims["iss"]
+                ));
             }
         }
         let audiences = as_list(&claims["aud"]);
         // As in Consul, only OIDC discovery accepts every audience by default.
-        let is_unbound = self.audiences.is_empty() && (audiences.is_empty() || !discovered.is_empty());
-        if is_unbound || audiences.iter().any(|audience| self.audiences.iter().any(|bound| audience == bound)) {
+        let is_unbound =
+            self.audiences.is_empty() && (audiences.is_empty() || !discovered.is_empty());
+        if is_unbound
+            || audiences
+                .iter()
+                .any(|audience| self.audiences.iter().any(|bound| audience == bound))
+        {
             return Ok(());
         }
-        Err(format!("the JWT's aud {} is not in BoundAudiences", claims["aud"]))
+        Err(format!(
+            "the JWT's aud {} is not in BoundAudiences",
+            claims["aud"]
+        ))
     }
 }
 
@@ -107,8 +157,13 @@ fn as_list(value: &Value) -> &[Value] {
 fn scalar(claim: &str, value: &Value) -> Result<String, String> {
     match value {
         Value::String(text) => Ok(text.clone()),
-        Value::Number(number) if number.is_f64() => Ok((number.as_f64().unwrap_or_default() as i64).to_string()),
+        Value::Number(number) if number.is_f64() => {
+            Ok((number.as_f64().unwrap_or_default() as i64).to_string())
+        }
         Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
-        _ => Err(format!("the JWT's claim {} has {value}, which must be a string, number or boolean to be mapped", quote(claim))),
+        _ => Err(format!(
+            "the JWT's claim {} has {value}, which must be a string, number or boolean to be mapped",
+            quote(claim)
+        )),
     }
 }

@@ -17,7 +17,9 @@ use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo};
 use x509_parser::public_key::PublicKey;
 
 /// HMAC is absent: a public key must never serve as a shared secret.
-pub(super) const ALGORITHMS: [Algorithm; 9] = [RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, EdDSA];
+pub(super) const ALGORITHMS: [Algorithm; 9] = [
+    RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, EdDSA,
+];
 const KEY_TYPES: &str = "RSA with 2048 to 8192 bits, P-256, P-384 or Ed25519";
 /// A JWT without a `kid` is tried with every key.
 const MAX_KEYS: usize = 256;
@@ -37,16 +39,23 @@ struct IssuerKey {
 impl JwtKeys {
     /// Parses public keys or certificates in PEM.
     pub fn from_pem(texts: &[String]) -> Result<JwtKeys, String> {
-        let invalid = |number: usize| format!("key {number} must be a PUBLIC KEY or CERTIFICATE in PEM: {KEY_TYPES}");
+        let invalid = |number: usize| {
+            format!("key {number} must be a PUBLIC KEY or CERTIFICATE in PEM: {KEY_TYPES}")
+        };
         JwtKeys::of(
-            (1..).zip(texts).map(|(number, text)| IssuerKey::from_pem(text).ok_or_else(|| invalid(number))).collect::<Result<_, _>>()?,
+            (1..)
+                .zip(texts)
+                .map(|(number, text)| IssuerKey::from_pem(text).ok_or_else(|| invalid(number)))
+                .collect::<Result<_, _>>()?,
         )
     }
 
     /// Parses a JWK Set. Unusable keys are skipped, as RFC 7517, section 5, asks.
     pub fn from_jwks(body: &[u8]) -> Result<JwtKeys, String> {
         let set = document(body)?;
-        let keys = set["keys"].as_array().ok_or("the response is not a JWK Set: it has no list \"keys\"")?;
+        let keys = set["keys"]
+            .as_array()
+            .ok_or("the response is not a JWK Set: it has no list \"keys\"")?;
         JwtKeys::of(keys.iter().filter_map(IssuerKey::from_jwk).collect())
     }
 
@@ -55,15 +64,26 @@ impl JwtKeys {
         let found = document(body)?;
         let named = found["issuer"].as_str().unwrap_or_default();
         match found["jwks_uri"].as_str() {
-            _ if named != issuer => Err(format!("its issuer {} must equal OIDCDiscoveryURL", quote(named))),
-            Some(url) if url.starts_with("https://") || issuer.starts_with("http://") => Ok(url.to_owned()),
-            other => Err(format!("its jwks_uri {} must be an https:// URL", quote(other.unwrap_or_default()))),
+            _ if named != issuer => Err(format!(
+                "its issuer {} must equal OIDCDiscoveryURL",
+                quote(named)
+            )),
+            Some(url) if url.starts_with("https://") || issuer.starts_with("http://") => {
+                Ok(url.to_owned())
+            }
+            other => Err(format!(
+                "its jwks_uri {} must be an https:// URL",
+                quote(other.unwrap_or_default())
+            )),
         }
     }
 
     fn of(keys: Vec<IssuerKey>) -> Result<JwtKeys, String> {
         if keys.len() > MAX_KEYS {
-            Err(format!("there are {} keys, the most are {MAX_KEYS}", keys.len()))
+            Err(format!(
+                "there are {} keys, the most are {MAX_KEYS}",
+                keys.len()
+            ))
         } else {
             Ok(JwtKeys(keys.into()))
         }
@@ -76,14 +96,31 @@ impl JwtKeys {
             let _ = RING.install_default();
         }
         // The crate would read the system's clock.
-        let mut only_signature = Validation { validate_exp: false, validate_aud: false, ..Validation::new(header.alg) };
+        let mut only_signature = Validation {
+            validate_exp: false,
+            validate_aud: false,
+            ..Validation::new(header.alg)
+        };
         only_signature.required_spec_claims.clear();
-        let is_meant = |key: &&IssuerKey| key.id.is_none() || header.kid.as_ref().is_none_or(String::is_empty) || key.id == header.kid;
-        for key in self.0.iter().filter(is_meant).filter(|key| key.algorithms.contains(&header.alg)) {
+        let is_meant = |key: &&IssuerKey| {
+            key.id.is_none()
+                || header.kid.as_ref().is_none_or(String::is_empty)
+                || key.id == header.kid
+        };
+        for key in self
+            .0
+            .iter()
+            .filter(is_meant)
+            .filter(|key| key.algorithms.contains(&header.alg))
+        {
             match jsonwebtoken::decode::<Map<String, Value>>(token, &key.key, &only_signature) {
                 Ok(verified) => return Ok(verified.claims.into()),
                 Err(error) if matches!(error.kind(), ErrorKind::InvalidSignature) => {}
-                Err(error) => return Err(LoginError::Rejected(format!("the JWT is malformed: {error}"))),
+                Err(error) => {
+                    return Err(LoginError::Rejected(format!(
+                        "the JWT is malformed: {error}"
+                    )));
+                }
             }
         }
         Err(LoginError::UnknownKey)
@@ -93,7 +130,10 @@ impl JwtKeys {
 /// Parses an issuer's response.
 pub(super) fn document(body: &[u8]) -> Result<Value, String> {
     if body.len() > MAX_DOCUMENT_BYTES {
-        return Err(format!("the response has {} bytes, the most are {MAX_DOCUMENT_BYTES}", body.len()));
+        return Err(format!(
+            "the response has {} bytes, the most are {MAX_DOCUMENT_BYTES}",
+            body.len()
+        ));
     }
     serde_json::from_slice(body).map_err(|error| format!("the response is not JSON: {error}"))
 }
@@ -102,38 +142,84 @@ impl IssuerKey {
     fn from_pem(text: &str) -> Option<IssuerKey> {
         let text = text.trim().as_bytes();
         match CertificateDer::from_pem_slice(text) {
-            Ok(der) => IssuerKey::from_spki(x509_parser::parse_x509_certificate(&der).ok()?.1.public_key()),
-            Err(_) => IssuerKey::from_spki(&SubjectPublicKeyInfo::from_der(&SubjectPublicKeyInfoDer::from_pem_slice(text).ok()?).ok()?.1),
+            Ok(der) => IssuerKey::from_spki(
+                x509_parser::parse_x509_certificate(&der)
+                    .ok()?
+                    .1
+                    .public_key(),
+            ),
+            Err(_) => IssuerKey::from_spki(
+                &SubjectPublicKeyInfo::from_der(
+                    &SubjectPublicKeyInfoDer::from_pem_slice(text).ok()?,
+                )
+                .ok()?
+                .1,
+            ),
         }
     }
 
     fn from_spki(spki: &SubjectPublicKeyInfo<'_>) -> Option<IssuerKey> {
-        let (bytes, curve) = (&*spki.subject_public_key.data, spki.algorithm.parameters.as_ref().and_then(|curve| curve.as_oid().ok()));
+        let (bytes, curve) = (
+            &*spki.subject_public_key.data,
+            spki.algorithm
+                .parameters
+                .as_ref()
+                .and_then(|curve| curve.as_oid().ok()),
+        );
         let (algorithms, key) = match spki.parsed().ok()? {
-            PublicKey::RSA(rsa) if (256..=1_024).contains(&unpadded(rsa.modulus).len()) => {
-                (AlgorithmFamily::Rsa.algorithms().to_vec(), DecodingKey::from_rsa_raw_components(rsa.modulus, rsa.exponent))
+            PublicKey::RSA(rsa) if (256..=1_024).contains(&unpadded(rsa.modulus).len()) => (
+                AlgorithmFamily::Rsa.algorithms().to_vec(),
+                DecodingKey::from_rsa_raw_components(rsa.modulus, rsa.exponent),
+            ),
+            PublicKey::EC(_) if curve == Some(OID_EC_P256) => {
+                (vec![ES256], DecodingKey::from_ec_der(bytes))
             }
-            PublicKey::EC(_) if curve == Some(OID_EC_P256) => (vec![ES256], DecodingKey::from_ec_der(bytes)),
-            PublicKey::EC(_) if curve == Some(OID_NIST_EC_P384) => (vec![ES384], DecodingKey::from_ec_der(bytes)),
-            _ if spki.algorithm.algorithm == OID_SIG_ED25519 => (vec![EdDSA], DecodingKey::from_ed_der(bytes)),
+            PublicKey::EC(_) if curve == Some(OID_NIST_EC_P384) => {
+                (vec![ES384], DecodingKey::from_ec_der(bytes))
+            }
+            _ if spki.algorithm.algorithm == OID_SIG_ED25519 => {
+                (vec![EdDSA], DecodingKey::from_ed_der(bytes))
+            }
             _ => return None,
         };
-        Some(IssuerKey { id: None, algorithms, key })
+        Some(IssuerKey {
+            id: None,
+            algorithms,
+            key,
+        })
     }
 
     fn from_jwk(jwk: &Value) -> Option<IssuerKey> {
         let text = |name: &str| jwk[name].as_str().filter(|text| !text.is_empty());
         // Some issuers pad their base64.
         let number = |name: &str| Some(text(name)?.trim_end_matches('='));
-        let (mut algorithms, key) = match (text("use").unwrap_or("sig"), text("kty")?, text("crv")) {
-            ("sig", "RSA", _) => (AlgorithmFamily::Rsa.algorithms().to_vec(), DecodingKey::from_rsa_components(number("n")?, number("e")?)),
-            ("sig", "EC", Some("P-256")) => (vec![ES256], DecodingKey::from_ec_components(number("x")?, number("y")?)),
-            ("sig", "EC", Some("P-384")) => (vec![ES384], DecodingKey::from_ec_components(number("x")?, number("y")?)),
-            ("sig", "OKP", Some("Ed25519")) => (vec![EdDSA], DecodingKey::from_ed_components(number("x")?)),
+        let (mut algorithms, key) = match (text("use").unwrap_or("sig"), text("kty")?, text("crv"))
+        {
+            ("sig", "RSA", _) => (
+                AlgorithmFamily::Rsa.algorithms().to_vec(),
+                DecodingKey::from_rsa_components(number("n")?, number("e")?),
+            ),
+            ("sig", "EC", Some("P-256")) => (
+                vec![ES256],
+                DecodingKey::from_ec_components(number("x")?, number("y")?),
+            ),
+            ("sig", "EC", Some("P-384")) => (
+                vec![ES384],
+                DecodingKey::from_ec_components(number("x")?, number("y")?),
+            ),
+            ("sig", "OKP", Some("Ed25519")) => {
+                (vec![EdDSA], DecodingKey::from_ed_components(number("x")?))
+            }
             _ => return None,
         };
-        algorithms.retain(|algorithm| text("alg").is_none_or(|only| only.parse().ok() == Some(*algorithm)));
-        Some(IssuerKey { id: text("kid").map(str::to_owned), algorithms, key: key.ok()? })
+        algorithms.retain(|algorithm| {
+            text("alg").is_none_or(|only| only.parse().ok() == Some(*algorithm))
+        });
+        Some(IssuerKey {
+            id: text("kid").map(str::to_owned),
+            algorithms,
+            key: key.ok()?,
+        })
     }
 }
 
@@ -159,13 +245,20 @@ impl JwtVerifier for RingVerifier {
 impl Verifier<Vec<u8>> for RingVerifier {
     fn verify(&self, message: &[u8], signed: &Vec<u8>) -> Result<(), SignatureError> {
         let rsa = |padding| match self.1.kind() {
-            DecodingKeyKind::RsaModulusExponent { n, e } => {
-                RsaPublicKeyComponents { n: unpadded(n), e: unpadded(e) }.verify(padding, message, signed).is_ok()
+            DecodingKeyKind::RsaModulusExponent { n, e } => RsaPublicKeyComponents {
+                n: unpadded(n),
+                e: unpadded(e),
             }
+            .verify(padding, message, signed)
+            .is_ok(),
             DecodingKeyKind::SecretOrDer(_) => false,
         };
         let curve = |curve: &'static dyn VerificationAlgorithm| {
-            self.1.try_get_as_bytes().is_ok_and(|point| UnparsedPublicKey::new(curve, point).verify(message, signed).is_ok())
+            self.1.try_get_as_bytes().is_ok_and(|point| {
+                UnparsedPublicKey::new(curve, point)
+                    .verify(message, signed)
+                    .is_ok()
+            })
         };
         let is_valid = match self.0 {
             RS256 => rsa(&signature::RSA_PKCS1_2048_8192_SHA256),
@@ -179,6 +272,10 @@ impl Verifier<Vec<u8>> for RingVerifier {
             EdDSA => curve(&signature::ED25519),
             _ => false,
         };
-        if is_valid { Ok(()) } else { Err(SignatureError::new()) }
+        if is_valid {
+            Ok(())
+        } else {
+            Err(SignatureError::new())
+        }
     }
 }

@@ -6,7 +6,11 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde_json::Value;
 use std::fmt::Display;
 
-const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'-').remove(b'_').remove(b'.');
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'/')
+    .remove(b'-')
+    .remove(b'_')
+    .remove(b'.');
 const MAX_ERROR_BYTES: usize = 1_024;
 
 /// Escapes a user's text for a path or query.
@@ -24,7 +28,11 @@ pub(crate) struct ConsulRequest {
 
 impl ConsulRequest {
     pub fn new(method: &'static str, target: impl Into<String>) -> ConsulRequest {
-        ConsulRequest { method, target: target.into(), body: Bytes::new() }
+        ConsulRequest {
+            method,
+            target: target.into(),
+            body: Bytes::new(),
+        }
     }
 
     /// A linearizable read.
@@ -33,12 +41,22 @@ impl ConsulRequest {
     }
 
     pub fn put(target: impl Into<String>, body: &Value) -> ConsulRequest {
-        ConsulRequest { body: body.to_string().into(), ..ConsulRequest::new("PUT", target) }
+        ConsulRequest {
+            body: body.to_string().into(),
+            ..ConsulRequest::new("PUT", target)
+        }
     }
 
     /// Adds a parameter, whose value must need no escaping.
     pub fn with(self, name: &str, value: impl Display) -> ConsulRequest {
-        ConsulRequest { target: format!("{}{}{name}={value}", self.target, if self.target.contains('?') { '&' } else { '?' }), ..self }
+        ConsulRequest {
+            target: format!(
+                "{}{}{name}={value}",
+                self.target,
+                if self.target.contains('?') { '&' } else { '?' }
+            ),
+            ..self
+        }
     }
 }
 
@@ -59,7 +77,8 @@ impl ConsulResponse {
     pub fn json(&self) -> Result<Value, String> {
         match self.status {
             200 if self.body.is_empty() => Ok(Value::Null),
-            200 | 409 => serde_json::from_slice(&self.body).map_err(|error| format!("Consul's response is not JSON: {error}")),
+            200 | 409 => serde_json::from_slice(&self.body)
+                .map_err(|error| format!("Consul's response is not JSON: {error}")),
             _ => Err(self.error()),
         }
     }
@@ -71,7 +90,10 @@ impl ConsulResponse {
         match (self.status, text.strip_prefix("Permission denied")) {
             (403 | 404, _) if text.contains("ACL not found") => "ACL not found".to_owned(),
             (403, Some("")) => "Permission denied: refused by Consul".to_owned(),
-            (403, rest) => format!("Permission denied: {}", rest.unwrap_or(text).trim_start_matches(": ")),
+            (403, rest) => format!(
+                "Permission denied: {}",
+                rest.unwrap_or(text).trim_start_matches(": ")
+            ),
             (status, _) => format!("Consul responded with {status}: {text}"),
         }
     }

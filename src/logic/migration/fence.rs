@@ -3,7 +3,9 @@
 //! A fenced row is marked in its description, and Muster's copy of it has the original rights. So any leader can lift
 //! the fence, even from a row that a delayed request of an earlier leader has fenced.
 
-use crate::acl::{Access, Disposition, GLOBAL_MANAGEMENT, Resource, UnknownWords, parse_rules, write_rules};
+use crate::acl::{
+    Access, Disposition, GLOBAL_MANAGEMENT, Resource, UnknownWords, parse_rules, write_rules,
+};
 use crate::logic::consul::acl::{legacy_twin, links_json};
 use crate::logic::consul::record::merged;
 use crate::model::AclId;
@@ -42,10 +44,15 @@ pub(crate) fn path(id: AclRowId) -> String {
 fn read_only(rules: &str) -> Option<String> {
     let before = parse_rules(rules, UnknownWords::Ignored).ok()?;
     let mut after = before.clone();
-    for rule in after.iter_mut().filter(|rule| rule.disposition.allows(Access::Write)) {
+    for rule in after
+        .iter_mut()
+        .filter(|rule| rule.disposition.allows(Access::Write))
+    {
         match rule.resource {
             Resource::Key => rule.disposition = Disposition::Allow(Access::List),
-            Resource::Session | Resource::Query | Resource::Acl => rule.disposition = Disposition::Allow(Access::Read),
+            Resource::Session | Resource::Query | Resource::Acl => {
+                rule.disposition = Disposition::Allow(Access::Read)
+            }
             _ => {}
         }
     }
@@ -54,7 +61,10 @@ fn read_only(rules: &str) -> Option<String> {
 
 /// The body that creates [`FENCE_POLICY`].
 pub(crate) fn fence_policy(own: &AclTables) -> Value {
-    let rules = own.policies().find(&GLOBAL_MANAGEMENT.into()).and_then(|management| read_only(&management.spec.rules));
+    let rules = own
+        .policies()
+        .find(&GLOBAL_MANAGEMENT.into())
+        .and_then(|management| read_only(&management.spec.rules));
     json!({"Name": FENCE_POLICY, "Description": MARK, "Rules": rules})
 }
 
@@ -66,18 +76,32 @@ pub(crate) fn is_fence_policy(row: &AclRow) -> bool {
 pub(crate) fn fenced_fields(row: &AclRow, mover: AclId, own: &AclTables) -> Option<Value> {
     let fields = match row {
         AclRow::Token(token) if token.accessor == mover => return None,
-        AclRow::Policy(policy) => json!({"Rules": read_only(&policy.spec.rules).filter(|_| !policy.is_built_in())?}),
+        AclRow::Policy(policy) => {
+            json!({"Rules": read_only(&policy.spec.rules).filter(|_| !policy.is_built_in())?})
+        }
         AclRow::Token(_) | AclRow::Role(_) => {
             let before = own.current(links(row)?);
             let mut after = before.clone();
-            for link in after.policies.iter_mut().filter(|link| link.id == Some(GLOBAL_MANAGEMENT)) {
-                *link = AclLink { id: None, name: FENCE_POLICY.to_owned() };
+            for link in after
+                .policies
+                .iter_mut()
+                .filter(|link| link.id == Some(GLOBAL_MANAGEMENT))
+            {
+                *link = AclLink {
+                    id: None,
+                    name: FENCE_POLICY.to_owned(),
+                };
             }
-            after.templated.retain(|one| read_only(&one.template.rules(&one.name)).is_none());
+            after
+                .templated
+                .retain(|one| read_only(&one.template.rules(&one.name)).is_none());
             (after != before).then(|| links_json(&after))?
         }
     };
-    Some(merged(fields, json!({"Description": format!("{}{MARK}", description(row))})))
+    Some(merged(
+        fields,
+        json!({"Description": format!("{}{MARK}", description(row))}),
+    ))
 }
 
 /// The original of a fenced row.
@@ -90,7 +114,9 @@ pub(crate) fn original(row: &AclRow, own: &AclTables) -> Option<AclRow> {
 pub(crate) fn lifted_fields(original: &AclRow, own: &AclTables) -> Value {
     let fields = match original {
         AclRow::Policy(policy) => json!({"Rules": *policy.spec.rules}),
-        other => links(other).map(|links| links_json(&own.current(links))).unwrap_or_default(),
+        other => links(other)
+            .map(|links| links_json(&own.current(links)))
+            .unwrap_or_default(),
     };
     merged(fields, json!({"Description": description(original)}))
 }
@@ -98,16 +124,21 @@ pub(crate) fn lifted_fields(original: &AclRow, own: &AclTables) -> Value {
 /// The legacy token whose rules are `row`, if they can write. Consul converts such a token when it is updated, so a
 /// fence on it could not be lifted.
 pub(crate) fn legacy_writer(row: &AclRow) -> Option<AclId> {
-    let AclRow::Policy(policy) = row else { return None };
-    Some(legacy_twin(policy.id))
-        .filter(|accessor| policy.spec.name == format!("legacy-{accessor}") && read_only(&policy.spec.rules).is_some())
+    let AclRow::Policy(policy) = row else {
+        return None;
+    };
+    Some(legacy_twin(policy.id)).filter(|accessor| {
+        policy.spec.name == format!("legacy-{accessor}") && read_only(&policy.spec.rules).is_some()
+    })
 }
 
 /// Gives the rows of a snapshot their original rights. Returns a row that the fence has missed, if there is one.
 pub(crate) fn unfence(rows: &mut Vec<AuthRow>, mover: AclId, own: &AclTables) -> Option<AclRowId> {
     let mut missed = None;
     rows.retain_mut(|row| {
-        let AuthRow::Acl(row, _) = row else { return true };
+        let AuthRow::Acl(row, _) = row else {
+            return true;
+        };
         missed = missed.or_else(|| fenced_fields(row, mover, own).map(|_| row.id()));
         if let Some(original) = original(row, own) {
             *row = original.with_indexes(row.version().create_index, row.version().modify_index);

@@ -5,7 +5,9 @@
 //! stores it, so every round is planned from the two catalogs alone.
 
 use crate::api::migration::{HostPlace, MigrationHost};
-use crate::logic::consul::catalog::{drop_orphaned_checks, is_proxy, read_check, read_node, read_service};
+use crate::logic::consul::catalog::{
+    drop_orphaned_checks, is_proxy, read_check, read_node, read_service,
+};
 use crate::logic::consul::record::ConsulRow;
 use crate::logic::reconcile::SERVERS;
 use crate::model::simulation::if_planted;
@@ -43,16 +45,24 @@ pub(crate) struct MirrorSide {
 
 impl MirrorSide {
     fn own(&self, name: &str) -> Option<&NodeRows> {
-        self.nodes.get(name).filter(|rows| rows.node.0.origin().is_none() || rows.checks.contains_key(SERF_HEALTH))
+        self.nodes
+            .get(name)
+            .filter(|rows| rows.node.0.origin().is_none() || rows.checks.contains_key(SERF_HEALTH))
     }
 
     /// The copies that no member of the same name endangers.
     pub fn lasting_copies(&self) -> BTreeSet<Arc<str>> {
-        self.nodes.keys().filter(|name| self.own(name).is_none() && !self.members.contains_key(*name)).cloned().collect()
+        self.nodes
+            .keys()
+            .filter(|name| self.own(name).is_none() && !self.members.contains_key(*name))
+            .cloned()
+            .collect()
     }
 
     fn is_alive(&self, name: &str) -> bool {
-        self.members.get(name).is_some_and(|(_, is_alive)| *is_alive)
+        self.members
+            .get(name)
+            .is_some_and(|(_, is_alive)| *is_alive)
     }
 }
 
@@ -76,43 +86,103 @@ pub(crate) struct CatalogMirror {
 /// Parses Consul's dump of its catalog.
 pub(crate) fn read_catalog(body: ConsulRow<'_>) -> Result<CatalogRows, String> {
     let nodes = body.each(|row| {
-        let services = row.child("Services").each(read_service)?.into_iter().flatten().map(|spec| (spec.id.clone(), (spec, [0; 2])));
-        let checks = row.child("Checks").each(read_check)?.into_iter().map(|spec| (spec.id.clone(), (spec, [0; 2])));
+        let services = row
+            .child("Services")
+            .each(read_service)?
+            .into_iter()
+            .flatten()
+            .map(|spec| (spec.id.clone(), (spec, [0; 2])));
+        let checks = row
+            .child("Checks")
+            .each(read_check)?
+            .into_iter()
+            .map(|spec| (spec.id.clone(), (spec, [0; 2])));
         let mut node = read_node(row, "Meta")?;
         // A client may have written back what it read in Muster. That makes no copy of the original.
-        node.meta.retain(|key, value| key != ORIGIN_KEY || value == MUSTER);
-        let rows = NodeRows { node: (node, [0; 2]), services: services.collect(), checks: checks.collect() };
-        Ok(row.text("PeerName")?.is_empty().then(|| (fold(rows.node.0.name.as_str()), rows)))
+        node.meta
+            .retain(|key, value| key != ORIGIN_KEY || value == MUSTER);
+        let rows = NodeRows {
+            node: (node, [0; 2]),
+            services: services.collect(),
+            checks: checks.collect(),
+        };
+        Ok(row
+            .text("PeerName")?
+            .is_empty()
+            .then(|| (fold(rows.node.0.name.as_str()), rows)))
     });
     let nodes: CatalogRows = nodes?.into_iter().flatten().collect();
-    nodes.values().find(|rows| rows.services.contains_key(SERVERS)).ok_or("Consul's catalog lacks its own servers, so it is incomplete")?;
+    nodes
+        .values()
+        .find(|rows| rows.services.contains_key(SERVERS))
+        .ok_or("Consul's catalog lacks its own servers, so it is incomplete")?;
     Ok(nodes)
 }
 
 pub(crate) fn rename_check(spec: &mut SessionSpec, from: &str, to: &str) {
-    spec.node_checks.iter_mut().filter(|id| *id == from).for_each(|id| to.clone_into(id));
+    spec.node_checks
+        .iter_mut()
+        .filter(|id| *id == from)
+        .for_each(|id| to.clone_into(id));
 }
 
 /// A copy has no ID: Consul would rename the node that has it.
 fn copy_of(rows: &NodeRows, origin: &str) -> NodeRows {
     let mut copy = rows.clone();
-    let external = copy.node.0.id.take().filter(|_| !rows.checks.contains_key(SERF_HEALTH));
-    copy.node.0.meta.extend(external.map(|id| (ID_KEY.to_owned(), id.to_string())));
-    copy.node.0.meta.insert(ORIGIN_KEY.to_owned(), origin.to_owned());
-    copy.services.retain(|id, (service, _)| id != SERVERS && !is_proxy(service));
+    let external = copy
+        .node
+        .0
+        .id
+        .take()
+        .filter(|_| !rows.checks.contains_key(SERF_HEALTH));
+    copy.node
+        .0
+        .meta
+        .extend(external.map(|id| (ID_KEY.to_owned(), id.to_string())));
+    copy.node
+        .0
+        .meta
+        .insert(ORIGIN_KEY.to_owned(), origin.to_owned());
+    copy.services
+        .retain(|id, (service, _)| id != SERVERS && !is_proxy(service));
     drop_orphaned_checks(&mut copy);
     if let Some((check, indexes)) = copy.checks.remove(SERF_HEALTH) {
-        copy.checks.insert(STAND_IN.to_owned(), (CheckSpec { id: STAND_IN.to_owned(), ..check }, indexes));
+        copy.checks.insert(
+            STAND_IN.to_owned(),
+            (
+                CheckSpec {
+                    id: STAND_IN.to_owned(),
+                    ..check
+                },
+                indexes,
+            ),
+        );
     }
     if origin == MUSTER {
         // Consul 1.7 rejects these fields.
-        copy.services.values_mut().for_each(|(service, _)| service.socket_path.clear());
-        for meta in copy.services.values_mut().map(|(service, _)| &mut service.meta).chain([&mut copy.node.0.meta]) {
-            *meta = meta.user_pairs().map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        copy.services
+            .values_mut()
+            .for_each(|(service, _)| service.socket_path.clear());
+        for meta in copy
+            .services
+            .values_mut()
+            .map(|(service, _)| &mut service.meta)
+            .chain([&mut copy.node.0.meta])
+        {
+            *meta = meta
+                .user_pairs()
+                .map(|(key, value)| (key.to_owned(), value.to_owned()))
+                .collect();
         }
         copy.checks
             .values_mut()
-            .flat_map(|(check, _)| [&mut check.interval, &mut check.timeout, &mut check.definition])
+            .flat_map(|(check, _)| {
+                [
+                    &mut check.interval,
+                    &mut check.timeout,
+                    &mut check.definition,
+                ]
+            })
             .for_each(String::clear);
     }
     copy
@@ -121,11 +191,19 @@ fn copy_of(rows: &NodeRows, origin: &str) -> NodeRows {
 /// Turns the node of a copy back into the original.
 pub(super) fn unmark(node: &mut NodeSpec) {
     node.meta.remove(ORIGIN_KEY);
-    node.id = node.id.or(node.meta.remove(ID_KEY).and_then(|id| NodeId::parse(&id).ok()));
+    node.id = node.id.or(node
+        .meta
+        .remove(ID_KEY)
+        .and_then(|id| NodeId::parse(&id).ok()));
 }
 
 fn register(node: NodeSpec, checks: Vec<CheckSpec>) -> CatalogCommand {
-    CatalogCommand::Register { node, update: NodeUpdate::Apply, service: None, checks }
+    CatalogCommand::Register {
+        node,
+        update: NodeUpdate::Apply,
+        service: None,
+        checks,
+    }
 }
 
 /// The registrations and deletions that turn the copy `current` into `wanted`. An instance comes after its node's
@@ -138,46 +216,101 @@ fn difference(current: Option<&NodeRows>, wanted: &NodeRows) -> [Vec<CatalogComm
     if current.is_none_or(|rows| rows.node.0 != *node) {
         changed.entry("").or_default();
     }
-    for (id, _) in
-        wanted.services.iter().filter(|(id, (spec, _))| current.and_then(|rows| rows.services.get(*id)).is_none_or(|old| old.0 != *spec))
-    {
+    for (id, _) in wanted.services.iter().filter(|(id, (spec, _))| {
+        current
+            .and_then(|rows| rows.services.get(*id))
+            .is_none_or(|old| old.0 != *spec)
+    }) {
         changed.entry(id).or_default();
     }
-    for (spec, _) in
-        wanted.checks.values().filter(|(spec, _)| current.and_then(|rows| rows.checks.get(&spec.id)).is_none_or(|old| old.0 != *spec))
-    {
-        changed.entry(&spec.service_id).or_default().push(spec.clone());
+    for (spec, _) in wanted.checks.values().filter(|(spec, _)| {
+        current
+            .and_then(|rows| rows.checks.get(&spec.id))
+            .is_none_or(|old| old.0 != *spec)
+    }) {
+        changed
+            .entry(&spec.service_id)
+            .or_default()
+            .push(spec.clone());
     }
     let service = |id: &str| wanted.services.get(id).map(|(spec, _)| spec.clone());
-    let writes = changed.into_iter().map(|(id, checks)| CatalogCommand::Register {
-        node: node.clone(),
-        update: NodeUpdate::Apply,
-        service: service(id),
-        checks,
+    let writes = changed
+        .into_iter()
+        .map(|(id, checks)| CatalogCommand::Register {
+            node: node.clone(),
+            update: NodeUpdate::Apply,
+            service: service(id),
+            checks,
+        });
+    let services = current
+        .into_iter()
+        .flat_map(|rows| rows.services.keys())
+        .filter(|id| !wanted.services.contains_key(*id));
+    let checks = current
+        .into_iter()
+        .flat_map(|rows| rows.checks.values())
+        .filter(|(check, _)| {
+            !wanted.checks.contains_key(&check.id)
+                && (check.service_id.is_empty() || wanted.services.contains_key(&check.service_id))
+        });
+    let services = services.map(|id| CatalogCommand::DeregisterService {
+        node: name(),
+        service: id.clone(),
     });
-    let services = current.into_iter().flat_map(|rows| rows.services.keys()).filter(|id| !wanted.services.contains_key(*id));
-    let checks = current.into_iter().flat_map(|rows| rows.checks.values()).filter(|(check, _)| {
-        !wanted.checks.contains_key(&check.id) && (check.service_id.is_empty() || wanted.services.contains_key(&check.service_id))
-    });
-    let services = services.map(|id| CatalogCommand::DeregisterService { node: name(), service: id.clone() });
     [
         writes.collect(),
-        services.chain(checks.map(|(check, _)| CatalogCommand::DeregisterCheck { node: name(), check: check.id.clone() })).collect(),
+        services
+            .chain(checks.map(|(check, _)| CatalogCommand::DeregisterCheck {
+                node: name(),
+                check: check.id.clone(),
+            }))
+            .collect(),
     ]
 }
 
 /// The command that begins or extends the bridge of a host; `None` if that is where it should go.
-pub(crate) fn announce(state: &State, host: &NodeName, back: bool, now: Timestamp) -> Result<Option<CatalogCommand>, String> {
-    let agent = [SERF_HEALTH, STAND_IN].into_iter().find_map(|check| state.checks().get(host.as_str(), check));
-    let node = state.nodes().get(host.as_str()).filter(|node| agent.is_some() && node.spec.origin() != Some(BRIDGE));
-    let node = &node.ok_or_else(|| format!("no agent is named {host}: 'muster migrate status' lists the hosts"))?.spec;
-    let name = NodeName::parse(&format!("{}{BRIDGE_SUFFIX}", node.name)).map_err(|error| error.to_string())?;
-    if state.nodes().get(name.as_str()).is_some_and(|other| other.spec.origin() != Some(BRIDGE)) {
-        return Err(format!("the move needs the node name {name}, which is taken"));
+pub(crate) fn announce(
+    state: &State,
+    host: &NodeName,
+    back: bool,
+    now: Timestamp,
+) -> Result<Option<CatalogCommand>, String> {
+    let agent = [SERF_HEALTH, STAND_IN]
+        .into_iter()
+        .find_map(|check| state.checks().get(host.as_str(), check));
+    let node = state
+        .nodes()
+        .get(host.as_str())
+        .filter(|node| agent.is_some() && node.spec.origin() != Some(BRIDGE));
+    let node = &node
+        .ok_or_else(|| {
+            format!("no agent is named {host}: 'muster migrate status' lists the hosts")
+        })?
+        .spec;
+    let name = NodeName::parse(&format!("{}{BRIDGE_SUFFIX}", node.name))
+        .map_err(|error| error.to_string())?;
+    if state
+        .nodes()
+        .get(name.as_str())
+        .is_some_and(|other| other.spec.origin() != Some(BRIDGE))
+    {
+        return Err(format!(
+            "the move needs the node name {name}, which is taken"
+        ));
     }
-    let mut bridge = NodeSpec { id: None, name, ..node.clone() };
-    let marks = [(ORIGIN_KEY, BRIDGE), (TARGET_KEY, if back { CONSUL } else { MUSTER }), (DEADLINE_KEY, &now.after(BRIDGE_TTL).rfc3339())];
-    bridge.meta.extend(marks.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    let mut bridge = NodeSpec {
+        id: None,
+        name,
+        ..node.clone()
+    };
+    let marks = [
+        (ORIGIN_KEY, BRIDGE),
+        (TARGET_KEY, if back { CONSUL } else { MUSTER }),
+        (DEADLINE_KEY, &now.after(BRIDGE_TTL).rfc3339()),
+    ];
+    bridge
+        .meta
+        .extend(marks.map(|(key, value)| (key.to_owned(), value.to_owned())));
     Ok((node.origin().is_none() == back).then(|| register(bridge, Vec::new())))
 }
 
@@ -185,11 +318,21 @@ pub(crate) fn announce(state: &State, host: &NodeName, back: bool, now: Timestam
 /// has run.
 fn has_taken_over(bridge: &NodeRows, host: &NodeRows) -> bool {
     let fails = |rows: &NodeRows, id: &str, counts: fn(&CheckSpec) -> bool| {
-        rows.checks.values().any(|(check, _)| ["", id].contains(&&*check.service_id) && check.status.is_critical() && counts(check))
+        rows.checks.values().any(|(check, _)| {
+            ["", id].contains(&&*check.service_id) && check.status.is_critical() && counts(check)
+        })
     };
-    let is_known =
-        |id: &String| host.services.contains_key(id) && !fails(host, id, |check| check.output.is_empty() && check.kind != "maintenance");
-    !host.checks.contains_key(STAND_IN) && bridge.services.keys().all(|id| fails(bridge, id, |_| true) || is_known(id))
+    let is_known = |id: &String| {
+        host.services.contains_key(id)
+            && !fails(host, id, |check| {
+                check.output.is_empty() && check.kind != "maintenance"
+            })
+    };
+    !host.checks.contains_key(STAND_IN)
+        && bridge
+            .services
+            .keys()
+            .all(|id| fails(bridge, id, |_| true) || is_known(id))
 }
 
 impl CatalogMirror {
@@ -202,28 +345,70 @@ impl CatalogMirror {
         hidden: &BTreeSet<Arc<str>>,
     ) -> [SideChanges; 2] {
         let bridges = self.bridges(now, muster, consul);
-        [changes_to(muster, MUSTER, consul, &bridges, &BTreeSet::new()), changes_to(consul, CONSUL, muster, &bridges, hidden)]
+        [
+            changes_to(muster, MUSTER, consul, &bridges, &BTreeSet::new()),
+            changes_to(consul, CONSUL, muster, &bridges, hidden),
+        ]
     }
 
     /// The bridges that are still needed, by host.
-    fn bridges(&mut self, (now, wall): (Instant, Timestamp), muster: &MirrorSide, consul: &MirrorSide) -> CatalogRows {
+    fn bridges(
+        &mut self,
+        (now, wall): (Instant, Timestamp),
+        muster: &MirrorSide,
+        consul: &MirrorSide,
+    ) -> CatalogRows {
         let (before, mut needed) = (std::mem::take(&mut self.arrived), CatalogRows::new());
-        for (name, bridge) in muster.nodes.iter().filter(|(_, rows)| rows.node.0.origin() == Some(BRIDGE)) {
-            let (host, meta) = (name.strip_suffix(BRIDGE_SUFFIX).unwrap_or(name), &bridge.node.0.meta);
-            let (old, new, target) =
-                if meta.stored_value(TARGET_KEY) == Some(CONSUL) { (muster, consul, CONSUL) } else { (consul, muster, MUSTER) };
-            let is_copied = |rows: &NodeRows| {
-                old.own(host).is_none() && old.nodes.get(host).is_some_and(|copy| is_as_healthy(copy, &copy_of(rows, target)))
+        for (name, bridge) in muster
+            .nodes
+            .iter()
+            .filter(|(_, rows)| rows.node.0.origin() == Some(BRIDGE))
+        {
+            let (host, meta) = (
+                name.strip_suffix(BRIDGE_SUFFIX).unwrap_or(name),
+                &bridge.node.0.meta,
+            );
+            let (old, new, target) = if meta.stored_value(TARGET_KEY) == Some(CONSUL) {
+                (muster, consul, CONSUL)
+            } else {
+                (consul, muster, MUSTER)
             };
-            let mut has_arrived = new.own(host).is_some_and(|rows| has_taken_over(bridge, rows) && is_copied(rows));
+            let is_copied = |rows: &NodeRows| {
+                old.own(host).is_none()
+                    && old
+                        .nodes
+                        .get(host)
+                        .is_some_and(|copy| is_as_healthy(copy, &copy_of(rows, target)))
+            };
+            let mut has_arrived = new
+                .own(host)
+                .is_some_and(|rows| has_taken_over(bridge, rows) && is_copied(rows));
             if_planted!("early-bridge-removal" => has_arrived = !old.is_alive(host));
-            let since = has_arrived.then(|| *self.arrived.entry(name.clone()).or_insert(before.get(name).copied().unwrap_or(now)));
-            let is_late = meta.stored_value(DEADLINE_KEY).and_then(Timestamp::parse_rfc3339).is_none_or(|deadline| deadline <= wall);
+            let since = has_arrived.then(|| {
+                *self
+                    .arrived
+                    .entry(name.clone())
+                    .or_insert(before.get(name).copied().unwrap_or(now))
+            });
+            let is_late = meta
+                .stored_value(DEADLINE_KEY)
+                .and_then(Timestamp::parse_rfc3339)
+                .is_none_or(|deadline| deadline <= wall);
             if is_late || since.is_some_and(|since| now.since(since) >= SETTLING) {
                 continue;
             }
-            let running = old.own(host).filter(|rows| rows.checks.get(SERF_HEALTH).is_some_and(|(check, _)| check.status.is_passing()));
-            needed.insert(host.into(), NodeRows { node: bridge.node.clone(), ..copy_of(running.unwrap_or(bridge), BRIDGE) });
+            let running = old.own(host).filter(|rows| {
+                rows.checks
+                    .get(SERF_HEALTH)
+                    .is_some_and(|(check, _)| check.status.is_passing())
+            });
+            needed.insert(
+                host.into(),
+                NodeRows {
+                    node: bridge.node.clone(),
+                    ..copy_of(running.unwrap_or(bridge), BRIDGE)
+                },
+            );
         }
         needed
     }
@@ -231,12 +416,27 @@ impl CatalogMirror {
 
 /// Outputs are ignored, because they may change all the time.
 fn is_as_healthy(one: &NodeRows, other: &NodeRows) -> bool {
-    let statuses = |rows: &NodeRows| rows.checks.values().map(|(check, _)| (check.id.clone(), check.status.clone())).collect::<Vec<_>>();
+    let statuses = |rows: &NodeRows| {
+        rows.checks
+            .values()
+            .map(|(check, _)| (check.id.clone(), check.status.clone()))
+            .collect::<Vec<_>>()
+    };
     one.services.keys().eq(other.services.keys()) && statuses(one) == statuses(other)
 }
 
-fn changes_to(here: &MirrorSide, side: &str, there: &MirrorSide, bridges: &CatalogRows, hidden: &BTreeSet<Arc<str>>) -> SideChanges {
-    let (origin, bridge_origin) = if side == CONSUL { (MUSTER, MUSTER) } else { (CONSUL, BRIDGE) };
+fn changes_to(
+    here: &MirrorSide,
+    side: &str,
+    there: &MirrorSide,
+    bridges: &CatalogRows,
+    hidden: &BTreeSet<Arc<str>>,
+) -> SideChanges {
+    let (origin, bridge_origin) = if side == CONSUL {
+        (MUSTER, MUSTER)
+    } else {
+        (CONSUL, BRIDGE)
+    };
     let copies = there
         .nodes
         .keys()
@@ -246,36 +446,68 @@ fn changes_to(here: &MirrorSide, side: &str, there: &MirrorSide, bridges: &Catal
     for (host, bridge) in bridges {
         let name = fold(bridge.node.0.name.as_str());
         // The new agent adopts the copy. It finds it empty, so that every instance there is from that agent.
-        let is_covered = here.nodes.get(&name).is_some_and(|rows| rows.services.keys().eq(bridge.services.keys()));
-        if let Some(current) = here.nodes.get(host).filter(|_| is_covered && bridge.node.0.meta.stored_value(TARGET_KEY) == Some(side)) {
-            let copy = wanted.entry(host.clone()).or_insert_with(|| copy_of(current, origin));
+        let is_covered = here
+            .nodes
+            .get(&name)
+            .is_some_and(|rows| rows.services.keys().eq(bridge.services.keys()));
+        if let Some(current) = here
+            .nodes
+            .get(host)
+            .filter(|_| is_covered && bridge.node.0.meta.stored_value(TARGET_KEY) == Some(side))
+        {
+            let copy = wanted
+                .entry(host.clone())
+                .or_insert_with(|| copy_of(current, origin));
             copy.services.clear();
             copy.checks.retain(|id, _| id == STAND_IN);
         }
         wanted.insert(name, copy_of(bridge, bridge_origin));
     }
     let mut changes = SideChanges::default();
-    changes
-        .prunes
-        .extend(here.members.iter().filter(|(name, (_, is_alive))| !is_alive && there.is_alive(name)).map(|(_, (name, _))| name.clone()));
+    changes.prunes.extend(
+        here.members
+            .iter()
+            .filter(|(name, (_, is_alive))| !is_alive && there.is_alive(name))
+            .map(|(_, (name, _))| name.clone()),
+    );
     // A Consul agent tries to remove a foreign check with its default token, which seldom may.
     let adopted = here
         .nodes
         .keys()
         .filter_map(|name| here.own(name))
-        .filter(|rows| side == CONSUL && [STAND_IN, SERF_HEALTH].iter().all(|id| rows.checks.contains_key(*id)));
-    changes
-        .deletions
-        .extend(adopted.map(|rows| vec![CatalogCommand::DeregisterCheck { node: rows.node.0.name.clone(), check: STAND_IN.to_owned() }]));
-    for name in wanted.keys().chain(here.nodes.keys()).filter(|name| !here.is_alive(name)).collect::<BTreeSet<_>>() {
-        let removal = |rows: &NodeRows| vec![CatalogCommand::DeregisterNode { node: rows.node.0.name.clone(), only_id: None }];
+        .filter(|rows| {
+            side == CONSUL
+                && [STAND_IN, SERF_HEALTH]
+                    .iter()
+                    .all(|id| rows.checks.contains_key(*id))
+        });
+    changes.deletions.extend(adopted.map(|rows| {
+        vec![CatalogCommand::DeregisterCheck {
+            node: rows.node.0.name.clone(),
+            check: STAND_IN.to_owned(),
+        }]
+    }));
+    for name in wanted
+        .keys()
+        .chain(here.nodes.keys())
+        .filter(|name| !here.is_alive(name))
+        .collect::<BTreeSet<_>>()
+    {
+        let removal = |rows: &NodeRows| {
+            vec![CatalogCommand::DeregisterNode {
+                node: rows.node.0.name.clone(),
+                only_id: None,
+            }]
+        };
         match (here.own(name), wanted.get(name)) {
-            (Some(left_behind), _) if side == CONSUL && there.is_alive(name) => changes.deletions.push(removal(left_behind)),
+            (Some(left_behind), _) if side == CONSUL && there.is_alive(name) => {
+                changes.deletions.push(removal(left_behind))
+            }
             (Some(_), _) => {}
             (None, Some(_)) if side == CONSUL && here.members.contains_key(name) => {}
             (None, Some(copy)) => {
-                let [writes, deletions] =
-                    difference(here.nodes.get(name), copy).map(|commands| Some(commands).filter(|all| !all.is_empty()));
+                let [writes, deletions] = difference(here.nodes.get(name), copy)
+                    .map(|commands| Some(commands).filter(|all| !all.is_empty()));
                 changes.writes.extend(writes);
                 changes.deletions.extend(deletions);
             }
@@ -289,20 +521,41 @@ fn changes_to(here: &MirrorSide, side: &str, there: &MirrorSide, bridges: &Catal
 pub(crate) fn hosts(muster: &MirrorSide, consul: &MirrorSide) -> Vec<MigrationHost> {
     let names: BTreeSet<&Arc<str>> = muster.nodes.keys().chain(consul.nodes.keys()).collect();
     let host = |name: &Arc<str>| {
-        let [new, old] = [muster, consul].map(|side| side.own(name).filter(|rows| rows.checks.contains_key(SERF_HEALTH)));
-        let bridge = muster.nodes.get(&*format!("{name}{BRIDGE_SUFFIX}")).filter(|rows| rows.node.0.origin() == Some(BRIDGE));
-        let copy = muster
+        let [new, old] = [muster, consul].map(|side| {
+            side.own(name)
+                .filter(|rows| rows.checks.contains_key(SERF_HEALTH))
+        });
+        let bridge = muster
             .nodes
-            .get(name)
-            .filter(|rows| consul.nodes.is_empty() && rows.node.0.origin() == Some(CONSUL) && rows.checks.contains_key(STAND_IN));
+            .get(&*format!("{name}{BRIDGE_SUFFIX}"))
+            .filter(|rows| rows.node.0.origin() == Some(BRIDGE));
+        let copy = muster.nodes.get(name).filter(|rows| {
+            consul.nodes.is_empty()
+                && rows.node.0.origin() == Some(CONSUL)
+                && rows.checks.contains_key(STAND_IN)
+        });
         let (agent, rows) = match (bridge, new, old.or(copy)) {
             (Some(rows), ..) | (None, Some(rows), Some(_)) => (HostPlace::Moving, rows),
             (None, Some(rows), None) => (HostPlace::Muster, rows),
             (None, None, old) => (HostPlace::Consul, old?),
         };
-        let (node, server) =
-            (muster.nodes.get(name).or(consul.nodes.get(name))?.node.0.name.to_string(), rows.services.contains_key(SERVERS));
-        Some(MigrationHost { node, agent, server, services: rows.services.len() - usize::from(server) })
+        let (node, server) = (
+            muster
+                .nodes
+                .get(name)
+                .or(consul.nodes.get(name))?
+                .node
+                .0
+                .name
+                .to_string(),
+            rows.services.contains_key(SERVERS),
+        );
+        Some(MigrationHost {
+            node,
+            agent,
+            server,
+            services: rows.services.len() - usize::from(server),
+        })
     };
     names.into_iter().filter_map(host).collect()
 }
@@ -313,7 +566,10 @@ pub(crate) fn release(state: &State) -> Vec<CatalogCommand> {
     let released = state.catalog_rows().into_values().filter_map(|rows| {
         let (mut node, has_agent) = (rows.node.0.clone(), rows.checks.contains_key(STAND_IN));
         if node.origin()? == BRIDGE || has_agent && rows.services.is_empty() {
-            return Some(CatalogCommand::DeregisterNode { node: node.name, only_id: None });
+            return Some(CatalogCommand::DeregisterNode {
+                node: node.name,
+                only_id: None,
+            });
         }
         unmark(&mut node);
         node.id = node.id.filter(|id| state.nodes().with_id(*id).is_none());

@@ -21,7 +21,10 @@ use std::sync::Arc;
 pub(crate) type AclParser = fn(ConsulRow<'_>) -> Result<Vec<AuthRow>, String>;
 
 pub(super) fn is_of_catalog(read: &TxnRead) -> bool {
-    matches!(read, TxnRead::Node { .. } | TxnRead::Service { .. } | TxnRead::Check { .. })
+    matches!(
+        read,
+        TxnRead::Node { .. } | TxnRead::Service { .. } | TxnRead::Check { .. }
+    )
 }
 
 /// The request for `query`, or why Consul cannot answer it. `None` if Muster answers it.
@@ -29,17 +32,34 @@ pub(crate) fn request(query: &Query) -> Option<Result<ConsulRequest, String>> {
     let target = match query {
         Query::KvGet { key } => format!("kv/{}", escaped(&**key)),
         Query::KvList { prefix } => format!("kv/{}?recurse", escaped(&**prefix)),
-        Query::KvKeys { prefix, separator } => format!("kv/{}?keys&separator={}", escaped(&**prefix), escaped(&**separator)),
-        Query::KvAt { .. } | Query::KvListAt { .. } | Query::KvHistory { .. } | Query::KvChanges { .. } => {
+        Query::KvKeys { prefix, separator } => format!(
+            "kv/{}?keys&separator={}",
+            escaped(&**prefix),
+            escaped(&**separator)
+        ),
+        Query::KvAt { .. }
+        | Query::KvListAt { .. }
+        | Query::KvHistory { .. }
+        | Query::KvChanges { .. } => {
             return Some(Err(ONLY_IN_MUSTER.to_owned()));
         }
-        Query::Browse(browse) if browse.subject.key_prefix().is_some() => return Some(Err(ONLY_IN_MUSTER.to_owned())),
+        Query::Browse(browse) if browse.subject.key_prefix().is_some() => {
+            return Some(Err(ONLY_IN_MUSTER.to_owned()));
+        }
         Query::Session { id } => format!("session/info/{id}"),
         Query::Sessions => "session/list".to_owned(),
         Query::SessionsOfNode { node } => format!("session/node/{}", escaped(node)),
-        Query::PreparedQueries { id } => id.as_ref().map_or("query".to_owned(), |id| format!("query/{}", escaped(id))),
+        Query::PreparedQueries { id } => id
+            .as_ref()
+            .map_or("query".to_owned(), |id| format!("query/{}", escaped(id))),
         Query::Txn { reads } if !reads.iter().all(is_of_catalog) => {
-            return Some(reads.iter().map(txn_read).collect::<Result<Value, _>>().map(|ops| ConsulRequest::put("txn?consistent", &ops)));
+            return Some(
+                reads
+                    .iter()
+                    .map(txn_read)
+                    .collect::<Result<Value, _>>()
+                    .map(|ops| ConsulRequest::put("txn?consistent", &ops)),
+            );
         }
         Query::Acl(query) => format!("acl/{}", acl_route(query)?.0),
         _ => return None,
@@ -50,7 +70,9 @@ pub(crate) fn request(query: &Query) -> Option<Result<ConsulRequest, String>> {
 /// Permissions, and what older releases have no route for, come from the copies.
 fn acl_route(query: &AclQuery) -> Option<(String, AclParser)> {
     Some(match query {
-        AclQuery::Policy(AclLink { id: Some(id), .. }) => (format!("policy/{id}"), acl::read_policy),
+        AclQuery::Policy(AclLink { id: Some(id), .. }) => {
+            (format!("policy/{id}"), acl::read_policy)
+        }
         AclQuery::Policies => ("policies".to_owned(), acl::read_policy),
         AclQuery::Role(AclLink { id: Some(id), .. }) => (format!("role/{id}"), acl::read_role),
         AclQuery::Role(link) => (format!("role/name/{}", escaped(&link.name)), acl::read_role),
@@ -71,31 +93,61 @@ fn acl_route(query: &AclQuery) -> Option<(String, AclParser)> {
 /// The answer in Consul's response to [`request`].
 pub(crate) fn answer(query: &Query, response: &ConsulResponse) -> Result<Answer, String> {
     // Without an index, a 404 may be a proxy's, and is no evidence that a key is missing.
-    let is_absent = response.status == 404 && (response.index.is_some() || matches!(query, Query::Acl(_) | Query::PreparedQueries { .. }));
-    let json = if is_absent { Value::Null } else { response.json()? };
+    let is_absent = response.status == 404
+        && (response.index.is_some()
+            || matches!(query, Query::Acl(_) | Query::PreparedQueries { .. }));
+    let json = if is_absent {
+        Value::Null
+    } else {
+        response.json()?
+    };
     let body = ConsulRow(&json);
     let rows = match query {
         Query::Txn { .. } => Rows::Txn(read_txn(body)?),
-        _ if response.index.is_none() && !is_absent => return Err("Consul's response has no X-Consul-Index".to_owned()),
+        _ if response.index.is_none() && !is_absent => {
+            return Err("Consul's response has no X-Consul-Index".to_owned());
+        }
         Query::KvGet { .. } => Rows::Entry(body.each(read_entry)?.pop()),
         Query::KvList { .. } => Rows::Entries(body.each(read_entry)?),
-        Query::KvKeys { .. } => Rows::Keys(body.each(|key| Ok(Key::from(key.0.as_str().ok_or("a key must be a string")?)))?),
-        Query::PreparedQueries { .. } => {
-            Rows::PreparedQueries(body.each(sessions::read_query)?.into_iter().flatten().map(Arc::new).collect())
-        }
+        Query::KvKeys { .. } => Rows::Keys(
+            body.each(|key| Ok(Key::from(key.0.as_str().ok_or("a key must be a string")?)))?,
+        ),
+        Query::PreparedQueries { .. } => Rows::PreparedQueries(
+            body.each(sessions::read_query)?
+                .into_iter()
+                .flatten()
+                .map(Arc::new)
+                .collect(),
+        ),
         Query::Acl(query) => {
             let parse = acl_route(query).ok_or("Consul has no such route")?.1;
-            let rows = if json.is_object() { vec![parse(body)?] } else { body.each(parse)? };
+            let rows = if json.is_object() {
+                vec![parse(body)?]
+            } else {
+                body.each(parse)?
+            };
             let rows = rows.into_iter().filter_map(|rows| rows.into_iter().next());
             match query {
                 AclQuery::Auth(_) => Rows::Auth(rows.collect()),
-                _ => Rows::Acl(rows.filter_map(|row| if let AuthRow::Acl(row, _) = row { Some(row) } else { None }).collect()),
+                _ => Rows::Acl(
+                    rows.filter_map(|row| {
+                        if let AuthRow::Acl(row, _) = row {
+                            Some(row)
+                        } else {
+                            None
+                        }
+                    })
+                    .collect(),
+                ),
             }
         }
         _ => Rows::Sessions(body.each(read_session)?),
     };
     let index = response.index.or(json["Index"].as_u64()).unwrap_or(1);
-    Ok(Answer { filtered: response.is_filtered, ..Answer::new(IndexMarks::at(index), rows) })
+    Ok(Answer {
+        filtered: response.is_filtered,
+        ..Answer::new(IndexMarks::at(index), rows)
+    })
 }
 
 pub(crate) fn read_session(row: ConsulRow<'_>) -> Result<Arc<Session>, String> {
@@ -106,15 +158,35 @@ pub(crate) fn read_session(row: ConsulRow<'_>) -> Result<Arc<Session>, String> {
 
 fn read_entry(row: ConsulRow<'_>) -> Result<Arc<Entry>, String> {
     let [create_index, modify_index] = row.indexes()?;
-    let value = from_base64(row.text("Value")?).map_err(|_| "Value must be base64")?.into();
+    let value = from_base64(row.text("Value")?)
+        .map_err(|_| "Value must be base64")?
+        .into();
     let hold = sessions::read_lock(row.field("LockIndex")?, row.text("Session")?)?;
-    Ok(Arc::new(Entry { key: Key::from(row.text("Key")?), value, flags: row.field("Flags")?, hold, create_index, modify_index }))
+    Ok(Arc::new(Entry {
+        key: Key::from(row.text("Key")?),
+        value,
+        flags: row.field("Flags")?,
+        hold,
+        create_index,
+        modify_index,
+    }))
 }
 
 pub(super) fn read_txn(body: ConsulRow<'_>) -> Result<TxnReply, String> {
-    body.0.get("Results").or(body.0.get("Errors")).ok_or("Consul's response has neither Results nor Errors")?;
-    match body.child("Errors").each(|one| Ok(TxnError { op: one.field("OpIndex")?, what: one.field("What")? }))? {
-        none if none.is_empty() => body.child("Results").each(|one| read_entry(one.child("KV")).map(TxnRow::Entry)).map(TxnReply::Done),
+    body.0
+        .get("Results")
+        .or(body.0.get("Errors"))
+        .ok_or("Consul's response has neither Results nor Errors")?;
+    match body.child("Errors").each(|one| {
+        Ok(TxnError {
+            op: one.field("OpIndex")?,
+            what: one.field("What")?,
+        })
+    })? {
+        none if none.is_empty() => body
+            .child("Results")
+            .each(|one| read_entry(one.child("KV")).map(TxnRow::Entry))
+            .map(TxnReply::Done),
         errors => Ok(TxnReply::Failed(errors)),
     }
 }

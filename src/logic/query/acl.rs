@@ -3,7 +3,9 @@
 use super::{Answer, AuthQuery, Rows};
 use crate::acl::{Denial, Grant};
 use crate::model::{AclId, Datacenter, Index, Secret, Table, Topic};
-use crate::state::acl::{AclLink, AclPolicy, AclRole, AclRow, AclTables, AclToken, RoleSpec, TokenSpec};
+use crate::state::acl::{
+    AclLink, AclPolicy, AclRole, AclRow, AclTables, AclToken, RoleSpec, TokenSpec,
+};
 use crate::state::{IndexMarks, State};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -36,20 +38,31 @@ pub enum AclQuery {
 impl AclQuery {
     pub(super) fn answer(&self, state: &State) -> Answer {
         let acl = state.acl();
-        let (tokens, policies, roles) = (acl.tokens_index(), acl.policies().index(), acl.roles().index());
+        let (tokens, policies, roles) = (
+            acl.tokens_index(),
+            acl.policies().index(),
+            acl.roles().index(),
+        );
         let policy = |row: &Arc<AclPolicy>| (row.version.modify_index, AclRow::Policy(row.clone()));
         match self {
             AclQuery::Auth(query) => query.answer(state),
-            AclQuery::Token(accessor) => one(tokens, acl.token(*accessor).map(|row| token(acl, row))),
-            AclQuery::TokenOf(secret) => one(tokens, acl.token_of(secret).map(|row| token(acl, row))),
+            AclQuery::Token(accessor) => {
+                one(tokens, acl.token(*accessor).map(|row| token(acl, row)))
+            }
+            AclQuery::TokenOf(secret) => {
+                one(tokens, acl.token_of(secret).map(|row| token(acl, row)))
+            }
             AclQuery::Tokens => all(tokens, acl.tokens().map(|row| token(acl, row))),
             AclQuery::Policy(link) => one(policies, acl.policies().find(link).map(policy)),
             AclQuery::Policies => all(policies, acl.policies().iter().map(policy)),
             AclQuery::Role(link) => one(roles, acl.roles().find(link).map(|row| role(acl, row))),
             AclQuery::Roles => all(roles, acl.roles().iter().map(|row| role(acl, row))),
-            AclQuery::Grant(accessor, datacenter) => {
-                granted(acl, acl.token(*accessor).map(|row| acl.grant(row, datacenter)).ok_or(Denial::NotFound))
-            }
+            AclQuery::Grant(accessor, datacenter) => granted(
+                acl,
+                acl.token(*accessor)
+                    .map(|row| acl.grant(row, datacenter))
+                    .ok_or(Denial::NotFound),
+            ),
             AclQuery::GrantOf(secret, datacenter) => granted(acl, acl.resolve(secret, datacenter)),
         }
     }
@@ -57,15 +70,23 @@ impl AclQuery {
     pub(super) fn topics(&self, state: &State) -> Vec<Topic> {
         match self {
             AclQuery::Auth(query) => query.topics(state),
-            AclQuery::Token(accessor) | AclQuery::Grant(accessor, _) => Topic::of_rights(*accessor).into(),
+            AclQuery::Token(accessor) | AclQuery::Grant(accessor, _) => {
+                Topic::of_rights(*accessor).into()
+            }
             AclQuery::Policy(_) | AclQuery::Policies => vec![Topic::Table(Table::AclPolicies)],
-            AclQuery::Role(_) | AclQuery::Roles => [Table::AclRoles, Table::AclPolicies].map(Topic::Table).into(),
-            AclQuery::TokenOf(secret) | AclQuery::GrantOf(secret, _) if state.acl().token_of(secret).is_some() => {
+            AclQuery::Role(_) | AclQuery::Roles => [Table::AclRoles, Table::AclPolicies]
+                .map(Topic::Table)
+                .into(),
+            AclQuery::TokenOf(secret) | AclQuery::GrantOf(secret, _)
+                if state.acl().token_of(secret).is_some() =>
+            {
                 topics_of_holder(secret, state).into()
             }
             // Any new token may have an unknown secret.
             AclQuery::Tokens | AclQuery::TokenOf(_) | AclQuery::GrantOf(..) => {
-                [Table::AclTokens, Table::AclRoles, Table::AclPolicies].map(Topic::Table).into()
+                [Table::AclTokens, Table::AclRoles, Table::AclPolicies]
+                    .map(Topic::Table)
+                    .into()
             }
         }
     }
@@ -73,36 +94,80 @@ impl AclQuery {
 
 /// The topics that fire when the permissions of `secret` change.
 pub fn topics_of_holder(secret: &Secret, state: &State) -> [Topic; 3] {
-    Topic::of_rights(state.acl().token_of(secret).map_or(crate::acl::ANONYMOUS_TOKEN, |token| token.accessor))
+    Topic::of_rights(
+        state
+            .acl()
+            .token_of(secret)
+            .map_or(crate::acl::ANONYMOUS_TOKEN, |token| token.accessor),
+    )
 }
 
 /// A row as clients see it, with the index of its last change. Renaming or deleting what it links to changes it too.
 type ShownRow = (Index, AclRow);
 
 fn token(acl: &AclTables, row: &AclToken) -> ShownRow {
-    let shown = AclToken { spec: TokenSpec { links: acl.current(&row.spec.links), ..row.spec.clone() }, ..row.clone() };
-    (row.version.modify_index.max(acl.links_changed(&row.spec.links)), AclRow::Token(Arc::new(shown)))
+    let shown = AclToken {
+        spec: TokenSpec {
+            links: acl.current(&row.spec.links),
+            ..row.spec.clone()
+        },
+        ..row.clone()
+    };
+    (
+        row.version
+            .modify_index
+            .max(acl.links_changed(&row.spec.links)),
+        AclRow::Token(Arc::new(shown)),
+    )
 }
 
 pub(super) fn role(acl: &AclTables, row: &AclRole) -> ShownRow {
-    let shown = AclRole { spec: RoleSpec { links: acl.current(&row.spec.links), ..row.spec.clone() }, ..*row };
-    (row.version.modify_index.max(acl.links_changed(&row.spec.links)), AclRow::Role(Arc::new(shown)))
+    let shown = AclRole {
+        spec: RoleSpec {
+            links: acl.current(&row.spec.links),
+            ..row.spec.clone()
+        },
+        ..*row
+    };
+    (
+        row.version
+            .modify_index
+            .max(acl.links_changed(&row.spec.links)),
+        AclRow::Role(Arc::new(shown)),
+    )
 }
 
 /// The result for a single row. A blocking query on it ignores changes to other rows.
 fn one(table: Index, found: Option<ShownRow>) -> Answer {
     let (changed, row) = found.unzip();
     let changed = changed.unwrap_or(table);
-    Answer::new(IndexMarks { index: table.max(changed), changed }, Rows::Acl(row.into_iter().collect()))
+    Answer::new(
+        IndexMarks {
+            index: table.max(changed),
+            changed,
+        },
+        Rows::Acl(row.into_iter().collect()),
+    )
 }
 
 fn all(table: Index, rows: impl Iterator<Item = ShownRow>) -> Answer {
     let (changes, rows): (Vec<Index>, Vec<AclRow>) = rows.unzip();
-    Answer::new(IndexMarks::at(changes.into_iter().fold(table, Index::max)), Rows::Acl(rows))
+    Answer::new(
+        IndexMarks::at(changes.into_iter().fold(table, Index::max)),
+        Rows::Acl(rows),
+    )
 }
 
 fn granted(acl: &AclTables, grant: Result<Grant, Denial>) -> Answer {
-    let created = |grant: &Grant| acl.token(grant.accessor).map_or(0, |token| token.version.create_index);
-    let index = grant.as_ref().map_or(acl.index(), |grant| grant.changed.max(created(grant)));
-    Answer::new(IndexMarks::at(index), Rows::Grant(grant.map(Arc::new).map_err(|denial| denial.to_string())))
+    let created = |grant: &Grant| {
+        acl.token(grant.accessor)
+            .map_or(0, |token| token.version.create_index)
+    };
+    let index = grant
+        .as_ref()
+        .map_or(acl.index(), |grant| grant.changed.max(created(grant)));
+    Answer::new(
+        IndexMarks::at(index),
+        Rows::Grant(grant.map(Arc::new).map_err(|denial| denial.to_string())),
+    )
 }

@@ -35,7 +35,11 @@ pub struct Answer {
 impl Answer {
     /// An unfiltered result.
     pub fn new(marks: IndexMarks, rows: impl Into<SharedRows>) -> Answer {
-        Answer { marks, rows: rows.into(), filtered: false }
+        Answer {
+            marks,
+            rows: rows.into(),
+            filtered: false,
+        }
     }
 }
 
@@ -165,7 +169,9 @@ impl Query {
         match self {
             Query::KvGet { key } => kv::entry(state.kv(), key),
             Query::KvList { prefix } => kv::list(state.kv(), prefix, |_| true),
-            Query::KvKeys { prefix, separator } => kv::keys(state.kv(), prefix, separator, |_| true),
+            Query::KvKeys { prefix, separator } => {
+                kv::keys(state.kv(), prefix, separator, |_| true)
+            }
             Query::CatalogNodes { choice } => catalog::nodes(state, choice),
             Query::CatalogServices { choice } => catalog::services(state, choice, visible),
             Query::CatalogService { service, choice } => catalog::service(state, service, choice),
@@ -175,32 +181,44 @@ impl Query {
             Query::WholeCatalog => catalog::whole(state),
             Query::HealthService { service, choice } => health::service(state, service, choice),
             Query::HealthChecks { service, choice } => health::checks(state, service, choice),
-            Query::HealthState { state: word, choice } => health::state(state, word, choice),
+            Query::HealthState {
+                state: word,
+                choice,
+            } => health::state(state, word, choice),
             Query::HealthHistory { service } => health::history(state, service, visible),
             Query::HealthNode { node, choice } => health::node(state, node, choice),
-            Query::AutopilotConfiguration => {
-                Answer::new(IndexMarks::at(state.autopilot().index()), Rows::Autopilot(state.autopilot().row().cloned()))
-            }
+            Query::AutopilotConfiguration => Answer::new(
+                IndexMarks::at(state.autopilot().index()),
+                Rows::Autopilot(state.autopilot().row().cloned()),
+            ),
             Query::Usage => Answer::new(
                 IndexMarks::at(state.nodes().index().max(state.services().index())),
                 Rows::Usage(Box::new(CatalogUsage::of(state))),
             ),
             Query::Browse(browse) => browse.answer(state, &crate::acl::Rights::UNRESTRICTED),
-            Query::Trust => {
-                Answer::new(IndexMarks::at(state.identity().trust_index()), Rows::Trust(state.identity().ca().map(|ca| ca.trust.clone())))
-            }
+            Query::Trust => Answer::new(
+                IndexMarks::at(state.identity().trust_index()),
+                Rows::Trust(state.identity().ca().map(|ca| ca.trust.clone())),
+            ),
             Query::Session { id } => sessions(state, state.sessions().get(*id)),
             Query::Sessions => sessions(state, state.sessions().iter()),
             Query::SessionsOfNode { node } => sessions(state, state.sessions().of_node(node)),
-            Query::Txn { reads } => Answer::new(IndexMarks::at(state.last_change()), Rows::Txn(txn::read(state, reads))),
+            Query::Txn { reads } => Answer::new(
+                IndexMarks::at(state.last_change()),
+                Rows::Txn(txn::read(state, reads)),
+            ),
             Query::Coordinates { nodes } => near::coordinates(state, nodes.as_deref(), visible),
             Query::KvAt { key, at } => past::entry(state, key, *at),
             Query::KvListAt { prefix, at } => past::list(state, prefix, *at),
             Query::KvHistory { key } => past::of_key(state, key),
             Query::KvChanges { prefix, after } => past::changes(state, prefix, *after),
             Query::PreparedQueries { id } => prepared::list(state, id.as_deref()),
-            Query::ExecutePrepared { name, execution } => prepared::execute(state, name, execution, visible),
-            Query::ExecuteForOther { query, execution } => prepared::execute_for_other(state, query, execution, visible),
+            Query::ExecutePrepared { name, execution } => {
+                prepared::execute(state, name, execution, visible)
+            }
+            Query::ExecuteForOther { query, execution } => {
+                prepared::execute_for_other(state, query, execution, visible)
+            }
             Query::NodeBelow { name } => catalog::node_below(state, name, visible),
             Query::PreparedBelow { name } => prepared::below(state, name),
             Query::ExplainPrepared { name, segment } => prepared::explain(state, name, segment),
@@ -212,5 +230,8 @@ impl Query {
 }
 
 fn sessions<'a>(state: &State, rows: impl IntoIterator<Item = &'a Arc<Session>>) -> Answer {
-    Answer::new(state.sessions().marks(), Rows::Sessions(rows.into_iter().cloned().collect()))
+    Answer::new(
+        state.sessions().marks(),
+        Rows::Sessions(rows.into_iter().cloned().collect()),
+    )
 }

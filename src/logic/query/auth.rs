@@ -44,66 +44,127 @@ impl AuthQuery {
             AuthQuery::Token(accessor, _) => Some(AclQuery::Token(*accessor)),
             AuthQuery::TokenOf(secret, _) => Some(AclQuery::TokenOf(secret.clone())),
             AuthQuery::Tokens => Some(AclQuery::Tokens),
-            AuthQuery::Method(_) | AuthQuery::Methods | AuthQuery::Rule(_) | AuthQuery::Rules => None,
+            AuthQuery::Method(_) | AuthQuery::Methods | AuthQuery::Rule(_) | AuthQuery::Rules => {
+                None
+            }
         }
     }
 
     /// Whether the token's roles and policies follow it.
     pub fn is_expanded(&self) -> bool {
-        matches!(self, AuthQuery::Token(_, TokenDetail::Expanded) | AuthQuery::TokenOf(_, TokenDetail::Expanded))
+        matches!(
+            self,
+            AuthQuery::Token(_, TokenDetail::Expanded)
+                | AuthQuery::TokenOf(_, TokenDetail::Expanded)
+        )
     }
 
     /// The equivalent query for servers that cannot have auth methods yet, if there is one.
     pub(super) fn for_older_servers(&self) -> Option<AclQuery> {
         // No role has the empty name, and looking for it needs the same permission.
-        (!self.is_expanded()).then(|| self.of_tokens().unwrap_or(AclQuery::Role(AclLink::default())))
+        (!self.is_expanded()).then(|| {
+            self.of_tokens()
+                .unwrap_or(AclQuery::Role(AclLink::default()))
+        })
     }
 
     pub(super) fn answer(&self, state: &State) -> Answer {
         let auth = state.acl().auth();
         let rows = match self {
-            AuthQuery::Method(name) => auth.method(name).cloned().map(AuthRow::Method).into_iter().collect(),
+            AuthQuery::Method(name) => auth
+                .method(name)
+                .cloned()
+                .map(AuthRow::Method)
+                .into_iter()
+                .collect(),
             AuthQuery::Methods => auth.methods().cloned().map(AuthRow::Method).collect(),
-            AuthQuery::Rule(id) => auth.rule(*id).map(|rule| AuthRow::Rule(*id, rule.clone())).into_iter().collect(),
-            AuthQuery::Rules => auth.rules().map(|(id, rule)| AuthRow::Rule(id, rule.clone())).collect(),
-            AuthQuery::Token(..) | AuthQuery::TokenOf(..) | AuthQuery::Tokens => return self.tokens(state),
+            AuthQuery::Rule(id) => auth
+                .rule(*id)
+                .map(|rule| AuthRow::Rule(*id, rule.clone()))
+                .into_iter()
+                .collect(),
+            AuthQuery::Rules => auth
+                .rules()
+                .map(|(id, rule)| AuthRow::Rule(id, rule.clone()))
+                .collect(),
+            AuthQuery::Token(..) | AuthQuery::TokenOf(..) | AuthQuery::Tokens => {
+                return self.tokens(state);
+            }
         };
         Answer::new(IndexMarks::at(auth.index()), Rows::Auth(rows))
     }
 
     fn tokens(&self, state: &State) -> Answer {
-        let (acl, plain) = (state.acl(), self.of_tokens().expect("a query for tokens").answer(state));
-        let Rows::Acl(tokens) = &*plain.rows else { return plain };
+        let (acl, plain) = (
+            state.acl(),
+            self.of_tokens().expect("a query for tokens").answer(state),
+        );
+        let Rows::Acl(tokens) = &*plain.rows else {
+            return plain;
+        };
         let mut rows = Vec::with_capacity(tokens.len());
         for row in tokens {
             let AclRow::Token(token) = row else { continue };
-            rows.push(AuthRow::Acl(row.clone(), acl.auth().method_of(token.accessor).map(str::to_owned)));
+            rows.push(AuthRow::Acl(
+                row.clone(),
+                acl.auth().method_of(token.accessor).map(str::to_owned),
+            ));
             if self.is_expanded() {
-                rows.extend(linked(acl, token).into_iter().map(|row| AuthRow::Acl(row, None)));
+                rows.extend(
+                    linked(acl, token)
+                        .into_iter()
+                        .map(|row| AuthRow::Acl(row, None)),
+                );
             }
         }
-        let linked_changed = if self.is_expanded() { acl.policies().index().max(acl.roles().index()) } else { 0 };
+        let linked_changed = if self.is_expanded() {
+            acl.policies().index().max(acl.roles().index())
+        } else {
+            0
+        };
         Answer::new(plain.marks.at_least(linked_changed), Rows::Auth(rows))
     }
 
     pub(super) fn topics(&self, state: &State) -> Vec<Topic> {
-        self.of_tokens().map_or_else(|| vec![Topic::Table(Table::AclAuth)], |tokens| tokens.topics(state))
+        self.of_tokens().map_or_else(
+            || vec![Topic::Table(Table::AclAuth)],
+            |tokens| tokens.topics(state),
+        )
     }
 }
 
 /// A token's roles, and each policy of either once. Identities and templates are rendered as policies.
 fn linked(acl: &AclTables, token: &AclToken) -> Vec<AclRow> {
-    let roles = || token.spec.links.roles.iter().filter_map(|link| acl.roles().find(link));
+    let roles = || {
+        token
+            .spec
+            .links
+            .roles
+            .iter()
+            .filter_map(|link| acl.roles().find(link))
+    };
     let mut policies = BTreeMap::new();
-    for links in roles().map(|role| &role.spec.links).chain([&token.spec.links]) {
+    for links in roles()
+        .map(|role| &role.spec.links)
+        .chain([&token.spec.links])
+    {
         let rendered = links.identities.iter().chain(&links.templated).map(|one| {
             let mut policy = AclPolicy::preview(one.template, &one.name);
             policy.spec.datacenters.clone_from(&one.datacenters);
             Arc::new(policy)
         });
-        for policy in links.policies.iter().filter_map(|link| acl.policies().find(link)).cloned().chain(rendered) {
+        for policy in links
+            .policies
+            .iter()
+            .filter_map(|link| acl.policies().find(link))
+            .cloned()
+            .chain(rendered)
+        {
             policies.insert((policy.id, policy.spec.datacenters.clone()), policy);
         }
     }
-    roles().map(|row| role(acl, row).1).chain(policies.into_values().map(AclRow::Policy)).collect()
+    roles()
+        .map(|row| role(acl, row).1)
+        .chain(policies.into_values().map(AclRow::Policy))
+        .collect()
 }

@@ -10,8 +10,16 @@ const JITTER_PART: u32 = 16;
 
 /// The timeout of a blocking query: `wait` (or `default` if it is unset or invalid), capped at `longest`, plus up to
 /// 1/16 jitter taken from `chance`.
-pub fn patience(wait: Option<Duration>, default: Duration, longest: Duration, chance: u64) -> Duration {
-    let wait = wait.filter(|wait| !wait.is_zero()).unwrap_or(default).min(longest);
+pub fn patience(
+    wait: Option<Duration>,
+    default: Duration,
+    longest: Duration,
+    chance: u64,
+) -> Duration {
+    let wait = wait
+        .filter(|wait| !wait.is_zero())
+        .unwrap_or(default)
+        .min(longest);
     let max = u64::try_from((wait / JITTER_PART).as_nanos()).unwrap_or(u64::MAX);
     // The high half of the product is uniform in 0..=most.
     let extra = (u128::from(chance) * (u128::from(max) + 1)) >> 64;
@@ -31,7 +39,11 @@ pub enum BlockingDecision {
 ///
 /// An index from the future blocks like any other: a view cannot tell another cluster's index from its own lag.
 pub fn judge(min_index: Index, answer: &Answer) -> BlockingDecision {
-    if min_index == 0 || answer.marks.changed > min_index { BlockingDecision::Send } else { BlockingDecision::Wait }
+    if min_index == 0 || answer.marks.changed > min_index {
+        BlockingDecision::Send
+    } else {
+        BlockingDecision::Wait
+    }
 }
 
 /// The state of a blocking query.
@@ -48,7 +60,10 @@ pub struct Wait {
 impl Wait {
     /// For a client that has seen `min_index`; 0 if it has seen nothing.
     pub fn new(min_index: Index) -> Wait {
-        Wait { min_index, seen: None }
+        Wait {
+            min_index,
+            seen: None,
+        }
     }
 
     /// Evaluates a result from a view at index `as_of`.
@@ -63,7 +78,11 @@ impl Wait {
                 }
                 BlockingDecision::Wait
             }
-            BlockingDecision::Send if self.seen.is_some() && self.seen == answer.rows.fingerprint() => BlockingDecision::Wait,
+            BlockingDecision::Send
+                if self.seen.is_some() && self.seen == answer.rows.fingerprint() =>
+            {
+                BlockingDecision::Wait
+            }
             BlockingDecision::Send => BlockingDecision::Send,
         }
     }

@@ -13,7 +13,12 @@ use std::sync::Arc;
 /// The nodes that match the filter.
 pub(super) fn nodes(state: &State, choice: &RowFilter) -> Answer {
     let chooser = choice.ready(RowShape::Nodes);
-    let nodes = state.nodes().iter().filter(|node| chooser.takes_node(node)).cloned().collect();
+    let nodes = state
+        .nodes()
+        .iter()
+        .filter(|node| chooser.takes_node(node))
+        .cloned()
+        .collect();
     Answer::new(IndexMarks::at(state.nodes().index()), Rows::Nodes(nodes))
 }
 
@@ -26,13 +31,19 @@ pub(super) fn services(state: &State, choice: &RowFilter, visible: &dyn VisibleR
     let chooser = choice.ready(RowShape::CatalogServices);
     let mut names = BTreeMap::new();
     for name in state.services().names() {
-        let chosen = bare_instances(state, name).filter(|one| visible.has_instance(&one.node, &one.service) && chooser.takes_instance(one));
+        let chosen = bare_instances(state, name).filter(|one| {
+            visible.has_instance(&one.node, &one.service) && chooser.takes_instance(one)
+        });
         for instance in chosen {
-            let tags: &mut BTreeSet<Arc<str>> = names.entry(instance.service.name().clone()).or_default();
+            let tags: &mut BTreeSet<Arc<str>> =
+                names.entry(instance.service.name().clone()).or_default();
             tags.extend(instance.service.tags().iter().cloned());
         }
     }
-    let names = names.into_iter().map(|(name, tags)| (name, tags.into_iter().collect())).collect();
+    let names = names
+        .into_iter()
+        .map(|(name, tags)| (name, tags.into_iter().collect()))
+        .collect();
     Answer::new(marks_of_chosen_services(state), Rows::ServiceNames(names))
 }
 
@@ -43,8 +54,13 @@ pub(super) fn marks_of_chosen_services(state: &State) -> IndexMarks {
 /// The instances of a service without their checks.
 pub(super) fn service(state: &State, name: &str, choice: &RowFilter) -> Answer {
     let chooser = choice.ready(RowShape::CatalogServices);
-    let instances = bare_instances(state, name).filter(|instance| chooser.takes_instance(instance)).collect();
-    Answer::new(state.services().marks_of_rows(name), Rows::Instances(instances))
+    let instances = bare_instances(state, name)
+        .filter(|instance| chooser.takes_instance(instance))
+        .collect();
+    Answer::new(
+        state.services().marks_of_rows(name),
+        Rows::Instances(instances),
+    )
 }
 
 fn bare_instances<'a>(state: &'a State, name: &'a str) -> impl Iterator<Item = Instance> + 'a {
@@ -64,53 +80,109 @@ pub(super) struct PlacedInstance<'a> {
 
 impl PlacedInstance<'_> {
     pub(super) fn with_checks(self) -> Instance {
-        Instance { node: self.node.clone(), service: self.service.clone(), checks: [self.above, self.own].concat() }
+        Instance {
+            node: self.node.clone(),
+            service: self.service.clone(),
+            checks: [self.above, self.own].concat(),
+        }
     }
 
     pub(super) fn without_checks(self) -> Instance {
-        Instance { node: self.node.clone(), service: self.service.clone(), checks: Vec::new() }
+        Instance {
+            node: self.node.clone(),
+            service: self.service.clone(),
+            checks: Vec::new(),
+        }
     }
 }
 
 /// The instances of a service with their nodes and checks. Each node is looked up once.
-pub(super) fn seats<'a>(state: &'a State, name: &'a str) -> impl Iterator<Item = PlacedInstance<'a>> {
+pub(super) fn seats<'a>(
+    state: &'a State,
+    name: &'a str,
+) -> impl Iterator<Item = PlacedInstance<'a>> {
     seats_at(state, name, None)
 }
 
 /// Like `seats`, restricted to `place` if given.
-pub(super) fn seats_at<'a>(state: &'a State, name: &'a str, place: Option<&'a ChangedPlace>) -> impl Iterator<Item = PlacedInstance<'a>> {
+pub(super) fn seats_at<'a>(
+    state: &'a State,
+    name: &'a str,
+    place: Option<&'a ChangedPlace>,
+) -> impl Iterator<Item = PlacedInstance<'a>> {
     let mut last: Option<PlacedInstance<'a>> = None;
-    state.services().named_with_checks(name, place).filter_map(move |(service, own)| {
-        let (node, above) = match last {
-            Some(last) if last.service.folded_node() == service.folded_node() => (last.node, last.above),
-            Some(_) | None => state.nodes().with_checks(service.folded_node())?,
-        };
-        last = Some(PlacedInstance { node, above, service, own });
-        last
-    })
+    state
+        .services()
+        .named_with_checks(name, place)
+        .filter_map(move |(service, own)| {
+            let (node, above) = match last {
+                Some(last) if last.service.folded_node() == service.folded_node() => {
+                    (last.node, last.above)
+                }
+                Some(_) | None => state.nodes().with_checks(service.folded_node())?,
+            };
+            last = Some(PlacedInstance {
+                node,
+                above,
+                service,
+                own,
+            });
+            last
+        })
 }
 
 /// A node by name or id, with the instances that match the filter.
-pub(super) fn node(state: &State, text: &str, choice: &RowFilter, visible: &dyn VisibleRows) -> Answer {
+pub(super) fn node(
+    state: &State,
+    text: &str,
+    choice: &RowFilter,
+    visible: &dyn VisibleRows,
+) -> Answer {
     let chooser = choice.ready(RowShape::Services);
-    let rows = state.nodes().find_among(text, |node| visible.has_node(node)).map(|node| {
-        let folded = fold(node.spec.name.as_str());
-        let services = state.services().on(&folded).filter(|service| chooser.takes_service(service)).cloned().collect();
-        NodeServices { node: node.clone(), services }
-    });
+    let rows = state
+        .nodes()
+        .find_among(text, |node| visible.has_node(node))
+        .map(|node| {
+            let folded = fold(node.spec.name.as_str());
+            let services = state
+                .services()
+                .on(&folded)
+                .filter(|service| chooser.takes_service(service))
+                .cloned()
+                .collect();
+            NodeServices {
+                node: node.clone(),
+                services,
+            }
+        });
     Answer::new(state.nodes().marks_of_found(text), Rows::NodeServices(rows))
 }
 
 /// The first node at an address; if there is none, the first instance with that address of its own.
 pub(super) fn at_address(state: &State, address: IpAddr, visible: &dyn VisibleRows) -> Answer {
     let marks = IndexMarks::at(state.nodes().index().max(state.services().index()));
-    if let Some(node) = state.nodes().all_at_address(address).find(|node| visible.has_node(node)) {
+    if let Some(node) = state
+        .nodes()
+        .all_at_address(address)
+        .find(|node| visible.has_node(node))
+    {
         return Answer::new(marks, Rows::Nodes(vec![node.clone()]));
     }
-    let instance = state.services().all_at_address(address).find_map(|service| {
-        let node = state.nodes().at(service.folded_node()).filter(|node| visible.has_instance(node, service))?.clone();
-        Some(Instance { node, service: service.clone(), checks: Vec::new() })
-    });
+    let instance = state
+        .services()
+        .all_at_address(address)
+        .find_map(|service| {
+            let node = state
+                .nodes()
+                .at(service.folded_node())
+                .filter(|node| visible.has_instance(node, service))?
+                .clone();
+            Some(Instance {
+                node,
+                service: service.clone(),
+                checks: Vec::new(),
+            })
+        });
     Answer::new(marks, Rows::Instances(instance.into_iter().collect()))
 }
 
@@ -119,7 +191,14 @@ pub(super) fn node_below(state: &State, name: &str, visible: &dyn VisibleRows) -
     let nodes = state.nodes();
     Answer::new(
         IndexMarks::at(nodes.index()),
-        Rows::Nodes(nodes.all_below(name).find(|node| visible.has_node(node)).cloned().into_iter().collect()),
+        Rows::Nodes(
+            nodes
+                .all_below(name)
+                .find(|node| visible.has_node(node))
+                .cloned()
+                .into_iter()
+                .collect(),
+        ),
     )
 }
 
@@ -132,8 +211,21 @@ pub(super) fn whole_node(state: &State, name: &str) -> Answer {
 
 /// Every node with its instances and checks.
 pub(super) fn whole(state: &State) -> Answer {
-    let index = state.nodes().index().max(state.services().index()).max(state.checks().index());
-    Answer::new(IndexMarks::at(index), Rows::WholeNodes(state.nodes().iter().map(|node| whole_of(state, node)).collect()))
+    let index = state
+        .nodes()
+        .index()
+        .max(state.services().index())
+        .max(state.checks().index());
+    Answer::new(
+        IndexMarks::at(index),
+        Rows::WholeNodes(
+            state
+                .nodes()
+                .iter()
+                .map(|node| whole_of(state, node))
+                .collect(),
+        ),
+    )
 }
 
 fn whole_of(state: &State, node: &Arc<Node>) -> WholeNode {

@@ -66,7 +66,11 @@ impl RowShape {
     /// # Errors
     /// If it does not parse or does not fit the rows.
     pub fn check(self, filter: &str) -> Result<(), FilterError> {
-        if filter.is_empty() { Ok(()) } else { Filter::parse(filter, self.fields()).map(drop) }
+        if filter.is_empty() {
+            Ok(())
+        } else {
+            Filter::parse(filter, self.fields()).map(drop)
+        }
     }
 }
 
@@ -95,9 +99,15 @@ impl RowFilter {
     pub fn ready(&self, subject: RowShape) -> PreparedFilter<'_> {
         let expression = match self.filter.as_str() {
             "" => RowSelection::All,
-            filter => Filter::parse(filter, subject.fields()).map_or(RowSelection::None, RowSelection::Some),
+            filter => Filter::parse(filter, subject.fields())
+                .map_or(RowSelection::None, RowSelection::Some),
         };
-        PreparedFilter { choice: self, subject, tags: self.tags.iter().map(|tag| tag.to_lowercase()).collect(), expression }
+        PreparedFilter {
+            choice: self,
+            subject,
+            tags: self.tags.iter().map(|tag| tag.to_lowercase()).collect(),
+            expression,
+        }
     }
 
     /// Whether evaluation may be slow even on a few rows. `(a|b)*a(a|b){200}c` takes 25 ms on one check's output.
@@ -107,14 +117,21 @@ impl RowFilter {
 
     /// Whether it matches all rows, so that none needs to be evaluated.
     pub fn takes_all(&self) -> bool {
-        self.health == HealthFilter::Any && self.tags.is_empty() && self.node_meta.is_empty() && self.filter.is_empty()
+        self.health == HealthFilter::Any
+            && self.tags.is_empty()
+            && self.node_meta.is_empty()
+            && self.filter.is_empty()
     }
 }
 
 impl PreparedFilter<'_> {
     /// Whether a node matches.
     pub fn takes_node(&self, node: &Node) -> bool {
-        self.has_meta(node) && self.takes_record(&NodeRecord { node, datacenter: &self.choice.datacenter })
+        self.has_meta(node)
+            && self.takes_record(&NodeRecord {
+                node,
+                datacenter: &self.choice.datacenter,
+            })
     }
 
     /// Whether an instance matches. It must carry all its own and its node's checks.
@@ -124,12 +141,20 @@ impl PreparedFilter<'_> {
             && self.has_tags(&instance.service)
             && self.has_health(&instance.checks)
             && match self.subject {
-                RowShape::Instances => self.takes_record(&HealthRecord { instance, datacenter }),
-                RowShape::CatalogServices => {
-                    self.takes_record(&FlatRecord { node: &instance.node, service: &instance.service, datacenter })
-                }
+                RowShape::Instances => self.takes_record(&HealthRecord {
+                    instance,
+                    datacenter,
+                }),
+                RowShape::CatalogServices => self.takes_record(&FlatRecord {
+                    node: &instance.node,
+                    service: &instance.service,
+                    datacenter,
+                }),
                 RowShape::Services => self.takes_record(&*instance.service),
-                RowShape::Nodes => self.takes_record(&NodeRecord { node: &instance.node, datacenter }),
+                RowShape::Nodes => self.takes_record(&NodeRecord {
+                    node: &instance.node,
+                    datacenter,
+                }),
                 // A check's fields are not an instance's.
                 RowShape::Checks => matches!(self.expression, RowSelection::All),
             }
@@ -156,11 +181,16 @@ impl PreparedFilter<'_> {
     }
 
     fn has_meta(&self, node: &Node) -> bool {
-        self.choice.node_meta.iter().all(|(key, value)| node.spec.meta.get(key) == Some(value))
+        self.choice
+            .node_meta
+            .iter()
+            .all(|(key, value)| node.spec.meta.get(key) == Some(value))
     }
 
     fn has_tags(&self, service: &Service) -> bool {
-        self.tags.iter().all(|wanted| service.tags().iter().any(|tag| folds_to(tag, wanted)))
+        self.tags
+            .iter()
+            .all(|wanted| service.tags().iter().any(|tag| folds_to(tag, wanted)))
     }
 
     /// Whether an instance with these checks is healthy enough.
@@ -173,7 +203,11 @@ impl PreparedFilter<'_> {
 }
 
 fn folds_to(tag: &str, lower: &str) -> bool {
-    if tag.is_ascii() { tag.eq_ignore_ascii_case(lower) } else { tag.to_lowercase() == lower }
+    if tag.is_ascii() {
+        tag.eq_ignore_ascii_case(lower)
+    } else {
+        tag.to_lowercase() == lower
+    }
 }
 
 #[cfg(test)]

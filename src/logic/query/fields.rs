@@ -27,8 +27,13 @@ const UPSTREAM: &[Field] = &[
     Field::new("MeshGateway", FieldType::Record(MESH_GATEWAY)),
 ];
 
-const EXPOSED_PATH: &[Field] =
-    &[integer("ListenerPort"), text("Path"), integer("LocalPathPort"), text("Protocol"), Field::new("ParsedFromCheck", FieldType::Boolean)];
+const EXPOSED_PATH: &[Field] = &[
+    integer("ListenerPort"),
+    text("Path"),
+    integer("LocalPathPort"),
+    text("Protocol"),
+    Field::new("ParsedFromCheck", FieldType::Boolean),
+];
 
 /// The `Proxy` object of an instance.
 pub(super) const PROXY: &[Field] = &[
@@ -42,9 +47,18 @@ pub(super) const PROXY: &[Field] = &[
     Field::new("MeshGateway", FieldType::Record(MESH_GATEWAY)),
     Field::new(
         "Expose",
-        FieldType::Record(&[Field::new("Checks", FieldType::Boolean), Field::new("Paths", FieldType::Records(EXPOSED_PATH))]),
+        FieldType::Record(&[
+            Field::new("Checks", FieldType::Boolean),
+            Field::new("Paths", FieldType::Records(EXPOSED_PATH)),
+        ]),
     ),
-    Field::new("TransparentProxy", FieldType::Record(&[integer("OutboundListenerPort"), Field::new("DialedDirectly", FieldType::Boolean)])),
+    Field::new(
+        "TransparentProxy",
+        FieldType::Record(&[
+            integer("OutboundListenerPort"),
+            Field::new("DialedDirectly", FieldType::Boolean),
+        ]),
+    ),
 ];
 
 /// A node.

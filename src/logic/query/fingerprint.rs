@@ -32,7 +32,13 @@ impl DoubleHash {
             AclRow::Policy(policy) => (policy.id, policy.version, None),
         };
         self.add((id.as_u128(), version.modify_index));
-        self.add(links.iter().flat_map(|links| links.policies.iter().chain(&links.roles)).map(|link| &link.name).collect::<Vec<_>>());
+        self.add(
+            links
+                .iter()
+                .flat_map(|links| links.policies.iter().chain(&links.roles))
+                .map(|link| &link.name)
+                .collect::<Vec<_>>(),
+        );
     }
 
     fn auth_row(&mut self, row: &AuthRow) {
@@ -63,7 +69,10 @@ impl DoubleHash {
     fn whole(&mut self, found: &WholeNode) {
         self.node(&found.node);
         self.add(found.services.len());
-        found.services.iter().for_each(|service| self.service(service));
+        found
+            .services
+            .iter()
+            .for_each(|service| self.service(service));
         found.checks.iter().for_each(|check| self.check(check));
     }
 
@@ -91,13 +100,19 @@ impl Fingerprint {
             }
             Rows::Auth(rows) => rows.iter().for_each(|row| digest.auth_row(row)),
             Rows::Acl(rows) => rows.iter().for_each(|row| digest.acl_row(row)),
-            Rows::Sessions(sessions) => sessions.iter().for_each(|session| digest.add((session.id, session.modify_index))),
-            Rows::Changes { .. } | Rows::OutsideWindow(_) | Rows::Grant(_) | Rows::Executed(_) | Rows::Explained(_) => {
+            Rows::Sessions(sessions) => sessions
+                .iter()
+                .for_each(|session| digest.add((session.id, session.modify_index))),
+            Rows::Changes { .. }
+            | Rows::OutsideWindow(_)
+            | Rows::Grant(_)
+            | Rows::Executed(_)
+            | Rows::Explained(_) => {
                 return None;
             }
-            Rows::PreparedQueries(queries) => {
-                queries.iter().for_each(|query| digest.add((&query.id, query.modify_index, &query.spec.token)))
-            }
+            Rows::PreparedQueries(queries) => queries
+                .iter()
+                .for_each(|query| digest.add((&query.id, query.modify_index, &query.spec.token))),
             // These rows have no index of their own.
             Rows::Located(located) => digest.add(crate::model::codec::encode(1, located)),
             Rows::Nodes(nodes) => nodes.iter().for_each(|node| digest.node(node)),
@@ -106,12 +121,17 @@ impl Fingerprint {
                 digest.add(&row.service);
                 digest.check(&row.check);
             }),
-            Rows::ServiceNames(names) => names.iter().for_each(|(name, tags)| digest.add((name, tags))),
+            Rows::ServiceNames(names) => names
+                .iter()
+                .for_each(|(name, tags)| digest.add((name, tags))),
             Rows::Instances(instances) => return Some(instances.fingerprint()),
             Rows::NodeServices(None) | Rows::WholeNode(None) => digest.add(u64::MAX),
             Rows::NodeServices(Some(found)) => {
                 digest.node(&found.node);
-                found.services.iter().for_each(|service| digest.service(service));
+                found
+                    .services
+                    .iter()
+                    .for_each(|service| digest.service(service));
             }
             Rows::WholeNode(Some(found)) => digest.whole(found),
             Rows::WholeNodes(nodes) => nodes.iter().for_each(|found| digest.whole(found)),
@@ -122,7 +142,11 @@ impl Fingerprint {
     pub(super) fn of_instance(instance: &Instance) -> Fingerprint {
         let mut digest = DoubleHash::new();
         digest.node(&instance.node);
-        digest.add((instance.service.id(), instance.service.modify_index(), instance.checks.len()));
+        digest.add((
+            instance.service.id(),
+            instance.service.modify_index(),
+            instance.checks.len(),
+        ));
         for check in &instance.checks {
             digest.add((check.id(), check.modify_index()));
         }
@@ -131,6 +155,8 @@ impl Fingerprint {
 
     /// Combines the fingerprints of rows in key order. The result does not depend on how they are grouped.
     pub(super) fn sum(parts: impl Iterator<Item = Fingerprint>) -> Fingerprint {
-        parts.fold(Fingerprint(0, 0), |sum, part| Fingerprint(sum.0.wrapping_add(part.0), sum.1.wrapping_add(part.1)))
+        parts.fold(Fingerprint(0, 0), |sum, part| {
+            Fingerprint(sum.0.wrapping_add(part.0), sum.1.wrapping_add(part.1))
+        })
     }
 }

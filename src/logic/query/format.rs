@@ -9,9 +9,9 @@ impl Query {
     #[must_use]
     pub fn readable_at(&self, level: impl FnOnce() -> FormatLevel) -> Query {
         match self {
-            Query::Acl(AclQuery::Auth(query)) if level() < self.needs() => {
-                query.for_older_servers().map_or_else(|| self.clone(), Query::Acl)
-            }
+            Query::Acl(AclQuery::Auth(query)) if level() < self.needs() => query
+                .for_older_servers()
+                .map_or_else(|| self.clone(), Query::Acl),
             _ => self.clone(),
         }
     }
@@ -25,7 +25,11 @@ impl Query {
             Query::HealthHistory { .. } => FormatLevel::ACL,
             Query::Usage | Query::Browse(_) => FormatLevel::LATER_CONSUL,
             Query::Trust => FormatLevel::IDENTITY,
-            Query::Txn { reads } => reads.iter().map(TxnRead::needs).max().unwrap_or(FormatLevel::FIRST),
+            Query::Txn { reads } => reads
+                .iter()
+                .map(TxnRead::needs)
+                .max()
+                .unwrap_or(FormatLevel::FIRST),
             Query::KvGet { .. }
             | Query::KvList { .. }
             | Query::KvKeys { .. }

@@ -15,8 +15,14 @@ pub(super) const ANY: &str = "any";
 /// The instances of a service, each with its node's checks and its own.
 pub(super) fn service(state: &State, name: &str, choice: &RowFilter) -> Answer {
     let chooser = choice.ready(RowShape::Instances);
-    let instances = seats(state, name).map(PlacedInstance::with_checks).filter(|instance| chooser.takes_instance(instance)).collect();
-    Answer::new(state.services().marks_of_health(name), Rows::Instances(instances))
+    let instances = seats(state, name)
+        .map(PlacedInstance::with_checks)
+        .filter(|instance| chooser.takes_instance(instance))
+        .collect();
+    Answer::new(
+        state.services().marks_of_health(name),
+        Rows::Instances(instances),
+    )
 }
 
 /// The checks of a service's instances, without those of their nodes.
@@ -24,7 +30,12 @@ pub(super) fn checks(state: &State, name: &str, choice: &RowFilter) -> Answer {
     let chooser = choice.ready(RowShape::Checks);
     let mut checks: Vec<Arc<Check>> = Vec::new();
     for seat in seats(state, name) {
-        checks.extend(seat.own.iter().filter(|check| chooser.takes_check(Some(seat.node), check)).cloned());
+        checks.extend(
+            seat.own
+                .iter()
+                .filter(|check| chooser.takes_check(Some(seat.node), check))
+                .cloned(),
+        );
     }
     checks.sort_by(|one, other| one.place().cmp(&other.place()));
     Answer::new(marks_of_checks(state, name, choice), Rows::Checks(checks))
@@ -34,23 +45,39 @@ pub(super) fn marks_of_checks(state: &State, name: &str, choice: &RowFilter) -> 
     let marks = state.services().marks_of_checks(name);
     let (table, changed) = match choice.node_meta.is_empty() {
         true => (state.checks().index(), marks.changed),
-        false => (state.checks().index().max(state.nodes().index()), marks.changed.max(state.services().marks_of_rows(name).changed)),
+        false => (
+            state.checks().index().max(state.nodes().index()),
+            marks
+                .changed
+                .max(state.services().marks_of_rows(name).changed),
+        ),
     };
-    IndexMarks { index: table.max(changed), changed }
+    IndexMarks {
+        index: table.max(changed),
+        changed,
+    }
 }
 
 /// The checks that affect a service, with their status changes. Each node check appears once.
 pub(super) fn history(state: &State, name: &str, visible: &dyn VisibleRows) -> Answer {
     let mut checks = BTreeMap::new();
     for seat in seats(state, name).filter(|seat| visible.has_instance(seat.node, seat.service)) {
-        checks.extend(seat.above.iter().chain(seat.own).map(|check| (check.place(), (seat.service.name(), check))));
+        checks.extend(
+            seat.above
+                .iter()
+                .chain(seat.own)
+                .map(|check| (check.place(), (seat.service.name(), check))),
+        );
     }
     let rows = checks.into_values().map(|(service, check)| CheckHistory {
         service: service.clone(),
         check: check.clone(),
         changes: state.histories().of(check).to_vec(),
     });
-    Answer::new(state.services().marks_of_health(name), Rows::CheckHistories(rows.collect()))
+    Answer::new(
+        state.services().marks_of_health(name),
+        Rows::CheckHistories(rows.collect()),
+    )
 }
 
 /// The checks with the status `word`.
@@ -58,12 +85,21 @@ pub(super) fn state(state: &State, word: &str, choice: &RowFilter) -> Answer {
     let chooser = choice.ready(RowShape::Checks);
     let by_node = !choice.node_meta.is_empty();
     let takes = |check: &&Arc<Check>| {
-        let node = if by_node { state.nodes().at(check.folded_node()) } else { None };
+        let node = if by_node {
+            state.nodes().at(check.folded_node())
+        } else {
+            None
+        };
         chooser.takes_check(node.map(|node| &**node), check)
     };
     let checks = match word {
         ANY => state.checks().iter().filter(takes).cloned().collect(),
-        word => state.checks().standing(&CatalogStatus::parse(word)).filter(takes).cloned().collect(),
+        word => state
+            .checks()
+            .standing(&CatalogStatus::parse(word))
+            .filter(takes)
+            .cloned()
+            .collect(),
     };
     Answer::new(marks_of_state(state, choice), Rows::Checks(checks))
 }
@@ -72,12 +108,20 @@ pub(super) fn state(state: &State, word: &str, choice: &RowFilter) -> Answer {
 pub(super) fn count_in(state: &State, word: &str) -> usize {
     match word {
         ANY => state.checks().len(),
-        word => state.checks().standing(&CatalogStatus::parse(word)).take(LONG_FROM).count(),
+        word => state
+            .checks()
+            .standing(&CatalogStatus::parse(word))
+            .take(LONG_FROM)
+            .count(),
     }
 }
 
 pub(super) fn marks_of_state(state: &State, choice: &RowFilter) -> IndexMarks {
-    let nodes = if choice.node_meta.is_empty() { 0 } else { state.nodes().index() };
+    let nodes = if choice.node_meta.is_empty() {
+        0
+    } else {
+        state.nodes().index()
+    };
     IndexMarks::at(state.checks().index().max(nodes))
 }
 
@@ -86,8 +130,17 @@ pub(super) fn node(state: &State, name: &str, choice: &RowFilter) -> Answer {
     let chooser = choice.ready(RowShape::Checks);
     let folded = fold(name);
     let there = state.nodes().at(&folded).is_some();
-    let checks = state.checks().on(&folded).filter(|check| chooser.takes_check(None, check)).cloned().collect();
+    let checks = state
+        .checks()
+        .on(&folded)
+        .filter(|check| chooser.takes_check(None, check))
+        .cloned()
+        .collect();
     let marks = state.nodes().marks_of_checks(&folded);
-    let index = if there { marks.index } else { marks.index.max(state.checks().index()) };
+    let index = if there {
+        marks.index
+    } else {
+        marks.index.max(state.checks().index())
+    };
     Answer::new(IndexMarks { index, ..marks }, Rows::Checks(checks))
 }

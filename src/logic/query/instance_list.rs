@@ -32,7 +32,12 @@ pub(super) struct InstanceChunk {
 
 impl InstanceChunk {
     pub(super) fn of(rows: Vec<Instance>) -> Option<Arc<InstanceChunk>> {
-        (!rows.is_empty()).then(|| Arc::new(InstanceChunk { rows, fingerprint: OnceLock::new() }))
+        (!rows.is_empty()).then(|| {
+            Arc::new(InstanceChunk {
+                rows,
+                fingerprint: OnceLock::new(),
+            })
+        })
     }
 }
 
@@ -56,11 +61,17 @@ pub struct ListStretch<'a> {
 
 impl InstanceList {
     /// The empty list.
-    pub const EMPTY: &'static InstanceList = &InstanceList { chunks: Vec::new(), len: 0 };
+    pub const EMPTY: &'static InstanceList = &InstanceList {
+        chunks: Vec::new(),
+        len: 0,
+    };
 
     pub(super) fn of_chunks(chunks: impl IntoIterator<Item = Arc<InstanceChunk>>) -> InstanceList {
         let chunks: Vec<_> = chunks.into_iter().collect();
-        InstanceList { len: chunks.iter().map(|chunk| chunk.rows.len()).sum(), chunks }
+        InstanceList {
+            len: chunks.iter().map(|chunk| chunk.rows.len()).sum(),
+            chunks,
+        }
     }
 
     pub(super) fn chunks(&self) -> &[Arc<InstanceChunk>] {
@@ -90,12 +101,20 @@ impl InstanceList {
     /// All rows with their positions.
     pub fn positions(&self) -> impl Iterator<Item = (RowPosition, &Instance)> {
         let chunks = self.chunks.iter().zip(0..);
-        chunks.flat_map(|(rows, chunk)| rows.rows.iter().zip(0..).map(move |(instance, row)| (RowPosition { chunk, row }, instance)))
+        chunks.flat_map(|(rows, chunk)| {
+            rows.rows
+                .iter()
+                .zip(0..)
+                .map(move |(instance, row)| (RowPosition { chunk, row }, instance))
+        })
     }
 
     /// The rows themselves, copied if they are shared.
     pub fn into_vec(self) -> Vec<Instance> {
-        let mut chunks = self.chunks.into_iter().map(|chunk| Arc::unwrap_or_clone(chunk).rows);
+        let mut chunks = self
+            .chunks
+            .into_iter()
+            .map(|chunk| Arc::unwrap_or_clone(chunk).rows);
         let mut rows = chunks.next().unwrap_or_default();
         rows.extend(chunks.flatten());
         rows
@@ -111,32 +130,60 @@ impl InstanceList {
 
     /// Number of leading rows for which `before` is true, like [`slice::partition_point`].
     pub(super) fn count_before(&self, before: impl Fn(&Instance) -> bool) -> usize {
-        let (whole, rest) = self.chunks.split_at(self.chunks.partition_point(|chunk| chunk.rows.last().is_some_and(&before)));
-        whole.iter().map(|chunk| chunk.rows.len()).sum::<usize>() + rest.first().map_or(0, |chunk| chunk.rows.partition_point(before))
+        let (whole, rest) = self.chunks.split_at(
+            self.chunks
+                .partition_point(|chunk| chunk.rows.last().is_some_and(&before)),
+        );
+        whole.iter().map(|chunk| chunk.rows.len()).sum::<usize>()
+            + rest
+                .first()
+                .map_or(0, |chunk| chunk.rows.partition_point(before))
     }
 
     /// Diffs two lists without visiting the rows that they share.
     pub fn stretches_to<'a>(&'a self, newer: &'a InstanceList) -> Vec<ListStretch<'a>> {
-        let rows = |chunks: &'a [Arc<InstanceChunk>]| chunks.iter().flat_map(|chunk| &chunk.rows).collect::<Vec<_>>();
-        let (mut stretches, mut old, mut unmatched) = (Vec::<ListStretch<'a>>::new(), &self.chunks[..], 0);
+        let rows = |chunks: &'a [Arc<InstanceChunk>]| {
+            chunks
+                .iter()
+                .flat_map(|chunk| &chunk.rows)
+                .collect::<Vec<_>>()
+        };
+        let (mut stretches, mut old, mut unmatched) =
+            (Vec::<ListStretch<'a>>::new(), &self.chunks[..], 0);
         for (at, chunk) in newer.chunks.iter().enumerate() {
-            let Some(skipped) = old.iter().position(|held| Arc::ptr_eq(held, chunk)) else { continue };
+            let Some(skipped) = old.iter().position(|held| Arc::ptr_eq(held, chunk)) else {
+                continue;
+            };
             match stretches.last_mut() {
                 Some(last) if skipped == 0 && unmatched == at => last.shared += chunk.rows.len(),
                 Some(_) | None => {
                     let (old, new) = (rows(&old[..skipped]), rows(&newer.chunks[unmatched..at]));
-                    stretches.push(ListStretch { old, new, shared: chunk.rows.len() });
+                    stretches.push(ListStretch {
+                        old,
+                        new,
+                        shared: chunk.rows.len(),
+                    });
                 }
             }
             (old, unmatched) = (&old[skipped + 1..], at + 1);
         }
-        stretches.push(ListStretch { old: rows(old), new: rows(&newer.chunks[unmatched..]), shared: 0 });
+        stretches.push(ListStretch {
+            old: rows(old),
+            new: rows(&newer.chunks[unmatched..]),
+            shared: 0,
+        });
         stretches
     }
 
     pub(super) fn fingerprint(&self) -> Fingerprint {
-        let of_rows = |chunk: &InstanceChunk| Fingerprint::sum(chunk.rows.iter().map(Fingerprint::of_instance));
-        Fingerprint::sum(self.chunks.iter().map(|chunk| *chunk.fingerprint.get_or_init(|| of_rows(chunk))))
+        let of_rows = |chunk: &InstanceChunk| {
+            Fingerprint::sum(chunk.rows.iter().map(Fingerprint::of_instance))
+        };
+        Fingerprint::sum(
+            self.chunks
+                .iter()
+                .map(|chunk| *chunk.fingerprint.get_or_init(|| of_rows(chunk))),
+        )
     }
 }
 
@@ -155,7 +202,13 @@ pub struct ListBuilder<'a> {
 impl<'a> ListBuilder<'a> {
     /// Starts before the first row of `old`.
     pub fn new(old: &'a InstanceList) -> ListBuilder<'a> {
-        ListBuilder { begun: &[], left: &old.chunks, chunks: Vec::with_capacity(old.chunks.len() + 1), loose: Vec::new(), copied: 0 }
+        ListBuilder {
+            begun: &[],
+            left: &old.chunks,
+            chunks: Vec::with_capacity(old.chunks.len() + 1),
+            loose: Vec::new(),
+            copied: 0,
+        }
     }
 
     /// Keeps the next `count` rows; `None` if there are fewer.
@@ -204,7 +257,8 @@ impl<'a> ListBuilder<'a> {
     /// The new list, and the number of rows not shared with the old one. `None` if the old one was not fully consumed.
     pub fn finish(mut self) -> Option<(InstanceList, usize)> {
         self.close_chunks();
-        (self.begun.is_empty() && self.left.is_empty()).then(|| (InstanceList::of_chunks(self.chunks), self.copied))
+        (self.begun.is_empty() && self.left.is_empty())
+            .then(|| (InstanceList::of_chunks(self.chunks), self.copied))
     }
 
     /// At least one row and at most `most`.
@@ -221,7 +275,8 @@ impl<'a> ListBuilder<'a> {
         // In equal parts: 65 rows become 33 and 32, and both have room to grow.
         for parts in (1..=rows.len().div_ceil(chunk_rows())).rev() {
             let count = rows.len().div_ceil(parts);
-            self.chunks.extend(InstanceChunk::of(rows.by_ref().take(count).collect()));
+            self.chunks
+                .extend(InstanceChunk::of(rows.by_ref().take(count).collect()));
         }
     }
 }
@@ -252,7 +307,11 @@ impl PartialEq for InstanceList {
         let sizes = [self, other].map(|list| list.chunks.iter().map(|chunk| chunk.rows.len()));
         let [own_sizes, other_sizes] = sizes;
         if own_sizes.eq(other_sizes) {
-            return self.chunks.iter().zip(&other.chunks).all(|(one, other)| Arc::ptr_eq(one, other) || one.rows == other.rows);
+            return self
+                .chunks
+                .iter()
+                .zip(&other.chunks)
+                .all(|(one, other)| Arc::ptr_eq(one, other) || one.rows == other.rows);
         }
         self.len == other.len && self.iter().eq(other.iter())
     }
@@ -268,7 +327,8 @@ impl std::fmt::Debug for InstanceList {
 impl Serialize for InstanceList {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         let mut sequence = to.serialize_seq(Some(self.len))?;
-        self.iter().try_for_each(|row| sequence.serialize_element(row))?;
+        self.iter()
+            .try_for_each(|row| sequence.serialize_element(row))?;
         sequence.end()
     }
 }

@@ -13,24 +13,46 @@ pub(super) fn entry(kv: &Kv, key: &Key) -> Answer {
 /// Every visible entry below a prefix.
 pub(in crate::logic) fn list(kv: &Kv, prefix: &Key, is_visible: impl Fn(&Key) -> bool) -> Answer {
     let mut filtered = false;
-    let entries: Vec<Arc<Entry>> = visible(kv, prefix, &is_visible, &mut filtered).cloned().collect();
-    let latest = entries.iter().map(|entry| entry.modify_index).max().unwrap_or(0);
-    Answer { marks: kv.marks_among(prefix, latest, is_visible), rows: Rows::Entries(entries).into(), filtered }
+    let entries: Vec<Arc<Entry>> = visible(kv, prefix, &is_visible, &mut filtered)
+        .cloned()
+        .collect();
+    let latest = entries
+        .iter()
+        .map(|entry| entry.modify_index)
+        .max()
+        .unwrap_or(0);
+    Answer {
+        marks: kv.marks_among(prefix, latest, is_visible),
+        rows: Rows::Entries(entries).into(),
+        filtered,
+    }
 }
 
 /// The visible keys under a prefix. A directory is listed if any key in it is visible.
-pub(in crate::logic) fn keys(kv: &Kv, prefix: &Key, separator: &Key, is_visible: impl Fn(&Key) -> bool) -> Answer {
+pub(in crate::logic) fn keys(
+    kv: &Kv,
+    prefix: &Key,
+    separator: &Key,
+    is_visible: impl Fn(&Key) -> bool,
+) -> Answer {
     let (mut latest, mut filtered) = (0, false);
     let mut keys: Vec<Key> = Vec::new();
     for entry in visible(kv, prefix, &is_visible, &mut filtered) {
         latest = latest.max(entry.modify_index);
         match folded_length(&entry.key, prefix.len(), separator) {
             None => keys.push(entry.key.clone()),
-            Some(length) if keys.last().is_some_and(|last| **last == entry.key[..length]) => {}
+            Some(length)
+                if keys
+                    .last()
+                    .is_some_and(|last| **last == entry.key[..length]) => {}
             Some(length) => keys.push(Key::new(&entry.key[..length])),
         }
     }
-    Answer { marks: kv.marks_among(prefix, latest, is_visible), rows: Rows::Keys(keys).into(), filtered }
+    Answer {
+        marks: kv.marks_among(prefix, latest, is_visible),
+        rows: Rows::Keys(keys).into(),
+        filtered,
+    }
 }
 
 /// Sets `filtered` when it skips an entry.

@@ -39,7 +39,10 @@ pub use records::CheckRecord;
 pub use selection::{ROW_BYTES, RowVerdict, Selection};
 pub use service_list::{ListPlan, ListSubject, ServiceList};
 pub use sharing::{LONG_FROM, ListExtent, RowsIdentity, SharedRows, is_long, is_worth_sharing};
-pub use source::{CacheDecision, CachePolicy, ClientIndex, HeldFreshness, ReadSource, ReaderRole, RefreshAttempt, RefreshFailure};
+pub use source::{
+    CacheDecision, CachePolicy, ClientIndex, HeldFreshness, ReadSource, ReaderRole, RefreshAttempt,
+    RefreshFailure,
+};
 pub use visible::VisibleRows;
 
 use crate::model::{Index, Key, Secret, SessionId, Table, Topic};
@@ -259,8 +262,14 @@ impl ServiceView {
     /// The equivalent query.
     pub fn query(&self) -> Query {
         match self.clone() {
-            ServiceView::Health(service) => Query::HealthService { service, choice: RowFilter::default() },
-            ServiceView::Instances(service) => Query::CatalogService { service, choice: RowFilter::default() },
+            ServiceView::Health(service) => Query::HealthService {
+                service,
+                choice: RowFilter::default(),
+            },
+            ServiceView::Instances(service) => Query::CatalogService {
+                service,
+                choice: RowFilter::default(),
+            },
             ServiceView::Names(choice) => Query::CatalogServices { choice },
         }
     }
@@ -271,34 +280,65 @@ impl Query {
     pub fn topics(&self, state: &State) -> Vec<Topic> {
         match self {
             Query::KvGet { key } => vec![Topic::Key(key.clone())],
-            Query::KvList { prefix } | Query::KvKeys { prefix, .. } => vec![Topic::KeyPrefix(prefix.clone())],
+            Query::KvList { prefix } | Query::KvKeys { prefix, .. } => {
+                vec![Topic::KeyPrefix(prefix.clone())]
+            }
             Query::CatalogNodes { .. } => vec![Topic::Table(Table::Nodes)],
-            Query::CatalogServices { choice } if choice.takes_all() => vec![Topic::Table(Table::ServiceNames)],
-            Query::CatalogServices { .. } => vec![Topic::Table(Table::Services), Topic::Table(Table::Nodes)],
+            Query::CatalogServices { choice } if choice.takes_all() => {
+                vec![Topic::Table(Table::ServiceNames)]
+            }
+            Query::CatalogServices { .. } => {
+                vec![Topic::Table(Table::Services), Topic::Table(Table::Nodes)]
+            }
             Query::CatalogService { service, .. } => vec![Topic::Service(fold(service))],
             Query::CatalogNode { node, .. } => topics_of_node(node, state),
-            Query::HealthService { service, .. } | Query::HealthChecks { service, .. } | Query::HealthHistory { service } => {
+            Query::HealthService { service, .. }
+            | Query::HealthChecks { service, .. }
+            | Query::HealthHistory { service } => {
                 vec![Topic::ServiceHealth(fold(service))]
             }
-            Query::HealthState { choice, .. } if choice.node_meta.is_empty() => vec![Topic::Table(Table::Checks)],
-            Query::HealthState { .. } => vec![Topic::Table(Table::Checks), Topic::Table(Table::Nodes)],
+            Query::HealthState { choice, .. } if choice.node_meta.is_empty() => {
+                vec![Topic::Table(Table::Checks)]
+            }
+            Query::HealthState { .. } => {
+                vec![Topic::Table(Table::Checks), Topic::Table(Table::Nodes)]
+            }
             Query::HealthNode { node, .. } => vec![Topic::NodeChecks(fold(node))],
-            Query::WholeNode { node } => vec![Topic::Node(fold(node)), Topic::NodeChecks(fold(node))],
-            Query::AtAddress { .. } | Query::Usage => vec![Topic::Table(Table::Nodes), Topic::Table(Table::Services)],
+            Query::WholeNode { node } => {
+                vec![Topic::Node(fold(node)), Topic::NodeChecks(fold(node))]
+            }
+            Query::AtAddress { .. } | Query::Usage => {
+                vec![Topic::Table(Table::Nodes), Topic::Table(Table::Services)]
+            }
             Query::Browse(browse) => browse.topics(),
             Query::Trust => vec![Topic::Table(Table::Trust)],
-            Query::WholeCatalog => vec![Topic::Table(Table::Nodes), Topic::Table(Table::Services), Topic::Table(Table::Checks)],
+            Query::WholeCatalog => vec![
+                Topic::Table(Table::Nodes),
+                Topic::Table(Table::Services),
+                Topic::Table(Table::Checks),
+            ],
             Query::AutopilotConfiguration => vec![Topic::Table(Table::Autopilot)],
-            Query::Session { .. } | Query::Sessions | Query::SessionsOfNode { .. } => vec![Topic::Table(Table::Sessions)],
+            Query::Session { .. } | Query::Sessions | Query::SessionsOfNode { .. } => {
+                vec![Topic::Table(Table::Sessions)]
+            }
             Query::Coordinates { .. } => vec![Topic::Table(Table::Coordinates)],
             Query::KvChanges { prefix, .. } => vec![Topic::KeyPrefix(prefix.clone())],
             Query::KvAt { .. } | Query::KvListAt { .. } | Query::KvHistory { .. } => Vec::new(),
             Query::NodeBelow { .. } => vec![Topic::Table(Table::Nodes)],
-            Query::PreparedQueries { .. } | Query::PreparedBelow { .. } => vec![Topic::Table(Table::Queries)],
-            Query::ExecutePrepared { .. } | Query::ExecuteForOther { .. } | Query::ExplainPrepared { .. } => Vec::new(),
+            Query::PreparedQueries { .. } | Query::PreparedBelow { .. } => {
+                vec![Topic::Table(Table::Queries)]
+            }
+            Query::ExecutePrepared { .. }
+            | Query::ExecuteForOther { .. }
+            | Query::ExplainPrepared { .. } => Vec::new(),
             Query::LastChange | Query::Txn { .. } => Vec::new(),
             Query::Acl(query) => query.topics(state),
-            Query::ViewOf { token, view } => view.query().topics(state).into_iter().chain(topics_of_holder(token, state)).collect(),
+            Query::ViewOf { token, view } => view
+                .query()
+                .topics(state)
+                .into_iter()
+                .chain(topics_of_holder(token, state))
+                .collect(),
         }
     }
 }
@@ -308,7 +348,12 @@ fn topics_of_node(text: &str, state: &State) -> Vec<Topic> {
     let mut topics = vec![Topic::Node(fold(text))];
     if state.nodes().get(text).is_none() && state.nodes().may_be_id(text) {
         topics.push(Topic::Table(Table::Nodes));
-        topics.extend(state.nodes().find(text).map(|node| Topic::Node(fold(node.spec.name.as_str()))));
+        topics.extend(
+            state
+                .nodes()
+                .find(text)
+                .map(|node| Topic::Node(fold(node.spec.name.as_str()))),
+        );
     }
     topics
 }

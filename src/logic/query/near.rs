@@ -8,30 +8,59 @@ use crate::state::nodes::fold;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub(super) fn coordinates(state: &State, nodes: Option<&[String]>, visible: &dyn VisibleRows) -> Answer {
+pub(super) fn coordinates(
+    state: &State,
+    nodes: Option<&[String]>,
+    visible: &dyn VisibleRows,
+) -> Answer {
     let table = state.coordinates();
     let mut rows: Vec<Arc<Located>> = match nodes {
         None => table.iter().cloned().collect(),
         Some(names) => {
-            let found: BTreeMap<_, _> = names.iter().filter_map(|name| Some((fold(name), table.get(name)?.clone()))).collect();
+            let found: BTreeMap<_, _> = names
+                .iter()
+                .filter_map(|name| Some((fold(name), table.get(name)?.clone())))
+                .collect();
             found.into_values().collect()
         }
     };
     // A coordinate may spell its node's name in another case than the catalog.
-    rows.retain(|row| state.nodes().get(row.node.as_str()).is_none_or(|node| visible.has_node(node)));
+    rows.retain(|row| {
+        state
+            .nodes()
+            .get(row.node.as_str())
+            .is_none_or(|node| visible.has_node(node))
+    });
     Answer::new(table.marks(), Rows::Located(rows))
 }
 
 /// Stable sort by estimated round-trip time from the node `from`: its own rows first, and nodes without a coordinate
 /// last. Does nothing if `from` has no coordinate.
-pub fn sort_by_distance<T>(rows: &mut [T], from: &str, located: &[Arc<Located>], node: impl Fn(&T) -> &str) {
-    let coordinates: BTreeMap<Arc<str>, Coordinate> = located.iter().map(|row| (fold(row.node.as_str()), row.coordinate)).collect();
+pub fn sort_by_distance<T>(
+    rows: &mut [T],
+    from: &str,
+    located: &[Arc<Located>],
+    node: impl Fn(&T) -> &str,
+) {
+    let coordinates: BTreeMap<Arc<str>, Coordinate> = located
+        .iter()
+        .map(|row| (fold(row.node.as_str()), row.coordinate))
+        .collect();
     let from = fold(from);
-    let Some(origin) = coordinates.get(&from) else { return };
+    let Some(origin) = coordinates.get(&from) else {
+        return;
+    };
     rows.sort_by_cached_key(|row| {
         let there = fold(node(row));
         // By coordinates, a node's distance to itself is twice its height and not zero.
-        if there == from { Some(0) } else { coordinates.get(&there).map(|there| origin.distance(there).as_nanos()) }.unwrap_or(u128::MAX)
+        if there == from {
+            Some(0)
+        } else {
+            coordinates
+                .get(&there)
+                .map(|there| origin.distance(there).as_nanos())
+        }
+        .unwrap_or(u128::MAX)
     });
 }
 
@@ -43,8 +72,12 @@ mod tests {
     use std::sync::Arc;
 
     fn at(node: &str, x: f64) -> Arc<Located> {
-        let coordinate = Coordinate::parse(&[x, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0], 1.5, 0.0, 0.0001).unwrap();
-        Arc::new(Located { node: NodeName::parse(node).unwrap(), coordinate })
+        let coordinate =
+            Coordinate::parse(&[x, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0, 0.0], 1.5, 0.0, 0.0001).unwrap();
+        Arc::new(Located {
+            node: NodeName::parse(node).unwrap(),
+            coordinate,
+        })
     }
 
     fn sorted(from: &str, rows: &[&str]) -> String {
@@ -62,7 +95,13 @@ mod tests {
 
     #[test]
     fn nobody_is_nearer_than_the_node_itself() {
-        let high = Located { coordinate: Coordinate { height: 0.5, ..at("a", 0.1).coordinate }, ..Located::clone(&at("a", 0.1)) };
+        let high = Located {
+            coordinate: Coordinate {
+                height: 0.5,
+                ..at("a", 0.1).coordinate
+            },
+            ..Located::clone(&at("a", 0.1))
+        };
         let mut rows = ["b", "a"];
         sort_by_distance(&mut rows, "a", &[Arc::new(high), at("b", 0.1)], |row| row);
         assert_eq!(rows, ["a", "b"]);

@@ -10,31 +10,49 @@ use crate::state::{IndexMarks, State};
 const MAX_CHANGES: usize = 1_000;
 
 fn window(state: &State) -> HistoryWindow {
-    HistoryWindow { oldest: state.kv().history().since(), newest: state.last_change() }
+    HistoryWindow {
+        oldest: state.kv().history().since(),
+        newest: state.last_change(),
+    }
 }
 
 /// A result as of `index`, if that is within the history.
 fn as_of(state: &State, index: Index, rows: impl FnOnce(&History) -> Rows) -> Answer {
     let window = window(state);
-    let rows = if (window.oldest..=window.newest).contains(&index) { rows(state.kv().history()) } else { Rows::OutsideWindow(window) };
+    let rows = if (window.oldest..=window.newest).contains(&index) {
+        rows(state.kv().history())
+    } else {
+        Rows::OutsideWindow(window)
+    };
     Answer::new(IndexMarks::at(window.newest), rows)
 }
 
 /// A key as of `index`.
 pub(super) fn entry(state: &State, key: &Key, index: Index) -> Answer {
-    as_of(state, index, |history| Rows::Entry(history.entry_at(key, index, state.kv().get(key))))
+    as_of(state, index, |history| {
+        Rows::Entry(history.entry_at(key, index, state.kv().get(key)))
+    })
 }
 
 /// The keys under a prefix as of `index`.
 pub(super) fn list(state: &State, prefix: &Key, index: Index) -> Answer {
-    as_of(state, index, |history| Rows::Entries(history.entries_at(prefix, index, state.kv().below(prefix))))
+    as_of(state, index, |history| {
+        Rows::Entries(history.entries_at(prefix, index, state.kv().below(prefix)))
+    })
 }
 
 /// The retained changes of a key.
 pub(super) fn of_key(state: &State, key: &Key) -> Answer {
     let window = window(state);
     let changes = state.kv().history().of_key(key).collect();
-    Answer::new(IndexMarks::at(window.newest), Rows::Changes { window, changes, through: window.newest })
+    Answer::new(
+        IndexMarks::at(window.newest),
+        Rows::Changes {
+            window,
+            changes,
+            through: window.newest,
+        },
+    )
 }
 
 /// What changed below a prefix after an index.
@@ -43,9 +61,23 @@ pub(super) fn changes(state: &State, prefix: &Key, after: Index) -> Answer {
     if after < window.oldest {
         return Answer::new(IndexMarks::at(window.newest), Rows::OutsideWindow(window));
     }
-    let (changes, all) = state.kv().history().after(prefix, after, bound("stream-batch", MAX_CHANGES, 2));
+    let (changes, all) =
+        state
+            .kv()
+            .history()
+            .after(prefix, after, bound("stream-batch", MAX_CHANGES, 2));
     reached("stream-batch", !all);
     let last = changes.last().map_or(0, |change| change.index);
     let through = if all { window.newest } else { last };
-    Answer::new(IndexMarks { index: window.newest, changed: last }, Rows::Changes { window, changes, through })
+    Answer::new(
+        IndexMarks {
+            index: window.newest,
+            changed: last,
+        },
+        Rows::Changes {
+            window,
+            changes,
+            through,
+        },
+    )
 }

@@ -44,7 +44,8 @@ pub struct PreparedResult {
 impl PreparedResult {
     /// Whether to fail over to other datacenters.
     pub fn wants_failover(&self) -> bool {
-        self.instances.is_empty() && (self.query.nearest_n > 0 || !self.query.datacenters.is_empty())
+        self.instances.is_empty()
+            && (self.query.nearest_n > 0 || !self.query.datacenters.is_empty())
     }
 }
 
@@ -86,26 +87,54 @@ pub(super) fn list(state: &State, id: Option<&str>) -> Answer {
 /// One of the queries whose names end with a dot and `name`.
 pub(super) fn below(state: &State, name: &str) -> Answer {
     let queries = state.queries();
-    Answer::new(IndexMarks::at(queries.index()), Rows::PreparedQueries(queries.below(name).cloned().into_iter().collect()))
+    Answer::new(
+        IndexMarks::at(queries.index()),
+        Rows::PreparedQueries(queries.below(name).cloned().into_iter().collect()),
+    )
 }
 
 /// Renders the query with this ID or name.
 pub(super) fn explain(state: &State, name: &str, segment: &str) -> Answer {
-    Answer::new(IndexMarks::at(1), Rows::Explained(resolve(state, name, segment).map(Box::new)))
+    Answer::new(
+        IndexMarks::at(1),
+        Rows::Explained(resolve(state, name, segment).map(Box::new)),
+    )
 }
 
 /// Executes the query with this ID or name.
-pub(super) fn execute(state: &State, name: &str, execution: &Execution, visible: &dyn VisibleRows) -> Answer {
-    let executed = resolve(state, name, &execution.segment).map(|ResolvedQuery { spec, .. }| {
-        let QuerySpec { service, dns_ttl, .. } = spec;
-        Box::new(run(state, service, dns_ttl, execution, visible))
-    });
+pub(super) fn execute(
+    state: &State,
+    name: &str,
+    execution: &Execution,
+    visible: &dyn VisibleRows,
+) -> Answer {
+    let executed =
+        resolve(state, name, &execution.segment).map(|ResolvedQuery { spec, .. }| {
+            let QuerySpec {
+                service, dns_ttl, ..
+            } = spec;
+            Box::new(run(state, service, dns_ttl, execution, visible))
+        });
     Answer::new(IndexMarks::at(1), Rows::Executed(executed))
 }
 
 /// Executes a query from another datacenter.
-pub(super) fn execute_for_other(state: &State, query: &ServiceQuery, execution: &Execution, visible: &dyn VisibleRows) -> Answer {
-    Answer::new(IndexMarks::at(1), Rows::Executed(Ok(Box::new(run(state, query.clone(), String::new(), execution, visible)))))
+pub(super) fn execute_for_other(
+    state: &State,
+    query: &ServiceQuery,
+    execution: &Execution,
+    visible: &dyn VisibleRows,
+) -> Answer {
+    Answer::new(
+        IndexMarks::at(1),
+        Rows::Executed(Ok(Box::new(run(
+            state,
+            query.clone(),
+            String::new(),
+            execution,
+            visible,
+        )))),
+    )
 }
 
 fn resolve(state: &State, name: &str, segment: &str) -> Result<ResolvedQuery, NotExecuted> {
@@ -114,38 +143,85 @@ fn resolve(state: &State, name: &str, segment: &str) -> Result<ResolvedQuery, No
         Resolved::TemplateById => return Err(NotExecuted::TemplateById),
         Resolved::Nothing => return Err(NotExecuted::NotFound),
     };
-    let spec = query.resolve(&TemplateInput { name, segment }).map_err(|e| NotExecuted::Unreadable(e.to_string()))?;
-    Ok(ResolvedQuery { id: query.id.clone(), spec, indexes: (query.create_index, query.modify_index) })
+    let spec = query
+        .resolve(&TemplateInput { name, segment })
+        .map_err(|e| NotExecuted::Unreadable(e.to_string()))?;
+    Ok(ResolvedQuery {
+        id: query.id.clone(),
+        spec,
+        indexes: (query.create_index, query.modify_index),
+    })
 }
 
-fn run(state: &State, query: ServiceQuery, dns_ttl: String, execution: &Execution, visible: &dyn VisibleRows) -> PreparedResult {
+fn run(
+    state: &State,
+    query: ServiceQuery,
+    dns_ttl: String,
+    execution: &Execution,
+    visible: &dyn VisibleRows,
+) -> PreparedResult {
     let mut instances = instances(state, &query);
     instances.retain(|instance| visible.has_instance(&instance.node, &instance.service));
     instances.shuffle(&mut ChaCha8Rng::seed_from_u64(execution.seed));
-    let near = if execution.near.is_empty() { query.near.as_str() } else { execution.near.as_str() };
+    let near = if execution.near.is_empty() {
+        query.near.as_str()
+    } else {
+        execution.near.as_str()
+    };
     if let Some(node) = origin(state, near, execution, visible) {
-        let names = instances.iter().map(|instance| instance.node.spec.name.as_str()).chain([node]);
-        let located: Vec<_> = names.filter_map(|name| state.coordinates().get(name).cloned()).collect();
-        sort_by_distance(&mut instances, node, &located, |instance| instance.node.spec.name.as_str());
-        let at = instances.iter().take(NEAREST).position(|instance| instance.node.spec.name.as_str() == node);
+        let names = instances
+            .iter()
+            .map(|instance| instance.node.spec.name.as_str())
+            .chain([node]);
+        let located: Vec<_> = names
+            .filter_map(|name| state.coordinates().get(name).cloned())
+            .collect();
+        sort_by_distance(&mut instances, node, &located, |instance| {
+            instance.node.spec.name.as_str()
+        });
+        let at = instances
+            .iter()
+            .take(NEAREST)
+            .position(|instance| instance.node.spec.name.as_str() == node);
         if let Some(at) = at {
             instances.swap(0, at);
         }
     }
-    if let Some(limit) = usize::try_from(execution.limit).ok().filter(|limit| *limit > 0) {
+    if let Some(limit) = usize::try_from(execution.limit)
+        .ok()
+        .filter(|limit| *limit > 0)
+    {
         instances.truncate(limit);
     }
-    PreparedResult { query, dns_ttl, instances: instances.into() }
+    PreparedResult {
+        query,
+        dns_ttl,
+        instances: instances.into(),
+    }
 }
 
 /// The node that `near` means, if there is one.
-fn origin<'a>(state: &'a State, near: &'a str, execution: &'a Execution, visible: &dyn VisibleRows) -> Option<&'a str> {
-    let named = |name: &'a str| state.nodes().get(name).filter(|node| visible.has_node(node)).map(|_| name);
+fn origin<'a>(
+    state: &'a State,
+    near: &'a str,
+    execution: &'a Execution,
+    visible: &dyn VisibleRows,
+) -> Option<&'a str> {
+    let named = |name: &'a str| {
+        state
+            .nodes()
+            .get(name)
+            .filter(|node| visible.has_node(node))
+            .map(|_| name)
+    };
     match near {
         "" => None,
         "_agent" => named(&execution.agent),
         "_ip" => {
-            let node = state.nodes().iter().find(|node| node.spec.address == execution.client && visible.has_node(node));
+            let node = state
+                .nodes()
+                .iter()
+                .find(|node| node.spec.address == execution.client && visible.has_node(node));
             node.map(|node| node.spec.name.as_str())
         }
         node => named(node),
@@ -160,12 +236,22 @@ fn instances(state: &State, query: &ServiceQuery) -> Vec<Instance> {
     let tags = TagFilter::of(query);
     let wanted = seats(state, &query.service).filter(|seat| {
         query.accepts(seat.above.iter().chain(seat.own))
-            && query.node_meta.iter().all(|(key, value)| seat.node.spec.meta.get(key) == Some(value))
-            && query.service_meta.iter().all(|(key, value)| seat.service.meta().get(key) == Some(value.as_str()))
+            && query
+                .node_meta
+                .iter()
+                .all(|(key, value)| seat.node.spec.meta.get(key) == Some(value))
+            && query
+                .service_meta
+                .iter()
+                .all(|(key, value)| seat.service.meta().get(key) == Some(value.as_str()))
             && tags.take(seat.service.tags().iter().map(|tag| &**tag))
     });
     wanted
-        .map(|seat| Instance { node: seat.node.clone(), service: seat.service.clone(), checks: [seat.above, seat.own].concat() })
+        .map(|seat| Instance {
+            node: seat.node.clone(),
+            service: seat.service.clone(),
+            checks: [seat.above, seat.own].concat(),
+        })
         .collect()
 }
 
@@ -184,12 +270,16 @@ impl TagFilter {
                 None => required.push(tag.to_lowercase()),
             }
         }
-        TagFilter { required, forbidden }
+        TagFilter {
+            required,
+            forbidden,
+        }
     }
 
     fn take<'t>(&self, tags: impl Iterator<Item = &'t str>) -> bool {
         let tags: Vec<String> = tags.map(str::to_lowercase).collect();
-        self.required.iter().all(|tag| tags.contains(tag)) && !self.forbidden.iter().any(|tag| tags.contains(tag))
+        self.required.iter().all(|tag| tags.contains(tag))
+            && !self.forbidden.iter().any(|tag| tags.contains(tag))
     }
 }
 

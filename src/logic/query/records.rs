@@ -35,7 +35,9 @@ impl Filterable for NodeRecord<'_> {
 fn test_id(id: Option<NodeId>, predicate: Predicate<'_>) -> bool {
     let mut buffer = uuid::Uuid::encode_buffer();
     predicate(FieldValue::Text(match id {
-        Some(id) => uuid::Uuid::from_u128(id.as_u128()).hyphenated().encode_lower(&mut buffer),
+        Some(id) => uuid::Uuid::from_u128(id.as_u128())
+            .hyphenated()
+            .encode_lower(&mut buffer),
         None => "",
     }))
 }
@@ -48,12 +50,16 @@ impl Filterable for Service {
             "Service" => FieldValue::Text(self.name()),
             "Tags" => FieldValue::Texts(TextList::Shared(self.tags())),
             "Address" => FieldValue::Text(self.address()),
-            "TaggedAddresses" => return predicate(FieldValue::RecordMap(&Tagged(self.tagged_addresses()))),
+            "TaggedAddresses" => {
+                return predicate(FieldValue::RecordMap(&Tagged(self.tagged_addresses())));
+            }
             "Meta" => FieldValue::TextMap(self.meta()),
             "Port" => FieldValue::Integer(self.port()),
             "SocketPath" => FieldValue::Text(self.socket_path()),
             "Weights" => return predicate(FieldValue::Record(&self.weights())),
-            "EnableTagOverride" => FieldValue::Boolean(self.tag_authority() == TagAuthority::Catalog),
+            "EnableTagOverride" => {
+                FieldValue::Boolean(self.tag_authority() == TagAuthority::Catalog)
+            }
             "Proxy" => return test_proxy(self.mesh(), predicate),
             "Connect" => return predicate(FieldValue::Record(&Connect(self.mesh()))),
             _ => FieldValue::Nothing,
@@ -112,7 +118,10 @@ impl RecordMap for Tagged<'_> {
     }
 
     fn get(&self, key: &str) -> Option<&dyn Filterable> {
-        self.0.iter().find(|tagged| *tagged.tag == *key).map(|tagged| tagged as &dyn Filterable)
+        self.0
+            .iter()
+            .find(|tagged| *tagged.tag == *key)
+            .map(|tagged| tagged as &dyn Filterable)
     }
 }
 
@@ -139,7 +148,10 @@ impl Filterable for Connect<'_> {
 
 fn test_proxy(mesh: Option<&Mesh>, predicate: Predicate<'_>) -> bool {
     let json = mesh.and_then(|mesh| serde_json::from_str::<Json>(&mesh.proxy).ok());
-    predicate(FieldValue::Record(&JsonRecord { fields: PROXY, json: json.as_ref() }))
+    predicate(FieldValue::Record(&JsonRecord {
+        fields: PROXY,
+        json: json.as_ref(),
+    }))
 }
 
 /// A JSON object with a field list. Missing fields read as Go's zero values.
@@ -150,20 +162,39 @@ struct JsonRecord<'a> {
 
 impl Filterable for JsonRecord<'_> {
     fn field(&self, name: &str, predicate: Predicate<'_>) -> bool {
-        let Some(field) = self.fields.iter().find(|field| field.name == name) else { return predicate(FieldValue::Nothing) };
+        let Some(field) = self.fields.iter().find(|field| field.name == name) else {
+            return predicate(FieldValue::Nothing);
+        };
         let json = self.json.and_then(|json| json.get(name));
         match field.kind {
-            FieldType::Text => predicate(FieldValue::Text(json.and_then(Json::as_str).unwrap_or_default())),
-            FieldType::Integer => predicate(FieldValue::Integer(json.and_then(Json::as_i64).unwrap_or_default())),
-            FieldType::Boolean => predicate(FieldValue::Boolean(json.and_then(Json::as_bool).unwrap_or_default())),
-            FieldType::Record(fields) => predicate(FieldValue::Record(&JsonRecord { fields, json })),
+            FieldType::Text => predicate(FieldValue::Text(
+                json.and_then(Json::as_str).unwrap_or_default(),
+            )),
+            FieldType::Integer => predicate(FieldValue::Integer(
+                json.and_then(Json::as_i64).unwrap_or_default(),
+            )),
+            FieldType::Boolean => predicate(FieldValue::Boolean(
+                json.and_then(Json::as_bool).unwrap_or_default(),
+            )),
+            FieldType::Record(fields) => {
+                predicate(FieldValue::Record(&JsonRecord { fields, json }))
+            }
             FieldType::Records(fields) => {
                 let items = json.and_then(Json::as_array).map_or(&[][..], Vec::as_slice);
-                let records: Vec<JsonRecord<'_>> = items.iter().map(|item| JsonRecord { fields, json: Some(item) }).collect();
+                let records: Vec<JsonRecord<'_>> = items
+                    .iter()
+                    .map(|item| JsonRecord {
+                        fields,
+                        json: Some(item),
+                    })
+                    .collect();
                 predicate(FieldValue::Records(&records))
             }
             // No JSON object of ours has such fields.
-            FieldType::Texts | FieldType::TextMap | FieldType::TextsMap | FieldType::RecordMap(_) => predicate(FieldValue::Nothing),
+            FieldType::Texts
+            | FieldType::TextMap
+            | FieldType::TextsMap
+            | FieldType::RecordMap(_) => predicate(FieldValue::Nothing),
         }
     }
 }
@@ -248,7 +279,12 @@ pub(super) struct HealthRecord<'a> {
 impl Filterable for HealthRecord<'_> {
     fn field(&self, name: &str, predicate: Predicate<'_>) -> bool {
         predicate(match name {
-            "Node" => return predicate(FieldValue::Record(&NodeRecord { node: &self.instance.node, datacenter: self.datacenter })),
+            "Node" => {
+                return predicate(FieldValue::Record(&NodeRecord {
+                    node: &self.instance.node,
+                    datacenter: self.datacenter,
+                }));
+            }
             "Service" => FieldValue::Record(&*self.instance.service),
             "Checks" => FieldValue::Records(&self.instance.checks),
             _ => FieldValue::Nothing,
@@ -270,7 +306,11 @@ impl Filterable for FlatRecord<'_> {
             "NodeMeta" => predicate(FieldValue::TextMap(&self.node.spec.meta)),
             name => match name.strip_prefix("Service") {
                 Some(of_service) => self.service.field(of_service, predicate),
-                None => NodeRecord { node: self.node, datacenter: self.datacenter }.field(name, predicate),
+                None => NodeRecord {
+                    node: self.node,
+                    datacenter: self.datacenter,
+                }
+                .field(name, predicate),
             },
         }
     }

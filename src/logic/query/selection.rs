@@ -33,13 +33,24 @@ struct FilteredChunk {
 impl Selection {
     /// Number of rows in `list` that still have to be evaluated.
     pub fn rows_to_judge(&self, list: &InstanceList) -> usize {
-        self.paired_with(list).filter(|(_, known)| known.is_none()).map(|(chunk, _)| chunk.rows.len()).sum()
+        self.paired_with(list)
+            .filter(|(_, known)| known.is_none())
+            .map(|(chunk, _)| chunk.rows.len())
+            .sum()
     }
 
     /// Applies the same filter to another version of the list.
     #[must_use]
-    pub fn of_version(&self, list: &InstanceList, judge: impl Fn(&Instance) -> RowVerdict) -> Selection {
-        Selection(self.paired_with(list).map(|(chunk, known)| known.cloned().unwrap_or_else(|| filtered(chunk, &judge))).collect())
+    pub fn of_version(
+        &self,
+        list: &InstanceList,
+        judge: impl Fn(&Instance) -> RowVerdict,
+    ) -> Selection {
+        Selection(
+            self.paired_with(list)
+                .map(|(chunk, known)| known.cloned().unwrap_or_else(|| filtered(chunk, &judge)))
+                .collect(),
+        )
     }
 
     /// The matching rows.
@@ -54,14 +65,27 @@ impl Selection {
 
     /// Memory use in bytes, excluding the list.
     pub fn bytes(&self) -> usize {
-        let own = self.0.iter().filter_map(|chunk| chunk.taken.as_ref().filter(|taken| Arc::as_ptr(taken) != chunk.source.as_ptr()));
-        size_of_val(&self.0[..]) + own.map(|taken| size_of::<InstanceChunk>() + taken.rows.len() * ROW_BYTES).sum::<usize>()
+        let own = self.0.iter().filter_map(|chunk| {
+            chunk
+                .taken
+                .as_ref()
+                .filter(|taken| Arc::as_ptr(taken) != chunk.source.as_ptr())
+        });
+        size_of_val(&self.0[..])
+            + own
+                .map(|taken| size_of::<InstanceChunk>() + taken.rows.len() * ROW_BYTES)
+                .sum::<usize>()
     }
 
-    fn paired_with<'a>(&'a self, list: &'a InstanceList) -> impl Iterator<Item = (&'a Arc<InstanceChunk>, Option<&'a FilteredChunk>)> {
+    fn paired_with<'a>(
+        &'a self,
+        list: &'a InstanceList,
+    ) -> impl Iterator<Item = (&'a Arc<InstanceChunk>, Option<&'a FilteredChunk>)> {
         let mut left = &self.0[..];
         list.chunks().iter().map(move |chunk| {
-            let found = left.iter().position(|known| known.source.as_ptr() == Arc::as_ptr(chunk));
+            let found = left
+                .iter()
+                .position(|known| known.source.as_ptr() == Arc::as_ptr(chunk));
             (chunk, found.and_then(|at| left.split_off(..=at)?.last()))
         })
     }
@@ -72,8 +96,16 @@ fn filtered(chunk: &Arc<InstanceChunk>, judge: impl Fn(&Instance) -> RowVerdict)
     let taken = if verdicts.iter().all(|verdict| *verdict == RowVerdict::Taken) {
         Some(chunk.clone())
     } else {
-        let rows = chunk.rows.iter().zip(&verdicts).filter(|(_, verdict)| **verdict == RowVerdict::Taken);
+        let rows = chunk
+            .rows
+            .iter()
+            .zip(&verdicts)
+            .filter(|(_, verdict)| **verdict == RowVerdict::Taken);
         InstanceChunk::of(rows.map(|(row, _)| row.clone()).collect())
     };
-    FilteredChunk { source: Arc::downgrade(chunk), taken, hides_rows: verdicts.contains(&RowVerdict::Hidden) }
+    FilteredChunk {
+        source: Arc::downgrade(chunk),
+        taken,
+        hides_rows: verdicts.contains(&RowVerdict::Hidden),
+    }
 }

@@ -20,18 +20,30 @@ pub struct ListSubject {
 impl ListSubject {
     /// The shape of its rows for a filter.
     pub fn shape(&self) -> RowShape {
-        if self.with_checks { RowShape::Instances } else { RowShape::CatalogServices }
+        if self.with_checks {
+            RowShape::Instances
+        } else {
+            RowShape::CatalogServices
+        }
     }
 
     fn marks(&self, state: &State) -> IndexMarks {
         let services = state.services();
-        let marks = if self.with_checks { services.marks_of_health(&self.service) } else { services.marks_of_rows(&self.service) };
+        let marks = if self.with_checks {
+            services.marks_of_health(&self.service)
+        } else {
+            services.marks_of_rows(&self.service)
+        };
         marks.at_least(state.restored_at())
     }
 
     fn put(&self, list: &mut ListBuilder<'_>, state: &State, place: Option<&ChangedPlace>) {
         for seat in super::catalog::seats_at(state, &self.service, place) {
-            list.put(if self.with_checks { seat.with_checks() } else { seat.without_checks() });
+            list.put(if self.with_checks {
+                seat.with_checks()
+            } else {
+                seat.without_checks()
+            });
         }
     }
 }
@@ -39,9 +51,21 @@ impl ListSubject {
 impl Query {
     /// The list that this query filters, if it reads the instances of a service that is large in `state`.
     pub fn large_list(&self, state: &State) -> Option<(ListSubject, &RowFilter)> {
-        let (Query::HealthService { service, choice } | Query::CatalogService { service, choice }) = self else { return None };
+        let (Query::HealthService { service, choice } | Query::CatalogService { service, choice }) =
+            self
+        else {
+            return None;
+        };
         let with_checks = matches!(self, Query::HealthService { .. });
-        is_large(state.services().count_named(service)).then(|| (ListSubject { service: fold(service), with_checks }, choice))
+        is_large(state.services().count_named(service)).then(|| {
+            (
+                ListSubject {
+                    service: fold(service),
+                    with_checks,
+                },
+                choice,
+            )
+        })
     }
 }
 
@@ -82,16 +106,29 @@ impl ServiceList {
     }
 
     fn differences(&self, state: &State) -> Option<Vec<Difference>> {
-        let places = self.cursor.changes_to(&state.service_cursor(&self.subject.service))?;
-        Some(places.into_iter().map(|place| (self.rows_at(&place), place)).collect())
+        let places = self
+            .cursor
+            .changes_to(&state.service_cursor(&self.subject.service))?;
+        Some(
+            places
+                .into_iter()
+                .map(|place| (self.rows_at(&place), place))
+                .collect(),
+        )
     }
 
     fn rows_at(&self, place: &ChangedPlace) -> Range<usize> {
         let order = |row: &Instance| {
-            let by_id = || place.id.as_deref().map_or(std::cmp::Ordering::Equal, |id| row.service.id().cmp(id));
+            let by_id = || {
+                place
+                    .id
+                    .as_deref()
+                    .map_or(std::cmp::Ordering::Equal, |id| row.service.id().cmp(id))
+            };
             row.service.folded_node().cmp(&place.node).then_with(by_id)
         };
-        self.instances.count_before(|row| order(row).is_lt())..self.instances.count_before(|row| order(row).is_le())
+        self.instances.count_before(|row| order(row).is_lt())
+            ..self.instances.count_before(|row| order(row).is_le())
     }
 }
 
@@ -99,13 +136,25 @@ impl ListPlan {
     /// Plans the list for `state`. Starts from `known`, which must have the same subject, if the changes in between are
     /// tracked.
     pub fn new(subject: ListSubject, known: Option<Arc<ServiceList>>, state: &State) -> ListPlan {
-        let base = known.and_then(|known| known.differences(state).map(|differences| (known, differences)));
+        let base = known.and_then(|known| {
+            known
+                .differences(state)
+                .map(|differences| (known, differences))
+        });
         let instances = state.services().count_named(&subject.service);
         let rows = base.as_ref().map_or(instances, |(known, differences)| {
             let added = instances.saturating_sub(known.instances.len());
-            added + differences.iter().map(|(rows, _)| rows.len() + chunk_rows()).sum::<usize>()
+            added
+                + differences
+                    .iter()
+                    .map(|(rows, _)| rows.len() + chunk_rows())
+                    .sum::<usize>()
         });
-        ListPlan { subject, base, rows }
+        ListPlan {
+            subject,
+            base,
+            rows,
+        }
     }
 
     /// Builds the list and returns the number of rows copied. `state` must be the one that it was planned for.
@@ -122,11 +171,23 @@ impl ListPlan {
         };
         let (instances, copied) = made.expect("the rows that differ were found in this list");
         let (marks, cursor) = (subject.marks(state), state.service_cursor(&subject.service));
-        (ServiceList { subject, instances, marks, cursor }, copied)
+        (
+            ServiceList {
+                subject,
+                instances,
+                marks,
+                cursor,
+            },
+            copied,
+        )
     }
 }
 
-fn updated(known: &ServiceList, differences: &[Difference], state: &State) -> Option<(InstanceList, usize)> {
+fn updated(
+    known: &ServiceList,
+    differences: &[Difference],
+    state: &State,
+) -> Option<(InstanceList, usize)> {
     let (mut list, mut at) = (ListBuilder::new(&known.instances), 0);
     for (rows, place) in differences {
         list.keep(rows.start - at)?;

@@ -48,7 +48,8 @@ impl PartialEq for RowsIdentity {
 impl SharedRows {
     /// A cache key for data derived from these rows, if they are worth sharing and have another holder.
     pub fn identity(&self) -> Option<RowsIdentity> {
-        (Arc::strong_count(&self.0) > 1 && is_worth_sharing(self.count())).then(|| RowsIdentity(Arc::downgrade(&self.0)))
+        (Arc::strong_count(&self.0) > 1 && is_worth_sharing(self.count()))
+            .then(|| RowsIdentity(Arc::downgrade(&self.0)))
     }
 
     /// The rows themselves, copied if they are shared.
@@ -73,7 +74,10 @@ impl SharedRows {
 
 impl From<Rows> for SharedRows {
     fn from(rows: Rows) -> SharedRows {
-        SharedRows(Arc::new(FingerprintedRows { rows, fingerprint: OnceLock::new() }))
+        SharedRows(Arc::new(FingerprintedRows {
+            rows,
+            fingerprint: OnceLock::new(),
+        }))
     }
 }
 
@@ -159,22 +163,37 @@ impl Query {
         let (nodes, services, checks) = (state.nodes(), state.services(), state.checks());
         let catalog = (nodes.index().max(services.index()), checks.index());
         let (rows, version) = match self {
-            Query::KvList { prefix } | Query::KvKeys { prefix, .. } => {
-                (state.kv().below(prefix).take(LONG_FROM).count(), state.kv().version())
-            }
-            Query::HealthService { service, .. } | Query::CatalogService { service, .. } => {
-                (services.count_named(service), (services.marks_of_health(service).index, 0))
-            }
+            Query::KvList { prefix } | Query::KvKeys { prefix, .. } => (
+                state.kv().below(prefix).take(LONG_FROM).count(),
+                state.kv().version(),
+            ),
+            Query::HealthService { service, .. } | Query::CatalogService { service, .. } => (
+                services.count_named(service),
+                (services.marks_of_health(service).index, 0),
+            ),
             Query::HealthChecks { service, .. } => (services.count_named(service), catalog),
-            Query::HealthState { state: word, .. } => (super::health::count_in(state, word), catalog),
-            Query::HealthNode { node, .. } => (checks.on(&fold(node)).take(LONG_FROM).count(), catalog),
-            Query::CatalogNode { node, .. } => (services.on(&fold(node)).take(LONG_FROM).count(), catalog),
+            Query::HealthState { state: word, .. } => {
+                (super::health::count_in(state, word), catalog)
+            }
+            Query::HealthNode { node, .. } => {
+                (checks.on(&fold(node)).take(LONG_FROM).count(), catalog)
+            }
+            Query::CatalogNode { node, .. } => {
+                (services.on(&fold(node)).take(LONG_FROM).count(), catalog)
+            }
             Query::CatalogNodes { .. } => (nodes.len(), (nodes.index(), 0)),
             Query::CatalogServices { .. } | Query::Usage => (services.len(), (catalog.0, 0)),
-            Query::Browse(browse) => (browse.rows_to_visit(state), (state.last_change(), state.kv().version().1)),
+            Query::Browse(browse) => (
+                browse.rows_to_visit(state),
+                (state.last_change(), state.kv().version().1),
+            ),
             Query::Sessions => (state.sessions().len(), (state.sessions().marks().index, 0)),
             _ => return None,
         };
-        (is_worth_sharing(rows) || self.may_be_slow()).then(|| ListExtent { rows, version, restored_at: state.restored_at() })
+        (is_worth_sharing(rows) || self.may_be_slow()).then(|| ListExtent {
+            rows,
+            version,
+            restored_at: state.restored_at(),
+        })
     }
 }

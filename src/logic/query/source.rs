@@ -53,8 +53,14 @@ impl ReadSource {
             (ReaderRole::Client, _, _) => ReadSource::AnyServer,
             (ReaderRole::Server, ReadMode::Default | ReadMode::Consistent, _) => ReadSource::Leader,
             (ReaderRole::Server, ReadMode::Stale { .. }, None) => ReadSource::NobodyYet,
-            (ReaderRole::Server, ReadMode::Stale { max_age: Some(max) }, Some(age)) if age > max => ReadSource::LeaderInstead,
-            (ReaderRole::Server, ReadMode::Stale { .. }, Some(last_contact)) => ReadSource::OwnState { last_contact },
+            (ReaderRole::Server, ReadMode::Stale { max_age: Some(max) }, Some(age))
+                if age > max =>
+            {
+                ReadSource::LeaderInstead
+            }
+            (ReaderRole::Server, ReadMode::Stale { .. }, Some(last_contact)) => {
+                ReadSource::OwnState { last_contact }
+            }
         }
     }
 }
@@ -64,7 +70,10 @@ impl Query {
     pub fn is_for_leader(&self) -> bool {
         match self {
             // Each server retains its own window of history, which a restart empties.
-            Query::KvAt { .. } | Query::KvListAt { .. } | Query::KvHistory { .. } | Query::KvChanges { .. } => true,
+            Query::KvAt { .. }
+            | Query::KvListAt { .. }
+            | Query::KvHistory { .. }
+            | Query::KvChanges { .. } => true,
             // Revocations of tokens and certificates depend on these, and must not wait for a queue or for replication.
             Query::LastChange | Query::Trust => true,
             _ => false,
@@ -141,15 +150,26 @@ pub enum RefreshFailure {
 
 impl CachePolicy {
     /// `None` if only the servers may answer.
-    pub fn of(query: &Query, options: &ReadOptions, role: ReaderRole, tuning: &CacheTuning) -> Option<CachePolicy> {
+    pub fn of(
+        query: &Query,
+        options: &ReadOptions,
+        role: ReaderRole,
+        tuning: &CacheTuning,
+    ) -> Option<CachePolicy> {
         // Consul's agents serve blocking health queries by streaming, even without `cached`.
-        let streams = tuning.streaming && options.min_index > 0 && query.is_streamed() && role == ReaderRole::Client;
+        let streams = tuning.streaming
+            && options.min_index > 0
+            && query.is_streamed()
+            && role == ReaderRole::Client;
         let control = match (options.mode, options.cached) {
             (ReadMode::Default | ReadMode::Stale { .. }, Some(control)) if tuning.http => control,
             (ReadMode::Stale { .. }, None) if streams => CacheControl::default(),
             (ReadMode::Default | ReadMode::Stale { .. } | ReadMode::Consistent, _) => return None,
         };
-        Some(CachePolicy { view: query.view()?, control })
+        Some(CachePolicy {
+            view: query.view()?,
+            control,
+        })
     }
 
     /// Decides from the freshness of the local data. After a step that ends in "decide again", the caller records its
@@ -160,9 +180,18 @@ impl CachePolicy {
         }
         // With `max-age=5, stale-if-error=60`, data that is 7 s old is refreshed but may serve as a fallback; data that
         // is 70 s old may not.
-        if held.refresh == RefreshAttempt::NotTried && self.control.max_age.is_some_and(|max| held.age > max) {
-            let will_do = self.control.stale_if_error.is_none_or(|max| held.age <= max);
-            return CacheDecision::Refresh(if will_do { RefreshFailure::StandIn } else { RefreshFailure::Refuse });
+        if held.refresh == RefreshAttempt::NotTried
+            && self.control.max_age.is_some_and(|max| held.age > max)
+        {
+            let will_do = self
+                .control
+                .stale_if_error
+                .is_none_or(|max| held.age <= max);
+            return CacheDecision::Refresh(if will_do {
+                RefreshFailure::StandIn
+            } else {
+                RefreshFailure::Refuse
+            });
         }
         if held.refresh == RefreshAttempt::NotTried && held.is_outdated {
             return CacheDecision::Refresh(RefreshFailure::StandIn);
@@ -183,14 +212,18 @@ mod tests {
     use super::ReadMode::{Consistent, Default as Plain, Stale};
     use super::ReaderRole::{Client, Server};
     use super::RefreshAttempt::{Failed, NotTried};
-    use super::{CacheControl, CachePolicy, HeldFreshness, Query, ReadOptions, ReadSource, RefreshFailure};
+    use super::{
+        CacheControl, CachePolicy, HeldFreshness, Query, ReadOptions, ReadSource, RefreshFailure,
+    };
     use crate::config::CacheTuning;
     use crate::logic::query::RowFilter;
     use crate::model::Key;
     use std::time::Duration;
 
     const ANY_AGE: super::ReadMode = Stale { max_age: None };
-    const FIVE: super::ReadMode = Stale { max_age: seconds(5) };
+    const FIVE: super::ReadMode = Stale {
+        max_age: seconds(5),
+    };
 
     const fn seconds(seconds: u64) -> Option<Duration> {
         Some(Duration::from_secs(seconds))
@@ -198,7 +231,9 @@ mod tests {
 
     #[test]
     fn which_server_answers() {
-        let own = |seconds| ReadSource::OwnState { last_contact: Duration::from_secs(seconds) };
+        let own = |seconds| ReadSource::OwnState {
+            last_contact: Duration::from_secs(seconds),
+        };
         for (mode, role, last_contact, expected) in [
             (Plain, Server, seconds(0), ReadSource::Leader),
             (Plain, Server, None, ReadSource::Leader),
@@ -213,21 +248,45 @@ mod tests {
             (Consistent, Client, None, ReadSource::AnyServer),
             (FIVE, Client, None, ReadSource::AnyServer),
         ] {
-            assert_eq!(ReadSource::choose(mode, role, last_contact), expected, "{mode:?} on a {role:?}, leader heard {last_contact:?} ago");
+            assert_eq!(
+                ReadSource::choose(mode, role, last_contact),
+                expected,
+                "{mode:?} on a {role:?}, leader heard {last_contact:?} ago"
+            );
         }
     }
 
     fn health() -> Query {
-        Query::HealthService { service: "web".to_owned(), choice: RowFilter::default() }
+        Query::HealthService {
+            service: "web".to_owned(),
+            choice: RowFilter::default(),
+        }
     }
 
     #[test]
     fn which_reads_may_be_answered_from_what_an_agent_holds() {
-        let all = CacheTuning { http: true, streaming: true, publish: true, fetch_interval: Duration::ZERO, fetch_burst: 1 };
+        let all = CacheTuning {
+            http: true,
+            streaming: true,
+            publish: true,
+            fetch_interval: Duration::ZERO,
+            fetch_burst: 1,
+        };
         let no_cache = CacheTuning { http: false, ..all };
-        let no_streams = CacheTuning { streaming: false, ..all };
-        let (asked, key) = (Some(CacheControl::default()), Query::KvGet { key: Key::new(b"a") });
-        let services = Query::CatalogService { service: "web".to_owned(), choice: RowFilter::default() };
+        let no_streams = CacheTuning {
+            streaming: false,
+            ..all
+        };
+        let (asked, key) = (
+            Some(CacheControl::default()),
+            Query::KvGet {
+                key: Key::new(b"a"),
+            },
+        );
+        let services = Query::CatalogService {
+            service: "web".to_owned(),
+            choice: RowFilter::default(),
+        };
         for (query, mode, min_index, cached, role, tuning, expected) in [
             // `cached`, wherever it means anything.
             (health(), Plain, 0, asked, Client, all, true),
@@ -246,15 +305,27 @@ mod tests {
             (health(), Plain, 7, None, Client, all, false),
             (services, ANY_AGE, 7, None, Client, all, false),
         ] {
-            let options = ReadOptions { mode, min_index, cached, ..ReadOptions::default() };
+            let options = ReadOptions {
+                mode,
+                min_index,
+                cached,
+                ..ReadOptions::default()
+            };
             let policy = CachePolicy::of(&query, &options, role, &tuning);
-            assert_eq!(policy.is_some(), expected, "{query:?} {options:?} on a {role:?} with {tuning:?}");
+            assert_eq!(
+                policy.is_some(),
+                expected,
+                "{query:?} {options:?} on a {role:?} with {tuning:?}"
+            );
         }
     }
 
     #[test]
     fn what_is_held_answers_as_far_as_its_age_and_the_clients_index_allow() {
-        let (stand_in, refuse) = (Refresh(RefreshFailure::StandIn), Refresh(RefreshFailure::Refuse));
+        let (stand_in, refuse) = (
+            Refresh(RefreshFailure::StandIn),
+            Refresh(RefreshFailure::Refuse),
+        );
         let (none, sixty) = (None, seconds(60));
         for (mode, max_age, stale_if_error, age, behind, client_index, refresh, expected) in [
             (Plain, none, none, 9_999, 9_999, Reached, NotTried, Answer),
@@ -275,18 +346,46 @@ mod tests {
             (Plain, seconds(5), none, 6, 0, Unclear, NotTried, stand_in),
             (Plain, seconds(5), none, 6, 0, Unclear, Failed, AskForIndex),
         ] {
-            let policy = CachePolicy { view: health(), control: CacheControl { max_age, stale_if_error } };
+            let policy = CachePolicy {
+                view: health(),
+                control: CacheControl {
+                    max_age,
+                    stale_if_error,
+                },
+            };
             let (age, behind) = (Duration::from_secs(age), Duration::from_secs(behind));
-            let held = HeldFreshness { age, behind, is_outdated: false, client_index, refresh };
-            assert_eq!(policy.decide(mode, held), expected, "{mode:?} {:?} {held:?}", policy.control);
+            let held = HeldFreshness {
+                age,
+                behind,
+                is_outdated: false,
+                client_index,
+                refresh,
+            };
+            assert_eq!(
+                policy.decide(mode, held),
+                expected,
+                "{mode:?} {:?} {held:?}",
+                policy.control
+            );
         }
     }
 
     #[test]
     fn a_copy_that_is_older_than_what_was_shown_answers_only_when_no_server_does() {
-        let policy = CachePolicy { view: health(), control: CacheControl::default() };
-        let held =
-            |refresh| HeldFreshness { age: Duration::ZERO, behind: Duration::ZERO, is_outdated: true, client_index: Reached, refresh };
-        assert_eq!([NotTried, Failed].map(|refresh| policy.decide(Plain, held(refresh))), [Refresh(RefreshFailure::StandIn), Answer]);
+        let policy = CachePolicy {
+            view: health(),
+            control: CacheControl::default(),
+        };
+        let held = |refresh| HeldFreshness {
+            age: Duration::ZERO,
+            behind: Duration::ZERO,
+            is_outdated: true,
+            client_index: Reached,
+            refresh,
+        };
+        assert_eq!(
+            [NotTried, Failed].map(|refresh| policy.decide(Plain, held(refresh))),
+            [Refresh(RefreshFailure::StandIn), Answer]
+        );
     }
 }

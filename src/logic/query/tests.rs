@@ -1,23 +1,43 @@
 use super::browse::{Browse, BrowseSubject};
-use super::{Answer, BlockingDecision, HealthFilter, Instance, Query, RowFilter, RowShape, Rows, Wait, judge, patience};
+use super::{
+    Answer, BlockingDecision, HealthFilter, Instance, Query, RowFilter, RowShape, Rows, Wait,
+    judge, patience,
+};
 use crate::model::codec::{decode, encode};
 use crate::model::{Index, Key, NodeName, Timestamp, Topic};
 use crate::state::arbitrary::a_command;
 use crate::state::checks::{Check, CheckSpec};
 use crate::state::nodes::NodeSpec;
-use crate::state::{CatalogCommand, Command, Condition, IndexMarks, KvCommand, NodeUpdate, Stamped, State};
+use crate::state::{
+    CatalogCommand, Command, Condition, IndexMarks, KvCommand, NodeUpdate, Stamped, State,
+};
 use proptest::prelude::{Just, Strategy, any, prop_oneof, proptest};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 fn apply(state: &mut State, index: Index, command: Command) -> Vec<Topic> {
-    state.apply(index, &Stamped { at: Timestamp::default(), command }).1.topics().to_vec()
+    state
+        .apply(
+            index,
+            &Stamped {
+                at: Timestamp::default(),
+                command,
+            },
+        )
+        .1
+        .topics()
+        .to_vec()
 }
 
 fn put(key: &str) -> Command {
     let value = key.as_bytes().to_vec().into();
-    Command::Kv(KvCommand::Put { key: Key::from(key), value, flags: 0, condition: Condition::Always })
+    Command::Kv(KvCommand::Put {
+        key: Key::from(key),
+        value,
+        flags: 0,
+        condition: Condition::Always,
+    })
 }
 
 fn store(keys: &[&str]) -> State {
@@ -29,17 +49,35 @@ fn store(keys: &[&str]) -> State {
 }
 
 fn names(state: &State, prefix: &str, separator: &str) -> Vec<String> {
-    let query = Query::KvKeys { prefix: Key::from(prefix), separator: Key::from(separator) };
-    let Rows::Keys(keys) = query.answer(state).rows.into_rows() else { panic!("keys were asked") };
-    keys.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect()
+    let query = Query::KvKeys {
+        prefix: Key::from(prefix),
+        separator: Key::from(separator),
+    };
+    let Rows::Keys(keys) = query.answer(state).rows.into_rows() else {
+        panic!("keys were asked")
+    };
+    keys.iter()
+        .map(|key| String::from_utf8_lossy(key).into_owned())
+        .collect()
 }
 
 #[test]
 fn names_are_cut_behind_the_first_separator_after_the_prefix() {
-    let state = store(&["t/a", "t/dir/x", "t/dir/y", "t/dir2/z/w", "t-a:b:c", "t-a:b:d", "t-a:e"]);
+    let state = store(&[
+        "t/a",
+        "t/dir/x",
+        "t/dir/y",
+        "t/dir2/z/w",
+        "t-a:b:c",
+        "t-a:b:d",
+        "t-a:e",
+    ]);
     assert_eq!(names(&state, "t/", "/"), ["t/a", "t/dir/", "t/dir2/"]);
     assert_eq!(names(&state, "t/dir/", "/"), ["t/dir/x", "t/dir/y"]);
-    assert_eq!(names(&state, "t", "/"), ["t-a:b:c", "t-a:b:d", "t-a:e", "t/"]);
+    assert_eq!(
+        names(&state, "t", "/"),
+        ["t-a:b:c", "t-a:b:d", "t-a:e", "t/"]
+    );
     assert_eq!(names(&state, "t-a:", ":"), ["t-a:b:", "t-a:e"]);
     assert_eq!(names(&state, "t/", "r/"), ["t/a", "t/dir/", "t/dir2/z/w"]);
     assert_eq!(names(&state, "t-a:b", ""), ["t-a:b:c", "t-a:b:d"]);
@@ -48,7 +86,10 @@ fn names_are_cut_behind_the_first_separator_after_the_prefix() {
 #[test]
 fn a_list_has_the_index_of_its_latest_entry() {
     let state = store(&["a/1", "a/2", "b"]);
-    let answer = Query::KvList { prefix: Key::from("a/") }.answer(&state);
+    let answer = Query::KvList {
+        prefix: Key::from("a/"),
+    }
+    .answer(&state);
     assert_eq!(answer.marks, IndexMarks::at(2));
     assert!(matches!(answer.rows.into_rows(), Rows::Entries(entries) if entries.len() == 2));
 }
@@ -73,12 +114,28 @@ fn a_nodes_health_is_found_without_regard_to_case_and_has_the_nodes_index() {
             checks: vec![CheckSpec::serf_alive()],
         }),
     );
-    let query = Query::HealthNode { node: "n1".to_owned(), choice: RowFilter::default() };
+    let query = Query::HealthNode {
+        node: "n1".to_owned(),
+        choice: RowFilter::default(),
+    };
     let answer = query.answer(&state);
     assert_eq!(answer.marks, IndexMarks::at(7));
     assert!(matches!(answer.rows.into_rows(), Rows::Checks(checks) if checks.len() == 1));
-    let unknown = Query::HealthNode { node: "n".to_owned(), choice: RowFilter::default() }.answer(&state);
-    assert_eq!(unknown, Answer::new(IndexMarks { index: 7, changed: 0 }, Rows::Checks(vec![])));
+    let unknown = Query::HealthNode {
+        node: "n".to_owned(),
+        choice: RowFilter::default(),
+    }
+    .answer(&state);
+    assert_eq!(
+        unknown,
+        Answer::new(
+            IndexMarks {
+                index: 7,
+                changed: 0
+            },
+            Rows::Checks(vec![])
+        )
+    );
 }
 
 #[test]
@@ -93,7 +150,9 @@ fn an_answer_waits_until_something_asked_for_changed() {
 #[test]
 fn a_wait_is_the_clients_within_bounds_and_up_to_a_sixteenth_longer() {
     let (default, longest) = (Duration::from_secs(300), Duration::from_secs(600));
-    let of = |wait: Option<u64>, chance| patience(wait.map(Duration::from_secs), default, longest, chance);
+    let of = |wait: Option<u64>, chance| {
+        patience(wait.map(Duration::from_secs), default, longest, chance)
+    };
     assert_eq!(of(None, 0), default);
     assert_eq!(of(Some(0), 0), default);
     assert_eq!(of(Some(16), 0), Duration::from_secs(16));
@@ -106,7 +165,11 @@ fn a_choice() -> impl Strategy<Value = RowFilter> {
     let tags = prop_oneof![2 => Just(vec![]), 1 => Just(vec!["U".to_owned()])];
     let meta = prop_oneof![2 => Just(vec![]), 1 => Just(vec![("rack".to_owned(), "x".to_owned())])];
     (any::<bool>(), tags, meta).prop_map(|(passing, tags, node_meta)| RowFilter {
-        health: if passing { HealthFilter::Passing } else { HealthFilter::Any },
+        health: if passing {
+            HealthFilter::Passing
+        } else {
+            HealthFilter::Any
+        },
         tags,
         node_meta,
         ..RowFilter::default()
@@ -202,7 +265,12 @@ struct Client {
 impl Client {
     fn new(query: Query, state: &State) -> Client {
         let answer = query.answer(state);
-        let mut client = Client { query, told: 0, rows: Rows::clone(&answer.rows), wait: Wait::new(0) };
+        let mut client = Client {
+            query,
+            told: 0,
+            rows: Rows::clone(&answer.rows),
+            wait: Wait::new(0),
+        };
         // The first index of a log is its first leader's: no command has it.
         client.take(1, answer);
         client
@@ -213,7 +281,11 @@ impl Client {
         self.told = answer.marks.index;
         self.rows = Rows::clone(&answer.rows);
         self.wait = Wait::new(self.told.max(1));
-        assert_eq!(self.wait.look(as_of, &answer), BlockingDecision::Wait, "asked again at once, it would be answered at once");
+        assert_eq!(
+            self.wait.look(as_of, &answer),
+            BlockingDecision::Wait,
+            "asked again at once, it would be answered at once"
+        );
     }
 
     /// Re-evaluates after a wake-up. Returns whether a result was sent.
@@ -308,7 +380,8 @@ proptest! {
 
 fn instances(indexes: &[Index]) -> Rows {
     let name = NodeName::parse("n").unwrap();
-    let check = |index: &Index| Arc::new(Check::new(&name, &CheckSpec::serf_alive(), None, 1, *index));
+    let check =
+        |index: &Index| Arc::new(Check::new(&name, &CheckSpec::serf_alive(), None, 1, *index));
     Rows::Checks(indexes.iter().map(check).collect())
 }
 
@@ -317,10 +390,21 @@ fn a_wait_goes_on_while_the_chosen_rows_are_the_same() {
     let answer = |changed, rows: &[Index]| Answer::new(IndexMarks::at(changed), instances(rows));
     let mut wait = Wait::new(5);
     assert_eq!(wait.look(5, &answer(5, &[3])), BlockingDecision::Wait);
-    assert_eq!(wait.look(6, &answer(6, &[3])), BlockingDecision::Wait, "what changed was not chosen");
+    assert_eq!(
+        wait.look(6, &answer(6, &[3])),
+        BlockingDecision::Wait,
+        "what changed was not chosen"
+    );
     assert_eq!(wait.look(7, &answer(7, &[7])), BlockingDecision::Send);
-    assert_eq!(Wait::new(5).look(6, &answer(6, &[3])), BlockingDecision::Send, "nobody knows what the client has seen");
-    assert_eq!(Wait::new(0).look(6, &answer(0, &[])), BlockingDecision::Send);
+    assert_eq!(
+        Wait::new(5).look(6, &answer(6, &[3])),
+        BlockingDecision::Send,
+        "nobody knows what the client has seen"
+    );
+    assert_eq!(
+        Wait::new(0).look(6, &answer(0, &[])),
+        BlockingDecision::Send
+    );
 }
 
 #[test]

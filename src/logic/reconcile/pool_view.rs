@@ -34,7 +34,11 @@ pub enum DeathDoubt {
 
 /// How long a pool of so many members takes to settle.
 pub(super) fn settling(members: usize) -> Duration {
-    let doublings = members.div_ceil(SETTLING_UP_TO).max(1).next_power_of_two().ilog2();
+    let doublings = members
+        .div_ceil(SETTLING_UP_TO)
+        .max(1)
+        .next_power_of_two()
+        .ilog2();
     SETTLING * (doublings + 1)
 }
 
@@ -50,9 +54,15 @@ pub enum PoolView {
 impl PoolView {
     /// `Connected` if a quorum of voters, counting this server, is alive in `members`.
     pub fn of_pool(members: &[Member], voters: &VoterSets) -> PoolView {
-        let alive = members.iter().filter(|member| member.status == MemberStatus::Alive);
+        let alive = members
+            .iter()
+            .filter(|member| member.status == MemberStatus::Alive);
         let seen: BTreeSet<NodeId> = alive.filter_map(|member| member.profile.id()).collect();
-        if voters.has_majority(|id| seen.contains(&id)) { PoolView::Connected } else { PoolView::CutOff }
+        if voters.has_majority(|id| seen.contains(&id)) {
+            PoolView::Connected
+        } else {
+            PoolView::CutOff
+        }
     }
 }
 
@@ -69,7 +79,9 @@ impl MajoritySince {
     /// The state after observing `pool_view`.
     pub(super) fn look(self, now: Instant, pool_view: PoolView) -> MajoritySince {
         match (pool_view, self) {
-            (PoolView::CutOff, MajoritySince::None | MajoritySince::Since(_)) => MajoritySince::None,
+            (PoolView::CutOff, MajoritySince::None | MajoritySince::Since(_)) => {
+                MajoritySince::None
+            }
             (PoolView::Connected, MajoritySince::None) => MajoritySince::Since(now),
             (PoolView::Connected, MajoritySince::Since(_)) => self,
         }
@@ -90,7 +102,8 @@ mod tests {
 
     #[test]
     fn a_large_pool_takes_longer_to_settle() {
-        let factors = [0, 1, 32, 33, 64, 65, 1_000].map(|members| settling(members).as_secs() / SETTLING.as_secs());
+        let factors = [0, 1, 32, 33, 64, 65, 1_000]
+            .map(|members| settling(members).as_secs() / SETTLING.as_secs());
         assert_eq!(factors, [1, 1, 1, 2, 2, 3, 6]);
     }
 }

@@ -55,15 +55,34 @@ pub(super) fn node(member: &Member, id: NodeId, before: Option<&NodeSpec>) -> No
 
 /// Updates the tagged addresses that equal the node's old address; others are kept.
 fn followed(tagged: &BTreeMap<String, String>, from: &str, to: &str) -> BTreeMap<String, String> {
-    let moved = |set: &String| if set == from { to.to_owned() } else { set.clone() };
-    tagged.iter().map(|(way, set)| (way.clone(), moved(set))).collect()
+    let moved = |set: &String| {
+        if set == from {
+            to.to_owned()
+        } else {
+            set.clone()
+        }
+    };
+    tagged
+        .iter()
+        .map(|(way, set)| (way.clone(), moved(set)))
+        .collect()
 }
 
 fn tagged_addresses(member: &Member) -> BTreeMap<String, String> {
     let ip = member.addr().ip();
-    let wan: IpAddr = member.tag(WAN_ADDR_TAG).and_then(|text| text.parse().ok()).unwrap_or(ip);
+    let wan: IpAddr = member
+        .tag(WAN_ADDR_TAG)
+        .and_then(|text| text.parse().ok())
+        .unwrap_or(ip);
     let both = [("lan", ip), ("wan", wan)];
-    both.iter().flat_map(|(way, ip)| [((*way).to_owned(), ip.to_string()), (format!("{way}_{}", family(*ip)), ip.to_string())]).collect()
+    both.iter()
+        .flat_map(|(way, ip)| {
+            [
+                ((*way).to_owned(), ip.to_string()),
+                (format!("{way}_{}", family(*ip)), ip.to_string()),
+            ]
+        })
+        .collect()
 }
 
 /// A server's instance of [`SERVERS`]; `None` if the member is no server of `datacenter`.
@@ -73,13 +92,23 @@ pub(super) fn service(member: &Member, datacenter: &Datacenter) -> Option<Servic
     let (lowest, highest, default) = SERF_PROTOCOL;
     let meta = [
         ("non_voter", replica.clone()),
-        ("raft_version", member.tag("raft_vsn").unwrap_or("0").to_owned()),
+        (
+            "raft_version",
+            member.tag("raft_vsn").unwrap_or("0").to_owned(),
+        ),
         ("read_replica", replica),
         (OWN_MARK, default.to_string()),
         ("serf_protocol_max", highest.to_string()),
         ("serf_protocol_min", lowest.to_string()),
         ("version", server.version),
     ];
-    let meta = meta.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
-    Some(ServiceSpec { port: i64::from(server.addr.port()), meta, ..ServiceSpec::new(SERVERS, SERVERS) })
+    let meta = meta
+        .into_iter()
+        .map(|(key, value)| (key.to_owned(), value))
+        .collect();
+    Some(ServiceSpec {
+        port: i64::from(server.addr.port()),
+        meta,
+        ..ServiceSpec::new(SERVERS, SERVERS)
+    })
 }

@@ -1,8 +1,14 @@
 //! Feeds members and a catalog to the reconciler, applies its commands and checks the catalog.
 
-use super::{ABSENCE, DeathDoubt, LeaderNode, PASS_INTERVAL, PoolView, Reconciler, SERVERS, SETTLING, WITNESSED};
+use super::{
+    ABSENCE, DeathDoubt, LeaderNode, PASS_INTERVAL, PoolView, Reconciler, SERVERS, SETTLING,
+    WITNESSED,
+};
 use crate::gossip::{Doubt, EventKind, Member, MemberEvent, MemberStatus, Profile, Tags, Versions};
-use crate::model::{CatalogStatus, CheckStatus, Datacenter, Instant, NodeId, NodeName, ServiceSpec, Timestamp, VoterSets};
+use crate::model::{
+    CatalogStatus, CheckStatus, Datacenter, Instant, NodeId, NodeName, ServiceSpec, Timestamp,
+    VoterSets,
+};
 use crate::state::checks::SERF_HEALTH;
 use crate::state::nodes::NodeSpec;
 use crate::state::{CatalogCommand, Command, NodeUpdate, Reply, Stamped, State};
@@ -14,19 +20,35 @@ use std::time::Duration;
 const OURS: NodeId = NodeId::from_u128(1);
 
 fn member(name: &str, id: u128, status: MemberStatus) -> Member {
-    let pairs = [("role", "node".to_owned()), ("dc", "dc1".to_owned()), ("id", NodeId::from_u128(id).to_string())];
-    let pairs: BTreeMap<String, String> = pairs.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
+    let pairs = [
+        ("role", "node".to_owned()),
+        ("dc", "dc1".to_owned()),
+        ("id", NodeId::from_u128(id).to_string()),
+    ];
+    let pairs: BTreeMap<String, String> = pairs
+        .into_iter()
+        .map(|(key, value)| (key.to_owned(), value))
+        .collect();
     let profile = Profile {
         name: NodeName::parse(name).unwrap(),
         addr: format!("10.0.0.{id}:8301").parse().unwrap(),
         tags: Tags::parse(pairs).unwrap(),
         versions: Versions::OURS,
     };
-    Member { profile: Arc::new(profile), status, doubt: Doubt::Trusted, incarnation: 1 }
+    Member {
+        profile: Arc::new(profile),
+        status,
+        doubt: Doubt::Trusted,
+        incarnation: 1,
+    }
 }
 
 fn news(kind: EventKind, member: Member) -> MemberEvent {
-    MemberEvent { kind, member, by: Vec::new() }
+    MemberEvent {
+        kind,
+        member,
+        by: Vec::new(),
+    }
 }
 
 /// A leader with its catalog.
@@ -49,13 +71,28 @@ impl Leader {
     fn newly_elected(state: State) -> Leader {
         let now = Instant::from_nanos(1);
         let index = state.last_change() + 10;
-        let own = LeaderNode { id: OURS, name: NodeName::parse("n1").unwrap(), datacenter: Datacenter::parse("dc1").unwrap() };
-        Leader { reconciler: Reconciler::new(own, now, DeathDoubt::Kept), state, index, now }
+        let own = LeaderNode {
+            id: OURS,
+            name: NodeName::parse("n1").unwrap(),
+            datacenter: Datacenter::parse("dc1").unwrap(),
+        };
+        Leader {
+            reconciler: Reconciler::new(own, now, DeathDoubt::Kept),
+            state,
+            index,
+            now,
+        }
     }
 
     fn apply(&mut self, command: Command) {
         self.index += 1;
-        let (reply, _) = self.state.apply(self.index, &Stamped { at: Timestamp::default(), command });
+        let (reply, _) = self.state.apply(
+            self.index,
+            &Stamped {
+                at: Timestamp::default(),
+                command,
+            },
+        );
         assert!(!matches!(reply, Reply::Refused(_)), "{reply:?}");
     }
 
@@ -65,27 +102,55 @@ impl Leader {
     }
 
     fn hear_while(&mut self, pool_view: PoolView, event: &MemberEvent) -> usize {
-        let commands = self.reconciler.events(self.now, [event], (std::slice::from_ref(&event.member), pool_view), &self.state);
-        commands.into_iter().map(|command| self.apply(command)).count()
+        let commands = self.reconciler.events(
+            self.now,
+            [event],
+            (std::slice::from_ref(&event.member), pool_view),
+            &self.state,
+        );
+        commands
+            .into_iter()
+            .map(|command| self.apply(command))
+            .count()
     }
 
     fn pass(&mut self, members: &[Member], pool_view: PoolView) -> usize {
-        let commands = self.reconciler.pass(self.now, members, pool_view, &self.state);
-        commands.into_iter().map(|command| self.apply(command)).count()
+        let commands = self
+            .reconciler
+            .pass(self.now, members, pool_view, &self.state);
+        commands
+            .into_iter()
+            .map(|command| self.apply(command))
+            .count()
     }
 
     fn health(&self, name: &str) -> Option<(CatalogStatus, String)> {
-        self.state.checks().get(name, SERF_HEALTH).map(|check| (check.status().clone(), check.output().to_owned()))
+        self.state
+            .checks()
+            .get(name, SERF_HEALTH)
+            .map(|check| (check.status().clone(), check.output().to_owned()))
     }
 
     fn names(&self) -> Vec<String> {
-        self.state.nodes().iter().map(|node| node.spec.name.to_string()).collect()
+        self.state
+            .nodes()
+            .iter()
+            .map(|node| node.spec.name.to_string())
+            .collect()
     }
 
     /// Registers an instance as an agent would.
     fn list(&mut self, name: &str, service: ServiceSpec) {
-        let (node, update) = (self.state.nodes().get(name).unwrap().spec.clone(), NodeUpdate::Skip);
-        self.apply(Command::Catalog(CatalogCommand::Register { node, update, service: Some(service), checks: Vec::new() }));
+        let (node, update) = (
+            self.state.nodes().get(name).unwrap().spec.clone(),
+            NodeUpdate::Skip,
+        );
+        self.apply(Command::Catalog(CatalogCommand::Register {
+            node,
+            update,
+            service: Some(service),
+            checks: Vec::new(),
+        }));
     }
 
     /// Registers a node as a client of the catalog would, without `serfHealth`.
@@ -97,21 +162,54 @@ impl Leader {
             tagged_addresses: BTreeMap::from([("wan".to_owned(), "198.51.100.1".to_owned())]),
             meta: BTreeMap::from([("rack".to_owned(), "7".to_owned())]),
         };
-        self.apply(Command::Catalog(CatalogCommand::Register { node, update: NodeUpdate::Apply, service: None, checks: Vec::new() }));
+        self.apply(Command::Catalog(CatalogCommand::Register {
+            node,
+            update: NodeUpdate::Apply,
+            service: None,
+            checks: Vec::new(),
+        }));
     }
 }
 
 #[test]
 fn a_member_is_passing_critical_and_gone_as_the_pool_says() {
     let mut leader = Leader::new();
-    assert_eq!(leader.hear(EventKind::Joined, member("web", 2, MemberStatus::Alive)), 1);
-    assert_eq!(leader.health("web"), Some((CheckStatus::Passing.into(), "Agent alive and reachable".to_owned())));
+    assert_eq!(
+        leader.hear(EventKind::Joined, member("web", 2, MemberStatus::Alive)),
+        1
+    );
+    assert_eq!(
+        leader.health("web"),
+        Some((
+            CheckStatus::Passing.into(),
+            "Agent alive and reachable".to_owned()
+        ))
+    );
     let node = leader.state.nodes().get("web").unwrap();
-    assert_eq!((node.spec.address.as_str(), node.spec.id), ("10.0.0.2", Some(NodeId::from_u128(2))));
-    assert_eq!(node.spec.tagged_addresses.keys().map(String::as_str).collect::<Vec<_>>(), ["lan", "lan_ipv4", "wan", "wan_ipv4"]);
+    assert_eq!(
+        (node.spec.address.as_str(), node.spec.id),
+        ("10.0.0.2", Some(NodeId::from_u128(2)))
+    );
+    assert_eq!(
+        node.spec
+            .tagged_addresses
+            .keys()
+            .map(String::as_str)
+            .collect::<Vec<_>>(),
+        ["lan", "lan_ipv4", "wan", "wan_ipv4"]
+    );
     leader.hear(EventKind::Failed, member("web", 2, MemberStatus::Failed));
-    assert_eq!(leader.health("web"), Some((CheckStatus::Critical.into(), "Agent not live or unreachable".to_owned())));
-    assert_eq!(leader.hear(EventKind::Leaving, member("web", 2, MemberStatus::Leaving)), 0);
+    assert_eq!(
+        leader.health("web"),
+        Some((
+            CheckStatus::Critical.into(),
+            "Agent not live or unreachable".to_owned()
+        ))
+    );
+    assert_eq!(
+        leader.hear(EventKind::Leaving, member("web", 2, MemberStatus::Leaving)),
+        0
+    );
     leader.hear(EventKind::Left, member("web", 2, MemberStatus::Left));
     assert!(leader.names().is_empty());
 }
@@ -119,11 +217,21 @@ fn a_member_is_passing_critical_and_gone_as_the_pool_says() {
 #[test]
 fn what_the_catalog_says_already_is_not_said_again() {
     let mut leader = Leader::new();
-    let (web, db) = (member("web", 2, MemberStatus::Alive), member("db", 3, MemberStatus::Failed));
-    assert_eq!(leader.pass(&[web.clone(), db.clone()], PoolView::Connected), 1);
+    let (web, db) = (
+        member("web", 2, MemberStatus::Alive),
+        member("db", 3, MemberStatus::Failed),
+    );
+    assert_eq!(
+        leader.pass(&[web.clone(), db.clone()], PoolView::Connected),
+        1
+    );
     assert_eq!(leader.pass(&[web.clone(), db], PoolView::Connected), 0);
     assert_eq!(leader.hear(EventKind::Updated, web), 0);
-    assert_eq!(leader.names(), ["web"], "a failed member that was never in the catalog is not brought in");
+    assert_eq!(
+        leader.names(),
+        ["web"],
+        "a failed member that was never in the catalog is not brought in"
+    );
 }
 
 #[test]
@@ -133,8 +241,14 @@ fn what_an_agent_or_others_say_of_a_node_stays_as_they_said_it() {
     leader.hear(EventKind::Joined, member("web", 2, MemberStatus::Alive));
     let spec = leader.state.nodes().get("web").unwrap().spec.clone();
     assert_eq!(spec.address, "10.0.0.2", "gossip knows better");
-    assert_eq!(spec.tagged_addresses, BTreeMap::from([("wan".to_owned(), "198.51.100.1".to_owned())]));
-    assert_eq!(spec.meta, BTreeMap::from([("rack".to_owned(), "7".to_owned())]));
+    assert_eq!(
+        spec.tagged_addresses,
+        BTreeMap::from([("wan".to_owned(), "198.51.100.1".to_owned())])
+    );
+    assert_eq!(
+        spec.meta,
+        BTreeMap::from([("rack".to_owned(), "7".to_owned())])
+    );
     leader.hear(EventKind::Failed, member("web", 2, MemberStatus::Failed));
     leader.hear(EventKind::Joined, member("web", 2, MemberStatus::Alive));
     assert_eq!(leader.state.nodes().get("web").unwrap().spec, spec);
@@ -146,12 +260,24 @@ fn a_change_of_the_agents_own_is_not_undone_by_a_verdict_reached_before_it() {
     let mut leader = Leader::new();
     leader.hear(EventKind::Joined, member("web", 2, MemberStatus::Alive));
     let event = news(EventKind::Failed, member("web", 2, MemberStatus::Failed));
-    let verdict = leader.reconciler.events(leader.now, [&event], (std::slice::from_ref(&event.member), PoolView::Connected), &leader.state);
+    let verdict = leader.reconciler.events(
+        leader.now,
+        [&event],
+        (std::slice::from_ref(&event.member), PoolView::Connected),
+        &leader.state,
+    );
     let mut synced = leader.state.nodes().get("web").unwrap().spec.clone();
     synced.meta.insert("rack".to_owned(), "8".to_owned());
     let (node, update) = (synced.clone(), NodeUpdate::Apply);
-    leader.apply(Command::Catalog(CatalogCommand::Register { node, update, service: None, checks: Vec::new() }));
-    verdict.into_iter().for_each(|command| leader.apply(command));
+    leader.apply(Command::Catalog(CatalogCommand::Register {
+        node,
+        update,
+        service: None,
+        checks: Vec::new(),
+    }));
+    verdict
+        .into_iter()
+        .for_each(|command| leader.apply(command));
     assert_eq!(leader.state.nodes().get("web").unwrap().spec, synced);
     assert_eq!(leader.health("web").unwrap().0, CheckStatus::Critical);
 }
@@ -164,30 +290,49 @@ fn an_address_that_changed_is_followed() {
     Arc::make_mut(&mut moved.profile).addr = "10.9.9.9:8301".parse().unwrap();
     assert_eq!(leader.hear(EventKind::Updated, moved), 1);
     let spec = leader.state.nodes().get("web").unwrap().spec.clone();
-    assert_eq!((spec.address.as_str(), spec.tagged_addresses["wan"].as_str()), ("10.9.9.9", "10.9.9.9"));
+    assert_eq!(
+        (spec.address.as_str(), spec.tagged_addresses["wan"].as_str()),
+        ("10.9.9.9", "10.9.9.9")
+    );
 }
 
 #[test]
 fn a_new_row_has_the_address_for_other_datacenters_that_the_member_tells() {
     let mut leader = Leader::new();
-    let reported = tagged(member("web", 2, MemberStatus::Alive), &[(super::WAN_ADDR_TAG, "198.51.100.7")]);
+    let reported = tagged(
+        member("web", 2, MemberStatus::Alive),
+        &[(super::WAN_ADDR_TAG, "198.51.100.7")],
+    );
     assert_eq!(leader.hear(EventKind::Updated, reported.clone()), 1);
     let spec = leader.state.nodes().get("web").unwrap().spec.clone();
-    let addresses = ["lan", "lan_ipv4", "wan", "wan_ipv4"].map(|tag| spec.tagged_addresses[tag].as_str());
-    assert_eq!(addresses, ["10.0.0.2", "10.0.0.2", "198.51.100.7", "198.51.100.7"]);
+    let addresses =
+        ["lan", "lan_ipv4", "wan", "wan_ipv4"].map(|tag| spec.tagged_addresses[tag].as_str());
+    assert_eq!(
+        addresses,
+        ["10.0.0.2", "10.0.0.2", "198.51.100.7", "198.51.100.7"]
+    );
     assert_eq!(leader.hear(EventKind::Updated, reported), 0);
 }
 
 fn tagged(mut member: Member, more: &[(&str, &str)]) -> Member {
     let profile = Arc::make_mut(&mut member.profile);
     let mut tags = profile.tags.as_map().clone();
-    tags.extend(more.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+    tags.extend(
+        more.iter()
+            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned())),
+    );
     profile.tags = Tags::parse(tags).unwrap();
     member
 }
 
 fn server(name: &str, id: u128) -> Member {
-    let tags = [("role", "consul"), ("port", "8300"), ("raft_vsn", "3"), ("build", "1.10.11:0.1.0"), ("read_replica", "1")];
+    let tags = [
+        ("role", "consul"),
+        ("port", "8300"),
+        ("raft_vsn", "3"),
+        ("build", "1.10.11:0.1.0"),
+        ("read_replica", "1"),
+    ];
     tagged(member(name, id, MemberStatus::Alive), &tags)
 }
 
@@ -196,8 +341,15 @@ fn a_server_is_an_instance_of_consul_until_it_is_none_any_more() {
     let mut leader = Leader::new();
     assert_eq!(leader.hear(EventKind::Joined, server("s1", 1)), 1);
     let spec = leader.state.services().at("s1", SERVERS).unwrap().spec();
-    assert_eq!((spec.name.as_str(), spec.port, spec.tags.is_empty()), ("consul", 8300, true));
-    let meta: Vec<(&str, &str)> = spec.meta.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
+    assert_eq!(
+        (spec.name.as_str(), spec.port, spec.tags.is_empty()),
+        ("consul", 8300, true)
+    );
+    let meta: Vec<(&str, &str)> = spec
+        .meta
+        .iter()
+        .map(|(key, value)| (key.as_str(), value.as_str()))
+        .collect();
     let expected = [
         ("non_voter", "true"),
         ("raft_version", "3"),
@@ -209,7 +361,10 @@ fn a_server_is_an_instance_of_consul_until_it_is_none_any_more() {
     ];
     assert_eq!(meta, expected);
     assert_eq!(leader.hear(EventKind::Updated, server("s1", 1)), 0);
-    assert_eq!(leader.hear(EventKind::Updated, member("s1", 1, MemberStatus::Alive)), 1);
+    assert_eq!(
+        leader.hear(EventKind::Updated, member("s1", 1, MemberStatus::Alive)),
+        1
+    );
     assert!(leader.state.services().at("s1", SERVERS).is_none() && leader.names() == ["s1"]);
 }
 
@@ -218,9 +373,18 @@ fn what_somebody_spoiled_in_a_servers_instance_is_put_right_by_the_next_pass() {
     let mut leader = Leader::new();
     leader.hear(EventKind::Joined, server("s1", 1));
     let right = leader.state.services().at("s1", SERVERS).unwrap().spec();
-    leader.list("s1", ServiceSpec { port: 1, ..right.clone() });
+    leader.list(
+        "s1",
+        ServiceSpec {
+            port: 1,
+            ..right.clone()
+        },
+    );
     assert_eq!(leader.pass(&[server("s1", 1)], PoolView::Connected), 1);
-    assert_eq!(leader.state.services().at("s1", SERVERS).unwrap().spec(), right);
+    assert_eq!(
+        leader.state.services().at("s1", SERVERS).unwrap().spec(),
+        right
+    );
 }
 
 #[test]
@@ -235,7 +399,10 @@ fn a_service_of_a_client_agent_that_somebody_called_consul_stays() {
 
 #[test]
 fn a_member_that_left_or_was_forgotten_goes_with_all_its_instances() {
-    for (kind, status) in [(EventKind::Left, MemberStatus::Left), (EventKind::Reaped, MemberStatus::Failed)] {
+    for (kind, status) in [
+        (EventKind::Left, MemberStatus::Left),
+        (EventKind::Reaped, MemberStatus::Failed),
+    ] {
         let mut leader = Leader::new();
         leader.hear(EventKind::Joined, member("web", 2, MemberStatus::Alive));
         leader.list("web", ServiceSpec::new("api", "api"));
@@ -253,8 +420,14 @@ fn news_of_a_machine_does_not_touch_the_one_that_took_its_name() {
         assert_eq!(leader.hear(EventKind::Updated, member("web", 2, status)), 0);
     }
     leader.now += ABSENCE;
-    assert_eq!(leader.hear(EventKind::Reaped, member("web", 2, MemberStatus::Failed)), 0);
-    assert_eq!(leader.hear(EventKind::Reaped, member("web", 3, MemberStatus::Failed)), 1);
+    assert_eq!(
+        leader.hear(EventKind::Reaped, member("web", 2, MemberStatus::Failed)),
+        0
+    );
+    assert_eq!(
+        leader.hear(EventKind::Reaped, member("web", 3, MemberStatus::Failed)),
+        1
+    );
 }
 
 #[test]
@@ -265,9 +438,18 @@ fn a_restored_node_gives_its_name_up_to_the_machine_that_has_it_now() {
     // Gossip never knew the node with ID 7, so it was never reported as failed.
     leader.pass(&[server("s1", 2)], PoolView::Connected);
     let node = leader.state.nodes().get("s1").unwrap();
-    assert_eq!((node.spec.id, node.spec.address.as_str()), (Some(NodeId::from_u128(2)), "10.0.0.2"));
-    assert!(leader.state.services().at("s1", "api").is_none(), "what was the other's is gone with it");
-    assert!(leader.state.services().at("s1", SERVERS).is_some(), "what is its own is there at once");
+    assert_eq!(
+        (node.spec.id, node.spec.address.as_str()),
+        (Some(NodeId::from_u128(2)), "10.0.0.2")
+    );
+    assert!(
+        leader.state.services().at("s1", "api").is_none(),
+        "what was the other's is gone with it"
+    );
+    assert!(
+        leader.state.services().at("s1", SERVERS).is_some(),
+        "what is its own is there at once"
+    );
     assert_eq!(leader.pass(&[server("s1", 2)], PoolView::Connected), 0);
 }
 
@@ -280,7 +462,10 @@ fn a_node_that_took_a_dead_ones_place_is_listed_at_once_and_has_nothing_of_the_o
         leader.list("web", ServiceSpec::new("api", "api"));
         assert_eq!(leader.hear(kind, member("web", 2, MemberStatus::Alive)), 2);
         let node = leader.state.nodes().get("web").unwrap();
-        assert_eq!((node.spec.id, node.spec.address.as_str()), (Some(NodeId::from_u128(2)), "10.0.0.2"));
+        assert_eq!(
+            (node.spec.id, node.spec.address.as_str()),
+            (Some(NodeId::from_u128(2)), "10.0.0.2")
+        );
         assert!(leader.state.services().at("web", "api").is_none());
     }
 }
@@ -291,14 +476,41 @@ fn a_name_is_taken_from_nobody_who_may_live_or_came_from_outside() {
     leader.hear(EventKind::Joined, server("s1", 7));
     let newcomer = server("s1", 2);
     let commands = |leader: &mut Leader, members: &[Member], pool_view| {
-        let commands = leader.reconciler.pass(leader.now, members, pool_view, &leader.state);
-        commands.iter().filter(|command| matches!(command, Command::Catalog(CatalogCommand::DeregisterNode { .. }))).count()
+        let commands = leader
+            .reconciler
+            .pass(leader.now, members, pool_view, &leader.state);
+        commands
+            .iter()
+            .filter(|command| {
+                matches!(
+                    command,
+                    Command::Catalog(CatalogCommand::DeregisterNode { .. })
+                )
+            })
+            .count()
     };
     let elsewhere = member("s9", 7, MemberStatus::Alive);
-    assert_eq!(commands(&mut leader, &[newcomer.clone(), elsewhere], PoolView::Connected), 0);
-    assert_eq!(commands(&mut leader, std::slice::from_ref(&newcomer), PoolView::CutOff), 0);
+    assert_eq!(
+        commands(
+            &mut leader,
+            &[newcomer.clone(), elsewhere],
+            PoolView::Connected
+        ),
+        0
+    );
+    assert_eq!(
+        commands(
+            &mut leader,
+            std::slice::from_ref(&newcomer),
+            PoolView::CutOff
+        ),
+        0
+    );
     leader.register_from_outside("ext", Some(NodeId::from_u128(8)));
-    assert_eq!(commands(&mut leader, &[server("ext", 3)], PoolView::Connected), 0);
+    assert_eq!(
+        commands(&mut leader, &[server("ext", 3)], PoolView::Connected),
+        0
+    );
     assert_eq!(commands(&mut leader, &[newcomer], PoolView::Connected), 1);
 }
 
@@ -337,7 +549,11 @@ fn a_leader_that_may_be_cut_off_removes_nobody_it_misses() {
         leader.now += ABSENCE;
     }
     leader.pass(&[], PoolView::Connected);
-    assert_eq!(leader.names(), ["web"], "the while begins only when the pool can be believed");
+    assert_eq!(
+        leader.names(),
+        ["web"],
+        "the while begins only when the pool can be believed"
+    );
 }
 
 /// A partitioned server has declared all members dead. If it is elected before gossip corrects that, it must not mark
@@ -350,18 +566,35 @@ fn a_new_leader_waits_with_the_deaths_it_knows_of_until_its_pool_has_settled() {
     let failed = [member("web", 2, MemberStatus::Failed)];
     assert_eq!(leader.pass(&failed, PoolView::CutOff), 0);
     leader.now += SETTLING * 3;
-    assert_eq!(leader.pass(&failed, PoolView::Connected), 0, "the pool has only just become whole");
+    assert_eq!(
+        leader.pass(&failed, PoolView::Connected),
+        0,
+        "the pool has only just become whole"
+    );
     let due = leader.reconciler.next_pass(leader.now);
     assert_eq!(due, leader.now + SETTLING);
-    assert_eq!(leader.hear_while(PoolView::CutOff, &news(EventKind::Failed, failed[0].clone())), 0);
+    assert_eq!(
+        leader.hear_while(
+            PoolView::CutOff,
+            &news(EventKind::Failed, failed[0].clone())
+        ),
+        0
+    );
     leader.now = due;
-    assert_eq!(leader.pass(&failed, PoolView::Connected), 0, "the break began the wait anew");
+    assert_eq!(
+        leader.pass(&failed, PoolView::Connected),
+        0,
+        "the break began the wait anew"
+    );
     leader.now += SETTLING - Duration::from_nanos(1);
     assert_eq!(leader.pass(&failed, PoolView::Connected), 0);
     leader.now += Duration::from_nanos(1);
     assert_eq!(leader.pass(&failed, PoolView::Connected), 1);
     assert_eq!(leader.health("web").unwrap().0, CheckStatus::Critical);
-    assert_eq!(leader.reconciler.next_pass(leader.now), leader.now + PASS_INTERVAL);
+    assert_eq!(
+        leader.reconciler.next_pass(leader.now),
+        leader.now + PASS_INTERVAL
+    );
 }
 
 #[test]
@@ -375,7 +608,10 @@ fn deaths_that_are_never_believed_do_not_keep_the_leader_busy() {
         assert_eq!(leader.pass(&failed, PoolView::Connected), 0);
         leader.now += SETTLING * 2;
     }
-    assert_eq!(leader.reconciler.next_pass(leader.now), leader.now + PASS_INTERVAL);
+    assert_eq!(
+        leader.reconciler.next_pass(leader.now),
+        leader.now + PASS_INTERVAL
+    );
 }
 
 #[test]
@@ -383,15 +619,29 @@ fn a_death_that_somebody_else_vouches_for_is_believed_soon_after_an_election() {
     let mut before = Leader::new();
     before.hear(EventKind::Joined, member("web", 2, MemberStatus::Alive));
     let by = |names: &[&str]| MemberEvent {
-        by: names.iter().map(|name| NodeName::parse(name).unwrap()).collect(),
+        by: names
+            .iter()
+            .map(|name| NodeName::parse(name).unwrap())
+            .collect(),
         ..news(EventKind::Failed, member("web", 2, MemberStatus::Failed))
     };
     let mut leader = Leader::newly_elected(before.state);
     leader.pass(&[], PoolView::Connected);
-    assert_eq!(leader.hear_while(PoolView::Connected, &by(&["n1", "n7"])), 0, "a suspicion from before may have run out");
+    assert_eq!(
+        leader.hear_while(PoolView::Connected, &by(&["n1", "n7"])),
+        0,
+        "a suspicion from before may have run out"
+    );
     leader.now += WITNESSED;
-    assert_eq!(leader.hear_while(PoolView::Connected, &by(&["n1"])), 0, "nobody but this server says so");
-    assert_eq!(leader.hear_while(PoolView::Connected, &by(&["n1", "n7"])), 1);
+    assert_eq!(
+        leader.hear_while(PoolView::Connected, &by(&["n1"])),
+        0,
+        "nobody but this server says so"
+    );
+    assert_eq!(
+        leader.hear_while(PoolView::Connected, &by(&["n1", "n7"])),
+        1
+    );
     assert_eq!(leader.health("web").unwrap().0, CheckStatus::Critical);
 }
 
@@ -400,14 +650,27 @@ fn what_the_pool_forgets_soon_after_an_election_is_only_missed_and_not_removed_y
     let mut before = Leader::new();
     before.hear(EventKind::Joined, member("web", 2, MemberStatus::Alive));
     let mut leader = Leader::newly_elected(before.state);
-    leader.pass(&[member("web", 2, MemberStatus::Failed)], PoolView::Connected);
+    leader.pass(
+        &[member("web", 2, MemberStatus::Failed)],
+        PoolView::Connected,
+    );
     leader.now += ABSENCE - Duration::from_nanos(1);
-    assert_eq!(leader.hear(EventKind::Reaped, member("web", 2, MemberStatus::Failed)), 0);
+    assert_eq!(
+        leader.hear(EventKind::Reaped, member("web", 2, MemberStatus::Failed)),
+        0
+    );
     assert_eq!(leader.pass(&[], PoolView::Connected), 0);
-    assert_eq!(leader.reconciler.next_pass(leader.now), leader.now + PASS_INTERVAL);
+    assert_eq!(
+        leader.reconciler.next_pass(leader.now),
+        leader.now + PASS_INTERVAL
+    );
     leader.now += PASS_INTERVAL;
     leader.pass(&[], PoolView::Connected);
-    assert_eq!(leader.reconciler.next_pass(leader.now), leader.now + ABSENCE - PASS_INTERVAL, "it is removed when its time is over");
+    assert_eq!(
+        leader.reconciler.next_pass(leader.now),
+        leader.now + ABSENCE - PASS_INTERVAL,
+        "it is removed when its time is over"
+    );
     leader.now += ABSENCE - PASS_INTERVAL;
     assert_eq!(leader.pass(&[], PoolView::Connected), 1);
     assert!(leader.names().is_empty());
@@ -418,8 +681,10 @@ fn an_operators_word_removes_a_member_at_once() {
     let mut before = Leader::new();
     before.hear(EventKind::Joined, member("web", 2, MemberStatus::Alive));
     let mut leader = Leader::newly_elected(before.state);
-    let pruned =
-        MemberEvent { by: vec![NodeName::parse("n1").unwrap()], ..news(EventKind::Reaped, member("web", 2, MemberStatus::Failed)) };
+    let pruned = MemberEvent {
+        by: vec![NodeName::parse("n1").unwrap()],
+        ..news(EventKind::Reaped, member("web", 2, MemberStatus::Failed))
+    };
     assert_eq!(leader.hear_while(PoolView::CutOff, &pruned), 1);
     assert!(leader.names().is_empty());
 }
@@ -428,17 +693,47 @@ fn an_operators_word_removes_a_member_at_once() {
 fn the_pool_is_believed_when_it_knows_most_voters_alive() {
     let set = |upto: u128| (1..=upto).map(NodeId::from_u128).collect();
     let voters = VoterSets::uniform(set(3));
-    let (a, b) = (member("a", 1, MemberStatus::Alive), member("b", 2, MemberStatus::Alive));
+    let (a, b) = (
+        member("a", 1, MemberStatus::Alive),
+        member("b", 2, MemberStatus::Alive),
+    );
     let failed = member("b", 2, MemberStatus::Failed);
-    assert_eq!(PoolView::of_pool(&[a.clone(), b, member("x", 9, MemberStatus::Alive)], &voters), PoolView::Connected);
-    assert_eq!(PoolView::of_pool(&[a.clone(), failed, member("x", 9, MemberStatus::Alive)], &voters), PoolView::CutOff);
-    assert_eq!(PoolView::of_pool(std::slice::from_ref(&a), &VoterSets::uniform(set(1))), PoolView::Connected);
-    let (changing, c) = (VoterSets::new(vec![set(3), set(2)]), member("c", 3, MemberStatus::Alive));
-    assert_eq!(PoolView::of_pool(&[a, c], &changing), PoolView::CutOff, "two of the old voters, one of the two new ones");
+    assert_eq!(
+        PoolView::of_pool(
+            &[a.clone(), b, member("x", 9, MemberStatus::Alive)],
+            &voters
+        ),
+        PoolView::Connected
+    );
+    assert_eq!(
+        PoolView::of_pool(
+            &[a.clone(), failed, member("x", 9, MemberStatus::Alive)],
+            &voters
+        ),
+        PoolView::CutOff
+    );
+    assert_eq!(
+        PoolView::of_pool(std::slice::from_ref(&a), &VoterSets::uniform(set(1))),
+        PoolView::Connected
+    );
+    let (changing, c) = (
+        VoterSets::new(vec![set(3), set(2)]),
+        member("c", 3, MemberStatus::Alive),
+    );
+    assert_eq!(
+        PoolView::of_pool(&[a, c], &changing),
+        PoolView::CutOff,
+        "two of the old voters, one of the two new ones"
+    );
 }
 
 fn any_status() -> impl Strategy<Value = MemberStatus> {
-    prop_oneof![Just(MemberStatus::Alive), Just(MemberStatus::Failed), Just(MemberStatus::Left), Just(MemberStatus::Leaving)]
+    prop_oneof![
+        Just(MemberStatus::Alive),
+        Just(MemberStatus::Failed),
+        Just(MemberStatus::Left),
+        Just(MemberStatus::Leaving)
+    ]
 }
 
 proptest! {

@@ -5,7 +5,9 @@ use serde::{Deserialize, Deserializer, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Docker writes `null` for empty values.
-fn or_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(deserializer: D) -> Result<T, D::Error> {
+fn or_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
+    deserializer: D,
+) -> Result<T, D::Error> {
     Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
 
@@ -206,40 +208,70 @@ struct ListedNetworks {
 /// Keeps only the health in parentheses; the rest changes with the uptime.
 fn health_word<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     let status: String = or_default(deserializer)?;
-    Ok(status.split_once('(').map(|(_, word)| word.trim_end_matches(')').to_owned()).unwrap_or_default())
+    Ok(status
+        .split_once('(')
+        .map(|(_, word)| word.trim_end_matches(')').to_owned())
+        .unwrap_or_default())
 }
 
 impl ListedContainer {
     /// An entry with only an ID.
     pub fn new(id: impl Into<String>) -> ListedContainer {
-        ListedContainer { id: id.into(), ..ListedContainer::default() }
+        ListedContainer {
+            id: id.into(),
+            ..ListedContainer::default()
+        }
     }
 
     /// Whether the container has this address in one of its networks.
     pub(super) fn has_address(&self, address: &str) -> bool {
-        self.network_settings.networks.values().any(|endpoint| endpoint.has_address(address))
+        self.network_settings
+            .networks
+            .values()
+            .any(|endpoint| endpoint.has_address(address))
     }
 
     /// Whether this entry matches a later inspection. If not, the container changed in between and may have changed
     /// back, so an equal entry in the next list proves nothing.
     pub(super) fn agrees_with(&self, facts: &Container) -> bool {
         let is_paused = self.state == "paused";
-        let health = facts.state.health.as_ref().map_or("", |health| health.status.as_str());
+        let health = facts
+            .state
+            .health
+            .as_ref()
+            .map_or("", |health| health.status.as_str());
         let health = if health == "none" { "" } else { health };
         // `health: starting`, but `healthy`.
         let has_health = self.status.trim_start_matches("health: ") == health;
-        let is_same = self.names.contains(&facts.name) && is_paused == facts.state.paused && (is_paused || has_health);
+        let is_same = self.names.contains(&facts.name)
+            && is_paused == facts.state.paused
+            && (is_paused || has_health);
         if_planted!("unnoticed-port" => return is_same);
         is_same && self.has_addresses_of(facts)
     }
 
     fn has_addresses_of(&self, facts: &Container) -> bool {
         let published = self.ports.iter().filter(|port| port.public_port != 0);
-        let listed: BTreeSet<_> =
-            published.map(|port| (format!("{}/{}", port.private_port, port.r#type), &port.ip, port.public_port.to_string())).collect();
-        let seen = facts.network_settings.ports.iter().flat_map(|(port, addresses)| {
-            addresses.iter().flatten().map(move |address| (port.clone(), &address.host_ip, address.host_port.clone()))
-        });
-        listed == seen.collect() && self.network_settings.networks == facts.network_settings.networks
+        let listed: BTreeSet<_> = published
+            .map(|port| {
+                (
+                    format!("{}/{}", port.private_port, port.r#type),
+                    &port.ip,
+                    port.public_port.to_string(),
+                )
+            })
+            .collect();
+        let seen = facts
+            .network_settings
+            .ports
+            .iter()
+            .flat_map(|(port, addresses)| {
+                addresses
+                    .iter()
+                    .flatten()
+                    .map(move |address| (port.clone(), &address.host_ip, address.host_port.clone()))
+            });
+        listed == seen.collect()
+            && self.network_settings.networks == facts.network_settings.networks
     }
 }

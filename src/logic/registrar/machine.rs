@@ -6,8 +6,8 @@
 use super::plan::{HeldBack, PlanBasis, UpContainer};
 use super::services::services_on;
 use super::{
-    Container, ContainerRegistration, ContainerService, ListedContainer, RegisteredServices, RegistrarOptions, RegistrationChange,
-    docker_check_id,
+    Container, ContainerRegistration, ContainerService, ListedContainer, RegisteredServices,
+    RegistrarOptions, RegistrationChange, docker_check_id,
 };
 use crate::config::DeregisterMode;
 use crate::model::{Deadline, Instant, Machine};
@@ -161,13 +161,23 @@ impl Registrar {
         if let RegistrarPhase::Comparing(_) = self.phase {
             self.phase = RegistrarPhase::Blind;
         }
-        for container in self.known.values_mut().filter(|container| container.look.is_some()) {
+        for container in self
+            .known
+            .values_mut()
+            .filter(|container| container.look.is_some())
+        {
             // It is inspected again when it appears in the next list.
-            (container.look, container.is_stale, container.listed) = (None, false, ListedContainer::default());
+            (container.look, container.is_stale, container.listed) =
+                (None, false, ListedContainer::default());
         }
     }
 
-    fn compared(&mut self, now: Instant, round: u64, found: Option<(Vec<ListedContainer>, RegisteredServices)>) {
+    fn compared(
+        &mut self,
+        now: Instant,
+        round: u64,
+        found: Option<(Vec<ListedContainer>, RegisteredServices)>,
+    ) {
         if self.phase != RegistrarPhase::Comparing(round) {
             return;
         }
@@ -186,7 +196,13 @@ impl Registrar {
     /// Published ports are not at the agent's address if that belongs to a container. The list shows this before any
     /// service is registered.
     fn check_host(&mut self, running: &[ListedContainer]) {
-        let Some(host) = self.host.filter(|_| self.options.rules.ip.is_none()).map(|host| host.to_string()) else { return };
+        let Some(host) = self
+            .host
+            .filter(|_| self.options.rules.ip.is_none())
+            .map(|host| host.to_string())
+        else {
+            return;
+        };
         if !running.iter().any(|listed| listed.has_address(&host)) {
             return;
         }
@@ -202,19 +218,30 @@ impl Registrar {
 
     fn take_registered(&mut self, mut registered: RegisteredServices) {
         let (held_back, known) = (&self.held_back, &self.known);
-        self.told.retain(|service, _| registered.own.contains_key(service) || held_back.contains_key(service));
-        self.held_back.retain(|_, held| held.given_up.as_ref().is_some_and(|container| known.contains_key(container)));
+        self.told.retain(|service, _| {
+            registered.own.contains_key(service) || held_back.contains_key(service)
+        });
+        self.held_back.retain(|_, held| {
+            held.given_up
+                .as_ref()
+                .is_some_and(|container| known.contains_key(container))
+        });
         let lost_all = registered.own.is_empty();
         for (id, had) in &self.registered.own {
             let Some(has) = registered.own.get_mut(id) else {
                 if !lost_all && self.is_given_up(id, had) {
-                    let held = HeldBack { signature: had.signature.clone(), given_up: Some(had.container.clone()) };
+                    let held = HeldBack {
+                        signature: had.signature.clone(),
+                        given_up: Some(had.container.clone()),
+                    };
                     self.held_back.insert(id.clone(), held);
                 }
                 continue;
             };
             // The agent may truncate check output, so only the status is compared.
-            if has.docker_says.as_ref().map(|says| says.status) == had.docker_says.as_ref().map(|says| says.status) {
+            if has.docker_says.as_ref().map(|says| says.status)
+                == had.docker_says.as_ref().map(|says| says.status)
+            {
                 has.docker_says = had.docker_says.clone();
             }
         }
@@ -223,14 +250,31 @@ impl Registrar {
 
     /// Whether a missing service may have been deregistered by its own `CHECK_DEREGISTER_AFTER`.
     fn is_given_up(&self, id: &str, had: &ContainerRegistration) -> bool {
-        let services = self.known.get(&had.container).map(|container| container.services.as_slice()).unwrap_or_default();
-        let service = services.iter().find(|service| service.definition.spec.id == id);
-        service.is_some_and(|service| service.definition.checks.iter().any(|check| check.deregister_after.is_some()))
+        let services = self
+            .known
+            .get(&had.container)
+            .map(|container| container.services.as_slice())
+            .unwrap_or_default();
+        let service = services
+            .iter()
+            .find(|service| service.definition.spec.id == id);
+        service.is_some_and(|service| {
+            service
+                .definition
+                .checks
+                .iter()
+                .any(|check| check.deregister_after.is_some())
+        })
     }
 
     fn take_list(&mut self, running: Vec<ListedContainer>) {
         let ids: BTreeSet<String> = running.iter().map(|listed| listed.id.clone()).collect();
-        let ended: Vec<String> = self.known.keys().filter(|id| !ids.contains(*id)).cloned().collect();
+        let ended: Vec<String> = self
+            .known
+            .keys()
+            .filter(|id| !ids.contains(*id))
+            .cloned()
+            .collect();
         for id in ended {
             let container = &self.known[&id];
             match self.options.rules.deregister {
@@ -241,7 +285,12 @@ impl Registrar {
             }
         }
         if self.options.rules.deregister == DeregisterMode::OnSuccess {
-            let registered: BTreeSet<String> = self.registered.own.values().map(|has| has.container.clone()).collect();
+            let registered: BTreeSet<String> = self
+                .registered
+                .own
+                .values()
+                .map(|has| has.container.clone())
+                .collect();
             for id in registered.difference(&ids) {
                 if !self.known.contains_key(id) {
                     self.look_at(id);
@@ -249,7 +298,11 @@ impl Registrar {
             }
         }
         for listed in running {
-            if self.known.get(&listed.id).is_none_or(|known| known.listed != listed || known.has_failed) {
+            if self
+                .known
+                .get(&listed.id)
+                .is_none_or(|known| known.listed != listed || known.has_failed)
+            {
                 self.look_at(&listed.id);
                 if let Some(known) = self.known.get_mut(&listed.id) {
                     known.listed = listed;
@@ -261,7 +314,8 @@ impl Registrar {
     /// Inspects a container, or schedules another inspection if one is in flight.
     fn look_at(&mut self, id: &str) {
         if id.is_empty() || (!self.known.contains_key(id) && self.known.len() >= MAX_CONTAINERS) {
-            let full = format!("more than {MAX_CONTAINERS} containers run: the others are not registered");
+            let full =
+                format!("more than {MAX_CONTAINERS} containers run: the others are not registered");
             if !id.is_empty() && self.told.insert(String::new(), full.clone()).is_none() {
                 self.outputs.push_back(RegistrarOutput::Warn(full));
             }
@@ -274,11 +328,26 @@ impl Registrar {
             return;
         }
         (container.look, container.is_stale) = (Some(look), false);
-        self.outputs.push_back(RegistrarOutput::Inspect { container: id.to_owned(), look });
+        self.outputs.push_back(RegistrarOutput::Inspect {
+            container: id.to_owned(),
+            look,
+        });
     }
 
-    fn inspected(&mut self, now: Instant, id: &str, look: u64, found: Result<Option<Box<Container>>, ()>) {
-        let Some(container) = self.known.get_mut(id).filter(|container| container.look == Some(look)) else { return };
+    fn inspected(
+        &mut self,
+        now: Instant,
+        id: &str,
+        look: u64,
+        found: Result<Option<Box<Container>>, ()>,
+    ) {
+        let Some(container) = self
+            .known
+            .get_mut(id)
+            .filter(|container| container.look == Some(look))
+        else {
+            return;
+        };
         container.look = None;
         let is_stale = std::mem::take(&mut container.is_stale);
         match found {
@@ -296,7 +365,9 @@ impl Registrar {
     fn learn(&mut self, id: &str, found: Option<Box<Container>>) {
         match found {
             Some(facts) if facts.is_up() => {
-                let Some(container) = self.known.get_mut(id) else { return };
+                let Some(container) = self.known.get_mut(id) else {
+                    return;
+                };
                 container.has_failed = false;
                 if !container.listed.agrees_with(&facts) {
                     container.listed = ListedContainer::default();
@@ -305,12 +376,17 @@ impl Registrar {
                     return;
                 }
                 let services = std::mem::take(&mut container.services);
-                services.iter().for_each(|service| drop(self.held_back.remove(&service.definition.spec.id)));
+                services
+                    .iter()
+                    .for_each(|service| drop(self.held_back.remove(&service.definition.spec.id)));
                 container.facts = Some(*facts);
                 self.derive([self.guests_of(id), vec![id.to_owned()]].concat());
             }
             // It failed: exit codes above 127 are signals.
-            Some(facts) if self.options.rules.deregister == DeregisterMode::OnSuccess && matches!(facts.state.exit_code, 1..=127) => {
+            Some(facts)
+                if self.options.rules.deregister == DeregisterMode::OnSuccess
+                    && matches!(facts.state.exit_code, 1..=127) =>
+            {
                 if let Some(container) = self.known.get_mut(id) {
                     container.has_failed = true;
                 }
@@ -328,18 +404,32 @@ impl Registrar {
 
     /// The containers that use this one's network.
     fn guests_of(&self, id: &str) -> Vec<String> {
-        let name = self.known.get(id).and_then(|container| container.facts.as_ref()).map(Container::plain_name);
+        let name = self
+            .known
+            .get(id)
+            .and_then(|container| container.facts.as_ref())
+            .map(Container::plain_name);
         let uses_it = |container: &KnownContainer| {
             let owner = container.facts.as_ref().and_then(Container::network_owner);
             owner.is_some_and(|owner| owner == id || Some(owner) == name)
         };
-        self.known.iter().filter(|(_, container)| uses_it(container)).map(|(id, _)| id.clone()).collect()
+        self.known
+            .iter()
+            .filter(|(_, container)| uses_it(container))
+            .map(|(id, _)| id.clone())
+            .collect()
     }
 
     /// Recomputes the services of these containers.
     fn derive(&mut self, changed: Vec<String>) {
         for id in changed {
-            let Some(facts) = self.known.get(&id).and_then(|container| container.facts.as_ref()) else { continue };
+            let Some(facts) = self
+                .known
+                .get(&id)
+                .and_then(|container| container.facts.as_ref())
+            else {
+                continue;
+            };
             let network = facts.network_owner().and_then(|owner| self.find(owner));
             let services = services_on(self.host, facts, network, &self.options);
             if let Some(container) = self.known.get_mut(&id) {
@@ -350,8 +440,16 @@ impl Registrar {
 
     /// The container of this ID or name.
     fn find(&self, owner: &str) -> Option<&Container> {
-        let by_id = self.known.get(owner).and_then(|container| container.facts.as_ref());
-        by_id.or_else(|| self.known.values().filter_map(|container| container.facts.as_ref()).find(|facts| facts.plain_name() == owner))
+        let by_id = self
+            .known
+            .get(owner)
+            .and_then(|container| container.facts.as_ref());
+        by_id.or_else(|| {
+            self.known
+                .values()
+                .filter_map(|container| container.facts.as_ref())
+                .find(|facts| facts.plain_name() == owner)
+        })
     }
 
     fn applied(&mut self, now: Instant, outcome: Result<Vec<(String, String)>, String>) {
@@ -362,15 +460,32 @@ impl Registrar {
         match outcome {
             Ok(refused) => {
                 for (service, why) in refused {
-                    let signature = self.registered.own.remove(&service).map(|has| has.signature).unwrap_or_default();
-                    self.held_back.insert(service.clone(), HeldBack { signature, given_up: None });
-                    self.warn(service.clone(), format!("service {service:?} of a container cannot be registered: {why}"));
+                    let signature = self
+                        .registered
+                        .own
+                        .remove(&service)
+                        .map(|has| has.signature)
+                        .unwrap_or_default();
+                    self.held_back.insert(
+                        service.clone(),
+                        HeldBack {
+                            signature,
+                            given_up: None,
+                        },
+                    );
+                    self.warn(
+                        service.clone(),
+                        format!("service {service:?} of a container cannot be registered: {why}"),
+                    );
                 }
             }
             Err(why) => {
                 self.phase = RegistrarPhase::Blind;
                 self.next_comparison = self.is_connected.then(|| now + RETRY);
-                self.warn(String::new(), format!("containers cannot be registered: {why}"));
+                self.warn(
+                    String::new(),
+                    format!("containers cannot be registered: {why}"),
+                );
             }
         }
     }
@@ -397,7 +512,11 @@ impl Registrar {
         for (id, container) in &self.known {
             match &container.facts {
                 Some(facts) if !container.has_failed => {
-                    basis.up.push(UpContainer { id, started_at: &facts.state.started_at, services: &container.services });
+                    basis.up.push(UpContainer {
+                        id,
+                        started_at: &facts.state.started_at,
+                        services: &container.services,
+                    });
                 }
                 Some(_) | None => drop(basis.untouched.insert(id)),
             }
@@ -420,10 +539,19 @@ impl Registrar {
             RegistrationChange::Register(definition) => {
                 let id = &definition.spec.id;
                 // A re-registered check keeps its status.
-                let has_check = definition.checks.iter().any(|check| check.id == docker_check_id(id));
-                let docker_says = registered.own.remove(id).and_then(|had| had.docker_says).filter(|_| has_check);
+                let has_check = definition
+                    .checks
+                    .iter()
+                    .any(|check| check.id == docker_check_id(id));
+                let docker_says = registered
+                    .own
+                    .remove(id)
+                    .and_then(|had| had.docker_says)
+                    .filter(|_| has_check);
                 registered.others.remove(id);
-                registered.add(&self.options.registrar, id, &definition.spec.meta, |_| docker_says);
+                registered.add(&self.options.registrar, id, &definition.spec.meta, |_| {
+                    docker_says
+                });
             }
             RegistrationChange::Deregister(service) => {
                 registered.own.remove(service);
@@ -444,14 +572,23 @@ impl Machine for Registrar {
     type Output = RegistrarOutput;
 
     fn handle(&mut self, now: Instant, input: RegistrarInput) {
-        assert!(self.outputs.is_empty(), "outputs are drained before the next input");
+        assert!(
+            self.outputs.is_empty(),
+            "outputs are drained before the next input"
+        );
         match input {
-            RegistrarInput::Connected => (self.is_connected, self.next_comparison) = (true, Some(now)),
+            RegistrarInput::Connected => {
+                (self.is_connected, self.next_comparison) = (true, Some(now))
+            }
             RegistrarInput::Disconnected => self.disconnect(),
             RegistrarInput::Changed(container) if self.is_connected => self.look_at(&container),
             RegistrarInput::Changed(_) => {}
             RegistrarInput::Compared { round, found } => self.compared(now, round, found),
-            RegistrarInput::Inspected { container, look, found } => self.inspected(now, &container, look, found),
+            RegistrarInput::Inspected {
+                container,
+                look,
+                found,
+            } => self.inspected(now, &container, look, found),
             RegistrarInput::Applied(outcome) => self.applied(now, outcome),
         }
         self.unsettled.get_or_insert(now);
@@ -459,7 +596,10 @@ impl Machine for Registrar {
     }
 
     fn handle_timeout(&mut self, now: Instant) {
-        assert!(self.outputs.is_empty(), "outputs are drained before the next input");
+        assert!(
+            self.outputs.is_empty(),
+            "outputs are drained before the next input"
+        );
         self.compare_if_due(now);
         if self.unsettled.is_some_and(|since| since <= now) {
             self.settle();
@@ -472,21 +612,52 @@ impl Machine for Registrar {
 
     fn poll_timeout(&self) -> Option<Deadline> {
         let is_free = matches!(self.phase, RegistrarPhase::Blind | RegistrarPhase::Ready);
-        let comparison = self.next_comparison.filter(|_| is_free && self.is_connected).map(|at| Deadline { at, reason: "comparison" });
-        let changes = self.unsettled.filter(|_| self.phase == RegistrarPhase::Ready).map(|at| Deadline { at, reason: "changes" });
-        [changes, comparison].into_iter().flatten().min_by_key(|deadline| deadline.at)
+        let comparison = self
+            .next_comparison
+            .filter(|_| is_free && self.is_connected)
+            .map(|at| Deadline {
+                at,
+                reason: "comparison",
+            });
+        let changes = self
+            .unsettled
+            .filter(|_| self.phase == RegistrarPhase::Ready)
+            .map(|at| Deadline {
+                at,
+                reason: "changes",
+            });
+        [changes, comparison]
+            .into_iter()
+            .flatten()
+            .min_by_key(|deadline| deadline.at)
     }
 
     fn check_invariants(&self) {
-        assert!(self.known.len() <= MAX_CONTAINERS, "no more containers than there may be");
         assert!(
-            self.is_connected || self.known.values().all(|container| container.look.is_none()),
+            self.known.len() <= MAX_CONTAINERS,
+            "no more containers than there may be"
+        );
+        assert!(
+            self.is_connected
+                || self
+                    .known
+                    .values()
+                    .all(|container| container.look.is_none()),
             "nothing is inspected without an engine"
         );
-        assert!(self.is_connected || self.next_comparison.is_none(), "without an engine nothing is compared");
+        assert!(
+            self.is_connected || self.next_comparison.is_none(),
+            "without an engine nothing is compared"
+        );
         for (id, container) in &self.known {
-            assert!(container.look.is_none_or(|look| look <= self.next_number), "{id}: an inspection that was never started");
-            assert!(container.facts.is_some() || container.services.is_empty(), "{id}: services of what is not known");
+            assert!(
+                container.look.is_none_or(|look| look <= self.next_number),
+                "{id}: an inspection that was never started"
+            );
+            assert!(
+                container.facts.is_some() || container.services.is_empty(),
+                "{id}: services of what is not known"
+            );
         }
     }
 }

@@ -37,11 +37,22 @@ impl RegisteredServices {
         meta: &BTreeMap<String, String>,
         docker_says: impl FnOnce(&str) -> Option<CheckResult>,
     ) {
-        let is_own = |signature: &&String| signature.rsplit_once('/').is_some_and(|(whose, _)| whose == registrar);
-        match (meta.get(REGISTRATION_KEY).filter(is_own), meta.get(CONTAINER_KEY)) {
+        let is_own = |signature: &&String| {
+            signature
+                .rsplit_once('/')
+                .is_some_and(|(whose, _)| whose == registrar)
+        };
+        match (
+            meta.get(REGISTRATION_KEY).filter(is_own),
+            meta.get(CONTAINER_KEY),
+        ) {
             (Some(signature), Some(container)) => {
                 let docker_says = docker_says(&docker_check_id(id));
-                let registration = ContainerRegistration { container: container.clone(), signature: signature.clone(), docker_says };
+                let registration = ContainerRegistration {
+                    container: container.clone(),
+                    signature: signature.clone(),
+                    docker_says,
+                };
                 self.own.insert(id.to_owned(), registration);
             }
             _ => drop(self.others.insert(id.to_owned())),
@@ -70,7 +81,8 @@ impl RegistrationChange {
     pub fn service(&self) -> &str {
         match self {
             RegistrationChange::Register(definition) => &definition.spec.id,
-            RegistrationChange::Deregister(service) | RegistrationChange::Report { service, .. } => service,
+            RegistrationChange::Deregister(service)
+            | RegistrationChange::Report { service, .. } => service,
         }
     }
 }
@@ -120,12 +132,16 @@ impl PlanBasis<'_> {
     /// Services of dead containers are removed first, so that new ones never appear next to them. Services that only
     /// change their ID are removed last, so that they are never missing.
     pub fn plan(mut self) -> RegistrationPlan {
-        self.up.sort_by(|a, b| (a.started_at, a.id).cmp(&(b.started_at, b.id)));
+        self.up
+            .sort_by(|a, b| (a.started_at, a.id).cmp(&(b.started_at, b.id)));
         let (wanted, renamed) = self.wanted();
         let up: BTreeSet<&str> = self.up.iter().map(|container| container.id).collect();
         let own = &self.registered.own;
-        let surplus = own.iter().filter(|(id, has)| !wanted.contains_key(*id) && !self.untouched.contains(has.container.as_str()));
-        let (moved, gone): (Vec<_>, Vec<_>) = surplus.partition(|(_, has)| up.contains(has.container.as_str()));
+        let surplus = own.iter().filter(|(id, has)| {
+            !wanted.contains_key(*id) && !self.untouched.contains(has.container.as_str())
+        });
+        let (moved, gone): (Vec<_>, Vec<_>) =
+            surplus.partition(|(_, has)| up.contains(has.container.as_str()));
         let remove = |id: &String| RegistrationChange::Deregister(id.clone());
         let mut changes: Vec<_> = gone.into_iter().map(|(id, _)| remove(id)).collect();
         changes.extend(self.left_behind(&wanted).map(remove));
@@ -135,16 +151,32 @@ impl PlanBasis<'_> {
                 if_planted!("container-without-check" => return true);
                 has.docker_says.is_some() || service.docker_says.is_none()
             };
-            let has = own.get(id).filter(|has| has.signature == service.signature()).filter(is_whole);
+            let has = own
+                .get(id)
+                .filter(|has| has.signature == service.signature())
+                .filter(is_whole);
             if has.is_none() {
-                if self.held_back.get(id).is_some_and(|held| held.signature == service.signature()) {
+                if self
+                    .held_back
+                    .get(id)
+                    .is_some_and(|held| held.signature == service.signature())
+                {
                     continue;
                 }
-                changes.push(RegistrationChange::Register(Box::new(service.definition.clone())));
+                changes.push(RegistrationChange::Register(Box::new(
+                    service.definition.clone(),
+                )));
             }
             let reported = own.get(id).and_then(|has| has.docker_says.as_ref());
-            if let Some(says) = service.docker_says.as_ref().filter(|says| is_change(reported, says)) {
-                changes.push(RegistrationChange::Report { service: id.clone(), says: says.clone() });
+            if let Some(says) = service
+                .docker_says
+                .as_ref()
+                .filter(|says| is_change(reported, says))
+            {
+                changes.push(RegistrationChange::Report {
+                    service: id.clone(),
+                    says: says.clone(),
+                });
             }
         }
         changes.extend(moved.into_iter().map(|(id, _)| remove(id)));
@@ -152,8 +184,16 @@ impl PlanBasis<'_> {
     }
 
     /// The desired services with unique IDs. On a collision, the container that started first wins.
-    fn wanted(&self) -> (BTreeMap<String, WantedService<'_>>, BTreeMap<String, String>) {
-        let (mut wanted, mut renamed) = (BTreeMap::<String, WantedService<'_>>::new(), BTreeMap::new());
+    fn wanted(
+        &self,
+    ) -> (
+        BTreeMap<String, WantedService<'_>>,
+        BTreeMap<String, String>,
+    ) {
+        let (mut wanted, mut renamed) = (
+            BTreeMap::<String, WantedService<'_>>::new(),
+            BTreeMap::new(),
+        );
         for container in &self.up {
             for service in container.services {
                 let id = &service.definition.spec.id;
@@ -162,13 +202,28 @@ impl PlanBasis<'_> {
                     None => self.holder(container.id, service),
                 };
                 let Some(holder) = holder else {
-                    wanted.insert(id.clone(), WantedService { container: container.id, service: Cow::Borrowed(service) });
+                    wanted.insert(
+                        id.clone(),
+                        WantedService {
+                            container: container.id,
+                            service: Cow::Borrowed(service),
+                        },
+                    );
                     continue;
                 };
                 let other = format!("{id}:{}:{}", short(container.id), service.port);
-                renamed.insert(other.clone(), format!("service ID {id:?} is taken by {holder}: registered as {other:?}"));
+                renamed.insert(
+                    other.clone(),
+                    format!("service ID {id:?} is taken by {holder}: registered as {other:?}"),
+                );
                 let service = Cow::Owned(service.renamed(&other, &self.options.registrar));
-                wanted.insert(other, WantedService { container: container.id, service });
+                wanted.insert(
+                    other,
+                    WantedService {
+                        container: container.id,
+                        service,
+                    },
+                );
             }
         }
         (wanted, renamed)
@@ -177,8 +232,14 @@ impl PlanBasis<'_> {
     /// The holder of a service's ID among the registrations outside this plan.
     fn holder(&self, container: &str, service: &ContainerService) -> Option<String> {
         let id = &service.definition.spec.id;
-        let waiting = self.registered.own.get(id).map(|has| has.container.as_str());
-        if let Some(other) = waiting.filter(|other| *other != container && self.untouched.contains(other)) {
+        let waiting = self
+            .registered
+            .own
+            .get(id)
+            .map(|has| has.container.as_str());
+        if let Some(other) =
+            waiting.filter(|other| *other != container && self.untouched.contains(other))
+        {
             return Some(format!("container {}", short(other)));
         }
         // Only registrator uses the default ID, so the new registration replaces its old one.
@@ -187,22 +248,37 @@ impl PlanBasis<'_> {
     }
 
     /// Registrator's registrations for containers of this host that no longer run (`cleanup`).
-    fn left_behind(&self, wanted: &BTreeMap<String, WantedService<'_>>) -> impl Iterator<Item = &String> {
-        let others = self.registered.others.iter().filter(|_| self.options.rules.cleanup);
+    fn left_behind(
+        &self,
+        wanted: &BTreeMap<String, WantedService<'_>>,
+    ) -> impl Iterator<Item = &String> {
+        let others = self
+            .registered
+            .others
+            .iter()
+            .filter(|_| self.options.rules.cleanup);
         let is_of_registrator = |id: &str| {
-            let rest = id.strip_prefix(self.options.host.as_str()).and_then(|rest| rest.strip_prefix(':'));
-            let parts = rest.map(|rest| rest.strip_suffix(":udp").unwrap_or(rest)).and_then(|rest| rest.split_once(':'));
+            let rest = id
+                .strip_prefix(self.options.host.as_str())
+                .and_then(|rest| rest.strip_prefix(':'));
+            let parts = rest
+                .map(|rest| rest.strip_suffix(":udp").unwrap_or(rest))
+                .and_then(|rest| rest.split_once(':'));
             parts.is_some_and(|(name, port)| !name.is_empty() && port.parse::<u16>().is_ok())
         };
-        let left: Vec<&String> = others.filter(|id| is_of_registrator(id) && !wanted.contains_key(*id)).collect();
+        let left: Vec<&String> = others
+            .filter(|id| is_of_registrator(id) && !wanted.contains_key(*id))
+            .collect();
         left.into_iter()
     }
 }
 
 /// Whether to report `says`. Output changes of a passing check are skipped, since they come with every probe.
 fn is_change(reported: Option<&CheckResult>, says: &CheckResult) -> bool {
-    reported
-        .is_none_or(|reported| reported.status != says.status || (says.status != CheckStatus::Passing && reported.output != says.output))
+    reported.is_none_or(|reported| {
+        reported.status != says.status
+            || (says.status != CheckStatus::Passing && reported.output != says.output)
+    })
 }
 
 fn short(container: &str) -> &str {

@@ -18,15 +18,19 @@ pub(super) fn forced_tags(template: &str, container: &Container) -> Result<Vec<S
     environment.set_undefined_behavior(UndefinedBehavior::Strict);
     environment.set_fuel(Some(FUEL));
     let rendered = environment.render_str(&without_dots(template), Serde(container));
-    rendered.map(|tags| split_tags(&tags)).map_err(|error| error.to_string())
+    rendered
+        .map(|tags| split_tags(&tags))
+        .map_err(|error| error.to_string())
 }
 
 /// Converts Go's field syntax, which registrator accepts: `{{.Config.Hostname}}`.
 fn without_dots(template: &str) -> String {
     let mut parts = template.split("{{");
     let first = parts.next().unwrap_or_default().to_owned();
-    parts.fold(first, |text, part| match part.trim_start().strip_prefix('.') {
-        Some(field) => text + "{{ " + field,
-        None => text + "{{" + part,
+    parts.fold(first, |text, part| {
+        match part.trim_start().strip_prefix('.') {
+            Some(field) => text + "{{ " + field,
+            None => text + "{{" + part,
+        }
     })
 }

@@ -23,11 +23,21 @@ impl ServiceVariables {
     /// The variables for `port`. Port-specific ones override general ones, and otherwise labels override the
     /// environment. Keys are lowercase, without prefix and port: `check_interval`.
     pub fn of(container: &Container, port: &str) -> ServiceVariables {
-        let env = container.config.env.iter().filter_map(|pair| pair.split_once('='));
-        let labels = container.config.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let env = container
+            .config
+            .env
+            .iter()
+            .filter_map(|pair| pair.split_once('='));
+        let labels = container
+            .config
+            .labels
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str()));
         let mut variables: BTreeMap<String, ServiceVariable> = BTreeMap::new();
         for (name, value) in env.chain(labels) {
-            let Some(rest) = name.strip_prefix(PREFIX) else { continue };
+            let Some(rest) = name.strip_prefix(PREFIX) else {
+                continue;
+            };
             let (key, is_of_port) = match rest.split_once('_') {
                 Some((number, key)) if is_number(number) && number == port => (key, true),
                 Some((number, _)) if is_number(number) => continue,
@@ -35,7 +45,14 @@ impl ServiceVariables {
             };
             let key = key.to_lowercase();
             if is_of_port || variables.get(&key).is_none_or(|known| !known.is_of_port) {
-                variables.insert(key, ServiceVariable { name: name.to_owned(), value: value.to_owned(), is_of_port });
+                variables.insert(
+                    key,
+                    ServiceVariable {
+                        name: name.to_owned(),
+                        value: value.to_owned(),
+                        is_of_port,
+                    },
+                );
             }
         }
         ServiceVariables(variables)
@@ -43,7 +60,9 @@ impl ServiceVariables {
 
     /// The variable of this key, unless it is empty.
     pub fn variable(&self, key: &str) -> Option<&ServiceVariable> {
-        self.0.get(key).filter(|variable| !variable.value.is_empty())
+        self.0
+            .get(key)
+            .filter(|variable| !variable.value.is_empty())
     }
 
     /// The text under a key, unless it is empty.
@@ -58,7 +77,10 @@ impl ServiceVariables {
 
     /// The unrecognized variables, which become metadata.
     pub fn attributes(&self) -> impl Iterator<Item = (&str, &ServiceVariable)> {
-        let others = self.0.iter().filter(|(key, _)| !matches!(key.as_str(), "id" | "ignore" | "name" | "tags"));
+        let others = self
+            .0
+            .iter()
+            .filter(|(key, _)| !matches!(key.as_str(), "id" | "ignore" | "name" | "tags"));
         others.map(|(key, variable)| (key.as_str(), variable))
     }
 }

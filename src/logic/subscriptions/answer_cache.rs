@@ -37,20 +37,45 @@ struct ViewMemory {
 
 impl ViewReader {
     /// Evaluates a view and updates `kept`, which must come from a call with the same permissions.
-    fn read(&mut self, view: &Query, kept: &mut ViewMemory, state: &State, rights: &Rights, access: &dyn AccessContext) -> Option<Answer> {
+    fn read(
+        &mut self,
+        view: &Query,
+        kept: &mut ViewMemory,
+        state: &State,
+        rights: &Rights,
+        access: &dyn AccessContext,
+    ) -> Option<Answer> {
         let before = std::mem::take(kept);
-        let query = if let Query::ViewOf { view, .. } = view { view.query() } else { view.clone() };
+        let query = if let Query::ViewOf { view, .. } = view {
+            view.query()
+        } else {
+            view.clone()
+        };
         let (answer, visited) = if let Some((subject, choice)) = query.large_list(state) {
-            let (list, before) = (self.list(&subject, state), before.selection.map(|(_, selection)| selection).unwrap_or_default());
+            let (list, before) = (
+                self.list(&subject, state),
+                before
+                    .selection
+                    .map(|(_, selection)| selection)
+                    .unwrap_or_default(),
+            );
             let (answer, selection) = answer_from(&list, choice, rights, &before);
             kept.selection = Some((subject, selection));
             (answer, before.rows_to_judge(&list.instances))
         } else if let Some(scan) = query.node_scan(state, !rights.reads_catalog()) {
-            kept.by_node.insert(before.by_node.unwrap_or_default()).update(scan, state, rights)
+            kept.by_node
+                .insert(before.by_node.unwrap_or_default())
+                .update(scan, state, rights)
         } else {
-            return answer_for(view, state, rights, access).ok().inspect(|answer| self.rows_visited += answer.rows.count() as u64);
+            return answer_for(view, state, rights, access)
+                .ok()
+                .inspect(|answer| self.rows_visited += answer.rows.count() as u64);
         };
-        debug_assert_eq!(Some(&answer), answer_for(view, state, rights, access).ok().as_ref(), "a cached result equals a fresh one");
+        debug_assert_eq!(
+            Some(&answer),
+            answer_for(view, state, rights, access).ok().as_ref(),
+            "a cached result equals a fresh one"
+        );
         self.rows_visited += visited as u64;
         Some(answer)
     }
@@ -94,7 +119,9 @@ pub(super) struct AnswerVersion {
 impl AnswerVersion {
     /// The encoded full snapshot; `None` if views do not support this kind of rows.
     pub(super) fn whole(&self) -> Option<Bytes> {
-        self.whole.get_or_init(|| Some(Delta::whole(&self.answer)?.encode())).clone()
+        self.whole
+            .get_or_init(|| Some(Delta::whole(&self.answer)?.encode()))
+            .clone()
     }
 }
 
@@ -123,9 +150,24 @@ impl AnswerCache {
         let Some(entry) = self.entries.get_mut(view) else {
             self.serial += 1;
             let mut memory = ViewMemory::default();
-            let answer = self.reader.read(view, &mut memory, state, &rights, access)?;
-            let version = Arc::new(AnswerVersion { serial: self.serial, answer, step: None, whole: OnceLock::new() });
-            self.entries.insert(view.clone(), CacheEntry { version: version.clone(), checked: index, rights, memory });
+            let answer = self
+                .reader
+                .read(view, &mut memory, state, &rights, access)?;
+            let version = Arc::new(AnswerVersion {
+                serial: self.serial,
+                answer,
+                step: None,
+                whole: OnceLock::new(),
+            });
+            self.entries.insert(
+                view.clone(),
+                CacheEntry {
+                    version: version.clone(),
+                    checked: index,
+                    rights,
+                    memory,
+                },
+            );
             return Some((version, index));
         };
         // A reload can change permissions without a state change.
@@ -140,17 +182,35 @@ impl AnswerCache {
         }
         // Unchanged data keeps its change index, since history does not diverge while a server runs.
         let old = &entry.version;
-        let answer = match view.marks(state).filter(|_| same_rights).map(|marks| marks.at_least(rights.changed_at())) {
+        let answer = match view
+            .marks(state)
+            .filter(|_| same_rights)
+            .map(|marks| marks.at_least(rights.changed_at()))
+        {
             Some(marks) if marks == old.answer.marks => return Some((old.clone(), index)),
             // Only other rows of the table changed: report the higher index without rereading the rows.
-            Some(marks) if marks.changed == old.answer.marks.changed => Answer { marks, ..old.answer.clone() },
-            Some(_) | None => self.reader.read(view, &mut entry.memory, state, &rights, access)?,
+            Some(marks) if marks.changed == old.answer.marks.changed => Answer {
+                marks,
+                ..old.answer.clone()
+            },
+            Some(_) | None => self
+                .reader
+                .read(view, &mut entry.memory, state, &rights, access)?,
         };
         let delta = Delta::between(&old.answer, &answer);
-        if answer.filtered != old.answer.filtered || delta.as_ref().is_none_or(|delta| !delta.is_idle(&old.answer)) {
+        if answer.filtered != old.answer.filtered
+            || delta
+                .as_ref()
+                .is_none_or(|delta| !delta.is_idle(&old.answer))
+        {
             self.serial += 1;
             let step = delta.map(|delta| (old.serial, delta.encode()));
-            entry.version = Arc::new(AnswerVersion { serial: self.serial, answer, step, whole: OnceLock::new() });
+            entry.version = Arc::new(AnswerVersion {
+                serial: self.serial,
+                answer,
+                step,
+                whole: OnceLock::new(),
+            });
         }
         Some((entry.version.clone(), index))
     }
@@ -162,9 +222,16 @@ impl AnswerCache {
 
     /// Evicts views without subscribers.
     pub fn tidy(&mut self) {
-        self.entries.retain(|_, entry| Arc::strong_count(&entry.version) > 1);
-        let used: BTreeSet<_> =
-            self.entries.values().filter_map(|entry| entry.memory.selection.as_ref()).map(|(subject, _)| subject).collect();
-        self.reader.lists.retain(|subject, _| used.contains(subject));
+        self.entries
+            .retain(|_, entry| Arc::strong_count(&entry.version) > 1);
+        let used: BTreeSet<_> = self
+            .entries
+            .values()
+            .filter_map(|entry| entry.memory.selection.as_ref())
+            .map(|(subject, _)| subject)
+            .collect();
+        self.reader
+            .lists
+            .retain(|subject, _| used.contains(subject));
     }
 }

@@ -122,22 +122,34 @@ impl Delta {
     /// A full snapshot. Like the constructors below, returns `None` if views do not support this kind of rows.
     pub(super) fn whole(answer: &Answer) -> Option<Delta> {
         let edits = match ViewRows::of(&answer.rows)? {
-            ViewRows::Instances(rows) => Edits::Instances(edit::between_lists(InstanceList::EMPTY, rows)),
+            ViewRows::Instances(rows) => {
+                Edits::Instances(edit::between_lists(InstanceList::EMPTY, rows))
+            }
             ViewRows::Names(rows) => Edits::Names(edit::between(&[], rows)),
             ViewRows::Grant(grant) => Edits::Grant(grant.clone()),
         };
-        Some(Delta { marks: answer.marks, base: Base::Nothing, edits })
+        Some(Delta {
+            marks: answer.marks,
+            base: Base::Nothing,
+            edits,
+        })
     }
 
     /// The delta from `old` to `new`.
     pub(super) fn between(old: &Answer, new: &Answer) -> Option<Delta> {
         let edits = match (ViewRows::of(&old.rows)?, ViewRows::of(&new.rows)?) {
-            (ViewRows::Instances(old), ViewRows::Instances(new)) => Edits::Instances(edit::between_lists(old, new)),
+            (ViewRows::Instances(old), ViewRows::Instances(new)) => {
+                Edits::Instances(edit::between_lists(old, new))
+            }
             (ViewRows::Names(old), ViewRows::Names(new)) => Edits::Names(edit::between(old, new)),
             (ViewRows::Grant(_), ViewRows::Grant(new)) => Edits::Grant(new.clone()),
             (ViewRows::Instances(_) | ViewRows::Names(_) | ViewRows::Grant(_), _) => return None,
         };
-        Some(Delta { marks: new.marks, base: Base::Held, edits })
+        Some(Delta {
+            marks: new.marks,
+            base: Base::Held,
+            edits,
+        })
     }
 
     /// The delta from the rows of `holding` to `new`.
@@ -147,13 +159,19 @@ impl Delta {
             ViewRows::Names(rows) => Edits::Names(found(holding, rows.iter())),
             ViewRows::Grant(grant) => Edits::Grant(grant.clone()),
         };
-        Some(Delta { marks: new.marks, base: Base::Held, edits })
+        Some(Delta {
+            marks: new.marks,
+            base: Base::Held,
+            edits,
+        })
     }
 
     /// Whether applying it to `old` changes nothing.
     pub(super) fn is_idle(&self, old: &Answer) -> bool {
         let rows = match (&self.edits, ViewRows::of(&old.rows)) {
-            (Edits::Instances(edits), Some(ViewRows::Instances(rows))) => edit::is_idle(edits, rows.len()),
+            (Edits::Instances(edits), Some(ViewRows::Instances(rows))) => {
+                edit::is_idle(edits, rows.len())
+            }
             (Edits::Names(edits), Some(ViewRows::Names(rows))) => edit::is_idle(edits, rows.len()),
             (Edits::Grant(new), Some(ViewRows::Grant(old))) => new == old,
             (Edits::Instances(_) | Edits::Names(_) | Edits::Grant(_), _) => false,
@@ -170,13 +188,21 @@ impl Delta {
             // A snapshot replaces whatever is held.
             (Base::Nothing, _) => None,
             (Base::Held, Some(old)) => ViewRows::of(&old.rows),
-            (Base::Held, None) => return Err(MalformedUpdate("it changes an answer that was never sent")),
+            (Base::Held, None) => {
+                return Err(MalformedUpdate("it changes an answer that was never sent"));
+            }
         };
         let rows = match (self.edits, old) {
-            (Edits::Instances(edits), None) => Rows::Instances(edit::apply_to_list(InstanceList::EMPTY, edits)?),
+            (Edits::Instances(edits), None) => {
+                Rows::Instances(edit::apply_to_list(InstanceList::EMPTY, edits)?)
+            }
             (Edits::Names(edits), None) => Rows::ServiceNames(edit::apply(&[], edits)?),
-            (Edits::Instances(edits), Some(ViewRows::Instances(rows))) => Rows::Instances(edit::apply_to_list(rows, edits)?),
-            (Edits::Names(edits), Some(ViewRows::Names(rows))) => Rows::ServiceNames(edit::apply(rows, edits)?),
+            (Edits::Instances(edits), Some(ViewRows::Instances(rows))) => {
+                Rows::Instances(edit::apply_to_list(rows, edits)?)
+            }
+            (Edits::Names(edits), Some(ViewRows::Names(rows))) => {
+                Rows::ServiceNames(edit::apply(rows, edits)?)
+            }
             (Edits::Grant(grant), None | Some(ViewRows::Grant(_))) => Rows::Grant(Ok(grant)),
             (Edits::Instances(_) | Edits::Names(_) | Edits::Grant(_), Some(_)) => {
                 return Err(MalformedUpdate("it is about rows of another kind"));
@@ -213,7 +239,10 @@ fn digest<T: Serialize>(salt: u64, row: &T, scratch: &mut Vec<u8>) -> u64 {
 }
 
 /// A script that keeps every row of `holding` that `rows` still has.
-fn found<'a, T: edit::ViewRow + 'a>(holding: &HeldRows, rows: impl Iterator<Item = &'a T>) -> Vec<Edit<T>> {
+fn found<'a, T: edit::ViewRow + 'a>(
+    holding: &HeldRows,
+    rows: impl Iterator<Item = &'a T>,
+) -> Vec<Edit<T>> {
     let mut places: BTreeMap<u64, usize> = BTreeMap::new();
     // Of duplicate rows any will do, so take the first.
     for (place, digest) in holding.rows.iter().enumerate().rev() {

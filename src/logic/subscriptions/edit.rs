@@ -66,7 +66,9 @@ impl<T: ViewRow> EditScript<T> {
         let rows = u32::try_from(rows).expect("a view has fewer rows");
         match self.0.last_mut() {
             Some(Edit::Keep(count)) => *count += rows,
-            Some(Edit::Skip(_) | Edit::Put(_) | Edit::Patch(_)) | None => self.0.push(Edit::Keep(rows)),
+            Some(Edit::Skip(_) | Edit::Put(_) | Edit::Patch(_)) | None => {
+                self.0.push(Edit::Keep(rows))
+            }
         }
     }
 
@@ -77,7 +79,9 @@ impl<T: ViewRow> EditScript<T> {
         let rows = u32::try_from(rows).expect("a view has fewer rows");
         match self.0.last_mut() {
             Some(Edit::Skip(count)) => *count += rows,
-            Some(Edit::Keep(_) | Edit::Put(_) | Edit::Patch(_)) | None => self.0.push(Edit::Skip(rows)),
+            Some(Edit::Keep(_) | Edit::Put(_) | Edit::Patch(_)) | None => {
+                self.0.push(Edit::Skip(rows))
+            }
         }
     }
 
@@ -117,7 +121,11 @@ pub(super) fn between_lists(old: &InstanceList, new: &InstanceList) -> Vec<Edit<
     script.finish()
 }
 
-fn add_steps<T: ViewRow>(script: &mut EditScript<T>, old: &[impl Borrow<T>], new: &[impl Borrow<T>]) {
+fn add_steps<T: ViewRow>(
+    script: &mut EditScript<T>,
+    old: &[impl Borrow<T>],
+    new: &[impl Borrow<T>],
+) {
     // Merge the two sorted lists. Example, `c2` is a later `c`:
     // | next of `old` | next of `new` | step |
     // | a | a | keep |
@@ -175,7 +183,9 @@ pub(super) fn apply<T: ViewRow>(old: &[T], edits: Vec<Edit<T>>) -> Result<Vec<T>
     for edit in edits {
         match edit {
             Edit::Keep(count) => {
-                let (kept, left) = rest.split_at_checked(count as usize).ok_or(KEEPS_TOO_MANY)?;
+                let (kept, left) = rest
+                    .split_at_checked(count as usize)
+                    .ok_or(KEEPS_TOO_MANY)?;
                 new.extend_from_slice(kept);
                 rest = left;
             }
@@ -189,14 +199,21 @@ pub(super) fn apply<T: ViewRow>(old: &[T], edits: Vec<Edit<T>>) -> Result<Vec<T>
         }
     }
     // A script covers every old row. One that does not was computed for other rows, so the subscription must restart.
-    if rest.is_empty() { Ok(new) } else { Err(LEAVES_ROWS) }
+    if rest.is_empty() {
+        Ok(new)
+    } else {
+        Err(LEAVES_ROWS)
+    }
 }
 
 /// Like [`apply`], for an instance list. The result shares unchanged rows with `old`.
 ///
 /// # Errors
 /// If the script was not computed for `old`.
-pub(super) fn apply_to_list(old: &InstanceList, edits: Vec<Edit<Instance>>) -> Result<InstanceList, MalformedUpdate> {
+pub(super) fn apply_to_list(
+    old: &InstanceList,
+    edits: Vec<Edit<Instance>>,
+) -> Result<InstanceList, MalformedUpdate> {
     let mut list = ListBuilder::new(old);
     for edit in edits {
         match edit {
@@ -236,14 +253,21 @@ impl ViewRow for Instance {
     }
 
     fn is_same(&self, other: &Instance) -> bool {
-        same(&self.node, &other.node) && same(&self.service, &other.service) && same_checks(&self.checks, &other.checks)
+        same(&self.node, &other.node)
+            && same(&self.service, &other.service)
+            && same_checks(&self.checks, &other.checks)
     }
 
     fn patch(&self, later: &Instance) -> Option<InstancePatch> {
-        let checks = (!same_checks(&self.checks, &later.checks)).then(|| between(&self.checks, &later.checks));
+        let checks = (!same_checks(&self.checks, &later.checks))
+            .then(|| between(&self.checks, &later.checks));
         let node = (!same(&self.node, &later.node)).then(|| later.node.clone());
         let service = (!same(&self.service, &later.service)).then(|| later.service.clone());
-        Some(InstancePatch { node, service, checks })
+        Some(InstancePatch {
+            node,
+            service,
+            checks,
+        })
     }
 
     fn patched(&self, patch: InstancePatch) -> Result<Instance, MalformedUpdate> {
@@ -252,7 +276,11 @@ impl ViewRow for Instance {
             None => self.checks.clone(),
         };
         let node = patch.node.unwrap_or_else(|| self.node.clone());
-        Ok(Instance { node, service: patch.service.unwrap_or_else(|| self.service.clone()), checks })
+        Ok(Instance {
+            node,
+            service: patch.service.unwrap_or_else(|| self.service.clone()),
+            checks,
+        })
     }
 }
 
@@ -261,7 +289,9 @@ impl ViewRow for Arc<Check> {
 
     fn order(&self, other: &Arc<Check>) -> Ordering {
         let of_service = |check: &Check| !check.service_id().is_empty();
-        of_service(self).cmp(&of_service(other)).then_with(|| self.id().cmp(other.id()))
+        of_service(self)
+            .cmp(&of_service(other))
+            .then_with(|| self.id().cmp(other.id()))
     }
 
     fn is_same(&self, other: &Arc<Check>) -> bool {

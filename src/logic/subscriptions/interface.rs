@@ -20,7 +20,11 @@ pub struct SubscriptionTuning {
 
 impl Default for SubscriptionTuning {
     fn default() -> SubscriptionTuning {
-        SubscriptionTuning { fetch_interval: Duration::ZERO, fetch_burst: 2, most: MAX_VIEWS }
+        SubscriptionTuning {
+            fetch_interval: Duration::ZERO,
+            fetch_burst: 2,
+            most: MAX_VIEWS,
+        }
     }
 }
 

@@ -33,7 +33,10 @@ pub use interface::{LastContact, SubscriberInput, SubscriberOutput, Subscription
 pub use publisher::{PublishedChange, Publisher};
 pub use recent::{RecentViews, ViewUse};
 pub use subscriber::SubscribedViews;
-pub use wire::{HistoryMatch, SubscriptionChanges, SubscriptionReply, SubscriptionRequest, UpdateBatch, ViewState, ViewUpdate, WantedView};
+pub use wire::{
+    HistoryMatch, SubscriptionChanges, SubscriptionReply, SubscriptionRequest, UpdateBatch,
+    ViewState, ViewUpdate, WantedView,
+};
 
 use std::time::Duration;
 
@@ -59,9 +62,18 @@ pub const HEARTBEAT: Duration = Duration::from_secs(10);
 /// Minimum time between batches of one subscription, so that bursts of changes coalesce.
 pub const MIN_BATCH_INTERVAL: Duration = Duration::from_millis(10);
 
-const _: () = assert!(SUBSCRIPTION_LIFE.as_nanos() > 2 * HEARTBEAT.as_nanos(), "a subscription outlives one lost heartbeat");
-const _: () = assert!(MIN_BATCH_INTERVAL.as_nanos() < HEARTBEAT.as_nanos(), "batches may follow one another faster than heartbeats");
-const _: () = assert!(NAMES_IN_REQUEST <= MAX_VIEWS, "a request names no more views than an agent may have");
+const _: () = assert!(
+    SUBSCRIPTION_LIFE.as_nanos() > 2 * HEARTBEAT.as_nanos(),
+    "a subscription outlives one lost heartbeat"
+);
+const _: () = assert!(
+    MIN_BATCH_INTERVAL.as_nanos() < HEARTBEAT.as_nanos(),
+    "batches may follow one another faster than heartbeats"
+);
+const _: () = assert!(
+    NAMES_IN_REQUEST <= MAX_VIEWS,
+    "a request names no more views than an agent may have"
+);
 
 /// An update does not fit what the server sent before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

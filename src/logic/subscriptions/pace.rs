@@ -11,7 +11,9 @@ const MAX_DELAY: Duration = Duration::from_secs(2);
 
 /// The backoff after `failures` consecutive failures, counted from 1.
 pub(super) fn pause(failures: u32, rng: &mut ChaCha8Rng) -> Duration {
-    let whole = FIRST.saturating_mul(1 << failures.saturating_sub(1).min(16)).min(MAX_DELAY);
+    let whole = FIRST
+        .saturating_mul(1 << failures.saturating_sub(1).min(16))
+        .min(MAX_DELAY);
     whole.mul_f64(rng.random_range(0.5..1.0))
 }
 
@@ -28,7 +30,10 @@ mod tests {
         for (failures, whole) in [(1, 50), (2, 100), (5, 800), (9, 2000), (4_000_000, 2000)] {
             let whole = Duration::from_millis(whole);
             let drawn = pause(failures, &mut rng);
-            assert!(drawn >= whole / 2 && drawn < whole.min(MAX_DELAY), "{failures}: {drawn:?}");
+            assert!(
+                drawn >= whole / 2 && drawn < whole.min(MAX_DELAY),
+                "{failures}: {drawn:?}"
+            );
         }
     }
 }

@@ -60,9 +60,20 @@ impl Publisher {
         for number in changes.remove {
             self.due.extend(self.views.remove(&number).map(|_| number));
         }
-        for WantedView { number, query, holding } in changes.add {
+        for WantedView {
+            number,
+            query,
+            holding,
+        } in changes.add
+        {
             if query.is_view() && self.views.len() < MAX_VIEWS {
-                self.views.insert(number, PublishedQuery { query, last: LastSent::Held(holding) });
+                self.views.insert(
+                    number,
+                    PublishedQuery {
+                        query,
+                        last: LastSent::Held(holding),
+                    },
+                );
                 self.due.insert(number);
             } else if self.refused.len() < MAX_VIEWS {
                 self.refused.push(number);
@@ -93,10 +104,21 @@ impl Publisher {
 
     /// Computes the updates for the due views from `state`, which is at `index`. They count as sent: a lost batch ends
     /// the subscription.
-    pub fn look(&mut self, answers: &mut AnswerCache, index: Index, state: &State, access: &dyn AccessContext) -> PublishedChange {
+    pub fn look(
+        &mut self,
+        answers: &mut AnswerCache,
+        index: Index,
+        state: &State,
+        access: &dyn AccessContext,
+    ) -> PublishedChange {
         let refused = std::mem::take(&mut self.refused).into_iter();
         let mut found = PublishedChange {
-            news: refused.map(|number| ViewUpdate { number, verdict: ViewState::Refused }).collect(),
+            news: refused
+                .map(|number| ViewUpdate {
+                    number,
+                    verdict: ViewState::Refused,
+                })
+                .collect(),
             index,
             all: true,
             topics: Vec::new(),
@@ -113,20 +135,39 @@ impl Publisher {
             let mut topics = Vec::new();
             if let Some(shown) = self.views.get_mut(&number) {
                 let version = answers.version(&shown.query, index, state, access);
-                let is_filtered = version.as_ref().is_some_and(|(version, _)| version.answer.filtered);
-                found.index = found.index.max(version.as_ref().map_or(0, |(_, shows)| *shows));
-                topics.extend(shown.query.topics(state).into_iter().chain(Topic::of_rights(ANONYMOUS_TOKEN)));
-                match version.map_or(PublishStep::Impossible, |(version, _)| shown.step_to(version)) {
+                let is_filtered = version
+                    .as_ref()
+                    .is_some_and(|(version, _)| version.answer.filtered);
+                found.index = found
+                    .index
+                    .max(version.as_ref().map_or(0, |(_, shows)| *shows));
+                topics.extend(
+                    shown
+                        .query
+                        .topics(state)
+                        .into_iter()
+                        .chain(Topic::of_rights(ANONYMOUS_TOKEN)),
+                );
+                match version.map_or(PublishStep::Impossible, |(version, _)| {
+                    shown.step_to(version)
+                }) {
                     PublishStep::None => {}
                     PublishStep::Delta(delta) => {
                         bytes += delta.len();
-                        let verdict = if is_filtered { ViewState::Filtered(delta) } else { ViewState::Changed(delta) };
+                        let verdict = if is_filtered {
+                            ViewState::Filtered(delta)
+                        } else {
+                            ViewState::Changed(delta)
+                        };
                         found.news.push(ViewUpdate { number, verdict });
                     }
                     PublishStep::Impossible => {
                         topics.clear();
                         self.views.remove(&number);
-                        found.news.push(ViewUpdate { number, verdict: ViewState::Refused });
+                        found.news.push(ViewUpdate {
+                            number,
+                            verdict: ViewState::Refused,
+                        });
                     }
                 }
             }
@@ -153,9 +194,13 @@ impl PublishedQuery {
                 // Most subscribers have the previous version and share one encoded delta. One that missed a version
                 // gets its own.
                 Some((from, delta)) if *from == sent.serial => Some(delta.clone()),
-                Some(_) | None => Delta::between(&sent.answer, &version.answer).map(|delta| delta.encode()),
+                Some(_) | None => {
+                    Delta::between(&sent.answer, &version.answer).map(|delta| delta.encode())
+                }
             },
-            LastSent::Held(Some(holding)) => Delta::resumed(holding, &version.answer).map(|delta| delta.encode()),
+            LastSent::Held(Some(holding)) => {
+                Delta::resumed(holding, &version.answer).map(|delta| delta.encode())
+            }
             LastSent::Held(None) => version.whole(),
         };
         self.last = LastSent::Sent(version);

@@ -26,11 +26,19 @@ impl RecentViews {
     pub fn note(&mut self, now: Instant, view: &Query) -> ViewUse {
         if let Some(used) = self.used.get_mut(view) {
             let before = std::mem::replace(used, now);
-            return if now.since(before) < view.view_life() { ViewUse::Again } else { ViewUse::First };
+            return if now.since(before) < view.view_life() {
+                ViewUse::Again
+            } else {
+                ViewUse::First
+            };
         }
         if self.used.len() >= MAX_VIEWS {
             // No index by time: the scan runs only when the table is full and a view is new.
-            let oldest = self.used.iter().min_by_key(|(_, used)| **used).map(|(view, _)| view.clone());
+            let oldest = self
+                .used
+                .iter()
+                .min_by_key(|(_, used)| **used)
+                .map(|(view, _)| view.clone());
             oldest.map(|view| self.used.remove(&view));
         }
         self.used.insert(view.clone(), now);
@@ -46,7 +54,10 @@ mod tests {
     use std::time::Duration;
 
     fn view(name: &str) -> Query {
-        Query::HealthService { service: name.to_owned(), choice: RowFilter::default() }
+        Query::HealthService {
+            service: name.to_owned(),
+            choice: RowFilter::default(),
+        }
     }
 
     #[test]

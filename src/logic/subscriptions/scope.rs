@@ -1,7 +1,8 @@
 //! Maps queries to the views that serve them.
 
 use crate::logic::query::{
-    AclQuery, Answer, InstanceList, PreparedFilter, Query, RowFilter, RowShape, RowVerdict, Rows, Selection, ServiceView,
+    AclQuery, Answer, InstanceList, PreparedFilter, Query, RowFilter, RowShape, RowVerdict, Rows,
+    Selection, ServiceView,
 };
 use crate::model::{Requester, Secret};
 use crate::state::{IndexMarks, State};
@@ -14,9 +15,15 @@ const CACHED: std::time::Duration = std::time::Duration::from_secs(72 * 60 * 60)
 /// A query that a view can serve.
 enum ViewScope<'a> {
     /// The instances of a service with their health.
-    Health { service: &'a str, choice: &'a RowFilter },
+    Health {
+        service: &'a str,
+        choice: &'a RowFilter,
+    },
     /// The instances of a service.
-    Rows { service: &'a str, choice: &'a RowFilter },
+    Rows {
+        service: &'a str,
+        choice: &'a RowFilter,
+    },
     /// The names of services.
     Names { choice: &'a RowFilter },
 }
@@ -71,9 +78,17 @@ impl Query {
         // `?passing` and `?tag=blue` of `web` share one view of all its instances, which `narrow` filters.
         let choice = RowFilter::default();
         Some(match self.shown()? {
-            ViewScope::Health { service, .. } => Query::HealthService { service: service.to_owned(), choice },
-            ViewScope::Rows { service, .. } => Query::CatalogService { service: service.to_owned(), choice },
-            ViewScope::Names { choice: asked } if asked.takes_all() => Query::CatalogServices { choice },
+            ViewScope::Health { service, .. } => Query::HealthService {
+                service: service.to_owned(),
+                choice,
+            },
+            ViewScope::Rows { service, .. } => Query::CatalogService {
+                service: service.to_owned(),
+                choice,
+            },
+            ViewScope::Names { choice: asked } if asked.takes_all() => {
+                Query::CatalogServices { choice }
+            }
             // Tags are merged over the matching instances, so each filter needs its own view.
             ViewScope::Names { .. } => self.clone(),
         })
@@ -82,13 +97,18 @@ impl Query {
     /// This view as `requester` sees it. Servers filter it, so each token has a copy of its own.
     #[must_use]
     pub fn seen_by(self, requester: &Requester) -> Query {
-        let (Requester::Token(token), Some(shown)) = (requester, self.shown()) else { return self };
+        let (Requester::Token(token), Some(shown)) = (requester, self.shown()) else {
+            return self;
+        };
         let view = match shown {
             ViewScope::Health { service, .. } => ServiceView::Health(service.to_owned()),
             ViewScope::Rows { service, .. } => ServiceView::Instances(service.to_owned()),
             ViewScope::Names { choice } => ServiceView::Names(choice.clone()),
         };
-        Query::ViewOf { token: token.clone(), view: Box::new(view) }
+        Query::ViewOf {
+            token: token.clone(),
+            view: Box::new(view),
+        }
     }
 
     /// The token whose permissions filter this view.
@@ -101,7 +121,10 @@ impl Query {
 
     /// Whether this query is itself a view.
     pub(super) fn is_view(&self) -> bool {
-        matches!(self, Query::ViewOf { .. } | Query::Acl(AclQuery::GrantOf(..))) || self.view().as_ref() == Some(self)
+        matches!(
+            self,
+            Query::ViewOf { .. } | Query::Acl(AclQuery::GrantOf(..))
+        ) || self.view().as_ref() == Some(self)
     }
 
     /// How long its view is kept after its last use.
@@ -122,7 +145,9 @@ impl Query {
     pub(super) fn marks(&self, state: &State) -> Option<IndexMarks> {
         match self {
             Query::ViewOf { view, .. } => view.query().marks(state),
-            _ => self.marks_of_rows(state).map(|marks| marks.at_least(state.restored_at())),
+            _ => self
+                .marks_of_rows(state)
+                .map(|marks| marks.at_least(state.restored_at())),
         }
     }
 
@@ -141,16 +166,35 @@ impl Query {
 
     /// Derives this query's result from that of its view.
     pub fn narrow(&self, wide: &Answer) -> Answer {
-        let (Some(chooser), Rows::Instances(instances)) = (self.narrowing(), &*wide.rows) else { return wide.clone() };
-        let rows = instances.iter().filter(|instance| chooser.takes_instance(instance)).cloned().collect();
-        Answer { rows: Rows::Instances(rows).into(), ..*wide }
+        let (Some(chooser), Rows::Instances(instances)) = (self.narrowing(), &*wide.rows) else {
+            return wide.clone();
+        };
+        let rows = instances
+            .iter()
+            .filter(|instance| chooser.takes_instance(instance))
+            .cloned()
+            .collect();
+        Answer {
+            rows: Rows::Instances(rows).into(),
+            ..*wide
+        }
     }
 
     /// Incremental [`Query::narrow`]. `before` is the selection from another version of `instances`.
     pub fn narrow_again(&self, instances: &InstanceList, before: &Selection) -> Selection {
         let chooser = self.narrowing();
-        let takes = |instance: &_| chooser.as_ref().is_none_or(|chooser| chooser.takes_instance(instance));
-        before.of_version(instances, |instance| if takes(instance) { RowVerdict::Taken } else { RowVerdict::Unwanted })
+        let takes = |instance: &_| {
+            chooser
+                .as_ref()
+                .is_none_or(|chooser| chooser.takes_instance(instance))
+        };
+        before.of_version(instances, |instance| {
+            if takes(instance) {
+                RowVerdict::Taken
+            } else {
+                RowVerdict::Unwanted
+            }
+        })
     }
 
     fn narrowing(&self) -> Option<PreparedFilter<'_>> {

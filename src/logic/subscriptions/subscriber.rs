@@ -20,7 +20,8 @@ use super::delta::{Delta, HeldRows};
 use super::interface::{LastContact, SubscriberInput, SubscriberOutput, SubscriptionTuning};
 use super::pace::pause;
 use super::wire::{
-    HistoryMatch, SubscriptionChanges, SubscriptionReply, SubscriptionRequest, UpdateBatch, ViewState, ViewUpdate, WantedView,
+    HistoryMatch, SubscriptionChanges, SubscriptionReply, SubscriptionRequest, UpdateBatch,
+    ViewState, ViewUpdate, WantedView,
 };
 use super::{MAX_DIGESTS, MAX_NAME_LEN, NAMES_IN_REQUEST};
 use crate::logic::query::{Answer, Query};
@@ -107,7 +108,10 @@ impl SubscribedViews {
             dropped: Vec::new(),
             changing: false,
             failures: 0,
-            contact: LastContact { at: now, ..LastContact::default() },
+            contact: LastContact {
+                at: now,
+                ..LastContact::default()
+            },
             sweep: None,
             outputs: VecDeque::new(),
         }
@@ -132,7 +136,9 @@ impl SubscribedViews {
     pub fn age(&self, now: Instant) -> Duration {
         match self.link {
             SubscriptionLink::Asking { id: Some(_) } => Duration::ZERO,
-            SubscriptionLink::Asking { id: None } | SubscriptionLink::Resting { .. } | SubscriptionLink::Idle => now.since(self.contact.at),
+            SubscriptionLink::Asking { id: None }
+            | SubscriptionLink::Resting { .. }
+            | SubscriptionLink::Idle => now.since(self.contact.at),
         }
     }
 
@@ -160,7 +166,10 @@ impl SubscribedViews {
             return;
         }
         let too_long = codec::encode(0, &query).len() > MAX_NAME_LEN;
-        if too_long || (is_at_bound("view-count", self.views.len(), self.tuning.most, 2) && !self.make_room(now)) {
+        if too_long
+            || (is_at_bound("view-count", self.views.len(), self.tuning.most, 2)
+                && !self.make_room(now))
+        {
             return self.outputs.push_back(SubscriberOutput::Refuse(query));
         }
         self.last_number += 1;
@@ -168,16 +177,29 @@ impl SubscribedViews {
         let drop_at = now + query.view_life();
         self.sweep = Some(self.sweep.map_or(drop_at, |sweep| sweep.min(drop_at)));
         self.queries.insert(number, query.clone());
-        self.views.insert(query, SubscribedView { number, used: now, answer: None, refused: None });
+        self.views.insert(
+            query,
+            SubscribedView {
+                number,
+                used: now,
+                answer: None,
+                refused: None,
+            },
+        );
         self.unknown.insert(number);
         self.tell(now);
     }
 
     /// Evicts the least recently used view, unless it is still warm.
     fn make_room(&mut self, now: Instant) -> bool {
-        let oldest = self.views.iter().min_by_key(|(_, view)| (view.used, view.number));
+        let oldest = self
+            .views
+            .iter()
+            .min_by_key(|(_, view)| (view.used, view.number));
         match oldest
-            .filter(|(_, view)| now.since(view.used) >= bound("view-count", WARM, Duration::from_secs(1)))
+            .filter(|(_, view)| {
+                now.since(view.used) >= bound("view-count", WARM, Duration::from_secs(1))
+            })
             .map(|(query, _)| query.clone())
         {
             Some(query) => {
@@ -189,23 +211,33 @@ impl SubscribedViews {
     }
 
     fn remove(&mut self, query: &Query) {
-        let Some(view) = self.views.remove(query) else { return };
+        let Some(view) = self.views.remove(query) else {
+            return;
+        };
         self.queries.remove(&view.number);
         // The server needs a removal only for a view that it knows.
         if !self.unknown.remove(&view.number) {
             self.dropped.push(view.number);
         }
-        self.outputs.push_back(SubscriberOutput::Drop(query.clone()));
+        self.outputs
+            .push_back(SubscriberOutput::Drop(query.clone()));
     }
 
     /// Sends pending view changes to the server.
     fn tell(&mut self, now: Instant) {
         match self.link {
             SubscriptionLink::Idle => self.ask_when_due(now, None),
-            SubscriptionLink::Asking { id: Some(id) } if !self.changing && !self.unknown.is_empty() => {
+            SubscriptionLink::Asking { id: Some(id) }
+                if !self.changing && !self.unknown.is_empty() =>
+            {
                 self.changing = true;
                 let changes = self.next_changes();
-                self.outputs.push_back(SubscriberOutput::Change(SubscriptionRequest { subscription: Some(id), seen: self.seen, changes }));
+                self.outputs
+                    .push_back(SubscriberOutput::Change(SubscriptionRequest {
+                        subscription: Some(id),
+                        seen: self.seen,
+                        changes,
+                    }));
             }
             SubscriptionLink::Asking { .. } | SubscriptionLink::Resting { .. } => {}
         }
@@ -223,21 +255,38 @@ impl SubscribedViews {
     fn ask(&mut self, now: Instant, id: Option<u64>) {
         // A new subscription knows nothing of the old one, so every view is named again.
         if id.is_none() {
-            self.unknown = self.views.values().filter(|view| view.refused.is_none()).map(|view| view.number).collect();
+            self.unknown = self
+                .views
+                .values()
+                .filter(|view| view.refused.is_none())
+                .map(|view| view.number)
+                .collect();
             self.dropped.clear();
             self.changing = false;
         }
         self.pace.spend(now);
         self.link = SubscriptionLink::Asking { id };
         // Do not repeat what a change in flight already carries.
-        let changes = if self.changing { SubscriptionChanges::default() } else { self.next_changes() };
+        let changes = if self.changing {
+            SubscriptionChanges::default()
+        } else {
+            self.next_changes()
+        };
         self.floor = self.seen;
-        self.outputs.push_back(SubscriberOutput::Ask(SubscriptionRequest { subscription: id, seen: self.seen, changes }));
+        self.outputs
+            .push_back(SubscriberOutput::Ask(SubscriptionRequest {
+                subscription: id,
+                seen: self.seen,
+                changes,
+            }));
     }
 
     /// The pending view changes that fit into one request.
     fn next_changes(&mut self) -> SubscriptionChanges {
-        let mut changes = SubscriptionChanges { add: Vec::new(), remove: std::mem::take(&mut self.dropped) };
+        let mut changes = SubscriptionChanges {
+            add: Vec::new(),
+            remove: std::mem::take(&mut self.dropped),
+        };
         // Digests are short. A new salt each time keeps a collision from persisting.
         let salt = self.rng.random();
         let mut digests = 0;
@@ -253,14 +302,20 @@ impl SubscribedViews {
                 break;
             }
             digests += holding.map_or(0, |_| size);
-            changes.add.push(WantedView { number, query: query.clone(), holding: holding.map(|answer| HeldRows::of(salt, answer)) });
+            changes.add.push(WantedView {
+                number,
+                query: query.clone(),
+                holding: holding.map(|answer| HeldRows::of(salt, answer)),
+            });
             self.unknown.remove(&number);
         }
         changes
     }
 
     fn take_reply(&mut self, now: Instant, reply: SubscriptionReply) {
-        let SubscriptionLink::Asking { id } = self.link else { return };
+        let SubscriptionLink::Asking { id } = self.link else {
+            return;
+        };
         match reply {
             SubscriptionReply::Batch(batch) => match self.take(now, id, batch) {
                 Ok(id) => {
@@ -273,18 +328,26 @@ impl SubscribedViews {
                     self.fail(now);
                 }
             },
-            SubscriptionReply::Unknown | SubscriptionReply::Behind | SubscriptionReply::Full => self.fail(now),
+            SubscriptionReply::Unknown | SubscriptionReply::Behind | SubscriptionReply::Full => {
+                self.fail(now)
+            }
         }
     }
 
     /// Applies a batch, and returns the subscription ID to continue with.
     fn take(&mut self, now: Instant, id: Option<u64>, batch: UpdateBatch) -> Result<u64, String> {
         if id.is_some_and(|id| id != batch.subscription) {
-            return Err(format!("subscription {id:?} was answered as {}", batch.subscription));
+            return Err(format!(
+                "subscription {id:?} was answered as {}",
+                batch.subscription
+            ));
         }
         match batch.history {
             HistoryMatch::Same if batch.index < self.floor => {
-                return Err(format!("index {} was sent to an agent that has seen {}", batch.index, self.floor));
+                return Err(format!(
+                    "index {} was sent to an agent that has seen {}",
+                    batch.index, self.floor
+                ));
             }
             HistoryMatch::Same => self.seen = self.seen.max(batch.index),
             // A confirmed leader reports a rebuilt cluster. Only then may the index go back.
@@ -292,24 +355,40 @@ impl SubscribedViews {
         }
         for ViewUpdate { number, verdict } in batch.news {
             // Skip views that were dropped meanwhile.
-            let Some(query) = self.queries.get(&number) else { continue };
-            let view = self.views.get_mut(query).expect("a number belongs to a view");
+            let Some(query) = self.queries.get(&number) else {
+                continue;
+            };
+            let view = self
+                .views
+                .get_mut(query)
+                .expect("a number belongs to a view");
             let filtered = matches!(verdict, ViewState::Filtered(_));
             match verdict {
                 ViewState::Changed(delta) | ViewState::Filtered(delta) => {
                     // A partly applied batch is harmless: the next subscription reports what each view holds.
                     let delta = Delta::decode(&delta).map_err(|e| e.to_string())?;
-                    let answer = Arc::new(Answer { filtered, ..delta.apply(view.answer.as_deref()).map_err(|e| e.to_string())? });
+                    let answer = Arc::new(Answer {
+                        filtered,
+                        ..delta
+                            .apply(view.answer.as_deref())
+                            .map_err(|e| e.to_string())?
+                    });
                     view.answer = Some(answer.clone());
-                    self.outputs.push_back(SubscriberOutput::Fill(query.clone(), answer));
+                    self.outputs
+                        .push_back(SubscriberOutput::Fill(query.clone(), answer));
                 }
                 ViewState::Refused => {
                     (view.refused, view.answer) = (Some(now + REFUSED), None);
-                    self.outputs.push_back(SubscriberOutput::Refuse(query.clone()));
+                    self.outputs
+                        .push_back(SubscriberOutput::Refuse(query.clone()));
                 }
             }
         }
-        self.contact = LastContact { at: now, known_leader: batch.known_leader, last_contact: batch.last_contact };
+        self.contact = LastContact {
+            at: now,
+            known_leader: batch.known_leader,
+            last_contact: batch.last_contact,
+        };
         Ok(batch.subscription)
     }
 
@@ -322,7 +401,11 @@ impl SubscribedViews {
         self.failures += 1;
         self.changing = false;
         let until = self.pace.next(now + pause(self.failures, &mut self.rng));
-        self.link = if self.views.is_empty() { SubscriptionLink::Idle } else { SubscriptionLink::Resting { id: None, until } };
+        self.link = if self.views.is_empty() {
+            SubscriptionLink::Idle
+        } else {
+            SubscriptionLink::Resting { id: None, until }
+        };
     }
 
     /// Handles a failed change request by restarting the subscription.
@@ -347,11 +430,14 @@ impl SubscribedViews {
 
     fn move_on(&mut self, now: Instant) {
         match self.link {
-            SubscriptionLink::Asking { id: Some(_) } | SubscriptionLink::Resting { id: Some(_), .. } => {
+            SubscriptionLink::Asking { id: Some(_) }
+            | SubscriptionLink::Resting { id: Some(_), .. } => {
                 self.contact.at = now;
                 self.reset(now);
             }
-            SubscriptionLink::Asking { id: None } | SubscriptionLink::Resting { id: None, .. } | SubscriptionLink::Idle => {}
+            SubscriptionLink::Asking { id: None }
+            | SubscriptionLink::Resting { id: None, .. }
+            | SubscriptionLink::Idle => {}
         }
     }
 
@@ -359,7 +445,9 @@ impl SubscribedViews {
     /// suspension too.
     fn wake(&mut self, now: Instant) {
         match self.link {
-            SubscriptionLink::Asking { .. } | SubscriptionLink::Resting { id: Some(_), .. } => self.reset(now),
+            SubscriptionLink::Asking { .. } | SubscriptionLink::Resting { id: Some(_), .. } => {
+                self.reset(now)
+            }
             SubscriptionLink::Resting { id: None, .. } | SubscriptionLink::Idle => {}
         }
     }
@@ -374,9 +462,18 @@ impl SubscribedViews {
     /// Evicts views that have been unused for too long.
     fn drop_unused(&mut self, now: Instant) {
         let over = |query: &Query, view: &SubscribedView| view.used + query.view_life() <= now;
-        let unused: Vec<Query> = self.views.iter().filter(|(query, view)| over(query, view)).map(|(query, _)| query.clone()).collect();
+        let unused: Vec<Query> = self
+            .views
+            .iter()
+            .filter(|(query, view)| over(query, view))
+            .map(|(query, _)| query.clone())
+            .collect();
         unused.iter().for_each(|query| self.remove(query));
-        self.sweep = self.views.iter().map(|(query, view)| view.used + query.view_life()).min();
+        self.sweep = self
+            .views
+            .iter()
+            .map(|(query, view)| view.used + query.view_life())
+            .min();
         if self.views.is_empty() && self.link != SubscriptionLink::Idle {
             self.link = SubscriptionLink::Idle;
             self.changing = false;
@@ -430,21 +527,54 @@ impl Machine for SubscribedViews {
 
     fn poll_timeout(&self) -> Option<Deadline> {
         let resting = match self.link {
-            SubscriptionLink::Resting { until, .. } => Some(Deadline { at: until, reason: "ask a server" }),
+            SubscriptionLink::Resting { until, .. } => Some(Deadline {
+                at: until,
+                reason: "ask a server",
+            }),
             SubscriptionLink::Idle | SubscriptionLink::Asking { .. } => None,
         };
-        let sweep = self.sweep.map(|at| Deadline { at, reason: "drop what is not used" });
-        resting.into_iter().chain(sweep).min_by_key(|deadline| deadline.at)
+        let sweep = self.sweep.map(|at| Deadline {
+            at,
+            reason: "drop what is not used",
+        });
+        resting
+            .into_iter()
+            .chain(sweep)
+            .min_by_key(|deadline| deadline.at)
     }
 
     fn check_invariants(&self) {
-        assert!(self.views.len() <= self.tuning.most, "more than {} views", self.tuning.most);
-        assert_eq!(self.views.len(), self.queries.len(), "each view has one number");
+        assert!(
+            self.views.len() <= self.tuning.most,
+            "more than {} views",
+            self.tuning.most
+        );
+        assert_eq!(
+            self.views.len(),
+            self.queries.len(),
+            "each view has one number"
+        );
         for (query, view) in &self.views {
-            assert_eq!(self.queries.get(&view.number), Some(query), "a number leads back to its view");
+            assert_eq!(
+                self.queries.get(&view.number),
+                Some(query),
+                "a number leads back to its view"
+            );
         }
-        assert!(self.unknown.iter().all(|number| self.queries.contains_key(number)), "only existing views are reported");
-        assert_eq!(self.sweep.is_some(), !self.views.is_empty(), "views are dropped in time, and nothing else is waited for");
-        assert!(self.link != SubscriptionLink::Idle || self.views.is_empty(), "somebody is asked as long as anything is wanted");
+        assert!(
+            self.unknown
+                .iter()
+                .all(|number| self.queries.contains_key(number)),
+            "only existing views are reported"
+        );
+        assert_eq!(
+            self.sweep.is_some(),
+            !self.views.is_empty(),
+            "views are dropped in time, and nothing else is waited for"
+        );
+        assert!(
+            self.link != SubscriptionLink::Idle || self.views.is_empty(),
+            "somebody is asked as long as anything is wanted"
+        );
     }
 }

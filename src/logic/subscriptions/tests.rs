@@ -8,8 +8,9 @@ use crate::logic::access::{AccessContext, Unprotected};
 use crate::logic::query::{HealthFilter, Query, RowFilter, Rows, Selection};
 use crate::logic::subscriptions::delta::{Delta, HeldRows};
 use crate::logic::subscriptions::{
-    AnswerCache, HistoryMatch, Publisher, SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionChanges, SubscriptionReply,
-    SubscriptionRequest, SubscriptionTuning, UpdateBatch, ViewState, WantedView,
+    AnswerCache, HistoryMatch, Publisher, SubscribedViews, SubscriberInput, SubscriberOutput,
+    SubscriptionChanges, SubscriptionReply, SubscriptionRequest, SubscriptionTuning, UpdateBatch,
+    ViewState, WantedView,
 };
 use crate::model::{AclId, CheckStatus, Instant, Machine, Secret};
 use crate::state::State;
@@ -18,51 +19,118 @@ use std::time::Duration;
 use world::{Change, Happening, World, health, state_of};
 
 fn delta_bytes(found: &crate::logic::subscriptions::PublishedChange, number: u64) -> Option<usize> {
-    found.news.iter().find(|news| news.number == number).map(|news| match &news.verdict {
-        ViewState::Changed(delta) | ViewState::Filtered(delta) => delta.len(),
-        ViewState::Refused => panic!("view {number} was refused"),
-    })
+    found
+        .news
+        .iter()
+        .find(|news| news.number == number)
+        .map(|news| match &news.verdict {
+            ViewState::Changed(delta) | ViewState::Filtered(delta) => delta.len(),
+            ViewState::Refused => panic!("view {number} was refused"),
+        })
 }
 
 fn wanted(number: u64, query: Query) -> WantedView {
-    WantedView { number, query, holding: None }
+    WantedView {
+        number,
+        query,
+        holding: None,
+    }
 }
 
 #[test]
 fn one_check_of_many_instances_costs_as_much_as_one_check() {
     let (mut state, mut index) = state_of(40, "a");
     let (mut answers, mut publisher) = (AnswerCache::default(), Publisher::default());
-    publisher.change(SubscriptionChanges { add: vec![wanted(1, health("a"))], remove: vec![] });
-    let whole = delta_bytes(&publisher.touch_all().look(&mut answers, index, &state, &Unprotected), 1).unwrap();
+    publisher.change(SubscriptionChanges {
+        add: vec![wanted(1, health("a"))],
+        remove: vec![],
+    });
+    let whole = delta_bytes(
+        &publisher
+            .touch_all()
+            .look(&mut answers, index, &state, &Unprotected),
+        1,
+    )
+    .unwrap();
     index += 1;
-    Change::Check { node: 17, service: 0, status: CheckStatus::Critical }.apply(&mut state, index);
-    let step = delta_bytes(&publisher.touch_all().look(&mut answers, index, &state, &Unprotected), 1).unwrap();
-    assert!(whole > 3_000 && step < 100, "{whole} bytes for all, {step} for a change");
+    Change::Check {
+        node: 17,
+        service: 0,
+        status: CheckStatus::Critical,
+    }
+    .apply(&mut state, index);
+    let step = delta_bytes(
+        &publisher
+            .touch_all()
+            .look(&mut answers, index, &state, &Unprotected),
+        1,
+    )
+    .unwrap();
+    assert!(
+        whole > 3_000 && step < 100,
+        "{whole} bytes for all, {step} for a change"
+    );
     index += 1;
     Change::Key.apply(&mut state, index);
-    assert!(publisher.touch_all().look(&mut answers, index, &state, &Unprotected).news.is_empty(), "what it does not show is no news");
+    assert!(
+        publisher
+            .touch_all()
+            .look(&mut answers, index, &state, &Unprotected)
+            .news
+            .is_empty(),
+        "what it does not show is no news"
+    );
 }
 
 #[test]
 fn a_change_of_a_large_view_visits_few_rows_at_both_ends() {
     let (mut state, mut index) = state_of(1_000, "a");
     let (mut answers, mut publisher) = (AnswerCache::default(), Publisher::default());
-    publisher.change(SubscriptionChanges { add: vec![wanted(1, health("a"))], remove: vec![] });
-    let choice = RowFilter { health: HealthFilter::Passing, ..RowFilter::default() };
-    let passing = Query::HealthService { service: "a".to_owned(), choice };
+    publisher.change(SubscriptionChanges {
+        add: vec![wanted(1, health("a"))],
+        remove: vec![],
+    });
+    let choice = RowFilter {
+        health: HealthFilter::Passing,
+        ..RowFilter::default()
+    };
+    let passing = Query::HealthService {
+        service: "a".to_owned(),
+        choice,
+    };
     let (mut copy, mut selection) = (None, Selection::default());
     for node in 0..20 {
         let before = answers.rows_visited();
-        let found = publisher.touch_all().look(&mut answers, index, &state, &Unprotected);
-        let ViewState::Changed(delta) = &found.news[0].verdict else { panic!("{found:?}") };
+        let found = publisher
+            .touch_all()
+            .look(&mut answers, index, &state, &Unprotected);
+        let ViewState::Changed(delta) = &found.news[0].verdict else {
+            panic!("{found:?}")
+        };
         let answer = Delta::decode(delta).unwrap().apply(copy.as_ref()).unwrap();
-        let Rows::Instances(instances) = &*answer.rows else { panic!("instances were asked") };
-        let visited = [(answers.rows_visited() - before) as usize, selection.rows_to_judge(instances)];
-        assert!(node == 0 || visited.iter().all(|rows| (1..150).contains(rows)), "{visited:?}");
+        let Rows::Instances(instances) = &*answer.rows else {
+            panic!("instances were asked")
+        };
+        let visited = [
+            (answers.rows_visited() - before) as usize,
+            selection.rows_to_judge(instances),
+        ];
+        assert!(
+            node == 0 || visited.iter().all(|rows| (1..150).contains(rows)),
+            "{visited:?}"
+        );
         selection = passing.narrow_again(instances, &selection);
-        assert_eq!((&answer, &Rows::Instances(selection.taken())), (&health("a").answer(&state), &*passing.answer(&state).rows));
+        assert_eq!(
+            (&answer, &Rows::Instances(selection.taken())),
+            (&health("a").answer(&state), &*passing.answer(&state).rows)
+        );
         (copy, index) = (Some(answer), index + 1);
-        Change::Check { node: node * 7, service: 0, status: CheckStatus::Critical }.apply(&mut state, index);
+        Change::Check {
+            node: node * 7,
+            service: 0,
+            status: CheckStatus::Critical,
+        }
+        .apply(&mut state, index);
     }
 }
 
@@ -78,9 +146,23 @@ fn a_large_view_is_filtered_again_when_the_rights_of_its_token_change() {
         }
     }
     let ((state, index), mut answers) = (state_of(200, "a"), AnswerCache::default());
-    let nothing = Rights::of(Grant::empty(AclId::from_u128(9)).into(), DefaultPolicy::Deny);
-    let mut rows_seen = |rights| answers.version(&health("a"), index, &state, &Fixed(rights)).unwrap().0.answer.rows.count();
-    assert_eq!([rows_seen(Rights::UNRESTRICTED), rows_seen(nothing)], [200, 0]);
+    let nothing = Rights::of(
+        Grant::empty(AclId::from_u128(9)).into(),
+        DefaultPolicy::Deny,
+    );
+    let mut rows_seen = |rights| {
+        answers
+            .version(&health("a"), index, &state, &Fixed(rights))
+            .unwrap()
+            .0
+            .answer
+            .rows
+            .count()
+    };
+    assert_eq!(
+        [rows_seen(Rights::UNRESTRICTED), rows_seen(nothing)],
+        [200, 0]
+    );
 }
 
 #[test]
@@ -89,15 +171,34 @@ fn everyone_who_has_the_same_is_sent_the_same_bytes() {
     let mut answers = AnswerCache::default();
     let mut publishers: Vec<Publisher> = (0..2).map(|_| Publisher::default()).collect();
     for publisher in &mut publishers {
-        publisher.change(SubscriptionChanges { add: vec![wanted(1, health("a"))], remove: vec![] });
+        publisher.change(SubscriptionChanges {
+            add: vec![wanted(1, health("a"))],
+            remove: vec![],
+        });
     }
     for _ in 0..2 {
-        let sent: Vec<_> =
-            publishers.iter_mut().map(|publisher| publisher.touch_all().look(&mut answers, index, &state, &Unprotected).news).collect();
-        let [ViewState::Changed(one), ViewState::Changed(other)] = [&sent[0][0].verdict, &sent[1][0].verdict] else { panic!("{sent:?}") };
+        let sent: Vec<_> = publishers
+            .iter_mut()
+            .map(|publisher| {
+                publisher
+                    .touch_all()
+                    .look(&mut answers, index, &state, &Unprotected)
+                    .news
+            })
+            .collect();
+        let [ViewState::Changed(one), ViewState::Changed(other)] =
+            [&sent[0][0].verdict, &sent[1][0].verdict]
+        else {
+            panic!("{sent:?}")
+        };
         assert_eq!(one.as_ptr(), other.as_ptr(), "encoded once");
         index += 1;
-        Change::Check { node: 1, service: 0, status: CheckStatus::Warning }.apply(&mut state, index);
+        Change::Check {
+            node: 1,
+            service: 0,
+            status: CheckStatus::Warning,
+        }
+        .apply(&mut state, index);
     }
     drop(publishers);
     answers.tidy();
@@ -109,24 +210,47 @@ fn who_comes_from_elsewhere_is_sent_what_differs_and_nothing_else() {
     let (mut state, mut index) = state_of(30, "a");
     let held = health("a").answer(&state);
     for change in [
-        Change::Check { node: 3, service: 0, status: CheckStatus::Critical },
+        Change::Check {
+            node: 3,
+            service: 0,
+            status: CheckStatus::Critical,
+        },
         Change::Forget { node: 9 },
-        Change::Service { node: 50, service: 0, port: 80, tag: 1 },
+        Change::Service {
+            node: 50,
+            service: 0,
+            port: 80,
+            tag: 1,
+        },
     ] {
         index += 1;
         change.apply(&mut state, index);
     }
     let now = health("a").answer(&state);
     let whole = Delta::whole(&now).unwrap().encode();
-    for (holding, at_most) in [(HeldRows::of(1, &held), 3_000), (HeldRows::of(2, &now), 100)] {
+    for (holding, at_most) in [
+        (HeldRows::of(1, &held), 3_000),
+        (HeldRows::of(2, &now), 100),
+    ] {
         let delta = Delta::resumed(&holding, &now).unwrap();
         let bytes = delta.encode();
-        assert!(bytes.len() < at_most && bytes.len() < whole.len() / 4, "{} of {} bytes", bytes.len(), whole.len());
+        assert!(
+            bytes.len() < at_most && bytes.len() < whole.len() / 4,
+            "{} of {} bytes",
+            bytes.len(),
+            whole.len()
+        );
         let base = if at_most == 100 { &now } else { &held };
         assert_eq!(delta.apply(Some(base)).unwrap(), now);
     }
     let nothing = crate::logic::query::Answer::new(held.marks, Rows::Instances(vec![].into()));
-    assert_eq!(Delta::resumed(&HeldRows::of(3, &nothing), &now).unwrap().apply(Some(&nothing)).unwrap(), now);
+    assert_eq!(
+        Delta::resumed(&HeldRows::of(3, &nothing), &now)
+            .unwrap()
+            .apply(Some(&nothing))
+            .unwrap(),
+        now
+    );
 }
 
 #[test]
@@ -134,16 +258,29 @@ fn a_delta_for_another_past_is_refused_by_what_does_not_fit() {
     let (mut state, mut index) = state_of(5, "a");
     let old = health("a").answer(&state);
     index += 1;
-    Change::Check { node: 4, service: 0, status: CheckStatus::Critical }.apply(&mut state, index);
+    Change::Check {
+        node: 4,
+        service: 0,
+        status: CheckStatus::Critical,
+    }
+    .apply(&mut state, index);
     let new = health("a").answer(&state);
     let delta = Delta::between(&old, &new).unwrap();
     assert_eq!(delta.clone().apply(Some(&old)).unwrap(), new);
     let (fewer, _) = state_of(2, "a");
     let (more, _) = state_of(9, "a");
     for other in [fewer, more] {
-        assert!(delta.clone().apply(Some(&health("a").answer(&other))).is_err());
+        assert!(
+            delta
+                .clone()
+                .apply(Some(&health("a").answer(&other)))
+                .is_err()
+        );
     }
-    let names = Query::CatalogServices { choice: RowFilter::default() }.answer(&state);
+    let names = Query::CatalogServices {
+        choice: RowFilter::default(),
+    }
+    .answer(&state);
     assert!(delta.clone().apply(Some(&names)).is_err());
     assert!(delta.apply(None).is_err());
 }
@@ -155,20 +292,41 @@ fn a_batch_that_is_full_leaves_the_rest_to_the_next_which_begins_there() {
         assert_eq!(world::SERVICES[service], name);
         for node in 0..400 {
             index += 1;
-            Change::Service { node, service, port: 1, tag: 0 }.apply(&mut state, index);
+            Change::Service {
+                node,
+                service,
+                port: 1,
+                tag: 0,
+            }
+            .apply(&mut state, index);
         }
     }
     let (mut answers, mut publisher) = (AnswerCache::default(), Publisher::default());
-    let add = (1..4).map(|number| wanted(number, health(world::SERVICES[number as usize - 1]))).collect();
-    publisher.change(SubscriptionChanges { add, remove: vec![] });
+    let add = (1..4)
+        .map(|number| wanted(number, health(world::SERVICES[number as usize - 1])))
+        .collect();
+    publisher.change(SubscriptionChanges {
+        add,
+        remove: vec![],
+    });
     let mut order = Vec::new();
     loop {
-        let found = publisher.touch_all().look(&mut answers, index, &state, &Unprotected);
+        let found = publisher
+            .touch_all()
+            .look(&mut answers, index, &state, &Unprotected);
         order.extend(found.news.iter().map(|news| news.number));
         // The first view changes constantly, but must not starve the others.
         index += 1;
-        Change::Check { node: 1, service: 0, status: if index % 2 == 0 { CheckStatus::Critical } else { CheckStatus::Passing } }
-            .apply(&mut state, index);
+        Change::Check {
+            node: 1,
+            service: 0,
+            status: if index % 2 == 0 {
+                CheckStatus::Critical
+            } else {
+                CheckStatus::Passing
+            },
+        }
+        .apply(&mut state, index);
         if found.all {
             break;
         }
@@ -181,25 +339,52 @@ fn a_batch_that_is_full_leaves_the_rest_to_the_next_which_begins_there() {
 #[test]
 fn a_choice_is_made_from_the_wide_view_as_a_server_makes_it() {
     let (mut state, mut index) = state_of(6, "a");
-    for change in
-        [Change::Check { node: 2, service: 0, status: CheckStatus::Critical }, Change::Service { node: 3, service: 0, port: 9, tag: 2 }]
-    {
+    for change in [
+        Change::Check {
+            node: 2,
+            service: 0,
+            status: CheckStatus::Critical,
+        },
+        Change::Service {
+            node: 3,
+            service: 0,
+            port: 9,
+            tag: 2,
+        },
+    ] {
         index += 1;
         change.apply(&mut state, index);
     }
     let choices = [
         RowFilter::default(),
-        RowFilter { health: HealthFilter::Passing, ..RowFilter::default() },
-        RowFilter { tags: vec!["T2".to_owned()], ..RowFilter::default() },
-        RowFilter { filter: "Service.Port == 9".to_owned(), ..RowFilter::default() },
-        RowFilter { node_meta: vec![("rack".to_owned(), "1".to_owned())], ..RowFilter::default() },
+        RowFilter {
+            health: HealthFilter::Passing,
+            ..RowFilter::default()
+        },
+        RowFilter {
+            tags: vec!["T2".to_owned()],
+            ..RowFilter::default()
+        },
+        RowFilter {
+            filter: "Service.Port == 9".to_owned(),
+            ..RowFilter::default()
+        },
+        RowFilter {
+            node_meta: vec![("rack".to_owned(), "1".to_owned())],
+            ..RowFilter::default()
+        },
     ];
     let mut counts = Vec::new();
     for choice in choices {
-        let query = Query::HealthService { service: "a".to_owned(), choice };
+        let query = Query::HealthService {
+            service: "a".to_owned(),
+            choice,
+        };
         let answer = query.narrow(&query.view().unwrap().answer(&state));
         assert_eq!(answer, query.answer(&state));
-        let Rows::Instances(rows) = answer.rows.into_rows() else { panic!("instances were asked") };
+        let Rows::Instances(rows) = answer.rows.into_rows() else {
+            panic!("instances were asked")
+        };
         counts.push(rows.len());
     }
     assert_eq!(counts, [6, 5, 1, 1, 3]);
@@ -223,13 +408,38 @@ fn what_an_agent_held_while_its_machine_slept_is_as_old_as_the_last_word_of_a_se
         last_contact: Duration::ZERO,
         news: Vec::new(),
     };
-    let (asked, _) = feed(start, SubscriberInput::Reply(SubscriptionReply::Batch(batch)));
-    assert!(matches!(&asked[..], [SubscriberOutput::Ask(SubscriptionRequest { subscription: Some(7), .. })]), "{asked:?}");
+    let (asked, _) = feed(
+        start,
+        SubscriberInput::Reply(SubscriptionReply::Batch(batch)),
+    );
+    assert!(
+        matches!(
+            &asked[..],
+            [SubscriberOutput::Ask(SubscriptionRequest {
+                subscription: Some(7),
+                ..
+            })]
+        ),
+        "{asked:?}"
+    );
     let hour = Duration::from_secs(3_600);
-    assert_eq!(feed(start + hour, SubscriberInput::Seen(3)).1, Duration::ZERO, "a server would have told");
+    assert_eq!(
+        feed(start + hour, SubscriberInput::Seen(3)).1,
+        Duration::ZERO,
+        "a server would have told"
+    );
     let (fresh, age) = feed(start + hour, SubscriberInput::Woke);
     assert!(
-        matches!(&fresh[..], [SubscriberOutput::HangUp, SubscriberOutput::Ask(SubscriptionRequest { subscription: None, .. })]),
+        matches!(
+            &fresh[..],
+            [
+                SubscriberOutput::HangUp,
+                SubscriberOutput::Ask(SubscriptionRequest {
+                    subscription: None,
+                    ..
+                })
+            ]
+        ),
         "{fresh:?}"
     );
     assert_eq!(age, hour, "nobody listened");

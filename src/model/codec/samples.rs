@@ -8,7 +8,8 @@
 use super::{decode, encode};
 use serde::de::value::U32Deserializer;
 use serde::de::{
-    DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, IntoDeserializer, MapAccess, SeqAccess, VariantAccess, Visitor,
+    DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, IntoDeserializer,
+    MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 use serde::{Serialize, forward_to_deserialize_any};
 use std::collections::BTreeMap;
@@ -20,7 +21,12 @@ const DEEP: usize = 24;
 /// Far more values than any type needs for all of its variants.
 const MAX_VALUES: usize = 200_000;
 /// Candidate strings, for free-form fields and for parsed ones.
-const TEXTS: [&str; 4] = ["", "a", "00000000-0000-0000-0000-000000000007", "10.0.0.1:8300"];
+const TEXTS: [&str; 4] = [
+    "",
+    "a",
+    "00000000-0000-0000-0000-000000000007",
+    "10.0.0.1:8300",
+];
 
 /// Checks that each value of `T` reads back as it was written, and that what `fbae89b` wrote is still read as the same.
 ///
@@ -29,12 +35,25 @@ pub(crate) fn every_value_comes_back<T: Serialize + DeserializeOwned>(name: &'st
     for value in samples::<T>(name) {
         let bytes = encode(1, &value);
         println!("sample {name}: {}", hex(&bytes));
-        let back: T = decode(name, 1, &bytes).unwrap_or_else(|e| panic!("it does not read what it wrote: {e}: {}", hex(&bytes)));
-        assert_eq!(hex(&encode(1, &back)), hex(&bytes), "{name} reads back as another value");
+        let back: T = decode(name, 1, &bytes)
+            .unwrap_or_else(|e| panic!("it does not read what it wrote: {e}: {}", hex(&bytes)));
+        assert_eq!(
+            hex(&encode(1, &back)),
+            hex(&bytes),
+            "{name} reads back as another value"
+        );
     }
-    for line in RELEASED.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix(": ")) {
-        let back: T = decode(name, 1, &unhex(line)).unwrap_or_else(|e| panic!("what fbae89b wrote is no longer read: {e}: {line}"));
-        assert_eq!(hex(&encode(1, &back)), line, "{name}: what fbae89b wrote reads as another value");
+    for line in RELEASED
+        .lines()
+        .filter_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
+    {
+        let back: T = decode(name, 1, &unhex(line))
+            .unwrap_or_else(|e| panic!("what fbae89b wrote is no longer read: {e}: {line}"));
+        assert_eq!(
+            hex(&encode(1, &back)),
+            line,
+            "{name}: what fbae89b wrote reads as another value"
+        );
     }
 }
 
@@ -43,7 +62,11 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 fn unhex(digits: &str) -> Vec<u8> {
-    digits.as_bytes().chunks(2).map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
+    digits
+        .as_bytes()
+        .chunks(2)
+        .map(|pair| u8::from_str_radix(str::from_utf8(pair).unwrap(), 16).unwrap())
+        .collect()
 }
 
 /// Values of `T` in which every variant of every enum inside occurs, each with its optional parts empty, full and
@@ -51,7 +74,10 @@ fn unhex(digits: &str) -> Vec<u8> {
 fn samples<T: DeserializeOwned>(name: &str) -> Vec<T> {
     let mut found = Vec::new();
     for filling in [Filling::Empty, Filling::Full, Filling::Mixed] {
-        let mut maker = Maker { filling, ..Maker::default() };
+        let mut maker = Maker {
+            filling,
+            ..Maker::default()
+        };
         for value in 0.. {
             assert!(value < MAX_VALUES, "{name}: no end of new variants");
             let (made, news) = maker.value::<T>(name);
@@ -117,9 +143,15 @@ impl Maker {
                 continue;
             }
             // A type rejects a leaf right after reading it.
-            let last = self.leaves.checked_sub(1).unwrap_or_else(|| panic!("{name}: {error}"));
+            let last = self
+                .leaves
+                .checked_sub(1)
+                .unwrap_or_else(|| panic!("{name}: {error}"));
             self.tries[last] += 1;
-            assert!(self.tries[last] < TEXTS.len(), "{name}: a field takes none of the values at hand: {error}");
+            assert!(
+                self.tries[last] < TEXTS.len(),
+                "{name}: a field takes none of the values at hand: {error}"
+            );
         }
     }
 
@@ -147,8 +179,13 @@ impl Maker {
     /// The variant that was chosen least.
     fn variant(&mut self, name: &'static str, variants: &'static [&'static str]) -> usize {
         if self.chosen.len() == self.enums {
-            let visits = self.visits.entry((name, variants)).or_insert_with(|| vec![0; variants.len()]);
-            let least = (0..visits.len()).min_by_key(|variant| visits[*variant]).expect("there are some");
+            let visits = self
+                .visits
+                .entry((name, variants))
+                .or_insert_with(|| vec![0; variants.len()]);
+            let least = (0..visits.len())
+                .min_by_key(|variant| visits[*variant])
+                .expect("there are some");
             self.news |= visits[least] == 0;
             visits[least] += 1;
             self.chosen.push(least);
@@ -192,22 +229,36 @@ impl<'de> Deserializer<'de> for &mut Maker {
     }
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Made<V::Value> {
-        panic!("it asks what comes (`untagged`, `flatten`, `deserialize_any`): bincode does not know")
+        panic!(
+            "it asks what comes (`untagged`, `flatten`, `deserialize_any`): bincode does not know"
+        )
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Made<V::Value> {
-        if self.is_filled() { visitor.visit_some(self) } else { visitor.visit_none() }
+        if self.is_filled() {
+            visitor.visit_some(self)
+        } else {
+            visitor.visit_none()
+        }
     }
 
     fn deserialize_unit<V: Visitor<'de>>(self, visitor: V) -> Made<V::Value> {
         visitor.visit_unit()
     }
 
-    fn deserialize_unit_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Made<V::Value> {
+    fn deserialize_unit_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Made<V::Value> {
         visitor.visit_unit()
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &'static str, visitor: V) -> Made<V::Value> {
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Made<V::Value> {
         visitor.visit_newtype_struct(self)
     }
 
@@ -220,7 +271,12 @@ impl<'de> Deserializer<'de> for &mut Maker {
         visitor.visit_seq(SampleParts::of(self, left))
     }
 
-    fn deserialize_tuple_struct<V: Visitor<'de>>(self, _: &'static str, left: usize, visitor: V) -> Made<V::Value> {
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        left: usize,
+        visitor: V,
+    ) -> Made<V::Value> {
         visitor.visit_seq(SampleParts::of(self, left))
     }
 
@@ -229,17 +285,30 @@ impl<'de> Deserializer<'de> for &mut Maker {
         visitor.visit_map(SampleParts::of(self, left))
     }
 
-    fn deserialize_struct<V: Visitor<'de>>(self, _: &'static str, fields: &'static [&'static str], visitor: V) -> Made<V::Value> {
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Made<V::Value> {
         visitor.visit_seq(SampleParts::of(self, fields.len()))
     }
 
-    fn deserialize_enum<V: Visitor<'de>>(self, name: &'static str, variants: &'static [&'static str], visitor: V) -> Made<V::Value> {
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        variants: &'static [&'static str],
+        visitor: V,
+    ) -> Made<V::Value> {
         if variants.is_empty() {
             self.impossible = true;
             return Err(Self::Error::custom("there is no such value"));
         }
         let variant = self.variant(name, variants);
-        visitor.visit_enum(Chosen { maker: self, variant })
+        visitor.visit_enum(Chosen {
+            maker: self,
+            variant,
+        })
     }
 
     forward_to_deserialize_any! { identifier ignored_any }
@@ -272,7 +341,9 @@ impl<'de> SeqAccess<'de> for SampleParts<'_> {
     type Error = serde::de::value::Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Made<Option<T::Value>> {
-        let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
+        let Some(left) = self.left.checked_sub(1) else {
+            return Ok(None);
+        };
         self.left = left;
         seed.deserialize(&mut *self.maker).map(Some)
     }
@@ -322,7 +393,11 @@ impl<'de> VariantAccess<'de> for &mut Maker {
         visitor.visit_seq(SampleParts::of(self, left))
     }
 
-    fn struct_variant<V: Visitor<'de>>(self, fields: &'static [&'static str], visitor: V) -> Made<V::Value> {
+    fn struct_variant<V: Visitor<'de>>(
+        self,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Made<V::Value> {
         visitor.visit_seq(SampleParts::of(self, fields.len()))
     }
 }
@@ -343,7 +418,16 @@ fn a_field_that_is_left_out_when_it_is_empty_is_found() {
 fn every_variant_occurs_with_its_parts_empty_and_full() {
     let made = samples::<Result<Option<std::net::IpAddr>, Vec<u16>>>("sample");
     let shown: Vec<String> = made.iter().map(|value| format!("{value:?}")).collect();
-    for part in ["Ok(None)", "Ok(Some(1.1.1.1))", "Ok(Some(101:", "Err([])", "Err([1])"] {
-        assert!(shown.iter().any(|value| value.starts_with(part)), "{part} is missing: {shown:?}");
+    for part in [
+        "Ok(None)",
+        "Ok(Some(1.1.1.1))",
+        "Ok(Some(101:",
+        "Err([])",
+        "Err([1])",
+    ] {
+        assert!(
+            shown.iter().any(|value| value.starts_with(part)),
+            "{part} is missing: {shown:?}"
+        );
     }
 }

@@ -24,17 +24,28 @@ type PreVote = (NodeId, u64, bool);
 type PreVotes = FuturesUnordered<BoxFuture<'static, PreVote>>;
 
 /// Runs until Raft stops. `peers` are the connections for votes and for entries.
-pub(in crate::raft) async fn campaign_when_due<R: Runtime, P: PeerCalls>(inner: Weak<RaftInner<R>>, peers: (P, P)) -> Option<()> {
+pub(in crate::raft) async fn campaign_when_due<R: Runtime, P: PeerCalls>(
+    inner: Weak<RaftInner<R>>,
+    peers: (P, P),
+) -> Option<()> {
     let (mut leadership, mut answers) = (inner.upgrade()?.leadership.clone(), PreVotes::new());
     loop {
         let role = leadership.borrow_and_update().role;
         if role == RaftRole::Leader {
             answers.clear();
             leadership.wait_for(|now| !now.is_us()).await.ok()?;
-            inner.upgrade()?.election.lock().await.restart(R::boot_time());
+            inner
+                .upgrade()?
+                .election
+                .lock()
+                .await
+                .restart(R::boot_time());
             continue;
         }
-        let wait = Raft(inner.upgrade().filter(|_| role != RaftRole::Stopped)?).ask_if_due(&peers, &mut answers).await.ok()?;
+        let wait = Raft(inner.upgrade().filter(|_| role != RaftRole::Stopped)?)
+            .ask_if_due(&peers, &mut answers)
+            .await
+            .ok()?;
         tokio::select! {
             biased;
             changed = leadership.changed() => changed.ok()?,
@@ -46,7 +57,11 @@ pub(in crate::raft) async fn campaign_when_due<R: Runtime, P: PeerCalls>(inner: 
 
 impl<R: Runtime> Raft<R> {
     /// Requests pre-votes if the timeout has expired. Returns how long to sleep.
-    async fn ask_if_due<P: PeerCalls>(&self, (peers, bulk): &(P, P), answers: &mut PreVotes) -> Result<Duration, Fatal<Types<R>>> {
+    async fn ask_if_due<P: PeerCalls>(
+        &self,
+        (peers, bulk): &(P, P),
+        answers: &mut PreVotes,
+    ) -> Result<Duration, Fatal<Types<R>>> {
         let left = self.0.election.lock().await.time_left(R::boot_time());
         if !left.is_zero() {
             // Hearing from a leader may shorten a timeout that had backed off.
@@ -54,22 +69,51 @@ impl<R: Runtime> Raft<R> {
         }
         let own = self.candidacy().await?;
         let is_allowed = own.may_campaign && !own.leads && !self.0.fence.stands();
-        let Some(round) = self.0.election.lock().await.time_out(R::boot_time(), is_allowed, R::random()) else {
+        let Some(round) =
+            self.0
+                .election
+                .lock()
+                .await
+                .time_out(R::boot_time(), is_allowed, R::random())
+        else {
             return Ok(Duration::ZERO);
         };
-        let ask = VoteRequest::<Types<R>>::new(Vote::<R>::new(own.vote.leader_id.term + 1, self.0.id), own.last_log_id);
-        for (id, addr) in own.addresses.iter().copied().filter(|(id, _)| *id != self.0.id && own.voters.everyone().contains(id)) {
+        let ask = VoteRequest::<Types<R>>::new(
+            Vote::<R>::new(own.vote.leader_id.term + 1, self.0.id),
+            own.last_log_id,
+        );
+        for (id, addr) in own
+            .addresses
+            .iter()
+            .copied()
+            .filter(|(id, _)| *id != self.0.id && own.voters.everyone().contains(id))
+        {
             // On a long link the first append would otherwise wait three round trips for this connection.
             bulk.connect(id, addr);
             let (peers, ask) = (peers.clone(), ask.clone());
             let answer = async move {
-                let reply = peers.call(id, addr, method::PRE_VOTE, wire::request(id, &ask), PRE_VOTE_TIMEOUT).await.ok();
+                let reply = peers
+                    .call(
+                        id,
+                        addr,
+                        method::PRE_VOTE,
+                        wire::request(id, &ask),
+                        PRE_VOTE_TIMEOUT,
+                    )
+                    .await
+                    .ok();
                 let reply = reply.and_then(|body| wire::open_reply("pre-vote reply", &body).ok());
-                (id, round, reply.is_some_and(|reply| counts_as_granted::<R>(&ask, &reply)))
+                (
+                    id,
+                    round,
+                    reply.is_some_and(|reply| counts_as_granted::<R>(&ask, &reply)),
+                )
             };
             answers.push(answer.boxed());
         }
-        self.campaign_if_granted(&own).await.map(|()| Duration::ZERO)
+        self.campaign_if_granted(&own)
+            .await
+            .map(|()| Duration::ZERO)
     }
 
     async fn count(&self, (voter, round, is_granted): PreVote) -> Result<(), Fatal<Types<R>>> {
@@ -82,12 +126,17 @@ impl<R: Runtime> Raft<R> {
     async fn campaign_if_granted(&self, own: &Candidacy<R>) -> Result<(), Fatal<Types<R>>> {
         let mut timer = self.0.election.lock().await;
         // Hearing from a leader ends the round, so campaigning here breaks no promise.
-        if !timer.granted().is_some_and(|granted| own.voters.has_majority(|id| id == self.0.id || granted.contains(&id))) {
+        if !timer.granted().is_some_and(|granted| {
+            own.voters
+                .has_majority(|id| id == self.0.id || granted.contains(&id))
+        }) {
             return Ok(());
         }
         timer.forget_leader();
         let began = R::boot_time();
-        self.0.contacts.campaigns(own.vote.leader_id.term + 1, began);
+        self.0
+            .contacts
+            .campaigns(own.vote.leader_id.term + 1, began);
         self.0.core.trigger().elect(false).await?;
         // openraft answers only after it has synced its own vote.
         self.inspect_core(|_| ()).await?;
@@ -98,6 +147,11 @@ impl<R: Runtime> Raft<R> {
 
 /// A voter that refuses only because it knows a later term counts as a grant. The real election then teaches the
 /// candidate that term. Without this, servers with the best logs but low terms could never win.
-fn counts_as_granted<R: Runtime>(ask: &VoteRequest<Types<R>>, reply: &VoteResponse<Types<R>>) -> bool {
-    reply.vote_granted || reply.vote.leader_id.term >= ask.vote.leader_id.term && reply.last_log_id <= ask.last_log_id
+fn counts_as_granted<R: Runtime>(
+    ask: &VoteRequest<Types<R>>,
+    reply: &VoteResponse<Types<R>>,
+) -> bool {
+    reply.vote_granted
+        || reply.vote.leader_id.term >= ask.vote.leader_id.term
+            && reply.last_log_id <= ask.last_log_id
 }

@@ -49,7 +49,9 @@ impl<R: Runtime> Raft<R> {
         }
         let mut timer = self.0.election.lock().await;
         let now = R::boot_time();
-        self.0.leader_seen.store(now.as_nanos().max(1), Ordering::Relaxed);
+        self.0
+            .leader_seen
+            .store(now.as_nanos().max(1), Ordering::Relaxed);
         Some(timer.heard(now, vote))
     }
 
@@ -59,7 +61,11 @@ impl<R: Runtime> Raft<R> {
         &self,
         append: AppendEntriesRequest<Types<R>>,
     ) -> Result<AppendEntriesResponse<Types<R>>, RaftError<Types<R>>> {
-        let (vote, last, is_heartbeat) = (append.vote, wire::last_of::<R>(&append), append.entries.is_empty());
+        let (vote, last, is_heartbeat) = (
+            append.vote,
+            wire::last_of::<R>(&append),
+            append.entries.is_empty(),
+        );
         let committed = append.leader_commit.map(|id| id.index());
         let epoch = self.promise(&vote).await;
         let mut reply = pin!(self.0.core.append_entries(append));
@@ -67,33 +73,52 @@ impl<R: Runtime> Raft<R> {
             None => reply.await,
             Some(epoch) => match timeout::<R, _>(MAX_HEARTBEAT_DELAY, &mut reply).await {
                 Ok(reply) => reply,
-                Err(_) if self.has_confirmed(epoch, &vote, last).await => return Ok(AppendEntriesResponse::Success),
+                Err(_) if self.has_confirmed(epoch, &vote, last).await => {
+                    return Ok(AppendEntriesResponse::Success);
+                }
                 Err(_) => reply.await,
             },
         }?;
         if let (AppendEntriesResponse::Success, Some(epoch)) = (&reply, epoch) {
             let held = self.0.election.lock().await.confirm(epoch, last);
-            self.0.freshness.note(R::boot_time(), held.map_or(0, |id| id.index()), committed);
+            self.0
+                .freshness
+                .note(R::boot_time(), held.map_or(0, |id| id.index()), committed);
         }
         Ok(reply)
     }
 
     async fn has_confirmed(&self, epoch: u64, vote: &Vote<R>, last: Option<LogId<R>>) -> bool {
         // The target of a leadership transfer campaigns inside openraft, without the lock.
-        self.0.election.lock().await.has_confirmed(epoch, last) && self.0.core.server_metrics().borrow_watched().vote == *vote
+        self.0.election.lock().await.has_confirmed(epoch, last)
+            && self.0.core.server_metrics().borrow_watched().vote == *vote
     }
 
     /// Handles a vote request.
-    pub(super) async fn cast_vote(&self, ask: VoteRequest<Types<R>>) -> Result<VoteResponse<Types<R>>, RaftError<Types<R>>> {
+    pub(super) async fn cast_vote(
+        &self,
+        ask: VoteRequest<Types<R>>,
+    ) -> Result<VoteResponse<Types<R>>, RaftError<Types<R>>> {
         let mut timer = self.0.election.lock().await;
         if !ask.leadership_transfer && (timer.has_promised(R::boot_time()) || self.hears_quorum()) {
             let vote = self.0.core.server_metrics().borrow_watched().vote;
-            return Ok(VoteResponse::new(vote, self.0.core.data_metrics().borrow_watched().last_log, false));
+            return Ok(VoteResponse::new(
+                vote,
+                self.0.core.data_metrics().borrow_watched().last_log,
+                false,
+            ));
         }
         timer.forget_leader();
         let began = R::boot_time();
         // The flag only disables openraft's own lease check, which is far longer than the promise checked above.
-        let reply = self.0.core.vote(VoteRequest { leadership_transfer: true, ..ask }).await?;
+        let reply = self
+            .0
+            .core
+            .vote(VoteRequest {
+                leadership_transfer: true,
+                ..ask
+            })
+            .await?;
         if reply.vote_granted {
             timer.voted(began, R::boot_time(), R::random());
         }
@@ -101,11 +126,21 @@ impl<R: Runtime> Raft<R> {
     }
 
     /// Handles a pre-vote request.
-    pub(super) async fn cast_pre_vote(&self, ask: VoteRequest<Types<R>>) -> Result<VoteResponse<Types<R>>, Fatal<Types<R>>> {
+    pub(super) async fn cast_pre_vote(
+        &self,
+        ask: VoteRequest<Types<R>>,
+    ) -> Result<VoteResponse<Types<R>>, Fatal<Types<R>>> {
         let own = self.candidacy().await?;
         let is_eligible = !own.leads && ask.last_log_id >= own.last_log_id && ask.vote >= own.vote;
-        let outranks_asker = ask.last_log_id == own.last_log_id && self.0.id < ask.vote.leader_id.voted_for;
-        let is_granted = is_eligible && self.0.election.lock().await.grants_pre_vote(R::boot_time(), outranks_asker);
+        let outranks_asker =
+            ask.last_log_id == own.last_log_id && self.0.id < ask.vote.leader_id.voted_for;
+        let is_granted = is_eligible
+            && self
+                .0
+                .election
+                .lock()
+                .await
+                .grants_pre_vote(R::boot_time(), outranks_asker);
         Ok(VoteResponse::new(own.vote, own.last_log_id, is_granted))
     }
 
@@ -113,15 +148,25 @@ impl<R: Runtime> Raft<R> {
     async fn candidacy(&self) -> Result<Candidacy<R>, Fatal<Types<R>>> {
         let id = self.0.id;
         self.inspect_core(move |state| {
-            let (effective, committed) = (state.membership_state.effective(), state.membership_state.committed());
+            let (effective, committed) = (
+                state.membership_state.effective(),
+                state.membership_state.committed(),
+            );
             Candidacy {
                 vote: *state.vote_ref(),
                 last_log_id: state.log_ids.last().copied(),
                 leads: state.server_state == ServerState::Leader,
                 // A server whose removal is uncommitted may be the only one that can commit it.
-                may_campaign: effective.voter_ids().chain(committed.voter_ids()).any(|voter| voter == id),
+                may_campaign: effective
+                    .voter_ids()
+                    .chain(committed.voter_ids())
+                    .any(|voter| voter == id),
                 voters: VoterSets::new(effective.membership().get_joint_config().clone()),
-                addresses: effective.membership().nodes().map(|(id, server)| (*id, server.addr)).collect(),
+                addresses: effective
+                    .membership()
+                    .nodes()
+                    .map(|(id, server)| (*id, server.addr))
+                    .collect(),
             }
         })
         .await

@@ -98,7 +98,8 @@ impl<R: Runtime> ElectionTimer<R> {
             self.forget_leader();
             self.leader = Some(*vote);
         }
-        (self.promised_until, self.voting_until) = (now + config::lease(&self.tuning), Instant::ZERO);
+        (self.promised_until, self.voting_until) =
+            (now + config::lease(&self.tuning), Instant::ZERO);
         (self.elections, self.has_yielded) = (0, false);
         self.restart(now);
         self.epoch
@@ -145,7 +146,10 @@ impl<R: Runtime> ElectionTimer<R> {
     /// requests cross, the lower-ranked server yields. Both rules expire soon, because the other server may be unable
     /// to win.
     pub(super) fn grants_pre_vote(&mut self, now: Instant, outranks_asker: bool) -> bool {
-        let have_crossed = self.round.as_ref().is_some_and(|round| now.since(round.since) < self.tuning.max_round_trip() * 2);
+        let have_crossed = self
+            .round
+            .as_ref()
+            .is_some_and(|round| now.since(round.since) < self.tuning.max_round_trip() * 2);
         if self.has_promised(now) || now < self.voting_until || have_crossed && outranks_asker {
             return false;
         }
@@ -170,14 +174,24 @@ impl<R: Runtime> ElectionTimer<R> {
         if !may_ask || now < self.abstains_until {
             self.round = None;
         } else if self.round.is_none() {
-            (self.round, self.rounds) = (Some(PreVoteRound { since: now, granted: BTreeSet::new() }), self.rounds + 1);
+            (self.round, self.rounds) = (
+                Some(PreVoteRound {
+                    since: now,
+                    granted: BTreeSet::new(),
+                }),
+                self.rounds + 1,
+            );
         }
         self.round.as_ref().map(|_| self.rounds)
     }
 
     /// Records a voter's newest response. Returns whether it is a grant in the current round.
     pub(super) fn count(&mut self, round: u64, voter: NodeId, is_granted: bool) -> bool {
-        let Some(PreVoteRound { granted, .. }) = self.round.as_mut().filter(|_| round == self.rounds) else { return false };
+        let Some(PreVoteRound { granted, .. }) =
+            self.round.as_mut().filter(|_| round == self.rounds)
+        else {
+            return false;
+        };
         granted.remove(&voter);
         is_granted && granted.insert(voter)
     }
@@ -200,7 +214,12 @@ mod tests {
 
     /// With the default timing and the shortest spread, 250 ms.
     fn timer() -> ElectionTimer<Tokio> {
-        let tuning = RaftTuning { multiplier: 5, snapshot_threshold: 1, snapshot_interval: Duration::ZERO, trailing_logs: 0 };
+        let tuning = RaftTuning {
+            multiplier: 5,
+            snapshot_threshold: 1,
+            snapshot_interval: Duration::ZERO,
+            trailing_logs: 0,
+        };
         ElectionTimer::new(tuning, at(0), 0)
     }
 
@@ -214,10 +233,21 @@ mod tests {
         let round = timer.time_out(at(1_000), true, 0).unwrap();
         timer.heard(at(1_100), &leader(1));
         assert!(!timer.count(round, NodeId::from(2), true) && timer.granted().is_none());
-        assert!(timer.has_promised(at(1_500)) && !timer.grants_pre_vote(at(1_500), false) && !timer.has_promised(at(1_501)));
+        assert!(
+            timer.has_promised(at(1_500))
+                && !timer.grants_pre_vote(at(1_500), false)
+                && !timer.has_promised(at(1_501))
+        );
         assert_eq!(timer.time_out(at(1_749), true, 0), None);
-        assert!(timer.time_out(at(1_750), true, 0).is_some_and(|later| later != round));
-        assert!(!timer.count(round, NodeId::from(2), true), "an answer from before the leader was heard");
+        assert!(
+            timer
+                .time_out(at(1_750), true, 0)
+                .is_some_and(|later| later != round)
+        );
+        assert!(
+            !timer.count(round, NodeId::from(2), true),
+            "an answer from before the leader was heard"
+        );
     }
 
     #[test]
@@ -227,7 +257,10 @@ mod tests {
             timer.voted(at(0), at(fsync), 0);
             timer.time_left(at(fsync)).as_millis() - 250
         };
-        assert_eq!([0, 500, 0, 0, 0, 0, 30_000].map(&mut wait), [400, 1_800, 1_600, 3_200, 6_400, 12_800, 14_800]);
+        assert_eq!(
+            [0, 500, 0, 0, 0, 0, 30_000].map(&mut wait),
+            [400, 1_800, 1_600, 3_200, 6_400, 12_800, 14_800]
+        );
         assert!(!timer.grants_pre_vote(at(44_000), false));
         timer.heard(at(31_000), &leader(1));
         assert_eq!(timer.time_left(at(31_000)), Duration::from_millis(650));
@@ -236,17 +269,28 @@ mod tests {
     #[test]
     fn of_two_whose_pre_votes_cross_one_goes_on_and_neither_blocks_the_other_for_long() {
         let (mut first, mut second) = (timer(), timer());
-        assert!(first.time_out(at(700), true, 0).is_some() && second.time_out(at(710), true, 0).is_some());
+        assert!(
+            first.time_out(at(700), true, 0).is_some()
+                && second.time_out(at(710), true, 0).is_some()
+        );
         assert!(!first.grants_pre_vote(at(960), true) && second.grants_pre_vote(at(950), false));
         assert!(first.granted().is_some() && second.granted().is_none());
         assert!(second.time_out(at(1_600), true, 0).is_some());
-        assert!(second.grants_pre_vote(at(1_650), false) && second.granted().is_some(), "it yields once");
-        assert!(first.grants_pre_vote(at(1_850), true) && first.granted().is_some(), "a slow dial must not make both yield");
+        assert!(
+            second.grants_pre_vote(at(1_650), false) && second.granted().is_some(),
+            "it yields once"
+        );
+        assert!(
+            first.grants_pre_vote(at(1_850), true) && first.granted().is_some(),
+            "a slow dial must not make both yield"
+        );
     }
 
     #[test]
     fn what_was_confirmed_counts_only_while_no_vote_and_no_other_leader_came_between() {
-        let (mut timer, entry) = (timer(), |index| Some(LogId::<Tokio>::new_term_index(1, index)));
+        let (mut timer, entry) = (timer(), |index| {
+            Some(LogId::<Tokio>::new_term_index(1, index))
+        });
         let epoch = timer.heard(at(1), &leader(1));
         assert!(!timer.has_confirmed(epoch, None));
         timer.confirm(epoch, entry(5));

@@ -48,13 +48,23 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
     pub(super) fn append(
         &self,
         mut append: AppendEntriesRequest<Types<R>>,
-    ) -> impl Future<Output = Result<AppendEntriesResponse<Types<R>>, RPCError<Types<R>>>> + Send + use<R, P> {
-        self.shared.recent_proof.announce(append.leader_commit.map(|id| id.index()));
+    ) -> impl Future<Output = Result<AppendEntriesResponse<Types<R>>, RPCError<Types<R>>>>
+    + Send
+    + use<R, P> {
+        self.shared
+            .recent_proof
+            .announce(append.leader_commit.map(|id| id.index()));
         let (peer, asked) = (self.clone(), wire::last_of::<R>(&append));
         async move {
-            let guess = peer.matching().guess(&append, peer.shared_entry(append.vote.leader_id.term));
+            let guess = peer
+                .matching()
+                .guess(&append, peer.shared_entry(append.vote.leader_id.term));
             if guess.is_some() {
-                let query = AppendEntriesRequest { prev_log_id: guess, entries: Vec::new(), ..append };
+                let query = AppendEntriesRequest {
+                    prev_log_id: guess,
+                    entries: Vec::new(),
+                    ..append
+                };
                 Box::pin(peer.exchange(query, AppendStep::Send, false)).await?;
                 peer.matching().guessed();
             }
@@ -63,7 +73,9 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
                 return Ok(AppendEntriesResponse::PartialSuccess(append.prev_log_id));
             }
             Ok(match peer.exchange(append, step, true).await? {
-                (AppendEntriesResponse::Success, last) if last < asked => AppendEntriesResponse::PartialSuccess(last),
+                (AppendEntriesResponse::Success, last) if last < asked => {
+                    AppendEntriesResponse::PartialSuccess(last)
+                }
                 (reply, _) => reply,
             })
         }
@@ -83,7 +95,9 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         }
         let (prev, last) = (append.prev_log_id, wire::last_of::<R>(&append));
         drop(append);
-        let reply = self.send_batch(method::APPEND, body, Duration::ZERO).await?;
+        let reply = self
+            .send_batch(method::APPEND, body, Duration::ZERO)
+            .await?;
         match reply {
             AppendEntriesResponse::Success => self.matching().accepted(last, is_reported),
             AppendEntriesResponse::Conflict => self.matching().lacks(prev),
@@ -93,7 +107,11 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
     }
 
     fn shared_entry(&self, term: u64) -> Option<LogId<R>> {
-        let shared = self.shared.shared_entries.lock().expect("no panic while held");
+        let shared = self
+            .shared
+            .shared_entries
+            .lock()
+            .expect("no panic while held");
         shared.get(&(term, self.id)).copied()
     }
 
@@ -115,7 +133,8 @@ enum AfterReply {
     Stop,
 }
 
-type AppendsInFlight<R> = futures_util::future::BoxFuture<'static, (AppendContent, Appended<R>, AfterReply)>;
+type AppendsInFlight<R> =
+    futures_util::future::BoxFuture<'static, (AppendContent, Appended<R>, AfterReply)>;
 
 struct AppendStream<'s, R: Runtime, P, S> {
     peer: &'s Peer<R, P>,
@@ -134,16 +153,29 @@ struct AppendStream<'s, R: Runtime, P, S> {
 
 /// Sends the requests from `input` and yields the replies in order. A success that a later reply will also confirm is
 /// skipped. The stream ends after the first failure or partially sent request.
-pub(super) fn stream<'s, R, P, S>(peer: &'s Peer<R, P>, input: S) -> impl Stream<Item = Appended<R>> + Send + 's
+pub(super) fn stream<'s, R, P, S>(
+    peer: &'s Peer<R, P>,
+    input: S,
+) -> impl Stream<Item = Appended<R>> + Send + 's
 where
     R: Runtime,
     P: PeerCalls,
     S: Stream<Item = AppendEntriesRequest<Types<R>>> + Send + Unpin + 'static,
 {
     let (under_way, ends) = (FuturesOrdered::new(), VecDeque::new());
-    let sending =
-        AppendStream { peer, input: Some(input), under_way, ends, carrying: false, lingering: None, soon: Instant::default(), followed: 0 };
-    unfold(sending, |mut sending| async move { sending.next().await.map(|reply| (reply, sending)) })
+    let sending = AppendStream {
+        peer,
+        input: Some(input),
+        under_way,
+        ends,
+        carrying: false,
+        lingering: None,
+        soon: Instant::default(),
+        followed: 0,
+    };
+    unfold(sending, |mut sending| async move {
+        sending.next().await.map(|reply| (reply, sending))
+    })
 }
 
 impl<R, P, S> AppendStream<'_, R, P, S>
@@ -182,11 +214,17 @@ where
         // The later request supersedes the earlier one.
         let was_lingering = self.lingering.take().is_some();
         if !request.entries.is_empty() {
-            self.followed = if was_lingering || R::now() < self.soon { self.followed.saturating_add(1) } else { 0 };
+            self.followed = if was_lingering || R::now() < self.soon {
+                self.followed.saturating_add(1)
+            } else {
+                0
+            };
         } else if !was_lingering {
             self.soon = R::now() + COMMIT_LINGER;
             // The reply to an earlier request would be mistaken for the reply to this one, which may never be sent.
-            if self.under_way.is_empty() && (self.followed >= BUSY_AFTER || takes_rare_turn("lingering-commit", 4)) {
+            if self.under_way.is_empty()
+                && (self.followed >= BUSY_AFTER || takes_rare_turn("lingering-commit", 4))
+            {
                 self.lingering = Some(request);
                 return;
             }
@@ -195,16 +233,25 @@ where
     }
 
     fn send(&mut self, request: AppendEntriesRequest<Types<R>>) {
-        let load = if request.entries.is_empty() { AppendContent::CommitOnly } else { AppendContent::Entries };
+        let load = if request.entries.is_empty() {
+            AppendContent::CommitOnly
+        } else {
+            AppendContent::Entries
+        };
         self.carrying = load == AppendContent::Entries;
         let (prev, last) = (request.prev_log_id, wire::last_of::<R>(&request));
         let reply = self.peer.append(request);
         let settled = reply.map(move |reply| match reply {
             Err(error) => (load, Err(error), AfterReply::Stop),
             Ok(reply) => {
-                let whole = !matches!(&reply, AppendEntriesResponse::PartialSuccess(part) if *part != last);
+                let whole =
+                    !matches!(&reply, AppendEntriesResponse::PartialSuccess(part) if *part != last);
                 let result = reply.into_stream_result(prev, last);
-                let next = if whole && result.is_ok() { AfterReply::GoOn } else { AfterReply::Stop };
+                let next = if whole && result.is_ok() {
+                    AfterReply::GoOn
+                } else {
+                    AfterReply::Stop
+                };
                 (load, Ok(result), next)
             }
         });
@@ -217,7 +264,12 @@ where
         matches!(reply, Ok(Ok(matching)) if self.ends.iter().any(|end| end <= matching))
     }
 
-    fn replied(&mut self, load: AppendContent, reply: Appended<R>, next: AfterReply) -> Appended<R> {
+    fn replied(
+        &mut self,
+        load: AppendContent,
+        reply: Appended<R>,
+        next: AfterReply,
+    ) -> Appended<R> {
         self.ends.pop_front();
         if load == AppendContent::Entries {
             (self.carrying, self.soon) = (false, R::now() + COMMIT_LINGER);

@@ -33,9 +33,11 @@ impl BatchSize {
         let next = match took {
             None => self.bytes() / 2,
             Some(_) if bytes < self.bytes() / 2 => return,
-            Some(took) => ((bytes as u128 * TARGET.as_micros() / took.as_micros().max(1)) as usize).min(bytes * 4),
+            Some(took) => ((bytes as u128 * TARGET.as_micros() / took.as_micros().max(1)) as usize)
+                .min(bytes * 4),
         };
-        self.0.store(next.clamp(MIN_BYTES, APPEND_BYTES), Ordering::Relaxed);
+        self.0
+            .store(next.clamp(MIN_BYTES, APPEND_BYTES), Ordering::Relaxed);
     }
 }
 
@@ -53,12 +55,23 @@ mod tests {
     fn batches_follow_the_link_within_their_bounds() {
         let size = BatchSize::default();
         let settle = |bandwidth: usize| {
-            (0..4).for_each(|_| size.observe(size.bytes(), Some(Duration::from_secs_f64(size.bytes() as f64 / bandwidth as f64))));
+            (0..4).for_each(|_| {
+                size.observe(
+                    size.bytes(),
+                    Some(Duration::from_secs_f64(
+                        size.bytes() as f64 / bandwidth as f64,
+                    )),
+                )
+            });
             size.bytes()
         };
         assert_eq!(settle(100_000_000), APPEND_BYTES);
         size.observe(100, Some(Duration::from_secs(5)));
-        assert_eq!(size.bytes(), APPEND_BYTES, "a slow small append is the disk's doing");
+        assert_eq!(
+            size.bytes(),
+            APPEND_BYTES,
+            "a slow small append is the disk's doing"
+        );
         assert_eq!((settle(20_000), settle(131_072)), (MIN_BYTES, 262_144));
         size.observe(1, None);
         assert_eq!(size.bytes(), 131_072);

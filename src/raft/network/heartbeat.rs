@@ -23,8 +23,13 @@ const CONGESTING_BYTES: usize = 32 << 10;
 impl<R: Runtime, P: PeerCalls> Peer<R, P> {
     /// Sends a heartbeat, and duplicates until it is answered.
     pub(super) async fn heartbeat(&self, request: AppendEntriesRequest<Types<R>>) -> Appended<R> {
-        self.shared.recent_proof.announce(request.leader_commit.map(|id| id.index()));
-        let (term, body) = (request.vote.leader_id.term, wire::request(self.id, &request));
+        self.shared
+            .recent_proof
+            .announce(request.leader_commit.map(|id| id.index()));
+        let (term, body) = (
+            request.vote.leader_id.term,
+            wire::request(self.id, &request),
+        );
         let send = |way: &P, body: Bytes| {
             let (id, contacts, sent) = (self.id, self.shared.contacts.clone(), R::boot_time());
             let reply = self.call(way, method::APPEND, body, HEARTBEAT_TIMEOUT);
@@ -48,7 +53,11 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
             // Batches to any follower count, because they may share this server's uplink.
             if self.shared.contacts.bytes_in_transit() >= CONGESTING_BYTES {
                 // It waits behind chunks, so its commit index would make a lagging follower seem up to date.
-                let bare = AppendEntriesRequest::<Types<R>> { leader_commit: None, entries: Vec::new(), ..request };
+                let bare = AppendEntriesRequest::<Types<R>> {
+                    leader_commit: None,
+                    entries: Vec::new(),
+                    ..request
+                };
                 duplicate(&self.shared.bulk, wire::request(self.id, &bare));
             }
             if let Ok(reply) = timeout::<R, _>(self.shared.heartbeat_interval, &mut first).await {

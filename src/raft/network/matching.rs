@@ -19,7 +19,11 @@ pub(super) struct Matching<R: Runtime> {
 
 impl<R: Runtime> Default for Matching<R> {
     fn default() -> Matching<R> {
-        Matching { held: None, reported: None, has_guessed: false }
+        Matching {
+            held: None,
+            reported: None,
+            has_guessed: false,
+        }
     }
 }
 
@@ -36,16 +40,27 @@ pub(super) enum AppendStep {
 
 /// The last entry common to a candidate and a voter, if both logs end in the same term. One leader then wrote both
 /// tails, so the shorter log is a prefix of the longer.
-pub(super) fn shared_entry<R: Runtime>(ask: &VoteRequest<Types<R>>, reply: &VoteResponse<Types<R>>) -> Option<LogId<R>> {
+pub(super) fn shared_entry<R: Runtime>(
+    ask: &VoteRequest<Types<R>>,
+    reply: &VoteResponse<Types<R>>,
+) -> Option<LogId<R>> {
     let (ours, theirs) = (ask.last_log_id?, reply.last_log_id?);
     (ours.leader_id == theirs.leader_id).then(|| ours.min(theirs))
 }
 
 impl<R: Runtime> Matching<R> {
     /// The entry to probe before `append`: the common one from the election, or else the last committed one.
-    pub(super) fn guess(&self, append: &AppendEntriesRequest<Types<R>>, shared: Option<LogId<R>>) -> Option<LogId<R>> {
-        let is_worth_it = !self.has_guessed && !append.entries.is_empty() && append.prev_log_id > self.held;
-        [shared, append.leader_commit].into_iter().find(|entry| is_worth_it && *entry > append.prev_log_id).flatten()
+    pub(super) fn guess(
+        &self,
+        append: &AppendEntriesRequest<Types<R>>,
+        shared: Option<LogId<R>>,
+    ) -> Option<LogId<R>> {
+        let is_worth_it =
+            !self.has_guessed && !append.entries.is_empty() && append.prev_log_id > self.held;
+        [shared, append.leader_commit]
+            .into_iter()
+            .find(|entry| is_worth_it && *entry > append.prev_log_id)
+            .flatten()
     }
 
     /// Records that the follower has answered the probe.
@@ -63,8 +78,15 @@ impl<R: Runtime> Matching<R> {
             self.reported = append.prev_log_id;
             return AppendStep::Confirm;
         }
-        let known = append.entries.partition_point(|entry| Some(entry.log_id) <= self.held);
-        append.prev_log_id = append.entries.drain(..known).next_back().map(|entry| entry.log_id).or(append.prev_log_id);
+        let known = append
+            .entries
+            .partition_point(|entry| Some(entry.log_id) <= self.held);
+        append.prev_log_id = append
+            .entries
+            .drain(..known)
+            .next_back()
+            .map(|entry| entry.log_id)
+            .or(append.prev_log_id);
         AppendStep::Send
     }
 

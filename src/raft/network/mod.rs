@@ -29,7 +29,8 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{RPCOption, RaftNetworkFactory};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -111,7 +112,10 @@ impl<R: Runtime, P: PeerCalls> RaftNetworkFactory<Types<R>> for PeerNetwork<R, P
     }
 
     async fn new_heartbeat_client(&mut self, target: NodeId, server: &Server) -> Peer<R, P> {
-        Peer { is_for_heartbeats: true, ..self.new_client(target, server).await }
+        Peer {
+            is_for_heartbeats: true,
+            ..self.new_client(target, server).await
+        }
     }
 }
 
@@ -136,7 +140,10 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
     ) -> impl Future<Output = Result<A, RPCError<Types<R>>>> + Send + use<A, R, P> {
         let (way, id, known) = (way.clone(), self.id, self.addr);
         async move {
-            let reply = way.call(id, known, method, body, timeout).await.map_err(rpc_error)?;
+            let reply = way
+                .call(id, known, method, body, timeout)
+                .await
+                .map_err(rpc_error)?;
             wire::open_reply("raft reply", &reply).map_err(|e| Unreachable::new(&e).into())
         }
     }
@@ -149,8 +156,17 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         more_time: Duration,
     ) -> impl Future<Output = Result<A, RPCError<Types<R>>>> + Send + use<A, R, P> {
         let (batch, bytes, sent) = (self.batch.clone(), body.len(), R::now());
-        let reply = self.call(&self.shared.bulk, method, body, batch::timeout_for(bytes) + more_time);
-        let (in_transit, contacts, id) = (self.shared.contacts.send(bytes), self.shared.contacts.clone(), self.id);
+        let reply = self.call(
+            &self.shared.bulk,
+            method,
+            body,
+            batch::timeout_for(bytes) + more_time,
+        );
+        let (in_transit, contacts, id) = (
+            self.shared.contacts.send(bytes),
+            self.shared.contacts.clone(),
+            self.id,
+        );
         async move {
             let reply = reply.await;
             drop(in_transit);
@@ -162,12 +178,23 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         }
     }
 
-    async fn ask<T, A>(&self, method: Method, request: &T, timeout: Duration) -> Result<A, RPCError<Types<R>>>
+    async fn ask<T, A>(
+        &self,
+        method: Method,
+        request: &T,
+        timeout: Duration,
+    ) -> Result<A, RPCError<Types<R>>>
     where
         T: Serialize + Sync,
         A: DeserializeOwned,
     {
-        self.call(&self.shared.urgent, method, wire::request(self.id, request), timeout).await
+        self.call(
+            &self.shared.urgent,
+            method,
+            wire::request(self.id, request),
+            timeout,
+        )
+        .await
     }
 }
 
@@ -202,11 +229,24 @@ impl<R: Runtime, P: PeerCalls> RaftNetworkV2<Types<R>> for Peer<R, P> {
         Box::pin(async move { Ok(replies) })
     }
 
-    async fn vote(&mut self, ask: VoteRequest<Types<R>>, _option: RPCOption) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
-        let (reply, term) = (self.ask(method::VOTE, &ask, config::VOTE_TIMEOUT).await?, ask.vote.leader_id.term);
-        let mut shared = self.shared.shared_entries.lock().expect("no panic while held");
+    async fn vote(
+        &mut self,
+        ask: VoteRequest<Types<R>>,
+        _option: RPCOption,
+    ) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
+        let (reply, term) = (
+            self.ask(method::VOTE, &ask, config::VOTE_TIMEOUT).await?,
+            ask.vote.leader_id.term,
+        );
+        let mut shared = self
+            .shared
+            .shared_entries
+            .lock()
+            .expect("no panic while held");
         shared.retain(|(of, _), _| *of >= term);
-        shared.extend(matching::shared_entry::<R>(&ask, &reply).map(|entry| ((term, self.id), entry)));
+        shared.extend(
+            matching::shared_entry::<R>(&ask, &reply).map(|entry| ((term, self.id), entry)),
+        );
         Ok(reply)
     }
 
@@ -232,6 +272,7 @@ impl<R: Runtime, P: PeerCalls> RaftNetworkV2<Types<R>> for Peer<R, P> {
     ) -> Result<TransferLeaderResponse<Types<R>>, RPCError<Types<R>>> {
         // Revoked here, because openraft also transfers leadership by itself when its leader loses its vote.
         self.shared.recent_proof.revoke();
-        self.ask(method::TRANSFER, &ask, config::HEARTBEAT_TIMEOUT).await
+        self.ask(method::TRANSFER, &ask, config::HEARTBEAT_TIMEOUT)
+            .await
     }
 }

@@ -24,24 +24,40 @@ pub struct RpcPeers<R: Runtime> {
 impl<R: Runtime> RpcPeers<R> {
     /// Uses a sibling of `pool`. Addresses come from `address_book`, or else from the Raft configuration.
     pub fn new(pool: RpcPool<R>, address_book: AddressBook) -> RpcPeers<R> {
-        RpcPeers { pool: pool.sibling(), address_book }
+        RpcPeers {
+            pool: pool.sibling(),
+            address_book,
+        }
     }
 }
 
 impl<R: Runtime> Clone for RpcPeers<R> {
     fn clone(&self) -> RpcPeers<R> {
-        RpcPeers { pool: self.pool.clone(), address_book: self.address_book.clone() }
+        RpcPeers {
+            pool: self.pool.clone(),
+            address_book: self.address_book.clone(),
+        }
     }
 }
 
 impl<R: Runtime> PeerCalls for RpcPeers<R> {
-    async fn call(&self, to: NodeId, known: SocketAddr, method: Method, body: Bytes, timeout: Duration) -> Result<Bytes, PeerError> {
+    async fn call(
+        &self,
+        to: NodeId,
+        known: SocketAddr,
+        method: Method,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Bytes, PeerError> {
         let addr = (self.address_book)(to).unwrap_or(known);
-        self.pool.call(addr, method, body, timeout).await.map_err(|error| match error {
-            CallError::NotSent(_) => PeerError::Unreachable(error.to_string()),
-            CallError::Unknown(_) => PeerError::Silent(error.to_string()),
-            CallError::Refused(text) => PeerError::Refused(text),
-        })
+        self.pool
+            .call(addr, method, body, timeout)
+            .await
+            .map_err(|error| match error {
+                CallError::NotSent(_) => PeerError::Unreachable(error.to_string()),
+                CallError::Unknown(_) => PeerError::Silent(error.to_string()),
+                CallError::Refused(text) => PeerError::Refused(text),
+            })
     }
 
     fn connect(&self, id: NodeId, known: SocketAddr) {

@@ -24,25 +24,50 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         vote: Vote<R>,
         snapshot: SnapshotOf<Types<R>, SnapshotFile>,
     ) -> Result<SnapshotResponse<Types<R>>, StreamingError<Types<R>>> {
-        let SnapshotFile { name, bytes, sum, .. } = snapshot.snapshot;
-        let offer = SnapshotOffer::<R> { last: snapshot.meta.last_log_id, bytes, sum };
+        let SnapshotFile {
+            name, bytes, sum, ..
+        } = snapshot.snapshot;
+        let offer = SnapshotOffer::<R> {
+            last: snapshot.meta.last_log_id,
+            bytes,
+            sum,
+        };
         // A newer snapshot may have replaced it meanwhile. That fails this attempt, not the server.
-        let file = self.shared.disk.open(&name).map_err(|e| unreadable::<R>(&name, &e))?;
+        let file = self
+            .shared
+            .disk
+            .open(&name)
+            .map_err(|e| unreadable::<R>(&name, &e))?;
         let mut offset = 0;
         let mut length = 0;
         loop {
             let part = read_part(&file, offset, length).map_err(|e| unreadable::<R>(&name, &e))?;
-            let install = if offset + length == bytes { INSTALL_TIMEOUT } else { Duration::ZERO };
-            let part = SnapshotPart::<R> { vote, offer: offer.clone(), offset, sum: crc32fast::hash(&part), bytes: part };
-            match self.send_batch(method::SNAPSHOT, wire::request(self.id, &part), install).await? {
+            let install = if offset + length == bytes {
+                INSTALL_TIMEOUT
+            } else {
+                Duration::ZERO
+            };
+            let part = SnapshotPart::<R> {
+                vote,
+                offer: offer.clone(),
+                offset,
+                sum: crc32fast::hash(&part),
+                bytes: part,
+            };
+            match self
+                .send_batch(method::SNAPSHOT, wire::request(self.id, &part), install)
+                .await?
+            {
                 PartReply::<R>::Settled(vote) => return Ok(SnapshotResponse::new(vote)),
                 PartReply::<R>::Wants(wanted) if wanted < bytes => {
                     offset = wanted;
-                    length = bound("snapshot-part", self.batch.bytes() as u64, 2_048).min(bytes - wanted);
+                    length = bound("snapshot-part", self.batch.bytes() as u64, 2_048)
+                        .min(bytes - wanted);
                     reached("snapshot-part", offset > 0);
                 }
                 PartReply::<R>::Wants(wanted) => {
-                    let beyond = format!("{} wants byte {wanted} of a snapshot of {bytes}", self.id);
+                    let beyond =
+                        format!("{} wants byte {wanted} of a snapshot of {bytes}", self.id);
                     return Err(NetworkError::from_string(beyond).into());
                 }
             }

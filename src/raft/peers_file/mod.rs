@@ -44,20 +44,33 @@ pub(super) async fn obey<R: Runtime, L: RaftLogStorage<Types<R>>>(
     snapshots: &SnapshotStore<R>,
     newest: Option<CoveredState<R>>,
 ) -> Result<Option<CoveredState<R>>, OpenError> {
-    let failed = |source| OpenError::Disk { what: format!("recovering with raft/{NAME}"), source };
+    let failed = |source| OpenError::Disk {
+        what: format!("recovering with raft/{NAME}"),
+        source,
+    };
     let disk = snapshots.disk();
-    if !disk.list("").map_err(failed)?.iter().any(|name| name == NAME) {
+    if !disk
+        .list("")
+        .map_err(failed)?
+        .iter()
+        .any(|name| name == NAME)
+    {
         return Ok(newest);
     }
-    let listed = SurvivorList::parse(&disk.read(NAME).map_err(failed)?).map_err(OpenError::PeersFile)?;
+    let listed =
+        SurvivorList::parse(&disk.read(NAME).map_err(failed)?).map_err(OpenError::PeersFile)?;
     let newest = if listed.is_voter(id).map_err(OpenError::PeersFile)? {
         let (meta, state) = replay::<R, L>(log, newest).await.map_err(failed)?;
         let (end, meta) = recovered::<R>(&meta, &listed).map_err(OpenError::PeersFile)?;
-        keep(id, log, snapshots, end, (meta.clone(), state.clone())).await.map_err(failed)?;
+        keep(id, log, snapshots, end, (meta.clone(), state.clone()))
+            .await
+            .map_err(failed)?;
         tracing::warn!(servers = %listed, "recovered with raft/{NAME}: a leader is elected once all its voters run");
         Some((meta, state))
     } else {
-        tracing::info!("raft/{NAME} gives this server no vote: it waits for the state of the new leader");
+        tracing::info!(
+            "raft/{NAME} gives this server no vote: it waits for the state of the new leader"
+        );
         newest
     };
     disk.remove(NAME).map_err(failed)?;
@@ -66,8 +79,19 @@ pub(super) async fn obey<R: Runtime, L: RaftLogStorage<Types<R>>>(
 }
 
 /// The state at the end of the log.
-async fn replay<R: Runtime, L: RaftLogStorage<Types<R>>>(log: &mut L, newest: Option<CoveredState<R>>) -> io::Result<CoveredState<R>> {
-    let nothing = || (SnapshotMeta::<R> { last_log_id: None, last_membership: StoredMembership::<R>::default() }, State::default());
+async fn replay<R: Runtime, L: RaftLogStorage<Types<R>>>(
+    log: &mut L,
+    newest: Option<CoveredState<R>>,
+) -> io::Result<CoveredState<R>> {
+    let nothing = || {
+        (
+            SnapshotMeta::<R> {
+                last_log_id: None,
+                last_membership: StoredMembership::<R>::default(),
+            },
+            State::default(),
+        )
+    };
     let (mut meta, mut state) = newest.unwrap_or_else(nothing);
     let after = |id: Option<LogId<R>>| id.map_or(0, |id| id.index() + 1);
     let end = after(log.get_log_state().await?.last_log_id);
@@ -75,15 +99,23 @@ async fn replay<R: Runtime, L: RaftLogStorage<Types<R>>>(log: &mut L, newest: Op
     while after(meta.last_log_id) < end {
         let next = after(meta.last_log_id);
         let entries = reader.limited_get_log_entries(next, end).await?;
-        if entries.first().is_none_or(|entry| entry.log_id.index() != next) {
-            return Err(io::Error::new(io::ErrorKind::UnexpectedEof, format!("entry {next} is not in the log")));
+        if entries
+            .first()
+            .is_none_or(|entry| entry.log_id.index() != next)
+        {
+            return Err(io::Error::new(
+                io::ErrorKind::UnexpectedEof,
+                format!("entry {next} is not in the log"),
+            ));
         }
         for entry in entries {
             meta.last_log_id = Some(entry.log_id);
             match entry.payload {
                 Payload::<R>::Blank => {}
                 Payload::<R>::Normal(stamped) => _ = state.apply(entry.log_id.index(), &stamped),
-                Payload::<R>::Membership(membership) => meta.last_membership = StoredMembership::<R>::new(meta.last_log_id, membership),
+                Payload::<R>::Membership(membership) => {
+                    meta.last_membership = StoredMembership::<R>::new(meta.last_log_id, membership)
+                }
             }
         }
     }
@@ -91,19 +123,34 @@ async fn replay<R: Runtime, L: RaftLogStorage<Types<R>>>(log: &mut L, newest: Op
 }
 
 /// The last log ID of the recovered snapshot for a log that ends at `meta`, and its metadata.
-fn recovered<R: Runtime>(meta: &SnapshotMeta<R>, listed: &SurvivorList) -> Result<(LogId<R>, SnapshotMeta<R>), String> {
-    let last = meta.last_log_id.ok_or("this server has no data to recover; remove the file, and it joins as a new server")?;
+fn recovered<R: Runtime>(
+    meta: &SnapshotMeta<R>,
+    listed: &SurvivorList,
+) -> Result<(LogId<R>, SnapshotMeta<R>), String> {
+    let last = meta.last_log_id.ok_or(
+        "this server has no data to recover; remove the file, and it joins as a new server",
+    )?;
     let before = meta.last_membership.membership();
     let membership = listed.membership(before)?;
     // Only a recovery has more than two voter sets. One repeated before any election must not jump ahead of the other
     // servers.
-    let is_repeated = before.get_joint_config().len() > 2 && *meta.last_membership.log_id() == Some(last);
+    let is_repeated =
+        before.get_joint_config().len() > 2 && *meta.last_membership.log_id() == Some(last);
     let term = last.committed_leader_id().term;
     let end = match is_repeated {
         true => last,
-        false => LogId::<R>::new_term_index(term + TERMS_SKIPPED, last.index() + (term + 1) * INDEXES_SKIPPED),
+        false => LogId::<R>::new_term_index(
+            term + TERMS_SKIPPED,
+            last.index() + (term + 1) * INDEXES_SKIPPED,
+        ),
     };
-    Ok((end, SnapshotMeta::<R> { last_log_id: Some(end), last_membership: StoredMembership::<R>::new(Some(end), membership) }))
+    Ok((
+        end,
+        SnapshotMeta::<R> {
+            last_log_id: Some(end),
+            last_membership: StoredMembership::<R>::new(Some(end), membership),
+        },
+    ))
 }
 
 /// Persists the recovered state, and restarts the log after it.
@@ -115,8 +162,17 @@ async fn keep<R: Runtime, L: RaftLogStorage<Types<R>>>(
     (meta, state): CoveredState<R>,
 ) -> io::Result<()> {
     // The vote comes first: a server must hold nothing from a later term than its vote.
-    let voted = log.get_log_reader().await.read_vote().await?.map_or(0, |vote| vote.leader_id.term);
-    log.save_vote(&Vote::<R>::new(end.committed_leader_id().term.max(voted + 1), id)).await?;
+    let voted = log
+        .get_log_reader()
+        .await
+        .read_vote()
+        .await?
+        .map_or(0, |vote| vote.leader_id.term);
+    log.save_vote(&Vote::<R>::new(
+        end.committed_leader_id().term.max(voted + 1),
+        id,
+    ))
+    .await?;
     snapshots.save(meta, state).await?;
     let purged = log.get_log_state().await?.last_purged_log_id;
     if purged != Some(end) {

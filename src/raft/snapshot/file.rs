@@ -39,8 +39,16 @@ pub(in crate::raft) enum SnapshotDamage {
 }
 
 /// Writes the snapshot at the start of `file`, without fsync. Returns its length and checksum.
-pub(super) fn write<R: Runtime>(file: &impl DiskFile, meta: &SnapshotMeta<R>, state: &State) -> io::Result<(u64, u32)> {
-    let mut out = Appender { file, offset: 0, sum: crc32fast::Hasher::new() };
+pub(super) fn write<R: Runtime>(
+    file: &impl DiskFile,
+    meta: &SnapshotMeta<R>,
+    state: &State,
+) -> io::Result<(u64, u32)> {
+    let mut out = Appender {
+        file,
+        offset: 0,
+        sum: crc32fast::Hasher::new(),
+    };
     let header = codec::encode(VERSION, &(&meta.last_log_id, &meta.last_membership));
     let mut front = MAGIC.to_vec();
     front.extend((header.len() as u32).to_le_bytes());
@@ -85,18 +93,32 @@ pub(super) fn parse<R: Runtime>(bytes: &[u8]) -> Result<ParsedSnapshot<R>, Snaps
     if bytes.len() < MIN_FILE_BYTES || !bytes.starts_with(MAGIC) {
         return Err(SnapshotDamage::NotASnapshot);
     }
-    let (content, trailer) = bytes.split_last_chunk::<4>().ok_or(SnapshotDamage::NotASnapshot)?;
+    let (content, trailer) = bytes
+        .split_last_chunk::<4>()
+        .ok_or(SnapshotDamage::NotASnapshot)?;
     let found = u32::from_le_bytes(*trailer);
     let computed = crc32fast::hash(content);
     if found != computed {
         return Err(SnapshotDamage::Checksum { found, computed });
     }
-    let (length, rest) = content[MAGIC.len()..].split_first_chunk::<4>().ok_or(SnapshotDamage::NotASnapshot)?;
+    let (length, rest) = content[MAGIC.len()..]
+        .split_first_chunk::<4>()
+        .ok_or(SnapshotDamage::NotASnapshot)?;
     let length = u32::from_le_bytes(*length) as usize;
-    let (header, state) = rest.split_at_checked(length).ok_or(SnapshotDamage::NotASnapshot)?;
-    let (last_log_id, last_membership): (Option<LogId<R>>, StoredMembership<R>) = codec::decode("snapshot header", VERSION, header)?;
+    let (header, state) = rest
+        .split_at_checked(length)
+        .ok_or(SnapshotDamage::NotASnapshot)?;
+    let (last_log_id, last_membership): (Option<LogId<R>>, StoredMembership<R>) =
+        codec::decode("snapshot header", VERSION, header)?;
     let state = State::decode(state)?;
-    Ok(ParsedSnapshot { meta: SnapshotMeta::<R> { last_log_id, last_membership }, state, sum: found })
+    Ok(ParsedSnapshot {
+        meta: SnapshotMeta::<R> {
+            last_log_id,
+            last_membership,
+        },
+        state,
+        sum: found,
+    })
 }
 
 #[cfg(test)]
@@ -116,17 +138,35 @@ mod tests {
         let mut state = State::default();
         for index in 1..=keys {
             let key = Key::new(format!("key-{index}").as_bytes());
-            let put = KvCommand::Put { key, value: Bytes::from_static(b"value"), flags: 0, condition: Condition::Always };
-            state.apply(index, &Stamped { at: Timestamp::from_unix_nanos(1), command: Command::Kv(put) });
+            let put = KvCommand::Put {
+                key,
+                value: Bytes::from_static(b"value"),
+                flags: 0,
+                condition: Condition::Always,
+            };
+            state.apply(
+                index,
+                &Stamped {
+                    at: Timestamp::from_unix_nanos(1),
+                    command: Command::Kv(put),
+                },
+            );
         }
         state
     }
 
     fn meta(index: Index) -> SnapshotMeta<Tokio> {
         let voters = BTreeSet::from([NodeId::from(1)]);
-        let members = Membership::new(vec![voters], BTreeMap::from([(NodeId::from(1), Server::default())])).unwrap();
+        let members = Membership::new(
+            vec![voters],
+            BTreeMap::from([(NodeId::from(1), Server::default())]),
+        )
+        .unwrap();
         let id = LogId::<Tokio>::new_term_index(3, index);
-        SnapshotMeta::<Tokio> { last_log_id: Some(id), last_membership: StoredMembership::<Tokio>::new(Some(id), members) }
+        SnapshotMeta::<Tokio> {
+            last_log_id: Some(id),
+            last_membership: StoredMembership::<Tokio>::new(Some(id), members),
+        }
     }
 
     fn bytes_of(index: Index, state: &State) -> Vec<u8> {
@@ -155,8 +195,14 @@ mod tests {
 
     #[test]
     fn another_file_is_told_from_a_damaged_one() {
-        assert!(matches!(parse::<Tokio>(b""), Err(SnapshotDamage::NotASnapshot)));
-        assert!(matches!(parse::<Tokio>(b"PNG and so on and so on"), Err(SnapshotDamage::NotASnapshot)));
+        assert!(matches!(
+            parse::<Tokio>(b""),
+            Err(SnapshotDamage::NotASnapshot)
+        ));
+        assert!(matches!(
+            parse::<Tokio>(b"PNG and so on and so on"),
+            Err(SnapshotDamage::NotASnapshot)
+        ));
     }
 
     proptest! {
@@ -173,6 +219,9 @@ mod tests {
 
     #[test]
     fn every_value_that_is_written_reads_back() {
-        crate::model::codec::samples::every_value_comes_back::<(Option<LogId<Tokio>>, StoredMembership<Tokio>)>("snapshot header");
+        crate::model::codec::samples::every_value_comes_back::<(
+            Option<LogId<Tokio>>,
+            StoredMembership<Tokio>,
+        )>("snapshot header");
     }
 }

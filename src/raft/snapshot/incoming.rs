@@ -40,12 +40,19 @@ pub(in crate::raft) enum PartOutcome {
 impl<R: Runtime> IncomingSnapshot<R> {
     /// Starts a new transfer and discards any earlier one. Fails with `StorageFull` if the whole snapshot would not
     /// fit.
-    pub(in crate::raft) fn begin(disk: &R::Disk, offer: SnapshotOffer<R>) -> io::Result<IncomingSnapshot<R>> {
+    pub(in crate::raft) fn begin(
+        disk: &R::Disk,
+        offer: SnapshotOffer<R>,
+    ) -> io::Result<IncomingSnapshot<R>> {
         let file = disk.create(&format!("{DIRECTORY}/{NAME}"))?;
         if disk.free_bytes()? < offer.bytes {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        Ok(IncomingSnapshot { offer, file, have: 0 })
+        Ok(IncomingSnapshot {
+            offer,
+            file,
+            have: 0,
+        })
     }
 
     /// Whether `offer` is the snapshot being received.
@@ -59,11 +66,18 @@ impl<R: Runtime> IncomingSnapshot<R> {
             self.file.write_at(offset, part)?;
             self.have += part.len() as u64;
         }
-        Ok(if self.have == self.offer.bytes { PartOutcome::Whole } else { PartOutcome::Wants(self.have) })
+        Ok(if self.have == self.offer.bytes {
+            PartOutcome::Whole
+        } else {
+            PartOutcome::Wants(self.have)
+        })
     }
 
     /// Reads the file back and verifies it. The outer error is an I/O error, the inner one corruption.
-    pub(in crate::raft) async fn check(self, disk: &R::Disk) -> io::Result<Result<(SnapshotMeta<R>, SnapshotFile), SnapshotDamage>> {
+    pub(in crate::raft) async fn check(
+        self,
+        disk: &R::Disk,
+    ) -> io::Result<Result<(SnapshotMeta<R>, SnapshotFile), SnapshotDamage>> {
         // Some file systems report a full disk only at fsync. Later that would be fatal for the server, not just for
         // this attempt.
         self.file.sync().await?;
@@ -73,9 +87,17 @@ impl<R: Runtime> IncomingSnapshot<R> {
             Err(damage) => return Ok(Err(damage)),
         };
         if parsed.sum != self.offer.sum || parsed.meta.last_log_id != self.offer.last {
-            return Ok(Err(SnapshotDamage::Checksum { found: parsed.sum, computed: self.offer.sum }));
+            return Ok(Err(SnapshotDamage::Checksum {
+                found: parsed.sum,
+                computed: self.offer.sum,
+            }));
         }
-        let file = SnapshotFile { name, bytes: self.offer.bytes, sum: parsed.sum, state: Some(Box::new(parsed.state)) };
+        let file = SnapshotFile {
+            name,
+            bytes: self.offer.bytes,
+            sum: parsed.sum,
+            state: Some(Box::new(parsed.state)),
+        };
         Ok(Ok((parsed.meta, file)))
     }
 }

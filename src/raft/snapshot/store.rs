@@ -48,10 +48,15 @@ pub(in crate::raft) struct SnapshotRecovery<R: Runtime> {
 impl<R: Runtime> SnapshotStore<R> {
     /// Opens the directory and reads the newest intact snapshot. Temporary files are removed, and corrupt ones are
     /// renamed and reported.
-    pub(in crate::raft) async fn open(disk: R::Disk) -> io::Result<(SnapshotStore<R>, SnapshotRecovery<R>)> {
+    pub(in crate::raft) async fn open(
+        disk: R::Disk,
+    ) -> io::Result<(SnapshotStore<R>, SnapshotRecovery<R>)> {
         disk.create_dir(DIRECTORY)?;
         disk.sync_dir("").await?;
-        let mut recovery = SnapshotRecovery { newest: None, broken: Vec::new() };
+        let mut recovery = SnapshotRecovery {
+            newest: None,
+            broken: Vec::new(),
+        };
         let mut current = None;
         for name in disk.list(DIRECTORY)?.into_iter().rev() {
             let path = format!("{DIRECTORY}/{name}");
@@ -60,11 +65,21 @@ impl<R: Runtime> SnapshotStore<R> {
             } else if name.ends_with(SUFFIX) && recovery.newest.is_none() {
                 match read_back::<R>(&disk, &path).await? {
                     Ok((parsed, bytes)) => {
-                        current = Some((parsed.meta.clone(), SnapshotFile { name: path, bytes, sum: parsed.sum, state: None }));
+                        current = Some((
+                            parsed.meta.clone(),
+                            SnapshotFile {
+                                name: path,
+                                bytes,
+                                sum: parsed.sum,
+                                state: None,
+                            },
+                        ));
                         recovery.newest = Some((parsed.meta, parsed.state));
                     }
                     // The file is intact and the only copy, so it stays in place for a release that can read it.
-                    Err(damage @ SnapshotDamage::Codec(CodecError::NewerVersion { .. })) => return Err(unreadable(&path, &damage)),
+                    Err(damage @ SnapshotDamage::Codec(CodecError::NewerVersion { .. })) => {
+                        return Err(unreadable(&path, &damage));
+                    }
                     Err(damage) => {
                         disk.rename(&path, &format!("{path}{BROKEN}"))?;
                         recovery.broken.push((path, damage));
@@ -77,7 +92,13 @@ impl<R: Runtime> SnapshotStore<R> {
         if current.is_some() && !is_planted("unsynced-snapshot-name") {
             disk.sync_dir(DIRECTORY).await?;
         }
-        Ok((SnapshotStore { disk, current: Mutex::new(current) }, recovery))
+        Ok((
+            SnapshotStore {
+                disk,
+                current: Mutex::new(current),
+            },
+            recovery,
+        ))
     }
 
     /// The newest snapshot.
@@ -86,7 +107,11 @@ impl<R: Runtime> SnapshotStore<R> {
     }
 
     /// Writes `state` as of `meta` into a new file.
-    pub(in crate::raft) async fn save(&self, meta: SnapshotMeta<R>, state: State) -> io::Result<SnapshotFile> {
+    pub(in crate::raft) async fn save(
+        &self,
+        meta: SnapshotMeta<R>,
+        state: State,
+    ) -> io::Result<SnapshotFile> {
         let name = name_of::<R>(&meta);
         let beside = format!("{name}{BESIDE}");
         let file = self.disk.create(&beside)?;
@@ -96,7 +121,20 @@ impl<R: Runtime> SnapshotStore<R> {
         })
         .await?;
         let kept = match written {
-            Ok((bytes, sum)) => self.adopt(&beside, &file, meta, SnapshotFile { name, bytes, sum, state: None }).await,
+            Ok((bytes, sum)) => {
+                self.adopt(
+                    &beside,
+                    &file,
+                    meta,
+                    SnapshotFile {
+                        name,
+                        bytes,
+                        sum,
+                        state: None,
+                    },
+                )
+                .await
+            }
             Err(e) => Err(e),
         };
         if kept.is_err() {
@@ -121,7 +159,10 @@ impl<R: Runtime> SnapshotStore<R> {
         {
             let mut current = self.current.lock().expect("no panic while held");
             // A snapshot built here may be older than one received meanwhile.
-            if current.as_ref().is_none_or(|(newest, _)| newest.last_log_id <= meta.last_log_id) {
+            if current
+                .as_ref()
+                .is_none_or(|(newest, _)| newest.last_log_id <= meta.last_log_id)
+            {
                 *current = Some((meta, snapshot.clone()));
             }
         }
@@ -165,7 +206,10 @@ fn unreadable(name: &str, damage: &SnapshotDamage) -> io::Error {
 }
 
 /// The outer error is an I/O error, the inner one corruption.
-async fn read_back<R: Runtime>(disk: &R::Disk, path: &str) -> io::Result<Result<(ParsedSnapshot<R>, u64), SnapshotDamage>> {
+async fn read_back<R: Runtime>(
+    disk: &R::Disk,
+    path: &str,
+) -> io::Result<Result<(ParsedSnapshot<R>, u64), SnapshotDamage>> {
     let (disk, path) = (disk.clone(), path.to_owned());
     R::spawn_blocking(move || {
         let bytes = disk.read(&path)?;
@@ -175,12 +219,17 @@ async fn read_back<R: Runtime>(disk: &R::Disk, path: &str) -> io::Result<Result<
 }
 
 /// Reads and verifies a received file.
-pub(super) async fn check<R: Runtime>(disk: &R::Disk, path: &str) -> io::Result<Result<ParsedSnapshot<R>, SnapshotDamage>> {
+pub(super) async fn check<R: Runtime>(
+    disk: &R::Disk,
+    path: &str,
+) -> io::Result<Result<ParsedSnapshot<R>, SnapshotDamage>> {
     Ok(read_back::<R>(disk, path).await?.map(|(parsed, _)| parsed))
 }
 
 /// Names sort in snapshot order.
 pub(super) fn name_of<R: Runtime>(meta: &SnapshotMeta<R>) -> String {
-    let (index, term) = meta.last_log_id.as_ref().map_or((0, 0), |id: &LogId<R>| (id.index(), id.committed_leader_id().term));
+    let (index, term) = meta.last_log_id.as_ref().map_or((0, 0), |id: &LogId<R>| {
+        (id.index(), id.committed_leader_id().term)
+    });
     format!("{DIRECTORY}/{index:020}-{term:020}{SUFFIX}")
 }

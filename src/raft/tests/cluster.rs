@@ -4,7 +4,9 @@ use super::folder::TestDirectory;
 use super::memory_log::MemoryLog;
 use crate::config::RaftTuning;
 use crate::model::{Index, Key, NodeId, NodeName};
-use crate::raft::{Consistency, DiskSpace, LogSetup, PeerCalls, PeerError, ProposeError, Raft, Server};
+use crate::raft::{
+    Consistency, DiskSpace, LogSetup, PeerCalls, PeerError, ProposeError, Raft, Server,
+};
 use crate::rpc::Method;
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{Elapsed, Runtime, sleep, timeout};
@@ -26,12 +28,20 @@ pub(super) fn addr(n: u64) -> SocketAddr {
 
 /// Server `n`'s entry in the Raft configuration.
 pub(super) fn server(n: u64) -> Server {
-    Server { name: NodeName::parse(&format!("server-{n}")).unwrap(), addr: addr(n) }
+    Server {
+        name: NodeName::parse(&format!("server-{n}")).unwrap(),
+        addr: addr(n),
+    }
 }
 
 /// Timeouts that hold on a loaded host.
 pub(super) fn tuning() -> RaftTuning {
-    RaftTuning { multiplier: 10, snapshot_threshold: 8192, snapshot_interval: Duration::from_secs(3600), trailing_logs: 10 }
+    RaftTuning {
+        multiplier: 10,
+        snapshot_threshold: 8192,
+        snapshot_interval: Duration::from_secs(3600),
+        trailing_logs: 10,
+    }
 }
 
 #[derive(Default)]
@@ -54,7 +64,11 @@ pub(super) struct Network(Arc<Mutex<Wires>>);
 impl Network {
     /// Server `n`'s transport.
     pub(super) fn wire(&self, n: u64) -> Wire {
-        Wire { from: addr(n), network: self.clone(), is_urgent: false }
+        Wire {
+            from: addr(n),
+            network: self.clone(),
+            is_urgent: false,
+        }
     }
 
     fn wires(&self) -> MutexGuard<'_, Wires> {
@@ -64,7 +78,9 @@ impl Network {
     /// Partitions server `n` from all others, in both directions.
     pub(super) fn isolate(&self, n: u64) {
         for other in (1..10).filter(|other| *other != n) {
-            self.wires().cut.extend([(addr(n), addr(other)), (addr(other), addr(n))]);
+            self.wires()
+                .cut
+                .extend([(addr(n), addr(other)), (addr(other), addr(n))]);
         }
     }
 
@@ -94,7 +110,11 @@ impl Network {
 
     /// How often `method` was called.
     pub(super) fn count(&self, method: Method) -> usize {
-        self.wires().calls.iter().filter(|(_, _, called)| *called == method).count()
+        self.wires()
+            .calls
+            .iter()
+            .filter(|(_, _, called)| *called == method)
+            .count()
     }
 }
 
@@ -107,11 +127,23 @@ pub(super) struct Wire {
 
 impl PeerCalls for Wire {
     fn urgent(&self) -> Wire {
-        Wire { is_urgent: true, ..self.clone() }
+        Wire {
+            is_urgent: true,
+            ..self.clone()
+        }
     }
 
-    async fn call(&self, _: NodeId, to: SocketAddr, method: Method, body: Bytes, time_limit: Duration) -> Result<Bytes, PeerError> {
-        while (self.is_urgent || body.len() > 1_500) && self.network.wires().congested.contains(&self.from) {
+    async fn call(
+        &self,
+        _: NodeId,
+        to: SocketAddr,
+        method: Method,
+        body: Bytes,
+        time_limit: Duration,
+    ) -> Result<Bytes, PeerError> {
+        while (self.is_urgent || body.len() > 1_500)
+            && self.network.wires().congested.contains(&self.from)
+        {
             sleep::<Tokio>(Duration::from_millis(10)).await;
         }
         let target = {
@@ -133,7 +165,9 @@ impl PeerCalls for Wire {
         };
         let target = target.ok_or_else(|| PeerError::Unreachable("nobody there".to_owned()))?;
         // Spawned, as behind a socket: a caller that stops polling must not hold the callee's locks.
-        let handling = Tokio::spawn(async move { timeout::<Tokio, _>(time_limit, target.handle_rpc(method, body)).await });
+        let handling = Tokio::spawn(async move {
+            timeout::<Tokio, _>(time_limit, target.handle_rpc(method, body)).await
+        });
         match handling.await.expect("no handler panics") {
             Ok(Ok(reply)) if !self.network.wires().cut.contains(&(to, self.from)) => Ok(reply),
             Ok(Ok(_)) => Err(PeerError::Silent("the reply was lost".to_owned())),
@@ -162,7 +196,11 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn empty(tuning: RaftTuning) -> Cluster {
-        Cluster { network: Network::default(), nodes: BTreeMap::new(), tuning }
+        Cluster {
+            network: Network::default(),
+            nodes: BTreeMap::new(),
+            tuning,
+        }
     }
 
     /// `count` servers that form a cluster and have a leader.
@@ -173,14 +211,21 @@ impl Cluster {
     /// The same with other settings.
     pub(super) async fn tuned(count: u64, tuning: RaftTuning) -> Cluster {
         let mut cluster = Cluster::empty(tuning);
-        let servers: BTreeMap<NodeId, Server> = (1..=count).map(|n| (NodeId::from(n), server(n))).collect();
+        let servers: BTreeMap<NodeId, Server> =
+            (1..=count).map(|n| (NodeId::from(n), server(n))).collect();
         for n in 1..=count {
             cluster.start(n).await;
         }
         for node in cluster.nodes.values() {
             // The first server may already have requested the others' votes.
             let formed = node.raft.bootstrap(servers.clone()).await;
-            assert!(matches!(formed, Ok(()) | Err(crate::raft::BootstrapError::AlreadyMember)), "{formed:?}");
+            assert!(
+                matches!(
+                    formed,
+                    Ok(()) | Err(crate::raft::BootstrapError::AlreadyMember)
+                ),
+                "{formed:?}"
+            );
         }
         cluster.leader().await;
         cluster
@@ -188,11 +233,15 @@ impl Cluster {
 
     /// Starts a server with an empty disk.
     pub(super) async fn start(&mut self, n: u64) {
-        self.start_on(n, TestDirectory::new(), MemoryLog::default()).await;
+        self.start_on(n, TestDirectory::new(), MemoryLog::default())
+            .await;
     }
 
     async fn start_on(&mut self, n: u64, folder: TestDirectory, log: MemoryLog) {
-        let (space, fatal) = (Arc::new(Mutex::new(DiskSpace::Enough)), Arc::new(Mutex::new(Vec::new())));
+        let (space, fatal) = (
+            Arc::new(Mutex::new(DiskSpace::Enough)),
+            Arc::new(Mutex::new(Vec::new())),
+        );
         let (gauge, received) = (space.clone(), fatal.clone());
         let setup = LogSetup {
             id: NodeId::from(n),
@@ -205,7 +254,17 @@ impl Cluster {
         };
         let raft = Raft::<Tokio>::open(setup).await.unwrap();
         self.network.wires().servers.insert(addr(n), raft.clone());
-        self.nodes.insert(n, Node { n, folder, log, raft, space, fatal });
+        self.nodes.insert(
+            n,
+            Node {
+                n,
+                folder,
+                log,
+                raft,
+                space,
+                fatal,
+            },
+        );
     }
 
     /// Stops a server; its disk stays.
@@ -234,7 +293,8 @@ impl Cluster {
 
     /// The leader's number, once it accepts writes and serves a linearizable read.
     pub(super) async fn leader(&self) -> u64 {
-        self.leader_among(self.nodes.keys().copied().collect()).await
+        self.leader_among(self.nodes.keys().copied().collect())
+            .await
     }
 
     /// The same, for a leader among these servers.
@@ -242,21 +302,36 @@ impl Cluster {
         let search = async {
             loop {
                 for n in &some {
-                    if self.raft(*n).hears_quorum() && self.raft(*n).read_view(Consistency::Consistent).await.is_ok() {
+                    if self.raft(*n).hears_quorum()
+                        && self
+                            .raft(*n)
+                            .read_view(Consistency::Consistent)
+                            .await
+                            .is_ok()
+                    {
                         return *n;
                     }
                 }
                 self.a_change_of_leadership(&some).await;
             }
         };
-        timeout::<Tokio, _>(SOON, search).await.expect("there is a leader before long")
+        timeout::<Tokio, _>(SOON, search)
+            .await
+            .expect("there is a leader before long")
     }
 
     async fn a_change_of_leadership(&self, some: &[u64]) {
-        let mut watches: Vec<_> = some.iter().map(|n| self.raft(*n).watch_leadership()).collect();
+        let mut watches: Vec<_> = some
+            .iter()
+            .map(|n| self.raft(*n).watch_leadership())
+            .collect();
         let changes = watches.iter_mut().map(|watch| Box::pin(watch.changed()));
         // Polled, because confirming leadership changes nothing that could be watched.
-        let _ = timeout::<Tokio, _>(Duration::from_millis(50), futures_util::future::select_all(changes)).await;
+        let _ = timeout::<Tokio, _>(
+            Duration::from_millis(50),
+            futures_util::future::select_all(changes),
+        )
+        .await;
     }
 
     /// Any follower.
@@ -271,8 +346,15 @@ impl Cluster {
         let index = self.raft(leader).view().index;
         for node in self.nodes.values() {
             let applied = timeout::<Tokio, _>(SOON, node.raft.applied(index)).await;
-            let metrics = || self.nodes.values().map(|node| node.raft.0.core.metrics().borrow_watched().to_string()).collect::<Vec<_>>();
-            applied.unwrap_or_else(|_| panic!("a server does not catch up: {:#?}", metrics())).unwrap();
+            let metrics = || {
+                self.nodes
+                    .values()
+                    .map(|node| node.raft.0.core.metrics().borrow_watched().to_string())
+                    .collect::<Vec<_>>()
+            };
+            applied
+                .unwrap_or_else(|_| panic!("a server does not catch up: {:#?}", metrics()))
+                .unwrap();
         }
         index
     }
@@ -280,17 +362,33 @@ impl Cluster {
 
 /// A write of `value` to `key`.
 pub(super) fn put(key: &str, value: &str) -> Command {
-    let (key, value) = (Key::new(key.as_bytes()), Bytes::copy_from_slice(value.as_bytes()));
-    Command::Kv(KvCommand::Put { key, value, flags: 0, condition: Condition::Always })
+    let (key, value) = (
+        Key::new(key.as_bytes()),
+        Bytes::copy_from_slice(value.as_bytes()),
+    );
+    Command::Kv(KvCommand::Put {
+        key,
+        value,
+        flags: 0,
+        condition: Condition::Always,
+    })
 }
 
 /// What `raft`'s newest view has at `key`.
 pub(super) fn value(raft: &Raft<Tokio>, key: &str) -> Option<String> {
-    raft.view().state.kv().get(key.as_bytes()).map(|entry| String::from_utf8(entry.value.to_vec()).unwrap())
+    raft.view()
+        .state
+        .kv()
+        .get(key.as_bytes())
+        .map(|entry| String::from_utf8(entry.value.to_vec()).unwrap())
 }
 
 /// Writes and checks that it took effect.
-pub(super) async fn write(raft: &Raft<Tokio>, key: &str, value: &str) -> Result<Index, ProposeError> {
+pub(super) async fn write(
+    raft: &Raft<Tokio>,
+    key: &str,
+    value: &str,
+) -> Result<Index, ProposeError> {
     let (index, reply) = raft.propose(put(key, value)).await?;
     assert_eq!(reply, Reply::Took(true));
     Ok(index)

@@ -35,7 +35,9 @@ fn a_leader_that_is_cut_off_says_for_how_long_it_has_not_heard_a_quorum() {
                 crate::runtime::sleep::<Tokio>(Duration::from_millis(20)).await;
             }
         };
-        timeout::<Tokio, _>(SOON, grows).await.expect("its silence is told");
+        timeout::<Tokio, _>(SOON, grows)
+            .await
+            .expect("its silence is told");
     });
 }
 
@@ -83,13 +85,24 @@ fn a_default_read_under_the_lease_asks_no_other_server() {
         write(cluster.raft(leader), "a", "1").await.unwrap();
         let before = cluster.network.count(method::APPEND);
         for _ in 0..1000 {
-            cluster.raft(leader).read_view(Consistency::Default).await.unwrap();
+            cluster
+                .raft(leader)
+                .read_view(Consistency::Default)
+                .await
+                .unwrap();
         }
         let heartbeats = cluster.network.count(method::APPEND) - before;
         assert!(heartbeats < 500, "{heartbeats} calls for 1000 reads");
         let before = cluster.network.count(method::APPEND);
-        cluster.raft(leader).read_view(Consistency::Consistent).await.unwrap();
-        assert!(cluster.network.count(method::APPEND) > before, "a consistent read asks a quorum");
+        cluster
+            .raft(leader)
+            .read_view(Consistency::Consistent)
+            .await
+            .unwrap();
+        assert!(
+            cluster.network.count(method::APPEND) > before,
+            "a consistent read asks a quorum"
+        );
     });
 }
 
@@ -99,11 +112,21 @@ fn a_follower_says_who_leads() {
         let cluster = Cluster::of(3).await;
         let (leader, follower) = (cluster.leader().await, cluster.follower().await);
         cluster.settle().await;
-        let refused = cluster.raft(follower).propose(put("a", "1")).await.unwrap_err();
-        let ProposeError::NotLeader { leader: Some(hint) } = refused else { panic!("{refused:?}") };
+        let refused = cluster
+            .raft(follower)
+            .propose(put("a", "1"))
+            .await
+            .unwrap_err();
+        let ProposeError::NotLeader { leader: Some(hint) } = refused else {
+            panic!("{refused:?}")
+        };
         assert_eq!(hint.id, NodeId::from(leader));
         assert_eq!(refused.retry(), Retry::At(hint));
-        let refused = cluster.raft(follower).read_view(Consistency::Default).await.unwrap_err();
+        let refused = cluster
+            .raft(follower)
+            .read_view(Consistency::Default)
+            .await
+            .unwrap_err();
         assert_eq!(refused, ReadError::NotLeader { leader: Some(hint) });
     });
 }
@@ -115,15 +138,35 @@ fn a_leader_cut_off_answers_no_read_and_takes_no_proposal_once_its_lease_is_over
         let old = cluster.leader().await;
         cluster.settle().await;
         cluster.network.isolate(old);
-        let others = cluster.nodes.keys().copied().filter(|n| *n != old).collect();
+        let others = cluster
+            .nodes
+            .keys()
+            .copied()
+            .filter(|n| *n != old)
+            .collect();
         let new = cluster.leader_among(others).await;
         write(cluster.raft(new), "a", "new").await.unwrap();
         // The others have elected a leader, so the lease has expired.
-        let refused = cluster.raft(old).read_view(Consistency::Default).await.unwrap_err();
+        let refused = cluster
+            .raft(old)
+            .read_view(Consistency::Default)
+            .await
+            .unwrap_err();
         assert_eq!(refused, ReadError::Unsettled);
         assert_eq!(refused.retry(), Retry::Soon);
-        assert_eq!(cluster.raft(old).propose(put("a", "old")).await.unwrap_err(), ProposeError::Unsettled);
-        assert_eq!(value(cluster.raft(old), "a"), None, "a view is as old as it says");
+        assert_eq!(
+            cluster
+                .raft(old)
+                .propose(put("a", "old"))
+                .await
+                .unwrap_err(),
+            ProposeError::Unsettled
+        );
+        assert_eq!(
+            value(cluster.raft(old), "a"),
+            None,
+            "a view is as old as it says"
+        );
         cluster.network.heal();
         cluster.settle().await;
         assert_eq!(value(cluster.raft(old), "a").as_deref(), Some("new"));
@@ -136,7 +179,14 @@ fn without_proof_of_leadership_a_deposed_leader_answers_stale() {
         let mut cluster = Cluster::empty(tuning());
         switches(|run| run.planted = Some("unproven-reads"));
         cluster.start(1).await;
-        assert!(cluster.raft(1).read_view(Consistency::Default).await.is_ok(), "the planted fault is there to be caught");
+        assert!(
+            cluster
+                .raft(1)
+                .read_view(Consistency::Default)
+                .await
+                .is_ok(),
+            "the planted fault is there to be caught"
+        );
     });
 }
 
@@ -163,7 +213,10 @@ fn a_full_disk_refuses_proposals_and_goes_on_reading() {
         let raft = cluster.raft(1);
         write(raft, "a", "1").await.unwrap();
         *cluster.nodes[&1].space.lock().unwrap() = DiskSpace::Short;
-        assert_eq!(raft.propose(put("a", "2")).await.unwrap_err(), ProposeError::NoSpace);
+        assert_eq!(
+            raft.propose(put("a", "2")).await.unwrap_err(),
+            ProposeError::NoSpace
+        );
         assert!(raft.read_view(Consistency::Default).await.is_ok());
         *cluster.nodes[&1].space.lock().unwrap() = DiskSpace::Enough;
         write(raft, "a", "3").await.unwrap();
@@ -177,8 +230,16 @@ fn a_leader_without_space_hands_over() {
         let full = cluster.leader().await;
         cluster.settle().await;
         *cluster.nodes[&full].space.lock().unwrap() = DiskSpace::Short;
-        assert_eq!(cluster.raft(full).propose(put("a", "1")).await.unwrap_err(), ProposeError::NoSpace);
-        let others = cluster.nodes.keys().copied().filter(|n| *n != full).collect();
+        assert_eq!(
+            cluster.raft(full).propose(put("a", "1")).await.unwrap_err(),
+            ProposeError::NoSpace
+        );
+        let others = cluster
+            .nodes
+            .keys()
+            .copied()
+            .filter(|n| *n != full)
+            .collect();
         let new = cluster.leader_among(others).await;
         write(cluster.raft(new), "a", "1").await.unwrap();
     });

@@ -24,13 +24,20 @@ fn a_restarted_server_votes_for_nobody_while_it_may_have_promised() {
         cluster.restart(follower).await;
         let raft = cluster.raft(follower);
         for method in [method::VOTE, method::PRE_VOTE] {
-            let refused = raft.handle_rpc(method, wire::request(raft.id(), &ask(99, 1))).await.unwrap_err();
+            let refused = raft
+                .handle_rpc(method, wire::request(raft.id(), &ask(99, 1)))
+                .await
+                .unwrap_err();
             assert!(refused.contains("just started"), "{refused}");
         }
         // A leader that transfers leadership has released its voters.
         let mut handed = ask(99, 1);
         handed.leadership_transfer = true;
-        assert!(raft.handle_rpc(method::VOTE, wire::request(raft.id(), &handed)).await.is_ok());
+        assert!(
+            raft.handle_rpc(method::VOTE, wire::request(raft.id(), &handed))
+                .await
+                .is_ok()
+        );
     });
 }
 
@@ -42,13 +49,23 @@ fn without_the_fence_a_restarted_server_votes_at_once() {
         let follower = cluster.follower().await;
         cluster.settle().await;
         switches(|run| run.planted = Some("no-vote-fence"));
-        let last = cluster.nodes[&follower].log.content().entries.values().next_back().map(|entry| entry.log_id);
+        let last = cluster.nodes[&follower]
+            .log
+            .content()
+            .entries
+            .values()
+            .next_back()
+            .map(|entry| entry.log_id);
         // Before the leader reaches it again.
         cluster.network.isolate(leader);
         cluster.restart(follower).await;
         let raft = cluster.raft(follower);
-        let asked = VoteRequest::<Types<Tokio>>::new(Vote::<Tokio>::new(99, NodeId::from(leader)), last);
-        let reply = raft.handle_rpc(method::VOTE, wire::request(raft.id(), &asked)).await.unwrap();
+        let asked =
+            VoteRequest::<Types<Tokio>>::new(Vote::<Tokio>::new(99, NodeId::from(leader)), last);
+        let reply = raft
+            .handle_rpc(method::VOTE, wire::request(raft.id(), &asked))
+            .await
+            .unwrap();
         let reply: VoteResponse<Types<Tokio>> = wire::open_reply("vote", &reply).unwrap();
         assert!(reply.vote_granted, "what the fence is there to prevent");
     });
@@ -62,8 +79,15 @@ fn a_leader_whose_entries_are_lost_gives_way_although_its_heartbeats_arrive() {
         cluster.settle().await;
         cluster.network.lose_large_messages(old);
         let large = "x".repeat(10_000);
-        assert!(timeout::<Tokio, _>(SOON, write(cluster.raft(old), "a", &large)).await.expect("it gives way").is_err());
-        let new = cluster.leader_among((1..=3).filter(|n| *n != old).collect()).await;
+        assert!(
+            timeout::<Tokio, _>(SOON, write(cluster.raft(old), "a", &large))
+                .await
+                .expect("it gives way")
+                .is_err()
+        );
+        let new = cluster
+            .leader_among((1..=3).filter(|n| *n != old).collect())
+            .await;
         write(cluster.raft(new), "a", &large).await.unwrap();
     });
 }
@@ -83,10 +107,14 @@ fn a_large_write_that_stalls_the_heartbeat_connections_causes_no_election() {
             cluster.network.heal();
             staleness
         };
-        let (written, staleness) = tokio::join!(biased; write(cluster.raft(leader), "a", &large), congestion);
+        let (written, staleness) =
+            tokio::join!(biased; write(cluster.raft(leader), "a", &large), congestion);
         written.expect("the write commits");
         assert_eq!(cluster.raft(leader).leadership(), before);
-        assert!(staleness > Some(tuning().election_timeout().1), "a heartbeat behind a batch proves no freshness: {staleness:?}");
+        assert!(
+            staleness > Some(tuning().election_timeout().1),
+            "a heartbeat behind a batch proves no freshness: {staleness:?}"
+        );
     });
 }
 
@@ -106,7 +134,9 @@ fn the_only_voter_is_not_fenced() {
 fn a_cluster_whose_servers_all_restart_elects_again() {
     Tokio::block_on(async {
         let mut cluster = Cluster::of(3).await;
-        write(cluster.raft(cluster.leader().await), "a", "1").await.unwrap();
+        write(cluster.raft(cluster.leader().await), "a", "1")
+            .await
+            .unwrap();
         let mut disks = Vec::new();
         for n in 1..=3 {
             disks.push((n, cluster.stop(n).await));
@@ -127,7 +157,11 @@ fn leadership_goes_to_the_server_it_is_offered_to() {
         let cluster = Cluster::of(3).await;
         let (leader, successor) = (cluster.leader().await, cluster.follower().await);
         cluster.settle().await;
-        let to = cluster.raft(leader).transfer_leadership(Some(NodeId::from(successor))).await.unwrap();
+        let to = cluster
+            .raft(leader)
+            .transfer_leadership(Some(NodeId::from(successor)))
+            .await
+            .unwrap();
         assert_eq!(to, NodeId::from(successor));
         assert_eq!(cluster.leader().await, successor);
         assert_eq!(cluster.raft(leader).leadership().role, RaftRole::Follower);
@@ -139,7 +173,10 @@ fn a_leader_is_not_offered_to_itself_nor_to_a_stranger() {
     Tokio::block_on(async {
         let cluster = Cluster::of(1).await;
         for target in [None, Some(NodeId::from(1)), Some(NodeId::from(7))] {
-            assert_eq!(cluster.raft(1).transfer_leadership(target).await, Err(TransferError::NoCandidate));
+            assert_eq!(
+                cluster.raft(1).transfer_leadership(target).await,
+                Err(TransferError::NoCandidate)
+            );
         }
     });
 }
@@ -154,9 +191,20 @@ fn an_offer_that_comes_to_nothing_ends_and_the_cluster_goes_on() {
         // either.
         cluster.network.allow(method::TRANSFER, 0);
         cluster.network.isolate(successor);
-        let result = cluster.raft(leader).transfer_leadership(Some(NodeId::from(successor))).await;
-        assert!(!matches!(result, Ok(to) if to == NodeId::from(successor)), "{result:?}");
-        let others = cluster.nodes.keys().copied().filter(|n| *n != successor).collect();
+        let result = cluster
+            .raft(leader)
+            .transfer_leadership(Some(NodeId::from(successor)))
+            .await;
+        assert!(
+            !matches!(result, Ok(to) if to == NodeId::from(successor)),
+            "{result:?}"
+        );
+        let others = cluster
+            .nodes
+            .keys()
+            .copied()
+            .filter(|n| *n != successor)
+            .collect();
         let now = cluster.leader_among(others).await;
         write(cluster.raft(now), "a", "1").await.unwrap();
     });
@@ -171,13 +219,29 @@ fn an_offer_ends_although_its_caller_has_given_up() {
         cluster.network.allow(method::TRANSFER, 0);
         cluster.network.isolate(successor);
         {
-            let mut offer = pin!(cluster.raft(leader).transfer_leadership(Some(NodeId::from(successor))));
+            let mut offer = pin!(
+                cluster
+                    .raft(leader)
+                    .transfer_leadership(Some(NodeId::from(successor)))
+            );
             assert!(poll!(&mut offer).is_pending());
         }
         let term = cluster.raft(leader).leadership().term;
         let mut leadership = cluster.raft(leader).watch_leadership();
-        timeout::<Tokio, _>(SOON, leadership.wait_for(|now| now.term > term)).await.expect("it gives its leadership up").unwrap();
-        let now = cluster.leader_among(cluster.nodes.keys().copied().filter(|n| *n != successor).collect()).await;
+        timeout::<Tokio, _>(SOON, leadership.wait_for(|now| now.term > term))
+            .await
+            .expect("it gives its leadership up")
+            .unwrap();
+        let now = cluster
+            .leader_among(
+                cluster
+                    .nodes
+                    .keys()
+                    .copied()
+                    .filter(|n| *n != successor)
+                    .collect(),
+            )
+            .await;
         write(cluster.raft(now), "a", "1").await.unwrap();
     });
 }
@@ -189,10 +253,21 @@ fn a_leader_that_gives_up_without_anyone_to_follow_can_be_elected_again() {
         let (leader, successor) = (cluster.leader().await, cluster.follower().await);
         cluster.settle().await;
         cluster.network.isolate(successor);
-        let result = cluster.raft(leader).transfer_leadership(Some(NodeId::from(successor))).await;
-        assert_eq!(result, Err(TransferError::TimedOut { target: NodeId::from(successor) }));
+        let result = cluster
+            .raft(leader)
+            .transfer_leadership(Some(NodeId::from(successor)))
+            .await;
+        assert_eq!(
+            result,
+            Err(TransferError::TimedOut {
+                target: NodeId::from(successor)
+            })
+        );
         let mut leadership = cluster.raft(leader).watch_leadership();
-        timeout::<Tokio, _>(SOON, leadership.wait_for(|now| !now.is_us())).await.unwrap().unwrap();
+        timeout::<Tokio, _>(SOON, leadership.wait_for(|now| !now.is_us()))
+            .await
+            .unwrap()
+            .unwrap();
         cluster.network.heal();
         let now = cluster.leader().await;
         write(cluster.raft(now), "a", "1").await.unwrap();
@@ -204,11 +279,22 @@ fn a_call_meant_for_another_server_is_refused() {
     Tokio::block_on(async {
         let mut cluster = Cluster::empty(tuning());
         cluster.start(1).await;
-        let refused = cluster.raft(1).handle_rpc(method::VOTE, wire::request(NodeId::from(2), &ask(1, 2))).await.unwrap_err();
+        let refused = cluster
+            .raft(1)
+            .handle_rpc(method::VOTE, wire::request(NodeId::from(2), &ask(1, 2)))
+            .await
+            .unwrap_err();
         assert!(refused.contains(&NodeId::from(1).to_string()), "{refused}");
-        let garbage = cluster.raft(1).handle_rpc(method::APPEND, bytes::Bytes::from_static(b"\x01garbage")).await;
+        let garbage = cluster
+            .raft(1)
+            .handle_rpc(method::APPEND, bytes::Bytes::from_static(b"\x01garbage"))
+            .await;
         assert!(garbage.is_err());
-        let unknown = cluster.raft(1).handle_rpc(crate::rpc::Method(99), bytes::Bytes::new()).await.unwrap_err();
+        let unknown = cluster
+            .raft(1)
+            .handle_rpc(crate::rpc::Method(99), bytes::Bytes::new())
+            .await
+            .unwrap_err();
         assert!(unknown.contains("99"), "{unknown}");
     });
 }
@@ -235,7 +321,9 @@ fn a_leader_answers_no_read_once_it_has_offered_its_place() {
                 crate::runtime::sleep::<Tokio>(std::time::Duration::from_millis(1)).await;
             }
         };
-        timeout::<Tokio, _>(SOON, sent).await.expect("the offer is sent");
+        timeout::<Tokio, _>(SOON, sent)
+            .await
+            .expect("the offer is sent");
         assert!(raft.read_view(Consistency::Default).await.is_err());
     });
 }
@@ -247,9 +335,20 @@ fn a_leader_answers_no_read_once_it_has_voted_for_another() {
         let follower = cluster.follower().await;
         let raft = leader_with_recent_proof(&cluster).await;
         let last_log_id = Some(LogId::<Tokio>::new_term_index(98, 99));
-        let asked = VoteRequest { last_log_id, leadership_transfer: true, ..ask(99, follower) };
-        let reply = raft.handle_rpc(method::VOTE, wire::request(raft.id(), &asked)).await.unwrap();
-        assert!(wire::open_reply::<VoteResponse<Types<Tokio>>>("vote", &reply).unwrap().vote_granted);
+        let asked = VoteRequest {
+            last_log_id,
+            leadership_transfer: true,
+            ..ask(99, follower)
+        };
+        let reply = raft
+            .handle_rpc(method::VOTE, wire::request(raft.id(), &asked))
+            .await
+            .unwrap();
+        assert!(
+            wire::open_reply::<VoteResponse<Types<Tokio>>>("vote", &reply)
+                .unwrap()
+                .vote_granted
+        );
         assert!(raft.read_view(Consistency::Default).await.is_err());
     });
 }

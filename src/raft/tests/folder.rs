@@ -10,7 +10,11 @@ pub(in crate::raft) struct TestDirectory(PathBuf);
 impl TestDirectory {
     pub(in crate::raft) fn new() -> TestDirectory {
         static NEXT: AtomicU64 = AtomicU64::new(0);
-        let name = format!("muster-raft-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
+        let name = format!(
+            "muster-raft-{}-{}",
+            std::process::id(),
+            NEXT.fetch_add(1, Ordering::Relaxed)
+        );
         TestDirectory(std::env::temp_dir().join(name))
     }
 

@@ -36,7 +36,12 @@ impl RaftLogReader<C> for MemoryLog {
         &mut self,
         range: B,
     ) -> io::Result<Vec<LogEntry<Tokio>>> {
-        Ok(self.content().entries.range(range).map(|(_, entry)| entry.clone()).collect())
+        Ok(self
+            .content()
+            .entries
+            .range(range)
+            .map(|(_, entry)| entry.clone())
+            .collect())
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote<Tokio>>> {
@@ -49,8 +54,15 @@ impl RaftLogStorage<C> for MemoryLog {
 
     async fn get_log_state(&mut self) -> io::Result<LogState<C>> {
         let content = self.content();
-        let last = content.entries.values().next_back().map(|entry| entry.log_id);
-        Ok(LogState { last_purged_log_id: content.purged, last_log_id: last.or(content.purged) })
+        let last = content
+            .entries
+            .values()
+            .next_back()
+            .map(|entry| entry.log_id);
+        Ok(LogState {
+            last_purged_log_id: content.purged,
+            last_log_id: last.or(content.purged),
+        })
     }
 
     async fn get_log_reader(&mut self) -> MemoryLog {
@@ -72,14 +84,20 @@ impl RaftLogStorage<C> for MemoryLog {
             if let Some(kind) = content.fault.take() {
                 return Err(io::Error::new(kind, "planted"));
             }
-            content.entries.extend(entries.into_iter().map(|entry| (entry.log_id.index(), entry)));
+            content.entries.extend(
+                entries
+                    .into_iter()
+                    .map(|entry| (entry.log_id.index(), entry)),
+            );
         }
         done.io_completed(Ok(()));
         Ok(())
     }
 
     async fn truncate_after(&mut self, last: Option<LogId<Tokio>>) -> io::Result<()> {
-        self.content().entries.split_off(&last.map_or(0, |id| id.index() + 1));
+        self.content()
+            .entries
+            .split_off(&last.map_or(0, |id| id.index() + 1));
         Ok(())
     }
 

@@ -63,26 +63,51 @@ fn servers_on_sockets_elect_agree_and_remember() {
     Tokio::block_on(async {
         let (mut rafts, mut servers, mut dirs) = (Vec::new(), BTreeMap::new(), Vec::new());
         for n in 1..=3 {
-            let listener = Tokio::tcp_listen(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
-            servers.insert(NodeId::from(n), Server { addr: listener.local_addr().unwrap(), ..server(n) });
+            let listener = Tokio::tcp_listen(SocketAddr::from(([127, 0, 0, 1], 0)))
+                .await
+                .unwrap();
+            servers.insert(
+                NodeId::from(n),
+                Server {
+                    addr: listener.local_addr().unwrap(),
+                    ..server(n)
+                },
+            );
             let folder = TestDirectory::new();
             rafts.push(start(n, listener, &folder, BTreeMap::new()).await);
             dirs.push(folder);
         }
         for raft in &rafts {
             // The first may have been elected by now.
-            assert!(matches!(raft.bootstrap(servers.clone()).await, Ok(()) | Err(BootstrapError::AlreadyMember)));
+            assert!(matches!(
+                raft.bootstrap(servers.clone()).await,
+                Ok(()) | Err(BootstrapError::AlreadyMember)
+            ));
         }
         let mut leadership = rafts[0].watch_leadership();
-        let leads = timeout::<Tokio, _>(SOON, leadership.wait_for(|now| now.leader.is_some())).await.unwrap().unwrap();
-        let leader = rafts.iter().find(|raft| Some(raft.id()) == leads.leader.map(|hint| hint.id)).unwrap();
+        let leads = timeout::<Tokio, _>(SOON, leadership.wait_for(|now| now.leader.is_some()))
+            .await
+            .unwrap()
+            .unwrap();
+        let leader = rafts
+            .iter()
+            .find(|raft| Some(raft.id()) == leads.leader.map(|hint| hint.id))
+            .unwrap();
         // A new leader takes proposals once it has heard a quorum.
         leader.read_view(Consistency::Consistent).await.unwrap();
-        let writes = (0..100).map(|i| async move { write(leader, &format!("k{i}"), "v").await.unwrap() });
-        let last = futures_util::future::join_all(writes).await.into_iter().max().unwrap();
+        let writes =
+            (0..100).map(|i| async move { write(leader, &format!("k{i}"), "v").await.unwrap() });
+        let last = futures_util::future::join_all(writes)
+            .await
+            .into_iter()
+            .max()
+            .unwrap();
         assert!(leader.read_view(Consistency::Default).await.unwrap().index >= last);
         for raft in &rafts {
-            timeout::<Tokio, _>(SOON, raft.applied(last)).await.unwrap().unwrap();
+            timeout::<Tokio, _>(SOON, raft.applied(last))
+                .await
+                .unwrap()
+                .unwrap();
             assert_eq!(value(raft, "k99").as_deref(), Some("v"));
         }
         // Only now, because a server that has not seen the last commit needs the others to learn of it.
@@ -90,9 +115,14 @@ fn servers_on_sockets_elect_agree_and_remember() {
             raft.shutdown().await;
         }
         drop(rafts);
-        let nobody = Tokio::tcp_listen(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
+        let nobody = Tokio::tcp_listen(SocketAddr::from(([127, 0, 0, 1], 0)))
+            .await
+            .unwrap();
         let again = start(1, nobody, &dirs[0], BTreeMap::new()).await;
-        assert!(again.stats().last_log_index >= last, "what was acknowledged is on the disk");
+        assert!(
+            again.stats().last_log_index >= last,
+            "what was acknowledged is on the disk"
+        );
         again.shutdown().await;
     });
 }
@@ -100,7 +130,11 @@ fn servers_on_sockets_elect_agree_and_remember() {
 #[test]
 fn servers_that_all_come_back_with_new_addresses_elect() {
     Tokio::block_on(async {
-        let dirs = [TestDirectory::new(), TestDirectory::new(), TestDirectory::new()];
+        let dirs = [
+            TestDirectory::new(),
+            TestDirectory::new(),
+            TestDirectory::new(),
+        ];
         let bind = || Tokio::tcp_listen(SocketAddr::from(([127, 0, 0, 1], 0)));
         let mut servers = BTreeMap::new();
         for life in 0..2 {
@@ -112,14 +146,37 @@ fn servers_that_all_come_back_with_new_addresses_elect() {
             }
             let mut rafts = Vec::new();
             for ((n, listener), folder) in listeners.into_iter().zip(&dirs) {
-                rafts.push(start(n, listener, folder, if life == 0 { BTreeMap::new() } else { moved.clone() }).await);
+                rafts.push(
+                    start(
+                        n,
+                        listener,
+                        folder,
+                        if life == 0 {
+                            BTreeMap::new()
+                        } else {
+                            moved.clone()
+                        },
+                    )
+                    .await,
+                );
             }
             if life == 0 {
-                servers.extend((1..=3).map(|n| (NodeId::from(n), Server { addr: moved[&NodeId::from(n)], ..server(n) })));
+                servers.extend((1..=3).map(|n| {
+                    (
+                        NodeId::from(n),
+                        Server {
+                            addr: moved[&NodeId::from(n)],
+                            ..server(n)
+                        },
+                    )
+                }));
                 rafts[0].bootstrap(servers.clone()).await.unwrap();
             }
             let mut leadership = rafts[0].watch_leadership();
-            timeout::<Tokio, _>(SOON, leadership.wait_for(|now| now.leader.is_some())).await.expect("a leader").unwrap();
+            timeout::<Tokio, _>(SOON, leadership.wait_for(|now| now.leader.is_some()))
+                .await
+                .expect("a leader")
+                .unwrap();
             for raft in rafts {
                 raft.shutdown().await;
             }

@@ -22,9 +22,20 @@ async fn storage(folder: &TestDirectory) -> WalStorage<Tokio> {
 }
 
 fn put(index: u64) -> Payload<Tokio> {
-    let (key, value) = (Key::new(format!("service/{index:08}").as_bytes()), Bytes::from(vec![b'x'; 100]));
-    let put = KvCommand::Put { key, value, flags: 0, condition: Condition::Always };
-    Payload::<Tokio>::Normal(Stamped { at: Timestamp::from_unix_nanos(index), command: Command::Kv(put) })
+    let (key, value) = (
+        Key::new(format!("service/{index:08}").as_bytes()),
+        Bytes::from(vec![b'x'; 100]),
+    );
+    let put = KvCommand::Put {
+        key,
+        value,
+        flags: 0,
+        condition: Condition::Always,
+    };
+    Payload::<Tokio>::Normal(Stamped {
+        at: Timestamp::from_unix_nanos(index),
+        command: Command::Kv(put),
+    })
 }
 
 fn payload(index: u64) -> Payload<Tokio> {
@@ -32,18 +43,29 @@ fn payload(index: u64) -> Payload<Tokio> {
         return put(index);
     }
     let voters = BTreeSet::from([NodeId::from(1)]);
-    Payload::<Tokio>::Membership(Membership::new(vec![voters], BTreeMap::from([(NodeId::from(1), server(1))])).unwrap())
+    Payload::<Tokio>::Membership(
+        Membership::new(vec![voters], BTreeMap::from([(NodeId::from(1), server(1))])).unwrap(),
+    )
 }
 
 /// Writes a log of that many puts, committed but for the last batch.
 async fn write_log(folder: &TestDirectory) {
     let mut storage = storage(folder).await;
-    storage.save_vote(&Vote::<Tokio>::new_committed(1, NodeId::from(1))).await.unwrap();
+    storage
+        .save_vote(&Vote::<Tokio>::new_committed(1, NodeId::from(1)))
+        .await
+        .unwrap();
     for first in (0..=PUTS).step_by(1000) {
         let id = |index| LogId::<Tokio>::new_term_index(1, index);
-        let entries = (first..(first + 1000).min(PUTS + 1)).map(|index| LogEntry::<Tokio> { log_id: id(index), payload: payload(index) });
+        let entries = (first..(first + 1000).min(PUTS + 1)).map(|index| LogEntry::<Tokio> {
+            log_id: id(index),
+            payload: payload(index),
+        });
         let (flushed, durable) = <RaftRuntime<Tokio> as AsyncRuntime>::Oneshot::channel();
-        storage.append(entries.collect::<Vec<_>>(), IOFlushed::signal(flushed)).await.unwrap();
+        storage
+            .append(entries.collect::<Vec<_>>(), IOFlushed::signal(flushed))
+            .await
+            .unwrap();
         durable.await.unwrap().unwrap();
         storage.save_committed(Some(id(first))).await.unwrap();
     }

@@ -10,7 +10,10 @@ use openraft::rt::watch::WatchReceiver as _;
 
 /// Keeps no trailing log after a snapshot.
 fn short_log() -> RaftTuning {
-    RaftTuning { trailing_logs: 0, ..tuning() }
+    RaftTuning {
+        trailing_logs: 0,
+        ..tuning()
+    }
 }
 
 /// Takes a snapshot and waits until the log is purged.
@@ -26,7 +29,9 @@ async fn compact(raft: &Raft<Tokio>) -> Index {
 /// Writes incompressible values.
 async fn fill(raft: &Raft<Tokio>, keys: u64, bytes: usize) {
     for n in 0..keys {
-        write(raft, &format!("k{n}"), &"x".repeat(bytes)).await.unwrap();
+        write(raft, &format!("k{n}"), &"x".repeat(bytes))
+            .await
+            .unwrap();
     }
 }
 
@@ -37,10 +42,20 @@ fn a_restarted_server_reads_its_snapshot_and_what_follows() {
         fill(cluster.raft(1), 20, 100).await;
         let compacted = compact(cluster.raft(1)).await;
         write(cluster.raft(1), "after", "1").await.unwrap();
-        assert!(cluster.nodes[&1].log.content().entries.keys().all(|index| *index > compacted));
+        assert!(
+            cluster.nodes[&1]
+                .log
+                .content()
+                .entries
+                .keys()
+                .all(|index| *index > compacted)
+        );
         let before = cluster.raft(1).view();
         cluster.restart(1).await;
-        assert!(cluster.raft(1).view().index >= compacted, "the snapshot is there before anyone leads");
+        assert!(
+            cluster.raft(1).view().index >= compacted,
+            "the snapshot is there before anyone leads"
+        );
         cluster.settle().await;
         assert_eq!(cluster.raft(1).view().state, before.state);
     });
@@ -55,20 +70,32 @@ fn a_new_server_gets_the_snapshot_and_goes_on_where_it_stopped() {
         cluster.start(2).await;
         // The offset request and two of seven chunks are delivered.
         cluster.network.allow(method::SNAPSHOT, 3);
-        cluster.raft(1).add_server(NodeId::from(2), server(2)).await.unwrap();
+        cluster
+            .raft(1)
+            .add_server(NodeId::from(2), server(2))
+            .await
+            .unwrap();
         let have = async {
-            while cluster.network.count(method::SNAPSHOT) < 3 || cluster.raft(2).0.incoming.lock().await.is_none() {
+            while cluster.network.count(method::SNAPSHOT) < 3
+                || cluster.raft(2).0.incoming.lock().await.is_none()
+            {
                 tokio::task::yield_now().await;
             }
         };
         timeout::<Tokio, _>(SOON, have).await.unwrap();
         assert_eq!(cluster.raft(2).view().index, 0);
         cluster.network.heal();
-        timeout::<Tokio, _>(SOON, cluster.raft(2).applied(compacted)).await.unwrap().unwrap();
+        timeout::<Tokio, _>(SOON, cluster.raft(2).applied(compacted))
+            .await
+            .unwrap()
+            .unwrap();
         assert_eq!(cluster.raft(2).view().state, cluster.raft(1).view().state);
         let parts = 1_600_000_usize.div_ceil(256 * 1024);
         let calls = cluster.network.count(method::SNAPSHOT);
-        assert!(calls <= parts + 3, "{calls} calls for {parts} parts: no part was sent twice");
+        assert!(
+            calls <= parts + 3,
+            "{calls} calls for {parts} parts: no part was sent twice"
+        );
     });
 }
 
@@ -85,7 +112,10 @@ fn a_server_that_lags_behind_the_log_catches_up_and_votes_on() {
         cluster.resume(late, disk).await;
         cluster.settle().await;
         assert_eq!(value(cluster.raft(late), "after").as_deref(), Some("1"));
-        assert_eq!(cluster.raft(late).view().state, cluster.raft(leader).view().state);
+        assert_eq!(
+            cluster.raft(late).view().state,
+            cluster.raft(leader).view().state
+        );
         // It restarts from the snapshot that it received.
         cluster.restart(late).await;
         assert!(cluster.raft(late).view().index >= 50);
@@ -96,7 +126,11 @@ fn a_server_that_lags_behind_the_log_catches_up_and_votes_on() {
 #[test]
 fn snapshots_are_made_once_enough_was_applied() {
     Tokio::block_on(async {
-        let tuning = RaftTuning { snapshot_threshold: 10, snapshot_interval: std::time::Duration::from_millis(50), ..short_log() };
+        let tuning = RaftTuning {
+            snapshot_threshold: 10,
+            snapshot_interval: std::time::Duration::from_millis(50),
+            ..short_log()
+        };
         let cluster = Cluster::tuned(1, tuning).await;
         fill(cluster.raft(1), 20, 10).await;
         let mut metrics = cluster.raft(1).0.core.data_metrics();
@@ -111,7 +145,9 @@ fn only_the_newest_snapshot_and_the_one_before_are_kept() {
         let cluster = Cluster::tuned(1, short_log()).await;
         let mut last = 0;
         for round in 0..4 {
-            write(cluster.raft(1), "a", &round.to_string()).await.unwrap();
+            write(cluster.raft(1), "a", &round.to_string())
+                .await
+                .unwrap();
             last = compact(cluster.raft(1)).await;
         }
         let names = cluster.nodes[&1].folder.disk().list("snapshots").unwrap();

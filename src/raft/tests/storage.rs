@@ -23,7 +23,13 @@ fn corrupt(folder: &TestDirectory, name: &str) {
 
 /// The snapshot files of server 1, oldest first.
 fn snapshots(folder: &TestDirectory) -> Vec<String> {
-    folder.disk().list("snapshots").unwrap().into_iter().map(|name| format!("snapshots/{name}")).collect()
+    folder
+        .disk()
+        .list("snapshots")
+        .unwrap()
+        .into_iter()
+        .map(|name| format!("snapshots/{name}"))
+        .collect()
 }
 
 async fn snapshot(raft: &Raft<Tokio>) {
@@ -31,15 +37,30 @@ async fn snapshot(raft: &Raft<Tokio>) {
     let index = raft.view().index;
     raft.compact().await;
     let mut metrics = raft.0.core.data_metrics();
-    timeout::<Tokio, _>(SOON, metrics.wait_until(|now| now.snapshot.is_some_and(|id| id.index() >= index))).await.unwrap().unwrap();
+    timeout::<Tokio, _>(
+        SOON,
+        metrics.wait_until(|now| now.snapshot.is_some_and(|id| id.index() >= index)),
+    )
+    .await
+    .unwrap()
+    .unwrap();
 }
 
 #[test]
 fn a_corrupt_snapshot_is_set_aside_and_the_one_before_is_used_while_the_log_reaches_it() {
     Tokio::block_on(async {
-        let mut cluster = Cluster::tuned(1, RaftTuning { trailing_logs: 1000, ..tuning() }).await;
+        let mut cluster = Cluster::tuned(
+            1,
+            RaftTuning {
+                trailing_logs: 1000,
+                ..tuning()
+            },
+        )
+        .await;
         for round in 0..2 {
-            write(cluster.raft(1), "a", &round.to_string()).await.unwrap();
+            write(cluster.raft(1), "a", &round.to_string())
+                .await
+                .unwrap();
             snapshot(cluster.raft(1)).await;
         }
         let (folder, log) = cluster.stop(1).await;
@@ -55,21 +76,36 @@ fn a_corrupt_snapshot_is_set_aside_and_the_one_before_is_used_while_the_log_reac
 #[test]
 fn a_log_whose_beginning_is_in_no_readable_snapshot_refuses_to_open_and_names_the_file() {
     Tokio::block_on(async {
-        let mut cluster = Cluster::tuned(1, RaftTuning { trailing_logs: 0, ..tuning() }).await;
+        let mut cluster = Cluster::tuned(
+            1,
+            RaftTuning {
+                trailing_logs: 0,
+                ..tuning()
+            },
+        )
+        .await;
         write(cluster.raft(1), "a", "1").await.unwrap();
         snapshot(cluster.raft(1)).await;
         let mut metrics = cluster.raft(1).0.core.data_metrics();
         {
             use openraft::rt::watch::WatchReceiver as _;
-            timeout::<Tokio, _>(SOON, metrics.wait_until(|now| now.purged.is_some())).await.unwrap().unwrap();
+            timeout::<Tokio, _>(SOON, metrics.wait_until(|now| now.purged.is_some()))
+                .await
+                .unwrap()
+                .unwrap();
         }
         let (folder, log) = cluster.stop(1).await;
         let newest = snapshots(&folder).pop().unwrap();
         corrupt(&folder, &newest);
-        let Err(refused) = open(&folder, log).await else { panic!("it opened") };
+        let Err(refused) = open(&folder, log).await else {
+            panic!("it opened")
+        };
         assert!(matches!(refused, OpenError::SnapshotMissing { .. }));
         let text = refused.to_string();
-        assert!(text.contains(&newest) && text.contains("checksum") && text.contains("backup"), "{text}");
+        assert!(
+            text.contains(&newest) && text.contains("checksum") && text.contains("backup"),
+            "{text}"
+        );
     });
 }
 
@@ -78,13 +114,22 @@ fn a_snapshot_of_a_newer_release_refuses_to_open_and_stays_where_it_lies() {
     Tokio::block_on(async {
         let mut cluster = Cluster::of(1).await;
         let newer = FormatLevel::new(FormatLevel::NEWEST.version());
-        cluster.raft(1).propose(Command::RaiseFormat(newer)).await.unwrap();
+        cluster
+            .raft(1)
+            .propose(Command::RaiseFormat(newer))
+            .await
+            .unwrap();
         snapshot(cluster.raft(1)).await;
         let (folder, log) = cluster.stop(1).await;
         let newest = snapshots(&folder).pop().unwrap();
-        let Err(refused) = open(&folder, log).await else { panic!("it opened") };
+        let Err(refused) = open(&folder, log).await else {
+            panic!("it opened")
+        };
         let text = refused.to_string();
-        assert!(text.contains(&newest) && text.contains("run the release that wrote it"), "{text}");
+        assert!(
+            text.contains(&newest) && text.contains("run the release that wrote it"),
+            "{text}"
+        );
         assert_eq!(snapshots(&folder).pop(), Some(newest));
     });
 }
@@ -95,8 +140,15 @@ fn a_command_that_not_every_server_reads_is_not_proposed() {
         let cluster = Cluster::of(1).await;
         assert_eq!(cluster.raft(1).is_read_by_all(FormatLevel::FIRST), Ok(()));
         let (needed, in_force) = (FormatLevel::new(1), FormatLevel::FIRST);
-        assert_eq!(cluster.raft(1).is_read_by_all(needed), Err(ProposeError::TooNew { needed, in_force }));
-        cluster.raft(1).propose(Command::RaiseFormat(needed)).await.unwrap();
+        assert_eq!(
+            cluster.raft(1).is_read_by_all(needed),
+            Err(ProposeError::TooNew { needed, in_force })
+        );
+        cluster
+            .raft(1)
+            .propose(Command::RaiseFormat(needed))
+            .await
+            .unwrap();
         assert_eq!(cluster.raft(1).is_read_by_all(needed), Ok(()));
     });
 }
@@ -116,13 +168,20 @@ fn a_log_that_the_snapshot_replaced_is_dropped_when_a_power_loss_brought_it_back
                 // Uncommitted entries of a deposed leader. The last has a later term than what follows it, so the log
                 // ends before the snapshot.
                 let mut content = log.content();
-                let entry =
-                    |index| LogEntry::<Tokio> { log_id: LogId::<Tokio>::new_term_index(1, index), payload: Payload::<Tokio>::Blank };
-                (content.purged, content.entries) = (None, (0..=old).map(|index| (index, entry(index))).collect());
+                let entry = |index| LogEntry::<Tokio> {
+                    log_id: LogId::<Tokio>::new_term_index(1, index),
+                    payload: Payload::<Tokio>::Blank,
+                };
+                (content.purged, content.entries) =
+                    (None, (0..=old).map(|index| (index, entry(index))).collect());
             }
             cluster.resume(1, (folder, log)).await;
             cluster.settle().await;
-            assert_eq!(value(cluster.raft(1), "a").as_deref(), Some("kept"), "old entries up to {old}");
+            assert_eq!(
+                value(cluster.raft(1), "a").as_deref(),
+                Some("kept"),
+                "old entries up to {old}"
+            );
             write(cluster.raft(1), "b", "goes on").await.unwrap();
             snapshot(cluster.raft(1)).await;
         }
@@ -148,7 +207,10 @@ fn what_was_left_half_written_is_cleared_away() {
         let folder = TestDirectory::new();
         folder.disk().create_dir("snapshots").unwrap();
         folder.disk().create("snapshots/incoming.tmp").unwrap();
-        folder.disk().create("snapshots/00000000000000000007-00000000000000000001.snapshot.tmp").unwrap();
+        folder
+            .disk()
+            .create("snapshots/00000000000000000007-00000000000000000001.snapshot.tmp")
+            .unwrap();
         let raft = open(&folder, MemoryLog::default()).await.unwrap();
         assert!(folder.path().exists());
         assert_eq!(snapshots(&folder), Vec::<String>::new());
@@ -162,10 +224,16 @@ fn a_disk_that_fails_stops_the_log_and_is_reported_once() {
         let cluster = Cluster::of(1).await;
         write(cluster.raft(1), "a", "1").await.unwrap();
         cluster.nodes[&1].log.content().fault = Some(std::io::ErrorKind::Other);
-        let refused = cluster.raft(1).propose(super::cluster::put("a", "2")).await.unwrap_err();
+        let refused = cluster
+            .raft(1)
+            .propose(super::cluster::put("a", "2"))
+            .await
+            .unwrap_err();
         assert!(matches!(refused, ProposeError::Stopped(_)), "{refused:?}");
         let mut leadership = cluster.raft(1).watch_leadership();
-        timeout::<Tokio, _>(SOON, async { while leadership.changed().await.is_ok() {} }).await.unwrap();
+        timeout::<Tokio, _>(SOON, async { while leadership.changed().await.is_ok() {} })
+            .await
+            .unwrap();
         let reported = async {
             while cluster.nodes[&1].fatal.lock().unwrap().is_empty() {
                 tokio::task::yield_now().await;
@@ -184,8 +252,13 @@ fn a_stop_that_was_asked_for_is_not_fatal() {
         let cluster = Cluster::of(1).await;
         let mut leadership = cluster.raft(1).watch_leadership();
         cluster.raft(1).shutdown().await;
-        timeout::<Tokio, _>(SOON, async { while leadership.changed().await.is_ok() {} }).await.unwrap();
+        timeout::<Tokio, _>(SOON, async { while leadership.changed().await.is_ok() {} })
+            .await
+            .unwrap();
         assert!(cluster.nodes[&1].fatal.lock().unwrap().is_empty());
-        assert!(matches!(cluster.raft(1).propose(super::cluster::put("a", "2")).await, Err(ProposeError::Stopped(_))));
+        assert!(matches!(
+            cluster.raft(1).propose(super::cluster::put("a", "2")).await,
+            Err(ProposeError::Stopped(_))
+        ));
     });
 }

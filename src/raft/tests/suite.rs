@@ -25,7 +25,10 @@ impl From<u64> for NodeId {
 
 impl Default for Server {
     fn default() -> Server {
-        Server { name: NodeName::parse("server").unwrap(), addr: SocketAddr::from(([127, 0, 0, 1], 8300)) }
+        Server {
+            name: NodeName::parse("server").unwrap(),
+            addr: SocketAddr::from(([127, 0, 0, 1], 8300)),
+        }
     }
 }
 
@@ -42,10 +45,14 @@ where
     F: Fn(Arc<TestDirectory>) -> Fut + Send + Sync,
     Fut: Future<Output = L> + Send,
 {
-    async fn build(&self) -> Result<(Arc<TestDirectory>, L, StateMachine<Tokio>), StorageError<Types<Tokio>>> {
+    async fn build(
+        &self,
+    ) -> Result<(Arc<TestDirectory>, L, StateMachine<Tokio>), StorageError<Types<Tokio>>> {
         let folder = {
             let mut shared = self.folder.lock().unwrap();
-            let folder = shared.upgrade().unwrap_or_else(|| Arc::new(TestDirectory::new()));
+            let folder = shared
+                .upgrade()
+                .unwrap_or_else(|| Arc::new(TestDirectory::new()));
             *shared = Arc::downgrade(&folder);
             folder
         };
@@ -62,8 +69,13 @@ where
     F: Fn(Arc<TestDirectory>) -> Fut + Send + Sync,
     Fut: Future<Output = L> + Send,
 {
-    let stores = Stores { log, folder: Mutex::default() };
-    Suite::<Types<Tokio>, L, StateMachine<Tokio>, Stores<F>, Arc<TestDirectory>>::test_all(stores).await.unwrap();
+    let stores = Stores {
+        log,
+        folder: Mutex::default(),
+    };
+    Suite::<Types<Tokio>, L, StateMachine<Tokio>, Stores<F>, Arc<TestDirectory>>::test_all(stores)
+        .await
+        .unwrap();
 }
 
 #[test]
@@ -78,7 +90,18 @@ fn openrafts_storage_suite_passes_on_the_write_ahead_log() {
     let log = |folder: Arc<TestDirectory>| {
         let n = opened.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let disk = Tokio::disk(&folder.path().join(format!("log-{n}"))).unwrap();
-        async { WalStorage::<Tokio>::new(Wal::open(disk, Options { segment_bytes: 4096 }).await.unwrap()) }
+        async {
+            WalStorage::<Tokio>::new(
+                Wal::open(
+                    disk,
+                    Options {
+                        segment_bytes: 4096,
+                    },
+                )
+                .await
+                .unwrap(),
+            )
+        }
     };
     Tokio::block_on(run(log));
 }

@@ -42,15 +42,26 @@ struct SyncBatch<F> {
     written: u64,
 }
 
-async fn flush_once<R: Runtime, D: Disk>(shared: &SharedLog<D>, syncer: &mut impl FileSyncer<D::File>) -> Flushed {
-    let mut batch = SyncBatch { writes: Vec::new(), waiting: Vec::new(), written: 0 };
+async fn flush_once<R: Runtime, D: Disk>(
+    shared: &SharedLog<D>,
+    syncer: &mut impl FileSyncer<D::File>,
+) -> Flushed {
+    let mut batch = SyncBatch {
+        writes: Vec::new(),
+        waiting: Vec::new(),
+        written: 0,
+    };
     {
         let state = shared.state();
         if state.failed.is_some() {
             return Flushed::End;
         }
         if state.unsynced.is_empty() {
-            return if state.closed { Flushed::End } else { Flushed::Nothing };
+            return if state.closed {
+                Flushed::End
+            } else {
+                Flushed::Nothing
+            };
         }
     }
     if takes_rare_turn("late-sync", 16) {
@@ -79,7 +90,11 @@ async fn flush_once<R: Runtime, D: Disk>(shared: &SharedLog<D>, syncer: &mut imp
         tracing::info!("the write-ahead log is durable again");
     }
     let before = shared.durable.swap(batch.written, Ordering::AcqRel);
-    debug_assert!(before <= batch.written, "what was durable up to {before} is so only up to {}", batch.written);
+    debug_assert!(
+        before <= batch.written,
+        "what was durable up to {before} is so only up to {}",
+        batch.written
+    );
     batch.tell(&Ok(()));
     shared.syncs.since::<R>(began);
     shared.syncs.set_running(None);
@@ -90,7 +105,10 @@ async fn flush_once<R: Runtime, D: Disk>(shared: &SharedLog<D>, syncer: &mut imp
             state.buffers.push(bytes);
         }
     }
-    if state.given_back.is_some_and(|(_, sequence)| sequence <= batch.written) {
+    if state
+        .given_back
+        .is_some_and(|(_, sequence)| sequence <= batch.written)
+    {
         shared.to_tidy.notify_one();
     }
     Flushed::Something
@@ -116,15 +134,25 @@ impl<F: DiskFile> SyncBatch<F> {
         for write in &mut self.writes {
             let failed = |error| (write.segment.seal.number, error);
             if write.refused_syncs != refused_syncs {
-                write.segment.file.write_at(write.offset, &write.bytes).map_err(failed)?;
+                write
+                    .segment
+                    .file
+                    .write_at(write.offset, &write.bytes)
+                    .map_err(failed)?;
                 write.refused_syncs = refused_syncs;
             }
-            if segments.last().is_none_or(|last| !Arc::ptr_eq(last, &write.segment)) {
+            if segments
+                .last()
+                .is_none_or(|last| !Arc::ptr_eq(last, &write.segment))
+            {
                 segments.push(write.segment.clone());
             }
         }
         for segment in segments {
-            syncer.sync(&segment.file).await.map_err(|error| (segment.seal.number, error))?;
+            syncer
+                .sync(&segment.file)
+                .await
+                .map_err(|error| (segment.seal.number, error))?;
         }
         Ok(())
     }

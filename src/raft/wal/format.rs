@@ -50,11 +50,18 @@ pub const NEXT_NOTE: u64 = 1024;
 /// different sectors.
 const SECTOR: u64 = 512;
 
-const _: () = assert!(SEGMENT_HEADER as u64 <= LENGTH_NOTE && LENGTH_NOTE.is_multiple_of(SECTOR), "the length is noted behind the header");
-const _: () =
-    assert!(LENGTH_NOTE + SECTOR <= NEXT_NOTE && NEXT_NOTE.is_multiple_of(SECTOR), "the note of the next segment spoils no other");
-const _: () =
-    assert!(NEXT_NOTE + SECTOR <= RECORDS && RECORDS.is_multiple_of(SECTOR), "the first record spoils no note, and none spoils it");
+const _: () = assert!(
+    SEGMENT_HEADER as u64 <= LENGTH_NOTE && LENGTH_NOTE.is_multiple_of(SECTOR),
+    "the length is noted behind the header"
+);
+const _: () = assert!(
+    LENGTH_NOTE + SECTOR <= NEXT_NOTE && NEXT_NOTE.is_multiple_of(SECTOR),
+    "the note of the next segment spoils no other"
+);
+const _: () = assert!(
+    NEXT_NOTE + SECTOR <= RECORDS && RECORDS.is_multiple_of(SECTOR),
+    "the first record spoils no note, and none spoils it"
+);
 
 /// The type of a record, which determines the meaning of its `index` and `term`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,7 +80,13 @@ pub enum RecordKind {
 }
 
 impl RecordKind {
-    const ALL: [RecordKind; 5] = [RecordKind::Checkpoint, RecordKind::Vote, RecordKind::Entry, RecordKind::Truncate, RecordKind::Purge];
+    const ALL: [RecordKind; 5] = [
+        RecordKind::Checkpoint,
+        RecordKind::Vote,
+        RecordKind::Entry,
+        RecordKind::Truncate,
+        RecordKind::Purge,
+    ];
 
     /// No kind is zero, so zeroed space never parses as a record.
     fn byte(self) -> u8 {
@@ -81,7 +94,9 @@ impl RecordKind {
     }
 
     fn from_byte(byte: u8) -> Option<RecordKind> {
-        RecordKind::ALL.get(usize::from(byte).checked_sub(1)?).copied()
+        RecordKind::ALL
+            .get(usize::from(byte).checked_sub(1)?)
+            .copied()
     }
 }
 
@@ -114,7 +129,9 @@ pub struct SegmentSeal {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
     /// A newer release wrote it.
-    #[error("version {0} is newer than {VERSION}, the newest this release reads: start the release that wrote it")]
+    #[error(
+        "version {0} is newer than {VERSION}, the newest this release reads: start the release that wrote it"
+    )]
     NewerVersion(u32),
     /// Truncated, corrupt, or not a segment.
     #[error("the header is damaged")]
@@ -139,14 +156,19 @@ impl SegmentSeal {
 
     /// Reads the header of segment `number`.
     pub fn read(number: u64, bytes: &[u8]) -> Result<SegmentSeal, HeaderError> {
-        let header = bytes.first_chunk::<SEGMENT_HEADER>().ok_or(HeaderError::Damaged)?;
+        let header = bytes
+            .first_chunk::<SEGMENT_HEADER>()
+            .ok_or(HeaderError::Damaged)?;
         if header[..8] != MAGIC || u32_at(header, 28) != crc32fast::hash(&header[..28]) {
             return Err(HeaderError::Damaged);
         }
         match (u32_at(header, 8), u64_at(header, 12)) {
             (version, _) if version > VERSION => Err(HeaderError::NewerVersion(version)),
             (_, found) if found != number => Err(HeaderError::Number(found)),
-            (_, number) => Ok(SegmentSeal { number, secret: u64_at(header, 20) }),
+            (_, number) => Ok(SegmentSeal {
+                number,
+                secret: u64_at(header, 20),
+            }),
         }
     }
 
@@ -181,7 +203,9 @@ impl SegmentSeal {
 
     /// Whether the note says that records continue in the next segment. An earlier release wrote none.
     pub fn has_next_note(&self, bytes: &[u8]) -> bool {
-        bytes.get(NEXT_NOTE as usize..).is_some_and(|rest| rest.starts_with(&self.next_note()))
+        bytes
+            .get(NEXT_NOTE as usize..)
+            .is_some_and(|rest| rest.starts_with(&self.next_note()))
     }
 
     fn checksum(&self, rest: &[u8]) -> u32 {
@@ -194,10 +218,17 @@ impl SegmentSeal {
 
     /// Writes `record`'s header into the first [`HEADER`] bytes of `bytes`, whose rest is its body.
     pub fn close(&self, record: &RecordHeader, bytes: &mut [u8]) {
-        let length = u32::try_from(bytes.len() - HEADER).expect("a record is bounded by the size of a frame");
+        let length = u32::try_from(bytes.len() - HEADER)
+            .expect("a record is bounded by the size of a frame");
         bytes[4..8].copy_from_slice(&length.to_le_bytes());
         bytes[8] = record.kind.byte();
-        let fields = [record.sequence, record.durable, record.committed, record.index, record.term];
+        let fields = [
+            record.sequence,
+            record.durable,
+            record.committed,
+            record.index,
+            record.term,
+        ];
         for (place, field) in bytes[9..HEADER].chunks_exact_mut(8).zip(fields) {
             place.copy_from_slice(&field.to_le_bytes());
         }
@@ -223,9 +254,21 @@ pub fn claim(bytes: &[u8]) -> Option<(RecordHeader, usize)> {
     }
     let kind = RecordKind::from_byte(bytes[8])?;
     let length = u32_at(bytes, 4) as usize;
-    let [sequence, durable, committed, index, term] = [9, 17, 25, 33, 41].map(|at| u64_at(bytes, at));
-    let plausible = length <= bytes.len() - HEADER && durable < sequence && sequence < BEYOND && index < BEYOND;
-    plausible.then_some((RecordHeader { kind, sequence, durable, committed, index, term }, length))
+    let [sequence, durable, committed, index, term] =
+        [9, 17, 25, 33, 41].map(|at| u64_at(bytes, at));
+    let plausible =
+        length <= bytes.len() - HEADER && durable < sequence && sequence < BEYOND && index < BEYOND;
+    plausible.then_some((
+        RecordHeader {
+            kind,
+            sequence,
+            durable,
+            committed,
+            index,
+            term,
+        },
+        length,
+    ))
 }
 
 fn u32_at(bytes: &[u8], at: usize) -> u32 {
@@ -243,7 +286,9 @@ pub fn file_name(number: u64) -> String {
 
 /// The number in a segment's file name.
 pub fn number_of(name: &str) -> Option<u64> {
-    let digits = name.strip_suffix(".wal").filter(|digits| digits.len() == 16)?;
+    let digits = name
+        .strip_suffix(".wal")
+        .filter(|digits| digits.len() == 16)?;
     digits.parse().ok().filter(|&number| number > 0)
 }
 
@@ -251,8 +296,18 @@ pub fn number_of(name: &str) -> Option<u64> {
 mod tests {
     use super::{HEADER, HeaderError, RecordHeader, RecordKind, SegmentSeal, file_name, number_of};
 
-    const SEAL: SegmentSeal = SegmentSeal { number: 3, secret: 0xfeed };
-    const RECORD: RecordHeader = RecordHeader { kind: RecordKind::Entry, sequence: 9, durable: 7, committed: 4, index: 5, term: 2 };
+    const SEAL: SegmentSeal = SegmentSeal {
+        number: 3,
+        secret: 0xfeed,
+    };
+    const RECORD: RecordHeader = RecordHeader {
+        kind: RecordKind::Entry,
+        sequence: 9,
+        durable: 7,
+        committed: 4,
+        index: 5,
+        term: 2,
+    };
 
     fn sealed(body: &[u8]) -> Vec<u8> {
         let mut bytes = vec![0; HEADER];
@@ -290,19 +345,37 @@ mod tests {
         assert_eq!(SegmentSeal::read(3, &header), Err(HeaderError::Damaged));
         let sum = crc32fast::hash(&header[..28]);
         header[28..].copy_from_slice(&sum.to_le_bytes());
-        assert_eq!(SegmentSeal::read(3, &header), Err(HeaderError::NewerVersion(2)));
+        assert_eq!(
+            SegmentSeal::read(3, &header),
+            Err(HeaderError::NewerVersion(2))
+        );
     }
 
     #[test]
     fn notes_are_void_in_another_use_of_the_file() {
         let mut front = SEAL.front(9000);
-        assert_eq!((front.len() as u64, SegmentSeal::read(3, &front)), (super::RECORDS, Ok(SEAL)));
-        assert_eq!((SEAL.noted_length(&front), SEAL.has_next_note(&front)), (Some(9000), false));
+        assert_eq!(
+            (front.len() as u64, SegmentSeal::read(3, &front)),
+            (super::RECORDS, Ok(SEAL))
+        );
+        assert_eq!(
+            (SEAL.noted_length(&front), SEAL.has_next_note(&front)),
+            (Some(9000), false)
+        );
         front[super::NEXT_NOTE as usize..][..4].copy_from_slice(&SEAL.next_note());
         assert!(SEAL.has_next_note(&front));
         let later = SegmentSeal { secret: 7, ..SEAL };
-        assert_eq!((later.noted_length(&front), later.has_next_note(&front)), (None, false));
-        assert_eq!((SEAL.noted_length(&front[..520]), SEAL.has_next_note(&front[..1026])), (None, false));
+        assert_eq!(
+            (later.noted_length(&front), later.has_next_note(&front)),
+            (None, false)
+        );
+        assert_eq!(
+            (
+                SEAL.noted_length(&front[..520]),
+                SEAL.has_next_note(&front[..1026])
+            ),
+            (None, false)
+        );
     }
 
     #[test]

@@ -43,14 +43,21 @@ impl LiveLog {
     /// The last entry, or the last purged one if the log is empty.
     pub fn last(&self) -> Option<EntryId> {
         match self.places.back() {
-            Some(place) => Some(EntryId { index: self.first + self.places.len() as u64 - 1, term: place.term }),
+            Some(place) => Some(EntryId {
+                index: self.first + self.places.len() as u64 - 1,
+                term: place.term,
+            }),
             None => self.purged,
         }
     }
 
     /// The indexes present. If there are none, an empty range at the next index.
     pub fn range(&self) -> Range<u64> {
-        let first = if self.places.is_empty() { self.unpurged() } else { self.first };
+        let first = if self.places.is_empty() {
+            self.unpurged()
+        } else {
+            self.first
+        };
         first..first + self.places.len() as u64
     }
 
@@ -67,13 +74,20 @@ impl LiveLog {
 
     /// Bytes of the entries after `index`.
     pub fn bytes_after(&self, index: u64) -> u64 {
-        let from = (index + 1).saturating_sub(self.first).min(self.places.len() as u64) as usize;
-        self.places.range(from..).map(|place| u64::from(place.length)).sum()
+        let from = (index + 1)
+            .saturating_sub(self.first)
+            .min(self.places.len() as u64) as usize;
+        self.places
+            .range(from..)
+            .map(|place| u64::from(place.length))
+            .sum()
     }
 
     /// The last entry to purge so that those up to `end` take at most `bytes`; `None` if they already do.
     pub fn last_to_purge(&self, end: u64, bytes: u64) -> Option<u64> {
-        let count = (end + 1).saturating_sub(self.first).min(self.places.len() as u64) as usize;
+        let count = (end + 1)
+            .saturating_sub(self.first)
+            .min(self.places.len() as u64) as usize;
         let mut sum = 0;
         let over = self.places.range(..count).rposition(|place| {
             sum += u64::from(place.length);
@@ -94,21 +108,41 @@ impl LiveLog {
     }
 
     /// Replays one record. The error names the invariant that it breaks.
-    pub fn take(&mut self, record: &RecordHeader, body: &[u8], segment: u64, offset: u64) -> Result<(), &'static str> {
+    pub fn take(
+        &mut self,
+        record: &RecordHeader,
+        body: &[u8],
+        segment: u64,
+        offset: u64,
+    ) -> Result<(), &'static str> {
         match record.kind {
             RecordKind::Checkpoint => {
                 self.vote = (!body.is_empty()).then(|| Bytes::copy_from_slice(body));
                 if let Some(index) = record.index.checked_sub(1) {
-                    self.purge(EntryId { index, term: record.term });
+                    self.purge(EntryId {
+                        index,
+                        term: record.term,
+                    });
                 }
             }
             RecordKind::Vote => self.vote = Some(Bytes::copy_from_slice(body)),
             RecordKind::Entry => {
                 let length = (super::format::HEADER + body.len()) as u32;
-                self.append(record.index, RecordLocation { term: record.term, segment, offset, length })?;
+                self.append(
+                    record.index,
+                    RecordLocation {
+                        term: record.term,
+                        segment,
+                        offset,
+                        length,
+                    },
+                )?;
             }
             RecordKind::Truncate => self.truncate_from(record.index),
-            RecordKind::Purge => self.purge(EntryId { index: record.index, term: record.term }),
+            RecordKind::Purge => self.purge(EntryId {
+                index: record.index,
+                term: record.term,
+            }),
         }
         Ok(())
     }
@@ -129,7 +163,9 @@ impl LiveLog {
 
     /// Drops entry `index` and all later ones.
     pub fn truncate_from(&mut self, index: u64) {
-        let keep = index.saturating_sub(self.first).min(self.places.len() as u64);
+        let keep = index
+            .saturating_sub(self.first)
+            .min(self.places.len() as u64);
         self.places.truncate(keep as usize);
     }
 
@@ -138,7 +174,11 @@ impl LiveLog {
         if last.index < self.unpurged() {
             return;
         }
-        let gone = last.index.saturating_add(1).saturating_sub(self.first).min(self.places.len() as u64);
+        let gone = last
+            .index
+            .saturating_add(1)
+            .saturating_sub(self.first)
+            .min(self.places.len() as u64);
         self.places.drain(..gone as usize);
         self.first += gone;
         self.purged = Some(last);

@@ -27,7 +27,9 @@ pub struct Options {
 impl Default for Options {
     /// 4 MiB segments. Three always exist, and a purge frees older ones.
     fn default() -> Options {
-        Options { segment_bytes: bound("log-segment", SEGMENT_BYTES, 32 << 10) }
+        Options {
+            segment_bytes: bound("log-segment", SEGMENT_BYTES, 32 << 10),
+        }
     }
 }
 
@@ -47,22 +49,34 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
     /// # Errors
     /// A corrupt log is neither opened nor changed: see [`LogDamage`](super::LogDamage).
     pub async fn open(disk: D, options: Options) -> Result<Wal<R, D>, OpenWalError> {
-        disk.create_dir(DIR).map_err(disk_error("creating its directory"))?;
-        disk.sync_dir("").await.map_err(disk_error("syncing its parent directory"))?;
+        disk.create_dir(DIR)
+            .map_err(disk_error("creating its directory"))?;
+        disk.sync_dir("")
+            .await
+            .map_err(disk_error("syncing its parent directory"))?;
         let (mut segments, recovered, stale) = read_all(&disk, &options)?;
         let spares = put_right(&disk, &mut segments, &recovered, stale).await?;
         let minimum = RECORDS + HEADER as u64;
         let (active, offset) = match recovered.end {
             Some(end) => (segments[&end.segment].clone(), end.offset),
             None => {
-                let seal = SegmentSeal { number: 1, secret: R::random() };
+                let seal = SegmentSeal {
+                    number: 1,
+                    secret: R::random(),
+                };
                 let made = make(&disk, seal, options.segment_bytes.max(minimum), None).await;
-                (Arc::new(made.map_err(disk_error("making its first segment"))?), RECORDS)
+                (
+                    Arc::new(made.map_err(disk_error("making its first segment"))?),
+                    RECORDS,
+                )
             }
         };
         segments.insert(active.seal.number, active.clone());
         let written = recovered.next_sequence - 1;
-        let (vote, purged) = (recovered.live.vote.clone().unwrap_or_default(), recovered.live.purged);
+        let (vote, purged) = (
+            recovered.live.vote.clone().unwrap_or_default(),
+            recovered.live.purged,
+        );
         let state = LogState {
             live: recovered.live,
             segments,
@@ -79,9 +93,20 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         };
         let shared = Arc::new(SharedLog::new(disk, state));
         drop(R::spawn(flush_until_closed::<R, D>(shared.clone())));
-        drop(R::spawn(tidy_until_closed::<R, D>(shared.clone(), options.segment_bytes.max(minimum))));
+        drop(R::spawn(tidy_until_closed::<R, D>(
+            shared.clone(),
+            options.segment_bytes.max(minimum),
+        )));
         let (sequence, committed) = (recovered.next_sequence, recovered.committed);
-        let mut wal = Wal { shared, active, offset, sequence, committed, buffer: Vec::new(), runtime: PhantomData };
+        let mut wal = Wal {
+            shared,
+            active,
+            offset,
+            sequence,
+            committed,
+            buffer: Vec::new(),
+            runtime: PhantomData,
+        };
         if offset == RECORDS {
             let begun = wal.write_checkpoint(&vote, purged).await;
             begun.map_err(|e| disk_error("writing its first record")(e.into()))?;
@@ -93,9 +118,14 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
 /// Reads every segment. Files below a gap in the numbers are stale: segments are deleted from the lowest up, and a
 /// power loss may undo some deletions.
 fn read_all<D: Disk>(disk: &D, options: &Options) -> Result<FoundSegments<D::File>, OpenWalError> {
-    let names = disk.list(DIR).map_err(disk_error("listing its directory"))?;
+    let names = disk
+        .list(DIR)
+        .map_err(disk_error("listing its directory"))?;
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| number_of(name)).collect();
-    let gap = numbers.windows(2).rposition(|pair| pair[0] + 1 != pair[1]).map_or(0, |at| at + 1);
+    let gap = numbers
+        .windows(2)
+        .rposition(|pair| pair[0] + 1 != pair[1])
+        .map_or(0, |at| at + 1);
     let current = numbers.split_off(gap);
     let mut scan = LogScan::new(options.segment_bytes);
     let mut segments = BTreeMap::new();
@@ -103,19 +133,35 @@ fn read_all<D: Disk>(disk: &D, options: &Options) -> Result<FoundSegments<D::Fil
         let name = path(&file_name(number));
         if_planted!("any-length" => disk.open(&name).and_then(|file| file.allocate(options.segment_bytes)).map_err(disk_error(&name))?);
         let bytes = disk.read(&name).map_err(disk_error(&name))?;
-        let Some(seal) = scan.segment(number, &bytes)? else { continue };
+        let Some(seal) = scan.segment(number, &bytes)? else {
+            continue;
+        };
         let file = disk.open(&name).map_err(disk_error(&name))?;
-        segments.insert(number, Arc::new(Segment { seal, file, size: bytes.len() as u64 }));
+        segments.insert(
+            number,
+            Arc::new(Segment {
+                seal,
+                file,
+                size: bytes.len() as u64,
+            }),
+        );
     }
     Ok((segments, scan.finish()?, numbers))
 }
 
 /// Logs a torn tail. It was never acknowledged, but an operator may look for it.
 fn report_torn_end(recovered: &Recovered) {
-    let Some(end) = recovered.end.filter(|_| recovered.torn || recovered.cut_off.is_some()) else { return };
+    let Some(end) = recovered
+        .end
+        .filter(|_| recovered.torn || recovered.cut_off.is_some())
+    else {
+        return;
+    };
     reached("torn-log-end", true);
-    let entries =
-        recovered.cut_off.as_ref().map_or_else(|| "none".to_owned(), |cut_off| format!("{} to {}", cut_off.start(), cut_off.end()));
+    let entries = recovered.cut_off.as_ref().map_or_else(
+        || "none".to_owned(),
+        |cut_off| format!("{} to {}", cut_off.start(), cut_off.end()),
+    );
     tracing::warn!(
         file = file_name(end.segment),
         offset = end.offset,
@@ -129,7 +175,10 @@ fn report_torn_end(recovered: &Recovered) {
 fn wipe_from<F: DiskFile>(offset: u64, segment: &Segment<F>) -> io::Result<()> {
     let mut rest = vec![0; segment.size.saturating_sub(offset) as usize];
     segment.file.read_at(offset, &mut rest)?;
-    let written = rest.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
+    let written = rest
+        .iter()
+        .rposition(|&byte| byte != 0)
+        .map_or(0, |last| last + 1);
     rest.truncate(written);
     rest.fill(0);
     segment.file.write_at(offset, &rest)
@@ -151,14 +200,22 @@ async fn put_right<D: Disk>(
             file.write_at(NEXT_NOTE, &[0; 4])?;
             file.sync().await?;
         }
-        let ready = recovered.beyond.iter().take(SPARES).take_while(|beyond| beyond.is_clean).count();
+        let ready = recovered
+            .beyond
+            .iter()
+            .take(SPARES)
+            .take_while(|beyond| beyond.is_clean)
+            .count();
         // From the highest down, each durably, because a gap must mean that the files below it are stale.
         for beyond in recovered.beyond[ready..].iter().rev() {
             segments.remove(&beyond.number);
             disk.remove(&path(&file_name(beyond.number)))?;
             disk.sync_dir(DIR).await?;
         }
-        let spares = recovered.beyond[..ready].iter().filter_map(|beyond| segments.remove(&beyond.number)).collect();
+        let spares = recovered.beyond[..ready]
+            .iter()
+            .filter_map(|beyond| segments.remove(&beyond.number))
+            .collect();
         for number in stale {
             disk.remove(&path(&file_name(number)))?;
         }
@@ -170,7 +227,13 @@ async fn put_right<D: Disk>(
         }
         if !is_planted("trusted-page-cache") {
             // A full copy-on-write file system refuses even this. The server must still start, to free space.
-            write_again(segments, recovered).or_else(|error| if is_no_room(&error) { Ok(()) } else { Err(error) })?;
+            write_again(segments, recovered).or_else(|error| {
+                if is_no_room(&error) {
+                    Ok(())
+                } else {
+                    Err(error)
+                }
+            })?;
         }
         // The records read may be unsynced, if the previous process died without a power loss.
         for segment in segments.values() {
@@ -187,10 +250,20 @@ async fn put_right<D: Disk>(
 /// After a failed fsync Linux keeps the pages in its cache but marks them clean. The next process then reads records
 /// that no fsync will ever write. It would acknowledge them, and a power loss would leave a hole.
 fn write_again<F: DiskFile>(segments: &Segments<F>, recovered: &Recovered) -> io::Result<()> {
-    let Some((first, end)) = recovered.unconfirmed.zip(recovered.end) else { return Ok(()) };
+    let Some((first, end)) = recovered.unconfirmed.zip(recovered.end) else {
+        return Ok(());
+    };
     for (&number, segment) in segments.range(first.segment..=end.segment) {
-        let from = if number == first.segment { first.offset } else { RECORDS };
-        let to = if number == end.segment { end.offset } else { segment.size };
+        let from = if number == first.segment {
+            first.offset
+        } else {
+            RECORDS
+        };
+        let to = if number == end.segment {
+            end.offset
+        } else {
+            segment.size
+        };
         let mut bytes = vec![0; (to - from) as usize];
         segment.file.read_at(from, &mut bytes)?;
         segment.file.write_at(from, &bytes)?;

@@ -46,7 +46,10 @@ struct EntrySpan<F> {
 
 impl<R: Runtime, D: Disk> LogReader<R, D> {
     pub(super) fn new(shared: Arc<SharedLog<D>>) -> Self {
-        LogReader { shared, runtime: PhantomData }
+        LogReader {
+            shared,
+            runtime: PhantomData,
+        }
     }
 
     /// See [`Wal::has_room`](super::Wal::has_room).
@@ -57,7 +60,10 @@ impl<R: Runtime, D: Disk> LogReader<R, D> {
     /// Index and term of entry `index`, if it is in the log.
     pub fn id(&self, index: u64) -> Option<EntryId> {
         let place = self.shared.state().live.place(index)?;
-        Some(EntryId { index, term: place.term })
+        Some(EntryId {
+            index,
+            term: place.term,
+        })
     }
 
     /// The log's first index, or the next one if it is empty.
@@ -97,17 +103,30 @@ impl<R: Runtime, D: Disk> LogReader<R, D> {
         let mut runs: Vec<EntrySpan<D::File>> = Vec::new();
         let mut bytes = 0;
         for index in range {
-            let Some(place) = state.live.place(index) else { break };
+            let Some(place) = state.live.place(index) else {
+                break;
+            };
             if bytes > 0 && bytes + place.length as usize > bound {
                 break;
             }
             bytes += place.length as usize;
-            let follows = |last: &RecordLocation| last.segment == place.segment && last.offset + u64::from(last.length) == place.offset;
+            let follows = |last: &RecordLocation| {
+                last.segment == place.segment
+                    && last.offset + u64::from(last.length) == place.offset
+            };
             match runs.last_mut() {
                 Some(run) if run.places.last().is_some_and(follows) => run.places.push(place),
                 Some(_) | None => {
-                    let segment = state.segments.get(&place.segment).expect("a segment with a live entry is kept").clone();
-                    runs.push(EntrySpan { segment, first: index, places: vec![place] });
+                    let segment = state
+                        .segments
+                        .get(&place.segment)
+                        .expect("a segment with a live entry is kept")
+                        .clone();
+                    runs.push(EntrySpan {
+                        segment,
+                        first: index,
+                        places: vec![place],
+                    });
                 }
             }
         }
@@ -117,7 +136,11 @@ impl<R: Runtime, D: Disk> LogReader<R, D> {
 
 impl<R: Runtime, D: Disk> LogDisk for LogReader<R, D> {
     fn space(&self) -> DiskSpace {
-        if self.has_room() { DiskSpace::Enough } else { DiskSpace::Short }
+        if self.has_room() {
+            DiskSpace::Enough
+        } else {
+            DiskSpace::Short
+        }
     }
 
     fn is_exhausted(&self) -> bool {
@@ -159,20 +182,36 @@ impl<R: Runtime, D: Disk> LogDisk for LogReader<R, D> {
     }
 }
 
-fn read_run<D: Disk>(shared: &SharedLog<D>, run: &EntrySpan<D::File>, entries: &mut Vec<StoredEntry>) -> io::Result<()> {
+fn read_run<D: Disk>(
+    shared: &SharedLog<D>,
+    run: &EntrySpan<D::File>,
+    entries: &mut Vec<StoredEntry>,
+) -> io::Result<()> {
     let length = run.places.iter().map(|place| place.length as usize).sum();
     let mut bytes = vec![0; length];
     run.segment.file.read_at(run.places[0].offset, &mut bytes)?;
     let mut bytes = Bytes::from(bytes);
     for (place, index) in run.places.iter().zip(run.first..) {
         let mut record = bytes.split_to(place.length as usize);
-        let id = EntryId { index, term: place.term };
+        let id = EntryId {
+            index,
+            term: place.term,
+        };
         match run.segment.seal.open(&record) {
-            Some((found, _)) if found.kind == RecordKind::Entry && EntryId { index: found.index, term: found.term } == id => {}
+            Some((found, _))
+                if found.kind == RecordKind::Entry
+                    && EntryId {
+                        index: found.index,
+                        term: found.term,
+                    } == id => {}
             // It was purged during the read, and its segment was recycled.
             Some(_) | None if shared.state().live.place(index) != Some(*place) => return Ok(()),
             Some(_) | None => {
-                let text = format!("{}: the entry {index} at offset {} is damaged", file_name(place.segment), place.offset);
+                let text = format!(
+                    "{}: the entry {index} at offset {} is damaged",
+                    file_name(place.segment),
+                    place.offset
+                );
                 return Err(io::Error::new(io::ErrorKind::InvalidData, text));
             }
         }

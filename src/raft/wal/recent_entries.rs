@@ -20,7 +20,11 @@ pub(super) struct LogTail<E> {
 
 impl<E> Default for LogTail<E> {
     fn default() -> LogTail<E> {
-        LogTail { first: 0, entries: VecDeque::new(), bytes: 0 }
+        LogTail {
+            first: 0,
+            entries: VecDeque::new(),
+            bytes: 0,
+        }
     }
 }
 
@@ -28,11 +32,16 @@ impl<E: Clone> LogTail<E> {
     /// Appends entry `index`. If it does not follow the last one, the cache is cleared first.
     pub(super) fn push(&mut self, index: u64, entry: E, bytes: usize) {
         if index != self.first + self.entries.len() as u64 {
-            *self = LogTail { first: index, ..LogTail::default() };
+            *self = LogTail {
+                first: index,
+                ..LogTail::default()
+            };
         }
         self.entries.push_back((entry, bytes));
         self.bytes += bytes;
-        while self.entries.len() > 1 && (self.bytes > BYTES || is_at_bound("log-cache", self.entries.len(), ENTRIES + 1, 4)) {
+        while self.entries.len() > 1
+            && (self.bytes > BYTES || is_at_bound("log-cache", self.entries.len(), ENTRIES + 1, 4))
+        {
             self.pop_front();
         }
     }
@@ -72,7 +81,15 @@ impl<E: Clone> LogTail<E> {
             sum += bytes;
             sum == *bytes || sum <= bound
         };
-        Some(self.entries.iter().skip(skip).take(wanted).take_while(fits).map(|(entry, _)| entry.clone()).collect())
+        Some(
+            self.entries
+                .iter()
+                .skip(skip)
+                .take(wanted)
+                .take_while(fits)
+                .map(|(entry, _)| entry.clone())
+                .collect(),
+        )
     }
 }
 

@@ -17,7 +17,9 @@
 //! unreadable one after such a note. After a segment without the note, any file is an unused spare whose creation a
 //! power loss interrupted. Files from release 0.1.0 have neither note, so only their minimum length is known.
 
-use super::format::{HEADER, HeaderError, RECORDS, RecordHeader, RecordKind, SegmentSeal, claim, file_name};
+use super::format::{
+    HEADER, HeaderError, RECORDS, RecordHeader, RecordKind, SegmentSeal, claim, file_name,
+};
 use super::live::LiveLog;
 use crate::model::simulation::is_planted;
 use std::collections::VecDeque;
@@ -35,7 +37,9 @@ pub enum LogDamage {
         error: HeaderError,
     },
     /// A durable record is unreadable.
-    #[error("{file}: record {sequence} at offset {offset} is damaged, and what was written later says that it was durable")]
+    #[error(
+        "{file}: record {sequence} at offset {offset} is damaged, and what was written later says that it was durable"
+    )]
     Record {
         /// The segment's file name.
         file: String,
@@ -57,7 +61,9 @@ pub enum LogDamage {
         law: &'static str,
     },
     /// A segment is truncated.
-    #[error("{file}: it ends at offset {length} but was made {made} bytes long: what stood behind that offset is gone")]
+    #[error(
+        "{file}: it ends at offset {length} but was made {made} bytes long: what stood behind that offset is gone"
+    )]
     Short {
         /// The segment's file name.
         file: String,
@@ -67,7 +73,9 @@ pub enum LogDamage {
         made: u64,
     },
     /// Entries that were not purged are in no file.
-    #[error("{file}: a segment is missing: this one, which held entries up to {last}; the first that is in no file is {first}")]
+    #[error(
+        "{file}: a segment is missing: this one, which held entries up to {last}; the first that is in no file is {first}"
+    )]
     Missing {
         /// The missing file, or the last of several.
         file: String,
@@ -179,9 +187,17 @@ impl LogScan {
     pub fn segment(&mut self, number: u64, bytes: &[u8]) -> Result<Option<SegmentSeal>, LogDamage> {
         let seal = match self.front(number, bytes) {
             Ok(seal) => seal,
-            Err(newer @ LogDamage::Header { error: HeaderError::NewerVersion(_), .. }) => return Err(newer),
+            Err(
+                newer @ LogDamage::Header {
+                    error: HeaderError::NewerVersion(_),
+                    ..
+                },
+            ) => return Err(newer),
             Err(_) if self.next_segment == NextSegment::Unused => {
-                self.beyond.push(TrailingSegment { number, is_clean: false });
+                self.beyond.push(TrailingSegment {
+                    number,
+                    is_clean: false,
+                });
                 return Ok(None);
             }
             Err(damage) => return Err(damage),
@@ -196,9 +212,16 @@ impl LogScan {
             // A first segment with a higher number was made durable before the earlier ones were deleted. If it has no
             // record it is a spare, and the log is lost.
             (None, None) if number > 1 && records.iter().all(|&byte| byte == 0) => {
-                return Err(LogDamage::MissingEnd { file: file_name(number - 1) });
+                return Err(LogDamage::MissingEnd {
+                    file: file_name(number - 1),
+                });
             }
-            (None, None) if number > 1 => return Err(self.damaged(RecordStart { segment: number, offset: RECORDS })),
+            (None, None) if number > 1 => {
+                return Err(self.damaged(RecordStart {
+                    segment: number,
+                    offset: RECORDS,
+                }));
+            }
             (None, None) => self.first_segment = Some(number),
             (Some(_), Some((record, _))) if record.sequence == self.next => {
                 // The previous segment was full, so the bytes after its last record do not matter.
@@ -224,9 +247,16 @@ impl LogScan {
     fn front(&self, number: u64, bytes: &[u8]) -> Result<SegmentSeal, LogDamage> {
         let (file, length) = (file_name(number), bytes.len() as u64);
         if length < self.least_length {
-            return Err(LogDamage::Short { file, length, made: self.least_length });
+            return Err(LogDamage::Short {
+                file,
+                length,
+                made: self.least_length,
+            });
         }
-        let seal = SegmentSeal::read(number, bytes).map_err(|error| LogDamage::Header { file: file.clone(), error })?;
+        let seal = SegmentSeal::read(number, bytes).map_err(|error| LogDamage::Header {
+            file: file.clone(),
+            error,
+        })?;
         match seal.noted_length(bytes) {
             Some(made) if length < made => Err(LogDamage::Short { file, length, made }),
             Some(_) | None => Ok(seal),
@@ -235,25 +265,53 @@ impl LogScan {
 
     fn replay(&mut self, seal: &SegmentSeal, bytes: &[u8]) -> Result<(), LogDamage> {
         let mut offset = RECORDS as usize;
-        while let Some((record, length)) = bytes.get(offset..).and_then(|rest| seal.open(rest)).filter(|(r, _)| r.sequence == self.next) {
-            let broken = |law| LogDamage::Law { file: file_name(seal.number), offset: offset as u64, sequence: record.sequence, law };
+        while let Some((record, length)) = bytes
+            .get(offset..)
+            .and_then(|rest| seal.open(rest))
+            .filter(|(r, _)| r.sequence == self.next)
+        {
+            let broken = |law| LogDamage::Law {
+                file: file_name(seal.number),
+                offset: offset as u64,
+                sequence: record.sequence,
+                law,
+            };
             if (offset == RECORDS as usize) != (record.kind == RecordKind::Checkpoint) {
-                return Err(broken("a checkpoint comes first in a segment and nowhere else"));
+                return Err(broken(
+                    "a checkpoint comes first in a segment and nowhere else",
+                ));
             }
             let body = &bytes[offset + HEADER..offset + HEADER + length];
-            self.live.take(&record, body, seal.number, offset as u64).map_err(broken)?;
+            self.live
+                .take(&record, body, seal.number, offset as u64)
+                .map_err(broken)?;
             self.committed = self.committed.max(record.committed);
-            self.unconfirmed.push_back((record.sequence, RecordStart { segment: seal.number, offset: offset as u64 }));
-            while self.unconfirmed.pop_front_if(|(sequence, _)| *sequence <= record.durable).is_some() {}
+            self.unconfirmed.push_back((
+                record.sequence,
+                RecordStart {
+                    segment: seal.number,
+                    offset: offset as u64,
+                },
+            ));
+            while self
+                .unconfirmed
+                .pop_front_if(|(sequence, _)| *sequence <= record.durable)
+                .is_some()
+            {}
             self.next += 1;
             offset += HEADER + length;
         }
-        self.end = Some(RecordStart { segment: seal.number, offset: offset as u64 });
+        self.end = Some(RecordStart {
+            segment: seal.number,
+            offset: offset as u64,
+        });
         let rest = bytes.get(offset..).unwrap_or_default();
         self.torn = rest.iter().any(|&byte| byte != 0);
         if self.torn {
             // The torn record may have been the next entry.
-            if let Some((record, _)) = claim(rest).filter(|(record, _)| record.sequence == self.next) {
+            if let Some((record, _)) =
+                claim(rest).filter(|(record, _)| record.sequence == self.next)
+            {
                 self.note_cut_off(&record);
             }
             self.search(seal, rest)?;
@@ -263,7 +321,10 @@ impl LogScan {
 
     fn note_cut_off(&mut self, record: &RecordHeader) {
         if record.kind == RecordKind::Entry {
-            let (first, last) = self.cut_off.take().map_or((record.index, record.index), RangeInclusive::into_inner);
+            let (first, last) = self
+                .cut_off
+                .take()
+                .map_or((record.index, record.index), RangeInclusive::into_inner);
             self.cut_off = Some(first.min(record.index)..=last.max(record.index));
         }
     }
@@ -277,12 +338,17 @@ impl LogScan {
             if bytes[at + 8] == 0 {
                 continue;
             }
-            let Some((record, _)) = claim(&bytes[at..]) else { continue };
+            let Some((record, _)) = claim(&bytes[at..]) else {
+                continue;
+            };
             if record.sequence >= self.next && seal.open(&bytes[at..]).is_some() {
                 is_clean = false;
                 self.note_cut_off(&record);
                 if record.durable >= self.next && !is_planted("damage-as-tail") {
-                    return Err(self.damaged(self.end.expect("a segment was replayed before another is searched")));
+                    return Err(self.damaged(
+                        self.end
+                            .expect("a segment was replayed before another is searched"),
+                    ));
                 }
             }
         }
@@ -290,23 +356,54 @@ impl LogScan {
     }
 
     fn damaged(&self, at: RecordStart) -> LogDamage {
-        LogDamage::Record { file: file_name(at.segment), offset: at.offset, sequence: self.next }
+        LogDamage::Record {
+            file: file_name(at.segment),
+            offset: at.offset,
+            sequence: self.next,
+        }
     }
 
     /// Ends the scan and returns the recovered log.
     pub fn finish(self) -> Result<Recovered, LogDamage> {
         if let Some(missing) = self.live.missing() {
-            let file = file_name(self.first_segment.map_or(1, |first| first.saturating_sub(1).max(1)));
-            return Err(LogDamage::Missing { file, first: missing.start, last: missing.end - 1 });
+            let file = file_name(
+                self.first_segment
+                    .map_or(1, |first| first.saturating_sub(1).max(1)),
+            );
+            return Err(LogDamage::Missing {
+                file,
+                first: missing.start,
+                last: missing.end - 1,
+            });
         }
         let is_next_noted = self.next_segment == NextSegment::InUse;
         if let Some(end) = self.end.filter(|_| is_next_noted && self.beyond.is_empty()) {
-            return Err(LogDamage::MissingEnd { file: file_name(end.segment + 1) });
+            return Err(LogDamage::MissingEnd {
+                file: file_name(end.segment + 1),
+            });
         }
         let committed = self.committed.min(self.live.range().end);
         let unconfirmed = self.unconfirmed.front().map(|(_, start)| *start);
-        let LogScan { live, next, end, torn, cut_off, beyond, .. } = self;
-        Ok(Recovered { live, committed, next_sequence: next, end, unconfirmed, torn, cut_off, is_next_noted, beyond })
+        let LogScan {
+            live,
+            next,
+            end,
+            torn,
+            cut_off,
+            beyond,
+            ..
+        } = self;
+        Ok(Recovered {
+            live,
+            committed,
+            next_sequence: next,
+            end,
+            unconfirmed,
+            torn,
+            cut_off,
+            is_next_noted,
+            beyond,
+        })
     }
 }
 

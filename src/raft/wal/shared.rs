@@ -123,13 +123,21 @@ impl<D: Disk> SharedLog<D> {
 
     /// Whether new entries are accepted: see [`Wal::has_room`](super::Wal::has_room).
     pub(super) fn has_room(&self) -> bool {
-        [&self.is_short, &self.is_blocked, &self.is_sync_refused].iter().all(|flag| !flag.load(Ordering::Acquire))
+        [&self.is_short, &self.is_blocked, &self.is_sync_refused]
+            .iter()
+            .all(|flag| !flag.load(Ordering::Acquire))
     }
 
     /// Marks the log as failed, and fails all current and future waiters.
     pub(super) fn fail(&self, what: String, source: &io::Error) -> WalError {
         let mut state = self.state();
-        let error = state.failed.get_or_insert_with(|| WalError { what, why: source.to_string() }).clone();
+        let error = state
+            .failed
+            .get_or_insert_with(|| WalError {
+                what,
+                why: source.to_string(),
+            })
+            .clone();
         let waiting = std::mem::take(&mut state.waiting);
         drop(state);
         tracing::error!(%error, "the log has failed");

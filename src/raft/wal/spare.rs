@@ -24,14 +24,19 @@ pub(super) const SPARES: usize = 2;
 pub(super) const FULL_DISK_BACKOFF: Duration = Duration::from_millis(500);
 
 /// Creates spares and frees segments, until the log fails or closes.
-pub(super) async fn tidy_until_closed<R: Runtime, D: Disk>(shared: Arc<SharedLog<D>>, segment_bytes: u64) {
+pub(super) async fn tidy_until_closed<R: Runtime, D: Disk>(
+    shared: Arc<SharedLog<D>>,
+    segment_bytes: u64,
+) {
     loop {
         let outcome = tidy::<D, R>(&shared, segment_bytes).await;
         let is_full = matches!(&outcome, Err(e) if is_no_room(e));
         if is_full != shared.is_short.swap(is_full, Ordering::AcqRel) {
             match is_full {
                 true => {
-                    tracing::warn!("no space for the next segment of the write-ahead log: writes are refused until there is");
+                    tracing::warn!(
+                        "no space for the next segment of the write-ahead log: writes are refused until there is"
+                    );
                     shared.grown.notify_one();
                 }
                 false => tracing::info!("there is space for the write-ahead log again"),
@@ -60,9 +65,15 @@ async fn tidy<D: Disk, R: Runtime>(shared: &SharedLog<D>, segment_bytes: u64) ->
     let mut unneeded = {
         let mut state = shared.state();
         let durable = shared.durable.load(Ordering::Acquire);
-        let below = state.given_back.filter(|&(_, sequence)| sequence <= durable).map_or(0, |(below, _)| below);
+        let below = state
+            .given_back
+            .filter(|&(_, sequence)| sequence <= durable)
+            .map_or(0, |(below, _)| below);
         let kept = state.segments.split_off(&below);
-        std::mem::replace(&mut state.segments, kept).into_keys().rev().collect::<Vec<u64>>()
+        std::mem::replace(&mut state.segments, kept)
+            .into_keys()
+            .rev()
+            .collect::<Vec<u64>>()
     };
     let mut old = next_spare(shared).and_then(|_| unneeded.pop());
     // Before creating anything, because these may be what fills the disk.
@@ -73,11 +84,16 @@ async fn tidy<D: Disk, R: Runtime>(shared: &SharedLog<D>, segment_bytes: u64) ->
         let is_new = old.is_none();
         if let Err(short) = leave_room(shared, segment_bytes, is_new) {
             // Recycling takes no extra space, but it keeps space that the next snapshot needs.
-            let Some(old) = old.take() else { return Err(short) };
+            let Some(old) = old.take() else {
+                return Err(short);
+            };
             shared.disk.remove(&path(&file_name(old)))?;
             continue;
         }
-        let seal = SegmentSeal { number, secret: R::random() };
+        let seal = SegmentSeal {
+            number,
+            secret: R::random(),
+        };
         let made = make(&shared.disk, seal, segment_bytes, old.take()).await;
         if made.is_err() {
             // Frees the partial file on a full disk. It may not exist, if even creating it failed.
@@ -99,7 +115,9 @@ pub(super) fn lend_spare<D: Disk>(shared: &SharedLog<D>) -> io::Result<bool> {
     if state.spares.len() < SPARES {
         return Ok(false);
     }
-    let Some(spare) = state.spares.pop_back() else { return Ok(false) };
+    let Some(spare) = state.spares.pop_back() else {
+        return Ok(false);
+    };
     // With a spare missing, entries are refused until the snapshot is written.
     shared.is_spare_lent.store(true, Ordering::Release);
     shared.is_short.store(true, Ordering::Release);
@@ -125,11 +143,15 @@ fn leave_room<D: Disk>(shared: &SharedLog<D>, segment_bytes: u64, is_new: bool) 
             return Ok(());
         }
         // At most the last snapshot plus the log since, which grows by a segment before the next check.
-        state.last_snapshot.map(|(last, bytes)| bytes + state.live.bytes_after(last) + segment_bytes)
+        state
+            .last_snapshot
+            .map(|(last, bytes)| bytes + state.live.bytes_after(last) + segment_bytes)
     };
     let taken = if is_new { segment_bytes } else { 0 };
     let free = shared.disk.free_bytes()?;
-    let kept = next_snapshot.map_or(0, |bytes| kept_free(free, bytes, shared.under_way.load(Ordering::Acquire)));
+    let kept = next_snapshot.map_or(0, |bytes| {
+        kept_free(free, bytes, shared.under_way.load(Ordering::Acquire))
+    });
     match shared.is_spare_lent.load(Ordering::Acquire) || free < kept.saturating_add(taken) {
         true => Err(io::ErrorKind::StorageFull.into()),
         false => Ok(()),
@@ -137,7 +159,12 @@ fn leave_room<D: Disk>(shared: &SharedLog<D>, segment_bytes: u64, is_new: bool) 
 }
 
 /// Creates segment `seal.number` with at least `size` bytes, by recycling `old` if given.
-pub(super) async fn make<D: Disk>(disk: &D, seal: SegmentSeal, size: u64, old: Option<u64>) -> io::Result<Segment<D::File>> {
+pub(super) async fn make<D: Disk>(
+    disk: &D,
+    seal: SegmentSeal,
+    size: u64,
+    old: Option<u64>,
+) -> io::Result<Segment<D::File>> {
     let beside = path(IN_THE_MAKING);
     let file = match old {
         Some(old) => {

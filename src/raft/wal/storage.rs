@@ -43,14 +43,20 @@ pub struct WalReader<R: Runtime, D: Disk = <R as Runtime>::Disk> {
 
 impl<R: Runtime, D: Disk> Clone for WalReader<R, D> {
     fn clone(&self) -> Self {
-        WalReader { reader: self.reader.clone(), tail: self.tail.clone() }
+        WalReader {
+            reader: self.reader.clone(),
+            tail: self.tail.clone(),
+        }
     }
 }
 
 impl<R: Runtime, D: Disk> WalStorage<R, D> {
     /// Wraps an open log.
     pub fn new(wal: Wal<R, D>) -> WalStorage<R, D> {
-        let reader = WalReader { reader: wal.reader(), tail: Arc::default() };
+        let reader = WalReader {
+            reader: wal.reader(),
+            tail: Arc::default(),
+        };
         WalStorage { wal, reader }
     }
 
@@ -65,7 +71,10 @@ fn log_id<R: Runtime>(id: EntryId) -> LogId<R> {
 }
 
 fn entry_id<R: Runtime>(id: &LogId<R>) -> EntryId {
-    EntryId { index: id.index(), term: id.committed_leader_id().term }
+    EntryId {
+        index: id.index(),
+        term: id.committed_leader_id().term,
+    }
 }
 
 fn invalid(error: codec::CodecError) -> io::Error {
@@ -81,14 +90,24 @@ impl<R: Runtime, D: Disk> WalReader<R, D> {
         let kept = self.tail().read(range.clone(), bound);
         match kept {
             Some(entries) => Ok(entries),
-            None => self.reader.read(range, bound).await?.into_iter().map(decode::<R>).collect(),
+            None => self
+                .reader
+                .read(range, bound)
+                .await?
+                .into_iter()
+                .map(decode::<R>)
+                .collect(),
         }
     }
 }
 
 fn decode<R: Runtime>(stored: StoredEntry) -> io::Result<LogEntry<R>> {
-    let payload: Payload<R> = codec::decode("log entry", FormatLevel::NEWEST.version(), &stored.body).map_err(invalid)?;
-    Ok(LogEntry::<R> { log_id: log_id::<R>(stored.id), payload })
+    let payload: Payload<R> =
+        codec::decode("log entry", FormatLevel::NEWEST.version(), &stored.body).map_err(invalid)?;
+    Ok(LogEntry::<R> {
+        log_id: log_id::<R>(stored.id),
+        payload,
+    })
 }
 
 fn bounds(range: &impl RangeBounds<u64>) -> Range<u64> {
@@ -113,9 +132,19 @@ impl<R: Runtime, D: Disk> WalReader<R, D> {
         if left.is_empty() {
             return Ok(Vec::new());
         }
-        let part = self.read(left.start..left.end.min(left.start + READ_ENTRIES), READ_BYTES).await?;
+        let part = self
+            .read(
+                left.start..left.end.min(left.start + READ_ENTRIES),
+                READ_BYTES,
+            )
+            .await?;
         // A hole must not be mistaken for the end, or later entries would never be applied.
-        if part.is_empty() && self.reader.last().is_some_and(|last| last.index >= left.start) {
+        if part.is_empty()
+            && self
+                .reader
+                .last()
+                .is_some_and(|last| last.index >= left.start)
+        {
             let text = format!("entry {} is not in the log any more", left.start);
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, text));
         }
@@ -128,7 +157,9 @@ impl<R: Runtime, D: Disk> WalReader<R, D> {
         let start = range.start.max(self.reader.first());
         let parts = try_unfold((self, start..range.end), |(reader, mut left)| async move {
             let part = reader.next_part(&mut left).await?;
-            Ok::<_, io::Error>((!part.is_empty()).then(|| (iter(part.into_iter().map(Ok)), (reader, left))))
+            Ok::<_, io::Error>(
+                (!part.is_empty()).then(|| (iter(part.into_iter().map(Ok)), (reader, left))),
+            )
         });
         parts.try_flatten()
     }
@@ -142,21 +173,31 @@ impl<R: Runtime, D: Disk> RaftLogReader<Types<R>> for WalReader<R, D> {
         Box::pin(self.clone().stream(bounds(&range)))
     }
 
-    async fn try_get_log_entries<B: RangeBounds<u64> + Clone + Debug + OptionalSend>(&mut self, range: B) -> io::Result<Vec<LogEntry<R>>> {
+    async fn try_get_log_entries<B: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: B,
+    ) -> io::Result<Vec<LogEntry<R>>> {
         let Range { start, end } = bounds(&range);
         let start = start.max(self.reader.first());
         self.read(start..end.max(start), usize::MAX).await
     }
 
-    async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry<R>>> {
-        let entries = self.read(start..end, bound("append-bytes", READ_BYTES, 2_048)).await?;
+    async fn limited_get_log_entries(
+        &mut self,
+        start: u64,
+        end: u64,
+    ) -> io::Result<Vec<LogEntry<R>>> {
+        let entries = self
+            .read(start..end, bound("append-bytes", READ_BYTES, 2_048))
+            .await?;
         reached("append-bytes", start + (entries.len() as u64) < end);
         Ok(entries)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote<R>>> {
         let vote = self.reader.vote();
-        vote.map(|bytes| codec::decode("vote", VERSION, &bytes).map_err(invalid)).transpose()
+        vote.map(|bytes| codec::decode("vote", VERSION, &bytes).map_err(invalid))
+            .transpose()
     }
 }
 
@@ -165,7 +206,10 @@ impl<R: Runtime, D: Disk> RaftLogStorage<Types<R>> for WalStorage<R, D> {
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types<R>>> {
         let (purged, last) = (self.wal.purged(), self.wal.last());
-        Ok(LogState { last_purged_log_id: purged.map(log_id::<R>), last_log_id: last.map(log_id::<R>) })
+        Ok(LogState {
+            last_purged_log_id: purged.map(log_id::<R>),
+            last_log_id: last.map(log_id::<R>),
+        })
     }
 
     async fn get_log_reader(&mut self) -> WalReader<R, D> {
@@ -176,7 +220,12 @@ impl<R: Runtime, D: Disk> RaftLogStorage<Types<R>> for WalStorage<R, D> {
         if is_planted("vote-in-two-writes")
             && let Some(old) = self.reader.read_vote().await?
         {
-            self.wal.save_vote(&codec::encode(VERSION, &Vote::<R>::new(vote.leader_id.term, old.leader_id.voted_for))).await?;
+            self.wal
+                .save_vote(&codec::encode(
+                    VERSION,
+                    &Vote::<R>::new(vote.leader_id.term, old.leader_id.voted_for),
+                ))
+                .await?;
         }
         Ok(self.wal.save_vote(&codec::encode(VERSION, vote)).await?)
     }
@@ -190,7 +239,11 @@ impl<R: Runtime, D: Disk> RaftLogStorage<Types<R>> for WalStorage<R, D> {
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId<R>>> {
         // For purged entries the snapshot has the commit index.
-        let last = self.wal.committed().checked_sub(1).and_then(|index| self.reader.reader.id(index));
+        let last = self
+            .wal
+            .committed()
+            .checked_sub(1)
+            .and_then(|index| self.reader.reader.id(index));
         Ok(last.map(log_id::<R>))
     }
 
@@ -209,7 +262,9 @@ impl<R: Runtime, D: Disk> RaftLogStorage<Types<R>> for WalStorage<R, D> {
             };
             (entry_id::<R>(&entry.log_id()), write_body)
         });
-        let done = move |outcome: Result<(), WalError>| flushed.io_completed(outcome.map_err(io::Error::from));
+        let done = move |outcome: Result<(), WalError>| {
+            flushed.io_completed(outcome.map_err(io::Error::from))
+        };
         self.wal.append(drafts, Box::new(done)).await?;
         let mut tail = self.reader.tail();
         for (entry, length) in entries.into_iter().zip(lengths) {

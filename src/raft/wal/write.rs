@@ -96,10 +96,15 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
     }
 
     /// Like [`append`](Wal::append), and returns a receiver that completes when the entries are durable.
-    pub async fn append_bodies(&mut self, entries: &[(EntryId, &[u8])]) -> Result<oneshot::Receiver<Result<(), WalError>>, WalError> {
+    pub async fn append_bodies(
+        &mut self,
+        entries: &[(EntryId, &[u8])],
+    ) -> Result<oneshot::Receiver<Result<(), WalError>>, WalError> {
         let (durable, receiver) = oneshot::channel();
         let done = Box::new(move |outcome| drop(durable.send(outcome)));
-        let entries = entries.iter().map(|&(id, body)| (id, move |out: &mut Vec<u8>| out.extend_from_slice(body)));
+        let entries = entries
+            .iter()
+            .map(|&(id, body)| (id, move |out: &mut Vec<u8>| out.extend_from_slice(body)));
         self.append(entries, done).await?;
         Ok(receiver)
     }
@@ -107,18 +112,37 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
     /// Saves a vote; it is durable when this returns.
     pub async fn save_vote(&mut self, vote: &[u8]) -> Result<(), WalError> {
         let mut drafts = Vec::new();
-        self.draft(&mut drafts, RecordKind::Vote, EntryId { index: 0, term: 0 }, |out| out.extend_from_slice(vote));
+        self.draft(
+            &mut drafts,
+            RecordKind::Vote,
+            EntryId { index: 0, term: 0 },
+            |out| out.extend_from_slice(vote),
+        );
         let (durable, receiver) = oneshot::channel();
-        self.write(&drafts, Some(Box::new(move |outcome| drop(durable.send(outcome))))).await?;
+        self.write(
+            &drafts,
+            Some(Box::new(move |outcome| drop(durable.send(outcome)))),
+        )
+        .await?;
         if_planted!("unsynced-vote" => return Ok(()));
-        let closed = || Err(WalError { what: "waiting for a sync".to_owned(), why: "the log was closed".to_owned() });
+        let closed = || {
+            Err(WalError {
+                what: "waiting for a sync".to_owned(),
+                why: "the log was closed".to_owned(),
+            })
+        };
         receiver.await.unwrap_or_else(|_| closed())
     }
 
     /// Drops the entries from `index` on. That is durable no later than the next append.
     pub async fn truncate_from(&mut self, index: u64) -> Result<(), WalError> {
         let mut drafts = Vec::new();
-        self.draft(&mut drafts, RecordKind::Truncate, EntryId { index, term: 0 }, |_| ());
+        self.draft(
+            &mut drafts,
+            RecordKind::Truncate,
+            EntryId { index, term: 0 },
+            |_| (),
+        );
         self.write(&drafts, None).await
     }
 
@@ -128,39 +152,70 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         self.draft(&mut drafts, RecordKind::Purge, last, |_| ());
         self.write(&drafts, None).await?;
         let mut state = self.shared.state();
-        let below = state.live.first_segment().unwrap_or(self.active.seal.number).min(self.active.seal.number);
+        let below = state
+            .live
+            .first_segment()
+            .unwrap_or(self.active.seal.number)
+            .min(self.active.seal.number);
         state.given_back = Some((below, self.sequence - 1));
         // It may already be durable, and there may be no further write for a long time.
         self.shared.to_tidy.notify_one();
         Ok(())
     }
 
-    fn draft(&mut self, drafts: &mut Vec<RecordDraft>, kind: RecordKind, id: EntryId, write_body: impl FnOnce(&mut Vec<u8>)) {
+    fn draft(
+        &mut self,
+        drafts: &mut Vec<RecordDraft>,
+        kind: RecordKind,
+        id: EntryId,
+        write_body: impl FnOnce(&mut Vec<u8>),
+    ) {
         if drafts.is_empty() {
             self.buffer.clear();
         }
         self.buffer.resize(self.buffer.len() + HEADER, 0);
         write_body(&mut self.buffer);
-        drafts.push(RecordDraft { kind, id, end: self.buffer.len() });
+        drafts.push(RecordDraft {
+            kind,
+            id,
+            end: self.buffer.len(),
+        });
     }
 
     /// Writes the drafts, with one write per segment, and hands them to the flusher.
-    async fn write(&mut self, drafts: &[RecordDraft], done: Option<DurabilityNotice>) -> Result<(), WalError> {
+    async fn write(
+        &mut self,
+        drafts: &[RecordDraft],
+        done: Option<DurabilityNotice>,
+    ) -> Result<(), WalError> {
         if drafts.is_empty() {
             return self.publish(&[], self.offset, 0, done);
         }
         let (mut left, mut done, mut start) = (drafts, done, 0);
         while !left.is_empty() {
             let room = self.active.size.saturating_sub(self.offset);
-            let fitting = left.iter().take_while(|draft| (draft.end - start) as u64 <= room).count();
+            let fitting = left
+                .iter()
+                .take_while(|draft| (draft.end - start) as u64 <= room)
+                .count();
             if fitting == 0 {
                 self.turn_over((left[0].end - start) as u64).await?;
                 continue;
             }
             let (now, later) = left.split_at(fitting);
             let end = now[fitting - 1].end;
-            let rest = if later.is_empty() { Vec::new() } else { self.buffer.split_off(end - start) };
-            let now: Vec<RecordDraft> = now.iter().map(|draft| RecordDraft { end: draft.end - start, ..*draft }).collect();
+            let rest = if later.is_empty() {
+                Vec::new()
+            } else {
+                self.buffer.split_off(end - start)
+            };
+            let now: Vec<RecordDraft> = now
+                .iter()
+                .map(|draft| RecordDraft {
+                    end: draft.end - start,
+                    ..*draft
+                })
+                .collect();
             let reported = if later.is_empty() { done.take() } else { None };
             self.write_here(&now, reported).await?;
             if !later.is_empty() {
@@ -172,17 +227,41 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
     }
 
     /// Writes the drafts, which fill the buffer, into the active segment.
-    async fn write_here(&mut self, drafts: &[RecordDraft], done: Option<DurabilityNotice>) -> Result<(), WalError> {
+    async fn write_here(
+        &mut self,
+        drafts: &[RecordDraft],
+        done: Option<DurabilityNotice>,
+    ) -> Result<(), WalError> {
         let first = self.sequence;
         let durable = self.shared.durable.load(Ordering::Acquire);
-        debug_assert!(durable < first, "sequence {durable} is durable, and {first} is yet to be written");
-        debug_assert_eq!(drafts.last().map(|draft| draft.end), Some(self.buffer.len()), "the buffer holds the drafts and nothing else");
+        debug_assert!(
+            durable < first,
+            "sequence {durable} is durable, and {first} is yet to be written"
+        );
+        debug_assert_eq!(
+            drafts.last().map(|draft| draft.end),
+            Some(self.buffer.len()),
+            "the buffer holds the drafts and nothing else"
+        );
         self.assert_fits();
         let mut start = 0;
         for (draft, sequence) in drafts.iter().zip(first..) {
-            let RecordDraft { kind, id: EntryId { index, term }, end } = *draft;
-            let record = RecordHeader { kind, sequence, durable, committed: self.committed, index, term };
-            self.active.seal.close(&record, &mut self.buffer[start..end]);
+            let RecordDraft {
+                kind,
+                id: EntryId { index, term },
+                end,
+            } = *draft;
+            let record = RecordHeader {
+                kind,
+                sequence,
+                durable,
+                committed: self.committed,
+                index,
+                term,
+            };
+            self.active
+                .seal
+                .close(&record, &mut self.buffer[start..end]);
             start = end;
         }
         let offset = self.offset;
@@ -196,7 +275,11 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
     /// overwrite a note.
     fn assert_fits(&self) {
         let (start, end) = (self.offset, self.offset + self.buffer.len() as u64);
-        debug_assert!(start >= RECORDS && end <= self.active.size, "records at {start}..{end} of a segment of {} bytes", self.active.size);
+        debug_assert!(
+            start >= RECORDS && end <= self.active.size,
+            "records at {start}..{end} of a segment of {} bytes",
+            self.active.size
+        );
     }
 
     /// Writes the buffer at `offset`. Some file systems need more space even within a preallocated file. Returns the
@@ -204,12 +287,20 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
     async fn put(&mut self, offset: u64) -> Result<u64, WalError> {
         let active = self.active.clone();
         let refused_syncs = self.shared.refused_syncs.load(Ordering::Acquire);
-        self.with_space("writing", &active, || active.file.write_at(offset, &self.buffer)).await?;
+        self.with_space("writing", &active, || {
+            active.file.write_at(offset, &self.buffer)
+        })
+        .await?;
         Ok(refused_syncs)
     }
 
     /// Runs an operation on a segment, and retries while the disk is full.
-    async fn with_space<T>(&self, what: &str, segment: &Segment<D::File>, attempt: impl Fn() -> io::Result<T>) -> Result<T, WalError> {
+    async fn with_space<T>(
+        &self,
+        what: &str,
+        segment: &Segment<D::File>,
+        attempt: impl Fn() -> io::Result<T>,
+    ) -> Result<T, WalError> {
         loop {
             self.check()?;
             match attempt() {
@@ -221,7 +312,11 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
                     self.shared.is_blocked.store(true, Ordering::Release);
                     sleep::<R>(FULL_DISK_BACKOFF).await;
                 }
-                Err(e) => return Err(self.shared.fail(format!("{what} {}", file_name(segment.seal.number)), &e)),
+                Err(e) => {
+                    return Err(self
+                        .shared
+                        .fail(format!("{what} {}", file_name(segment.seal.number)), &e));
+                }
             }
         }
     }
@@ -231,21 +326,49 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
     }
 
     /// Publishes the records written at `offset` to readers and the flusher.
-    fn publish(&mut self, drafts: &[RecordDraft], offset: u64, refused_syncs: u64, done: Option<DurabilityNotice>) -> Result<(), WalError> {
+    fn publish(
+        &mut self,
+        drafts: &[RecordDraft],
+        offset: u64,
+        refused_syncs: u64,
+        done: Option<DurabilityNotice>,
+    ) -> Result<(), WalError> {
         let mut state = self.shared.state();
         if let Some(error) = state.failed.clone() {
             return Err(error);
         }
         // Recovery treats the first gap in sequence numbers or between records as the end of the log.
-        debug_assert_eq!(state.written + drafts.len() as u64, self.sequence - 1, "each record has the sequence after the one before");
-        debug_assert!(state.unsynced.last().is_none_or(|last| last.is_followed_by(&self.active, offset)), "a gap before offset {offset}");
+        debug_assert_eq!(
+            state.written + drafts.len() as u64,
+            self.sequence - 1,
+            "each record has the sequence after the one before"
+        );
+        debug_assert!(
+            state
+                .unsynced
+                .last()
+                .is_none_or(|last| last.is_followed_by(&self.active, offset)),
+            "a gap before offset {offset}"
+        );
         let mut start = 0;
         for draft in drafts {
             let length = (draft.end - start) as u32;
-            let place = RecordLocation { term: draft.id.term, segment: self.active.seal.number, offset: offset + start as u64, length };
+            let place = RecordLocation {
+                term: draft.id.term,
+                segment: self.active.seal.number,
+                offset: offset + start as u64,
+                length,
+            };
             match draft.kind {
-                RecordKind::Entry => state.live.append(draft.id.index, place).expect("entries are appended in order"),
-                RecordKind::Vote => state.live.vote = Some(Bytes::copy_from_slice(&self.buffer[start + HEADER..draft.end])),
+                RecordKind::Entry => state
+                    .live
+                    .append(draft.id.index, place)
+                    .expect("entries are appended in order"),
+                RecordKind::Vote => {
+                    state.live.vote = Some(Bytes::copy_from_slice(
+                        &self.buffer[start + HEADER..draft.end],
+                    ))
+                }
                 RecordKind::Truncate => state.live.truncate_from(draft.id.index),
                 RecordKind::Purge => state.live.purge(draft.id),
                 RecordKind::Checkpoint => {}
@@ -254,8 +377,17 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         }
         state.written = self.sequence - 1;
         let next = state.buffers.pop().unwrap_or_default();
-        let bytes = if drafts.is_empty() { next } else { std::mem::replace(&mut self.buffer, next) };
-        state.unsynced.push(Unsynced { segment: self.active.clone(), offset, bytes, refused_syncs });
+        let bytes = if drafts.is_empty() {
+            next
+        } else {
+            std::mem::replace(&mut self.buffer, next)
+        };
+        state.unsynced.push(Unsynced {
+            segment: self.active.clone(),
+            offset,
+            bytes,
+            refused_syncs,
+        });
         state.waiting.extend(done);
         drop(state);
         self.shared.to_flush.notify_one();
@@ -269,7 +401,11 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         let batch = std::mem::take(&mut self.buffer);
         let next = self.take_spare().await?;
         self.note_next().await?;
-        debug_assert_eq!(next.seal.number, self.active.seal.number + 1, "a gap in the numbers makes all segments below it stale");
+        debug_assert_eq!(
+            next.seal.number,
+            self.active.seal.number + 1,
+            "a gap in the numbers makes all segments below it stale"
+        );
         (self.active, self.offset) = (next, RECORDS);
         self.shared.to_tidy.notify_one();
         self.shared.grown.notify_one();
@@ -292,27 +428,51 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         self.buffer.extend_from_slice(&self.active.seal.next_note());
         let refused_syncs = self.put(NEXT_NOTE).await?;
         let bytes = std::mem::take(&mut self.buffer);
-        self.shared.state().unsynced.push(Unsynced { segment: self.active.clone(), offset: NEXT_NOTE, bytes, refused_syncs });
+        self.shared.state().unsynced.push(Unsynced {
+            segment: self.active.clone(),
+            offset: NEXT_NOTE,
+            bytes,
+            refused_syncs,
+        });
         Ok(())
     }
 
     /// Extends the empty active segment for a record that is larger than a segment.
     async fn lengthen(&mut self, size: u64) -> Result<(), WalError> {
         let short = self.active.clone();
-        self.with_space("growing", &short, || short.file.allocate(size)).await?;
+        self.with_space("growing", &short, || short.file.allocate(size))
+            .await?;
         let name = path(&file_name(short.seal.number));
         // Running out of descriptors is reported as a full disk, and retried like one.
-        let file = self.with_space("opening", &short, || self.shared.disk.open(&name)).await?;
-        self.active = Arc::new(Segment { seal: short.seal, file, size });
-        self.shared.state().segments.insert(short.seal.number, self.active.clone());
+        let file = self
+            .with_space("opening", &short, || self.shared.disk.open(&name))
+            .await?;
+        self.active = Arc::new(Segment {
+            seal: short.seal,
+            file,
+            size,
+        });
+        self.shared
+            .state()
+            .segments
+            .insert(short.seal.number, self.active.clone());
         Ok(())
     }
 
     /// Writes the active segment's first record, which makes the earlier segments' vote and purge records unnecessary.
-    pub(super) async fn write_checkpoint(&mut self, vote: &[u8], purged: Option<EntryId>) -> Result<(), WalError> {
+    pub(super) async fn write_checkpoint(
+        &mut self,
+        vote: &[u8],
+        purged: Option<EntryId>,
+    ) -> Result<(), WalError> {
         let mut drafts = Vec::new();
-        let unpurged = purged.map_or(EntryId { index: 0, term: 0 }, |last| EntryId { index: last.index + 1, term: last.term });
-        self.draft(&mut drafts, RecordKind::Checkpoint, unpurged, |out| out.extend_from_slice(vote));
+        let unpurged = purged.map_or(EntryId { index: 0, term: 0 }, |last| EntryId {
+            index: last.index + 1,
+            term: last.term,
+        });
+        self.draft(&mut drafts, RecordKind::Checkpoint, unpurged, |out| {
+            out.extend_from_slice(vote)
+        });
         let durable = self.shared.durable.load(Ordering::Acquire);
         let record = RecordHeader {
             kind: RecordKind::Checkpoint,

@@ -8,28 +8,35 @@ mod hostile;
 mod progress;
 
 pub use calls::{
-    a_reply_beyond_the_limit_is_refused_in_its_stead, a_wait_does_not_hold_back_other_calls, handlers_in_flight_are_bounded,
-    many_calls_share_one_connection, refusals_reach_the_caller_as_text, what_cannot_be_queued_was_not_sent,
+    a_reply_beyond_the_limit_is_refused_in_its_stead, a_wait_does_not_hold_back_other_calls,
+    handlers_in_flight_are_bounded, many_calls_share_one_connection,
+    refusals_reach_the_caller_as_text, what_cannot_be_queued_was_not_sent,
     work_nobody_waits_for_is_dropped,
 };
 pub use faults::{
-    a_busy_peer_is_not_a_silent_one, a_dead_peer_leaves_the_outcome_unknown, a_dropped_pool_ends_its_connections,
-    a_hello_that_does_not_come_is_not_waited_for, a_refused_dial_was_not_sent, a_restarted_peer_is_reached_again, a_silent_peer_is_dropped,
+    a_busy_peer_is_not_a_silent_one, a_dead_peer_leaves_the_outcome_unknown,
+    a_dropped_pool_ends_its_connections, a_hello_that_does_not_come_is_not_waited_for,
+    a_refused_dial_was_not_sent, a_restarted_peer_is_reached_again, a_silent_peer_is_dropped,
     calls_given_up_do_not_hide_silence,
 };
 pub use hostile::{
-    a_connection_that_says_nothing_is_closed, a_giant_frame_closes_its_connection, a_request_id_in_use_closes_its_connection,
-    another_datacenter_is_refused, connections_of_an_address_are_bounded, expired_work_is_dropped_without_being_told,
+    a_connection_that_says_nothing_is_closed, a_giant_frame_closes_its_connection,
+    a_request_id_in_use_closes_its_connection, another_datacenter_is_refused,
+    connections_of_an_address_are_bounded, expired_work_is_dropped_without_being_told,
     garbage_closes_its_connection_and_no_other,
 };
 pub use progress::{
-    a_living_peer_gets_overtime, a_request_on_its_way_is_answered_with_signs_of_life, a_server_tells_when_it_is_cut_off,
-    a_short_silence_fails_only_calls_that_can_go_elsewhere, a_small_call_passes_large_ones, a_stopping_server_tells_which_calls_it_began,
+    a_living_peer_gets_overtime, a_request_on_its_way_is_answered_with_signs_of_life,
+    a_server_tells_when_it_is_cut_off, a_short_silence_fails_only_calls_that_can_go_elsewhere,
+    a_small_call_passes_large_ones, a_stopping_server_tells_which_calls_it_began,
 };
 
 use super::frame::{Frame, FrameKind};
 use super::wire::FrameStream;
-use super::{CallError, Caller, Counters, Handler, Hello, Method, PeerRole, RpcLimits, RpcPool, ServerStatus, serve};
+use super::{
+    CallError, Caller, Counters, Handler, Hello, Method, PeerRole, RpcLimits, RpcPool,
+    ServerStatus, serve,
+};
 use crate::model::{Datacenter, NodeName};
 use crate::runtime::{Runtime, TcpListener, sleep, timeout, watch};
 use bytes::Bytes;
@@ -95,7 +102,11 @@ struct Seen {
 
 impl Default for Seen {
     fn default() -> Seen {
-        Seen { counts: Mutex::default(), changed: Notify::new(), status: watch::channel(ServerStatus::Serving).0 }
+        Seen {
+            counts: Mutex::default(),
+            changed: Notify::new(),
+            status: watch::channel(ServerStatus::Serving).0,
+        }
     }
 }
 
@@ -183,8 +194,19 @@ impl<R: Runtime> Server<R> {
         let listener = R::tcp_listen(addr).await.expect("the host is ours");
         let addr = listener.local_addr().expect("it listens");
         let (handler, counters) = (Watched::default(), Arc::new(Counters::default()));
-        let task = R::spawn(serve::<R, _>(listener, hello("dc1", "server"), handler.clone(), (limits, Arc::default()), counters.clone()));
-        Server { addr, handler, counters, task }
+        let task = R::spawn(serve::<R, _>(
+            listener,
+            hello("dc1", "server"),
+            handler.clone(),
+            (limits, Arc::default()),
+            counters.clone(),
+        ));
+        Server {
+            addr,
+            handler,
+            counters,
+            task,
+        }
     }
 
     /// Stops the server as a crash would, and waits until it has.
@@ -196,7 +218,11 @@ impl<R: Runtime> Server<R> {
 
 fn hello(datacenter: &str, node: &str) -> Hello {
     let (datacenter, node) = (Datacenter::parse(datacenter), NodeName::parse(node));
-    Hello { role: PeerRole::Server, datacenter: datacenter.expect("a valid name"), node: node.expect("a valid name") }
+    Hello {
+        role: PeerRole::Server,
+        datacenter: datacenter.expect("a valid name"),
+        node: node.expect("a valid name"),
+    }
 }
 
 fn pool<R: Runtime>(limits: RpcLimits) -> RpcPool<R> {
@@ -212,19 +238,33 @@ fn spawn_call<R: Runtime>(
     time_limit: Duration,
 ) -> R::JoinHandle<Result<Bytes, CallError>> {
     let pool = pool.clone();
-    R::spawn(async move { pool.call(to, method, Bytes::from_static(body), time_limit).await })
+    R::spawn(async move {
+        pool.call(to, method, Bytes::from_static(body), time_limit)
+            .await
+    })
 }
 
 /// A raw connection that has completed the hello.
 async fn met<R: Runtime>(to: SocketAddr) -> FrameStream<R::TcpStream> {
     let mut wire = FrameStream::new(R::tcp_connect(to).await.expect("it listens"), 8 << 20);
-    wire.send(&Frame::plain(FrameKind::Hello, 0, hello("dc1", "raw").encode())).await.expect("it listens");
-    assert_eq!(wire.receive().await.expect("a hello comes back").kind, FrameKind::Hello);
+    wire.send(&Frame::plain(
+        FrameKind::Hello,
+        0,
+        hello("dc1", "raw").encode(),
+    ))
+    .await
+    .expect("it listens");
+    assert_eq!(
+        wire.receive().await.expect("a hello comes back").kind,
+        FrameKind::Hello
+    );
     wire
 }
 
 /// Reads and discards until EOF.
-async fn read_to_end<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(mut wire: FrameStream<S>) {
+async fn read_to_end<S: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin>(
+    mut wire: FrameStream<S>,
+) {
     while wire.receive().await.is_ok() {}
 }
 

@@ -1,6 +1,9 @@
 //! Peers that are slow, leaderless or shutting down.
 
-use super::{ECHO, Frame, FrameKind, FrameStream, GATED, LONG, SWELL, Server, hello, met, pool, soon, spawn_call};
+use super::{
+    ECHO, Frame, FrameKind, FrameStream, GATED, LONG, SWELL, Server, hello, met, pool, soon,
+    spawn_call,
+};
 use crate::rpc::{CallError, CallTimeout, Cause, RpcLimits, ServerStatus};
 use crate::runtime::{Runtime, TcpListener, sleep};
 use bytes::Bytes;
@@ -20,54 +23,135 @@ pub async fn a_small_call_passes_large_ones<R: Runtime>(host: IpAddr) {
         small = pool.call(server.addr, ECHO, Bytes::from_static(b"small"), LONG) => assert_eq!(small, Ok(Bytes::from_static(b"small"))),
     }
     assert!(echo.await == Ok(large));
-    assert_eq!(pool.call(server.addr, SWELL, vec![0; 5_000].into(), LONG).await.map(|body| body.len()), Ok(5_000 << 10));
+    assert_eq!(
+        pool.call(server.addr, SWELL, vec![0; 5_000].into(), LONG)
+            .await
+            .map(|body| body.len()),
+        Ok(5_000 << 10)
+    );
 }
 
 /// A server sends keepalives while a request is still arriving, which is all that an older client relies on.
 pub async fn a_request_on_its_way_is_answered_with_signs_of_life<R: Runtime>(host: IpAddr) {
-    let server = Server::<R>::start(host, RpcLimits { silence: Duration::from_millis(60), ..RpcLimits::default() }).await;
+    let server = Server::<R>::start(
+        host,
+        RpcLimits {
+            silence: Duration::from_millis(60),
+            ..RpcLimits::default()
+        },
+    )
+    .await;
     let mut stream = R::tcp_connect(server.addr).await.expect("it listens");
     let greeting = Frame::plain(FrameKind::Hello, 0, hello("dc1", "raw").encode());
-    let request = Frame { kind: FrameKind::Request, method: ECHO, id: 1, patience: 9_000, body: vec![0; 100].into() };
-    stream.write_all(&[&greeting.header()[..], &greeting.body, &request.header()].concat()).await.expect("the server reads");
+    let request = Frame {
+        kind: FrameKind::Request,
+        method: ECHO,
+        id: 1,
+        patience: 9_000,
+        body: vec![0; 100].into(),
+    };
+    stream
+        .write_all(&[&greeting.header()[..], &greeting.body, &request.header()].concat())
+        .await
+        .expect("the server reads");
     let mut wire = FrameStream::new(stream, 1 << 10);
     for kind in [FrameKind::Hello, FrameKind::Alive, FrameKind::Alive] {
-        assert_eq!(soon::<R, _>("a frame", wire.receive()).await.expect("the connection is well").kind, kind);
+        assert_eq!(
+            soon::<R, _>("a frame", wire.receive())
+                .await
+                .expect("the connection is well")
+                .kind,
+            kind
+        );
     }
 }
 
 /// While a peer sends keepalives, a call waits beyond its timeout, unless that is fixed.
 pub async fn a_living_peer_gets_overtime<R: Runtime>(host: IpAddr) {
-    let limits = RpcLimits { silence: Duration::from_secs(3), unresponsive: Duration::from_millis(30), ..RpcLimits::default() };
+    let limits = RpcLimits {
+        silence: Duration::from_secs(3),
+        unresponsive: Duration::from_millis(30),
+        ..RpcLimits::default()
+    };
     let server = Server::<R>::start(host, limits).await;
     let (pool, brief) = (pool::<R>(RpcLimits::default()), Duration::from_millis(20));
-    pool.call(server.addr, ECHO, Bytes::new(), LONG).await.expect("it answers");
+    pool.call(server.addr, ECHO, Bytes::new(), LONG)
+        .await
+        .expect("it answers");
     let fixed_then_open = async {
-        assert_eq!(pool.call(server.addr, GATED, Bytes::new(), brief * 10).await, Err(CallError::Unknown(Cause::Patience)));
+        assert_eq!(
+            pool.call(server.addr, GATED, Bytes::new(), brief * 10)
+                .await,
+            Err(CallError::Unknown(Cause::Patience))
+        );
         server.handler.open_gate();
     };
-    let patient = pool.call_with(server.addr, GATED, Bytes::new(), CallTimeout::WhileAlive(brief));
-    assert_eq!(soon::<R, _>("a reply", async { tokio::join!(biased; patient, fixed_then_open).0 }).await, Ok(Bytes::new()));
+    let patient = pool.call_with(
+        server.addr,
+        GATED,
+        Bytes::new(),
+        CallTimeout::WhileAlive(brief),
+    );
+    assert_eq!(
+        soon::<R, _>("a reply", async {
+            tokio::join!(biased; patient, fixed_then_open).0
+        })
+        .await,
+        Ok(Bytes::new())
+    );
 }
 
 /// A short silence fails the calls that can be retried elsewhere, and refuses new ones. The others get their replies.
 pub async fn a_short_silence_fails_only_calls_that_can_go_elsewhere<R: Runtime>(host: IpAddr) {
-    let listener = R::tcp_listen(SocketAddr::new(host, 0)).await.expect("the host is ours");
+    let listener = R::tcp_listen(SocketAddr::new(host, 0))
+        .await
+        .expect("the host is ours");
     let addr = listener.local_addr().expect("it listens");
-    let pool = pool::<R>(RpcLimits { unresponsive: Duration::from_millis(50), silence: LONG, ..RpcLimits::default() });
-    let call = |limit: fn(Duration) -> CallTimeout| pool.call_with(addr, ECHO, Bytes::new(), limit(LONG));
+    let pool = pool::<R>(RpcLimits {
+        unresponsive: Duration::from_millis(50),
+        silence: LONG,
+        ..RpcLimits::default()
+    });
+    let call =
+        |limit: fn(Duration) -> CallTimeout| pool.call_with(addr, ECHO, Bytes::new(), limit(LONG));
     let peer = async {
-        let mut wire = FrameStream::new(listener.accept().await.expect("somebody connects").0, 1 << 10);
-        wire.send(&Frame::plain(FrameKind::Hello, 0, hello("dc1", "slow").encode())).await.expect("the caller is there");
+        let mut wire = FrameStream::new(
+            listener.accept().await.expect("somebody connects").0,
+            1 << 10,
+        );
+        wire.send(&Frame::plain(
+            FrameKind::Hello,
+            0,
+            hello("dc1", "slow").encode(),
+        ))
+        .await
+        .expect("the caller is there");
         while wire.receive().await.expect("the caller is there").kind != FrameKind::Cancel {}
         assert!(pool.is_unresponsive(addr));
-        assert_eq!(call(CallTimeout::WhileAlive).await, Err(CallError::NotSent(Cause::Silent)));
-        wire.send(&Frame::plain(FrameKind::Reply, 1, Bytes::from_static(b"late"))).await.expect("the caller is there");
+        assert_eq!(
+            call(CallTimeout::WhileAlive).await,
+            Err(CallError::NotSent(Cause::Silent))
+        );
+        wire.send(&Frame::plain(
+            FrameKind::Reply,
+            1,
+            Bytes::from_static(b"late"),
+        ))
+        .await
+        .expect("the caller is there");
         wire
     };
-    let all = async { tokio::join!(biased; call(CallTimeout::WhileAlive), call(CallTimeout::WhileResponsive), peer) };
+    let all = async {
+        tokio::join!(biased; call(CallTimeout::WhileAlive), call(CallTimeout::WhileResponsive), peer)
+    };
     let (write, read, _wire) = soon::<R, _>("both ends", all).await;
-    assert_eq!((write, read), (Ok(Bytes::from_static(b"late")), Err(CallError::Unknown(Cause::Silent))));
+    assert_eq!(
+        (write, read),
+        (
+            Ok(Bytes::from_static(b"late")),
+            Err(CallError::Unknown(Cause::Silent))
+        )
+    );
     assert!(!pool.is_unresponsive(addr));
 }
 
@@ -76,17 +160,28 @@ pub async fn a_server_tells_when_it_is_cut_off<R: Runtime>(host: IpAddr) {
     let server = Server::<R>::start(host, RpcLimits::default()).await;
     let pool = pool::<R>(RpcLimits::default());
     let mut statuses = pool.watch_statuses();
-    pool.call(server.addr, ECHO, Bytes::new(), LONG).await.expect("it answers");
+    pool.call(server.addr, ECHO, Bytes::new(), LONG)
+        .await
+        .expect("it answers");
     for status in [ServerStatus::CutOff, ServerStatus::Serving] {
         server.handler.0.status.send(status);
-        soon::<R, _>("the news", statuses.changed()).await.expect("the pool lives");
+        soon::<R, _>("the news", statuses.changed())
+            .await
+            .expect("the pool lives");
         assert_eq!(pool.is_cut_off(server.addr), status == ServerStatus::CutOff);
     }
 }
 
 /// At a graceful shutdown only the calls that had started have an unknown outcome.
 pub async fn a_stopping_server_tells_which_calls_it_began<R: Runtime>(host: IpAddr) {
-    let server = Server::<R>::start(host, RpcLimits { in_flight: 1, ..RpcLimits::default() }).await;
+    let server = Server::<R>::start(
+        host,
+        RpcLimits {
+            in_flight: 1,
+            ..RpcLimits::default()
+        },
+    )
+    .await;
     let pool = pool::<R>(RpcLimits::default());
     let begun = spawn_call(&pool, server.addr, GATED, b"", LONG);
     soon::<R, _>("the call begun", server.handler.until(|c| c.running == 1)).await;
@@ -99,7 +194,19 @@ pub async fn a_stopping_server_tells_which_calls_it_began<R: Runtime>(host: IpAd
     soon::<R, _>("the second call sent", sent).await;
     let _never_closes = met::<R>(server.addr).await;
     server.handler.0.status.send(ServerStatus::Closing);
-    assert_eq!(soon::<R, _>("an answer", begun).await.expect("it did not panic"), Err(CallError::Unknown(Cause::Closed)));
-    assert_eq!(soon::<R, _>("an answer", unread).await.expect("it did not panic"), Err(CallError::NotSent(Cause::Closed)));
-    soon::<R, _>("the server's end", server.task).await.expect("it did not panic");
+    assert_eq!(
+        soon::<R, _>("an answer", begun)
+            .await
+            .expect("it did not panic"),
+        Err(CallError::Unknown(Cause::Closed))
+    );
+    assert_eq!(
+        soon::<R, _>("an answer", unread)
+            .await
+            .expect("it did not panic"),
+        Err(CallError::NotSent(Cause::Closed))
+    );
+    soon::<R, _>("the server's end", server.task)
+        .await
+        .expect("it did not panic");
 }

@@ -37,11 +37,17 @@ const REAP_TIMEOUT: Duration = Duration::from_secs(1);
 pub async fn run(command: ProgramSpec) -> io::Result<ProgramOutcome> {
     let mut tail = OutputTail::new(command.output_limit);
     let ended = run_into(&command, None, &mut tail).await?;
-    Ok(ProgramOutcome { ended, output: tail })
+    Ok(ProgramOutcome {
+        ended,
+        output: tail,
+    })
 }
 
 /// The same, and streams all output.
-pub async fn stream(command: ProgramSpec, mut output: mpsc::Sender<Vec<u8>>) -> io::Result<ProgramEnd> {
+pub async fn stream(
+    command: ProgramSpec,
+    mut output: mpsc::Sender<Vec<u8>>,
+) -> io::Result<ProgramEnd> {
     run_into(&command, None, &mut output).await
 }
 
@@ -49,7 +55,10 @@ pub async fn stream(command: ProgramSpec, mut output: mpsc::Sender<Vec<u8>>) -> 
 pub async fn capture(command: ProgramSpec) -> io::Result<(ProgramOutcome, OutputTail)> {
     let (reader, writer) = io::pipe()?;
     let mut pipe = Receiver::from_owned_fd(OwnedFd::from(reader))?;
-    let (mut output, mut errors) = (OutputTail::new(command.output_limit), OutputTail::new(PIECE));
+    let (mut output, mut errors) = (
+        OutputTail::new(command.output_limit),
+        OutputTail::new(PIECE),
+    );
     let collect = async {
         let mut piece = vec![0; PIECE];
         while let Ok(length @ 1..) = pipe.read(&mut piece).await {
@@ -84,12 +93,20 @@ impl OutputSink for mpsc::Sender<Vec<u8>> {
     }
 }
 
-async fn run_into(command: &ProgramSpec, errors: Option<io::PipeWriter>, sink: &mut impl OutputSink) -> io::Result<ProgramEnd> {
+async fn run_into(
+    command: &ProgramSpec,
+    errors: Option<io::PipeWriter>,
+    sink: &mut impl OutputSink,
+) -> io::Result<ProgramEnd> {
     let (reader, writer) = io::pipe()?;
     let mut output = Receiver::from_owned_fd(OwnedFd::from(reader))?;
     let mut group = spawn(command, writer, errors)?;
     let feeding = feed(group.leader.stdin.take(), command.input.clone());
-    let ended = timeout::<super::Tokio, _>(command.timeout, follow(&mut group.leader, feeding, &mut output, sink)).await;
+    let ended = timeout::<super::Tokio, _>(
+        command.timeout,
+        follow(&mut group.leader, feeding, &mut output, sink),
+    )
+    .await;
     let ended = match ended {
         Ok(status) => ended_by(status?),
         Err(_) => {
@@ -103,16 +120,34 @@ async fn run_into(command: &ProgramSpec, errors: Option<io::PipeWriter>, sink: &
     Ok(ended)
 }
 
-fn spawn(command: &ProgramSpec, writer: io::PipeWriter, errors: Option<io::PipeWriter>) -> io::Result<ChildGroup> {
-    let (program, args) = command.args.split_first().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "no program is named"))?;
+fn spawn(
+    command: &ProgramSpec,
+    writer: io::PipeWriter,
+    errors: Option<io::PipeWriter>,
+) -> io::Result<ChildGroup> {
+    let (program, args) = command
+        .args
+        .split_first()
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "no program is named"))?;
     let mut spawning = tokio::process::Command::new(program);
     let second = Stdio::from(errors.map_or_else(|| writer.try_clone(), Ok)?);
-    let stdin = if command.input.is_empty() { Stdio::null() } else { Stdio::piped() };
-    spawning.args(args).stdin(stdin).stdout(writer).stderr(second).process_group(0);
+    let stdin = if command.input.is_empty() {
+        Stdio::null()
+    } else {
+        Stdio::piped()
+    };
+    spawning
+        .args(args)
+        .stdin(stdin)
+        .stdout(writer)
+        .stderr(second)
+        .process_group(0);
     // Only the agent speaks to systemd for its unit.
     spawning.env_remove("NOTIFY_SOCKET");
     spawning.envs(command.env.iter().map(|(name, value)| (name, value)));
-    Ok(ChildGroup { leader: spawning.spawn()? })
+    Ok(ChildGroup {
+        leader: spawning.spawn()?,
+    })
 }
 
 /// A child that leads a process group. The group is killed when this is dropped before the child was reaped.
@@ -124,10 +159,16 @@ impl ChildGroup {
     /// Kills the group and the child's descendants in other groups, unless the child was reaped and its PID may be
     /// reused.
     fn kill(&self) {
-        let leader = self.leader.id().and_then(|id| i32::try_from(id).ok()).and_then(Pid::from_raw);
+        let leader = self
+            .leader
+            .id()
+            .and_then(|id| i32::try_from(id).ok())
+            .and_then(Pid::from_raw);
         if let Some(leader) = leader {
             // Collected first, because they are found through their parents, which are about to die.
-            let elsewhere = descendants(leader).into_iter().filter(|process| process.group != leader);
+            let elsewhere = descendants(leader)
+                .into_iter()
+                .filter(|process| process.group != leader);
             let elsewhere: Vec<_> = elsewhere.collect();
             // Fails only if they have already exited.
             let _ = kill_process_group(leader, Signal::KILL);

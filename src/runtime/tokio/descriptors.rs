@@ -14,7 +14,9 @@ const MAX_SPARE: usize = 4;
 
 /// The current limit, which can change while the process runs.
 pub(super) fn open_files() -> OpenFiles {
-    let limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
+    let limit = getrlimit(Resource::Nofile)
+        .current
+        .and_then(|limit| usize::try_from(limit).ok());
     limit.map_or(OpenFiles::UNLIMITED, OpenFiles::limited_to)
 }
 
@@ -28,10 +30,18 @@ pub(super) fn number(socket: &impl AsFd) -> usize {
 pub(super) fn opened<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
     loop {
         match open() {
-            Err(error) if matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE)) => {
+            Err(error)
+                if matches!(
+                    Errno::from_io_error(&error),
+                    Some(Errno::MFILE | Errno::NFILE)
+                ) =>
+            {
                 if spare().pop().is_none() {
                     let advice = "raise the limit of open files (LimitNOFILE of systemd, ulimit -n, sysctl fs.file-max)";
-                    return Err(io::Error::new(io::ErrorKind::StorageFull, format!("no file descriptor is free: {error}: {advice}")));
+                    return Err(io::Error::new(
+                        io::ErrorKind::StorageFull,
+                        format!("no file descriptor is free: {error}: {advice}"),
+                    ));
                 }
             }
             done => {
@@ -48,7 +58,9 @@ pub(super) fn opened<T>(open: impl Fn() -> io::Result<T>) -> io::Result<T> {
 }
 
 fn spare() -> std::sync::MutexGuard<'static, Vec<File>> {
-    SPARE.lock().expect("nothing panics while it holds the spare descriptors")
+    SPARE
+        .lock()
+        .expect("nothing panics while it holds the spare descriptors")
 }
 
 #[cfg(test)]
@@ -66,7 +78,11 @@ mod tests {
             tries.set(0);
             let opened = opened(|| {
                 tries.set(tries.get() + 1);
-                if tries.get() < number { Err(io::Error::from(Errno::MFILE)) } else { Ok(()) }
+                if tries.get() < number {
+                    Err(io::Error::from(Errno::MFILE))
+                } else {
+                    Ok(())
+                }
             });
             opened.map_err(|error| error.kind())
         };

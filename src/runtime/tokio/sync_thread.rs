@@ -25,19 +25,25 @@ impl SyncThread {
     fn start() -> io::Result<SyncThread> {
         let ((reader, mut writer), (files, to_sync)) = (io::pipe()?, mpsc::channel::<Arc<File>>());
         let outcomes = pipe::Receiver::from_owned_fd(reader.into())?;
-        std::thread::Builder::new().name("log-sync".to_owned()).spawn(move || {
-            for file in to_sync {
-                let code = file.sync_data().err().map_or(0, |error| error.raw_os_error().unwrap_or(Errno::IO.raw_os_error()));
-                if writer.write_all(&code.to_ne_bytes()).is_err() {
-                    return;
+        std::thread::Builder::new()
+            .name("log-sync".to_owned())
+            .spawn(move || {
+                for file in to_sync {
+                    let code = file.sync_data().err().map_or(0, |error| {
+                        error.raw_os_error().unwrap_or(Errno::IO.raw_os_error())
+                    });
+                    if writer.write_all(&code.to_ne_bytes()).is_err() {
+                        return;
+                    }
                 }
-            }
-        })?;
+            })?;
         Ok(SyncThread { files, outcomes })
     }
 
     async fn sync(&mut self, file: &Arc<File>) -> io::Result<()> {
-        self.files.send(file.clone()).map_err(|_| io::Error::other("the thread that syncs has ended"))?;
+        self.files
+            .send(file.clone())
+            .map_err(|_| io::Error::other("the thread that syncs has ended"))?;
         // Larger than the reply: a short read tells tokio that the pipe is empty, which saves a second read.
         let mut answer = [0; 8];
         let length = self.outcomes.read(&mut answer).await?;
@@ -52,7 +58,9 @@ impl SyncThread {
 impl FileSyncer<Arc<File>> for ThreadSyncer {
     async fn sync(&mut self, file: &Arc<File>) -> io::Result<()> {
         // Taken out during the call, so that after a cancellation its late reply is not mistaken for the next one's.
-        let Ok(mut thread) = self.0.take().map_or_else(SyncThread::start, Ok) else { return file.sync().await };
+        let Ok(mut thread) = self.0.take().map_or_else(SyncThread::start, Ok) else {
+            return file.sync().await;
+        };
         let synced = thread.sync(file).await;
         self.0 = Some(thread);
         synced
@@ -71,14 +79,18 @@ mod tests {
     #[test]
     fn each_sync_gets_its_own_outcome_also_after_one_was_given_up() {
         // A device cannot be synced.
-        let [good, bad] = [std::env::temp_dir(), "/dev/null".into()].map(|path| Arc::new(File::open(path).unwrap()));
+        let [good, bad] = [std::env::temp_dir(), "/dev/null".into()]
+            .map(|path| Arc::new(File::open(path).unwrap()));
         Tokio::block_on(async {
             let mut syncer = ThreadSyncer::default();
             for _ in 0..3 {
                 syncer.sync(&good).await.unwrap();
                 assert!(syncer.0.is_some(), "its own thread did that");
                 let _given_up = syncer.sync(&good).now_or_never();
-                assert_eq!(syncer.sync(&bad).await.unwrap_err().raw_os_error(), Some(Errno::INVAL.raw_os_error()));
+                assert_eq!(
+                    syncer.sync(&bad).await.unwrap_err().raw_os_error(),
+                    Some(Errno::INVAL.raw_os_error())
+                );
             }
         });
     }

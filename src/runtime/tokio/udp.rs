@@ -24,7 +24,10 @@ pub(super) fn bind_shared(addr: SocketAddr, most: usize) -> io::Result<Vec<tokio
     }
     if addr.ip().is_unspecified() {
         for ip in addresses(addr.ip()) {
-            match (0..most).map(|_| shared_socket(SocketAddr::new(ip, addr.port()))).collect::<io::Result<Vec<_>>>() {
+            match (0..most)
+                .map(|_| shared_socket(SocketAddr::new(ip, addr.port())))
+                .collect::<io::Result<Vec<_>>>()
+            {
                 Ok(own) => sockets.extend(own),
                 Err(error) => {
                     tracing::debug!(%ip, %error, "no dedicated socket for this address: responses may have another source address")
@@ -37,7 +40,10 @@ pub(super) fn bind_shared(addr: SocketAddr, most: usize) -> io::Result<Vec<tokio
 
 /// The host's addresses that the wildcard `all` covers, except those that need an interface scope.
 fn addresses(all: IpAddr) -> BTreeSet<IpAddr> {
-    let ips = if_addrs::get_if_addrs().unwrap_or_default().into_iter().map(|interface| interface.ip());
+    let ips = if_addrs::get_if_addrs()
+        .unwrap_or_default()
+        .into_iter()
+        .map(|interface| interface.ip());
     let text = |ip: &IpAddr| match ip {
         IpAddr::V4(_) => true,
         IpAddr::V6(ip) => all.is_ipv6() && !ip.is_unicast_link_local(),
@@ -47,7 +53,11 @@ fn addresses(all: IpAddr) -> BTreeSet<IpAddr> {
 
 /// A socket with `SO_REUSEPORT` (Linux 3.9), so that the kernel spreads senders over several.
 fn shared_socket(addr: SocketAddr) -> io::Result<tokio::net::UdpSocket> {
-    let family = if addr.is_ipv4() { AddressFamily::INET } else { AddressFamily::INET6 };
+    let family = if addr.is_ipv4() {
+        AddressFamily::INET
+    } else {
+        AddressFamily::INET6
+    };
     let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
     let socket = rustix::net::socket_with(family, SocketType::DGRAM, flags, None)?;
     rustix::net::sockopt::set_socket_reuseport(&socket, true)?;
@@ -102,11 +112,22 @@ mod tests {
             }
             for ip in addresses {
                 // A connected socket, whose return route would pick another source address.
-                let caller = tokio::net::UdpSocket::bind("127.0.0.1:0").await.expect("binds");
-                caller.connect((ip, port)).await.expect("this machine has it");
+                let caller = tokio::net::UdpSocket::bind("127.0.0.1:0")
+                    .await
+                    .expect("binds");
+                caller
+                    .connect((ip, port))
+                    .await
+                    .expect("this machine has it");
                 caller.send(b"?").await.expect("sent");
-                let received = timeout::<Tokio, _>(Duration::from_secs(10), caller.recv(&mut [0; 8])).await;
-                assert_eq!(received.unwrap_or_else(|_| panic!("no answer from {ip}")).expect("received"), 1);
+                let received =
+                    timeout::<Tokio, _>(Duration::from_secs(10), caller.recv(&mut [0; 8])).await;
+                assert_eq!(
+                    received
+                        .unwrap_or_else(|_| panic!("no answer from {ip}"))
+                        .expect("received"),
+                    1
+                );
             }
         });
     }

@@ -62,7 +62,13 @@ pub enum BindType {
 
 impl BindType {
     /// Every bind type.
-    pub const ALL: [BindType; 5] = [Self::Service, Self::Node, Self::Role, Self::Policy, Self::TemplatedPolicy];
+    pub const ALL: [BindType; 5] = [
+        Self::Service,
+        Self::Node,
+        Self::Role,
+        Self::Policy,
+        Self::TemplatedPolicy,
+    ];
 
     /// Its name in the API.
     pub const fn as_str(self) -> &'static str {
@@ -106,7 +112,11 @@ pub struct AuthEntry<T> {
 
 impl<T: Clone> AuthEntry<T> {
     fn after(old: Option<&Arc<Self>>, index: Index, spec: &T) -> Arc<Self> {
-        Arc::new(AuthEntry { spec: spec.clone(), create_index: old.map_or(index, |old| old.create_index), modify_index: index })
+        Arc::new(AuthEntry {
+            spec: spec.clone(),
+            create_index: old.map_or(index, |old| old.create_index),
+            modify_index: index,
+        })
     }
 }
 
@@ -210,7 +220,8 @@ impl AuthTables {
 
     /// The binding rules of an auth method.
     pub fn rules_of(&self, method: &str) -> impl Iterator<Item = (AclId, &Arc<BindingRule>)> {
-        self.rules().filter(move |(_, rule)| rule.spec.method.eq_ignore_ascii_case(method))
+        self.rules()
+            .filter(move |(_, rule)| rule.spec.method.eq_ignore_ascii_case(method))
     }
 
     /// The auth method that created this token, if any.
@@ -223,7 +234,10 @@ impl AclTables {
     /// The accessor of the token that a logout with `secret` deletes.
     pub fn login_of(&self, secret: &Secret) -> Result<AclId, Denial> {
         let accessor = self.token_of(secret).ok_or(Denial::NotFound)?.accessor;
-        self.auth.method_of(accessor).map(|_| accessor).ok_or_else(|| Denial::Forbidden("this token was not made by a login".to_owned()))
+        self.auth
+            .method_of(accessor)
+            .map(|_| accessor)
+            .ok_or_else(|| Denial::Forbidden("this token was not made by a login".to_owned()))
     }
 
     /// The links of a login's token. Fails if it would have none, or at the limit of such tokens.
@@ -231,13 +245,21 @@ impl AclTables {
         let links = self.current(&login.links);
         if links == AclLinks::default() {
             let why = match login.links.roles.iter().chain(&login.links.policies).next() {
-                Some(missing) => format!("the bound role or policy {} does not exist", quote(&missing.name)),
-                None => format!("no binding rule of auth method {} matches this bearer token", quote(&login.method)),
+                Some(missing) => format!(
+                    "the bound role or policy {} does not exist",
+                    quote(&missing.name)
+                ),
+                None => format!(
+                    "no binding rule of auth method {} matches this bearer token",
+                    quote(&login.method)
+                ),
             };
             return Err(Denial::Forbidden(why).to_string());
         }
         if self.auth.logins.len() >= MAX_LOGINS {
-            return Err(format!("logins have created {MAX_LOGINS} tokens, the limit: delete unused ones, and set MaxTokenTTL"));
+            return Err(format!(
+                "logins have created {MAX_LOGINS} tokens, the limit: delete unused ones, and set MaxTokenTTL"
+            ));
         }
         Ok(links)
     }
@@ -246,25 +268,41 @@ impl AclTables {
     pub(super) fn auth_is_whole(&self) -> bool {
         let auth = &self.auth;
         (auth.index > 0 || auth.methods.is_empty())
-            && auth.rules().all(|(_, rule)| auth.method(&rule.spec.method).is_some())
-            && auth.logins.iter().all(|(accessor, method)| self.token(*accessor).is_some() && auth.method(method).is_some())
+            && auth
+                .rules()
+                .all(|(_, rule)| auth.method(&rule.spec.method).is_some())
+            && auth.logins.iter().all(|(accessor, method)| {
+                self.token(*accessor).is_some() && auth.method(method).is_some()
+            })
     }
 }
 
 impl AclEdit<'_> {
     pub(super) fn auth(&mut self, command: &AuthCommand) -> Result<Reply, String> {
         match command {
-            AuthCommand::SetMethod(spec) => return self.set_method(spec).map_err(|why| format!("Invalid Auth Method: {why}")),
+            AuthCommand::SetMethod(spec) => {
+                return self
+                    .set_method(spec)
+                    .map_err(|why| format!("Invalid Auth Method: {why}"));
+            }
             AuthCommand::SetRule(write, spec) => return self.set_rule(*write, spec),
             AuthCommand::IssueToken(login) => return self.issue_token(login),
-            AuthCommand::Login(_) => return Err("the leader has not verified this login".to_owned()),
+            AuthCommand::Login(_) => {
+                return Err("the leader has not verified this login".to_owned());
+            }
             AuthCommand::DeleteMethod(name) => self.delete_method(name),
             AuthCommand::DeleteRule(id) => {
                 if self.tables.auth.rules.remove(id).is_some() {
                     self.note_auth();
                 }
             }
-            AuthCommand::Logout(secret) => _ = self.delete_token(self.tables.login_of(secret).map_err(|denial| denial.to_string())?),
+            AuthCommand::Logout(secret) => {
+                _ = self.delete_token(
+                    self.tables
+                        .login_of(secret)
+                        .map_err(|denial| denial.to_string())?,
+                )
+            }
         }
         Ok(Reply::Done)
     }
@@ -276,31 +314,52 @@ impl AclEdit<'_> {
 
     fn set_method(&mut self, spec: &AuthMethodSpec) -> Result<Reply, String> {
         if !is_plain_name(&spec.name) || !(1..=MAX_NAME_BYTES).contains(&spec.name.len()) {
-            return Err(format!("Name {} must have 1 to {MAX_NAME_BYTES} letters, digits, '-' and '_'", quote(&spec.name)));
+            return Err(format!(
+                "Name {} must have 1 to {MAX_NAME_BYTES} letters, digits, '-' and '_'",
+                quote(&spec.name)
+            ));
         }
         let old = self.tables.auth.method(&spec.name);
         if let Some(old) = old.filter(|old| old.spec.kind != spec.kind) {
-            return Err(format!("Type cannot change from {} to {}", quote(&old.spec.kind), quote(&spec.kind)));
+            return Err(format!(
+                "Type cannot change from {} to {}",
+                quote(&old.spec.kind),
+                quote(&spec.kind)
+            ));
         }
         if old.is_none() && self.tables.auth.methods.len() >= MAX_METHODS {
             return Err(format!("there are {MAX_METHODS} auth methods, the limit"));
         }
-        self.end_of(&TokenSpec::default(), spec.max_token_ttl).map_err(|why| format!("MaxTokenTTL: {why}"))?;
+        self.end_of(&TokenSpec::default(), spec.max_token_ttl)
+            .map_err(|why| format!("MaxTokenTTL: {why}"))?;
         let method = AuthEntry::after(old, self.index, spec);
-        self.tables.auth.methods.insert(spec.name.to_ascii_lowercase(), method.clone());
+        self.tables
+            .auth
+            .methods
+            .insert(spec.name.to_ascii_lowercase(), method.clone());
         self.note_auth();
         Ok(Reply::Auth(AuthRow::Method(method)))
     }
 
     fn delete_method(&mut self, name: &str) {
         let before = self.tables.auth.clone();
-        if self.tables.auth.methods.remove(&name.to_ascii_lowercase()).is_none() {
+        if self
+            .tables
+            .auth
+            .methods
+            .remove(&name.to_ascii_lowercase())
+            .is_none()
+        {
             return;
         }
         for (id, _) in before.rules_of(name) {
             self.tables.auth.rules.remove(&id);
         }
-        for (accessor, _) in before.logins.iter().filter(|(_, method)| method.eq_ignore_ascii_case(name)) {
+        for (accessor, _) in before
+            .logins
+            .iter()
+            .filter(|(_, method)| method.eq_ignore_ascii_case(name))
+        {
             self.delete_token(*accessor);
         }
         self.note_auth();
@@ -309,7 +368,8 @@ impl AclEdit<'_> {
     fn set_rule(&mut self, write: AclWrite, spec: &BindingRuleSpec) -> Result<Reply, String> {
         let auth = &mut self.tables.auth;
         let id = write.id("binding rule", |id| auth.rule(id).is_some())?;
-        auth.method(&spec.method).ok_or_else(|| format!("cannot find auth method with name {}", quote(&spec.method)))?;
+        auth.method(&spec.method)
+            .ok_or_else(|| format!("cannot find auth method with name {}", quote(&spec.method)))?;
         let old = auth.rule(id);
         if let Some(old) = old.filter(|old| !old.spec.method.eq_ignore_ascii_case(&spec.method)) {
             return Err(format!(
@@ -329,7 +389,13 @@ impl AclEdit<'_> {
 
     fn issue_token(&mut self, login: &VerifiedLogin) -> Result<Reply, String> {
         // Once the removal of a key or rule is acknowledged, no token may appear that relied on it.
-        let Some(method) = self.tables.auth.method(&login.method).filter(|_| login.verified_at == self.tables.auth.index).cloned() else {
+        let Some(method) = self
+            .tables
+            .auth
+            .method(&login.method)
+            .filter(|_| login.verified_at == self.tables.auth.index)
+            .cloned()
+        else {
             return Ok(Reply::Took(false));
         };
         let spec = TokenSpec {
@@ -340,8 +406,14 @@ impl AclEdit<'_> {
             ..TokenSpec::default()
         };
         self.create_token(&login.ids, spec)?;
-        self.tables.auth.logins.insert(login.ids.accessor, method.spec.name.clone());
+        self.tables
+            .auth
+            .logins
+            .insert(login.ids.accessor, method.spec.name.clone());
         let token = AclRow::Token(self.tables.tokens[&login.ids.accessor].clone());
-        Ok(Reply::Auth(AuthRow::Acl(token, Some(method.spec.name.clone()))))
+        Ok(Reply::Auth(AuthRow::Acl(
+            token,
+            Some(method.spec.name.clone()),
+        )))
     }
 }

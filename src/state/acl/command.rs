@@ -1,9 +1,14 @@
 //! Commands on tokens, policies and roles. Error messages follow Consul's, because clients match on them.
 
-use super::rows::{AclLinks, AclPolicy, AclRole, AclRow, AclToken, AclVersion, PolicySpec, RoleSpec, TokenSpec, TokenSpelling};
+use super::rows::{
+    AclLinks, AclPolicy, AclRole, AclRow, AclToken, AclVersion, PolicySpec, RoleSpec, TokenSpec,
+    TokenSpelling,
+};
 use super::{AclRowId, AclTables, AuthCommand, ReplicationPiece};
 use crate::acl::{ANONYMOUS_TOKEN, Denial, GLOBAL_MANAGEMENT, GLOBAL_READ_ONLY, PolicyTemplate};
-use crate::model::{AclId, FormatLevel, Index, Secret, Table, Timestamp, Topic, Touched, duration, quote};
+use crate::model::{
+    AclId, FormatLevel, Index, Secret, Table, Timestamp, Topic, Touched, duration, quote,
+};
 use crate::state::{AppliedAt, Reply};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -91,8 +96,19 @@ pub enum AclCommand {
 }
 
 impl AclTables {
-    pub(in crate::state) fn apply(&mut self, at: AppliedAt, command: &AclCommand, touched: &mut Touched) -> Reply {
-        let mut edit = AclEdit { tables: self, index: at.index, now: at.at, format: at.format, touched };
+    pub(in crate::state) fn apply(
+        &mut self,
+        at: AppliedAt,
+        command: &AclCommand,
+        touched: &mut Touched,
+    ) -> Reply {
+        let mut edit = AclEdit {
+            tables: self,
+            index: at.index,
+            now: at.at,
+            format: at.format,
+            touched,
+        };
         edit.add_built_ins();
         let outcome = match command {
             AclCommand::Initialize(Some(ids)) if edit.tables.token_of(&ids.secret).is_none() => {
@@ -101,11 +117,29 @@ impl AclTables {
             AclCommand::Initialize(_) => Ok(Reply::Done),
             AclCommand::Bootstrap { ids, reset } => edit.bootstrap(ids, *reset),
             AclCommand::CreateToken { ids, spec, ttl } => {
-                edit.end_of(spec, *ttl).and_then(|expires| edit.create_token(ids, TokenSpec { expires, ..spec.clone() }))
+                edit.end_of(spec, *ttl).and_then(|expires| {
+                    edit.create_token(
+                        ids,
+                        TokenSpec {
+                            expires,
+                            ..spec.clone()
+                        },
+                    )
+                })
             }
-            AclCommand::UpdateToken { accessor, secret, spec } => edit.update_token(*accessor, secret.as_ref(), spec),
-            AclCommand::CloneToken { original, ids, description } => edit.clone_token(*original, ids, description),
-            AclCommand::DeleteToken(ANONYMOUS_TOKEN) => Err("Delete operation not permitted on the anonymous token".to_owned()),
+            AclCommand::UpdateToken {
+                accessor,
+                secret,
+                spec,
+            } => edit.update_token(*accessor, secret.as_ref(), spec),
+            AclCommand::CloneToken {
+                original,
+                ids,
+                description,
+            } => edit.clone_token(*original, ids, description),
+            AclCommand::DeleteToken(ANONYMOUS_TOKEN) => {
+                Err("Delete operation not permitted on the anonymous token".to_owned())
+            }
             AclCommand::DeleteToken(accessor) => {
                 edit.delete_token(*accessor);
                 Ok(Reply::Done)
@@ -137,67 +171,147 @@ impl AclEdit<'_> {
             return;
         }
         for (id, name, description, access) in [
-            (GLOBAL_MANAGEMENT, "global-management", "Builtin Policy that grants unlimited access", "write"),
-            (GLOBAL_READ_ONLY, "builtin/global-read-only", "Builtin Policy that grants unlimited read-only access", "read"),
+            (
+                GLOBAL_MANAGEMENT,
+                "global-management",
+                "Builtin Policy that grants unlimited access",
+                "write",
+            ),
+            (
+                GLOBAL_READ_ONLY,
+                "builtin/global-read-only",
+                "Builtin Policy that grants unlimited read-only access",
+                "read",
+            ),
         ] {
             let (name, description) = (name.to_owned(), description.to_owned());
-            self.put_policy(id, PolicySpec { name, description, rules: rules_for_everything(access).into(), datacenters: Vec::new() });
+            self.put_policy(
+                id,
+                PolicySpec {
+                    name,
+                    description,
+                    rules: rules_for_everything(access).into(),
+                    datacenters: Vec::new(),
+                },
+            );
         }
-        let ids = TokenIds { accessor: ANONYMOUS_TOKEN, secret: Secret::anonymous().clone() };
-        self.put_token(&ids, TokenSpec { description: "Anonymous Token".to_owned(), ..TokenSpec::default() });
+        let ids = TokenIds {
+            accessor: ANONYMOUS_TOKEN,
+            secret: Secret::anonymous().clone(),
+        };
+        self.put_token(
+            &ids,
+            TokenSpec {
+                description: "Anonymous Token".to_owned(),
+                ..TokenSpec::default()
+            },
+        );
     }
 
     fn bootstrap(&mut self, ids: &TokenIds, reset: Option<Index>) -> Result<Reply, String> {
         match (self.tables.marks.bootstrap, reset) {
-            (done @ 1.., None) => Err(Denial::Forbidden(format!("ACL bootstrap no longer allowed (reset index: {done})")).to_string()),
-            (done @ 1.., Some(reset)) if reset != done => {
-                Err(format!("Invalid bootstrap reset index (specified {reset}, reset index: {done})"))
-            }
+            (done @ 1.., None) => Err(Denial::Forbidden(format!(
+                "ACL bootstrap no longer allowed (reset index: {done})"
+            ))
+            .to_string()),
+            (done @ 1.., Some(reset)) if reset != done => Err(format!(
+                "Invalid bootstrap reset index (specified {reset}, reset index: {done})"
+            )),
             _ => self.create_management(ids, "Bootstrap Token (Global Management)"),
         }
     }
 
     fn create_management(&mut self, ids: &TokenIds, description: &str) -> Result<Reply, String> {
-        let links = AclLinks { policies: vec![GLOBAL_MANAGEMENT.into()], ..AclLinks::default() };
-        let reply = self.create_token(ids, TokenSpec { description: description.to_owned(), links, ..TokenSpec::default() })?;
+        let links = AclLinks {
+            policies: vec![GLOBAL_MANAGEMENT.into()],
+            ..AclLinks::default()
+        };
+        let reply = self.create_token(
+            ids,
+            TokenSpec {
+                description: description.to_owned(),
+                links,
+                ..TokenSpec::default()
+            },
+        )?;
         self.tables.marks.bootstrap = self.index;
         Ok(reply)
     }
 
-    pub(super) fn end_of(&self, spec: &TokenSpec, ttl: Option<Duration>) -> Result<Option<Timestamp>, String> {
+    pub(super) fn end_of(
+        &self,
+        spec: &TokenSpec,
+        ttl: Option<Duration>,
+    ) -> Result<Option<Timestamp>, String> {
         let life = match (spec.expires, ttl) {
             (None, None) => return Ok(None),
-            (Some(_), Some(_)) => return Err("Token Expiration TTL and Expiration Time cannot both be set".to_owned()),
-            (Some(at), None) if at < self.now => return Err("ExpirationTime cannot be before CreateTime".to_owned()),
+            (Some(_), Some(_)) => {
+                return Err(
+                    "Token Expiration TTL and Expiration Time cannot both be set".to_owned(),
+                );
+            }
+            (Some(at), None) if at < self.now => {
+                return Err("ExpirationTime cannot be before CreateTime".to_owned());
+            }
             (Some(at), None) => at.since(self.now),
             (None, Some(ttl)) => ttl,
         };
-        let bound = life.clamp(MIN_TOKEN_TTL, if self.format < FormatLevel::LATER_CONSUL { MAX_TOKEN_TTL } else { Duration::MAX });
+        let bound = life.clamp(
+            MIN_TOKEN_TTL,
+            if self.format < FormatLevel::LATER_CONSUL {
+                MAX_TOKEN_TTL
+            } else {
+                Duration::MAX
+            },
+        );
         if bound != life {
-            let hint = if life > bound { ": upgrade all servers first" } else { "" };
-            let (side, [bound, life]) = (if life < bound { "less" } else { "more" }, [bound, life].map(duration::format));
-            return Err(format!("ExpirationTime cannot be {side} than {bound} in the future (was {life}){hint}"));
+            let hint = if life > bound {
+                ": upgrade all servers first"
+            } else {
+                ""
+            };
+            let (side, [bound, life]) = (
+                if life < bound { "less" } else { "more" },
+                [bound, life].map(duration::format),
+            );
+            return Err(format!(
+                "ExpirationTime cannot be {side} than {bound} in the future (was {life}){hint}"
+            ));
         }
         // Later times cannot be shown, so a client could not send back what it read.
         let end = (u128::from(self.now.as_unix_nanos()) + life.as_nanos()).min(i64::MAX as u128);
         Ok(Some(Timestamp::from_unix_nanos(end as u64)))
     }
 
-    pub(super) fn create_token(&mut self, ids: &TokenIds, spec: TokenSpec) -> Result<Reply, String> {
+    pub(super) fn create_token(
+        &mut self,
+        ids: &TokenIds,
+        spec: TokenSpec,
+    ) -> Result<Reply, String> {
         // Accessors are public, so none may also be a secret.
         let accessor_as_secret = Secret::new(&ids.accessor.to_string());
-        if self.tables.token(ids.accessor).is_some() || self.tables.token_of(&accessor_as_secret).is_some() {
+        if self.tables.token(ids.accessor).is_some()
+            || self.tables.token_of(&accessor_as_secret).is_some()
+        {
             return Err("Invalid Token: AccessorID is already in use".to_owned());
         }
-        let is_accessor = AclId::parse(ids.secret.reveal()).is_ok_and(|id| id == ids.accessor || self.tables.token(id).is_some());
+        let is_accessor = AclId::parse(ids.secret.reveal())
+            .is_ok_and(|id| id == ids.accessor || self.tables.token(id).is_some());
         if is_accessor || self.tables.token_of(&ids.secret).is_some() {
             return Err("Invalid Token: SecretID is already in use".to_owned());
         }
         self.write_token(ids, spec)
     }
 
-    fn update_token(&mut self, accessor: AclId, secret: Option<&Secret>, spec: &TokenSpec) -> Result<Reply, String> {
-        let old = self.living_token(accessor).ok_or_else(|| format!("Cannot find token \"{accessor}\""))?;
+    fn update_token(
+        &mut self,
+        accessor: AclId,
+        secret: Option<&Secret>,
+        spec: &TokenSpec,
+    ) -> Result<Reply, String> {
+        let old = self
+            .living_token(accessor)
+            .ok_or_else(|| format!("Cannot find token \"{accessor}\""))?;
         if secret.is_some_and(|secret| *secret != old.secret) {
             return Err("Changing a tokens SecretID is not permitted".to_owned());
         }
@@ -207,40 +321,93 @@ impl AclEdit<'_> {
         if spec.expires.is_some() && spec.expires != old.spec.expires {
             return Err(format!("Cannot change expiration time of {accessor}"));
         }
-        let spec = TokenSpec { expires: old.spec.expires, spelling: old.spec.spelling.clone(), ..spec.clone() };
-        self.write_token(&TokenIds { accessor, secret: old.secret.clone() }, spec)
+        let spec = TokenSpec {
+            expires: old.spec.expires,
+            spelling: old.spec.spelling.clone(),
+            ..spec.clone()
+        };
+        self.write_token(
+            &TokenIds {
+                accessor,
+                secret: old.secret.clone(),
+            },
+            spec,
+        )
     }
 
-    fn clone_token(&mut self, original: AclId, ids: &TokenIds, description: &str) -> Result<Reply, String> {
-        let original = self.living_token(original).ok_or_else(|| Denial::NotFound.to_string())?;
+    fn clone_token(
+        &mut self,
+        original: AclId,
+        ids: &TokenIds,
+        description: &str,
+    ) -> Result<Reply, String> {
+        let original = self
+            .living_token(original)
+            .ok_or_else(|| Denial::NotFound.to_string())?;
         // The clone would outlive the logout and the auth method.
         if self.tables.auth.method_of(original.accessor).is_some() {
             return Err("Cannot clone a token created from an auth method".to_owned());
         }
-        let description = if description.is_empty() { &original.spec.description } else { description }.to_owned();
-        let spelling = TokenSpelling { accessor: None, ..original.spec.spelling.clone() };
-        self.create_token(ids, TokenSpec { description, spelling, links: self.tables.current(&original.spec.links), ..original.spec })
+        let description = if description.is_empty() {
+            &original.spec.description
+        } else {
+            description
+        }
+        .to_owned();
+        let spelling = TokenSpelling {
+            accessor: None,
+            ..original.spec.spelling.clone()
+        };
+        self.create_token(
+            ids,
+            TokenSpec {
+                description,
+                spelling,
+                links: self.tables.current(&original.spec.links),
+                ..original.spec
+            },
+        )
     }
 
     fn living_token(&self, accessor: AclId) -> Option<Arc<AclToken>> {
-        self.tables.token(accessor).filter(|token| token.spec.expires.is_none_or(|at| at > self.now)).cloned()
+        self.tables
+            .token(accessor)
+            .filter(|token| token.spec.expires.is_none_or(|at| at > self.now))
+            .cloned()
     }
 
     fn write_token(&mut self, ids: &TokenIds, spec: TokenSpec) -> Result<Reply, String> {
         let links = self.tables.checked(&spec.links, "token")?;
-        let limited = links.identities.iter().find(|one| one.template == PolicyTemplate::Service && !one.datacenters.is_empty());
+        let limited = links
+            .identities
+            .iter()
+            .find(|one| one.template == PolicyTemplate::Service && !one.datacenters.is_empty());
         if let Some(one) = limited.filter(|_| spec.local) {
-            return Err(format!("Service identity {} cannot specify a list of datacenters on a local token", quote(&one.name)));
+            return Err(format!(
+                "Service identity {} cannot specify a list of datacenters on a local token",
+                quote(&one.name)
+            ));
         }
         Ok(self.put_token(ids, TokenSpec { links, ..spec }))
     }
 
     fn put_token(&mut self, ids: &TokenIds, spec: TokenSpec) -> Reply {
         let old = self.tables.token(ids.accessor);
-        let content = [spec.description.as_str(), if spec.local { "local" } else { "global" }, &spec.links.content()].concat();
+        let content = [
+            spec.description.as_str(),
+            if spec.local { "local" } else { "global" },
+            &spec.links.content(),
+        ]
+        .concat();
         let version = AclVersion::after(old.map(|old| old.version), self.index, &content);
         let created = old.map_or(self.now, |old| old.created);
-        let token = Arc::new(AclToken { accessor: ids.accessor, secret: ids.secret.clone(), spec, created, version });
+        let token = Arc::new(AclToken {
+            accessor: ids.accessor,
+            secret: ids.secret.clone(),
+            spec,
+            created,
+            version,
+        });
         self.tables.put_token(token.clone());
         self.note_token(ids.accessor);
         Reply::Acl(AclRow::Token(token))
@@ -269,13 +436,27 @@ impl AclEdit<'_> {
     }
 
     fn delete_expired(&mut self) -> Reply {
-        let due: Vec<_> = self.tables.expiring.iter().take_while(|(at, _)| *at <= self.now).take(MAX_EXPIRED).copied().collect();
+        let due: Vec<_> = self
+            .tables
+            .expiring
+            .iter()
+            .take_while(|(at, _)| *at <= self.now)
+            .take(MAX_EXPIRED)
+            .copied()
+            .collect();
         for (at, accessor) in due {
             if let Some(token) = self.delete_token(accessor) {
-                self.tables.expired.insert(*token.secret.digest(), (at, accessor));
+                self.tables
+                    .expired
+                    .insert(*token.secret.digest(), (at, accessor));
             }
         }
-        let mut oldest_first: Vec<_> = self.tables.expired.iter().map(|(digest, end)| (*end, *digest)).collect();
+        let mut oldest_first: Vec<_> = self
+            .tables
+            .expired
+            .iter()
+            .map(|(digest, end)| (*end, *digest))
+            .collect();
         oldest_first.sort_unstable();
         for (_, digest) in oldest_first.iter().rev().skip(MAX_EXPIRED) {
             self.tables.expired.remove(digest);
@@ -284,12 +465,24 @@ impl AclEdit<'_> {
     }
 
     fn set_policy(&mut self, write: AclWrite, spec: &PolicySpec) -> Result<Reply, String> {
-        let id = write.id("policy", |id| self.tables.policies.find(&id.into()).is_some())?;
-        self.tables.policies.check_name(id, &spec.name, self.format >= FormatLevel::LATER_CONSUL)?;
-        if let (Some(name), Some(old)) = (built_in_name(id), self.tables.policies.find(&id.into())) {
-            for (field, changes) in [("Rules", spec.rules != old.spec.rules), ("Datacenters", !spec.datacenters.is_empty())] {
+        let id = write.id("policy", |id| {
+            self.tables.policies.find(&id.into()).is_some()
+        })?;
+        self.tables.policies.check_name(
+            id,
+            &spec.name,
+            self.format >= FormatLevel::LATER_CONSUL,
+        )?;
+        if let (Some(name), Some(old)) = (built_in_name(id), self.tables.policies.find(&id.into()))
+        {
+            for (field, changes) in [
+                ("Rules", spec.rules != old.spec.rules),
+                ("Datacenters", !spec.datacenters.is_empty()),
+            ] {
                 if changes {
-                    return Err(format!("Changing the {field} for the builtin {name} policy is not permitted"));
+                    return Err(format!(
+                        "Changing the {field} for the builtin {name} policy is not permitted"
+                    ));
                 }
             }
         }
@@ -297,8 +490,18 @@ impl AclEdit<'_> {
     }
 
     fn put_policy(&mut self, id: AclId, spec: PolicySpec) -> Reply {
-        let content = [spec.name.as_str(), &spec.description, &*spec.rules, &spec.datacenters.concat()].concat();
-        let version = AclVersion::after(self.tables.policies.find(&id.into()).map(|old| old.version), self.index, &content);
+        let content = [
+            spec.name.as_str(),
+            &spec.description,
+            &*spec.rules,
+            &spec.datacenters.concat(),
+        ]
+        .concat();
+        let version = AclVersion::after(
+            self.tables.policies.find(&id.into()).map(|old| old.version),
+            self.index,
+            &content,
+        );
         let policy = Arc::new(AclPolicy { id, spec, version });
         self.tables.policies.put(policy.clone());
         self.tables.policies.index = self.index;
@@ -308,7 +511,9 @@ impl AclEdit<'_> {
 
     fn delete_policy(&mut self, id: AclId) -> Result<Reply, String> {
         if let Some(name) = built_in_name(id) {
-            return Err(format!("Delete operation not permitted on the builtin {name} policy"));
+            return Err(format!(
+                "Delete operation not permitted on the builtin {name} policy"
+            ));
         }
         if self.tables.policies.take(id) {
             self.note_deletion(AclRowId::Policy(id));
@@ -321,9 +526,16 @@ impl AclEdit<'_> {
     fn set_role(&mut self, write: AclWrite, spec: &RoleSpec) -> Result<Reply, String> {
         let id = write.id("role", |id| self.tables.roles.find(&id.into()).is_some())?;
         self.tables.roles.check_name(id, &spec.name, false)?;
-        let spec = RoleSpec { links: self.tables.checked(&spec.links, "role")?, ..spec.clone() };
+        let spec = RoleSpec {
+            links: self.tables.checked(&spec.links, "role")?,
+            ..spec.clone()
+        };
         let content = [spec.name.as_str(), &spec.description, &spec.links.content()].concat();
-        let version = AclVersion::after(self.tables.roles.find(&id.into()).map(|old| old.version), self.index, &content);
+        let version = AclVersion::after(
+            self.tables.roles.find(&id.into()).map(|old| old.version),
+            self.index,
+            &content,
+        );
         let role = Arc::new(AclRole { id, spec, version });
         self.tables.roles.put(role.clone());
         self.tables.roles.index = self.index;
@@ -362,8 +574,13 @@ fn built_in_name(id: AclId) -> Option<&'static str> {
 
 /// All releases must generate the same text for a command, so adding a resource here needs a new command.
 fn rules_for_everything(access: &str) -> String {
-    let single = ["acl", "keyring", "mesh", "operator", "peering"].map(|word| format!("{word} = \"{access}\"\n"));
-    let named =
-        ["agent", "event", "key", "node", "query", "session"].map(|word| format!("{word}_prefix \"\" {{\n\tpolicy = \"{access}\"\n}}\n"));
-    format!("{}{}service_prefix \"\" {{\n\tpolicy = \"{access}\"\n\tintentions = \"{access}\"\n}}\n", single.concat(), named.concat())
+    let single = ["acl", "keyring", "mesh", "operator", "peering"]
+        .map(|word| format!("{word} = \"{access}\"\n"));
+    let named = ["agent", "event", "key", "node", "query", "session"]
+        .map(|word| format!("{word}_prefix \"\" {{\n\tpolicy = \"{access}\"\n}}\n"));
+    format!(
+        "{}{}service_prefix \"\" {{\n\tpolicy = \"{access}\"\n\tintentions = \"{access}\"\n}}\n",
+        single.concat(),
+        named.concat()
+    )
 }

@@ -12,8 +12,8 @@ mod section;
 mod tests;
 
 pub use auth::{
-    AuthCommand, AuthEntry, AuthMethod, AuthMethodSpec, AuthRow, AuthTables, BindType, BindingRule, BindingRuleSpec, LoginRequest,
-    VerifiedLogin,
+    AuthCommand, AuthEntry, AuthMethod, AuthMethodSpec, AuthRow, AuthTables, BindType, BindingRule,
+    BindingRuleSpec, LoginRequest, VerifiedLogin,
 };
 pub use command::{AclCommand, AclWrite, TokenIds};
 pub(crate) use named::is_plain_name;
@@ -21,7 +21,8 @@ pub use named::{NamedRow, NamedTable};
 pub(super) use replication::ReplicationSection;
 pub use replication::{AclChanges, AclRowId, ReplicationPiece, ReplicationPosition};
 pub use rows::{
-    AclLink, AclLinks, AclPolicy, AclRole, AclRow, AclToken, AclVersion, PolicySpec, RoleSpec, TemplatedPolicy, TokenSpec, TokenSpelling,
+    AclLink, AclLinks, AclPolicy, AclRole, AclRow, AclToken, AclVersion, PolicySpec, RoleSpec,
+    TemplatedPolicy, TokenSpec, TokenSpelling,
 };
 pub(super) use section::AclSection;
 
@@ -70,7 +71,11 @@ impl AclTables {
 
     /// The index of the last change of any of the tables.
     pub fn index(&self) -> Index {
-        self.marks.tokens.max(self.policies.index).max(self.roles.index).max(self.auth.index)
+        self.marks
+            .tokens
+            .max(self.policies.index)
+            .max(self.roles.index)
+            .max(self.auth.index)
     }
 
     /// The index of the last change of a token.
@@ -118,15 +123,22 @@ impl AclTables {
         match self.token_of(secret) {
             Some(token) => Ok(self.grant(token, datacenter)),
             None if secret == Secret::anonymous() => Ok(Grant::empty(ANONYMOUS_TOKEN)),
-            None => Err(self.expired.get(secret.digest()).map_or(Denial::NotFound, |&(at, accessor)| Denial::Expired { accessor, at })),
+            None => Err(self.expired.get(secret.digest()).map_or(
+                Denial::NotFound,
+                |&(at, accessor)| Denial::Expired { accessor, at },
+            )),
         }
     }
 
     /// Adds or replaces a token. Returns whether both its accessor and its secret were new.
     fn put_token(&mut self, token: Arc<AclToken>) -> bool {
         self.expired.remove(token.secret.digest());
-        self.expiring.extend(token.spec.expires.map(|at| (at, token.accessor)));
-        let secret_is_new = self.secrets.insert(*token.secret.digest(), token.accessor).is_none();
+        self.expiring
+            .extend(token.spec.expires.map(|at| (at, token.accessor)));
+        let secret_is_new = self
+            .secrets
+            .insert(*token.secret.digest(), token.accessor)
+            .is_none();
         self.tokens.insert(token.accessor, token).is_none() && secret_is_new
     }
 
@@ -143,10 +155,26 @@ impl AclTables {
     pub(super) fn check_invariants(&self) {
         self.policies.check_invariants();
         self.roles.check_invariants();
-        assert!(self.auth_is_whole(), "rules and logins end with their auth method");
-        assert_eq!(self.tokens.len(), self.secrets.len(), "each token has a secret of its own");
-        assert!(self.tokens().all(|token| self.secrets.get(token.secret.digest()) == Some(&token.accessor)));
-        let expiring: OrdSet<_> = self.tokens().filter_map(|token| Some((token.spec.expires?, token.accessor))).collect();
-        assert_eq!(self.expiring, expiring, "exactly the tokens with an end wait for it");
+        assert!(
+            self.auth_is_whole(),
+            "rules and logins end with their auth method"
+        );
+        assert_eq!(
+            self.tokens.len(),
+            self.secrets.len(),
+            "each token has a secret of its own"
+        );
+        assert!(
+            self.tokens()
+                .all(|token| self.secrets.get(token.secret.digest()) == Some(&token.accessor))
+        );
+        let expiring: OrdSet<_> = self
+            .tokens()
+            .filter_map(|token| Some((token.spec.expires?, token.accessor)))
+            .collect();
+        assert_eq!(
+            self.expiring, expiring,
+            "exactly the tokens with an end wait for it"
+        );
     }
 }

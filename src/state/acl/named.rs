@@ -42,14 +42,22 @@ pub struct NamedTable<T> {
 
 impl<T> Default for NamedTable<T> {
     fn default() -> NamedTable<T> {
-        NamedTable { rows: OrdMap::new(), names: OrdMap::new(), index: 0 }
+        NamedTable {
+            rows: OrdMap::new(),
+            names: OrdMap::new(),
+            index: 0,
+        }
     }
 }
 
 impl<T: NamedRow> NamedTable<T> {
     /// The row that `link` names.
     pub fn find(&self, link: &AclLink) -> Option<&Arc<T>> {
-        self.rows.get(link.id.as_ref().or_else(|| self.names.get(&link.name.to_ascii_lowercase()))?)
+        self.rows.get(
+            link.id
+                .as_ref()
+                .or_else(|| self.names.get(&link.name.to_ascii_lowercase()))?,
+        )
     }
 
     /// All rows, by name.
@@ -65,41 +73,75 @@ impl<T: NamedRow> NamedTable<T> {
     /// `links` with current names, and without deleted targets.
     pub(super) fn current(&self, links: &[AclLink]) -> Vec<AclLink> {
         let mut seen = std::collections::BTreeSet::new();
-        let keys = links.iter().filter_map(|link| self.find(link)).map(|row| row.key());
-        keys.filter(|(id, _)| seen.insert(*id)).map(|(id, name)| AclLink { id: Some(id), name: name.to_owned() }).collect()
+        let keys = links
+            .iter()
+            .filter_map(|link| self.find(link))
+            .map(|row| row.key());
+        keys.filter(|(id, _)| seen.insert(*id))
+            .map(|(id, name)| AclLink {
+                id: Some(id),
+                name: name.to_owned(),
+            })
+            .collect()
     }
 
     /// Like `current`, for links being written: fails if a target is missing.
     pub(super) fn resolve(&self, links: &[AclLink]) -> Result<Vec<AclLink>, String> {
         let kind = T::KIND.to_lowercase();
         match links.iter().find(|link| self.find(link).is_none()) {
-            Some(AclLink { id: Some(id), .. }) => Err(format!("No such ACL {kind} with ID \"{id}\"")),
-            Some(AclLink { name, .. }) => Err(format!("No such ACL {kind} with name {}", quote(name))),
+            Some(AclLink { id: Some(id), .. }) => {
+                Err(format!("No such ACL {kind} with ID \"{id}\""))
+            }
+            Some(AclLink { name, .. }) => {
+                Err(format!("No such ACL {kind} with name {}", quote(name)))
+            }
             None => Ok(self.current(links)),
         }
     }
 
     /// Rejects `name` for the row `id` if it is malformed or taken.
-    pub(super) fn check_name(&self, id: AclId, name: &str, allows_slash: bool) -> Result<(), String> {
+    pub(super) fn check_name(
+        &self,
+        id: AclId,
+        name: &str,
+        allows_slash: bool,
+    ) -> Result<(), String> {
         let kind = T::KIND;
         let slashed = name.split_once('/').filter(|_| allows_slash);
-        let is_plain =
-            slashed.map_or(is_plain_name(name), |(first, rest)| !first.is_empty() && is_plain_name(first) && is_plain_name(rest));
+        let is_plain = slashed.map_or(is_plain_name(name), |(first, rest)| {
+            !first.is_empty() && is_plain_name(first) && is_plain_name(rest)
+        });
         let fault = match self.names.get(&name.to_ascii_lowercase()) {
             Some(holder) if *holder == id => return Ok(()),
-            Some(_) if self.rows.contains_key(&id) => format!("A {} with name {} already exists", kind.to_lowercase(), quote(name)),
+            Some(_) if self.rows.contains_key(&id) => format!(
+                "A {} with name {} already exists",
+                kind.to_lowercase(),
+                quote(name)
+            ),
             Some(_) => format!("A {kind} with Name {} already exists", quote(name)),
             None if name.is_empty() => "no Name is set".to_owned(),
             None if name.len() > T::LONGEST_NAME => {
-                format!("invalid Name. It has {} characters, the most are {}", name.len(), T::LONGEST_NAME)
+                format!(
+                    "invalid Name. It has {} characters, the most are {}",
+                    name.len(),
+                    T::LONGEST_NAME
+                )
             }
             None if slashed.is_some_and(|(first, _)| first.eq_ignore_ascii_case("builtin")) => {
-                format!("invalid Name {}. The prefix \"builtin/\" is reserved", quote(name))
+                format!(
+                    "invalid Name {}. The prefix \"builtin/\" is reserved",
+                    quote(name)
+                )
             }
             None if !is_plain && slashed.is_some() => {
-                format!("invalid Name {}. Only alphanumeric characters, '-', '_' and one '/' after the first are allowed", quote(name))
+                format!(
+                    "invalid Name {}. Only alphanumeric characters, '-', '_' and one '/' after the first are allowed",
+                    quote(name)
+                )
             }
-            None if !is_plain => "invalid Name. Only alphanumeric characters, '-' and '_' are allowed".to_owned(),
+            None if !is_plain => {
+                "invalid Name. Only alphanumeric characters, '-' and '_' are allowed".to_owned()
+            }
             None => return Ok(()),
         };
         Err(format!("Invalid {kind}: {fault}"))
@@ -116,16 +158,30 @@ impl<T: NamedRow> NamedTable<T> {
 
     /// Removes a row. Returns whether it existed.
     pub(super) fn take(&mut self, id: AclId) -> bool {
-        self.rows.remove(&id).is_some_and(|row| self.names.remove(&row.key().1.to_ascii_lowercase()).is_some())
+        self.rows.remove(&id).is_some_and(|row| {
+            self.names
+                .remove(&row.key().1.to_ascii_lowercase())
+                .is_some()
+        })
     }
 
     pub(super) fn check_invariants(&self) {
-        assert_eq!(self.rows.len(), self.names.len(), "each {} has a name of its own", T::KIND);
-        assert!(self.rows.iter().all(|(id, row)| self.names.get(&row.key().1.to_ascii_lowercase()) == Some(id)));
+        assert_eq!(
+            self.rows.len(),
+            self.names.len(),
+            "each {} has a name of its own",
+            T::KIND
+        );
+        assert!(
+            self.rows
+                .iter()
+                .all(|(id, row)| self.names.get(&row.key().1.to_ascii_lowercase()) == Some(id))
+        );
     }
 }
 
 /// Whether `name` has only letters, digits, `-` and `_`.
 pub(crate) fn is_plain_name(name: &str) -> bool {
-    name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_')
+    name.bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'_')
 }

@@ -22,7 +22,11 @@ impl AclVersion {
     /// The version that follows `before` at `index`.
     pub(super) fn after(before: Option<AclVersion>, index: Index, content: &str) -> AclVersion {
         let create_index = before.map_or(index, |before| before.create_index);
-        AclVersion { hash: Blake2b::<U32>::digest(content).into(), create_index, modify_index: index }
+        AclVersion {
+            hash: Blake2b::<U32>::digest(content).into(),
+            create_index,
+            modify_index: index,
+        }
     }
 }
 
@@ -56,10 +60,18 @@ impl AclPolicy {
         let rules = template.rules(name);
         let version = AclVersion::after(None, 0, &rules);
         let id = AclId::from_random(*version.hash.first_chunk().expect("a hash has 32 bytes"));
-        let description = format!("synthetic policy generated from templated policy: {}", template.name());
+        let description = format!(
+            "synthetic policy generated from templated policy: {}",
+            template.name()
+        );
         AclPolicy {
             id,
-            spec: PolicySpec { name: format!("synthetic-policy-{id}"), description, rules: rules.into(), datacenters: Vec::new() },
+            spec: PolicySpec {
+                name: format!("synthetic-policy-{id}"),
+                description,
+                rules: rules.into(),
+                datacenters: Vec::new(),
+            },
             version,
         }
     }
@@ -138,7 +150,10 @@ pub struct AclLink {
 
 impl From<AclId> for AclLink {
     fn from(id: AclId) -> AclLink {
-        AclLink { id: Some(id), name: String::new() }
+        AclLink {
+            id: Some(id),
+            name: String::new(),
+        }
     }
 }
 
@@ -169,9 +184,20 @@ pub struct AclLinks {
 impl AclLinks {
     /// The links' contribution to the row's hash.
     pub(super) fn content(&self) -> String {
-        let ids = self.policies.iter().chain(&self.roles).filter_map(|link| link.id).map(|id| id.to_string());
-        let identities = self.identities.iter().map(|one| one.name.clone() + &one.datacenters.concat());
-        let templated = self.templated.iter().map(|one| [one.template.name(), &one.name, &one.datacenters.concat()].concat());
+        let ids = self
+            .policies
+            .iter()
+            .chain(&self.roles)
+            .filter_map(|link| link.id)
+            .map(|id| id.to_string());
+        let identities = self
+            .identities
+            .iter()
+            .map(|one| one.name.clone() + &one.datacenters.concat());
+        let templated = self
+            .templated
+            .iter()
+            .map(|one| [one.template.name(), &one.name, &one.datacenters.concat()].concat());
         ids.chain(identities).chain(templated).collect()
     }
 }

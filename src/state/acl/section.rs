@@ -14,7 +14,11 @@ pub(in crate::state) enum AclSection {
     Roles(Vec<Arc<AclRole>>),
     Tokens(Vec<Arc<AclToken>>),
     Expired(Vec<(SecretDigest, (Timestamp, AclId))>),
-    Marks { marks: AclMarks, policies: Index, roles: Index },
+    Marks {
+        marks: AclMarks,
+        policies: Index,
+        roles: Index,
+    },
     Methods(Vec<Arc<AuthMethod>>),
     Rules(Vec<(AclId, Arc<BindingRule>)>),
     Logins(Vec<(AclId, String)>),
@@ -25,8 +29,14 @@ impl AclSection {
     /// The format level required to decode this section.
     pub(in crate::state) const fn needs(&self) -> FormatLevel {
         match self {
-            Self::Policies(_) | Self::Roles(_) | Self::Tokens(_) | Self::Expired(_) | Self::Marks { .. } => FormatLevel::ACL,
-            Self::Methods(_) | Self::Rules(_) | Self::Logins(_) | Self::AuthMark(_) => FormatLevel::IDENTITY,
+            Self::Policies(_)
+            | Self::Roles(_)
+            | Self::Tokens(_)
+            | Self::Expired(_)
+            | Self::Marks { .. } => FormatLevel::ACL,
+            Self::Methods(_) | Self::Rules(_) | Self::Logins(_) | Self::AuthMark(_) => {
+                FormatLevel::IDENTITY
+            }
         }
     }
 
@@ -50,13 +60,37 @@ impl AclTables {
         let policies = batches(self.policies.iter().cloned(), size).map(AclSection::Policies);
         let roles = batches(self.roles.iter().cloned(), size).map(AclSection::Roles);
         let tokens = batches(self.tokens().cloned(), size).map(AclSection::Tokens);
-        let expired = batches(self.expired.iter().map(|(digest, end)| (*digest, *end)), size).map(AclSection::Expired);
-        let marks = AclSection::Marks { marks: self.marks, policies: self.policies.index, roles: self.roles.index };
+        let expired = batches(
+            self.expired.iter().map(|(digest, end)| (*digest, *end)),
+            size,
+        )
+        .map(AclSection::Expired);
+        let marks = AclSection::Marks {
+            marks: self.marks,
+            policies: self.policies.index,
+            roles: self.roles.index,
+        };
         let methods = batches(self.auth.methods().cloned(), size).map(AclSection::Methods);
-        let rules = batches(self.auth.rules().map(|(id, rule)| (id, rule.clone())), size).map(AclSection::Rules);
-        let logins = batches(self.auth.logins.iter().map(|(id, method)| (*id, method.clone())), size).map(AclSection::Logins);
-        let auth = methods.chain(rules).chain(logins).chain((self.auth.index > 0).then_some(AclSection::AuthMark(self.auth.index)));
-        policies.chain(roles).chain(tokens).chain(expired).chain(auth).chain((self.index() > 0).then_some(marks))
+        let rules = batches(self.auth.rules().map(|(id, rule)| (id, rule.clone())), size)
+            .map(AclSection::Rules);
+        let logins = batches(
+            self.auth
+                .logins
+                .iter()
+                .map(|(id, method)| (*id, method.clone())),
+            size,
+        )
+        .map(AclSection::Logins);
+        let auth = methods
+            .chain(rules)
+            .chain(logins)
+            .chain((self.auth.index > 0).then_some(AclSection::AuthMark(self.auth.index)));
+        policies
+            .chain(roles)
+            .chain(tokens)
+            .chain(expired)
+            .chain(auth)
+            .chain((self.index() > 0).then_some(marks))
     }
 
     /// Loads a section. Returns `false` on a duplicate row.
@@ -65,14 +99,27 @@ impl AclTables {
             AclSection::Policies(rows) => rows.into_iter().all(|row| self.policies.put(row)),
             AclSection::Roles(rows) => rows.into_iter().all(|row| self.roles.put(row)),
             AclSection::Tokens(rows) => rows.into_iter().all(|row| self.put_token(row)),
-            AclSection::Expired(rows) => rows.into_iter().all(|(digest, end)| self.expired.insert(digest, end).is_none()),
-            AclSection::Methods(rows) => {
-                rows.into_iter().all(|row| self.auth.methods.insert(row.spec.name.to_ascii_lowercase(), row).is_none())
-            }
-            AclSection::Rules(rows) => rows.into_iter().all(|(id, rule)| self.auth.rules.insert(id, rule).is_none()),
-            AclSection::Logins(rows) => rows.into_iter().all(|(id, method)| self.auth.logins.insert(id, method).is_none()),
+            AclSection::Expired(rows) => rows
+                .into_iter()
+                .all(|(digest, end)| self.expired.insert(digest, end).is_none()),
+            AclSection::Methods(rows) => rows.into_iter().all(|row| {
+                self.auth
+                    .methods
+                    .insert(row.spec.name.to_ascii_lowercase(), row)
+                    .is_none()
+            }),
+            AclSection::Rules(rows) => rows
+                .into_iter()
+                .all(|(id, rule)| self.auth.rules.insert(id, rule).is_none()),
+            AclSection::Logins(rows) => rows
+                .into_iter()
+                .all(|(id, method)| self.auth.logins.insert(id, method).is_none()),
             AclSection::AuthMark(index) => std::mem::replace(&mut self.auth.index, index) == 0,
-            AclSection::Marks { marks, policies, roles } => {
+            AclSection::Marks {
+                marks,
+                policies,
+                roles,
+            } => {
                 (self.marks, self.policies.index, self.roles.index) = (marks, policies, roles);
                 true
             }

@@ -66,7 +66,11 @@ impl Meta {
     /// Serializes to a document of fixed length.
     pub(super) fn document(&self) -> Vec<u8> {
         let mut document = serde_json::to_vec(self).expect("numbers and texts are JSON");
-        assert!(document.len() < ROOM, "{} bytes of an archive's account of itself", document.len());
+        assert!(
+            document.len() < ROOM,
+            "{} bytes of an archive's account of itself",
+            document.len()
+        );
         document.resize(ROOM - 1, b' ');
         document.push(b'\n');
         document
@@ -76,11 +80,21 @@ impl Meta {
     pub(super) fn parse(document: &[u8]) -> Result<Meta, String> {
         let meta: Meta = serde_json::from_slice(document).map_err(|e| e.to_string())?;
         if meta.is_consul() {
-            return if meta.version == VERSION { Ok(meta) } else { Err(format!("Version is {}, and must be {VERSION}", meta.version)) };
+            return if meta.version == VERSION {
+                Ok(meta)
+            } else {
+                Err(format!(
+                    "Version is {}, and must be {VERSION}",
+                    meta.version
+                ))
+            };
         }
         if known(&meta.format).is_none() || meta.version != VERSION {
             let newest = format_of(FormatLevel::NEWEST);
-            return Err(format!("it was written by {} in the format {:?}, this release reads up to {newest:?}", meta.product, meta.format));
+            return Err(format!(
+                "it was written by {} in the format {:?}, this release reads up to {newest:?}",
+                meta.product, meta.format
+            ));
         }
         Ok(meta)
     }
@@ -93,7 +107,10 @@ fn format_of(level: FormatLevel) -> String {
 /// The level of a format, if this release reads it.
 fn known(format: &str) -> Option<FormatLevel> {
     let version: u8 = format.strip_prefix(FORMAT)?.parse().ok()?;
-    version.checked_sub(1).map(FormatLevel::new).filter(|level| *level <= FormatLevel::NEWEST)
+    version
+        .checked_sub(1)
+        .map(FormatLevel::new)
+        .filter(|level| *level <= FormatLevel::NEWEST)
 }
 
 #[cfg(test)]
@@ -104,10 +121,16 @@ mod tests {
     #[test]
     fn an_archive_tells_which_level_its_state_needs_and_a_newer_one_is_refused() {
         let mut meta = Meta::new(7, 1, 0);
-        assert_eq!((meta.format.as_str(), meta.needs()), ("muster-state-1", FormatLevel::FIRST));
+        assert_eq!(
+            (meta.format.as_str(), meta.needs()),
+            ("muster-state-1", FormatLevel::FIRST)
+        );
         meta.holds(FormatLevel::NEWEST);
         meta.holds(FormatLevel::FIRST);
-        assert_eq!(Meta::parse(&meta.document()).map(|meta| meta.needs()), Ok(FormatLevel::NEWEST));
+        assert_eq!(
+            Meta::parse(&meta.document()).map(|meta| meta.needs()),
+            Ok(FormatLevel::NEWEST)
+        );
         meta.holds(FormatLevel::new(FormatLevel::NEWEST.version()));
         let refused = Meta::parse(&meta.document()).unwrap_err();
         assert!(refused.contains("this release reads up to"), "{refused}");

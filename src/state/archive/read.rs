@@ -30,7 +30,9 @@ pub enum ArchiveError {
     #[error("failed checking integrity of snapshot: hash check failed for {0:?}")]
     Sum(&'static str),
     /// The trailer is missing or does not match, although the content is readable.
-    #[error("failed checking integrity of snapshot: it is not as it was saved, to the last bit: packed again, damaged or cut off")]
+    #[error(
+        "failed checking integrity of snapshot: it is not as it was saved, to the last bit: packed again, damaged or cut off"
+    )]
     Seal,
 }
 
@@ -55,10 +57,19 @@ impl<R: Read> ArchiveReader<R> {
         let meta = Meta::parse(&document).map_err(ArchiveError::Meta)?;
         let size = file(&mut plain, STATE)?;
         if size != meta.size || size > MAX_STATE_BYTES {
-            return Err(ArchiveError::Shape(format!("{STATE} has {size} bytes, {META} says {}", meta.size)));
+            return Err(ArchiveError::Shape(format!(
+                "{STATE} has {size} bytes, {META} says {}",
+                meta.size
+            )));
         }
         let meta_sum = hex(digest(&SHA256, &document).as_ref());
-        Ok(ArchiveReader { plain, left: meta.size, meta, meta_sum, sum: Context::new(&SHA256) })
+        Ok(ArchiveReader {
+            plain,
+            left: meta.size,
+            meta,
+            meta_sum,
+            sum: Context::new(&SHA256),
+        })
     }
 
     /// The parsed `meta.json`.
@@ -90,14 +101,19 @@ impl<R: Read> ArchiveReader<R> {
         while let Some(piece) = self.piece(1 << 20)? {
             loader = loader.and_then(|mut loader| loader.take(&piece).map(|()| loader));
         }
-        loader.and_then(Loader::finish).map_err(|error| ArchiveError::Shape(error.to_string()))
+        loader
+            .and_then(Loader::finish)
+            .map_err(|error| ArchiveError::Shape(error.to_string()))
     }
 
     fn check_end(&mut self) -> Result<(), ArchiveError> {
         skip(&mut self.plain, ustar::padding(self.meta.size))?;
         let sums = text(&mut self.plain, SUMS)?;
         let sums = String::from_utf8_lossy(&sums);
-        let is = |name: &str, sum: &str| sums.lines().any(|line| line.split_once("  ") == Some((sum, name)));
+        let is = |name: &str, sum: &str| {
+            sums.lines()
+                .any(|line| line.split_once("  ") == Some((sum, name)))
+        };
         if !is(META, &self.meta_sum) {
             return Err(ArchiveError::Sum(META));
         }
@@ -105,9 +121,17 @@ impl<R: Read> ArchiveReader<R> {
             return Err(ArchiveError::Sum(STATE));
         }
         let mut trailer = Vec::new();
-        (&mut self.plain).take(MAX_TRAILER_BYTES + 1).read_to_end(&mut trailer).map_err(ArchiveError::Compression)?;
-        if trailer.len() < 2 * ustar::BLOCK || trailer.len() as u64 > MAX_TRAILER_BYTES || trailer.iter().any(|byte| *byte != 0) {
-            return Err(ArchiveError::Shape(format!("{SUMS} is not the last file, or its end is missing")));
+        (&mut self.plain)
+            .take(MAX_TRAILER_BYTES + 1)
+            .read_to_end(&mut trailer)
+            .map_err(ArchiveError::Compression)?;
+        if trailer.len() < 2 * ustar::BLOCK
+            || trailer.len() as u64 > MAX_TRAILER_BYTES
+            || trailer.iter().any(|byte| *byte != 0)
+        {
+            return Err(ArchiveError::Shape(format!(
+                "{SUMS} is not the last file, or its end is missing"
+            )));
         }
         if !self.meta.is_consul() && !self.plain.get_ref().holds() {
             return Err(ArchiveError::Seal);
@@ -121,7 +145,8 @@ fn file(plain: &mut impl Read, name: &str) -> Result<u64, ArchiveError> {
     let mut block = [0; ustar::BLOCK];
     fill(plain, &mut block)?;
     let shape = |why: String| ArchiveError::Shape(why);
-    let header = ustar::parse(&block).map_err(|why| shape(format!("{why} where {name} should be")))?;
+    let header =
+        ustar::parse(&block).map_err(|why| shape(format!("{why} where {name} should be")))?;
     match header {
         Some(header) if header.name == name => Ok(header.size),
         Some(header) => Err(shape(format!("{:?} where {name} should be", header.name))),
@@ -132,7 +157,9 @@ fn file(plain: &mut impl Read, name: &str) -> Result<u64, ArchiveError> {
 fn text(plain: &mut impl Read, name: &str) -> Result<Vec<u8>, ArchiveError> {
     let size = file(plain, name)?;
     if size > MAX_TEXT_BYTES {
-        return Err(ArchiveError::Shape(format!("{name} has {size} bytes, at most {MAX_TEXT_BYTES} are read")));
+        return Err(ArchiveError::Shape(format!(
+            "{name} has {size} bytes, at most {MAX_TEXT_BYTES} are read"
+        )));
     }
     let mut text = vec![0; size as usize];
     fill(plain, &mut text)?;

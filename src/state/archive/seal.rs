@@ -35,7 +35,10 @@ pub(super) struct SumWriter<W> {
 
 impl<W: Write> SumWriter<W> {
     pub(super) fn new(out: W) -> SumWriter<W> {
-        SumWriter { out, sum: Hasher::new() }
+        SumWriter {
+            out,
+            sum: Hasher::new(),
+        }
     }
 
     /// The checksum so far.
@@ -69,7 +72,13 @@ pub(super) struct Sealed<R> {
 
 impl<R: Read> Sealed<R> {
     pub(super) fn new(input: R) -> Sealed<R> {
-        Sealed { input, held: Vec::new(), given: 0, sum: Hasher::new(), length: 0 }
+        Sealed {
+            input,
+            held: Vec::new(),
+            given: 0,
+            sum: Hasher::new(),
+            length: 0,
+        }
     }
 
     /// Whether the data matched the seal. Call only at the end of the input.
@@ -82,7 +91,11 @@ impl<R: Read> Sealed<R> {
         while self.held.len() - self.given <= LENGTH {
             self.held.drain(..self.given);
             self.given = 0;
-            if (&mut self.input).take(READ as u64).read_to_end(&mut self.held)? == 0 {
+            if (&mut self.input)
+                .take(READ as u64)
+                .read_to_end(&mut self.held)?
+                == 0
+            {
                 let is_seal = self.held.len() == LENGTH && self.held.starts_with(&HEAD);
                 return Ok(if is_seal { 0 } else { self.held.len() });
             }

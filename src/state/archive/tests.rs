@@ -10,18 +10,39 @@ fn state(keys: u64) -> State {
     let mut state = State::default();
     for index in 1..=keys {
         let key = Key::new(format!("dir/{index:06}").as_bytes());
-        let command =
-            Command::Kv(KvCommand::Put { key, value: index.to_string().into_bytes().into(), flags: 0, condition: Condition::Always });
-        state.apply(index, &Stamped { at: Timestamp::default(), command });
+        let command = Command::Kv(KvCommand::Put {
+            key,
+            value: index.to_string().into_bytes().into(),
+            flags: 0,
+            condition: Condition::Always,
+        });
+        state.apply(
+            index,
+            &Stamped {
+                at: Timestamp::default(),
+                command,
+            },
+        );
     }
     state
 }
 
 fn archive(state: &State) -> Vec<u8> {
     let mut out = Cursor::new(Vec::new());
-    let (meta, length) = write(&mut out, state, Meta::new(state.last_change(), 3, 1_700_000_000_000)).unwrap();
+    let (meta, length) = write(
+        &mut out,
+        state,
+        Meta::new(state.last_change(), 3, 1_700_000_000_000),
+    )
+    .unwrap();
     let bytes = out.into_inner();
-    assert_eq!((bytes.len() as u64, meta.size), (length, state.archived().map(|section| section.len() as u64).sum()));
+    assert_eq!(
+        (bytes.len() as u64, meta.size),
+        (
+            length,
+            state.archived().map(|section| section.len() as u64).sum()
+        )
+    );
     bytes
 }
 
@@ -42,14 +63,22 @@ fn what_was_written_is_read_back() {
         let bytes = read(&archive(&state), 4_096).unwrap();
         assert!(State::decode(&bytes) == Ok(state));
     }
-    let meta = ArchiveReader::open(archive(&state(5)).as_slice()).unwrap().meta().clone();
-    assert_eq!((meta.id.as_str(), meta.index, meta.term, meta.version), ("3-5-1700000000000", 5, 3, 1));
+    let meta = ArchiveReader::open(archive(&state(5)).as_slice())
+        .unwrap()
+        .meta()
+        .clone();
+    assert_eq!(
+        (meta.id.as_str(), meta.index, meta.term, meta.version),
+        ("3-5-1700000000000", 5, 3, 1)
+    );
 }
 
 #[test]
 fn any_tool_reads_it_as_one_stream() {
     let mut plain = Vec::new();
-    flate2::read::MultiGzDecoder::new(archive(&state(3)).as_slice()).read_to_end(&mut plain).unwrap();
+    flate2::read::MultiGzDecoder::new(archive(&state(3)).as_slice())
+        .read_to_end(&mut plain)
+        .unwrap();
     assert_eq!(plain.len() % 512, 0);
     assert!(plain.starts_with(b"meta.json\0"));
     assert_eq!(&plain[512 + 1_024..][..10], b"state.bin\0");
@@ -59,11 +88,21 @@ fn any_tool_reads_it_as_one_stream() {
 fn what_it_holds_is_told_without_building_it() {
     let mut keys = 0;
     let mut tally = Tally::default();
-    for piece in read(&archive(&state(20_000)), 1_000_000).unwrap().chunks(777) {
-        tally.take(piece, &mut |entry| keys += usize::from(entry.key.starts_with(b"dir/"))).unwrap();
+    for piece in read(&archive(&state(20_000)), 1_000_000)
+        .unwrap()
+        .chunks(777)
+    {
+        tally
+            .take(piece, &mut |entry| {
+                keys += usize::from(entry.key.starts_with(b"dir/"))
+            })
+            .unwrap();
     }
     let tables = tally.finish().unwrap();
-    assert_eq!((keys, tables[0].table, tables[0].rows), (20_000, "KVS", 20_000));
+    assert_eq!(
+        (keys, tables[0].table, tables[0].rows),
+        (20_000, "KVS", 20_000)
+    );
 }
 
 fn packed(plain: &[u8]) -> Vec<u8> {
@@ -92,9 +131,14 @@ fn no_bit_of_a_small_archive_is_flipped_without_notice() {
 #[test]
 fn an_archive_that_was_packed_again_is_told_apart_from_what_was_saved() {
     let mut plain = Vec::new();
-    flate2::read::MultiGzDecoder::new(archive(&state(3)).as_slice()).read_to_end(&mut plain).unwrap();
+    flate2::read::MultiGzDecoder::new(archive(&state(3)).as_slice())
+        .read_to_end(&mut plain)
+        .unwrap();
     let mut again = packed(&plain);
-    assert!(read(&again, 1_000).is_ok(), "sealed anew by somebody who knows how");
+    assert!(
+        read(&again, 1_000).is_ok(),
+        "sealed anew by somebody who knows how"
+    );
     again.truncate(again.len() - super::seal::LENGTH);
     assert!(read(&again, 1_000).is_err());
 }
@@ -107,9 +151,15 @@ fn what_is_something_else_is_refused_with_its_reason() {
     assert!(why(&packed(b"hello")).starts_with("failed to decompress snapshot: "));
     let mut whole = archive(&state(1));
     whole[4] = 1;
-    assert!(why(&whole).contains("not as it was saved"), "a time in gzip's header");
+    assert!(
+        why(&whole).contains("not as it was saved"),
+        "a time in gzip's header"
+    );
     assert!(why(&packed(&[7; 4_096])).starts_with("failed to read snapshot file: "));
-    assert_eq!(why(&packed(&[0; 4_096])), "failed to read snapshot file: it ends where meta.json should be");
+    assert_eq!(
+        why(&packed(&[0; 4_096])),
+        "failed to read snapshot file: it ends where meta.json should be"
+    );
     let consul = br#"{"Version":2,"ID":"2-14-1","Index":14,"Term":2,"Peers":"k","Configuration":{},"ConfigurationIndex":1,"Size":10}"#;
     let mut plain = super::ustar::header("meta.json", consul.len() as u64).to_vec();
     plain.extend(consul);
@@ -121,7 +171,12 @@ fn what_is_something_else_is_refused_with_its_reason() {
 fn a_huge_text_is_not_read() {
     let mut plain = super::ustar::header("meta.json", 1 << 40).to_vec();
     plain.resize(10_000, b' ');
-    assert!(read(&packed(&plain), 1).unwrap_err().to_string().contains("at most"));
+    assert!(
+        read(&packed(&plain), 1)
+            .unwrap_err()
+            .to_string()
+            .contains("at most")
+    );
 }
 
 proptest! {

@@ -22,8 +22,14 @@ pub(super) fn header(name: &str, size: u64) -> [u8; BLOCK] {
 }
 
 /// The header of a file, or of a directory if `size` is `None`. `prefix` must fit 155 bytes and `name` 100.
-pub(crate) fn entry_header(prefix: &[u8], name: &[u8], size: Option<u64>, mtime: u64) -> [u8; BLOCK] {
-    let (mode, kind, size) = size.map_or((b"0000700\0", b"5", 0), |size| (b"0000600\0", b"0", size));
+pub(crate) fn entry_header(
+    prefix: &[u8],
+    name: &[u8],
+    size: Option<u64>,
+    mtime: u64,
+) -> [u8; BLOCK] {
+    let (mode, kind, size) =
+        size.map_or((b"0000700\0", b"5", 0), |size| (b"0000600\0", b"0", size));
     let mut block = [0; BLOCK];
     let mut put = |at: usize, bytes: &[u8]| block[at..at + bytes.len()].copy_from_slice(bytes);
     put(0, name);
@@ -53,7 +59,11 @@ pub(super) fn parse(block: &[u8; BLOCK]) -> Result<Option<Header>, &'static str>
     }
     let message = octal(&block[148..156]).ok_or("a header without a checksum")?;
     let blank = |at: usize| (148..156).contains(&at);
-    let sum: u64 = block.iter().enumerate().map(|(at, byte)| if blank(at) { 32 } else { u64::from(*byte) }).sum();
+    let sum: u64 = block
+        .iter()
+        .enumerate()
+        .map(|(at, byte)| if blank(at) { 32 } else { u64::from(*byte) })
+        .sum();
     if message != sum {
         return Err("a header whose checksum is wrong");
     }
@@ -61,11 +71,19 @@ pub(super) fn parse(block: &[u8; BLOCK]) -> Result<Option<Header>, &'static str>
         return Err("something that is no plain file");
     }
     let size = match block[124] {
-        0x80 if block[125..128] == [0, 0, 0] => u64::from_be_bytes(block[128..136].try_into().expect("eight bytes")),
+        0x80 if block[125..128] == [0, 0, 0] => {
+            u64::from_be_bytes(block[128..136].try_into().expect("eight bytes"))
+        }
         _octal => octal(&block[124..136]).ok_or("a header without a size")?,
     };
-    let name = block[..100].split(|byte| *byte == 0).next().unwrap_or_default();
-    Ok(Some(Header { name: String::from_utf8_lossy(name).into_owned(), size }))
+    let name = block[..100]
+        .split(|byte| *byte == 0)
+        .next()
+        .unwrap_or_default();
+    Ok(Some(Header {
+        name: String::from_utf8_lossy(name).into_owned(),
+        size,
+    }))
 }
 
 /// Padding after a file of `size` bytes, up to the next block.
@@ -84,11 +102,29 @@ mod tests {
 
     #[test]
     fn a_header_reads_back() {
-        for size in [0, 1, 511, 512, 1 << 20, (1 << 33) - 1, 1 << 33, u64::MAX >> 1] {
-            assert_eq!(parse(&header("state.bin", size)), Ok(Some(Header { name: "state.bin".to_owned(), size })));
+        for size in [
+            0,
+            1,
+            511,
+            512,
+            1 << 20,
+            (1 << 33) - 1,
+            1 << 33,
+            u64::MAX >> 1,
+        ] {
+            assert_eq!(
+                parse(&header("state.bin", size)),
+                Ok(Some(Header {
+                    name: "state.bin".to_owned(),
+                    size
+                }))
+            );
         }
         assert_eq!(parse(&[0; 512]), Ok(None));
-        assert_eq!((padding(0), padding(1), padding(512), padding(513)), (0, 511, 0, 511));
+        assert_eq!(
+            (padding(0), padding(1), padding(512), padding(513)),
+            (0, 511, 0, 511)
+        );
     }
 
     #[test]

@@ -25,7 +25,11 @@ pub fn write<W: Write + Seek>(out: W, state: &State, meta: Meta) -> io::Result<(
 ///
 /// # Errors
 /// I/O errors from `out`.
-pub fn write_encoded<W: Write + Seek>(out: W, sections: impl Iterator<Item = Vec<u8>>, mut meta: Meta) -> io::Result<(Meta, u64)> {
+pub fn write_encoded<W: Write + Seek>(
+    out: W,
+    sections: impl Iterator<Item = Vec<u8>>,
+    mut meta: Meta,
+) -> io::Result<(Meta, u64)> {
     let mut out = BufWriter::with_capacity(BUFFER, out);
     let place = front(&meta)?;
     out.write_all(&place)?;
@@ -40,15 +44,26 @@ pub fn write_encoded<W: Write + Seek>(out: W, sections: impl Iterator<Item = Vec
         packer.write_all(&section)?;
     }
     let document = meta.document();
-    let sums = format!("{}  {META}\n{}  {STATE}\n", hex(digest(&SHA256, &document).as_ref()), hex(sum.finish().as_ref()));
+    let sums = format!(
+        "{}  {META}\n{}  {STATE}\n",
+        hex(digest(&SHA256, &document).as_ref()),
+        hex(sum.finish().as_ref())
+    );
     packer.write_all(&vec![0; ustar::padding(meta.size)])?;
     packer.write_all(&ustar::header(SUMS, sums.len() as u64))?;
     packer.write_all(sums.as_bytes())?;
-    packer.write_all(&vec![0; ustar::padding(sums.len() as u64) + 2 * ustar::BLOCK])?;
+    packer.write_all(&vec![
+        0;
+        ustar::padding(sums.len() as u64) + 2 * ustar::BLOCK
+    ])?;
     let rest = packer.finish()?.sum();
     let length = out.stream_position()?;
     let front = front(&meta)?;
-    assert_eq!(front.len(), place.len(), "what is not compressed is as long as it was");
+    assert_eq!(
+        front.len(),
+        place.len(),
+        "what is not compressed is as long as it was"
+    );
     let mut all = Hasher::new();
     all.update(&front);
     all.combine(&rest);

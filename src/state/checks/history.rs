@@ -58,7 +58,10 @@ impl CheckHistories {
 
     /// When each check last changed its status, with its lowercase node name and its ID. Registrations do not count.
     pub fn last_changes(&self) -> impl Iterator<Item = (Timestamp, &str, &str)> {
-        self.0.iter().filter(|row| row.changes.len() > 1).map(|row| (row.changes[0].at, &*row.home.folded, &*row.id))
+        self.0
+            .iter()
+            .filter(|row| row.changes.len() > 1)
+            .map(|row| (row.changes[0].at, &*row.home.folded, &*row.id))
     }
 
     /// Records that `new` replaces `old`.
@@ -69,9 +72,24 @@ impl CheckHistories {
             return;
         }
         let end = new.output.floor_char_boundary(KEPT_OUTPUT);
-        let output = if end == new.output.len() { new.output.clone() } else { new.output[..end].into() };
-        let earlier = old.map_or(&[][..], |old| self.of(old)).iter().take(KEPT_CHANGES - 1).cloned();
-        let changes = [StatusChange { at, status: new.status().clone(), output }].into_iter().chain(earlier).collect();
+        let output = if end == new.output.len() {
+            new.output.clone()
+        } else {
+            new.output[..end].into()
+        };
+        let earlier = old
+            .map_or(&[][..], |old| self.of(old))
+            .iter()
+            .take(KEPT_CHANGES - 1)
+            .cloned();
+        let changes = [StatusChange {
+            at,
+            status: new.status().clone(),
+            output,
+        }]
+        .into_iter()
+        .chain(earlier)
+        .collect();
         self.put(&new.home, new, changes);
     }
 
@@ -87,37 +105,70 @@ impl CheckHistories {
     }
 
     fn put(&mut self, home: &Arc<NodeKey>, check: &Check, changes: Box<[StatusChange]>) {
-        self.0.put(Arc::new(HistoryRow { home: home.clone(), id: check.id.clone(), changes }));
+        self.0.put(Arc::new(HistoryRow {
+            home: home.clone(),
+            id: check.id.clone(),
+            changes,
+        }));
     }
 
     pub(in crate::state) fn sections(&self) -> impl Iterator<Item = Vec<StoredHistory>> {
-        let rows = self.0.iter().map(|row| (row.home.folded.clone(), row.id.clone(), row.changes.to_vec()));
-        let size = |change: &StatusChange| size_of::<StatusChange>() + change.status.as_str().len() + change.output.len();
-        batches(rows, move |(node, id, changes)| node.len() + id.len() + changes.iter().map(size).sum::<usize>())
+        let rows = self.0.iter().map(|row| {
+            (
+                row.home.folded.clone(),
+                row.id.clone(),
+                row.changes.to_vec(),
+            )
+        });
+        let size = |change: &StatusChange| {
+            size_of::<StatusChange>() + change.status.as_str().len() + change.output.len()
+        };
+        batches(rows, move |(node, id, changes)| {
+            node.len() + id.len() + changes.iter().map(size).sum::<usize>()
+        })
     }
 
     /// Loads snapshot rows. Returns whether they are in order and match their checks.
     pub(in crate::state) fn add(&mut self, checks: &CheckTable, rows: Vec<StoredHistory>) -> bool {
         let mut find = checks.rows.cursor();
         rows.into_iter().all(|(node, id, mut changes)| {
-            let Some(check) = find((&node, &id, "")).filter(|check| fits(check, &changes)) else { return false };
+            let Some(check) = find((&node, &id, "")).filter(|check| fits(check, &changes)) else {
+                return false;
+            };
             // Restore the sharing that existed before the snapshot.
-            changes.iter_mut().filter(|change| change.output == check.output).for_each(|change| change.output = check.output.clone());
-            self.0.append(Arc::new(HistoryRow { home: check.home.clone(), id: check.id.clone(), changes: changes.into() }))
+            changes
+                .iter_mut()
+                .filter(|change| change.output == check.output)
+                .for_each(|change| change.output = check.output.clone());
+            self.0.append(Arc::new(HistoryRow {
+                home: check.home.clone(),
+                id: check.id.clone(),
+                changes: changes.into(),
+            }))
         })
     }
 
     pub(in crate::state) fn check_invariants(&self, checks: &CheckTable) {
         for row in self.0.iter() {
             let check = checks.at(&row.home.folded, &row.id);
-            assert!(check.is_some_and(|check| fits(check, &row.changes)), "the history of check {} leads to its status", row.id);
+            assert!(
+                check.is_some_and(|check| fits(check, &row.changes)),
+                "the history of check {} leads to its status",
+                row.id
+            );
         }
     }
 }
 
 fn fits(check: &Check, changes: &[StatusChange]) -> bool {
-    let is_bounded = changes.len() <= KEPT_CHANGES && changes.iter().all(|change| change.output.len() <= KEPT_OUTPUT);
-    is_bounded && changes.first().is_some_and(|newest| newest.status == *check.status())
+    let is_bounded = changes.len() <= KEPT_CHANGES
+        && changes
+            .iter()
+            .all(|change| change.output.len() <= KEPT_OUTPUT);
+    is_bounded
+        && changes
+            .first()
+            .is_some_and(|newest| newest.status == *check.status())
 }
 
 #[cfg(test)]

@@ -63,12 +63,18 @@ impl CheckTable {
 
     /// All checks on the node with lowercase name `folded`, ordered by ID.
     pub fn on<'a>(&'a self, folded: &'a str) -> impl Iterator<Item = &'a Arc<Check>> {
-        self.rows.from((folded, "", "")).take_while(move |row| *row.home.folded == *folded)
+        self.rows
+            .from((folded, "", ""))
+            .take_while(move |row| *row.home.folded == *folded)
     }
 
     /// The checks of one instance, or of the node itself if `service_id` is empty, ordered by ID. `folded` is the
     /// lowercase node name.
-    pub fn of<'a>(&'a self, folded: &'a str, service_id: &'a str) -> impl Iterator<Item = &'a Arc<Check>> {
+    pub fn of<'a>(
+        &'a self,
+        folded: &'a str,
+        service_id: &'a str,
+    ) -> impl Iterator<Item = &'a Arc<Check>> {
         let from = self.by_owner.from((folded, service_id, ""));
         from.take_while(move |row| *row.home.folded == *folded && row.service_id() == service_id)
     }
@@ -79,12 +85,18 @@ impl CheckTable {
     }
 
     /// The checks with this status, ordered by node and ID.
-    pub fn standing<'a>(&'a self, status: &'a CatalogStatus) -> impl Iterator<Item = &'a Arc<Check>> {
+    pub fn standing<'a>(
+        &'a self,
+        status: &'a CatalogStatus,
+    ) -> impl Iterator<Item = &'a Arc<Check>> {
         let (passing, failing) = match status.is_passing() {
             true => (Some(self.rows.iter()), None),
             false => (None, Some(self.failing.iter())),
         };
-        let all = passing.into_iter().flatten().chain(failing.into_iter().flatten());
+        let all = passing
+            .into_iter()
+            .flatten()
+            .chain(failing.into_iter().flatten());
         all.filter(move |row| row.status() == status)
     }
 
@@ -110,13 +122,31 @@ impl CheckTable {
 
     /// Asserts that all indexes hold the same checks, and that `failing` has the non-passing ones.
     pub(super) fn check_invariants(&self) {
-        assert!(self.rows.len() == self.by_owner.len(), "both orders hold the same checks");
+        assert!(
+            self.rows.len() == self.by_owner.len(),
+            "both orders hold the same checks"
+        );
         for row in self.rows.iter() {
-            assert_eq!(self.by_owner.get(ByOwner::key(row)), Some(row), "check {} is found by what it belongs to", row.id());
+            assert_eq!(
+                self.by_owner.get(ByOwner::key(row)),
+                Some(row),
+                "check {} is found by what it belongs to",
+                row.id()
+            );
             let failing = self.failing.get(ById::key(row));
-            assert_eq!(failing, Some(row).filter(|row| !row.status().is_passing()), "check {} is among the failing if it is", row.id());
+            assert_eq!(
+                failing,
+                Some(row).filter(|row| !row.status().is_passing()),
+                "check {} is among the failing if it is",
+                row.id()
+            );
         }
-        assert!(self.failing.iter().all(|row| self.rows.get(ById::key(row)) == Some(row)), "no failing check is left of one that is gone");
+        assert!(
+            self.failing
+                .iter()
+                .all(|row| self.rows.get(ById::key(row)) == Some(row)),
+            "no failing check is left of one that is gone"
+        );
     }
 
     /// All checks, by node, instance (none first) and ID.

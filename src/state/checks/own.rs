@@ -32,7 +32,9 @@ impl FromIterator<Arc<Check>> for OwnChecks {
         match (checks.next(), checks.next()) {
             (None, _) => OwnChecks::None,
             (Some(check), None) => OwnChecks::One(check),
-            (Some(first), Some(second)) => OwnChecks::Many(Arc::new([first, second].into_iter().chain(checks).collect())),
+            (Some(first), Some(second)) => OwnChecks::Many(Arc::new(
+                [first, second].into_iter().chain(checks).collect(),
+            )),
         }
     }
 }

@@ -41,9 +41,22 @@ pub(crate) struct CheckShape {
 
 impl Check {
     /// A row without interning, for use outside a catalog. `service` is the instance named by `spec.service_id`.
-    pub fn new(node: &NodeName, spec: &CheckSpec, service: Option<&Service>, create_index: Index, modify_index: Index) -> Check {
+    pub fn new(
+        node: &NodeName,
+        spec: &CheckSpec,
+        service: Option<&Service>,
+        create_index: Index,
+        modify_index: Index,
+    ) -> Check {
         let home = Arc::new(NodeKey::from(node.clone()));
-        Check::pooled(&mut RowInterner::default(), home, spec, service, create_index, modify_index)
+        Check::pooled(
+            &mut RowInterner::default(),
+            home,
+            spec,
+            service,
+            create_index,
+            modify_index,
+        )
     }
 
     pub(in crate::state) fn pooled(
@@ -62,7 +75,10 @@ impl Check {
             timeout: spec.timeout.as_str().into(),
             definition: spec.definition.as_str().into(),
         };
-        let owner = service.map(|service| Owner { id: service.id.clone(), label: service.shape.label.clone() });
+        let owner = service.map(|service| Owner {
+            id: service.id.clone(),
+            label: service.shape.label.clone(),
+        });
         Check {
             home,
             id: spec.id.as_str().into(),
@@ -77,13 +93,24 @@ impl Check {
 
     /// A copy for a renamed node.
     pub(in crate::state) fn moved(&self, home: Arc<NodeKey>, index: Index) -> Check {
-        Check { home, modify_index: index, ..self.clone() }
+        Check {
+            home,
+            modify_index: index,
+            ..self.clone()
+        }
     }
 
     /// A copy with the instance's new name and tags.
     pub(in crate::state) fn relabelled(&self, service: &Service, index: Index) -> Check {
-        let owner = Owner { id: service.id.clone(), label: service.shape.label.clone() };
-        Check { owner: Some(owner), modify_index: index, ..self.clone() }
+        let owner = Owner {
+            id: service.id.clone(),
+            label: service.shape.label.clone(),
+        };
+        Check {
+            owner: Some(owner),
+            modify_index: index,
+            ..self.clone()
+        }
     }
 
     /// Releases the parts interned by [`Check::pooled`].
@@ -144,7 +171,9 @@ impl Check {
 
     /// The case-folded service name.
     pub(in crate::state) fn folded_service(&self) -> Arc<str> {
-        self.owner.as_ref().map_or_else(|| "".into(), |owner| owner.label.folded.clone())
+        self.owner
+            .as_ref()
+            .map_or_else(|| "".into(), |owner| owner.label.folded.clone())
     }
 
     /// The tags of its instance.

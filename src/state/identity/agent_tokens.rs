@@ -10,7 +10,12 @@ use std::sync::Arc;
 
 const DESCRIPTION: &str = "Agent token of the enrolled node ";
 
-pub(in crate::state) fn apply(state: &mut State, at: AppliedAt, command: &IdentityCommand, touched: &mut Touched) -> Reply {
+pub(in crate::state) fn apply(
+    state: &mut State,
+    at: AppliedAt,
+    command: &IdentityCommand,
+    touched: &mut Touched,
+) -> Reply {
     let before = state.identity.clone();
     let table = Arc::make_mut(&mut state.identity);
     if let Err(why) = table.change(at.at, command) {
@@ -22,19 +27,39 @@ pub(in crate::state) fn apply(state: &mut State, at: AppliedAt, command: &Identi
         touched.add(Topic::Table(Table::Trust));
     }
     let names = match command {
-        IdentityCommand::Enroll { node: EnrolledNode { name, .. }, .. } | IdentityCommand::RevokeNode(name) => vec![name],
-        IdentityCommand::Import(rows) => {
-            rows.iter().filter_map(|row| if let IdentityRow::Node(node) = row { Some(&node.name) } else { None }).collect()
+        IdentityCommand::Enroll {
+            node: EnrolledNode { name, .. },
+            ..
         }
+        | IdentityCommand::RevokeNode(name) => vec![name],
+        IdentityCommand::Import(rows) => rows
+            .iter()
+            .filter_map(|row| {
+                if let IdentityRow::Node(node) = row {
+                    Some(&node.name)
+                } else {
+                    None
+                }
+            })
+            .collect(),
         _ => Vec::new(),
     };
     let mut changes = Vec::new();
-    for (old, new) in names.into_iter().map(|name| (before.node(name), table.node(name))).filter(|(old, new)| old != new) {
-        changes.extend(old.and_then(|old| old.token.as_ref()).map(|token| AclCommand::DeleteToken(token.ids.accessor)));
+    for (old, new) in names
+        .into_iter()
+        .map(|name| (before.node(name), table.node(name)))
+        .filter(|(old, new)| old != new)
+    {
+        changes.extend(
+            old.and_then(|old| old.token.as_ref())
+                .map(|token| AclCommand::DeleteToken(token.ids.accessor)),
+        );
         changes.extend(new.and_then(creation));
     }
     if let IdentityCommand::RevokeNode(name) = command {
-        changes.extend(deletions(state, |token| sole_node(state, token) == Some(fold(name.as_str()))));
+        changes.extend(deletions(state, |token| {
+            sole_node(state, token) == Some(fold(name.as_str()))
+        }));
     }
     change_acls(state, at, &changes, touched);
     Reply::Done
@@ -42,19 +67,29 @@ pub(in crate::state) fn apply(state: &mut State, at: AppliedAt, command: &Identi
 
 /// Moves the identity table into a restored state. The archive may be older than a node's enrollment or revocation, or
 /// from another cluster, so its agent tokens are brought up to date.
-pub(in crate::state) fn carry_over(old: &State, restored: &mut State, at: AppliedAt, touched: &mut Touched) {
+pub(in crate::state) fn carry_over(
+    old: &State,
+    restored: &mut State,
+    at: AppliedAt,
+    touched: &mut Touched,
+) {
     let table = &old.identity;
     restored.identity = table.clone();
     if table.ca.is_none() {
         return;
     }
-    let has_token = |node: &&EnrolledNode| node.token.as_ref().is_some_and(|token| old.acl.token(token.ids.accessor).is_some());
+    let has_token = |node: &&EnrolledNode| {
+        node.token
+            .as_ref()
+            .is_some_and(|token| old.acl.token(token.ids.accessor).is_some())
+    };
     // An archive of a cluster without ACLs would give a management token to the first caller.
     if !restored.acl.is_bootstrapped() && table.nodes().any(|node| has_token(&node)) {
         restored.acl = old.acl.clone();
     }
     let mut changes = deletions(restored, |token| {
-        let is_replaced = token.spec.description.starts_with(DESCRIPTION) && old.acl.token(token.accessor).is_none();
+        let is_replaced = token.spec.description.starts_with(DESCRIPTION)
+            && old.acl.token(token.accessor).is_none();
         is_replaced || sole_node(old, token).is_some_and(|name| table.revoked.contains_key(&name))
     });
     // Creating a token that the archive has is refused, and changes nothing.
@@ -70,23 +105,58 @@ fn change_acls(state: &mut State, at: AppliedAt, changes: &[AclCommand], touched
 
 fn creation(node: &EnrolledNode) -> Option<AclCommand> {
     let token = node.token.as_ref()?;
-    let identity =
-        TemplatedPolicy { template: PolicyTemplate::Node, name: node.name.to_string(), datacenters: vec![token.datacenter.to_string()] };
-    let dns = token.serves_dns.then(|| TemplatedPolicy { template: PolicyTemplate::Dns, name: String::new(), datacenters: Vec::new() });
-    let links = AclLinks { identities: vec![identity], templated: dns.into_iter().collect(), ..AclLinks::default() };
-    let spec = TokenSpec { description: format!("{DESCRIPTION}{}", node.name), links, local: true, ..TokenSpec::default() };
-    Some(AclCommand::CreateToken { ids: token.ids.clone(), spec, ttl: None })
+    let identity = TemplatedPolicy {
+        template: PolicyTemplate::Node,
+        name: node.name.to_string(),
+        datacenters: vec![token.datacenter.to_string()],
+    };
+    let dns = token.serves_dns.then(|| TemplatedPolicy {
+        template: PolicyTemplate::Dns,
+        name: String::new(),
+        datacenters: Vec::new(),
+    });
+    let links = AclLinks {
+        identities: vec![identity],
+        templated: dns.into_iter().collect(),
+        ..AclLinks::default()
+    };
+    let spec = TokenSpec {
+        description: format!("{DESCRIPTION}{}", node.name),
+        links,
+        local: true,
+        ..TokenSpec::default()
+    };
+    Some(AclCommand::CreateToken {
+        ids: token.ids.clone(),
+        spec,
+        ttl: None,
+    })
 }
 
 fn deletions(state: &State, is_chosen: impl Fn(&AclToken) -> bool) -> Vec<AclCommand> {
-    state.acl.tokens().filter(|token| is_chosen(token)).map(|token| AclCommand::DeleteToken(token.accessor)).collect()
+    state
+        .acl
+        .tokens()
+        .filter(|token| is_chosen(token))
+        .map(|token| AclCommand::DeleteToken(token.accessor))
+        .collect()
 }
 
 /// The lowercase name of the only node that a token has an identity for. Any other token may be shared between agents,
 /// or belong to a namesake in another datacenter.
 fn sole_node(state: &State, token: &AclToken) -> Option<Arc<str>> {
     let links = &token.spec.links;
-    let mut nodes = links.identities.iter().chain(&links.templated).filter(|one| one.template == PolicyTemplate::Node);
-    let (one, here) = (nodes.next().filter(|_| nodes.next().is_none())?, state.identity.ca()?.datacenter.as_str());
-    one.datacenters.iter().all(|datacenter| datacenter == here).then(|| fold(&one.name))
+    let mut nodes = links
+        .identities
+        .iter()
+        .chain(&links.templated)
+        .filter(|one| one.template == PolicyTemplate::Node);
+    let (one, here) = (
+        nodes.next().filter(|_| nodes.next().is_none())?,
+        state.identity.ca()?.datacenter.as_str(),
+    );
+    one.datacenters
+        .iter()
+        .all(|datacenter| datacenter == here)
+        .then(|| fold(&one.name))
 }

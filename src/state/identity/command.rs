@@ -2,7 +2,10 @@
 
 use super::{BuiltInCa, EnrolledNode, IdentityRow, IdentityTable, StoredJoinToken};
 use crate::model::simulation::if_planted;
-use crate::model::{CaRoot, NodeName, NodeRole, PrivateScalar, SecretDigest, Timestamp, TrustBundle, quote, short_id};
+use crate::model::{
+    CaRoot, NodeName, NodeRole, PrivateScalar, SecretDigest, Timestamp, TrustBundle, quote,
+    short_id,
+};
 use crate::state::nodes::fold;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -19,7 +22,8 @@ const MAX_PREVIOUS_ROOTS: usize = 4;
 const EXPIRED_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The error for a revoked node.
-pub const REVOKED_NODE: &str = "this node was revoked: it needs a new join token from 'muster join-token create'";
+pub const REVOKED_NODE: &str =
+    "this node was revoked: it needs a new join token from 'muster join-token create'";
 const NO_CA: &str = "this datacenter has no built-in CA";
 
 /// A change to the identity table. Only servers propose these.
@@ -60,30 +64,58 @@ impl IdentityTable {
             IdentityCommand::Import(rows) => self.import(rows),
             IdentityCommand::CreateJoinToken(token) => self.create_join_token(now, token)?,
             IdentityCommand::RevokeJoinToken(id) => {
-                let token = self.join_tokens().find(|token| short_id(&token.digest) == *id).cloned();
-                let token = token.ok_or_else(|| format!("no join token has the ID {}: 'muster join-token list' shows them", quote(id)))?;
+                let token = self
+                    .join_tokens()
+                    .find(|token| short_id(&token.digest) == *id)
+                    .cloned();
+                let token = token.ok_or_else(|| {
+                    format!(
+                        "no join token has the ID {}: 'muster join-token list' shows them",
+                        quote(id)
+                    )
+                })?;
                 if let Some(node) = &token.used_by {
-                    return Err(format!("node {node} has already used this join token: 'muster node revoke {node}' removes it"));
+                    return Err(format!(
+                        "node {node} has already used this join token: 'muster node revoke {node}' removes it"
+                    ));
                 }
-                self.join_tokens.insert(token.digest, StoredJoinToken { is_revoked: true, ..token });
+                self.join_tokens.insert(
+                    token.digest,
+                    StoredJoinToken {
+                        is_revoked: true,
+                        ..token
+                    },
+                );
             }
             IdentityCommand::Enroll { node, .. } if self.enrolled(node).is_some() => {}
-            IdentityCommand::Enroll { node, join_token } => self.enroll(now, node, join_token.as_ref())?,
+            IdentityCommand::Enroll { node, join_token } => {
+                self.enroll(now, node, join_token.as_ref())?
+            }
             IdentityCommand::RevokeNode(name) if self.is_revoked(name) => {}
             IdentityCommand::RevokeNode(name) => self.revoke(now, name)?,
-            IdentityCommand::Rotate { replaces, root, key } => {
+            IdentityCommand::Rotate {
+                replaces,
+                root,
+                key,
+            } => {
                 let ca = self.ca.as_mut().ok_or(NO_CA)?;
                 if ca.trust.rotating_since.is_none() && ca.trust.active.id == *replaces {
                     ca.key = key.clone();
                     let trust = ca.next_version(now);
-                    trust.previous.insert(0, std::mem::replace(&mut trust.active, root.clone()));
+                    trust
+                        .previous
+                        .insert(0, std::mem::replace(&mut trust.active, root.clone()));
                     trust.previous.truncate(MAX_PREVIOUS_ROOTS);
                     trust.rotating_since = Some(trust.version);
                 }
             }
             IdentityCommand::FinishRotation(root) => {
                 let ca = self.ca.as_mut().ok_or(NO_CA)?;
-                if let Some(began) = ca.trust.rotating_since.filter(|_| ca.trust.active.id == *root) {
+                if let Some(began) = ca
+                    .trust
+                    .rotating_since
+                    .filter(|_| ca.trust.active.id == *root)
+                {
                     let trust = ca.next_version(now);
                     trust.rotating_since = None;
                     // Certificates revoked before the rotation are all from roots that are no longer trusted.
@@ -96,20 +128,32 @@ impl IdentityTable {
 
     fn create_join_token(&mut self, now: Timestamp, token: &StoredJoinToken) -> Result<(), String> {
         let is_full = self.join_tokens.len() >= MAX_JOIN_TOKENS;
-        let is_spent = |old: &StoredJoinToken| old.expires <= now || old.used_by.is_some() || old.is_revoked;
-        let forgotten = self.join_tokens().filter(|old| now.since(old.expires) > EXPIRED_RETENTION || is_full && is_spent(old));
+        let is_spent =
+            |old: &StoredJoinToken| old.expires <= now || old.used_by.is_some() || old.is_revoked;
+        let forgotten = self
+            .join_tokens()
+            .filter(|old| now.since(old.expires) > EXPIRED_RETENTION || is_full && is_spent(old));
         for digest in forgotten.map(|old| old.digest).collect::<Vec<_>>() {
             self.join_tokens.remove(&digest);
         }
         if self.join_tokens.len() >= MAX_JOIN_TOKENS {
-            return Err(format!("there are {MAX_JOIN_TOKENS} unused join tokens, the limit: revoke some"));
+            return Err(format!(
+                "there are {MAX_JOIN_TOKENS} unused join tokens, the limit: revoke some"
+            ));
         }
-        self.join_tokens.entry(token.digest).or_insert_with(|| token.clone());
+        self.join_tokens
+            .entry(token.digest)
+            .or_insert_with(|| token.clone());
         Ok(())
     }
 
     /// Why `node` cannot enroll. Servers check this before they propose it, so that strangers cause no log entries.
-    pub fn check_enrollment(&self, now: Timestamp, node: &EnrolledNode, join_token: Option<&SecretDigest>) -> Result<(), String> {
+    pub fn check_enrollment(
+        &self,
+        now: Timestamp,
+        node: &EnrolledNode,
+        join_token: Option<&SecretDigest>,
+    ) -> Result<(), String> {
         match join_token {
             Some(digest) => self.check_join_token(now, node.role, digest)?,
             None if self.is_revoked(&node.name) => return Err(REVOKED_NODE.to_owned()),
@@ -118,26 +162,50 @@ impl IdentityTable {
         match self.node(&node.name) {
             // A JWT vouches for the name, so a reinstalled machine may take it over. A join token vouches for none.
             Some(holder) if join_token.is_some() || holder.role == NodeRole::Server => {
-                Err(format!("the node name {0} is already enrolled: choose another, or run 'muster node revoke {0}' first", node.name))
+                Err(format!(
+                    "the node name {0} is already enrolled: choose another, or run 'muster node revoke {0}' first",
+                    node.name
+                ))
             }
-            None if self.nodes.len() >= MAX_NODES => Err(format!("{MAX_NODES} nodes are enrolled, the limit: revoke those that are gone")),
+            None if self.nodes.len() >= MAX_NODES => Err(format!(
+                "{MAX_NODES} nodes are enrolled, the limit: revoke those that are gone"
+            )),
             Some(_) | None => Ok(()),
         }
     }
 
-    fn check_join_token(&self, now: Timestamp, role: NodeRole, digest: &SecretDigest) -> Result<(), String> {
+    fn check_join_token(
+        &self,
+        now: Timestamp,
+        role: NodeRole,
+        digest: &SecretDigest,
+    ) -> Result<(), String> {
         let fault = match self.join_tokens.get(digest) {
             None => "is unknown to this cluster".to_owned(),
-            Some(StoredJoinToken { used_by: Some(node), .. }) => format!("was already used by node {node}"),
+            Some(StoredJoinToken {
+                used_by: Some(node),
+                ..
+            }) => format!("was already used by node {node}"),
             Some(token) if token.is_revoked => "was revoked".to_owned(),
-            Some(token) if token.expires <= now => format!("expired at {}", token.expires.rfc3339()),
-            Some(token) if token.role != role => format!("is for the role {}, and this agent is a {role}", token.role),
+            Some(token) if token.expires <= now => {
+                format!("expired at {}", token.expires.rfc3339())
+            }
+            Some(token) if token.role != role => {
+                format!("is for the role {}, and this agent is a {role}", token.role)
+            }
             Some(_) => return Ok(()),
         };
-        Err(format!("the join token {fault}: get another with 'muster join-token create -role={role}'"))
+        Err(format!(
+            "the join token {fault}: get another with 'muster join-token create -role={role}'"
+        ))
     }
 
-    fn enroll(&mut self, now: Timestamp, node: &EnrolledNode, join_token: Option<&SecretDigest>) -> Result<(), String> {
+    fn enroll(
+        &mut self,
+        now: Timestamp,
+        node: &EnrolledNode,
+        join_token: Option<&SecretDigest>,
+    ) -> Result<(), String> {
         self.check_enrollment(now, node, join_token)?;
         if let Some(token) = join_token.and_then(|digest| self.join_tokens.get_mut(digest)) {
             token.used_by = Some(node.name.clone());
@@ -155,12 +223,20 @@ impl IdentityTable {
     fn revoke(&mut self, now: Timestamp, name: &NodeName) -> Result<(), String> {
         let (ca, folded) = (self.ca.as_mut().ok_or(NO_CA)?, fold(name.as_str()));
         if ca.trust.revoked.len() >= MAX_REVOCATIONS {
-            return Err(format!("the revocation list has {MAX_REVOCATIONS} nodes, the limit: 'muster tls rotate-ca' empties it"));
+            return Err(format!(
+                "the revocation list has {MAX_REVOCATIONS} nodes, the limit: 'muster tls rotate-ca' empties it"
+            ));
         }
         let trust = ca.next_version(now);
-        trust.revoked.insert(name.as_str().to_lowercase(), trust.version);
+        trust
+            .revoked
+            .insert(name.as_str().to_lowercase(), trust.version);
         if self.revoked.len() >= MAX_NODES
-            && let Some(oldest) = self.revoked.iter().min_by_key(|(_, at)| **at).map(|(name, _)| name.clone())
+            && let Some(oldest) = self
+                .revoked
+                .iter()
+                .min_by_key(|(_, at)| **at)
+                .map(|(name, _)| name.clone())
         {
             self.revoked.remove(&oldest);
         }
@@ -174,7 +250,10 @@ impl BuiltInCa {
     /// The version follows the clock, so that it also overtakes changes that a recovery from a lost majority dropped.
     fn next_version(&mut self, now: Timestamp) -> &mut TrustBundle {
         let trust = Arc::make_mut(&mut self.trust);
-        trust.version = trust.version.saturating_add(1).max(now.as_unix_nanos() / 1_000_000);
+        trust.version = trust
+            .version
+            .saturating_add(1)
+            .max(now.as_unix_nanos() / 1_000_000);
         trust
     }
 }

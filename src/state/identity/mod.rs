@@ -13,7 +13,9 @@ pub use command::{IdentityCommand, REVOKED_NODE};
 
 use super::acl::TokenIds;
 use super::nodes::fold;
-use crate::model::{Datacenter, Index, NodeName, NodeRole, PrivateScalar, SecretDigest, Timestamp, TrustBundle};
+use crate::model::{
+    Datacenter, Index, NodeName, NodeRole, PrivateScalar, SecretDigest, Timestamp, TrustBundle,
+};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -130,7 +132,8 @@ impl IdentityTable {
 
     /// The row of `node`, if it is enrolled with the same key and role.
     pub fn enrolled(&self, node: &EnrolledNode) -> Option<&EnrolledNode> {
-        self.node(&node.name).filter(|known| (known.key, known.role) == (node.key, node.role))
+        self.node(&node.name)
+            .filter(|known| (known.key, known.role) == (node.key, node.role))
     }
 
     /// Whether this name needs a new join token.
@@ -141,7 +144,11 @@ impl IdentityTable {
     /// All rows, in a fixed order.
     pub fn rows(&self) -> impl Iterator<Item = IdentityRow> {
         (self.ca.clone().map(IdentityRow::Ca).into_iter())
-            .chain(self.revoked.iter().map(|(name, at)| IdentityRow::Revoked(name.clone(), *at)))
+            .chain(
+                self.revoked
+                    .iter()
+                    .map(|(name, at)| IdentityRow::Revoked(name.clone(), *at)),
+            )
             .chain(self.join_tokens().cloned().map(IdentityRow::JoinToken))
             .chain(self.nodes().cloned().map(IdentityRow::Node))
             .chain(self.is_handed_over.then_some(IdentityRow::HandedOver))
@@ -159,9 +166,13 @@ impl IdentityTable {
         for row in rows.iter().cloned() {
             match row {
                 IdentityRow::Ca(ca) => _ = self.ca.get_or_insert(ca),
-                IdentityRow::JoinToken(token) => _ = self.join_tokens.entry(token.digest).or_insert(token),
+                IdentityRow::JoinToken(token) => {
+                    _ = self.join_tokens.entry(token.digest).or_insert(token)
+                }
                 IdentityRow::Node(node) if self.is_revoked(&node.name) => {}
-                IdentityRow::Node(node) => _ = self.nodes.entry(fold(node.name.as_str())).or_insert(node),
+                IdentityRow::Node(node) => {
+                    _ = self.nodes.entry(fold(node.name.as_str())).or_insert(node)
+                }
                 IdentityRow::Revoked(name, _) if self.nodes.contains_key(&name) => {}
                 IdentityRow::Revoked(name, at) => _ = self.revoked.entry(name).or_insert(at),
                 IdentityRow::HandedOver => self.is_handed_over = true,

@@ -59,6 +59,11 @@ impl Entry {
     /// The fencing token of the current lock holder.
     pub fn token(&self) -> Option<LockToken> {
         let session = self.session()?;
-        Some(LockToken { session, key: self.key.clone(), create_index: self.create_index, lock_index: self.lock_index() })
+        Some(LockToken {
+            session,
+            key: self.key.clone(),
+            create_index: self.create_index,
+            lock_index: self.lock_index(),
+        })
     }
 }

@@ -89,17 +89,27 @@ impl History {
 
     /// Clears the history, so that it starts at `index`.
     pub(in crate::state) fn begin_at(&mut self, index: Index) {
-        *self = History { since: index, now: self.now, ..History::default() };
+        *self = History {
+            since: index,
+            now: self.now,
+            ..History::default()
+        };
     }
 
     /// Sets the timestamp of the next command and drops expired changes.
     pub(in crate::state) fn turn(&mut self, now: Timestamp) {
         self.now = now;
-        while self.trees.first().is_some_and(|tree| tree.index <= self.since || now.since(tree.at) > LIFE) {
+        while self
+            .trees
+            .first()
+            .is_some_and(|tree| tree.index <= self.since || now.since(tree.at) > LIFE)
+        {
             self.forget_oldest_tree();
         }
         for _ in 0..FORGET_SLICE {
-            if !self.changes.get_min().is_some_and(|(_, change)| change.index <= self.since || now.since(change.at) > LIFE) {
+            if !self.changes.get_min().is_some_and(|(_, change)| {
+                change.index <= self.since || now.since(change.at) > LIFE
+            }) {
                 break;
             }
             self.forget_oldest();
@@ -113,55 +123,111 @@ impl History {
             self.since = self.since.max(index);
             return;
         }
-        let written = self.changes.range((index, prefix.clone())..).map(|((_, key), _)| key).take_while(|key| key.starts_with(prefix));
+        let written = self
+            .changes
+            .range((index, prefix.clone())..)
+            .map(|((_, key), _)| key)
+            .take_while(|key| key.starts_with(prefix));
         for key in written.cloned().collect::<Vec<Key>>() {
             self.note(index, &key, None, None);
         }
-        let bytes = rows.values().map(|row| CHANGE_BYTES + row.key.len() + row.value.len()).sum();
-        Arc::make_mut(&mut self.trees).push(DeletedTree { index, at: self.now, rows, bytes });
-        let sum = |trees: &[DeletedTree], of: fn(&DeletedTree) -> usize| trees.iter().map(of).sum::<usize>();
-        while sum(&self.trees, |tree| tree.rows.len()) > MAX_CHANGES || sum(&self.trees, |tree| tree.bytes) > MAX_BYTES {
+        let bytes = rows
+            .values()
+            .map(|row| CHANGE_BYTES + row.key.len() + row.value.len())
+            .sum();
+        Arc::make_mut(&mut self.trees).push(DeletedTree {
+            index,
+            at: self.now,
+            rows,
+            bytes,
+        });
+        let sum = |trees: &[DeletedTree], of: fn(&DeletedTree) -> usize| {
+            trees.iter().map(of).sum::<usize>()
+        };
+        while sum(&self.trees, |tree| tree.rows.len()) > MAX_CHANGES
+            || sum(&self.trees, |tree| tree.bytes) > MAX_BYTES
+        {
             self.forget_oldest_tree();
         }
     }
 
     fn forget_oldest_tree(&mut self) {
-        self.since = self.since.max(Arc::make_mut(&mut self.trees).remove(0).index);
+        self.since = self
+            .since
+            .max(Arc::make_mut(&mut self.trees).remove(0).index);
     }
 
     fn change_in(&self, tree: &DeletedTree, row: &Arc<Entry>) -> Option<Arc<Change>> {
-        let change = || Arc::new(Change { index: tree.index, at: tree.at, key: row.key.clone(), before: Some(row.clone()), after: None });
+        let change = || {
+            Arc::new(Change {
+                index: tree.index,
+                at: tree.at,
+                key: row.key.clone(),
+                before: Some(row.clone()),
+                after: None,
+            })
+        };
         (!self.changes.contains_key(&(tree.index, row.key.clone()))).then(change)
     }
 
     /// The changes under `prefix` from bulk deletions after `index`, in index order.
-    fn tree_changes<'a>(&'a self, prefix: &'a Key, index: Index) -> impl Iterator<Item = Arc<Change>> {
+    fn tree_changes<'a>(
+        &'a self,
+        prefix: &'a Key,
+        index: Index,
+    ) -> impl Iterator<Item = Arc<Change>> {
         let trees = self.trees.iter().filter(move |tree| tree.index > index);
-        trees.flat_map(move |tree| tree.rows.below(prefix).filter_map(move |row| self.change_in(tree, row)))
+        trees.flat_map(move |tree| {
+            tree.rows
+                .below(prefix)
+                .filter_map(move |row| self.change_in(tree, row))
+        })
     }
 
     /// Records a change by the current command. Of several to one key, the last wins.
-    pub(in crate::state) fn note(&mut self, index: Index, key: &Key, before: Option<Arc<Entry>>, after: Option<Arc<Entry>>) {
+    pub(in crate::state) fn note(
+        &mut self,
+        index: Index,
+        key: &Key,
+        before: Option<Arc<Entry>>,
+        after: Option<Arc<Entry>>,
+    ) {
         let earlier = self.changes.remove(&(index, key.clone()));
         let before = match earlier {
             Some(earlier) => {
                 self.bytes -= bytes_of(&earlier);
                 earlier.before.clone()
             }
-            None => before
-                .or_else(|| self.trees.iter().rev().take_while(|tree| tree.index == index).find_map(|tree| tree.rows.get(key)).cloned()),
+            None => before.or_else(|| {
+                self.trees
+                    .iter()
+                    .rev()
+                    .take_while(|tree| tree.index == index)
+                    .find_map(|tree| tree.rows.get(key))
+                    .cloned()
+            }),
         };
-        let change = Change { index, at: self.now, key: key.clone(), before, after };
+        let change = Change {
+            index,
+            at: self.now,
+            key: key.clone(),
+            before,
+            after,
+        };
         self.bytes += bytes_of(&change);
         self.by_key.insert((key.clone(), index));
         self.changes.insert((index, key.clone()), Arc::new(change));
-        while is_at_bound("change-history", self.changes.len(), MAX_CHANGES + 1, 32) || self.bytes > MAX_BYTES {
+        while is_at_bound("change-history", self.changes.len(), MAX_CHANGES + 1, 32)
+            || self.bytes > MAX_BYTES
+        {
             self.forget_oldest();
         }
     }
 
     fn forget_oldest(&mut self) {
-        let Some((place, change)) = self.changes.get_min().cloned() else { return };
+        let Some((place, change)) = self.changes.get_min().cloned() else {
+            return;
+        };
         self.changes.remove(&place);
         self.bytes -= bytes_of(&change);
         let (index, key) = place;
@@ -171,19 +237,34 @@ impl History {
 
     /// The changes, newest first, without those of bulk deletions.
     pub fn newest_first(&self) -> impl Iterator<Item = &Arc<Change>> {
-        self.changes.values().rev().take_while(|change| change.index > self.since)
+        self.changes
+            .values()
+            .rev()
+            .take_while(|change| change.index > self.since)
     }
 
     /// The changes of one key, the oldest first.
     pub fn of_key(&self, key: &Key) -> impl Iterator<Item = Arc<Change>> {
-        let places = self.by_key.range((key.clone(), 0)..).take_while(move |(changed, _)| changed == key);
-        let single = places.filter_map(|(key, index)| self.changes.get(&(*index, key.clone())).cloned());
-        let with_trees = self.trees.iter().filter_map(|tree| self.change_in(tree, tree.rows.get(key)?));
+        let places = self
+            .by_key
+            .range((key.clone(), 0)..)
+            .take_while(move |(changed, _)| changed == key);
+        let single =
+            places.filter_map(|(key, index)| self.changes.get(&(*index, key.clone())).cloned());
+        let with_trees = self
+            .trees
+            .iter()
+            .filter_map(|tree| self.change_in(tree, tree.rows.get(key)?));
         merged(single, with_trees).filter(|change| change.index > self.since)
     }
 
     /// The entry of `key` as of `index`, which must be in the window. `now` is the current entry.
-    pub fn entry_at(&self, key: &Key, index: Index, now: Option<&Arc<Entry>>) -> Option<Arc<Entry>> {
+    pub fn entry_at(
+        &self,
+        key: &Key,
+        index: Index,
+        now: Option<&Arc<Entry>>,
+    ) -> Option<Arc<Entry>> {
         match self.of_key(key).find(|change| change.index > index) {
             Some(change) => change.before.clone(),
             None => now.cloned(),
@@ -191,24 +272,53 @@ impl History {
     }
 
     /// The entries under `prefix` as of `index`, which must be in the window. `now` yields the current entries.
-    pub fn entries_at<'a>(&self, prefix: &Key, index: Index, now: impl Iterator<Item = &'a Arc<Entry>>) -> Vec<Arc<Entry>> {
-        let mut entries: BTreeMap<Key, Arc<Entry>> = now.map(|entry| (entry.key.clone(), entry.clone())).collect();
+    pub fn entries_at<'a>(
+        &self,
+        prefix: &Key,
+        index: Index,
+        now: impl Iterator<Item = &'a Arc<Entry>>,
+    ) -> Vec<Arc<Entry>> {
+        let mut entries: BTreeMap<Key, Arc<Entry>> = now
+            .map(|entry| (entry.key.clone(), entry.clone()))
+            .collect();
         let mut last: Option<&Key> = None;
-        let changed = self.by_key.range((prefix.clone(), 0)..).take_while(|(key, _)| key.starts_with(prefix));
+        let changed = self
+            .by_key
+            .range((prefix.clone(), 0)..)
+            .take_while(|(key, _)| key.starts_with(prefix));
         for (key, changed_at) in changed.filter(|(_, changed_at)| *changed_at > index) {
             // The first change after `index` holds the entry as it was then.
             if last.replace(key) == Some(key) {
                 continue;
             }
-            match self.changes.get(&(*changed_at, key.clone())).and_then(|change| change.before.clone()) {
+            match self
+                .changes
+                .get(&(*changed_at, key.clone()))
+                .and_then(|change| change.before.clone())
+            {
                 Some(before) => entries.insert(key.clone(), before),
                 None => entries.remove(key),
             };
         }
         // Likewise for deleted trees, unless a single change came first. The oldest is applied last.
-        for tree in self.trees.iter().rev().take_while(|tree| tree.index > index) {
-            let is_unchanged = |key: &Key| self.by_key.range((key.clone(), index + 1)..=(key.clone(), tree.index)).next().is_none();
-            entries.extend(tree.rows.below(prefix).filter(|row| is_unchanged(&row.key)).map(|row| (row.key.clone(), row.clone())));
+        for tree in self
+            .trees
+            .iter()
+            .rev()
+            .take_while(|tree| tree.index > index)
+        {
+            let is_unchanged = |key: &Key| {
+                self.by_key
+                    .range((key.clone(), index + 1)..=(key.clone(), tree.index))
+                    .next()
+                    .is_none()
+            };
+            entries.extend(
+                tree.rows
+                    .below(prefix)
+                    .filter(|row| is_unchanged(&row.key))
+                    .map(|row| (row.key.clone(), row.clone())),
+            );
         }
         entries.into_values().collect()
     }
@@ -217,9 +327,18 @@ impl History {
     /// boundary after `most` changes.
     pub fn after(&self, prefix: &Key, index: Index, most: usize) -> (Vec<Arc<Change>>, bool) {
         let mut found: Vec<Arc<Change>> = Vec::new();
-        let single = self.changes.range((index.saturating_add(1), Key::default())..).filter(|((_, key), _)| key.starts_with(prefix));
-        let mut changes = merged(single.map(|(_, change)| change.clone()), self.tree_changes(prefix, index)).peekable();
-        while let Some(change) = changes.next_if(|next| found.len() < most || found.last().is_none_or(|last| last.index == next.index)) {
+        let single = self
+            .changes
+            .range((index.saturating_add(1), Key::default())..)
+            .filter(|((_, key), _)| key.starts_with(prefix));
+        let mut changes = merged(
+            single.map(|(_, change)| change.clone()),
+            self.tree_changes(prefix, index),
+        )
+        .peekable();
+        while let Some(change) = changes.next_if(|next| {
+            found.len() < most || found.last().is_none_or(|last| last.index == next.index)
+        }) {
             found.push(change);
         }
         found.sort_by(|one, other| (one.index, &one.key).cmp(&(other.index, &other.key)));
@@ -228,13 +347,24 @@ impl History {
 }
 
 /// Merges two sequences that are sorted by index.
-fn merged(one: impl Iterator<Item = Arc<Change>>, other: impl Iterator<Item = Arc<Change>>) -> impl Iterator<Item = Arc<Change>> {
+fn merged(
+    one: impl Iterator<Item = Arc<Change>>,
+    other: impl Iterator<Item = Arc<Change>>,
+) -> impl Iterator<Item = Arc<Change>> {
     let (mut one, mut other) = (one.peekable(), other.peekable());
-    std::iter::from_fn(move || one.next_if(|next| other.peek().is_none_or(|rival| next.index <= rival.index)).or_else(|| other.next()))
+    std::iter::from_fn(move || {
+        one.next_if(|next| other.peek().is_none_or(|rival| next.index <= rival.index))
+            .or_else(|| other.next())
+    })
 }
 
 fn bytes_of(change: &Change) -> usize {
-    CHANGE_BYTES + change.key.len() + change.before.as_ref().map_or(0, |before| before.value.len())
+    CHANGE_BYTES
+        + change.key.len()
+        + change
+            .before
+            .as_ref()
+            .map_or(0, |before| before.value.len())
 }
 
 #[cfg(test)]

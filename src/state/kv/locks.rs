@@ -45,7 +45,12 @@ impl Kv {
     ///
     /// # Errors
     /// If it could not.
-    pub(in crate::state) fn may_lock(&self, key: &Key, session: SessionId, sessions: &Sessions) -> Result<(), LockRefused> {
+    pub(in crate::state) fn may_lock(
+        &self,
+        key: &Key,
+        session: SessionId,
+        sessions: &Sessions,
+    ) -> Result<(), LockRefused> {
         if sessions.get(session).is_none() {
             return Err(LockRefused::NoSession(session));
         }
@@ -68,14 +73,27 @@ impl Kv {
     ) -> Result<(), LockRefused> {
         self.may_lock(write.key, session, bonds.sessions)?;
         let existing = self.entries.get(write.key);
-        let hold = existing.and_then(|entry| entry.hold.as_deref()).cloned().unwrap_or_default();
+        let hold = existing
+            .and_then(|entry| entry.hold.as_deref())
+            .cloned()
+            .unwrap_or_default();
         let lock_index = match hold.session {
             Some(_) if existing.is_some_and(|entry| write.is_in(entry)) => return Ok(()),
             Some(_) => hold.lock_index,
             None => hold.lock_index + 1,
         };
         bonds.sessions.hold(session, write.key);
-        self.put(index, write, LockAndTtl { lock_index, session: Some(session), ..hold }, bonds, touched);
+        self.put(
+            index,
+            write,
+            LockAndTtl {
+                lock_index,
+                session: Some(session),
+                ..hold
+            },
+            bonds,
+            touched,
+        );
         Ok(())
     }
 
@@ -88,10 +106,25 @@ impl Kv {
         bonds: &mut LinkedTables<'_>,
         touched: &mut Touched,
     ) -> bool {
-        let hold = self.entries.get(write.key).and_then(|entry| entry.hold.as_deref()).filter(|hold| hold.session == Some(session));
-        let Some(hold) = hold.cloned() else { return false };
+        let hold = self
+            .entries
+            .get(write.key)
+            .and_then(|entry| entry.hold.as_deref())
+            .filter(|hold| hold.session == Some(session));
+        let Some(hold) = hold.cloned() else {
+            return false;
+        };
         bonds.sessions.let_go(session, write.key);
-        self.put(index, write, LockAndTtl { session: None, ..hold }, bonds, touched);
+        self.put(
+            index,
+            write,
+            LockAndTtl {
+                session: None,
+                ..hold
+            },
+            bonds,
+            touched,
+        );
         true
     }
 
@@ -104,13 +137,25 @@ impl Kv {
         touched: &mut Touched,
     ) {
         for key in keys {
-            let Some(before) = self.entries.get(key) else { continue };
+            let Some(before) = self.entries.get(key) else {
+                continue;
+            };
             let entry = Entry::clone(before);
             if let Some(ttl) = entry.ttl() {
                 timers.set(Timer::Key(key.clone()), ttl, index, touched);
             }
-            let hold = entry.hold.and_then(|hold| LockAndTtl { session: None, ..*hold }.kept());
-            let after = Arc::new(Entry { hold, modify_index: index, ..entry });
+            let hold = entry.hold.and_then(|hold| {
+                LockAndTtl {
+                    session: None,
+                    ..*hold
+                }
+                .kept()
+            });
+            let after = Arc::new(Entry {
+                hold,
+                modify_index: index,
+                ..entry
+            });
             let before = self.entries.insert(after.clone());
             self.history.note(index, key, before, Some(after));
             self.index = index;
@@ -126,13 +171,20 @@ impl Kv {
 pub fn token_holds(entry: Option<&Entry>, token: &LockToken) -> Result<(), LockLost> {
     let why = match entry {
         None => "the key was deleted",
-        Some(entry) if entry.create_index != token.create_index => "the key was deleted and made anew",
+        Some(entry) if entry.create_index != token.create_index => {
+            "the key was deleted and made anew"
+        }
         Some(entry) => match entry.session() {
             None => "nobody holds it",
             Some(holder) if holder != token.session => "another session holds it",
-            Some(_) if entry.lock_index() != token.lock_index => "it was lost and taken again since",
+            Some(_) if entry.lock_index() != token.lock_index => {
+                "it was lost and taken again since"
+            }
             Some(_) => return Ok(()),
         },
     };
-    Err(LockLost { key: token.key.clone(), why })
+    Err(LockLost {
+        key: token.key.clone(),
+        why,
+    })
 }

@@ -47,14 +47,22 @@ impl EntryTable {
     }
 
     pub fn below<'a>(&'a self, prefix: &'a Key) -> impl Iterator<Item = &'a Arc<Entry>> {
-        let rows = self.shards_around(prefix).flat_map(|(_, shard)| shard.range(prefix.clone()..));
-        rows.take_while(|(key, _)| key.starts_with(prefix)).map(|(_, entry)| entry)
+        let rows = self
+            .shards_around(prefix)
+            .flat_map(|(_, shard)| shard.range(prefix.clone()..));
+        rows.take_while(|(key, _)| key.starts_with(prefix))
+            .map(|(_, entry)| entry)
     }
 
     /// The shards that may have keys with `prefix`.
     fn shards_around<'a>(&'a self, prefix: &'a Key) -> impl Iterator<Item = (&'a Key, &'a Shard)> {
-        let first = self.shards.get_prev(prefix).map_or(prefix, |(start, _)| start);
-        self.shards.range(first.clone()..).take_while(move |(start, _)| *start < prefix || start.starts_with(prefix))
+        let first = self
+            .shards
+            .get_prev(prefix)
+            .map_or(prefix, |(start, _)| start);
+        self.shards
+            .range(first.clone()..)
+            .take_while(move |(start, _)| *start < prefix || start.starts_with(prefix))
     }
 
     /// Returns the entry that it replaces.
@@ -86,7 +94,10 @@ impl EntryTable {
 
     /// Moves all entries with `prefix` into a table of their own.
     pub fn take_below(&mut self, prefix: &Key) -> EntryTable {
-        let starts: Vec<Key> = self.shards_around(prefix).map(|(start, _)| start.clone()).collect();
+        let starts: Vec<Key> = self
+            .shards_around(prefix)
+            .map(|(start, _)| start.clone())
+            .collect();
         let mut taken = EntryTable::default();
         for (place, start) in starts.iter().enumerate() {
             let mut shard = self.shards.remove(start).unwrap_or_default();
@@ -114,17 +125,35 @@ impl EntryTable {
 }
 
 fn split_off(shard: &mut Shard, keys: &[Key]) -> Shard {
-    keys.iter().filter_map(|key| shard.remove_with_key(key)).collect()
+    keys.iter()
+        .filter_map(|key| shard.remove_with_key(key))
+        .collect()
 }
 
 /// Splits a shard into the rows under `prefix` and the rest, moving the smaller part.
 fn cut(mut shard: Shard, prefix: &Key) -> (Shard, Shard) {
-    let below = || shard.range(prefix.clone()..).map(|(key, _)| key).take_while(|key| key.starts_with(prefix));
+    let below = || {
+        shard
+            .range(prefix.clone()..)
+            .map(|(key, _)| key)
+            .take_while(|key| key.starts_with(prefix))
+    };
     let moves_below = below().count() * 2 <= shard.len();
-    let keys: Vec<Key> =
-        if moves_below { below().cloned().collect() } else { shard.keys().filter(|key| !key.starts_with(prefix)).cloned().collect() };
+    let keys: Vec<Key> = if moves_below {
+        below().cloned().collect()
+    } else {
+        shard
+            .keys()
+            .filter(|key| !key.starts_with(prefix))
+            .cloned()
+            .collect()
+    };
     let moved = split_off(&mut shard, &keys);
-    if moves_below { (moved, shard) } else { (shard, moved) }
+    if moves_below {
+        (moved, shard)
+    } else {
+        (shard, moved)
+    }
 }
 
 #[cfg(test)]
@@ -133,10 +162,24 @@ mod tests {
 
     #[test]
     fn a_cut_leaves_the_larger_part_where_it_is() {
-        let row = |key: Key| Arc::new(Entry { key, value: [].into(), flags: 0, hold: None, create_index: 1, modify_index: 1 });
-        let shard: Shard = (0..300).map(|n| Key::from(&*format!("k/{n:03}"))).map(|key| (key.clone(), row(key))).collect();
+        let row = |key: Key| {
+            Arc::new(Entry {
+                key,
+                value: [].into(),
+                flags: 0,
+                hold: None,
+                create_index: 1,
+                modify_index: 1,
+            })
+        };
+        let shard: Shard = (0..300)
+            .map(|n| Key::from(&*format!("k/{n:03}")))
+            .map(|key| (key.clone(), row(key)))
+            .collect();
         // A moved row has a different address.
-        let stays = |part: &Shard, key: &[u8]| std::ptr::eq(part.get(key).unwrap(), shard.get(key).unwrap());
+        let stays = |part: &Shard, key: &[u8]| {
+            std::ptr::eq(part.get(key).unwrap(), shard.get(key).unwrap())
+        };
         let (below, others) = cut(shard.clone(), &"k/".into());
         assert!((below.len(), others.len()) == (300, 0) && stays(&below, b"k/250"));
         let (below, others) = cut(shard.clone(), &"k/01".into());

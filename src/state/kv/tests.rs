@@ -18,7 +18,13 @@ impl Store {
     fn apply(&mut self, command: KvCommand) -> (Reply, Vec<Topic>) {
         self.index += 1;
         let at = Timestamp::from_unix_nanos(self.seconds * 1_000_000_000);
-        let (reply, touched) = self.state.apply(self.index, &Stamped { at, command: Command::Kv(command) });
+        let (reply, touched) = self.state.apply(
+            self.index,
+            &Stamped {
+                at,
+                command: Command::Kv(command),
+            },
+        );
         (reply, touched.topics().to_vec())
     }
 
@@ -27,12 +33,21 @@ impl Store {
     }
 
     fn delete(&mut self, key: &str) -> (Reply, Vec<Topic>) {
-        self.apply(KvCommand::Delete { key: Key::from(key), condition: Condition::Always })
+        self.apply(KvCommand::Delete {
+            key: Key::from(key),
+            condition: Condition::Always,
+        })
     }
 
     fn below(&self, prefix: &str) -> IndexMarks {
         let prefix = Key::from(prefix);
-        let latest = self.state.kv().below(&prefix).map(|entry| entry.modify_index).max().unwrap_or(0);
+        let latest = self
+            .state
+            .kv()
+            .below(&prefix)
+            .map(|entry| entry.modify_index)
+            .max()
+            .unwrap_or(0);
         self.state.kv().marks_below(&prefix, latest)
     }
 
@@ -43,7 +58,12 @@ impl Store {
 }
 
 fn put(key: &str, value: &str, flags: u64, condition: Condition) -> KvCommand {
-    KvCommand::Put { key: Key::from(key), value: Bytes::copy_from_slice(value.as_bytes()), flags, condition }
+    KvCommand::Put {
+        key: Key::from(key),
+        value: Bytes::copy_from_slice(value.as_bytes()),
+        flags,
+        condition,
+    }
 }
 
 fn topic(key: &str) -> Topic {
@@ -56,7 +76,10 @@ fn a_write_keeps_the_create_index_and_moves_the_modify_index() {
     assert_eq!(store.put("a", "1"), (Reply::Took(true), vec![topic("a")]));
     store.put("a", "2");
     let entry = store.state.kv().get(b"a").unwrap();
-    assert_eq!((&*entry.value, entry.create_index, entry.modify_index), (b"2".as_slice(), 1, 2));
+    assert_eq!(
+        (&*entry.value, entry.create_index, entry.modify_index),
+        (b"2".as_slice(), 1, 2)
+    );
 }
 
 #[test]
@@ -64,27 +87,51 @@ fn writing_the_same_again_changes_no_index_and_touches_nothing() {
     let mut store = Store::default();
     store.put("a", "1");
     assert_eq!(store.put("a", "1"), (Reply::Took(true), vec![]));
-    assert_eq!(store.apply(put("a", "1", 0, Condition::At(1))), (Reply::Took(true), vec![]));
+    assert_eq!(
+        store.apply(put("a", "1", 0, Condition::At(1))),
+        (Reply::Took(true), vec![])
+    );
     assert_eq!(store.below(""), IndexMarks::at(1));
-    assert_eq!(store.apply(put("a", "1", 4, Condition::Always)), (Reply::Took(true), vec![topic("a")]));
+    assert_eq!(
+        store.apply(put("a", "1", 4, Condition::Always)),
+        (Reply::Took(true), vec![topic("a")])
+    );
     assert_eq!(store.state.kv().get(b"a").unwrap().modify_index, 4);
 }
 
 #[test]
 fn a_conditional_write_takes_effect_only_at_its_index() {
     let mut store = Store::default();
-    assert_eq!(store.apply(put("a", "1", 0, Condition::At(7))), (Reply::Took(false), vec![]));
-    assert_eq!(store.apply(put("a", "1", 0, Condition::Absent)).0, Reply::Took(true));
-    assert_eq!(store.apply(put("a", "2", 0, Condition::Absent)), (Reply::Took(false), vec![]));
-    assert_eq!(store.apply(put("a", "2", 0, Condition::At(2))).0, Reply::Took(true));
-    assert_eq!(store.apply(put("a", "3", 0, Condition::At(2))).0, Reply::Took(false));
+    assert_eq!(
+        store.apply(put("a", "1", 0, Condition::At(7))),
+        (Reply::Took(false), vec![])
+    );
+    assert_eq!(
+        store.apply(put("a", "1", 0, Condition::Absent)).0,
+        Reply::Took(true)
+    );
+    assert_eq!(
+        store.apply(put("a", "2", 0, Condition::Absent)),
+        (Reply::Took(false), vec![])
+    );
+    assert_eq!(
+        store.apply(put("a", "2", 0, Condition::At(2))).0,
+        Reply::Took(true)
+    );
+    assert_eq!(
+        store.apply(put("a", "3", 0, Condition::At(2))).0,
+        Reply::Took(false)
+    );
 }
 
 #[test]
 fn a_deletion_of_what_is_not_there_takes_effect_and_changes_nothing() {
     let mut store = Store::default();
     assert_eq!(store.delete("a"), (Reply::Took(true), vec![]));
-    let at = |index| KvCommand::Delete { key: Key::from("a"), condition: Condition::At(index) };
+    let at = |index| KvCommand::Delete {
+        key: Key::from("a"),
+        condition: Condition::At(index),
+    };
     assert_eq!(store.apply(at(9)), (Reply::Took(true), vec![]));
     store.put("a", "1");
     assert_eq!(store.apply(at(0)), (Reply::Took(false), vec![]));
@@ -98,11 +145,17 @@ fn a_prefix_is_plain_text() {
     for key in ["d/1", "dx", "e", "d"] {
         store.put(key, "x");
     }
-    let (reply, touched) = store.apply(KvCommand::DeleteTree { prefix: Key::from("d/") });
+    let (reply, touched) = store.apply(KvCommand::DeleteTree {
+        prefix: Key::from("d/"),
+    });
     assert_eq!((reply, touched), (Reply::Took(true), vec![topic("d/1")]));
-    store.apply(KvCommand::DeleteTree { prefix: Key::from("d") });
+    store.apply(KvCommand::DeleteTree {
+        prefix: Key::from("d"),
+    });
     assert_eq!(store.names(), [b"e"]);
-    store.apply(KvCommand::DeleteTree { prefix: Key::default() });
+    store.apply(KvCommand::DeleteTree {
+        prefix: Key::default(),
+    });
     assert!(store.state.kv().is_empty());
 }
 
@@ -123,28 +176,54 @@ fn the_index_of_a_prefix_rises_when_a_key_below_it_goes_away_and_then_stays() {
 fn an_absent_key_has_the_tables_index_but_unrelated_writes_are_no_change_of_it() {
     let mut store = Store::default();
     store.put("other", "1");
-    assert_eq!(store.state.kv().marks_of_key(b"a"), IndexMarks { index: 1, changed: 0 });
-    assert_eq!(store.below("a"), IndexMarks { index: 1, changed: 0 });
+    assert_eq!(
+        store.state.kv().marks_of_key(b"a"),
+        IndexMarks {
+            index: 1,
+            changed: 0
+        }
+    );
+    assert_eq!(
+        store.below("a"),
+        IndexMarks {
+            index: 1,
+            changed: 0
+        }
+    );
     store.put("a", "1");
     store.delete("a");
     store.put("other", "2");
-    assert_eq!(store.state.kv().marks_of_key(b"a"), IndexMarks { index: 4, changed: 3 });
+    assert_eq!(
+        store.state.kv().marks_of_key(b"a"),
+        IndexMarks {
+            index: 4,
+            changed: 3
+        }
+    );
 }
 
 #[test]
 fn tombstones_are_reaped_in_steps_when_their_time_is_over() {
-    let mut store = Store { seconds: 1_000_001, ..Store::default() };
+    let mut store = Store {
+        seconds: 1_000_001,
+        ..Store::default()
+    };
     store.put("a", "1");
     store.delete("a");
     store.seconds += TOMBSTONE_LIFE.as_secs();
     let now = |store: &Store| Timestamp::from_unix_nanos(store.seconds * 1_000_000_000);
-    assert!(!store.state.reaping_is_due(now(&store)), "only at the next whole step");
+    assert!(
+        !store.state.reaping_is_due(now(&store)),
+        "only at the next whole step"
+    );
     store.apply(KvCommand::ReapTombstones);
     assert_eq!(store.state.kv().tombstones.len(), 1);
     store.seconds += REAP_STEP.as_secs();
     assert!(store.state.reaping_is_due(now(&store)));
     store.apply(KvCommand::ReapTombstones);
-    assert!(store.state.kv().tombstones.is_empty() && store.state.kv().tombstone_batches.is_empty());
+    assert!(
+        store.state.kv().tombstones.is_empty() && store.state.kv().tombstone_batches.is_empty()
+    );
     assert!(!store.state.reaping_is_due(now(&store)));
 }
 
@@ -168,12 +247,21 @@ fn reaping_does_not_lower_the_index_of_an_empty_prefix() {
     assert_eq!(store.below("c").index, 3);
     store.seconds += (TOMBSTONE_LIFE + REAP_STEP).as_secs();
     store.apply(KvCommand::ReapTombstones);
-    assert_eq!(store.below("c"), IndexMarks { index: 3, changed: 2 });
+    assert_eq!(
+        store.below("c"),
+        IndexMarks {
+            index: 3,
+            changed: 2
+        }
+    );
 }
 
 #[test]
 fn a_deletion_stamped_by_a_wrong_clock_is_not_remembered_for_ever() {
-    let mut store = Store { seconds: 4_000_000_000, ..Store::default() };
+    let mut store = Store {
+        seconds: 4_000_000_000,
+        ..Store::default()
+    };
     store.put("a", "1");
     store.delete("a");
     store.seconds = 1_700_000_000;
@@ -206,14 +294,29 @@ struct Naive {
 impl Naive {
     fn apply(&mut self, index: Index, now: Duration, command: &KvCommand) -> Reply {
         match command {
-            KvCommand::Put { key, value, flags, condition } => {
+            KvCommand::Put {
+                key,
+                value,
+                flags,
+                condition,
+            } => {
                 let row = self.rows.get(&**key).cloned();
                 if !condition.holds(row.as_ref().map(|row| row.3)) {
                     return Reply::Took(false);
                 }
-                let same = row.as_ref().is_some_and(|row| row.0 == **value && row.1 == *flags);
+                let same = row
+                    .as_ref()
+                    .is_some_and(|row| row.0 == **value && row.1 == *flags);
                 if !same {
-                    self.rows.insert(key.to_vec(), (value.to_vec(), *flags, row.map_or(index, |row| row.2), index));
+                    self.rows.insert(
+                        key.to_vec(),
+                        (
+                            value.to_vec(),
+                            *flags,
+                            row.map_or(index, |row| row.2),
+                            index,
+                        ),
+                    );
                     self.last = index;
                 }
                 Reply::Took(true)
@@ -234,9 +337,15 @@ impl Naive {
             }
             KvCommand::ReapTombstones => {
                 let step = REAP_STEP.as_secs();
-                let dead =
-                    |death: &(Vec<u8>, Index, Duration)| now.as_secs() >= (death.2 + TOMBSTONE_LIFE).as_secs().next_multiple_of(step);
-                self.reaped = self.deaths.iter().filter(|death| dead(death)).map(|death| death.1).fold(self.reaped, Index::max);
+                let dead = |death: &(Vec<u8>, Index, Duration)| {
+                    now.as_secs() >= (death.2 + TOMBSTONE_LIFE).as_secs().next_multiple_of(step)
+                };
+                self.reaped = self
+                    .deaths
+                    .iter()
+                    .filter(|death| dead(death))
+                    .map(|death| death.1)
+                    .fold(self.reaped, Index::max);
                 self.deaths.retain(|death| !dead(death));
                 Reply::Done
             }
@@ -245,7 +354,12 @@ impl Naive {
 
     fn remove_matching(&mut self, index: Index, now: Duration, dies: impl Fn(&[u8]) -> bool) {
         let before = self.deaths.len();
-        self.deaths.extend(self.rows.keys().filter(|key| dies(key)).map(|key| (key.clone(), index, now)));
+        self.deaths.extend(
+            self.rows
+                .keys()
+                .filter(|key| dies(key))
+                .map(|key| (key.clone(), index, now)),
+        );
         self.rows.retain(|key, _| !dies(key));
         if self.deaths.len() > before {
             self.last = index;
@@ -253,11 +367,22 @@ impl Naive {
     }
 
     fn marks(&self, concerns: impl Fn(&[u8]) -> bool) -> IndexMarks {
-        let living = self.rows.iter().filter(|(key, _)| concerns(key)).map(|(_, row)| row.3);
-        let dead = self.deaths.iter().filter(|death| concerns(&death.0)).map(|death| death.1);
+        let living = self
+            .rows
+            .iter()
+            .filter(|(key, _)| concerns(key))
+            .map(|(_, row)| row.3);
+        let dead = self
+            .deaths
+            .iter()
+            .filter(|death| concerns(&death.0))
+            .map(|death| death.1);
         let own = living.chain(dead).max();
         let changed = own.unwrap_or(0).max(self.reaped);
-        IndexMarks { index: if own.is_none() { self.last } else { changed }, changed }
+        IndexMarks {
+            index: if own.is_none() { self.last } else { changed },
+            changed,
+        }
     }
 }
 

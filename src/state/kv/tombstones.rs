@@ -25,7 +25,10 @@ const MAX_TREES: usize = 64;
 /// Tombstones, and detached rows, that one [`crate::state::KvCommand::ReapTombstones`] clears.
 pub(super) const REAP_SLICE: usize = 4_096;
 
-const _: () = assert!(REAP_STEP.as_nanos() < TOMBSTONE_LIFE.as_nanos(), "tombstones are forgotten in steps shorter than their life");
+const _: () = assert!(
+    REAP_STEP.as_nanos() < TOMBSTONE_LIFE.as_nanos(),
+    "tombstones are forgotten in steps shorter than their life"
+);
 
 /// The keys that one command deleted one by one.
 #[derive(Debug, Clone, PartialEq)]
@@ -44,7 +47,12 @@ pub(in crate::state) struct TreeTombstone {
 
 impl Kv {
     /// Deletes existing keys and leaves tombstones. Their locks and timers must already be removed.
-    pub(in crate::state) fn tombstone_keys(&mut self, at: AppliedAt, mut keys: Vec<Key>, touched: &mut Touched) {
+    pub(in crate::state) fn tombstone_keys(
+        &mut self,
+        at: AppliedAt,
+        mut keys: Vec<Key>,
+        touched: &mut Touched,
+    ) {
         if keys.is_empty() {
             return;
         }
@@ -53,7 +61,8 @@ impl Kv {
             self.history.note(at.index, key, before, None);
             touched.add(Topic::Key(key.clone()));
         }
-        if !self.tombstone_batches.contains_key(&at.index) && is_planted_every("unordered-apply", 2) {
+        if !self.tombstone_batches.contains_key(&at.index) && is_planted_every("unordered-apply", 2)
+        {
             keys.reverse();
         }
         self.add_tombstones(at.index, at.at, keys);
@@ -68,14 +77,24 @@ impl Kv {
         // One command may delete several times.
         match self.tombstone_batches.get_mut(&index) {
             Some(earlier) => Arc::make_mut(&mut earlier.keys).extend(keys),
-            None => drop(self.tombstone_batches.insert(index, TombstoneBatch { at, keys: Arc::new(keys) })),
+            None => drop(self.tombstone_batches.insert(
+                index,
+                TombstoneBatch {
+                    at,
+                    keys: Arc::new(keys),
+                },
+            )),
         }
     }
 
     pub(super) fn tombstone_tree(&mut self, at: AppliedAt, prefix: &Key) {
         let trees = Arc::make_mut(&mut self.tree_tombstones);
         trees.retain(|tree| !tree.prefix.starts_with(prefix));
-        trees.push(TreeTombstone { prefix: prefix.clone(), index: at.index, at: at.at });
+        trees.push(TreeTombstone {
+            prefix: prefix.clone(),
+            index: at.index,
+            at: at.at,
+        });
         if trees.len() > MAX_TREES {
             self.reaped = self.reaped.max(trees.remove(0).index);
         }
@@ -84,7 +103,11 @@ impl Kv {
 
     /// Index of the last deletion without per-key tombstones: a prefix for which `counts` is true, or a reaped one.
     pub(super) fn last_unlisted_delete(&self, counts: impl Fn(&Key) -> bool) -> Index {
-        self.tree_tombstones.iter().filter(|tree| counts(&tree.prefix)).map(|tree| tree.index).fold(self.reaped, Index::max)
+        self.tree_tombstones
+            .iter()
+            .filter(|tree| counts(&tree.prefix))
+            .map(|tree| tree.index)
+            .fold(self.reaped, Index::max)
     }
 
     pub(in crate::state) fn reaping_is_due(&self, now: Timestamp, format: FormatLevel) -> bool {
@@ -93,17 +116,29 @@ impl Kv {
 
     fn due_batch(&self, now: Timestamp, format: FormatLevel) -> Option<&(Index, TombstoneBatch)> {
         let is_full = format >= FormatLevel::SLICED_DELETES && self.tombstone_bytes > MAX_BYTES;
-        self.tombstone_batches.get_min().filter(|(_, batch)| is_full || is_due(batch.at, now))
+        self.tombstone_batches
+            .get_min()
+            .filter(|(_, batch)| is_full || is_due(batch.at, now))
     }
 
     fn has_due_tree(&self, now: Timestamp) -> bool {
-        self.tree_tombstones.first().is_some_and(|tree| is_due(tree.at, now))
+        self.tree_tombstones
+            .first()
+            .is_some_and(|tree| is_due(tree.at, now))
     }
 
     pub(super) fn reap(&mut self, at: AppliedAt) {
         // An older server reaps everything due at once, and all servers must reap the same tombstones.
-        let mut left = if at.format >= FormatLevel::SLICED_DELETES { REAP_SLICE } else { usize::MAX };
-        while let Some((index, batch)) = self.due_batch(at.at, at.format).filter(|_| left > 0).cloned() {
+        let mut left = if at.format >= FormatLevel::SLICED_DELETES {
+            REAP_SLICE
+        } else {
+            usize::MAX
+        };
+        while let Some((index, batch)) = self
+            .due_batch(at.at, at.format)
+            .filter(|_| left > 0)
+            .cloned()
+        {
             for key in batch.keys.iter() {
                 self.tombstone_bytes -= TOMBSTONE_BYTES + key.len();
                 if self.tombstones.get(key) == Some(&index) {
@@ -115,7 +150,9 @@ impl Kv {
             self.reaped = self.reaped.max(index);
         }
         while self.has_due_tree(at.at) {
-            self.reaped = self.reaped.max(Arc::make_mut(&mut self.tree_tombstones).remove(0).index);
+            self.reaped = self
+                .reaped
+                .max(Arc::make_mut(&mut self.tree_tombstones).remove(0).index);
         }
     }
 }
@@ -123,7 +160,11 @@ impl Kv {
 /// Whether a tombstone is old enough, in whole steps, or so far in the future that the clock was wrong. Reaping early
 /// only causes a spurious wake-up.
 fn is_due(deleted: Timestamp, now: Timestamp) -> bool {
-    let dies = deleted.as_unix_nanos().saturating_add(TOMBSTONE_LIFE.as_nanos() as u64);
-    let dies = dies.checked_next_multiple_of(REAP_STEP.as_nanos() as u64).unwrap_or(u64::MAX);
+    let dies = deleted
+        .as_unix_nanos()
+        .saturating_add(TOMBSTONE_LIFE.as_nanos() as u64);
+    let dies = dies
+        .checked_next_multiple_of(REAP_STEP.as_nanos() as u64)
+        .unwrap_or(u64::MAX);
     now.as_unix_nanos() >= dies || deleted.since(now) > TOMBSTONE_LIFE
 }

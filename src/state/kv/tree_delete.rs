@@ -28,10 +28,22 @@ impl PartialEq for DetachedRows {
 }
 
 impl Kv {
-    pub(super) fn delete_tree(&mut self, at: AppliedAt, prefix: &Key, bonds: &mut LinkedTables<'_>, touched: &mut Touched) {
-        let deleted = self.tombstone_batches.get(&at.index).map_or(0, |batch| batch.keys.len());
+    pub(super) fn delete_tree(
+        &mut self,
+        at: AppliedAt,
+        prefix: &Key,
+        bonds: &mut LinkedTables<'_>,
+        touched: &mut Touched,
+    ) {
+        let deleted = self
+            .tombstone_batches
+            .get(&at.index)
+            .map_or(0, |batch| batch.keys.len());
         let budget = bound("large-delete", MAX_ONE_BY_ONE, 1).saturating_sub(deleted);
-        if !reached("large-delete", at.format >= FormatLevel::SLICED_DELETES && self.below(prefix).nth(budget).is_some()) {
+        if !reached(
+            "large-delete",
+            at.format >= FormatLevel::SLICED_DELETES && self.below(prefix).nth(budget).is_some(),
+        ) {
             let keys = self.below(prefix).map(|entry| entry.key.clone()).collect();
             return self.delete(at, keys, bonds, touched);
         }
@@ -47,13 +59,25 @@ impl Kv {
     }
 
     /// Clears up to `most` detached rows.
-    pub(in crate::state) fn clear_detached(&mut self, most: usize, bonds: &mut LinkedTables<'_>, touched: &mut Touched) {
+    pub(in crate::state) fn clear_detached(
+        &mut self,
+        most: usize,
+        bonds: &mut LinkedTables<'_>,
+        touched: &mut Touched,
+    ) {
         for _ in 0..most {
-            let Some(row) = self.next_detached() else { return };
-            let Some(hold) = row.hold.as_deref() else { continue };
+            let Some(row) = self.next_detached() else {
+                return;
+            };
+            let Some(hold) = row.hold.as_deref() else {
+                continue;
+            };
             // The key may have been written again, with a lock or a TTL of its own.
             let live = self.get(&row.key);
-            if let Some(session) = hold.session.filter(|session| live.and_then(|entry| entry.session()) != Some(*session)) {
+            if let Some(session) = hold
+                .session
+                .filter(|session| live.and_then(|entry| entry.session()) != Some(*session))
+            {
                 bonds.sessions.let_go(session, &row.key);
             }
             if live.and_then(|entry| entry.ttl()).is_none() {

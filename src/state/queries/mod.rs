@@ -57,14 +57,30 @@ pub struct PreparedQuery {
 /// Ignores the compiled expression, which is derived from the definition.
 impl PartialEq for PreparedQuery {
     fn eq(&self, other: &PreparedQuery) -> bool {
-        (&self.id, &self.spec, self.create_index, self.modify_index) == (&other.id, &other.spec, other.create_index, other.modify_index)
+        (&self.id, &self.spec, self.create_index, self.modify_index)
+            == (
+                &other.id,
+                &other.spec,
+                other.create_index,
+                other.modify_index,
+            )
     }
 }
 
 impl PreparedQuery {
     /// A row from another cluster. Its template is compiled when a table loads it.
-    pub fn imported(id: String, spec: QuerySpec, [create_index, modify_index]: [Index; 2]) -> PreparedQuery {
-        PreparedQuery { id, spec, create_index, modify_index, regexp: None }
+    pub fn imported(
+        id: String,
+        spec: QuerySpec,
+        [create_index, modify_index]: [Index; 2],
+    ) -> PreparedQuery {
+        PreparedQuery {
+            id,
+            spec,
+            create_index,
+            modify_index,
+            regexp: None,
+        }
     }
 
     /// Renders a template for the requested name. A plain query is returned unchanged.
@@ -117,7 +133,10 @@ impl Queries {
     /// Any query whose name ends with a dot and `end`, ignoring case.
     pub fn below(&self, end: &str) -> Option<&Arc<PreparedQuery>> {
         let end = format!(".{}", end.to_lowercase());
-        self.names.iter().find(|(name, _)| name.ends_with(&end)).and_then(|(_, id)| self.rows.get(id))
+        self.names
+            .iter()
+            .find(|(name, _)| name.ends_with(&end))
+            .and_then(|(_, id)| self.rows.get(id))
     }
 
     /// Index of the last change.
@@ -129,22 +148,34 @@ impl Queries {
     pub fn resolve(&self, text: &str) -> Resolved<'_> {
         let folded = text.to_lowercase();
         if let Some(query) = self.rows.get(&folded) {
-            return if query.spec.is_template() { Resolved::TemplateById } else { Resolved::Query(query) };
+            return if query.spec.is_template() {
+                Resolved::TemplateById
+            } else {
+                Resolved::Query(query)
+            };
         }
         let by_prefix = || {
-            let ends = folded.char_indices().map(|(at, letter)| at + letter.len_utf8()).rev().chain([0]);
-            ends.filter_map(|end| self.prefixes.get(&folded[..end])).next()
+            let ends = folded
+                .char_indices()
+                .map(|(at, letter)| at + letter.len_utf8())
+                .rev()
+                .chain([0]);
+            ends.filter_map(|end| self.prefixes.get(&folded[..end]))
+                .next()
         };
         let id = self.names.get(&folded).or_else(by_prefix);
-        id.and_then(|id| self.rows.get(id)).map_or(Resolved::Nothing, Resolved::Query)
+        id.and_then(|id| self.rows.get(id))
+            .map_or(Resolved::Nothing, Resolved::Query)
     }
 
     /// The error message, if the query's name is taken.
     fn conflict(&self, id: &str, spec: &QuerySpec) -> Option<String> {
         let (name, folded) = (&spec.name, spec.name.to_lowercase());
-        let taken_by_other = |of: &OrdMap<String, String>| of.get(&folded).is_some_and(|holder| holder != id);
+        let taken_by_other =
+            |of: &OrdMap<String, String>| of.get(&folded).is_some_and(|holder| holder != id);
         if spec.is_template() {
-            return taken_by_other(&self.prefixes).then(|| format!("name '{name}' aliases an existing query template name"));
+            return taken_by_other(&self.prefixes)
+                .then(|| format!("name '{name}' aliases an existing query template name"));
         }
         if name.is_empty() {
             return None;
@@ -164,7 +195,8 @@ impl Queries {
             self.names.insert(folded, row.id.clone());
         }
         if !row.spec.session.is_empty() {
-            self.bound.insert((row.spec.session.to_lowercase(), row.id.clone()));
+            self.bound
+                .insert((row.spec.session.to_lowercase(), row.id.clone()));
         }
         self.rows.insert(row.id.clone(), Arc::new(row));
     }
@@ -176,7 +208,8 @@ impl Queries {
             true => self.prefixes.remove(&folded),
             false => self.names.remove(&folded),
         };
-        self.bound.remove(&(row.spec.session.to_lowercase(), row.id.clone()));
+        self.bound
+            .remove(&(row.spec.session.to_lowercase(), row.id.clone()));
         Some(row)
     }
 
@@ -188,8 +221,12 @@ impl Queries {
     /// Deletes the queries bound to an invalidated session.
     pub(super) fn unbind(&mut self, index: Index, session: SessionId, touched: &mut Touched) {
         let session = session.to_string();
-        let ids: Vec<String> =
-            self.bound.range((session.clone(), String::new())..).take_while(|(to, _)| *to == session).map(|(_, id)| id.clone()).collect();
+        let ids: Vec<String> = self
+            .bound
+            .range((session.clone(), String::new())..)
+            .take_while(|(to, _)| *to == session)
+            .map(|(_, id)| id.clone())
+            .collect();
         for id in &ids {
             self.take_out(id);
         }
@@ -199,14 +236,23 @@ impl Queries {
     }
 }
 
-pub(super) fn apply(state: &mut State, index: Index, command: &QueryCommand, touched: &mut Touched) -> Reply {
+pub(super) fn apply(
+    state: &mut State,
+    index: Index,
+    command: &QueryCommand,
+    touched: &mut Touched,
+) -> Reply {
     let outcome = match command {
         QueryCommand::Create { id, query } => keep(state, index, id, query),
         QueryCommand::Update { id, query } => match state.queries.get(id) {
             Some(_) => keep(state, index, id, query),
             None => Err(missing(id)),
         },
-        QueryCommand::Delete { id } => state.queries.take_out(id).map(drop).ok_or_else(|| missing(id)),
+        QueryCommand::Delete { id } => state
+            .queries
+            .take_out(id)
+            .map(drop)
+            .ok_or_else(|| missing(id)),
     };
     match outcome {
         Ok(()) => {
@@ -226,12 +272,19 @@ fn keep(state: &mut State, index: Index, id: &str, query: &QuerySpec) -> Result<
     if !query.session.is_empty() && !is_session(state, &query.session) {
         return Err(refused(format!("invalid session {:?}", query.session)));
     }
-    let regexp = template::check(query).map_err(|e| refused(format!("failed compiling template: {e}")))?;
+    let regexp =
+        template::check(query).map_err(|e| refused(format!("failed compiling template: {e}")))?;
     if let Some(conflict) = state.queries.conflict(id, query) {
         return Err(refused(conflict));
     }
     let create_index = state.queries.get(id).map_or(index, |row| row.create_index);
-    state.queries.put(PreparedQuery { id: id.to_owned(), spec: query.clone(), create_index, modify_index: index, regexp });
+    state.queries.put(PreparedQuery {
+        id: id.to_owned(),
+        spec: query.clone(),
+        create_index,
+        modify_index: index,
+        regexp,
+    });
     Ok(())
 }
 

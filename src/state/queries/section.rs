@@ -35,12 +35,20 @@ pub(in crate::state) fn sections(queries: &Queries) -> impl Iterator<Item = Quer
 pub(in crate::state) fn add(queries: &mut Queries, section: QuerySection) -> bool {
     match section {
         QuerySection::Rows(rows) => rows.into_iter().all(|row| {
-            let ascends = queries.rows.get_max().is_none_or(|(last, _)| *last < row.id);
-            let Ok(regexp) = template::check(&row.spec) else { return false };
+            let ascends = queries
+                .rows
+                .get_max()
+                .is_none_or(|(last, _)| *last < row.id);
+            let Ok(regexp) = template::check(&row.spec) else {
+                return false;
+            };
             if !ascends || queries.conflict(&row.id, &row.spec).is_some() {
                 return false;
             }
-            queries.put(PreparedQuery { regexp, ..Arc::unwrap_or_clone(row) });
+            queries.put(PreparedQuery {
+                regexp,
+                ..Arc::unwrap_or_clone(row)
+            });
             true
         }),
         QuerySection::Mark(index) => {
@@ -52,7 +60,11 @@ pub(in crate::state) fn add(queries: &mut Queries, section: QuerySection) -> boo
 
 /// Whether every bound session exists.
 pub(in crate::state) fn is_whole(state: &State) -> bool {
-    state.queries.bound.iter().all(|(session, _)| super::is_session(state, session))
+    state
+        .queries
+        .bound
+        .iter()
+        .all(|(session, _)| super::is_session(state, session))
 }
 
 /// Estimated encoding overhead of a string.
@@ -61,8 +73,27 @@ const TEXT: usize = 8;
 fn bytes_of(row: &PreparedQuery) -> usize {
     let spec = &row.spec;
     let service = &spec.service;
-    let texts = [&row.id, &spec.name, &spec.session, &spec.token, &spec.template.regexp, &service.service, &service.near, &spec.dns_ttl];
-    let lists = service.datacenters.iter().chain(&service.ignore_check_ids).chain(&service.tags);
-    let pairs = service.node_meta.iter().chain(&service.service_meta).map(|(key, value)| key.len() + value.len() + TEXT);
-    texts.iter().map(|text| text.len()).sum::<usize>() + lists.map(|text| text.len() + TEXT).sum::<usize>() + pairs.sum::<usize>()
+    let texts = [
+        &row.id,
+        &spec.name,
+        &spec.session,
+        &spec.token,
+        &spec.template.regexp,
+        &service.service,
+        &service.near,
+        &spec.dns_ttl,
+    ];
+    let lists = service
+        .datacenters
+        .iter()
+        .chain(&service.ignore_check_ids)
+        .chain(&service.tags);
+    let pairs = service
+        .node_meta
+        .iter()
+        .chain(&service.service_meta)
+        .map(|(key, value)| key.len() + value.len() + TEXT);
+    texts.iter().map(|text| text.len()).sum::<usize>()
+        + lists.map(|text| text.len() + TEXT).sum::<usize>()
+        + pairs.sum::<usize>()
 }

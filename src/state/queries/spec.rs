@@ -84,7 +84,11 @@ pub struct ServiceQuery {
 impl ServiceQuery {
     /// Whether an instance with these checks is healthy enough.
     pub fn accepts<'a>(&self, checks: impl IntoIterator<Item = &'a Arc<Check>>) -> bool {
-        let mut counted = checks.into_iter().filter(|check| !self.ignore_check_ids.iter().any(|id| id == check.id()));
-        counted.all(|check| !check.status().is_critical() && (!self.only_passing || check.status().is_passing()))
+        let mut counted = checks
+            .into_iter()
+            .filter(|check| !self.ignore_check_ids.iter().any(|id| id == check.id()));
+        counted.all(|check| {
+            !check.status().is_critical() && (!self.only_passing || check.status().is_passing())
+        })
     }
 }

@@ -24,10 +24,14 @@ pub enum TemplateError {
     #[error("Bad Template.Regexp: {0}")]
     Regexp(String),
     /// The requested name expands to too much text.
-    #[error("the template fills in more than {MAX_FILLED_BYTES} bytes, the last of them in {0}: ask for a shorter name")]
+    #[error(
+        "the template fills in more than {MAX_FILLED_BYTES} bytes, the last of them in {0}: ask for a shorter name"
+    )]
     TooLong(String),
     /// The requested name, of this many bytes, is too long to match.
-    #[error("the name has {0} bytes, and a template with a Regexp takes at most {MAX_MATCHED_BYTES}: ask for a shorter name")]
+    #[error(
+        "the name has {0} bytes, and a template with a Regexp takes at most {MAX_MATCHED_BYTES}: ask for a shorter name"
+    )]
     LongName(usize),
     /// A field has a syntax error.
     #[error("Bad format '{text}' in {field}, column {column}: {rule}")]
@@ -76,16 +80,34 @@ pub fn check(spec: &QuerySpec) -> Result<Option<Regex>, TemplateError> {
         text => {
             let made = RegexBuilder::new(text).size_limit(MAX_REGEXP_BYTES).build();
             // The error message would otherwise span several lines.
-            Some(made.map_err(|e| TemplateError::Regexp(e.to_string().split_whitespace().collect::<Vec<_>>().join(" ")))?)
+            Some(made.map_err(|e| {
+                TemplateError::Regexp(
+                    e.to_string()
+                        .split_whitespace()
+                        .collect::<Vec<_>>()
+                        .join(" "),
+                )
+            })?)
         }
     };
     // With an empty name nothing is interpolated, so all releases accept the same templates.
-    render(&QuerySpec { name: String::new(), ..spec.clone() }, regexp.as_ref(), &TemplateInput::default())?;
+    render(
+        &QuerySpec {
+            name: String::new(),
+            ..spec.clone()
+        },
+        regexp.as_ref(),
+        &TemplateInput::default(),
+    )?;
     Ok(regexp)
 }
 
 /// Renders a template for `asked`.
-pub(super) fn render(spec: &QuerySpec, regexp: Option<&Regex>, asked: &TemplateInput<'_>) -> Result<QuerySpec, TemplateError> {
+pub(super) fn render(
+    spec: &QuerySpec,
+    regexp: Option<&Regex>,
+    asked: &TemplateInput<'_>,
+) -> Result<QuerySpec, TemplateError> {
     if regexp.is_some() && asked.name.len() > MAX_MATCHED_BYTES {
         return Err(TemplateError::LongName(asked.name.len()));
     }
@@ -98,20 +120,35 @@ pub(super) fn render(spec: &QuerySpec, regexp: Option<&Regex>, asked: &TemplateI
             TemplatePart::Full => asked.name,
             TemplatePart::Prefix => &spec.name,
             TemplatePart::Suffix => suffix,
-            TemplatePart::Match(group) => groups.as_ref().and_then(|groups| groups.get(group)).map_or("", |found| found.as_str()),
+            TemplatePart::Match(group) => groups
+                .as_ref()
+                .and_then(|groups| groups.get(group))
+                .map_or("", |found| found.as_str()),
             TemplatePart::Segment => asked.segment,
         };
         left.set(left.get().checked_sub(filled.len())?);
         Some(filled.to_owned())
     };
     let one = |field: &str, text: &str| {
-        parse(field, text)?.into_iter().map(fill).collect::<Option<String>>().ok_or_else(|| TemplateError::TooLong(field.to_owned()))
+        parse(field, text)?
+            .into_iter()
+            .map(fill)
+            .collect::<Option<String>>()
+            .ok_or_else(|| TemplateError::TooLong(field.to_owned()))
     };
     let all = |field: &str, texts: &[String]| -> Result<Vec<String>, TemplateError> {
-        texts.iter().enumerate().map(|(at, text)| one(&format!("{field}[{at}]"), text)).collect()
+        texts
+            .iter()
+            .enumerate()
+            .map(|(at, text)| one(&format!("{field}[{at}]"), text))
+            .collect()
     };
-    let pairs = |field: &str, of: &BTreeMap<String, String>| -> Result<BTreeMap<String, String>, TemplateError> {
-        of.iter().map(|(key, text)| Ok((key.clone(), one(&format!("{field}[{key}]"), text)?))).collect()
+    let pairs = |field: &str,
+                 of: &BTreeMap<String, String>|
+     -> Result<BTreeMap<String, String>, TemplateError> {
+        of.iter()
+            .map(|(key, text)| Ok((key.clone(), one(&format!("{field}[{key}]"), text)?)))
+            .collect()
     };
     let mut made = spec.clone();
     let service = &mut made.service;
@@ -123,7 +160,9 @@ pub(super) fn render(spec: &QuerySpec, regexp: Option<&Regex>, asked: &TemplateI
     service.node_meta = pairs("Service.NodeMeta", &service.node_meta)?;
     service.service_meta = pairs("Service.ServiceMeta", &service.service_meta)?;
     if made.template.remove_empty_tags {
-        made.service.tags.retain(|tag| !matches!(tag.as_str(), "" | "!"));
+        made.service
+            .tags
+            .retain(|tag| !matches!(tag.as_str(), "" | "!"));
     }
     Ok(made)
 }
@@ -140,10 +179,17 @@ fn parse(field: &str, text: &str) -> Result<Vec<TemplatePart>, TemplateError> {
         }
         let wrong = |rule: String| {
             let behind = text.len() - rest.len() + at;
-            TemplateError::Format { field: field.to_owned(), text: text.to_owned(), column: text[..behind].chars().count() + 1, rule }
+            TemplateError::Format {
+                field: field.to_owned(),
+                text: text.to_owned(),
+                column: text[..behind].chars().count() + 1,
+                rule,
+            }
         };
         parts.push(TemplatePart::Text(rest[..at].to_owned()));
-        let (inner, behind) = rest[at + 2..].split_once('}').ok_or_else(|| wrong("'${' is not closed by '}'".to_owned()))?;
+        let (inner, behind) = rest[at + 2..]
+            .split_once('}')
+            .ok_or_else(|| wrong("'${' is not closed by '}'".to_owned()))?;
         parts.push(expression(inner.trim()).map_err(wrong)?);
         rest = behind;
     }
@@ -159,11 +205,16 @@ fn expression(text: &str) -> Result<TemplatePart, String> {
         "agent.segment" => return Ok(TemplatePart::Segment),
         _other => {}
     }
-    let group = text.strip_prefix("match").and_then(|rest| rest.trim().strip_prefix('(')).and_then(|rest| rest.strip_suffix(')'));
+    let group = text
+        .strip_prefix("match")
+        .and_then(|rest| rest.trim().strip_prefix('('))
+        .and_then(|rest| rest.strip_suffix(')'));
     match group.map(|group| group.trim().parse()) {
         Some(Ok(group)) => Ok(TemplatePart::Match(group)),
         Some(Err(_)) => Err("match() takes the number of a group".to_owned()),
-        None => Err(format!("'{text}' is none of name.full, name.prefix, name.suffix, match(N), agent.segment")),
+        None => Err(format!(
+            "'{text}' is none of name.full, name.prefix, name.suffix, match(N), agent.segment"
+        )),
     }
 }
 
@@ -177,60 +228,154 @@ mod tests {
         let tags = tags.iter().map(|tag| (*tag).to_owned()).collect();
         QuerySpec {
             name: name.to_owned(),
-            template: TemplateSpec { kind: NAME_PREFIX_MATCH.to_owned(), regexp: regexp.to_owned(), remove_empty_tags: true },
-            service: ServiceQuery { service: service.to_owned(), tags, ..ServiceQuery::default() },
+            template: TemplateSpec {
+                kind: NAME_PREFIX_MATCH.to_owned(),
+                regexp: regexp.to_owned(),
+                remove_empty_tags: true,
+            },
+            service: ServiceQuery {
+                service: service.to_owned(),
+                tags,
+                ..ServiceQuery::default()
+            },
             ..QuerySpec::default()
         }
     }
 
     fn made(spec: &QuerySpec, name: &str) -> (String, Vec<String>) {
         let regexp = check(spec).unwrap();
-        let made = render(spec, regexp.as_ref(), &TemplateInput { name, segment: "east" }).unwrap();
+        let made = render(
+            spec,
+            regexp.as_ref(),
+            &TemplateInput {
+                name,
+                segment: "east",
+            },
+        )
+        .unwrap();
         (made.service.service, made.service.tags)
     }
 
     #[test]
     fn what_all_fields_together_fill_in_is_bounded() {
         let spec = template("g", "", "${name.full}", &["${name.full}"]);
-        let asked = |length| render(&spec, None, &TemplateInput { name: &"g".repeat(length), segment: "" }).err();
-        assert_eq!((asked(32 << 10), asked((32 << 10) + 1)), (None, Some(TemplateError::TooLong("Service.Tags[0]".to_owned()))));
-        assert!(check(&template(&"g".repeat(40_000), "", "${name.prefix}${name.prefix}", &[])).is_ok());
+        let asked = |length| {
+            render(
+                &spec,
+                None,
+                &TemplateInput {
+                    name: &"g".repeat(length),
+                    segment: "",
+                },
+            )
+            .err()
+        };
+        assert_eq!(
+            (asked(32 << 10), asked((32 << 10) + 1)),
+            (
+                None,
+                Some(TemplateError::TooLong("Service.Tags[0]".to_owned()))
+            )
+        );
+        assert!(
+            check(&template(
+                &"g".repeat(40_000),
+                "",
+                "${name.prefix}${name.prefix}",
+                &[]
+            ))
+            .is_ok()
+        );
     }
 
     #[test]
     fn an_expression_is_not_tried_on_a_long_name() {
         let spec = template("g", "(.{1,3})$", "${match(1)}", &[]);
         assert_eq!(made(&spec, &"g".repeat(1_024)).0, "ggg");
-        let refused = render(&spec, check(&spec).unwrap().as_ref(), &TemplateInput { name: &"g".repeat(1_025), segment: "" });
+        let refused = render(
+            &spec,
+            check(&spec).unwrap().as_ref(),
+            &TemplateInput {
+                name: &"g".repeat(1_025),
+                segment: "",
+            },
+        );
         assert_eq!(refused.err(), Some(TemplateError::LongName(1_025)));
     }
 
     #[test]
     fn the_name_its_parts_and_the_groups_are_filled_in() {
-        let spec =
-            template("geo-", "^geo-(.*?)-([^-]+?)$", "${match(1)}", &["${match(2)}", "${name.suffix}", "${match(9)}", "!${ match(9) }"]);
-        assert_eq!(made(&spec, "geo-db-main"), ("db".to_owned(), vec!["main".to_owned(), "db-main".to_owned()]));
-        assert_eq!(made(&spec, "geo-db").0, "", "an expression that finds nothing has no groups");
-        let spec = template("a", "", "<${name.full}|${name.prefix}|${agent.segment}|$${name.full}|$|}>", &[]);
+        let spec = template(
+            "geo-",
+            "^geo-(.*?)-([^-]+?)$",
+            "${match(1)}",
+            &[
+                "${match(2)}",
+                "${name.suffix}",
+                "${match(9)}",
+                "!${ match(9) }",
+            ],
+        );
+        assert_eq!(
+            made(&spec, "geo-db-main"),
+            (
+                "db".to_owned(),
+                vec!["main".to_owned(), "db-main".to_owned()]
+            )
+        );
+        assert_eq!(
+            made(&spec, "geo-db").0,
+            "",
+            "an expression that finds nothing has no groups"
+        );
+        let spec = template(
+            "a",
+            "",
+            "<${name.full}|${name.prefix}|${agent.segment}|$${name.full}|$|}>",
+            &[],
+        );
         assert_eq!(made(&spec, "abc").0, "<abc|a|east|${name.full}|$|}>");
     }
 
     #[test]
     fn what_cannot_be_read_is_said_with_its_place() {
-        let error = |service: &str| check(&template("", "", service, &[])).unwrap_err().to_string();
+        let error = |service: &str| {
+            check(&template("", "", service, &[]))
+                .unwrap_err()
+                .to_string()
+        };
         assert_eq!(
             error("é${nome.full}"),
             "Bad format 'é${nome.full}' in Service.Service, column 2: \
              'nome.full' is none of name.full, name.prefix, name.suffix, match(N), agent.segment"
         );
         assert!(error("a-${name.full").contains("column 3: '${' is not closed"));
-        assert!(error("${match(x)}").contains("number of a group") && error("${match(-1)}").contains("number of a group"));
-        let tags = check(&template("", "", "s", &["fine", "${"])).unwrap_err().to_string();
+        assert!(
+            error("${match(x)}").contains("number of a group")
+                && error("${match(-1)}").contains("number of a group")
+        );
+        let tags = check(&template("", "", "s", &["fine", "${"]))
+            .unwrap_err()
+            .to_string();
         assert!(tags.contains("Service.Tags[1]"), "{tags}");
-        let other = QuerySpec { template: TemplateSpec { kind: "zzz".to_owned(), ..TemplateSpec::default() }, ..QuerySpec::default() };
-        assert_eq!(check(&other).unwrap_err(), TemplateError::Kind("zzz".to_owned()));
-        assert!(matches!(check(&template("", "(", "s", &[])), Err(TemplateError::Regexp(why)) if why.contains("unclosed")));
-        assert!(check(&template("", "(a{9999}){9999}", "s", &[])).is_err(), "an expression may not take any memory it likes");
+        let other = QuerySpec {
+            template: TemplateSpec {
+                kind: "zzz".to_owned(),
+                ..TemplateSpec::default()
+            },
+            ..QuerySpec::default()
+        };
+        assert_eq!(
+            check(&other).unwrap_err(),
+            TemplateError::Kind("zzz".to_owned())
+        );
+        assert!(
+            matches!(check(&template("", "(", "s", &[])), Err(TemplateError::Regexp(why)) if why.contains("unclosed"))
+        );
+        assert!(
+            check(&template("", "(a{9999}){9999}", "s", &[])).is_err(),
+            "an expression may not take any memory it likes"
+        );
     }
 
     proptest! {

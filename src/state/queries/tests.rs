@@ -10,13 +10,22 @@ fn id(number: u128) -> String {
 fn named(name: &str) -> QuerySpec {
     QuerySpec {
         name: name.to_owned(),
-        service: ServiceQuery { service: "s".to_owned(), ..ServiceQuery::default() },
+        service: ServiceQuery {
+            service: "s".to_owned(),
+            ..ServiceQuery::default()
+        },
         ..QuerySpec::default()
     }
 }
 
 fn template(prefix: &str) -> QuerySpec {
-    QuerySpec { template: TemplateSpec { kind: NAME_PREFIX_MATCH.to_owned(), ..TemplateSpec::default() }, ..named(prefix) }
+    QuerySpec {
+        template: TemplateSpec {
+            kind: NAME_PREFIX_MATCH.to_owned(),
+            ..TemplateSpec::default()
+        },
+        ..named(prefix)
+    }
 }
 
 #[derive(Default)]
@@ -28,21 +37,30 @@ struct Store {
 impl Store {
     fn apply(&mut self, command: QueryCommand) -> Result<(), String> {
         self.index += 1;
-        let stamped = Stamped { at: Timestamp::default(), command: Command::Query(command) };
+        let stamped = Stamped {
+            at: Timestamp::default(),
+            command: Command::Query(command),
+        };
         match self.state.apply(self.index, &stamped) {
             (Reply::Refused(why), touched) => {
                 assert!(touched.is_empty());
                 Err(why)
             }
             (reply, touched) => {
-                assert_eq!((reply, touched.topics()), (Reply::Done, [Topic::Table(Table::Queries)].as_slice()));
+                assert_eq!(
+                    (reply, touched.topics()),
+                    (Reply::Done, [Topic::Table(Table::Queries)].as_slice())
+                );
                 Ok(())
             }
         }
     }
 
     fn create(&mut self, number: u128, query: QuerySpec) -> Result<(), String> {
-        self.apply(QueryCommand::Create { id: id(number), query })
+        self.apply(QueryCommand::Create {
+            id: id(number),
+            query,
+        })
     }
 
     fn found(&self, text: &str) -> Option<String> {
@@ -61,7 +79,15 @@ fn the_id_wins_over_the_name_and_the_name_over_the_longest_prefix() {
     for (number, prefix) in [(2, ""), (3, "web"), (4, "WEB-é")] {
         store.create(number, template(prefix)).unwrap();
     }
-    for (text, number) in [("web-1", 1), ("WEB-1", 1), ("web-12", 3), ("web-éa", 4), ("we", 2), ("x", 2), (&id(1), 1)] {
+    for (text, number) in [
+        ("web-1", 1),
+        ("WEB-1", 1),
+        ("web-12", 3),
+        ("web-éa", 4),
+        ("we", 2),
+        ("x", 2),
+        (&id(1), 1),
+    ] {
         assert_eq!(store.found(text), Some(id(number)), "{text}");
     }
     assert_eq!(store.found(&id(3)).unwrap(), "template");
@@ -73,13 +99,40 @@ fn the_id_wins_over_the_name_and_the_name_over_the_longest_prefix() {
 fn a_name_is_taken_once_but_a_query_keeps_its_own() {
     let mut store = Store::default();
     store.create(1, named("q")).unwrap();
-    assert_eq!(store.create(2, named("Q")).unwrap_err(), "raft apply failed: name 'Q' aliases an existing query name");
-    assert_eq!(store.create(2, named(&id(1))).unwrap_err(), format!("raft apply failed: name '{}' aliases an existing query ID", id(1)));
+    assert_eq!(
+        store.create(2, named("Q")).unwrap_err(),
+        "raft apply failed: name 'Q' aliases an existing query name"
+    );
+    assert_eq!(
+        store.create(2, named(&id(1))).unwrap_err(),
+        format!(
+            "raft apply failed: name '{}' aliases an existing query ID",
+            id(1)
+        )
+    );
     store.create(3, template("q")).unwrap();
-    assert!(store.create(4, template("q")).unwrap_err().contains("template name"));
-    store.apply(QueryCommand::Update { id: id(1), query: named("q") }).unwrap();
-    store.apply(QueryCommand::Update { id: id(1), query: named("r") }).unwrap();
-    assert_eq!((store.found("r"), store.found("q")), (Some(id(1)), Some(id(3))));
+    assert!(
+        store
+            .create(4, template("q"))
+            .unwrap_err()
+            .contains("template name")
+    );
+    store
+        .apply(QueryCommand::Update {
+            id: id(1),
+            query: named("q"),
+        })
+        .unwrap();
+    store
+        .apply(QueryCommand::Update {
+            id: id(1),
+            query: named("r"),
+        })
+        .unwrap();
+    assert_eq!(
+        (store.found("r"), store.found("q")),
+        (Some(id(1)), Some(id(3)))
+    );
     let row = store.state.queries().get(&id(1)).unwrap();
     assert_eq!((row.create_index, row.modify_index), (1, store.index));
 }
@@ -88,10 +141,25 @@ fn a_name_is_taken_once_but_a_query_keeps_its_own() {
 fn what_is_not_there_cannot_be_changed() {
     let mut store = Store::default();
     let missing = format!("Cannot modify non-existent prepared query: '{}'", id(1));
-    assert_eq!(store.apply(QueryCommand::Update { id: id(1), query: named("q") }), Err(missing.clone()));
-    assert_eq!(store.apply(QueryCommand::Delete { id: id(1) }), Err(missing));
-    let unbound = QuerySpec { session: id(9), ..named("q") };
-    assert_eq!(store.create(1, unbound).unwrap_err(), format!("raft apply failed: invalid session \"{}\"", id(9)));
+    assert_eq!(
+        store.apply(QueryCommand::Update {
+            id: id(1),
+            query: named("q")
+        }),
+        Err(missing.clone())
+    );
+    assert_eq!(
+        store.apply(QueryCommand::Delete { id: id(1) }),
+        Err(missing)
+    );
+    let unbound = QuerySpec {
+        session: id(9),
+        ..named("q")
+    };
+    assert_eq!(
+        store.create(1, unbound).unwrap_err(),
+        format!("raft apply failed: invalid session \"{}\"", id(9))
+    );
 }
 
 proptest! {

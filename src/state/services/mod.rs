@@ -53,7 +53,8 @@ pub(super) type InstancePlace<'a> = (&'a Arc<str>, Option<&'a str>);
 
 impl NameSummary {
     fn note(&mut self, index: Index, (node, id): InstancePlace<'_>) {
-        self.recent.note(self.instances as usize, self.health, index, node, id);
+        self.recent
+            .note(self.instances as usize, self.health, index, node, id);
         self.health = index;
     }
 }
@@ -103,7 +104,9 @@ impl Services {
 
     /// The instances on the node with lowercase name `folded`, ordered by ID.
     pub fn on<'a>(&'a self, folded: &'a str) -> impl Iterator<Item = &'a Arc<Service>> {
-        self.rows.from((folded, "", "")).take_while(move |row| *row.home.folded == *folded)
+        self.rows
+            .from((folded, "", ""))
+            .take_while(move |row| *row.home.folded == *folded)
     }
 
     /// The instances of a service, by node and id.
@@ -117,16 +120,28 @@ impl Services {
         name: &'a str,
         place: Option<&'a ChangedPlace>,
     ) -> impl Iterator<Item = (&'a Arc<Service>, &'a [Arc<Check>])> {
-        let (name, node, id) = (folded(name), place.map(|place| &*place.node), place.and_then(|place| place.id.as_deref()));
-        let from = self.by_name.from((&name, node.unwrap_or(""), id.unwrap_or("")));
-        from.map(|seat| (&seat.row, seat.own.as_slice())).take_while(move |(row, _)| {
-            **row.folded_name() == *name && node.is_none_or(|node| row.folded_node() == node) && id.is_none_or(|id| row.id() == id)
-        })
+        let (name, node, id) = (
+            folded(name),
+            place.map(|place| &*place.node),
+            place.and_then(|place| place.id.as_deref()),
+        );
+        let from = self
+            .by_name
+            .from((&name, node.unwrap_or(""), id.unwrap_or("")));
+        from.map(|seat| (&seat.row, seat.own.as_slice()))
+            .take_while(move |(row, _)| {
+                **row.folded_name() == *name
+                    && node.is_none_or(|node| row.folded_node() == node)
+                    && id.is_none_or(|id| row.id() == id)
+            })
     }
 
     /// The change log of a large service.
     pub(super) fn recent_changes(&self, name: &str) -> RecentChanges {
-        self.names.get(&*folded(name)).map(|name| name.recent.clone()).unwrap_or_default()
+        self.names
+            .get(&*folded(name))
+            .map(|name| name.recent.clone())
+            .unwrap_or_default()
     }
 
     /// All instances, by node and id.
@@ -141,7 +156,9 @@ impl Services {
 
     /// All instances whose own address is `address`, ordered by node and ID.
     pub fn all_at_address(&self, address: IpAddr) -> impl Iterator<Item = &Arc<Service>> {
-        self.by_address.at(address).filter_map(|(node, id)| self.at(node, id))
+        self.by_address
+            .at(address)
+            .filter_map(|(node, id)| self.at(node, id))
     }
 
     /// Number of instances.
@@ -161,7 +178,9 @@ impl Services {
 
     /// How many instances a service has.
     pub fn count(&self, name: &str) -> u64 {
-        self.names.get(&*folded(name)).map_or(0, |name| name.instances)
+        self.names
+            .get(&*folded(name))
+            .map_or(0, |name| name.instances)
     }
 
     /// Index of the last change to any row.
@@ -172,41 +191,66 @@ impl Services {
     /// Index marks for a health read of a service. A missing service reports the index at which any service was last
     /// removed.
     pub fn marks_of_health(&self, name: &str) -> IndexMarks {
-        self.names.get(&*folded(name)).map_or_else(|| self.marks_of_none(name), |name| IndexMarks::at(name.health))
+        self.names.get(&*folded(name)).map_or_else(
+            || self.marks_of_none(name),
+            |name| IndexMarks::at(name.health),
+        )
     }
 
     /// How many instances a service has.
     pub fn count_named(&self, name: &str) -> usize {
-        self.names.get(&*folded(name)).map_or(0, |name| name.instances as usize)
+        self.names
+            .get(&*folded(name))
+            .map_or(0, |name| name.instances as usize)
     }
 
     /// Index marks for a read of a service's instances without checks. The reported index is that of the health read.
     pub fn marks_of_rows(&self, name: &str) -> IndexMarks {
-        self.names
-            .get(&*folded(name))
-            .map_or_else(|| self.marks_of_none(name), |name| IndexMarks { index: name.health, changed: name.rows })
+        self.names.get(&*folded(name)).map_or_else(
+            || self.marks_of_none(name),
+            |name| IndexMarks {
+                index: name.health,
+                changed: name.rows,
+            },
+        )
     }
 
     /// Index marks for a read of the checks of a service's instances.
     pub fn marks_of_checks(&self, name: &str) -> IndexMarks {
-        self.names
-            .get(&*folded(name))
-            .map_or_else(|| self.marks_of_none(name), |name| IndexMarks { index: name.health, changed: name.checks })
+        self.names.get(&*folded(name)).map_or_else(
+            || self.marks_of_none(name),
+            |name| IndexMarks {
+                index: name.health,
+                changed: name.checks,
+            },
+        )
     }
 
     fn marks_of_none(&self, name: &str) -> IndexMarks {
-        let index = if self.gone.last() > 0 { self.gone.last() } else { self.index };
-        IndexMarks { index, changed: self.gone.at(&folded(name)) }
+        let index = if self.gone.last() > 0 {
+            self.gone.last()
+        } else {
+            self.index
+        };
+        IndexMarks {
+            index,
+            changed: self.gone.at(&folded(name)),
+        }
     }
 
     /// Index marks for the list of service names and tags.
     pub fn marks_of_list(&self) -> IndexMarks {
-        IndexMarks { index: self.index, changed: self.listed }
+        IndexMarks {
+            index: self.index,
+            changed: self.listed,
+        }
     }
 
     /// The lowercase names of the services on the node with lowercase name `folded`.
     pub(super) fn names_on(&self, folded: &str) -> BTreeSet<Arc<str>> {
-        self.on(folded).map(|row| row.folded_name().clone()).collect()
+        self.on(folded)
+            .map(|row| row.folded_name().clone())
+            .collect()
     }
 
     /// [`at`](Self::at) for instances that mostly follow each other.
@@ -225,13 +269,27 @@ impl Services {
 
     /// Indexes all instances by name, with their checks. Inserting in that order keeps the tree's path cached.
     pub(super) fn index_by_name(&mut self, checks: &CheckTable) {
-        let mut checks = checks.by_owner().filter(|check| !check.service_id().is_empty()).peekable();
+        let mut checks = checks
+            .by_owner()
+            .filter(|check| !check.service_id().is_empty())
+            .peekable();
         let mut named: BTreeMap<&str, Vec<IndexedInstance>> = BTreeMap::new();
         for row in self.rows.iter() {
-            let own = std::iter::from_fn(|| checks.next_if(|check| check.home == row.home && check.service_id() == row.id()));
-            named.entry(row.folded_name()).or_default().push(IndexedInstance { row: row.clone(), own: own.cloned().collect() });
+            let own = std::iter::from_fn(|| {
+                checks.next_if(|check| check.home == row.home && check.service_id() == row.id())
+            });
+            named
+                .entry(row.folded_name())
+                .or_default()
+                .push(IndexedInstance {
+                    row: row.clone(),
+                    own: own.cloned().collect(),
+                });
         }
-        named.into_values().flatten().for_each(|instance| drop(self.by_name.put(instance)));
+        named
+            .into_values()
+            .flatten()
+            .for_each(|instance| drop(self.by_name.put(instance)));
     }
 
     /// Inserts an instance, or replaces one with the same service name, and updates the counts. The caller updates the
@@ -239,8 +297,14 @@ impl Services {
     pub(super) fn put(&mut self, row: Arc<Service>) {
         let name = row.folded_name().clone();
         let seat = self.by_name.get(key_by_name(&row));
-        let (known, own) = (seat.is_some(), seat.map(|seat| seat.own.clone()).unwrap_or_default());
-        self.by_name.put(IndexedInstance { row: row.clone(), own });
+        let (known, own) = (
+            seat.is_some(),
+            seat.map(|seat| seat.own.clone()).unwrap_or_default(),
+        );
+        self.by_name.put(IndexedInstance {
+            row: row.clone(),
+            own,
+        });
         if let Some(old) = self.rows.put(row.clone()) {
             self.by_address.take(old.address(), place(&old));
         }
@@ -255,7 +319,13 @@ impl Services {
         self.gone.returned(name);
         match self.names.get_mut(name) {
             Some(known) => known.instances += 1,
-            None => drop(self.names.insert(name.clone(), NameSummary { instances: 1, ..NameSummary::default() })),
+            None => drop(self.names.insert(
+                name.clone(),
+                NameSummary {
+                    instances: 1,
+                    ..NameSummary::default()
+                },
+            )),
         }
     }
 
@@ -271,7 +341,9 @@ impl Services {
         self.rows.remove(ByNodeAndId::key(row));
         self.by_address.take(row.address(), place(row));
         self.by_name.remove(key_by_name(row));
-        let Some(name) = self.names.get_mut(row.folded_name()) else { return };
+        let Some(name) = self.names.get_mut(row.folded_name()) else {
+            return;
+        };
         name.instances -= 1;
         if name.instances == 0 {
             self.names.remove(row.folded_name());
@@ -280,7 +352,13 @@ impl Services {
     }
 
     /// Records a change to an instance of the lowercase `name`, or to its node.
-    pub(super) fn note_rows(&mut self, name: &Arc<str>, place: InstancePlace<'_>, index: Index, touched: &mut Touched) {
+    pub(super) fn note_rows(
+        &mut self,
+        name: &Arc<str>,
+        place: InstancePlace<'_>,
+        index: Index,
+        touched: &mut Touched,
+    ) {
         if let Some(name) = self.names.get_mut(name) {
             // A newly added service does not inherit the marks of an earlier one with its name.
             name.checks = if name.rows == 0 { index } else { name.checks };
@@ -312,15 +390,38 @@ impl Services {
 
     /// Asserts that each instance is in both indexes once, with its own checks, and is counted under its service.
     pub(super) fn check_invariants(&self, checks: &CheckTable) {
-        assert_eq!(self.rows.len(), self.by_name.len(), "both orders hold the same instances");
+        assert_eq!(
+            self.rows.len(),
+            self.by_name.len(),
+            "both orders hold the same instances"
+        );
         for row in self.rows.iter() {
-            let seat = self.by_name.get(key_by_name(row)).expect("an instance is found by its service's name");
-            assert!(seat.row == *row, "both orders hold the same row of instance {}", row.id());
+            let seat = self
+                .by_name
+                .get(key_by_name(row))
+                .expect("an instance is found by its service's name");
+            assert!(
+                seat.row == *row,
+                "both orders hold the same row of instance {}",
+                row.id()
+            );
             let own = checks.of(&row.home.folded, row.id());
-            assert!(seat.own.as_slice().iter().eq(own), "instance {} stands beside its own checks", row.id());
+            assert!(
+                seat.own.as_slice().iter().eq(own),
+                "instance {} stands beside its own checks",
+                row.id()
+            );
         }
-        let counted = self.names.iter().map(|(name, known)| (name, known.instances)).collect();
-        assert_eq!(count_names(self.rows.iter().map(|row| row.folded_name())), counted, "names count their instances");
+        let counted = self
+            .names
+            .iter()
+            .map(|(name, known)| (name, known.instances))
+            .collect();
+        assert_eq!(
+            count_names(self.rows.iter().map(|row| row.folded_name())),
+            counted,
+            "names count their instances"
+        );
     }
 
     /// Records a row change. `listed` is whether the list of names and tags may have changed.

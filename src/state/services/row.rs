@@ -1,6 +1,8 @@
 //! A service instance as stored in the catalog. Fields common to many instances are interned.
 
-use crate::model::{Index, Mesh, NodeName, Pairs, ServiceAddress, ServiceSpec, TagAuthority, Weights};
+use crate::model::{
+    Index, Mesh, NodeName, Pairs, ServiceAddress, ServiceSpec, TagAuthority, Weights,
+};
 use crate::state::interner::RowInterner;
 use crate::state::node_key::{NodeKey, folded_shared};
 use serde::{Deserialize, Serialize};
@@ -39,7 +41,11 @@ struct EncodedLabel {
 
 impl From<EncodedLabel> for InstanceLabel {
     fn from(EncodedLabel { name, tags }: EncodedLabel) -> InstanceLabel {
-        InstanceLabel { folded: folded_shared(&name), name, tags }
+        InstanceLabel {
+            folded: folded_shared(&name),
+            name,
+            tags,
+        }
     }
 }
 
@@ -67,9 +73,20 @@ pub struct TaggedAddress {
 
 impl Service {
     /// A row without interning, for use outside a catalog.
-    pub fn new(node: &NodeName, spec: &ServiceSpec, create_index: Index, modify_index: Index) -> Service {
+    pub fn new(
+        node: &NodeName,
+        spec: &ServiceSpec,
+        create_index: Index,
+        modify_index: Index,
+    ) -> Service {
         let home = Arc::new(NodeKey::from(node.clone()));
-        Service::pooled(&mut RowInterner::default(), home, spec, create_index, modify_index)
+        Service::pooled(
+            &mut RowInterner::default(),
+            home,
+            spec,
+            create_index,
+            modify_index,
+        )
     }
 
     pub(in crate::state) fn pooled(
@@ -80,8 +97,15 @@ impl Service {
         modify_index: Index,
     ) -> Service {
         let tags = spec.tags.iter().map(|tag| tag.as_str().into()).collect();
-        let label = pools.label(InstanceLabel::from(EncodedLabel { name: spec.name.as_str().into(), tags }));
-        let id = if spec.id == spec.name { label.name.clone() } else { spec.id.as_str().into() };
+        let label = pools.label(InstanceLabel::from(EncodedLabel {
+            name: spec.name.as_str().into(),
+            tags,
+        }));
+        let id = if spec.id == spec.name {
+            label.name.clone()
+        } else {
+            spec.id.as_str().into()
+        };
         let shape = pools.service(SharedService {
             label,
             meta: Pairs::from(&spec.meta),
@@ -97,18 +121,35 @@ impl Service {
         });
         let tagged_addresses = tagged.collect();
         let address = pools.text(&spec.address);
-        Service { home, id, shape, address, tagged_addresses, port: spec.port, create_index, modify_index }
+        Service {
+            home,
+            id,
+            shape,
+            address,
+            tagged_addresses,
+            port: spec.port,
+            create_index,
+            modify_index,
+        }
     }
 
     /// A copy for a renamed node.
     pub(in crate::state) fn moved(&self, home: Arc<NodeKey>, index: Index) -> Service {
-        Service { home, modify_index: index, ..self.clone() }
+        Service {
+            home,
+            modify_index: index,
+            ..self.clone()
+        }
     }
 
     /// A copy with another address and port, for a response.
     #[must_use]
     pub fn reached_at(&self, address: &str, port: i64) -> Service {
-        Service { address: address.into(), port, ..self.clone() }
+        Service {
+            address: address.into(),
+            port,
+            ..self.clone()
+        }
     }
 
     /// Releases the parts interned by [`Service::pooled`].
@@ -205,13 +246,20 @@ impl Service {
     /// Reconstructs the registration.
     pub fn spec(&self) -> ServiceSpec {
         let tagged = self.tagged_addresses.iter().map(|tagged| {
-            let at = ServiceAddress { address: tagged.address.as_ref().to_owned(), port: tagged.port };
+            let at = ServiceAddress {
+                address: tagged.address.as_ref().to_owned(),
+                port: tagged.port,
+            };
             (tagged.tag.as_ref().to_owned(), at)
         });
         ServiceSpec {
             id: self.id.as_ref().to_owned(),
             name: self.name().as_ref().to_owned(),
-            tags: self.tags().iter().map(|tag| tag.as_ref().to_owned()).collect(),
+            tags: self
+                .tags()
+                .iter()
+                .map(|tag| tag.as_ref().to_owned())
+                .collect(),
             address: self.address.as_ref().to_owned(),
             port: self.port,
             socket_path: self.shape.socket_path.as_ref().to_owned(),
@@ -228,7 +276,11 @@ impl Service {
         let shape = &*self.shape;
         *self.id == *spec.id
             && *shape.label.name == *spec.name
-            && self.tags().iter().map(|tag| &**tag).eq(spec.tags.iter().map(String::as_str))
+            && self
+                .tags()
+                .iter()
+                .map(|tag| &**tag)
+                .eq(spec.tags.iter().map(String::as_str))
             && *self.address == *spec.address
             && self.port == spec.port
             && *shape.socket_path == *spec.socket_path
@@ -241,6 +293,8 @@ impl Service {
                 .tagged_addresses
                 .iter()
                 .zip(&spec.tagged_addresses)
-                .all(|(have, (tag, at))| *have.tag == **tag && *have.address == *at.address && have.port == at.port)
+                .all(|(have, (tag, at))| {
+                    *have.tag == **tag && *have.address == *at.address && have.port == at.port
+                })
     }
 }

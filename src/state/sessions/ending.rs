@@ -7,16 +7,39 @@ use crate::state::timers::Timer;
 use crate::state::{AppliedAt, State};
 
 /// Invalidates a session, if it exists: releases or deletes its keys, and starts the lock-delay on them.
-pub(in crate::state) fn end(state: &mut State, at: AppliedAt, id: SessionId, touched: &mut Touched) {
-    let Some(session) = state.sessions.take(id) else { return };
+pub(in crate::state) fn end(
+    state: &mut State,
+    at: AppliedAt,
+    id: SessionId,
+    touched: &mut Touched,
+) {
+    let Some(session) = state.sessions.take(id) else {
+        return;
+    };
     state.timers.clear(&Timer::Session(id), touched);
     state.queries.unbind(at.index, id, touched);
     // A session may still list keys removed by a bulk prefix deletion.
-    let listed = state.sessions.held.remove(&id).unwrap_or_default().into_iter();
-    let keys: Vec<_> = listed.filter(|key| state.kv.get(key).is_some_and(|entry| entry.session() == Some(id))).collect();
+    let listed = state
+        .sessions
+        .held
+        .remove(&id)
+        .unwrap_or_default()
+        .into_iter();
+    let keys: Vec<_> = listed
+        .filter(|key| {
+            state
+                .kv
+                .get(key)
+                .is_some_and(|entry| entry.session() == Some(id))
+        })
+        .collect();
     match session.spec.behavior {
         _ if is_planted("lock-outlives-session") => {}
-        Behavior::Release => state.kv.release_all(at.index, keys.iter(), &mut state.timers, touched),
+        Behavior::Release => {
+            state
+                .kv
+                .release_all(at.index, keys.iter(), &mut state.timers, touched)
+        }
         Behavior::Delete => {
             for key in &keys {
                 state.timers.clear(&Timer::Key(key.clone()), touched);
@@ -26,16 +49,30 @@ pub(in crate::state) fn end(state: &mut State, at: AppliedAt, id: SessionId, tou
     }
     let length = session.spec.lock_delay.min(MAX_LOCK_DELAY);
     if !keys.is_empty() && !length.is_zero() {
-        let delay = LockDelays { length, since: at.index, keys: keys.iter().cloned().collect() };
+        let delay = LockDelays {
+            length,
+            since: at.index,
+            keys: keys.iter().cloned().collect(),
+        };
         state.sessions.delay(id, delay);
-        state.timers.set(Timer::LockDelay(id), length, at.index, touched);
+        state
+            .timers
+            .set(Timer::LockDelay(id), length, at.index, touched);
     }
     state.sessions.note(at.index, touched);
-    state.sessions.changed.push((session.spec.node.clone(), session));
+    state
+        .sessions
+        .changed
+        .push((session.spec.node.clone(), session));
 }
 
 /// Invalidates those of the sessions that exist.
-pub(in crate::state) fn end_all(state: &mut State, at: AppliedAt, ids: Vec<SessionId>, touched: &mut Touched) {
+pub(in crate::state) fn end_all(
+    state: &mut State,
+    at: AppliedAt,
+    ids: Vec<SessionId>,
+    touched: &mut Touched,
+) {
     ids.into_iter().for_each(|id| end(state, at, id, touched));
 }
 

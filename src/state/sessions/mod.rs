@@ -73,11 +73,18 @@ pub struct SessionSpec {
 impl SessionSpec {
     /// All checks that the session depends on, deduplicated.
     pub fn checks(&self) -> BTreeSet<&str> {
-        self.node_checks.iter().map(String::as_str).chain(self.service_checks.iter().map(|check| check.id.as_str())).collect()
+        self.node_checks
+            .iter()
+            .map(String::as_str)
+            .chain(self.service_checks.iter().map(|check| check.id.as_str()))
+            .collect()
     }
 
     fn ttl_length(&self) -> Option<Duration> {
-        self.ttl.as_ref().map(|ttl| ttl.length).filter(|length| !length.is_zero())
+        self.ttl
+            .as_ref()
+            .map(|ttl| ttl.length)
+            .filter(|length| !length.is_zero())
     }
 }
 
@@ -217,7 +224,10 @@ impl Sessions {
     pub(super) fn put(&mut self, session: Arc<Session>) {
         let folded = fold(session.spec.node.as_str());
         for check in session.spec.checks() {
-            self.by_check.entry((folded.clone(), check.into())).or_default().insert(session.id);
+            self.by_check
+                .entry((folded.clone(), check.into()))
+                .or_default()
+                .insert(session.id);
         }
         self.by_node.entry(folded).or_default().insert(session.id);
         self.rows.insert(session.id, session);
@@ -236,7 +246,12 @@ impl Sessions {
 
     /// The sessions on the node with lowercase name `folded`.
     pub(super) fn on(&self, folded: &str) -> Vec<SessionId> {
-        self.by_node.get(folded).into_iter().flatten().copied().collect()
+        self.by_node
+            .get(folded)
+            .into_iter()
+            .flatten()
+            .copied()
+            .collect()
     }
 
     /// The sessions that depend on a check.
@@ -244,17 +259,40 @@ impl Sessions {
         if self.by_check.is_empty() {
             return Vec::new();
         }
-        self.by_check.get(&(folded.clone(), check.clone())).into_iter().flatten().copied().collect()
+        self.by_check
+            .get(&(folded.clone(), check.clone()))
+            .into_iter()
+            .flatten()
+            .copied()
+            .collect()
     }
 
     /// Moves the sessions of a renamed node.
-    pub(super) fn move_rows(&mut self, folded: &str, name: &NodeName, index: Index, touched: &mut Touched) {
-        self.changed.iter_mut().filter(|(node, _)| *fold(node.as_str()) == *folded).for_each(|(node, _)| *node = name.clone());
+    pub(super) fn move_rows(
+        &mut self,
+        folded: &str,
+        name: &NodeName,
+        index: Index,
+        touched: &mut Touched,
+    ) {
+        self.changed
+            .iter_mut()
+            .filter(|(node, _)| *fold(node.as_str()) == *folded)
+            .for_each(|(node, _)| *node = name.clone());
         for id in self.on(folded) {
             // Remove and reinsert, since the node and check indexes are keyed by node name.
-            let Some(session) = self.take(id) else { continue };
-            let spec = SessionSpec { node: name.clone(), ..session.spec.clone() };
-            self.put(Arc::new(Session { spec, modify_index: index, ..*session }));
+            let Some(session) = self.take(id) else {
+                continue;
+            };
+            let spec = SessionSpec {
+                node: name.clone(),
+                ..session.spec.clone()
+            };
+            self.put(Arc::new(Session {
+                spec,
+                modify_index: index,
+                ..*session
+            }));
             self.note(index, touched);
         }
     }
@@ -273,7 +311,12 @@ impl Sessions {
     }
 
     fn end_delay(&mut self, id: SessionId) {
-        for key in self.delays.remove(&id).iter().flat_map(|delay| delay.keys.iter()) {
+        for key in self
+            .delays
+            .remove(&id)
+            .iter()
+            .flat_map(|delay| delay.keys.iter())
+        {
             self.delayed.remove(key);
         }
     }
@@ -289,7 +332,12 @@ fn remove<K: Ord + Clone>(index: &mut OrdMap<K, OrdSet<SessionId>>, key: &K, id:
 }
 
 /// Creates or destroys a session.
-pub(super) fn apply(state: &mut State, at: super::AppliedAt, command: &SessionCommand, touched: &mut Touched) -> Reply {
+pub(super) fn apply(
+    state: &mut State,
+    at: super::AppliedAt,
+    command: &SessionCommand,
+    touched: &mut Touched,
+) -> Reply {
     match command {
         SessionCommand::Create { id, spec } => match create(state, at.index, *id, spec, touched) {
             Ok(()) => Reply::Done,
@@ -302,12 +350,26 @@ pub(super) fn apply(state: &mut State, at: super::AppliedAt, command: &SessionCo
     }
 }
 
-fn create(state: &mut State, index: Index, id: SessionId, spec: &SessionSpec, touched: &mut Touched) -> Result<(), SessionRefusal> {
-    let node = state.nodes.get(spec.node.as_str()).ok_or(SessionRefusal::NoNode)?;
+fn create(
+    state: &mut State,
+    index: Index,
+    id: SessionId,
+    spec: &SessionSpec,
+    touched: &mut Touched,
+) -> Result<(), SessionRefusal> {
+    let node = state
+        .nodes
+        .get(spec.node.as_str())
+        .ok_or(SessionRefusal::NoNode)?;
     let name = node.spec.name.clone();
     for check in spec.checks() {
-        let row = state.checks.get(name.as_str(), check).ok_or_else(|| SessionRefusal::NoCheck(check.to_owned()))?;
-        if *row.status() == CheckStatus::Critical && !session_checks::follows(row, &spec.name, state.format) {
+        let row = state
+            .checks
+            .get(name.as_str(), check)
+            .ok_or_else(|| SessionRefusal::NoCheck(check.to_owned()))?;
+        if *row.status() == CheckStatus::Critical
+            && !session_checks::follows(row, &spec.name, state.format)
+        {
             return Err(SessionRefusal::Critical(check.to_owned()));
         }
     }
@@ -315,12 +377,23 @@ fn create(state: &mut State, index: Index, id: SessionId, spec: &SessionSpec, to
     if state.sessions.rows.contains_key(&id) || state.sessions.delays.contains_key(&id) {
         return Err(SessionRefusal::IdInUse(id));
     }
-    let spec = SessionSpec { node: name, ..spec.clone() };
+    let spec = SessionSpec {
+        node: name,
+        ..spec.clone()
+    };
     if let Some(length) = spec.ttl_length() {
         state.timers.set(Timer::Session(id), length, index, touched);
     }
-    let session = Arc::new(Session { id, spec, create_index: index, modify_index: index });
-    state.sessions.changed.push((session.spec.node.clone(), session.clone()));
+    let session = Arc::new(Session {
+        id,
+        spec,
+        create_index: index,
+        modify_index: index,
+    });
+    state
+        .sessions
+        .changed
+        .push((session.spec.node.clone(), session.clone()));
     state.sessions.put(session);
     state.sessions.note(index, touched);
     Ok(())
@@ -329,19 +402,37 @@ fn create(state: &mut State, index: Index, id: SessionId, spec: &SessionSpec, to
 /// Loads a session from a snapshot. Returns whether its node exists.
 pub(super) fn restore(state: &mut State, session: Arc<Session>) -> bool {
     if let Some(length) = session.spec.ttl_length() {
-        state.timers.restore(Timer::Session(session.id), length, session.create_index);
+        state
+            .timers
+            .restore(Timer::Session(session.id), length, session.create_index);
     }
-    let there = state.nodes.get(session.spec.node.as_str()).is_some_and(|node| node.spec.name == session.spec.node);
-    let ascends = state.sessions.rows.get_max().is_none_or(|(last, _)| *last < session.id);
+    let there = state
+        .nodes
+        .get(session.spec.node.as_str())
+        .is_some_and(|node| node.spec.name == session.spec.node);
+    let ascends = state
+        .sessions
+        .rows
+        .get_max()
+        .is_none_or(|(last, _)| *last < session.id);
     state.sessions.put(session);
     there && ascends
 }
 
 /// Loads a lock-delay from a snapshot. Returns whether it is free of conflicts.
 pub(super) fn restore_delay(state: &mut State, id: SessionId, delay: LockDelays) -> bool {
-    let ascends = state.sessions.delays.get_max().is_none_or(|(last, _)| *last < id);
-    let free = delay.keys.iter().all(|key| !state.sessions.delayed.contains_key(&**key));
-    state.timers.restore(Timer::LockDelay(id), delay.length, delay.since);
+    let ascends = state
+        .sessions
+        .delays
+        .get_max()
+        .is_none_or(|(last, _)| *last < id);
+    let free = delay
+        .keys
+        .iter()
+        .all(|key| !state.sessions.delayed.contains_key(&**key));
+    state
+        .timers
+        .restore(Timer::LockDelay(id), delay.length, delay.since);
     state.sessions.delay(id, delay);
     ascends && free
 }

@@ -8,7 +8,10 @@ use crate::state::kv::Entry;
 use crate::state::nodes::NodeSpec;
 use crate::state::timers::{Expiry, Timer};
 use crate::state::txn::{TxnError, TxnRow};
-use crate::state::{CatalogCommand, Command, Condition, KvCommand, NodeUpdate, Reply, Stamped, State, TxnOp, TxnRead, TxnReply};
+use crate::state::{
+    CatalogCommand, Command, Condition, KvCommand, NodeUpdate, Reply, Stamped, State, TxnOp,
+    TxnRead, TxnReply,
+};
 use proptest::collection::vec;
 use proptest::option::of;
 use proptest::prelude::{Just, Strategy, any, prop_oneof, proptest};
@@ -42,14 +45,27 @@ impl Naive {
             let ttl = spec.ttl.as_ref().filter(|ttl| !ttl.length.is_zero())?;
             Some((Timer::Session(*id), (ttl.length, *since)))
         });
-        let of_keys = self.keys.iter().filter_map(|(key, row)| Some((Timer::Key(Key::new(key)), (row.ttl?, row.modify))));
-        let of_delays = self.delays.iter().map(|(id, _, length, since)| (Timer::LockDelay(*id), (*length, *since)));
+        let of_keys = self
+            .keys
+            .iter()
+            .filter_map(|(key, row)| Some((Timer::Key(Key::new(key)), (row.ttl?, row.modify))));
+        let of_delays = self
+            .delays
+            .iter()
+            .map(|(id, _, length, since)| (Timer::LockDelay(*id), (*length, *since)));
         of_sessions.chain(of_keys).chain(of_delays).collect()
     }
 
     fn end(&mut self, index: Index, id: SessionId) {
-        let Some((spec, _)) = self.sessions.remove(&id) else { return };
-        let held: Vec<Vec<u8>> = self.keys.iter().filter(|(_, row)| row.session == Some(id)).map(|(key, _)| key.clone()).collect();
+        let Some((spec, _)) = self.sessions.remove(&id) else {
+            return;
+        };
+        let held: Vec<Vec<u8>> = self
+            .keys
+            .iter()
+            .filter(|(_, row)| row.session == Some(id))
+            .map(|(key, _)| key.clone())
+            .collect();
         for key in &held {
             match spec.behavior {
                 Behavior::Delete => drop(self.keys.remove(key)),
@@ -66,7 +82,12 @@ impl Naive {
     }
 
     fn end_where(&mut self, index: Index, dies: impl Fn(&SessionSpec) -> bool) {
-        let dead: Vec<SessionId> = self.sessions.iter().filter(|(_, (spec, _))| dies(spec)).map(|(id, _)| *id).collect();
+        let dead: Vec<SessionId> = self
+            .sessions
+            .iter()
+            .filter(|(_, (spec, _))| dies(spec))
+            .map(|(id, _)| *id)
+            .collect();
         dead.into_iter().for_each(|id| self.end(index, id));
     }
 
@@ -77,9 +98,14 @@ impl Naive {
                 self.nodes.entry(node.to_owned()).or_default();
                 for check in checks {
                     let critical = check.status == CheckStatus::Critical;
-                    self.nodes.get_mut(node).unwrap().insert(check.id.clone(), critical);
+                    self.nodes
+                        .get_mut(node)
+                        .unwrap()
+                        .insert(check.id.clone(), critical);
                     if critical {
-                        self.end_where(index, |spec| spec.node.as_str() == node && spec.node_checks.contains(&check.id));
+                        self.end_where(index, |spec| {
+                            spec.node.as_str() == node && spec.node_checks.contains(&check.id)
+                        });
                     }
                 }
             }
@@ -88,8 +114,14 @@ impl Naive {
                 self.end_where(index, |spec| spec.node == *node);
             }
             CatalogCommand::DeregisterCheck { node, check } => {
-                if self.nodes.get_mut(node.as_str()).is_some_and(|checks| checks.remove(check).is_some()) {
-                    self.end_where(index, |spec| spec.node == *node && spec.node_checks.contains(check));
+                if self
+                    .nodes
+                    .get_mut(node.as_str())
+                    .is_some_and(|checks| checks.remove(check).is_some())
+                {
+                    self.end_where(index, |spec| {
+                        spec.node == *node && spec.node_checks.contains(check)
+                    });
                 }
             }
             CatalogCommand::DeregisterService { .. } => unreachable!("not among the commands"),
@@ -109,12 +141,17 @@ impl Naive {
                 };
                 for check in spec.node_checks.iter().collect::<BTreeSet<_>>() {
                     match checks.get(check) {
-                        None => return Reply::Refused(format!("Missing check '{check}' registration")),
-                        Some(true) => return Reply::Refused(format!("Check '{check}' is in critical state")),
+                        None => {
+                            return Reply::Refused(format!("Missing check '{check}' registration"));
+                        }
+                        Some(true) => {
+                            return Reply::Refused(format!("Check '{check}' is in critical state"));
+                        }
                         Some(false) => {}
                     }
                 }
-                if self.sessions.contains_key(id) || self.delays.iter().any(|(gone, ..)| gone == id) {
+                if self.sessions.contains_key(id) || self.delays.iter().any(|(gone, ..)| gone == id)
+                {
                     return Reply::Refused(format!("session id {id} is in use"));
                 }
                 self.sessions.insert(*id, (spec.clone(), index));
@@ -126,8 +163,19 @@ impl Naive {
     fn write(&mut self, index: Index, key: &Key, row: Row) {
         let before = self.keys.get(&**key);
         let create = before.map_or(index, |row| row.create);
-        let row = Row { create, modify: index, ..row };
-        let same = before.is_some_and(|old| row.ttl.is_none() && *old == Row { modify: old.modify, ..row.clone() });
+        let row = Row {
+            create,
+            modify: index,
+            ..row
+        };
+        let same = before.is_some_and(|old| {
+            row.ttl.is_none()
+                && *old
+                    == Row {
+                        modify: old.modify,
+                        ..row.clone()
+                    }
+        });
         if !same {
             self.keys.insert(key.to_vec(), row);
         }
@@ -136,13 +184,38 @@ impl Naive {
     fn kv(&mut self, index: Index, command: &KvCommand) -> Reply {
         let row = |key: &Key| self.keys.get(&**key).cloned();
         match command {
-            KvCommand::Put { key, value, flags, condition } | KvCommand::PutFor { key, value, flags, condition, .. } => {
+            KvCommand::Put {
+                key,
+                value,
+                flags,
+                condition,
+            }
+            | KvCommand::PutFor {
+                key,
+                value,
+                flags,
+                condition,
+                ..
+            } => {
                 let old = row(key);
                 if !condition.holds(old.as_ref().map(|row| row.modify)) {
                     return Reply::Took(false);
                 }
-                let ttl = if let KvCommand::PutFor { ttl, .. } = command { Some(*ttl) } else { None };
-                self.write(index, key, Row { value: value.to_vec(), flags: *flags, ttl, ..old.unwrap_or_default() });
+                let ttl = if let KvCommand::PutFor { ttl, .. } = command {
+                    Some(*ttl)
+                } else {
+                    None
+                };
+                self.write(
+                    index,
+                    key,
+                    Row {
+                        value: value.to_vec(),
+                        flags: *flags,
+                        ttl,
+                        ..old.unwrap_or_default()
+                    },
+                );
                 Reply::Took(true)
             }
             KvCommand::Delete { key, condition } => {
@@ -156,22 +229,62 @@ impl Naive {
                 self.keys.retain(|key, _| !key.starts_with(prefix));
                 Reply::Took(true)
             }
-            KvCommand::Lock { key, value, flags, session } => {
+            KvCommand::Lock {
+                key,
+                value,
+                flags,
+                session,
+            } => {
                 if !self.sessions.contains_key(session) {
                     return Reply::Refused(format!("invalid session \"{session}\""));
                 }
                 let old = row(key).unwrap_or_default();
-                let delayed = self.delays.iter().any(|(_, keys, ..)| keys.iter().any(|kept| *kept == **key));
+                let delayed = self
+                    .delays
+                    .iter()
+                    .any(|(_, keys, ..)| keys.iter().any(|kept| *kept == **key));
                 if delayed || old.session.is_some_and(|holder| holder != *session) {
                     return Reply::Took(false);
                 }
-                let locked = if old.session.is_some() { old.locked } else { old.locked + 1 };
-                self.write(index, key, Row { value: value.to_vec(), flags: *flags, locked, session: Some(*session), ttl: None, ..old });
+                let locked = if old.session.is_some() {
+                    old.locked
+                } else {
+                    old.locked + 1
+                };
+                self.write(
+                    index,
+                    key,
+                    Row {
+                        value: value.to_vec(),
+                        flags: *flags,
+                        locked,
+                        session: Some(*session),
+                        ttl: None,
+                        ..old
+                    },
+                );
                 Reply::Locked(self.token(key).unwrap())
             }
-            KvCommand::Unlock { key, value, flags, session } => {
-                let Some(old) = row(key).filter(|row| row.session == Some(*session)) else { return Reply::Took(false) };
-                self.write(index, key, Row { value: value.to_vec(), flags: *flags, session: None, ttl: None, ..old });
+            KvCommand::Unlock {
+                key,
+                value,
+                flags,
+                session,
+            } => {
+                let Some(old) = row(key).filter(|row| row.session == Some(*session)) else {
+                    return Reply::Took(false);
+                };
+                self.write(
+                    index,
+                    key,
+                    Row {
+                        value: value.to_vec(),
+                        flags: *flags,
+                        session: None,
+                        ttl: None,
+                        ..old
+                    },
+                );
                 Reply::Took(true)
             }
             KvCommand::ReapTombstones => Reply::Done,
@@ -180,13 +293,20 @@ impl Naive {
 
     fn token(&self, key: &[u8]) -> Option<LockToken> {
         let row = self.keys.get(key)?;
-        Some(LockToken { session: row.session?, key: Key::new(key), create_index: row.create, lock_index: row.locked })
+        Some(LockToken {
+            session: row.session?,
+            key: Key::new(key),
+            create_index: row.create,
+            lock_index: row.locked,
+        })
     }
 
     fn apply(&mut self, index: Index, command: &Command) -> Reply {
         match command {
             Command::Kv(command) => self.kv(index, command),
-            Command::Fenced { token, then } if self.token(&token.key).as_ref() == Some(token) => self.kv(index, then),
+            Command::Fenced { token, then } if self.token(&token.key).as_ref() == Some(token) => {
+                self.kv(index, then)
+            }
             Command::Fenced { .. } => Reply::LockLost(String::new()),
             Command::Catalog(command) => self.catalog(index, command),
             Command::Session(command) => self.session(index, command),
@@ -225,7 +345,10 @@ impl Naive {
         let mut errors = Vec::new();
         for (op, what) in (0..).zip(ops) {
             let done = match what {
-                TxnOp::Kv(command) => matches!(self.kv(index, command), Reply::Took(true) | Reply::Locked(_)),
+                TxnOp::Kv(command) => matches!(
+                    self.kv(index, command),
+                    Reply::Took(true) | Reply::Locked(_)
+                ),
                 TxnOp::Read(TxnRead::CheckNotExists { key }) => !self.keys.contains_key(&**key),
                 TxnOp::Read(TxnRead::Get { key }) => self.keys.contains_key(&**key),
                 TxnOp::DestroySession { id } => {
@@ -236,7 +359,10 @@ impl Naive {
                 TxnOp::Read(_) | TxnOp::Catalog(_) => unreachable!("not among the operations"),
             };
             if !done {
-                errors.push(TxnError { op, what: String::new() });
+                errors.push(TxnError {
+                    op,
+                    what: String::new(),
+                });
             }
         }
         if errors.is_empty() {
@@ -251,12 +377,21 @@ impl Naive {
 fn known(reply: Reply) -> Reply {
     match reply {
         Reply::Txn(TxnReply::Done(rows)) => {
-            assert!(rows.iter().all(|row| matches!(row, TxnRow::Entry(_))), "{rows:?}");
+            assert!(
+                rows.iter().all(|row| matches!(row, TxnRow::Entry(_))),
+                "{rows:?}"
+            );
             Reply::Txn(TxnReply::Done(Vec::new()))
         }
-        Reply::Txn(TxnReply::Failed(errors)) => {
-            Reply::Txn(TxnReply::Failed(errors.into_iter().map(|error| TxnError { what: String::new(), ..error }).collect()))
-        }
+        Reply::Txn(TxnReply::Failed(errors)) => Reply::Txn(TxnReply::Failed(
+            errors
+                .into_iter()
+                .map(|error| TxnError {
+                    what: String::new(),
+                    ..error
+                })
+                .collect(),
+        )),
         Reply::LockLost(_) => Reply::LockLost(String::new()),
         Reply::Done
         | Reply::Took(_)
@@ -279,7 +414,11 @@ fn rows(state: &State) -> BTreeMap<Vec<u8>, Row> {
         create: entry.create_index,
         modify: entry.modify_index,
     };
-    state.kv().below(&Key::default()).map(|entry| (entry.key.to_vec(), row(entry))).collect()
+    state
+        .kv()
+        .below(&Key::default())
+        .map(|entry| (entry.key.to_vec(), row(entry)))
+        .collect()
 }
 
 fn a_session() -> impl Strategy<Value = SessionId> {
@@ -296,20 +435,31 @@ fn a_key() -> impl Strategy<Value = Key> {
 
 fn a_spec() -> impl Strategy<Value = SessionSpec> {
     let behavior = prop_oneof![Just(Behavior::Release), Just(Behavior::Delete)];
-    (a_node(), 0u64..3, behavior, of(0u64..3), vec("[cd]", 0..3)).prop_map(|(node, delay, behavior, ttl, node_checks)| SessionSpec {
-        name: String::new(),
-        node,
-        lock_delay: Duration::from_secs(delay * 45),
-        behavior,
-        ttl: ttl.map(|seconds| SessionTtl { text: format!("{seconds}s"), length: Duration::from_secs(seconds) }),
-        node_checks,
-        service_checks: Vec::new(),
-    })
+    (a_node(), 0u64..3, behavior, of(0u64..3), vec("[cd]", 0..3)).prop_map(
+        |(node, delay, behavior, ttl, node_checks)| SessionSpec {
+            name: String::new(),
+            node,
+            lock_delay: Duration::from_secs(delay * 45),
+            behavior,
+            ttl: ttl.map(|seconds| SessionTtl {
+                text: format!("{seconds}s"),
+                length: Duration::from_secs(seconds),
+            }),
+            node_checks,
+            service_checks: Vec::new(),
+        },
+    )
 }
 
 pub(super) fn a_kv_command() -> impl Strategy<Value = KvCommand> {
     let condition = prop_oneof![3 => Just(Condition::Always), 1 => Just(Condition::Absent), 1 => (0u64..40).prop_map(Condition::At)];
-    let put = (a_key(), "[vw]?", 0u64..2, condition.clone(), of(Just(Duration::from_secs(9))));
+    let put = (
+        a_key(),
+        "[vw]?",
+        0u64..2,
+        condition.clone(),
+        of(Just(Duration::from_secs(9))),
+    );
     let lock = || (a_key(), "[vw]?", 0u64..2, a_session());
     prop_oneof![
         3 => put.prop_map(|(key, value, flags, condition, ttl)| {
@@ -327,12 +477,33 @@ pub(super) fn a_kv_command() -> impl Strategy<Value = KvCommand> {
 }
 
 fn a_catalog_command() -> impl Strategy<Value = CatalogCommand> {
-    let check = ("[cd]", any::<bool>())
-        .prop_map(|(id, critical)| CheckSpec::of_node(&id, "", if critical { CheckStatus::Critical } else { CheckStatus::Passing }, ""));
+    let check = ("[cd]", any::<bool>()).prop_map(|(id, critical)| {
+        CheckSpec::of_node(
+            &id,
+            "",
+            if critical {
+                CheckStatus::Critical
+            } else {
+                CheckStatus::Passing
+            },
+            "",
+        )
+    });
     let register = (a_node(), of(check)).prop_map(|(name, check)| {
         let (address, (tagged_addresses, meta)) = ("10.0.0.1".to_owned(), Default::default());
-        let node = NodeSpec { id: None, name, address, tagged_addresses, meta };
-        CatalogCommand::Register { node, update: NodeUpdate::Apply, service: None, checks: check.into_iter().collect() }
+        let node = NodeSpec {
+            id: None,
+            name,
+            address,
+            tagged_addresses,
+            meta,
+        };
+        CatalogCommand::Register {
+            node,
+            update: NodeUpdate::Apply,
+            service: None,
+            checks: check.into_iter().collect(),
+        }
     });
     prop_oneof![
         6 => register,
@@ -362,7 +533,8 @@ enum Move {
 }
 
 fn a_move() -> impl Strategy<Value = Move> {
-    let create = (a_session(), a_spec()).prop_map(|(id, spec)| Command::Session(SessionCommand::Create { id, spec }));
+    let create = (a_session(), a_spec())
+        .prop_map(|(id, spec)| Command::Session(SessionCommand::Create { id, spec }));
     let destroy = a_session().prop_map(|id| Command::Session(SessionCommand::Destroy { id }));
     prop_oneof![
         3 => a_catalog_command().prop_map(|command| Move::Command(Command::Catalog(command))),
@@ -391,12 +563,29 @@ impl Pair {
             Move::Expire(places, stale) => {
                 let timers: Vec<_> = self.naive.timers().into_iter().collect();
                 let named = places.into_iter().filter_map(|place| timers.get(place));
-                Command::Expire(named.map(|(timer, (_, since))| Expiry { timer: timer.clone(), since: since - u64::from(stale) }).collect())
+                Command::Expire(
+                    named
+                        .map(|(timer, (_, since))| Expiry {
+                            timer: timer.clone(),
+                            since: since - u64::from(stale),
+                        })
+                        .collect(),
+                )
             }
             Move::Fenced(key, old, then) => {
                 let current = self.naive.token(&key).filter(|_| !old);
-                let nobodys = LockToken { session: SessionId::from_u128(9), key: key.clone(), create_index: 1, lock_index: 1 };
-                Command::Fenced { token: current.or_else(|| self.tokens.get(&key).cloned()).unwrap_or(nobodys), then }
+                let nobodys = LockToken {
+                    session: SessionId::from_u128(9),
+                    key: key.clone(),
+                    create_index: 1,
+                    lock_index: 1,
+                };
+                Command::Fenced {
+                    token: current
+                        .or_else(|| self.tokens.get(&key).cloned())
+                        .unwrap_or(nobodys),
+                    then,
+                }
             }
         }
     }
@@ -405,20 +594,43 @@ impl Pair {
         let command = self.command(what);
         self.index += 1;
         let (before, rows_before) = (self.state.clone(), rows(&self.state));
-        let stamped = Stamped { at: Timestamp::from_unix_nanos(self.index), command };
+        let stamped = Stamped {
+            at: Timestamp::from_unix_nanos(self.index),
+            command,
+        };
         let (reply, touched) = self.state.apply(self.index, &stamped);
-        assert_eq!(known(reply), known(self.naive.apply(self.index, &stamped.command)), "{stamped:?}");
+        assert_eq!(
+            known(reply),
+            known(self.naive.apply(self.index, &stamped.command)),
+            "{stamped:?}"
+        );
         let after = rows(&self.state);
         assert_eq!(after, self.naive.keys, "{stamped:?}");
-        let keys: BTreeSet<&Vec<u8>> =
-            rows_before.keys().chain(after.keys()).filter(|key| rows_before.get(*key) != after.get(*key)).collect();
+        let keys: BTreeSet<&Vec<u8>> = rows_before
+            .keys()
+            .chain(after.keys())
+            .filter(|key| rows_before.get(*key) != after.get(*key))
+            .collect();
         for key in keys {
-            assert!(touched.topics().contains(&Topic::Key(Key::new(key))), "{stamped:?}");
+            assert!(
+                touched.topics().contains(&Topic::Key(Key::new(key))),
+                "{stamped:?}"
+            );
         }
-        let woken = touched.topics().contains(&Topic::Table(crate::model::Table::Sessions));
-        assert!(woken || before.sessions().iter().eq(self.state.sessions().iter()), "{stamped:?}");
-        let woken = touched.topics().contains(&Topic::Table(crate::model::Table::Timers));
-        assert!(woken || before.timers() == self.state.timers(), "{stamped:?}");
+        let woken = touched
+            .topics()
+            .contains(&Topic::Table(crate::model::Table::Sessions));
+        assert!(
+            woken || before.sessions().iter().eq(self.state.sessions().iter()),
+            "{stamped:?}"
+        );
+        let woken = touched
+            .topics()
+            .contains(&Topic::Table(crate::model::Table::Timers));
+        assert!(
+            woken || before.timers() == self.state.timers(),
+            "{stamped:?}"
+        );
         self.compare();
         for key in self.naive.keys.keys() {
             if let Some(token) = self.naive.token(key) {
@@ -429,21 +641,49 @@ impl Pair {
 
     fn compare(&self) {
         let sessions = self.state.sessions();
-        let ours: BTreeMap<_, _> = sessions.iter().map(|row| (row.id, (row.spec.clone(), row.create_index))).collect();
+        let ours: BTreeMap<_, _> = sessions
+            .iter()
+            .map(|row| (row.id, (row.spec.clone(), row.create_index)))
+            .collect();
         assert_eq!(ours, self.naive.sessions);
-        let timers: BTreeMap<_, _> =
-            self.state.timers().rows().iter().map(|(timer, span)| (timer.clone(), (span.length, span.since))).collect();
+        let timers: BTreeMap<_, _> = self
+            .state
+            .timers()
+            .rows()
+            .iter()
+            .map(|(timer, span)| (timer.clone(), (span.length, span.since)))
+            .collect();
         assert_eq!(timers, self.naive.timers());
         for id in ours.keys() {
-            let held = self.naive.keys.iter().filter(|(_, row)| row.session == Some(*id)).map(|(key, _)| Key::new(key));
+            let held = self
+                .naive
+                .keys
+                .iter()
+                .filter(|(_, row)| row.session == Some(*id))
+                .map(|(key, _)| Key::new(key));
             assert!(sessions.held_by(*id).cloned().eq(held));
         }
-        for key in self.naive.keys.keys().chain(self.naive.delays.iter().flat_map(|(_, keys, ..)| keys)) {
-            let delayed = self.naive.delays.iter().find(|(_, keys, ..)| keys.contains(key)).map(|(id, ..)| *id);
+        for key in self
+            .naive
+            .keys
+            .keys()
+            .chain(self.naive.delays.iter().flat_map(|(_, keys, ..)| keys))
+        {
+            let delayed = self
+                .naive
+                .delays
+                .iter()
+                .find(|(_, keys, ..)| keys.contains(key))
+                .map(|(id, ..)| *id);
             assert_eq!(sessions.delayed(key), delayed);
         }
         for node in ["a", "b"] {
-            let on = self.naive.sessions.iter().filter(|(_, (spec, _))| spec.node.as_str() == node).map(|(id, _)| *id);
+            let on = self
+                .naive
+                .sessions
+                .iter()
+                .filter(|(_, (spec, _))| spec.node.as_str() == node)
+                .map(|(id, _)| *id);
             assert!(sessions.of_node(node).map(|row| row.id).eq(on));
         }
     }

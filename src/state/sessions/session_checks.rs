@@ -11,7 +11,8 @@ use serde_json::Value;
 pub(super) fn follows(check: &Check, name: &str, format: FormatLevel) -> bool {
     format >= FormatLevel::LATER_CONSUL
         && check.kind() == "session"
-        && serde_json::from_str::<Value>(check.definition()).is_ok_and(|definition| definition["SessionName"] == name)
+        && serde_json::from_str::<Value>(check.definition())
+            .is_ok_and(|definition| definition["SessionName"] == name)
 }
 
 /// Updates the checks of the sessions that a command has created or invalidated.
@@ -21,14 +22,39 @@ pub(super) fn follows(check: &Check, name: &str, format: FormatLevel) -> bool {
 pub(in crate::state) fn update_checks(state: &mut State, at: AppliedAt, touched: &mut Touched) {
     while let Some((node, session)) = state.sessions.changed.pop() {
         let (folded, name) = (fold(node.as_str()), &session.spec.name);
-        let checks: Vec<CheckSpec> = state.checks.on(&folded).filter(|row| follows(row, name, at.format)).map(|row| row.spec()).collect();
+        let checks: Vec<CheckSpec> = state
+            .checks
+            .on(&folded)
+            .filter(|row| follows(row, name, at.format))
+            .map(|row| row.spec())
+            .collect();
         for check in checks {
-            let (status, output) = match state.sessions.of_node(&folded).find(|live| live.spec.name == *name) {
-                Some(live) => (CheckStatus::Passing, format!("Session '{}' in force", live.id)),
-                None => (CheckStatus::Critical, format!("Session '{}' is invalid", session.id)),
+            let (status, output) = match state
+                .sessions
+                .of_node(&folded)
+                .find(|live| live.spec.name == *name)
+            {
+                Some(live) => (
+                    CheckStatus::Passing,
+                    format!("Session '{}' in force", live.id),
+                ),
+                None => (
+                    CheckStatus::Critical,
+                    format!("Session '{}' is invalid", session.id),
+                ),
             };
-            let updated = CatalogEdit::new(state, at, touched).put_check_on(&node, &CheckSpec { status: status.into(), output, ..check });
-            debug_assert!(updated.is_ok(), "a stored check has its node and its instance");
+            let updated = CatalogEdit::new(state, at, touched).put_check_on(
+                &node,
+                &CheckSpec {
+                    status: status.into(),
+                    output,
+                    ..check
+                },
+            );
+            debug_assert!(
+                updated.is_ok(),
+                "a stored check has its node and its instance"
+            );
         }
     }
 }

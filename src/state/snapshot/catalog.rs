@@ -38,17 +38,42 @@ pub(super) enum CatalogSection {
 type CatalogRow<T> = (NodeName, T, Index, Index);
 
 pub(super) fn sections(state: &State) -> impl Iterator<Item = CatalogSection> + '_ {
-    let nodes = state.nodes.rows.values().map(|slot| (slot.row.clone(), slot.services, slot.checks));
+    let nodes = state
+        .nodes
+        .rows
+        .values()
+        .map(|slot| (slot.row.clone(), slot.services, slot.checks));
     let nodes = batches(nodes, |(node, ..)| bytes_of_node(&node.spec)).map(CatalogSection::Nodes);
-    let services = state.services.iter().map(|row| (row.node().clone(), row.spec(), row.create_index(), row.modify_index()));
-    let services = batches(services, |(_, spec, ..)| bytes_of_service(spec)).map(CatalogSection::Services);
-    let names = state.services.names.iter().map(|(name, marks)| (name.clone(), [marks.health, marks.rows, marks.checks]));
+    let services = state.services.iter().map(|row| {
+        (
+            row.node().clone(),
+            row.spec(),
+            row.create_index(),
+            row.modify_index(),
+        )
+    });
+    let services =
+        batches(services, |(_, spec, ..)| bytes_of_service(spec)).map(CatalogSection::Services);
+    let names = state
+        .services
+        .names
+        .iter()
+        .map(|(name, marks)| (name.clone(), [marks.health, marks.rows, marks.checks]));
     let names = batches(names, |(name, _)| name.len()).map(CatalogSection::Names);
-    let checks = state.checks.iter().map(|row| (row.node().clone(), row.spec(), row.create_index(), row.modify_index()));
+    let checks = state.checks.iter().map(|row| {
+        (
+            row.node().clone(),
+            row.spec(),
+            row.create_index(),
+            row.modify_index(),
+        )
+    });
     let checks = batches(checks, |(_, spec, ..)| bytes_of_check(spec)).map(CatalogSection::Checks);
     let gone = |departed: &RemovedNames| departed.iter().cloned().collect::<Vec<_>>().into_iter();
-    let gone_nodes = batches(gone(&state.nodes.gone), |(_, name)| name.len()).map(CatalogSection::GoneNodes);
-    let gone_names = batches(gone(&state.services.gone), |(_, name)| name.len()).map(CatalogSection::GoneNames);
+    let gone_nodes =
+        batches(gone(&state.nodes.gone), |(_, name)| name.len()).map(CatalogSection::GoneNodes);
+    let gone_names =
+        batches(gone(&state.services.gone), |(_, name)| name.len()).map(CatalogSection::GoneNames);
     let fences = batches(state.fences.iter(), |_| 0).map(CatalogSection::Fences);
     let marks = CatalogSection::Marks {
         nodes: state.nodes.index,
@@ -58,15 +83,26 @@ pub(super) fn sections(state: &State) -> impl Iterator<Item = CatalogSection> + 
         gone_nodes: state.nodes.gone.marks(),
         gone_names: state.services.gone.marks(),
     };
-    nodes.chain(services).chain(names).chain(checks).chain(gone_nodes).chain(gone_names).chain(fences).chain([marks])
+    nodes
+        .chain(services)
+        .chain(names)
+        .chain(checks)
+        .chain(gone_nodes)
+        .chain(gone_names)
+        .chain(fences)
+        .chain([marks])
 }
 
 /// Loads a section. Returns whether its rows are in order and their owners exist.
 pub(super) fn add(state: &mut State, section: CatalogSection, origin: SnapshotOrigin) -> bool {
     match section {
-        CatalogSection::Nodes(rows) => rows.into_iter().all(|(node, services, checks)| add_node(state, node, services, checks)),
+        CatalogSection::Nodes(rows) => rows
+            .into_iter()
+            .all(|(node, services, checks)| add_node(state, node, services, checks)),
         CatalogSection::Services(rows) => add_services(state, rows, origin),
-        CatalogSection::Names(names) => names.into_iter().all(|(name, marks)| add_name(state, &name, marks)),
+        CatalogSection::Names(names) => names
+            .into_iter()
+            .all(|(name, marks)| add_name(state, &name, marks)),
         CatalogSection::Checks(rows) => add_checks(state, rows, origin),
         CatalogSection::GoneNodes(names) => names.into_iter().all(|(index, name)| {
             let there = state.nodes.rows.contains_key(&name);
@@ -76,7 +112,14 @@ pub(super) fn add(state: &mut State, section: CatalogSection, origin: SnapshotOr
             let there = state.services.names.contains_key(&name);
             state.services.gone.restore(name, index) && !there
         }),
-        CatalogSection::Marks { nodes, services, listed, checks, gone_nodes, gone_names } => {
+        CatalogSection::Marks {
+            nodes,
+            services,
+            listed,
+            checks,
+            gone_nodes,
+            gone_names,
+        } => {
             state.nodes.gone.restore_marks(gone_nodes);
             state.services.gone.restore_marks(gone_names);
             (state.nodes.index, state.checks.index) = (nodes, checks);
@@ -84,8 +127,14 @@ pub(super) fn add(state: &mut State, section: CatalogSection, origin: SnapshotOr
             true
         }
         CatalogSection::Fences(fences) => {
-            let State { fences: kept, nodes, .. } = state;
-            fences.into_iter().all(|(node, fence)| kept.restore(node, fence, &nodes.names))
+            let State {
+                fences: kept,
+                nodes,
+                ..
+            } = state;
+            fences
+                .into_iter()
+                .all(|(node, fence)| kept.restore(node, fence, &nodes.names))
         }
     }
 }
@@ -97,9 +146,22 @@ pub(super) fn is_whole(state: &State) -> bool {
 
 fn add_node(state: &mut State, node: Arc<Node>, services: Index, checks: Index) -> bool {
     let home = Arc::new(NodeKey::from(node.spec.name.clone()));
-    let ascends = state.nodes.rows.get_max().is_none_or(|(last, _)| *last < home.folded);
-    let taken = node.spec.id.and_then(|id| state.nodes.names.insert(id, home.folded.clone()));
-    state.nodes.put(NodeSlot { row: node, home, own: OwnChecks::None, services, checks });
+    let ascends = state
+        .nodes
+        .rows
+        .get_max()
+        .is_none_or(|(last, _)| *last < home.folded);
+    let taken = node
+        .spec
+        .id
+        .and_then(|id| state.nodes.names.insert(id, home.folded.clone()));
+    state.nodes.put(NodeSlot {
+        row: node,
+        home,
+        own: OwnChecks::None,
+        services,
+        checks,
+    });
     ascends && taken.is_none()
 }
 
@@ -108,37 +170,80 @@ fn homes(nodes: &Nodes) -> impl FnMut(&NodeName) -> Option<Arc<NodeKey>> {
     let mut last: Option<&Arc<NodeKey>> = None;
     move |node| {
         let is_named = |home: &&Arc<NodeKey>| home.name == *node;
-        last = last.filter(is_named).or_else(|| nodes.rows.get(&*folded(node.as_str())).map(|slot| &slot.home).filter(is_named));
+        last = last.filter(is_named).or_else(|| {
+            nodes
+                .rows
+                .get(&*folded(node.as_str()))
+                .map(|slot| &slot.home)
+                .filter(is_named)
+        });
         last.cloned()
     }
 }
 
-fn add_services(state: &mut State, rows: Vec<CatalogRow<ServiceSpec>>, origin: SnapshotOrigin) -> bool {
+fn add_services(
+    state: &mut State,
+    rows: Vec<CatalogRow<ServiceSpec>>,
+    origin: SnapshotOrigin,
+) -> bool {
     let mut home_of = homes(&state.nodes);
-    rows.into_iter().all(|(node, spec, create_index, modify_index)| {
-        let Some(home) = home_of(&node) else { return false };
-        let row = Arc::new(Service::pooled(&mut state.pools, home, &spec, create_index, modify_index));
-        let ascends = state.services.append(row.clone());
-        if origin == SnapshotOrigin::Archive {
-            state.services.set_own(row.folded_node(), row.id(), OwnChecks::None);
-        }
-        ascends
-    })
+    rows.into_iter()
+        .all(|(node, spec, create_index, modify_index)| {
+            let Some(home) = home_of(&node) else {
+                return false;
+            };
+            let row = Arc::new(Service::pooled(
+                &mut state.pools,
+                home,
+                &spec,
+                create_index,
+                modify_index,
+            ));
+            let ascends = state.services.append(row.clone());
+            if origin == SnapshotOrigin::Archive {
+                state
+                    .services
+                    .set_own(row.folded_node(), row.id(), OwnChecks::None);
+            }
+            ascends
+        })
 }
 
 fn add_name(state: &mut State, name: &str, [health, rows, checks]: [Index; 3]) -> bool {
-    let Some(known) = state.services.names.get_mut(name) else { return false };
+    let Some(known) = state.services.names.get_mut(name) else {
+        return false;
+    };
     let new = known.rows == 0;
-    *known = NameSummary { instances: known.instances, health, rows, checks, ..NameSummary::default() };
+    *known = NameSummary {
+        instances: known.instances,
+        health,
+        rows,
+        checks,
+        ..NameSummary::default()
+    };
     new && rows > 0
 }
 
 fn add_checks(state: &mut State, rows: Vec<CatalogRow<CheckSpec>>, origin: SnapshotOrigin) -> bool {
-    let (mut home_of, mut service_at, mut to_seat) = (homes(&state.nodes), state.services.cursor(), Vec::new());
+    let (mut home_of, mut service_at, mut to_seat) =
+        (homes(&state.nodes), state.services.cursor(), Vec::new());
     for (node, spec, create_index, modify_index) in rows {
-        let Some(home) = home_of(&node) else { return false };
-        let service = if spec.service_id.is_empty() { None } else { service_at(&home.folded, &spec.service_id) };
-        let row = Arc::new(Check::pooled(&mut state.pools, home, &spec, service.map(Arc::as_ref), create_index, modify_index));
+        let Some(home) = home_of(&node) else {
+            return false;
+        };
+        let service = if spec.service_id.is_empty() {
+            None
+        } else {
+            service_at(&home.folded, &spec.service_id)
+        };
+        let row = Arc::new(Check::pooled(
+            &mut state.pools,
+            home,
+            &spec,
+            service.map(Arc::as_ref),
+            create_index,
+            modify_index,
+        ));
         if service.is_none() || origin == SnapshotOrigin::Archive {
             to_seat.push(row.clone());
         }
@@ -147,7 +252,9 @@ fn add_checks(state: &mut State, rows: Vec<CatalogRow<CheckSpec>>, origin: Snaps
         }
     }
     drop((home_of, service_at));
-    to_seat.iter().for_each(|row| state.seat_checks(row.folded_node(), row.service_id()));
+    to_seat
+        .iter()
+        .for_each(|row| state.seat_checks(row.folded_node(), row.service_id()));
     true
 }
 
@@ -155,22 +262,51 @@ fn add_checks(state: &mut State, rows: Vec<CatalogRow<CheckSpec>>, origin: Snaps
 const TEXT: usize = 8;
 
 fn bytes_of_node(spec: &NodeSpec) -> usize {
-    let pairs = spec.meta.iter().chain(&spec.tagged_addresses).map(|(key, value)| key.len() + value.len() + TEXT);
+    let pairs = spec
+        .meta
+        .iter()
+        .chain(&spec.tagged_addresses)
+        .map(|(key, value)| key.len() + value.len() + TEXT);
     spec.name.as_str().len() + spec.address.len() + pairs.sum::<usize>()
 }
 
 fn bytes_of_service(spec: &ServiceSpec) -> usize {
     let texts = spec.id.len() + spec.name.len() + spec.address.len() + spec.socket_path.len();
     let tags = spec.tags.iter().map(|tag| tag.len() + TEXT);
-    let meta = spec.meta.iter().map(|(key, value)| key.len() + value.len() + TEXT);
-    let tagged = spec.tagged_addresses.iter().map(|(tag, at)| tag.len() + at.address.len() + TEXT);
-    let mesh = spec.mesh.as_ref().map_or(0, |mesh| mesh.kind.len() + mesh.proxy.len());
+    let meta = spec
+        .meta
+        .iter()
+        .map(|(key, value)| key.len() + value.len() + TEXT);
+    let tagged = spec
+        .tagged_addresses
+        .iter()
+        .map(|(tag, at)| tag.len() + at.address.len() + TEXT);
+    let mesh = spec
+        .mesh
+        .as_ref()
+        .map_or(0, |mesh| mesh.kind.len() + mesh.proxy.len());
     texts + mesh + tags.chain(meta).chain(tagged).sum::<usize>()
 }
 
 fn bytes_of_check(spec: &CheckSpec) -> usize {
-    let CheckSpec { id, name, status, notes, output, service_id, kind, interval, timeout, definition } = spec;
-    [id, name, notes, output, service_id, kind, interval, timeout, definition].iter().map(|text| text.len()).sum::<usize>()
+    let CheckSpec {
+        id,
+        name,
+        status,
+        notes,
+        output,
+        service_id,
+        kind,
+        interval,
+        timeout,
+        definition,
+    } = spec;
+    [
+        id, name, notes, output, service_id, kind, interval, timeout, definition,
+    ]
+    .iter()
+    .map(|text| text.len())
+    .sum::<usize>()
         + status.as_str().len()
 }
 
@@ -185,8 +321,12 @@ mod tests {
     use std::sync::Arc;
 
     fn bytes(sections: Vec<CatalogSection>) -> Vec<u8> {
-        let end = frame(&SnapshotSection::End { sections: sections.len() as u64 });
-        let sections = sections.into_iter().map(|section| frame(&SnapshotSection::Catalog(section)));
+        let end = frame(&SnapshotSection::End {
+            sections: sections.len() as u64,
+        });
+        let sections = sections
+            .into_iter()
+            .map(|section| frame(&SnapshotSection::Catalog(section)));
         sections.chain([end]).collect::<Vec<_>>().concat()
     }
 
@@ -199,7 +339,15 @@ mod tests {
             tagged_addresses,
             meta,
         };
-        (Arc::new(Node { spec, create_index: 1, modify_index: 1 }), 1, 1)
+        (
+            Arc::new(Node {
+                spec,
+                create_index: 1,
+                modify_index: 1,
+            }),
+            1,
+            1,
+        )
     }
 
     fn nodes(nodes: &[(&str, u128)]) -> CatalogSection {
@@ -207,11 +355,19 @@ mod tests {
     }
 
     fn service(node: &str, id: &str) -> CatalogSection {
-        CatalogSection::Services(vec![(NodeName::parse(node).unwrap(), ServiceSpec::new(id, "web"), 1, 1)])
+        CatalogSection::Services(vec![(
+            NodeName::parse(node).unwrap(),
+            ServiceSpec::new(id, "web"),
+            1,
+            1,
+        )])
     }
 
     fn check(node: &str, service: &str) -> CatalogSection {
-        let spec = CheckSpec { service_id: service.to_owned(), ..CheckSpec::serf_alive() };
+        let spec = CheckSpec {
+            service_id: service.to_owned(),
+            ..CheckSpec::serf_alive()
+        };
         CatalogSection::Checks(vec![(NodeName::parse(node).unwrap(), spec, 1, 1)])
     }
 
@@ -232,30 +388,71 @@ mod tests {
         let mut state = State::default();
         for index in 1..=1_000 {
             let spec = node(&format!("n{index:04}"), index.into()).0.spec.clone();
-            let service = ServiceSpec { tags: vec!["t".repeat(500)], ..ServiceSpec::new("web", format!("web-{index}")) };
-            let own = CheckSpec { service_id: "web".to_owned(), output: "x".repeat(1_000), ..CheckSpec::serf_failed() };
-            let command = CatalogCommand::Register { node: spec, update: NodeUpdate::Apply, service: Some(service), checks: vec![own] };
-            state.apply(index, &Stamped { at: Timestamp::default(), command: Command::Catalog(command) });
+            let service = ServiceSpec {
+                tags: vec!["t".repeat(500)],
+                ..ServiceSpec::new("web", format!("web-{index}"))
+            };
+            let own = CheckSpec {
+                service_id: "web".to_owned(),
+                output: "x".repeat(1_000),
+                ..CheckSpec::serf_failed()
+            };
+            let command = CatalogCommand::Register {
+                node: spec,
+                update: NodeUpdate::Apply,
+                service: Some(service),
+                checks: vec![own],
+            };
+            state.apply(
+                index,
+                &Stamped {
+                    at: Timestamp::default(),
+                    command: Command::Catalog(command),
+                },
+            );
         }
         let sizes: Vec<usize> = state.sections().map(|section| section.len()).collect();
-        assert!(sizes.len() > 8 && sizes.iter().all(|size| *size < SECTION_BYTES + 4_096), "{sizes:?}");
+        assert!(
+            sizes.len() > 8 && sizes.iter().all(|size| *size < SECTION_BYTES + 4_096),
+            "{sizes:?}"
+        );
         assert_eq!(State::decode(&state.encode()), Ok(state));
     }
 
     #[test]
     fn rows_without_what_they_belong_to_are_refused() {
         let whole = || vec![nodes(&[("a", 1)]), service("a", "web-1"), marks("web")];
-        let state = State::decode(&bytes([whole(), vec![check("a", "web-1")]].into_iter().flatten().collect())).unwrap();
-        assert_eq!(state.checks().get("a", SERF_HEALTH).unwrap().service_name(), "web");
-        for wrong in
-            [check("a", "web-2"), check("b", ""), check("A", ""), service("b", "x"), service("a", "web-1"), marks("web"), marks("x")]
-        {
+        let state = State::decode(&bytes(
+            [whole(), vec![check("a", "web-1")]]
+                .into_iter()
+                .flatten()
+                .collect(),
+        ))
+        .unwrap();
+        assert_eq!(
+            state.checks().get("a", SERF_HEALTH).unwrap().service_name(),
+            "web"
+        );
+        for wrong in [
+            check("a", "web-2"),
+            check("b", ""),
+            check("A", ""),
+            service("b", "x"),
+            service("a", "web-1"),
+            marks("web"),
+            marks("x"),
+        ] {
             let sections = whole().into_iter().chain([wrong]).collect();
             assert!(State::decode(&bytes(sections)).is_err());
         }
-        assert!(State::decode(&bytes(vec![nodes(&[("a", 1)]), service("a", "web-1")])).is_err(), "a name without its marks");
+        assert!(
+            State::decode(&bytes(vec![nodes(&[("a", 1)]), service("a", "web-1")])).is_err(),
+            "a name without its marks"
+        );
         let gone = |name: &str| CatalogSection::GoneNames(vec![(5, name.into())]);
-        assert!(State::decode(&bytes(whole().into_iter().chain([gone("other")]).collect())).is_ok());
+        assert!(
+            State::decode(&bytes(whole().into_iter().chain([gone("other")]).collect())).is_ok()
+        );
         assert!(State::decode(&bytes(whole().into_iter().chain([gone("web")]).collect())).is_err());
     }
 }

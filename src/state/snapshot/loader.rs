@@ -32,7 +32,13 @@ pub(in crate::state) struct Loader {
 impl Loader {
     /// An empty loader.
     pub(in crate::state) fn new(origin: SnapshotOrigin) -> Loader {
-        Loader { origin, state: State::default(), rest: Arc::default(), read: 0, ended: false }
+        Loader {
+            origin,
+            state: State::default(),
+            rest: Arc::default(),
+            read: 0,
+            ended: false,
+        }
     }
 
     /// Feeds the next bytes, which may end anywhere.
@@ -60,7 +66,9 @@ impl Loader {
             }
             match codec::decode_compact(WHAT, VERSION, body)? {
                 SnapshotSection::End { sections } if sections == self.read => self.ended = true,
-                SnapshotSection::End { .. } => return Err(malformed("sections are missing or too many")),
+                SnapshotSection::End { .. } => {
+                    return Err(malformed("sections are missing or too many"));
+                }
                 SnapshotSection::Lineage(_)
                 | SnapshotSection::Restoring(..)
                 | SnapshotSection::Piece(_)
@@ -85,7 +93,13 @@ impl Loader {
 
     /// Returns the state, or fails if it is incomplete.
     pub(in crate::state) fn finish(self) -> Result<State, CodecError> {
-        let Loader { origin, mut state, rest, ended, .. } = self;
+        let Loader {
+            origin,
+            mut state,
+            rest,
+            ended,
+            ..
+        } = self;
         match ended && rest.is_empty() && state.is_whole() {
             true => {
                 if origin == SnapshotOrigin::Own {
@@ -101,7 +115,9 @@ impl Loader {
 
 /// The body of the section at the start of `bytes`, if it is complete.
 pub(super) fn body(bytes: &[u8]) -> Result<Option<&[u8]>, CodecError> {
-    let Some((length, rest)) = bytes.split_first_chunk::<4>() else { return Ok(None) };
+    let Some((length, rest)) = bytes.split_first_chunk::<4>() else {
+        return Ok(None);
+    };
     let length = u32::from_le_bytes(*length) as usize;
     if length > MAX_SECTION_BYTES {
         return Err(malformed("a section claims more bytes than any has"));
@@ -141,6 +157,10 @@ mod tests {
         let mut loader = Loader::new(SnapshotOrigin::Archive);
         loader.take(&bytes).unwrap();
         assert!(loader.take(&bytes).is_err());
-        assert!(Loader::new(SnapshotOrigin::Archive).take(&u32::MAX.to_le_bytes()).is_err());
+        assert!(
+            Loader::new(SnapshotOrigin::Archive)
+                .take(&u32::MAX.to_le_bytes())
+                .is_err()
+        );
     }
 }

@@ -26,17 +26,33 @@ const SESSION: usize = 128;
 const TEXT: usize = 8;
 
 pub(super) fn sections(state: &State) -> impl Iterator<Item = SessionSection> + '_ {
-    let sessions = batches(state.sessions.iter().cloned(), |session| bytes_of(session)).map(SessionSection::Sessions);
-    let delays = state.sessions.delays.iter().map(|(id, delay)| (*id, delay.length, delay.since, delay.keys.to_vec()));
-    let delays = batches(delays, |(_, _, _, keys)| keys.iter().map(|key| key.len() + TEXT).sum()).map(SessionSection::LockDelays);
-    sessions.chain(delays.filter(|_| !is_planted("snapshot-without-lock-delays"))).chain([SessionSection::Mark(state.sessions.index)])
+    let sessions = batches(state.sessions.iter().cloned(), |session| bytes_of(session))
+        .map(SessionSection::Sessions);
+    let delays = state
+        .sessions
+        .delays
+        .iter()
+        .map(|(id, delay)| (*id, delay.length, delay.since, delay.keys.to_vec()));
+    let delays = batches(delays, |(_, _, _, keys)| {
+        keys.iter().map(|key| key.len() + TEXT).sum()
+    })
+    .map(SessionSection::LockDelays);
+    sessions
+        .chain(delays.filter(|_| !is_planted("snapshot-without-lock-delays")))
+        .chain([SessionSection::Mark(state.sessions.index)])
 }
 
 fn bytes_of(session: &Session) -> usize {
     let spec = &session.spec;
     let checks = spec.node_checks.iter().map(|id| id.len() + TEXT);
-    let service_checks = spec.service_checks.iter().map(|check| check.id.len() + check.namespace.len() + TEXT);
-    SESSION + spec.name.len() + spec.node.as_str().len() + checks.chain(service_checks).sum::<usize>()
+    let service_checks = spec
+        .service_checks
+        .iter()
+        .map(|check| check.id.len() + check.namespace.len() + TEXT);
+    SESSION
+        + spec.name.len()
+        + spec.node.as_str().len()
+        + checks.chain(service_checks).sum::<usize>()
 }
 
 /// Loads a section. Returns whether its rows are in order and their owners exist.
@@ -44,7 +60,11 @@ pub(super) fn add(state: &mut State, section: SessionSection) -> bool {
     match section {
         SessionSection::Sessions(rows) => rows.into_iter().all(|row| sessions::restore(state, row)),
         SessionSection::LockDelays(rows) => rows.into_iter().all(|(id, length, since, keys)| {
-            let delay = LockDelays { length, since, keys: keys.into() };
+            let delay = LockDelays {
+                length,
+                since,
+                keys: keys.into(),
+            };
             sessions::restore_delay(state, id, delay)
         }),
         SessionSection::Mark(index) => {
@@ -60,11 +80,17 @@ pub(super) fn bind(state: &mut State, entry: &Entry) {
         state.sessions.hold(session, &entry.key);
     }
     if let Some(ttl) = entry.ttl() {
-        state.timers.restore(Timer::Key(entry.key.clone()), ttl, entry.modify_index);
+        state
+            .timers
+            .restore(Timer::Key(entry.key.clone()), ttl, entry.modify_index);
     }
 }
 
 /// Whether every lock is held by an existing session.
 pub(super) fn is_whole(state: &State) -> bool {
-    state.sessions.held.keys().all(|id| state.sessions.get(*id).is_some())
+    state
+        .sessions
+        .held
+        .keys()
+        .all(|id| state.sessions.get(*id).is_some())
 }

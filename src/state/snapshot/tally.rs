@@ -44,9 +44,13 @@ impl Tally {
                     entries.iter().map(Arc::as_ref).for_each(&mut *each);
                     ("KVS", entries.len())
                 }
-                SnapshotSection::TombstoneBatches(tombstone_batches) => {
-                    ("Tombstone", tombstone_batches.iter().map(|(_, _, keys)| keys.len()).sum())
-                }
+                SnapshotSection::TombstoneBatches(tombstone_batches) => (
+                    "Tombstone",
+                    tombstone_batches
+                        .iter()
+                        .map(|(_, _, keys)| keys.len())
+                        .sum(),
+                ),
                 SnapshotSection::Autopilot(_) => ("Autopilot", 1),
                 SnapshotSection::Catalog(section) => of_catalog(section),
                 SnapshotSection::Sessions(section) => of_sessions(section),
@@ -84,7 +88,11 @@ impl Tally {
         if !self.ended || !self.rest.is_empty() {
             return Err(malformed("cut off"));
         }
-        let mut tables: Vec<TableSize> = self.tables.into_iter().map(|(table, (rows, bytes))| TableSize { table, rows, bytes }).collect();
+        let mut tables: Vec<TableSize> = self
+            .tables
+            .into_iter()
+            .map(|(table, (rows, bytes))| TableSize { table, rows, bytes })
+            .collect();
         tables.sort_by(|one, other| other.bytes.cmp(&one.bytes).then(one.table.cmp(other.table)));
         Ok(tables)
     }
@@ -104,7 +112,9 @@ fn of_catalog(section: &CatalogSection) -> (&'static str, usize) {
         CatalogSection::Services(rows) => ("Service", rows.len()),
         CatalogSection::Names(rows) => ("ServiceName", rows.len()),
         CatalogSection::Checks(rows) => ("Check", rows.len()),
-        CatalogSection::GoneNodes(rows) | CatalogSection::GoneNames(rows) => ("Departed", rows.len()),
+        CatalogSection::GoneNodes(rows) | CatalogSection::GoneNames(rows) => {
+            ("Departed", rows.len())
+        }
         CatalogSection::Fences(rows) => ("WriteFence", rows.len()),
         CatalogSection::Marks { .. } => ("Index", 1),
     }

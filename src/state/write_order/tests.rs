@@ -8,21 +8,44 @@ use proptest::prelude::{Strategy, prop_assert, prop_assert_eq, prop_oneof, propt
 use std::collections::{BTreeMap, BTreeSet};
 
 fn order(life: u64, number: u64, open: &[u64]) -> WriteOrder {
-    WriteOrder { node: NodeId::from_u128(1), life, number, open: open.to_vec() }
+    WriteOrder {
+        node: NodeId::from_u128(1),
+        life,
+        number,
+        open: open.to_vec(),
+    }
 }
 
 fn node(id: u128, name: &str) -> NodeSpec {
     let (tagged_addresses, meta) = Default::default();
     let id = Some(NodeId::from_u128(id));
-    NodeSpec { id, name: NodeName::parse(name).unwrap(), address: "10.0.0.1".to_owned(), tagged_addresses, meta }
+    NodeSpec {
+        id,
+        name: NodeName::parse(name).unwrap(),
+        address: "10.0.0.1".to_owned(),
+        tagged_addresses,
+        meta,
+    }
 }
 
 fn register(id: u128, service: Option<ServiceSpec>, checks: &[CheckSpec]) -> CatalogCommand {
-    CatalogCommand::Register { node: node(id, "n1"), update: NodeUpdate::Skip, service, checks: checks.to_vec() }
+    CatalogCommand::Register {
+        node: node(id, "n1"),
+        update: NodeUpdate::Skip,
+        service,
+        checks: checks.to_vec(),
+    }
 }
 
 fn web(tag: &str) -> CatalogCommand {
-    register(1, Some(ServiceSpec { tags: vec![tag.to_owned()], ..ServiceSpec::new("web", "web") }), &[])
+    register(
+        1,
+        Some(ServiceSpec {
+            tags: vec![tag.to_owned()],
+            ..ServiceSpec::new("web", "web")
+        }),
+        &[],
+    )
 }
 
 #[derive(Default)]
@@ -34,7 +57,15 @@ struct Store {
 impl Store {
     fn apply(&mut self, command: Command) -> Reply {
         self.index += 1;
-        self.state.apply(self.index, &Stamped { at: Timestamp::default(), command }).0
+        self.state
+            .apply(
+                self.index,
+                &Stamped {
+                    at: Timestamp::default(),
+                    command,
+                },
+            )
+            .0
     }
 
     fn write(&mut self, order: WriteOrder, command: CatalogCommand) -> Reply {
@@ -48,7 +79,10 @@ impl Store {
 
     fn remove_node(&mut self) {
         let node = NodeName::parse("n1").unwrap();
-        self.apply(Command::Catalog(CatalogCommand::DeregisterNode { node, only_id: None }));
+        self.apply(Command::Catalog(CatalogCommand::DeregisterNode {
+            node,
+            only_id: None,
+        }));
     }
 }
 
@@ -64,9 +98,13 @@ fn a_registration_that_arrives_after_a_newer_one_changes_nothing() {
 }
 
 #[test]
-fn a_deregistration_that_arrives_late_does_not_remove_what_was_registered_since_nor_a_registration_bring_back_what_went() {
+fn a_deregistration_that_arrives_late_does_not_remove_what_was_registered_since_nor_a_registration_bring_back_what_went()
+ {
     let mut store = Store::default();
-    let gone = || CatalogCommand::DeregisterService { node: NodeName::parse("n1").unwrap(), service: "web".to_owned() };
+    let gone = || CatalogCommand::DeregisterService {
+        node: NodeName::parse("n1").unwrap(),
+        service: "web".to_owned(),
+    };
     store.write(order(1, 2, &[]), web("v"));
     assert_eq!(store.write(order(1, 1, &[]), gone()), SUPERSEDED);
     assert_eq!(store.tags(), Some(vec!["v".to_owned()]));
@@ -78,13 +116,27 @@ fn a_deregistration_that_arrives_late_does_not_remove_what_was_registered_since_
 #[test]
 fn an_older_write_that_its_agent_waits_for_is_taken_and_only_once() {
     let mut store = Store::default();
-    assert_eq!(store.write(order(1, 3, &[1]), register(1, None, &[])), Reply::Done);
+    assert_eq!(
+        store.write(order(1, 3, &[1]), register(1, None, &[])),
+        Reply::Done
+    );
     assert_eq!(store.write(order(1, 2, &[1]), web("given up")), SUPERSEDED);
     assert_eq!(store.write(order(1, 1, &[]), web("awaited")), Reply::Done);
     assert_eq!(store.write(order(1, 1, &[]), web("awaited")), SUPERSEDED);
-    assert_eq!(store.write(order(1, 4, &[1, 2]), register(1, None, &[])), Reply::Done);
-    assert_eq!(store.write(order(1, 1, &[]), web("awaited")), SUPERSEDED, "it had been taken");
-    assert_eq!(store.write(order(1, 2, &[]), web("given up")), SUPERSEDED, "what was once given up stays so");
+    assert_eq!(
+        store.write(order(1, 4, &[1, 2]), register(1, None, &[])),
+        Reply::Done
+    );
+    assert_eq!(
+        store.write(order(1, 1, &[]), web("awaited")),
+        SUPERSEDED,
+        "it had been taken"
+    );
+    assert_eq!(
+        store.write(order(1, 2, &[]), web("given up")),
+        SUPERSEDED,
+        "what was once given up stays so"
+    );
 }
 
 #[test]
@@ -93,7 +145,10 @@ fn a_new_life_supersedes_every_write_of_the_one_before() {
     store.write(order(1, 7, &[6]), web("v1"));
     assert_eq!(store.write(order(2, 1, &[]), web("v2")), Reply::Done);
     for number in [6, 8, u64::MAX] {
-        assert_eq!(store.write(order(1, number, &[]), web("v1")), Reply::Superseded { life: 2 });
+        assert_eq!(
+            store.write(order(1, number, &[]), web("v1")),
+            Reply::Superseded { life: 2 }
+        );
     }
     assert_eq!(store.tags(), Some(vec!["v2".to_owned()]));
 }
@@ -101,8 +156,14 @@ fn a_new_life_supersedes_every_write_of_the_one_before() {
 #[test]
 fn a_refused_write_supersedes_older_ones_too() {
     let mut store = Store::default();
-    let orphan = CheckSpec { service_id: "none".to_owned(), ..CheckSpec::serf_alive() };
-    assert!(matches!(store.write(order(1, 2, &[]), register(1, None, &[orphan])), Reply::Refused(_)));
+    let orphan = CheckSpec {
+        service_id: "none".to_owned(),
+        ..CheckSpec::serf_alive()
+    };
+    assert!(matches!(
+        store.write(order(1, 2, &[]), register(1, None, &[orphan])),
+        Reply::Refused(_)
+    ));
     assert_eq!(store.write(order(1, 1, &[]), web("old")), SUPERSEDED);
 }
 
@@ -117,7 +178,10 @@ fn what_was_sent_before_a_node_was_removed_does_not_bring_it_back_and_a_new_life
     assert!(store.state.nodes().is_empty());
     assert_eq!(store.write(order(2, 3, &[]), web("again")), Reply::Done);
     assert_eq!(store.tags(), Some(vec!["again".to_owned()]));
-    assert_eq!(store.write(order(1, 2, &[]), web("late")), Reply::Superseded { life: 2 });
+    assert_eq!(
+        store.write(order(1, 2, &[]), web("late")),
+        Reply::Superseded { life: 2 }
+    );
 }
 
 #[test]
@@ -126,10 +190,21 @@ fn a_machine_whose_name_another_took_writes_nothing_there() {
     store.write(order(1, 1, &[]), web("old machine"));
     let failed = || CheckSpec::serf_failed();
     store.apply(Command::Catalog(register(1, None, &[failed()])));
-    let other = WriteOrder { node: NodeId::from_u128(2), ..order(1, 1, &[]) };
-    let takes = CatalogCommand::Register { node: node(2, "n1"), update: NodeUpdate::Apply, service: None, checks: Vec::new() };
+    let other = WriteOrder {
+        node: NodeId::from_u128(2),
+        ..order(1, 1, &[])
+    };
+    let takes = CatalogCommand::Register {
+        node: node(2, "n1"),
+        update: NodeUpdate::Apply,
+        service: None,
+        checks: Vec::new(),
+    };
     assert_eq!(store.write(other, takes), Reply::Done);
-    assert_eq!(store.write(order(1, 2, &[]), web("old machine")), SUPERSEDED);
+    assert_eq!(
+        store.write(order(1, 2, &[]), web("old machine")),
+        SUPERSEDED
+    );
     assert_eq!(store.tags(), None);
 }
 
@@ -137,7 +212,12 @@ fn a_machine_whose_name_another_took_writes_nothing_there() {
 fn a_renamed_node_keeps_its_fence() {
     let mut store = Store::default();
     store.write(order(1, 2, &[]), web("v"));
-    let renamed = CatalogCommand::Register { node: node(1, "n2"), update: NodeUpdate::Apply, service: None, checks: Vec::new() };
+    let renamed = CatalogCommand::Register {
+        node: node(1, "n2"),
+        update: NodeUpdate::Apply,
+        service: None,
+        checks: Vec::new(),
+    };
     store.apply(Command::Catalog(renamed));
     assert_eq!(store.write(order(1, 1, &[]), web("old")), SUPERSEDED);
     assert!(store.state.nodes().get("n1").is_none());
@@ -155,8 +235,13 @@ fn writes_without_a_number_are_taken_as_they_come() {
 fn a_write_beyond_the_bounds_is_refused_by_name_and_changes_nothing() {
     let mut store = Store::default();
     let many: Vec<u64> = (0..=MAX_OPEN_WRITES as u64).collect();
-    for (wrong, says) in [(order(1, 99, &many), "waits for 17"), (order(u64::MAX, 1, &[]), "life")] {
-        let Reply::Refused(text) = store.write(wrong, web("v")) else { panic!("it is refused") };
+    for (wrong, says) in [
+        (order(1, 99, &many), "waits for 17"),
+        (order(u64::MAX, 1, &[]), "life"),
+    ] {
+        let Reply::Refused(text) = store.write(wrong, web("v")) else {
+            panic!("it is refused")
+        };
         assert!(text.contains(says), "{text}");
     }
     assert_eq!(store.state, State::default());
@@ -165,7 +250,10 @@ fn a_write_beyond_the_bounds_is_refused_by_name_and_changes_nothing() {
 #[test]
 fn of_nodes_that_went_the_last_4096_are_remembered() {
     let mut fences = AcceptedByAgent::default();
-    let of = |n: u64, number| WriteOrder { node: NodeId::from_u128(u128::from(n)), ..order(1, number, &[]) };
+    let of = |n: u64, number| WriteOrder {
+        node: NodeId::from_u128(u128::from(n)),
+        ..order(1, number, &[])
+    };
     for n in 1..=REMEMBERED as u64 + 1 {
         fences.pass(&of(n, 5)).unwrap();
         fences.shut(NodeId::from_u128(u128::from(n)), n);
@@ -176,7 +264,10 @@ fn of_nodes_that_went_the_last_4096_are_remembered() {
     // A node that returns no longer counts as removed.
     fences.returned(NodeId::from_u128(2));
     fences.left(NodeId::from_u128(1), 9_999);
-    assert_eq!((fences.gone.len(), fences.by_node.len()), (REMEMBERED, REMEMBERED + 1));
+    assert_eq!(
+        (fences.gone.len(), fences.by_node.len()),
+        (REMEMBERED, REMEMBERED + 1)
+    );
 }
 
 #[test]
@@ -185,9 +276,16 @@ fn a_snapshot_whose_fences_contradict_its_nodes_is_refused() {
     store.write(order(1, 2, &[1]), web("v"));
     let fences: Vec<_> = store.state.fences.iter().collect();
     let restored = |there: &[u128], times: usize| {
-        let there = there.iter().map(|id| (NodeId::from_u128(*id), std::sync::Arc::from("n1"))).collect();
+        let there = there
+            .iter()
+            .map(|id| (NodeId::from_u128(*id), std::sync::Arc::from("n1")))
+            .collect();
         let mut kept = AcceptedByAgent::default();
-        (0..times).all(|_| fences.iter().all(|(node, fence)| kept.restore(*node, fence.clone(), &there)))
+        (0..times).all(|_| {
+            fences
+                .iter()
+                .all(|(node, fence)| kept.restore(*node, fence.clone(), &there))
+        })
     };
     assert!(restored(&[1], 1));
     assert!(!restored(&[], 1), "its node is not there");
@@ -234,7 +332,8 @@ impl Writer {
         }
         self.number += 1;
         let open: Vec<u64> = self.open.keys().copied().collect();
-        self.on_the_way.push((order(self.life, self.number, &open), row));
+        self.on_the_way
+            .push((order(self.life, self.number, &open), row));
         self.open.insert(self.number, row);
     }
 }

@@ -28,13 +28,19 @@ enum FailedSave {
 
 /// A format and a text from which [`decoded`] gets `value` back. Browsers change line ends and NUL in a text area.
 pub(in crate::ui) fn encoded(value: &[u8]) -> (&'static str, String) {
-    match str::from_utf8(value).ok().filter(|text| !text.contains('\0')) {
+    match str::from_utf8(value)
+        .ok()
+        .filter(|text| !text.contains('\0'))
+    {
         Some("") => ("Automatic", String::new()),
         Some(text) if !text.contains('\r') => {
-            let is_json = text.trim_start().starts_with(['{', '[']) && serde_json::from_str::<IgnoredAny>(text).is_ok();
+            let is_json = text.trim_start().starts_with(['{', '['])
+                && serde_json::from_str::<IgnoredAny>(text).is_ok();
             (if is_json { "JSON" } else { "Text" }, text.to_owned())
         }
-        Some(text) if !text.split("\r\n").any(|line| line.contains(['\r', '\n'])) => ("Text with CRLF", text.to_owned()),
+        Some(text) if !text.split("\r\n").any(|line| line.contains(['\r', '\n'])) => {
+            ("Text with CRLF", text.to_owned())
+        }
         _ => ("Base64", BASE64_STANDARD.encode(value)),
     }
 }
@@ -42,11 +48,18 @@ pub(in crate::ui) fn encoded(value: &[u8]) -> (&'static str, String) {
 pub(in crate::ui) fn decoded(format: &str, posted: &str) -> Result<Vec<u8>, String> {
     let text = posted.replace("\r\n", "\n");
     if format == "JSON" || format == "Automatic" && text.trim_start().starts_with(['{', '[']) {
-        let fault = |error| format!("This is not JSON: {}. To save it as it is, choose the format Text.", json_fault(&text, &error));
+        let fault = |error| {
+            format!(
+                "This is not JSON: {}. To save it as it is, choose the format Text.",
+                json_fault(&text, &error)
+            )
+        };
         serde_json::from_str::<IgnoredAny>(&text).map_err(fault)?;
     }
     match format {
-        "Base64" => BASE64_STANDARD.decode(text.replace(char::is_whitespace, "")).map_err(|error| format!("This is not Base64: {error}")),
+        "Base64" => BASE64_STANDARD
+            .decode(text.replace(char::is_whitespace, ""))
+            .map_err(|error| format!("This is not Base64: {error}")),
         "Text with CRLF" => Ok(text.replace('\n', "\r\n").into()),
         _ => Ok(text.into()),
     }
@@ -58,17 +71,30 @@ fn digest(value: &[u8]) -> String {
 
 /// The form carries them, because the key may be deleted or expire while it is edited.
 fn kept_attributes(visit: &Visit<'_>, current: Option<&Entry>) -> [String; 2] {
-    match (current, visit.posted("flags").filter(|flags| !flags.is_empty())) {
+    match (
+        current,
+        visit.posted("flags").filter(|flags| !flags.is_empty()),
+    ) {
         (None, Some(flags)) => [flags, visit.posted("ttl").unwrap_or_default()].map(str::to_owned),
         _ => attributes(current),
     }
 }
 
-fn save(visit: &Visit<'_>, key: &Key, cas: &str, current: Option<&Entry>) -> Shown<Option<FailedSave>> {
-    let (Some(format), Some(text)) = (visit.posted("format"), visit.posted("value")) else { return Ok(None) };
+fn save(
+    visit: &Visit<'_>,
+    key: &Key,
+    cas: &str,
+    current: Option<&Entry>,
+) -> Shown<Option<FailedSave>> {
+    let (Some(format), Some(text)) = (visit.posted("format"), visit.posted("value")) else {
+        return Ok(None);
+    };
     let rejected = |field, text: &str| Ok(Some(FailedSave::Rejected(FormFault::new(field, text))));
     if current.is_none() && !visit.site.allow_unprintable && !is_printable(key) {
-        return rejected("name", "The name has an invisible character, so the HTTP API could not read this key.");
+        return rejected(
+            "name",
+            "The name has an invisible character, so the HTTP API could not read this key.",
+        );
     }
     let value = match decoded(format, text) {
         Ok(value) => value,
@@ -84,26 +110,52 @@ fn save(visit: &Visit<'_>, key: &Key, cas: &str, current: Option<&Entry>) -> Sho
 
 /// Looks up whether a save of the value with the digest `sent` has replaced the version `cas`.
 fn look_up(visit: &Visit<'_>, key: &Key, cas: &str, sent: &str) -> Shown<Markup> {
-    let unknown = |finding| notice("warning", html! { b { "The outcome of the save is unknown: no answer came in time. " } (finding) });
-    let Some(current) = settled(entry(visit, key, 1))?.ok().filter(|_| !visit.is_stale()) else {
+    let unknown = |finding| {
+        notice(
+            "warning",
+            html! { b { "The outcome of the save is unknown: no answer came in time. " } (finding) },
+        )
+    };
+    let Some(current) = settled(entry(visit, key, 1))?
+        .ok()
+        .filter(|_| !visit.is_stale())
+    else {
         return Ok(unknown("It will be looked up as soon as a leader answers."));
     };
     let versions = settled(versions(visit, key, current))?.unwrap_or_default();
-    let next = versions.iter().rfind(|version| cas != "0" && cas.parse().is_ok_and(|cas: u64| version.index > cas));
-    Ok(if next.and_then(|version| version.entry).into_iter().chain(current).any(|entry| digest(&entry.value) == sent) {
-        notice("passing", html! { b { "Looked up: your value was saved. " } (link(&visit.key_href(key), "Open the key")) })
-    } else if cas_of(current) == cas {
-        unknown("Looked up: it has not taken effect so far. Saving again is safe.")
-    } else {
-        unknown("Looked up: the key now has another value. Save again to compare the two.")
-    })
+    let next = versions
+        .iter()
+        .rfind(|version| cas != "0" && cas.parse().is_ok_and(|cas: u64| version.index > cas));
+    Ok(
+        if next
+            .and_then(|version| version.entry)
+            .into_iter()
+            .chain(current)
+            .any(|entry| digest(&entry.value) == sent)
+        {
+            notice(
+                "passing",
+                html! { b { "Looked up: your value was saved. " } (link(&visit.key_href(key), "Open the key")) },
+            )
+        } else if cas_of(current) == cas {
+            unknown("Looked up: it has not taken effect so far. Saving again is safe.")
+        } else {
+            unknown("Looked up: the key now has another value. Save again to compare the two.")
+        },
+    )
 }
 
 fn value_fields(form: &mut FormBuilder<'_>, current: Option<&Entry>) {
     let (format, text) = encoded(bytes(current));
     form.field(FormControl::Lines, "value", "Value", "", &text);
     let hint = "JSON is checked before it is saved. Automatic does so for a value that begins with { or [.";
-    form.field(FormControl::Select(&FORMATS), "format", "Format", hint, format);
+    form.field(
+        FormControl::Select(&FORMATS),
+        "format",
+        "Format",
+        hint,
+        format,
+    );
 }
 
 pub(super) fn create(visit: &Visit<'_>, prefix: &Key) -> Shown {
@@ -111,28 +163,54 @@ pub(super) fn create(visit: &Visit<'_>, prefix: &Key) -> Shown {
     let key = Key::new(&[prefix, name.as_bytes()].concat());
     let (fault, sent) = match visit.posted("name") {
         Some("") => (Some(FormFault::new("name", "Enter a name.")), None),
-        Some(_) if name.starts_with('/') => (Some(FormFault::new("name", "The name must not begin with a slash.")), None),
+        Some(_) if name.starts_with('/') => (
+            Some(FormFault::new(
+                "name",
+                "The name must not begin with a slash.",
+            )),
+            None,
+        ),
         _ => match save(visit, &key, "0", None)? {
             None => (None, visit.params.value("sent").map(str::to_owned)),
             Some(FailedSave::Rejected(fault)) => (Some(fault), None),
-            Some(FailedSave::Conflict(_)) => (Some(FormFault::new("name", "This key exists already.")), None),
+            Some(FailedSave::Conflict(_)) => (
+                Some(FormFault::new("name", "This key exists already.")),
+                None,
+            ),
             Some(FailedSave::Unknown(sent)) => (None, Some(sent)),
         },
     };
     let mut form = FormBuilder::new(visit, fault);
-    form.field(FormControl::Line, "name", "Name", "A slash makes a folder.", "");
+    form.field(
+        FormControl::Line,
+        "name",
+        "Name",
+        "A slash makes a folder.",
+        "",
+    );
     value_fields(&mut form, None);
     let body = html! {
         @if let Some(sent) = &sent { (look_up(visit, &key, "0", sent)?) }
         #editor.card.dialog { (form.finish("primary", "Save", &visit.folder_href(prefix))) }
     };
-    Ok(Screen { watch: sent.map_or_else(Vec::new, |sent| vec![("sent", sent), ("name", name.to_owned())]), ..Screen::new("New key", body) })
+    Ok(Screen {
+        watch: sent.map_or_else(Vec::new, |sent| {
+            vec![("sent", sent), ("name", name.to_owned())]
+        }),
+        ..Screen::new("New key", body)
+    })
 }
 
 pub(super) fn edit(visit: &Visit<'_>, key: &Key) -> Shown {
     let mut current = entry(visit, key, 0)?;
-    let mut cas = visit.posted("cas").or(visit.params.value("cas")).map_or_else(|| cas_of(current), str::to_owned);
-    let (mut form, mut sent) = (FormBuilder::new(visit, None), visit.param("sent").to_owned());
+    let mut cas = visit
+        .posted("cas")
+        .or(visit.params.value("cas"))
+        .map_or_else(|| cas_of(current), str::to_owned);
+    let (mut form, mut sent) = (
+        FormBuilder::new(visit, None),
+        visit.param("sent").to_owned(),
+    );
     match save(visit, key, &cas, current)? {
         None => {}
         Some(FailedSave::Rejected(fault)) => form = FormBuilder::new(visit, Some(fault)),
@@ -143,8 +221,14 @@ pub(super) fn edit(visit: &Visit<'_>, key: &Key) -> Shown {
                 return redirect(visit.key_href(key) + "?done=saved");
             }
             cas = cas_of(current);
-            let change = if current.is_some() { "changed" } else { "deleted" };
-            let text = format!("Not saved: the key was {change} while you edited it. If you save again, your version replaces theirs.");
+            let change = if current.is_some() {
+                "changed"
+            } else {
+                "deleted"
+            };
+            let text = format!(
+                "Not saved: the key was {change} while you edited it. If you save again, your version replaces theirs."
+            );
             form = FormBuilder::new(visit, Some(FormFault::new("", &text)));
             form.add(html! { @if let Some(theirs) = current { #conflict {
                 section { h2 { "Their version" } (value(&theirs.value)) }
@@ -154,7 +238,10 @@ pub(super) fn edit(visit: &Visit<'_>, key: &Key) -> Shown {
     }
     form.needs(Resource::Key.write(), key);
     form.hidden("cas", &cas);
-    ["flags", "ttl"].into_iter().zip(kept_attributes(visit, current)).for_each(|(name, value)| form.hidden(name, &value));
+    ["flags", "ttl"]
+        .into_iter()
+        .zip(kept_attributes(visit, current))
+        .for_each(|(name, value)| form.hidden(name, &value));
     value_fields(&mut form, current);
     let news = html! {
         @if !sent.is_empty() { (look_up(visit, key, &cas, &sent)?) }
@@ -163,5 +250,8 @@ pub(super) fn edit(visit: &Visit<'_>, key: &Key) -> Shown {
         }
     };
     let body = html! { #news role="status" { (news) } #editor.card.dialog { (form.finish("primary", "Save", &visit.here())) } };
-    Ok(Screen { watch: vec![("cas", cas), ("sent", sent)], ..Screen::new(format!("Edit {}", lossy(key)), body) })
+    Ok(Screen {
+        watch: vec![("cas", cas), ("sent", sent)],
+        ..Screen::new(format!("Edit {}", lossy(key)), body)
+    })
 }

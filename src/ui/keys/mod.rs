@@ -6,7 +6,10 @@ mod history;
 use super::forms::{self, FormControl};
 use super::links::{escaped, split_key};
 use super::visit::{UiCall, Visit, settled, string};
-use super::widgets::{self, block, button, counted, facts, link, list_end, section, selected, size, table, text, toolbar};
+use super::widgets::{
+    self, block, button, counted, facts, link, list_end, section, selected, size, table, text,
+    toolbar,
+};
 use super::{Diversion, Screen, Shown, UiResponse, redirect};
 use crate::acl::Resource;
 use crate::api::ApiError;
@@ -27,7 +30,15 @@ pub(super) fn lossy(key: &[u8]) -> String {
 
 /// The key or folder prefix in the path, and whether it is a folder.
 pub(super) fn addressed(visit: &Visit<'_>) -> (Vec<u8>, bool) {
-    let folder = |names: &[Vec<u8>]| (names.iter().flat_map(|name| name.iter().copied().chain([b'/'])).collect(), true);
+    let folder = |names: &[Vec<u8>]| {
+        (
+            names
+                .iter()
+                .flat_map(|name| name.iter().copied().chain([b'/']))
+                .collect(),
+            true,
+        )
+    };
     match &visit.parts[2..] {
         names if names.is_empty() || visit.path.ends_with('/') => folder(names),
         [names @ .., last] if last == b"create" => folder(names),
@@ -48,7 +59,9 @@ pub(super) fn page(visit: &Visit<'_>) -> Shown {
         (false, "rollback") => history::rollback(visit, &key),
         (false, action) => match (entry(visit, &key, 0)?, action) {
             (None, _) => absent(visit, &key),
-            (Some(entry), "download") => Err(Diversion::Respond(UiResponse::Download(entry.value.to_vec()))),
+            (Some(entry), "download") => Err(Diversion::Respond(UiResponse::Download(
+                entry.value.to_vec(),
+            ))),
             (Some(entry), "delete") => delete(visit, entry),
             (Some(entry), "lock" | "unlock") => lock(visit, entry, action),
             (Some(entry), _) => view(visit, entry),
@@ -64,7 +77,11 @@ pub(super) fn page(visit: &Visit<'_>) -> Shown {
 
 /// A link needs a text, and a segment of a key may be empty.
 fn label(name: &[u8]) -> String {
-    if name.trim_ascii().is_empty() { format!("\"{}\"", lossy(name)) } else { lossy(name) }
+    if name.trim_ascii().is_empty() {
+        format!("\"{}\"", lossy(name))
+    } else {
+        lossy(name)
+    }
 }
 
 fn entry<'a>(visit: &Visit<'a>, key: &Key, round: u64) -> Shown<Option<&'a Entry>> {
@@ -80,13 +97,28 @@ fn call(method: &'static str, key: &[u8]) -> UiCall {
 
 /// Writes `value` if the key is still at `cas`, with the flags and the TTL of `like`.
 fn put(key: &[u8], value: &[u8], cas: &str, [flags, ttl]: &[String; 2]) -> UiCall {
-    let put = UiCall { body: value.to_vec(), ..call("PUT", key) }.with("cas", cas).with("flags", flags);
-    if ttl.is_empty() { put } else { put.with("ttl", ttl) }
+    let put = UiCall {
+        body: value.to_vec(),
+        ..call("PUT", key)
+    }
+    .with("cas", cas)
+    .with("flags", flags);
+    if ttl.is_empty() {
+        put
+    } else {
+        put.with("ttl", ttl)
+    }
 }
 
 /// The flags and the TTL, which is empty if there is none.
 fn attributes(entry: Option<&Entry>) -> [String; 2] {
-    [entry.map_or(0, |entry| entry.flags).to_string(), entry.and_then(Entry::ttl).map(duration::format).unwrap_or_default()]
+    [
+        entry.map_or(0, |entry| entry.flags).to_string(),
+        entry
+            .and_then(Entry::ttl)
+            .map(duration::format)
+            .unwrap_or_default(),
+    ]
 }
 
 fn cas_of(entry: Option<&Entry>) -> String {
@@ -97,21 +129,40 @@ fn value(value: &[u8]) -> Markup {
     match str::from_utf8(value) {
         Ok("") => html! { .empty { p { "The value is empty." } } },
         Ok(text) => block(text, SHOWN_BYTES),
-        Err(_) => html! { p.muted { "Binary, shown in Base64." } (block(&BASE64_STANDARD.encode(value), SHOWN_BYTES)) },
+        Err(_) => {
+            html! { p.muted { "Binary, shown in Base64." } (block(&BASE64_STANDARD.encode(value), SHOWN_BYTES)) }
+        }
     }
 }
 
 fn folder(visit: &Visit<'_>, prefix: &Key) -> Shown {
     let page = visit.browse(selected(visit, BrowseSubject::Keys(prefix.clone()))?)?;
-    let create = button("primary", &(visit.folder_href(prefix) + "create"), "New key");
-    if let Some(path) = prefix.strip_suffix(b"/").filter(|_| page.total == 0 && visit.param("filter").is_empty()) {
+    let create = button(
+        "primary",
+        &(visit.folder_href(prefix) + "create"),
+        "New key",
+    );
+    if let Some(path) = prefix
+        .strip_suffix(b"/")
+        .filter(|_| page.total == 0 && visit.param("filter").is_empty())
+    {
         if visit.param("done") == "deleted" {
             // Browsers follow at most 20 redirects.
-            let above = if visit.parts.len() < 16 { split_key(path).0 } else { &[] };
+            let above = if visit.parts.len() < 16 {
+                split_key(path).0
+            } else {
+                &[]
+            };
             return redirect(visit.folder_href(above) + "?done=deleted");
         }
         let more = html! { (nearest_sibling(visit, path)?) .actions { (create) } };
-        return Err(widgets::not_found(visit, "folder", &lossy(prefix), &[Resource::Key], more));
+        return Err(widgets::not_found(
+            visit,
+            "folder",
+            &lossy(prefix),
+            &[Resource::Key],
+            more,
+        ));
     }
     let mut rows = page.keys.iter().map(|row| {
         let (class, href) = if row.keys > 0 { ("folder", visit.folder_href(&row.key)) } else { ("key", visit.key_href(&row.key)) };
@@ -134,26 +185,55 @@ fn folder(visit: &Visit<'_>, prefix: &Key) -> Shown {
         @if !prefix.is_empty() && page.total > 0 { (button("risky", "?do=delete", "Delete folder")) }
         (create)
     };
-    Ok(Screen { actions, ..Screen::new(if prefix.is_empty() { "Keys".to_owned() } else { lossy(prefix) }, body) })
+    Ok(Screen {
+        actions,
+        ..Screen::new(
+            if prefix.is_empty() {
+                "Keys".to_owned()
+            } else {
+                lossy(prefix)
+            },
+            body,
+        )
+    })
 }
 
 fn delete_folder(visit: &Visit<'_>, prefix: &Key) -> Shown {
-    let page = visit.browse(Browse::first(MAX_PAGE_ROWS, BrowseSubject::Keys(prefix.clone())))?;
+    let page = visit.browse(Browse::first(
+        MAX_PAGE_ROWS,
+        BrowseSubject::Keys(prefix.clone()),
+    ))?;
     let parent = visit.folder_href(split_key(&prefix[..prefix.len() - 1]).0);
-    let mut form = forms::submit(visit, call("DELETE", prefix).with("recurse", ""), &parent, "deleted")?;
+    let mut form = forms::submit(
+        visit,
+        call("DELETE", prefix).with("recurse", ""),
+        &parent,
+        "deleted",
+    )?;
     form.needs(Resource::Key.write(), prefix);
-    let keys = page.keys.iter().map(|row| row.keys.max(1)).sum::<u32>() + page.total.saturating_sub(MAX_PAGE_ROWS);
+    let keys = page.keys.iter().map(|row| row.keys.max(1)).sum::<u32>()
+        + page.total.saturating_sub(MAX_PAGE_ROWS);
     let consequences = html! { p {
         "This deletes " b { @if page.total > MAX_PAGE_ROWS { "at least " } (counted(keys, "key")) } ". It cannot be undone."
     } };
-    Ok(forms::confirmation(format!("Delete {}?", lossy(prefix)), consequences, form, "danger", "Delete"))
+    Ok(forms::confirmation(
+        format!("Delete {}?", lossy(prefix)),
+        consequences,
+        form,
+        "danger",
+        "Delete",
+    ))
 }
 
 /// A link to a session, with its name and node if the token may read them.
 fn holder(visit: &Visit<'_>, id: SessionId) -> Shown<Markup> {
     let id = id.to_string();
-    let session = settled(visit.api(UiCall::new("GET", format!("session/info/{id}"))))?.ok().and_then(|found| found.get(0));
-    let name = session.map(|session| string(&session["Name"])).filter(|name| !name.is_empty());
+    let session = settled(visit.api(UiCall::new("GET", format!("session/info/{id}"))))?
+        .ok()
+        .and_then(|found| found.get(0));
+    let name = session
+        .map(|session| string(&session["Name"]))
+        .filter(|name| !name.is_empty());
     Ok(html! {
         (link(&visit.href("sessions", &[&id]), name.unwrap_or(&id)))
         @if let Some(session) = session { " on " (text(string(&session["Node"]))) }
@@ -162,7 +242,11 @@ fn holder(visit: &Visit<'_>, id: SessionId) -> Shown<Markup> {
 
 fn view(visit: &Visit<'_>, entry: &Entry) -> Shown {
     let path = escaped(&entry.key);
-    let path = if path.contains("%2F.") || path.starts_with('.') { path } else { path.replace("%2F", "/") };
+    let path = if path.contains("%2F.") || path.starts_with('.') {
+        path
+    } else {
+        path.replace("%2F", "/")
+    };
     let body = html! {
         (facts(&[
             ("Size", html! { (size(entry.value.len() as u64)) }),
@@ -182,7 +266,10 @@ fn view(visit: &Visit<'_>, entry: &Entry) -> Shown {
         (button("", "?do=history", "History"))
         (button("primary", "?do=edit", "Edit"))
     };
-    Ok(Screen { actions, ..Screen::new(lossy(&entry.key), body) })
+    Ok(Screen {
+        actions,
+        ..Screen::new(lossy(&entry.key), body)
+    })
 }
 
 /// A key that does not exist may have been deleted, be a folder, or be mistyped.
@@ -195,12 +282,16 @@ fn absent(visit: &Visit<'_>, key: &Key) -> Shown {
             (widgets::notice("warning", html! { b { "This key was deleted at " (widgets::time(at)) "." } }))
             (section("Last value", value(&entry.value)))
         };
-        let actions =
-            html! { (button("", "?do=history", "History")) (button("primary", &format!("?do=rollback&to={}", last.index), "Restore")) };
-        return Ok(Screen { actions, ..Screen::new(lossy(key), body) });
+        let actions = html! { (button("", "?do=history", "History")) (button("primary", &format!("?do=rollback&to={}", last.index), "Restore")) };
+        return Ok(Screen {
+            actions,
+            ..Screen::new(lossy(key), body)
+        });
     }
     let (parent, as_folder) = (split_key(key).0, Key::new(&[key, &b"/"[..]].concat()));
-    if settled(visit.browse(Browse::first(0, BrowseSubject::Keys(as_folder.clone()))))?.is_ok_and(|page| page.total > 0) {
+    if settled(visit.browse(Browse::first(0, BrowseSubject::Keys(as_folder.clone()))))?
+        .is_ok_and(|page| page.total > 0)
+    {
         return redirect(visit.folder_href(&as_folder));
     }
     let more = html! {
@@ -212,17 +303,33 @@ fn absent(visit: &Visit<'_>, key: &Key) -> Shown {
 
 fn nearest_sibling(visit: &Visit<'_>, path: &[u8]) -> Shown<Markup> {
     let (parent, name) = split_key(path);
-    let siblings = settled(visit.browse(Browse::first(MAX_PAGE_ROWS, BrowseSubject::Keys(Key::new(parent)))))?;
+    let siblings = settled(visit.browse(Browse::first(
+        MAX_PAGE_ROWS,
+        BrowseSubject::Keys(Key::new(parent)),
+    )))?;
     let siblings = siblings.map_or(&[][..], |page| &page.keys).iter();
-    let names = siblings.filter_map(|row| Some(str::from_utf8(row.key.get(parent.len()..)?).ok()?.trim_end_matches('/')));
-    Ok(html! { @if let Some(near) = crate::config::nearest(&lossy(name), names) {
-        p { "Did you mean " (link(&visit.key_href(&[parent, near.as_bytes()].concat()), near)) "?" }
-    } })
+    let names = siblings.filter_map(|row| {
+        Some(
+            str::from_utf8(row.key.get(parent.len()..)?)
+                .ok()?
+                .trim_end_matches('/'),
+        )
+    });
+    Ok(
+        html! { @if let Some(near) = crate::config::nearest(&lossy(name), names) {
+            p { "Did you mean " (link(&visit.key_href(&[parent, near.as_bytes()].concat()), near)) "?" }
+        } },
+    )
 }
 
 fn delete(visit: &Visit<'_>, entry: &Entry) -> Shown {
     let call = call("DELETE", &entry.key).with("cas", visit.posted("cas").unwrap_or_default());
-    let mut form = forms::submit(visit, call, &visit.folder_href(split_key(&entry.key).0), "deleted")?;
+    let mut form = forms::submit(
+        visit,
+        call,
+        &visit.folder_href(split_key(&entry.key).0),
+        "deleted",
+    )?;
     form.needs(Resource::Key.write(), &entry.key);
     form.hidden("cas", &cas_of(Some(entry)));
     let consequences = html! {
@@ -230,40 +337,83 @@ fn delete(visit: &Visit<'_>, entry: &Entry) -> Shown {
         @if entry.session().is_some() { p { b { "Its holder loses the lock." } } }
         (value(&entry.value))
     };
-    Ok(forms::confirmation(format!("Delete {}?", lossy(&entry.key)), consequences, form, "danger", "Delete"))
+    Ok(forms::confirmation(
+        format!("Delete {}?", lossy(&entry.key)),
+        consequences,
+        form,
+        "danger",
+        "Delete",
+    ))
 }
 
 /// Locking and unlocking also write the value, so a transaction makes sure that it is the one that was shown.
 fn lock(visit: &Visit<'_>, entry: &Entry, verb: &str) -> Shown {
-    let key = str::from_utf8(&entry.key).map_err(|_| Diversion::Failed(ApiError::bad_request("The name of this key is not UTF-8.")))?;
+    let key = str::from_utf8(&entry.key).map_err(|_| {
+        Diversion::Failed(ApiError::bad_request("The name of this key is not UTF-8."))
+    })?;
     let held = entry.session().filter(|_| verb == "unlock");
-    let session = held.map_or_else(|| visit.posted("session").unwrap_or_default().trim().to_owned(), |id| id.to_string());
+    let session = held.map_or_else(
+        || {
+            visit
+                .posted("session")
+                .unwrap_or_default()
+                .trim()
+                .to_owned()
+        },
+        |id| id.to_string(),
+    );
     let operations = json!([
         {"KV": {"Verb": "check-index", "Key": key, "Index": visit.posted("cas").and_then(|cas| cas.parse::<u64>().ok())}},
         {"KV": {"Verb": verb, "Key": key, "Value": BASE64_STANDARD.encode(&entry.value), "Flags": entry.flags, "Session": session}},
     ]);
-    let mut form = forms::submit(visit, UiCall::new("PUT", "txn").sending(&operations), &visit.here(), "done")?;
+    let mut form = forms::submit(
+        visit,
+        UiCall::new("PUT", "txn").sending(&operations),
+        &visit.here(),
+        "done",
+    )?;
     form.needs(Resource::Key.write(), &entry.key);
     form.hidden("cas", &cas_of(Some(entry)));
     if verb == "lock" {
         form.blame("session");
-        form.field(FormControl::Line, "session", "Session", "The ID of the session that will hold the lock.", "");
+        form.field(
+            FormControl::Line,
+            "session",
+            "Session",
+            "The ID of the session that will hold the lock.",
+            "",
+        );
         let consequences = html! {
             p { "No other session can lock it until it is released or the session ends." }
             @if let Some(ttl) = entry.ttl() { p { b { "Its TTL of " (duration::format(ttl)) " is removed: it will no longer expire." } } }
         };
-        return Ok(forms::confirmation(format!("Lock {key}?"), consequences, form, "primary", "Lock"));
+        return Ok(forms::confirmation(
+            format!("Lock {key}?"),
+            consequences,
+            form,
+            "primary",
+            "Lock",
+        ));
     }
     let consequences = html! { p { @match held {
         Some(id) => { (holder(visit, id)?) " loses the lock. Another session can take it at once, even if the holder is still working." }
         None => "Nobody holds this lock any more.",
     } } };
-    Ok(forms::confirmation(format!("Release the lock on {key}?"), consequences, form, "danger", "Release lock"))
+    Ok(forms::confirmation(
+        format!("Release the lock on {key}?"),
+        consequences,
+        form,
+        "danger",
+        "Release lock",
+    ))
 }
 
 pub(super) fn locks(visit: &Visit<'_>) -> Shown {
     let page = visit.browse(selected(visit, BrowseSubject::Locks(None))?)?;
-    Ok(Screen::new("Locks", html! { (toolbar(visit, "Search locked keys", None)) (lock_table(visit, page)) }))
+    Ok(Screen::new(
+        "Locks",
+        html! { (toolbar(visit, "Search locked keys", None)) (lock_table(visit, page)) },
+    ))
 }
 
 pub(super) fn lock_table(visit: &Visit<'_>, page: &BrowsedPage) -> Markup {

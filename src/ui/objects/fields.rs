@@ -49,8 +49,22 @@ pub(super) struct ObjectField {
     pub is_rare: bool,
 }
 
-pub(super) const fn field(path: &'static str, label: &'static str, kind: MemberType, hint: &'static str) -> ObjectField {
-    ObjectField { path, label, kind, hint, blame: "", is_listed: false, is_fixed: false, is_rare: false }
+pub(super) const fn field(
+    path: &'static str,
+    label: &'static str,
+    kind: MemberType,
+    hint: &'static str,
+) -> ObjectField {
+    ObjectField {
+        path,
+        label,
+        kind,
+        hint,
+        blame: "",
+        is_listed: false,
+        is_fixed: false,
+        is_rare: false,
+    }
 }
 
 impl ObjectField {
@@ -59,15 +73,24 @@ impl ObjectField {
     }
 
     pub const fn listed(self) -> ObjectField {
-        ObjectField { is_listed: true, ..self }
+        ObjectField {
+            is_listed: true,
+            ..self
+        }
     }
 
     pub const fn fixed(self) -> ObjectField {
-        ObjectField { is_fixed: true, ..self }
+        ObjectField {
+            is_fixed: true,
+            ..self
+        }
     }
 
     pub const fn rare(self) -> ObjectField {
-        ObjectField { is_rare: true, ..self }
+        ObjectField {
+            is_rare: true,
+            ..self
+        }
     }
 
     pub fn control(&self) -> FormControl {
@@ -81,13 +104,19 @@ impl ObjectField {
     }
 
     fn member<'a>(&self, object: &'a Value) -> &'a Value {
-        self.path.split('.').fold(object, |value, name| &value[name])
+        self.path
+            .split('.')
+            .fold(object, |value, name| &value[name])
     }
 
     fn item_text(&self, item: &Value) -> String {
         match self.kind {
             MemberType::Named(name) => string(&item[name]).to_owned(),
-            MemberType::NodeIdentities => format!("{}:{}", string(&item["NodeName"]), string(&item["Datacenter"])),
+            MemberType::NodeIdentities => format!(
+                "{}:{}",
+                string(&item["NodeName"]),
+                string(&item["Datacenter"])
+            ),
             _ => string(item).to_owned(),
         }
     }
@@ -98,14 +127,27 @@ impl ObjectField {
             (MemberType::Hidden, _) | (_, Value::Null | Value::Bool(false)) => String::new(),
             (MemberType::Json, value) => format!("{value:#}"),
             (MemberType::Flag, _) => "yes".to_owned(),
-            (MemberType::Span, value) => duration::format(Duration::from_nanos(value.as_u64().unwrap_or(0))),
+            (MemberType::Span, value) => {
+                duration::format(Duration::from_nanos(value.as_u64().unwrap_or(0)))
+            }
             (MemberType::Number, value) if *value != 0 => value.to_string(),
             (MemberType::Payload, value) => {
                 use base64::prelude::{BASE64_STANDARD, Engine};
-                String::from_utf8_lossy(&BASE64_STANDARD.decode(string(value)).unwrap_or_default()).into_owned()
+                String::from_utf8_lossy(&BASE64_STANDARD.decode(string(value)).unwrap_or_default())
+                    .into_owned()
             }
-            (MemberType::List, value) if items(value).iter().any(|item| string(item).contains([',', '['])) => value.to_string(),
-            (_, Value::Array(list)) => list.iter().map(|item| self.item_text(item)).collect::<Vec<_>>().join(", "),
+            (MemberType::List, value)
+                if items(value)
+                    .iter()
+                    .any(|item| string(item).contains([',', '['])) =>
+            {
+                value.to_string()
+            }
+            (_, Value::Array(list)) => list
+                .iter()
+                .map(|item| self.item_text(item))
+                .collect::<Vec<_>>()
+                .join(", "),
             (_, value) => string(value).to_owned(),
         }
     }
@@ -114,36 +156,63 @@ impl ObjectField {
     pub fn store(&self, object: &mut Value, typed: &str) -> Result<(), String> {
         let typed = typed.replace("\r\n", "\n");
         // A browser removes the line ends in an input, and normalises those in a text area.
-        let line_end = if self.control() == FormControl::Lines { "\n" } else { "" };
-        if typed == self.text(object).replace("\r\n", "\n").replace(['\r', '\n'], line_end) {
+        let line_end = if self.control() == FormControl::Lines {
+            "\n"
+        } else {
+            ""
+        };
+        if typed
+            == self
+                .text(object)
+                .replace("\r\n", "\n")
+                .replace(['\r', '\n'], line_end)
+        {
             return Ok(());
         }
         let item = |name: &str| {
-            let kept = items(self.member(object)).iter().find(|item| self.item_text(item) == name).cloned();
-            kept.unwrap_or_else(|| match (self.kind, name.rsplit_once(':').unwrap_or((name, ""))) {
-                (MemberType::Named(member), _) => json!({member: name}),
-                (MemberType::NodeIdentities, (node, dc)) => json!({"NodeName": node, "Datacenter": dc}),
-                _ => name.into(),
-            })
+            let kept = items(self.member(object))
+                .iter()
+                .find(|item| self.item_text(item) == name)
+                .cloned();
+            kept.unwrap_or_else(
+                || match (self.kind, name.rsplit_once(':').unwrap_or((name, ""))) {
+                    (MemberType::Named(member), _) => json!({member: name}),
+                    (MemberType::NodeIdentities, (node, dc)) => {
+                        json!({"NodeName": node, "Datacenter": dc})
+                    }
+                    _ => name.into(),
+                },
+            )
         };
         let value = match self.kind {
             _ if typed.is_empty() => Value::Null,
-            MemberType::Json => {
-                serde_json::from_str(&typed).map_err(|error| format!("This is not JSON: {}.", json_fault(&typed, &error)))?
-            }
+            MemberType::Json => serde_json::from_str(&typed)
+                .map_err(|error| format!("This is not JSON: {}.", json_fault(&typed, &error)))?,
             MemberType::Hidden if typed == "-" => Value::Null,
-            MemberType::List if typed.starts_with('[') => serde_json::from_str::<Vec<String>>(&typed)
-                .map_err(|_| "A list that begins with [ must be a JSON array of strings.")?
-                .into(),
-            MemberType::Flag => true.into(),
-            MemberType::Number => typed.trim().parse::<u32>().map_err(|_| "This must be a whole number, 0 or more.")?.into(),
-            MemberType::List | MemberType::Named(_) | MemberType::NodeIdentities => {
-                typed.split(',').map(str::trim).filter(|name| !name.is_empty()).map(item).collect()
+            MemberType::List if typed.starts_with('[') => {
+                serde_json::from_str::<Vec<String>>(&typed)
+                    .map_err(|_| "A list that begins with [ must be a JSON array of strings.")?
+                    .into()
             }
+            MemberType::Flag => true.into(),
+            MemberType::Number => typed
+                .trim()
+                .parse::<u32>()
+                .map_err(|_| "This must be a whole number, 0 or more.")?
+                .into(),
+            MemberType::List | MemberType::Named(_) | MemberType::NodeIdentities => typed
+                .split(',')
+                .map(str::trim)
+                .filter(|name| !name.is_empty())
+                .map(item)
+                .collect(),
             MemberType::Code | MemberType::Payload => typed.into(),
             _ => typed.trim().into(),
         };
-        *self.path.split('.').fold(object, |value, name| &mut value[name]) = value;
+        *self
+            .path
+            .split('.')
+            .fold(object, |value, name| &mut value[name]) = value;
         Ok(())
     }
 
@@ -153,11 +222,16 @@ impl ObjectField {
         match (self.kind, self.label) {
             (MemberType::Hidden, _) if !string(value).is_empty() => html! { "set, and hidden" },
             _ if plain.is_empty() => html! {},
-            (_, "Node" | "Service" | "Session") => link(&visit.href(&(self.label.to_lowercase() + "s"), &[&plain]), &plain),
+            (_, "Node" | "Service" | "Session") => link(
+                &visit.href(&(self.label.to_lowercase() + "s"), &[&plain]),
+                &plain,
+            ),
             (_, "Policies" | "Roles") => html! { @for item in items(value) {
                 span.tag { (link(&visit.href("acls", &[&self.label.to_lowercase(), string(&item["ID"])]), string(&item["Name"]))) } " "
             } },
-            (MemberType::Time, _) => Timestamp::parse_rfc3339(&plain).map(time).unwrap_or_default(),
+            (MemberType::Time, _) => Timestamp::parse_rfc3339(&plain)
+                .map(time)
+                .unwrap_or_default(),
             (MemberType::Code | MemberType::Json, _) => block(&plain, 24_000),
             (MemberType::Payload, _) => html! { samp { (crate::ui::widgets::prose(&plain)) } },
             (MemberType::List, _) => tags(&mut items(value).iter().map(string), 50),
@@ -173,15 +247,25 @@ mod tests {
 
     #[test]
     fn a_field_keeps_the_line_ends_and_commas_that_its_control_cannot_hold() {
-        assert_eq!(field("A", "", MemberType::List, "").text(&json!({"A": ["a,b"]})), r#"["a,b"]"#);
+        assert_eq!(
+            field("A", "", MemberType::List, "").text(&json!({"A": ["a,b"]})),
+            r#"["a,b"]"#
+        );
         for (kind, stored, typed, expected) in [
             (MemberType::Line, json!("a\nb"), "ab", json!("a\nb")),
             (MemberType::Code, json!("a\r\nb"), "a\r\nb", json!("a\r\nb")),
-            (MemberType::List, json!(["a,b"]), r#"["a,b", "c"]"#, json!(["a,b", "c"])),
+            (
+                MemberType::List,
+                json!(["a,b"]),
+                r#"["a,b", "c"]"#,
+                json!(["a,b", "c"]),
+            ),
             (MemberType::Hidden, json!("secret"), "-", Value::Null),
         ] {
             let mut object = json!({"A": stored});
-            field("A", "", kind, "").store(&mut object, typed).expect("valid");
+            field("A", "", kind, "")
+                .store(&mut object, typed)
+                .expect("valid");
             assert_eq!(object["A"], expected);
         }
     }

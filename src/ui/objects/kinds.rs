@@ -1,6 +1,9 @@
 //! The objects that have a list, a read view and a form, and their fields in the API's JSON.
 
-use super::fields::MemberType::{Choice, Code, Flag, Hidden, Json, Line, List, Named, NodeIdentities, Number, Payload, Span, Time};
+use super::fields::MemberType::{
+    Choice, Code, Flag, Hidden, Json, Line, List, Named, NodeIdentities, Number, Payload, Span,
+    Time,
+};
 use super::fields::{ObjectField, field};
 use crate::acl::Resource;
 
@@ -24,14 +27,38 @@ pub(super) struct ObjectKind {
 }
 
 const NAME: ObjectField = field("Name", "Name", Line, "").blamed_for("name");
-const DESCRIPTION: ObjectField = field("Description", "Description", Line, "").blamed_for("description");
-const POLICIES: ObjectField = field("Policies", "Policies", Named("Name"), "Names, separated by commas.").blamed_for("acl policy").listed();
-const SERVICES: ObjectField = field("ServiceIdentities", "Service identities", Named("ServiceName"), "Service names, separated by commas.")
-    .blamed_for("service identity");
-const NODES: ObjectField =
-    field("NodeIdentities", "Node identities", NodeIdentities, "Pairs such as web-1:dc1, separated by commas.").blamed_for("node identity");
-const TEMPLATED: ObjectField =
-    field("TemplatedPolicies", "Templated policies", Json, "A JSON list, as in the API.").blamed_for("template").rare();
+const DESCRIPTION: ObjectField =
+    field("Description", "Description", Line, "").blamed_for("description");
+const POLICIES: ObjectField = field(
+    "Policies",
+    "Policies",
+    Named("Name"),
+    "Names, separated by commas.",
+)
+.blamed_for("acl policy")
+.listed();
+const SERVICES: ObjectField = field(
+    "ServiceIdentities",
+    "Service identities",
+    Named("ServiceName"),
+    "Service names, separated by commas.",
+)
+.blamed_for("service identity");
+const NODES: ObjectField = field(
+    "NodeIdentities",
+    "Node identities",
+    NodeIdentities,
+    "Pairs such as web-1:dc1, separated by commas.",
+)
+.blamed_for("node identity");
+const TEMPLATED: ObjectField = field(
+    "TemplatedPolicies",
+    "Templated policies",
+    Json,
+    "A JSON list, as in the API.",
+)
+.blamed_for("template")
+.rare();
 
 pub(super) static KINDS: [ObjectKind; 8] = [
     ObjectKind {

@@ -23,9 +23,16 @@ pub(super) fn sections() -> impl Iterator<Item = &'static str> {
 
 /// `None` if `path` is not that of an object or of its list.
 pub(super) fn page(visit: &Visit<'_>, path: &[&str]) -> Option<Shown> {
-    let (kind, rest) = KINDS.iter().find_map(|kind| Some((kind, path.strip_prefix(&Vec::from_iter(kind.section.split('/'))[..])?)))?;
+    let (kind, rest) = KINDS.iter().find_map(|kind| {
+        Some((
+            kind,
+            path.strip_prefix(&Vec::from_iter(kind.section.split('/'))[..])?,
+        ))
+    })?;
     let screen = match *rest {
-        _ if kind.resource == Resource::Acl && !visit.request.has_acls => return Some(Ok(acls_off())),
+        _ if kind.resource == Resource::Acl && !visit.request.has_acls => {
+            return Some(Ok(acls_off()));
+        }
         [] => return Some(kind.list_page(visit)),
         ["create"] => edit::page(visit, kind, None),
         [id] | [id, _] => kind.object_page(visit, id),
@@ -45,7 +52,9 @@ pub(super) fn acls_off() -> Screen {
 
 impl ObjectKind {
     fn name(&self, object: &Value) -> String {
-        Some(self.fields[0].text(object)).filter(|name| !name.trim().is_empty()).unwrap_or_else(|| string(&object[self.id]).to_owned())
+        Some(self.fields[0].text(object))
+            .filter(|name| !name.trim().is_empty())
+            .unwrap_or_else(|| string(&object[self.id]).to_owned())
     }
 
     fn href(&self, visit: &Visit<'_>, object: &Value) -> String {
@@ -61,24 +70,46 @@ impl ObjectKind {
 
     /// The resources whose rules hide single rows. ACLs are readable as a whole or not at all.
     fn filtered_by(&self) -> &[Resource] {
-        if self.resource == Resource::Acl { &[] } else { std::slice::from_ref(&self.resource) }
+        if self.resource == Resource::Acl {
+            &[]
+        } else {
+            std::slice::from_ref(&self.resource)
+        }
     }
 
     fn all<'a>(&self, visit: &Visit<'a>, round: u64) -> Shown<&'a [Value]> {
-        visit.json(UiSource::Api(UiCall::new("GET", self.list)), round, true).map(items)
+        visit
+            .json(UiSource::Api(UiCall::new("GET", self.list)), round, true)
+            .map(items)
     }
 
     fn find<'a>(&self, visit: &Visit<'a>, id: &str, round: u64) -> Shown<Option<&'a Value>> {
         if self.resource == Resource::Event {
-            return Ok(self.all(visit, round)?.iter().find(|event| event["ID"] == id));
+            return Ok(self
+                .all(visit, round)?
+                .iter()
+                .find(|event| event["ID"] == id));
         }
         // Other text could name another route, such as `self` or `NAME/execute`.
         if self.id != "Name" && SessionId::parse(id).is_err() {
             return Ok(None);
         }
-        match settled(visit.json(UiSource::Api(UiCall::new("GET", format!("{}/{id}", self.one))), round, true))? {
-            Ok(found) => Ok(if found.is_object() { Some(found) } else { found.get(0) }),
-            Err(error) if error.status == 404 || error.text == "ACL not found" && visit.rights().is_some() => Ok(None),
+        match settled(visit.json(
+            UiSource::Api(UiCall::new("GET", format!("{}/{id}", self.one))),
+            round,
+            true,
+        ))? {
+            Ok(found) => Ok(if found.is_object() {
+                Some(found)
+            } else {
+                found.get(0)
+            }),
+            Err(error)
+                if error.status == 404
+                    || error.text == "ACL not found" && visit.rights().is_some() =>
+            {
+                Ok(None)
+            }
             Err(error) => Err(Diversion::Failed(error)),
         }
     }
@@ -88,28 +119,71 @@ impl ObjectKind {
         let columns: Vec<_> = self.fields.iter().filter(|field| field.is_listed).collect();
         let search = search.to_lowercase();
         let matches = |object: &Value| {
-            let texts = || self.fields.iter().map(|field| field.text(object)).chain([string(&object[self.id]).to_owned()]);
-            search.split_whitespace().take(8).all(|word| texts().any(|text| text.to_lowercase().contains(word)))
+            let texts = || {
+                self.fields
+                    .iter()
+                    .map(|field| field.text(object))
+                    .chain([string(&object[self.id]).to_owned()])
+            };
+            search
+                .split_whitespace()
+                .take(8)
+                .all(|word| texts().any(|text| text.to_lowercase().contains(word)))
         };
         let mut sorted = BTreeMap::new();
-        for (age, object) in all.iter().rev().enumerate().filter(|(_, object)| matches(object)) {
-            sorted.insert(((self.resource != Resource::Event).then(|| self.name(object).to_lowercase()), age), object);
+        for (age, object) in all
+            .iter()
+            .rev()
+            .enumerate()
+            .filter(|(_, object)| matches(object))
+        {
+            sorted.insert(
+                (
+                    (self.resource != Resource::Event).then(|| self.name(object).to_lowercase()),
+                    age,
+                ),
+                object,
+            );
         }
-        let mut rows = sorted.values().skip(widgets::offset(visit, "from")? as usize).take(PAGE_ROWS as usize).map(|object| {
-            let name = link(&self.href(visit, object), &self.name(object));
-            [name].into_iter().chain(columns.iter().map(|field| field.shown(visit, object))).collect()
-        });
-        let head: Vec<_> = [&self.fields[0]].iter().chain(&columns).map(|field| field.label).collect();
-        Ok((table(visit, &head, sorted.len() as u32, &mut rows), sorted.len() as u32))
+        let mut rows = sorted
+            .values()
+            .skip(widgets::offset(visit, "from")? as usize)
+            .take(PAGE_ROWS as usize)
+            .map(|object| {
+                let name = link(&self.href(visit, object), &self.name(object));
+                [name]
+                    .into_iter()
+                    .chain(columns.iter().map(|field| field.shown(visit, object)))
+                    .collect()
+            });
+        let head: Vec<_> = [&self.fields[0]]
+            .iter()
+            .chain(&columns)
+            .map(|field| field.label)
+            .collect();
+        Ok((
+            table(visit, &head, sorted.len() as u32, &mut rows),
+            sorted.len() as u32,
+        ))
     }
 
     fn list_page(&self, visit: &Visit<'_>) -> Shown {
-        let actions = button("primary", &visit.href(self.section, &["create"]), &format!("New {}", self.noun));
+        let actions = button(
+            "primary",
+            &visit.href(self.section, &["create"]),
+            &format!("New {}", self.noun),
+        );
         if self.resource == Resource::Event && !visit.is_local() {
             let body = html! { .empty { p { "Events are not stored, so only an agent in " (visit.dc) " can list them." } } };
-            return Ok(Screen { actions, ..Screen::new(self.title, body) });
+            return Ok(Screen {
+                actions,
+                ..Screen::new(self.title, body)
+            });
         }
-        let ((table, total), plural) = (self.table(visit, self.all(visit, 0)?, visit.param("filter"))?, self.title.to_lowercase());
+        let ((table, total), plural) = (
+            self.table(visit, self.all(visit, 0)?, visit.param("filter"))?,
+            self.title.to_lowercase(),
+        );
         let body = html! {
             @if self.resource == Resource::Acl { nav.tabs aria-label="ACLs" {
                 @for kind in KINDS.iter().filter(|kind| kind.resource == Resource::Acl) {
@@ -121,38 +195,75 @@ impl ObjectKind {
             (table)
             (widgets::list_end(visit, total, &plural, self.filtered_by()))
         };
-        Ok(Screen { actions, ..Screen::new(if self.resource == Resource::Acl { "ACLs" } else { self.title }, body) })
+        Ok(Screen {
+            actions,
+            ..Screen::new(
+                if self.resource == Resource::Acl {
+                    "ACLs"
+                } else {
+                    self.title
+                },
+                body,
+            )
+        })
     }
 
     fn facts(&self, visit: &Visit<'_>, object: &Value) -> Markup {
-        let (long, short): (Vec<&fields::ObjectField>, _) =
-            self.fields[1..].iter().partition(|field| field.control() == FormControl::Lines);
+        let (long, short): (Vec<&fields::ObjectField>, _) = self.fields[1..]
+            .iter()
+            .partition(|field| field.control() == FormControl::Lines);
         let mut rows = vec![(self.id, html! { code { (text(string(&object[self.id]))) } })];
-        rows.extend(short.iter().map(|field| (field.label, field.shown(visit, object))));
+        rows.extend(
+            short
+                .iter()
+                .map(|field| (field.label, field.shown(visit, object))),
+        );
         html! { (facts(&rows)) @for field in long { (section(field.label, field.shown(visit, object))) } }
     }
 
     fn object_page(&self, visit: &Visit<'_>, id: &str) -> Shown {
         let Some(object) = self.find(visit, id, 0)? else {
             let more = html! { p { (button("", &visit.href(self.section, &[]), &format!("All {}", self.title.to_lowercase()))) } };
-            return Err(widgets::not_found(visit, self.noun, id, self.filtered_by(), more));
+            return Err(widgets::not_found(
+                visit,
+                self.noun,
+                id,
+                self.filtered_by(),
+                more,
+            ));
         };
         match visit.param("do") {
             "edit" if self.is_editable() => return edit::page(visit, self, Some(object)),
             "delete" if self.resource != Resource::Event => return self.delete(visit, id, object),
             "renew" if self.resource == Resource::Session => {
-                let form = forms::submit(visit, UiCall::new("PUT", format!("session/renew/{id}")), &visit.here(), "done")?;
+                let form = forms::submit(
+                    visit,
+                    UiCall::new("PUT", format!("session/renew/{id}")),
+                    &visit.here(),
+                    "done",
+                )?;
                 let title = format!("Renew the session {}?", self.name(object));
-                return Ok(forms::confirmation(title, html! { p { "Its TTL starts again." } }, form, "primary", "Renew"));
+                return Ok(forms::confirmation(
+                    title,
+                    html! { p { "Its TTL starts again." } },
+                    form,
+                    "primary",
+                    "Renew",
+                ));
             }
             _ => {}
         }
         let more = match self.resource {
-            Resource::Session => match settled(visit.browse(widgets::selected(visit, BrowseSubject::Locks(SessionId::parse(id).ok()))?))? {
+            Resource::Session => match settled(visit.browse(widgets::selected(
+                visit,
+                BrowseSubject::Locks(SessionId::parse(id).ok()),
+            )?))? {
                 Ok(page) => section("Locks", keys::lock_table(visit, page)),
                 Err(error) => section("Locks", notice("unknown", prose(&error.text))),
             },
-            Resource::Query if object["Template"]["Type"] == "" => results(visit, id, &self.name(object)),
+            Resource::Query if object["Template"]["Type"] == "" => {
+                results(visit, id, &self.name(object))
+            }
             _ => html! {},
         };
         let actions = html! {
@@ -160,38 +271,82 @@ impl ObjectKind {
             @if !string(&object["TTL"]).is_empty() { form method="post" action="?do=renew" { button { "Renew" } } }
             @if self.is_editable() { (button("primary", "?do=edit", "Edit")) }
         };
-        Ok(Screen { actions, ..Screen::new(self.name(object), html! { (self.facts(visit, object)) (more) }) })
+        Ok(Screen {
+            actions,
+            ..Screen::new(
+                self.name(object),
+                html! { (self.facts(visit, object)) (more) },
+            )
+        })
     }
 
     fn delete(&self, visit: &Visit<'_>, id: &str, object: &Value) -> Shown {
-        let (method, path, owner) =
-            if self.resource == Resource::Session { ("PUT", "session/destroy", "Node") } else { ("DELETE", self.one, "Name") };
-        let mut form = forms::submit(visit, UiCall::new(method, format!("{path}/{id}")), &visit.href(self.section, &[]), "deleted")?;
-        form.needs(self.resource.write(), if self.resource.has_names() { string(&object[owner]).as_bytes() } else { b"" });
+        let (method, path, owner) = if self.resource == Resource::Session {
+            ("PUT", "session/destroy", "Node")
+        } else {
+            ("DELETE", self.one, "Name")
+        };
+        let mut form = forms::submit(
+            visit,
+            UiCall::new(method, format!("{path}/{id}")),
+            &visit.href(self.section, &[]),
+            "deleted",
+        )?;
+        form.needs(
+            self.resource.write(),
+            if self.resource.has_names() {
+                string(&object[owner]).as_bytes()
+            } else {
+                b""
+            },
+        );
         let consequences = html! { p { (self.deletion) " This cannot be undone." } };
-        Ok(forms::confirmation(format!("Delete the {} {}?", self.noun, self.name(object)), consequences, form, "danger", "Delete"))
+        Ok(forms::confirmation(
+            format!("Delete the {} {}?", self.noun, self.name(object)),
+            consequences,
+            form,
+            "danger",
+            "Delete",
+        ))
     }
 }
 
 /// What a prepared query returns now. It shuffles its results, so they are sorted to keep the page still.
 fn results(visit: &Visit<'_>, id: &str, name: &str) -> Markup {
-    let call = UiCall::polled(&format!("query/{id}/execute"), 400).with("limit", &PAGE_ROWS.to_string());
+    let call =
+        UiCall::polled(&format!("query/{id}/execute"), 400).with("limit", &PAGE_ROWS.to_string());
     let found = match settled(visit.json(UiSource::Api(call), 0, false)) {
         Ok(Ok(result)) => {
-            let place = |one: &Value| [&one["Service"]["ID"], &one["Node"]["Node"]].map(string).join(" on ");
+            let place = |one: &Value| {
+                [&one["Service"]["ID"], &one["Node"]["Node"]]
+                    .map(string)
+                    .join(" on ")
+            };
             let mut places: Vec<String> = items(&result["Nodes"]).iter().map(place).collect();
             places.sort();
             let is_cut = places.len() == PAGE_ROWS as usize;
             facts(&[
                 ("Answered by", text(string(&result["Datacenter"]))),
-                ("Found", html! { @if is_cut { "at least " } (widgets::counted(places.len() as u32, "instance")) }),
-                ("Instances", widgets::tags(&mut places.iter().map(String::as_str).filter(|_| !is_cut), usize::MAX)),
+                (
+                    "Found",
+                    html! { @if is_cut { "at least " } (widgets::counted(places.len() as u32, "instance")) },
+                ),
+                (
+                    "Instances",
+                    widgets::tags(
+                        &mut places.iter().map(String::as_str).filter(|_| !is_cut),
+                        usize::MAX,
+                    ),
+                ),
             ])
         }
         Ok(Err(error)) => notice("unknown", prose(&error.text)),
         Err(_) => html! {},
     };
     let mut lines = Vec::from_iter(widgets::dig(visit, name, "query"));
-    lines.push(widgets::curl(visit, &format!("query/{}/execute?", escaped(name.as_bytes()))));
+    lines.push(widgets::curl(
+        visit,
+        &format!("query/{}/execute?", escaped(name.as_bytes())),
+    ));
     html! { (section("Result", found)) (widgets::commands(&lines)) }
 }

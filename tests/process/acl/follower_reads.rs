@@ -12,17 +12,35 @@ fn three(site: &Site) -> [Agent; 3] {
     let slow = r#"-hcl=performance { raft_multiplier = 10 } telemetry { prometheus_retention_time = "1m" }"#;
     let join = format!("-retry-join={}", site.address(1));
     let leader = server(site, &[slow]);
-    let [follower, open] = [site.agent(2, &["-server", &join, slow, CLOSED]), site.agent(3, &["-server", &join, slow])].map(Agent::started);
-    let voters = || leader.must(ROOT, "GET /v1/operator/raft/configuration", &Value::Null).to_string().matches(r#""Voter":true"#).count();
+    let [follower, open] = [
+        site.agent(2, &["-server", &join, slow, CLOSED]),
+        site.agent(3, &["-server", &join, slow]),
+    ]
+    .map(Agent::started);
+    let voters = || {
+        leader
+            .must(ROOT, "GET /v1/operator/raft/configuration", &Value::Null)
+            .to_string()
+            .matches(r#""Voter":true"#)
+            .count()
+    };
     leader.until("three servers vote", || voters() == 3);
     leader.must(ROOT, "PUT /v1/kv/k", &0.into());
-    follower.until("it answers by itself", || answers_itself(&follower, "GET /v1/kv/k"));
+    follower.until("it answers by itself", || {
+        answers_itself(&follower, "GET /v1/kv/k")
+    });
     [leader, follower, open]
 }
 
 fn metric(server: &Agent, name: &str) -> u64 {
-    let page = text(&server.ask(ROOT, "GET /v1/agent/metrics?format=prometheus", "").body);
-    let value = page.lines().find_map(|line| line.strip_prefix(&format!("consul_{name} "))?.parse().ok());
+    let page = text(
+        &server
+            .ask(ROOT, "GET /v1/agent/metrics?format=prometheus", "")
+            .body,
+    );
+    let value = page
+        .lines()
+        .find_map(|line| line.strip_prefix(&format!("consul_{name} "))?.parse().ok());
     value.unwrap_or_else(|| panic!("no {name} in {page}"))
 }
 
@@ -36,22 +54,50 @@ fn answers_itself(server: &Agent, line: &str) -> bool {
 fn a_follower_answers_with_the_last_write_and_the_leaders_permissions() {
     let site = Site::new("follower-reads");
     let [leader, follower, open] = three(&site);
-    for (value, (mode, word)) in (1..=20).zip([("", "leader"), ("&consistent", "consistent")].into_iter().cycle()) {
-        let (token, line) = (leader.token(r#"key "k" { policy = "read" }"#), format!("GET /v1/kv/k?raw{mode}"));
+    for (value, (mode, word)) in (1..=20).zip(
+        [("", "leader"), ("&consistent", "consistent")]
+            .into_iter()
+            .cycle(),
+    ) {
+        let (token, line) = (
+            leader.token(r#"key "k" { policy = "read" }"#),
+            format!("GET /v1/kv/k?raw{mode}"),
+        );
         leader.must(ROOT, "PUT /v1/kv/k", &value.into());
         let answer = follower.ask(&token.secret, &line, "");
         assert_eq!(text(&answer.body), value.to_string());
-        let headers = ["X-Consul-Lastcontact", "X-Consul-Knownleader", "X-Muster-Consistency"].map(|name| header(&answer.headers, name));
+        let headers = [
+            "X-Consul-Lastcontact",
+            "X-Consul-Knownleader",
+            "X-Muster-Consistency",
+        ]
+        .map(|name| header(&answer.headers, name));
         assert_eq!(headers.map(Option::unwrap), ["0", "true", word]);
-        leader.must(ROOT, &format!("DELETE /v1/acl/token/{}", token.accessor), &Value::Null);
-        assert_eq!([&follower, &open].map(|server| server.ask(&token.secret, &line, "").status), [403; 2]);
+        leader.must(
+            ROOT,
+            &format!("DELETE /v1/acl/token/{}", token.accessor),
+            &Value::Null,
+        );
+        assert_eq!(
+            [&follower, &open].map(|server| server.ask(&token.secret, &line, "").status),
+            [403; 2]
+        );
     }
-    follower.until("consistent reads are its own too", || answers_itself(&follower, "GET /v1/kv/k?consistent"));
-    assert!(!answers_itself(&open, "GET /v1/kv/k") && !answers_itself(&follower, "GET /v1/kv/k?history"));
+    follower.until("consistent reads are its own too", || {
+        answers_itself(&follower, "GET /v1/kv/k?consistent")
+    });
+    assert!(
+        !answers_itself(&open, "GET /v1/kv/k")
+            && !answers_itself(&follower, "GET /v1/kv/k?history")
+    );
 
     let archive = leader.ask(ROOT, "GET /v1/snapshot", "").body;
     leader.must(ROOT, "PUT /v1/kv/k", &21.into());
-    let restore = Request { method: "PUT".to_owned(), body: Some(archive), ..Request::get(&format!("/v1/snapshot?token={ROOT}"), LONG) };
+    let restore = Request {
+        method: "PUT".to_owned(),
+        body: Some(archive),
+        ..Request::get(&format!("/v1/snapshot?token={ROOT}"), LONG)
+    };
     assert_eq!(http::call(&leader.http, &restore).unwrap().status, 200);
     assert_eq!(follower.must(ROOT, "GET /v1/kv/k?raw", &Value::Null), 20);
 }
@@ -61,17 +107,31 @@ fn a_blocking_query_waits_at_a_follower_as_long_as_that_has_a_leader() {
     let site = Site::new("follower-waits");
     let [leader, follower, open] = three(&site);
     let wait_through = |event: &dyn Fn()| {
-        let line = format!("GET /v1/kv/k?raw&index={}", leader.must(ROOT, "GET /v1/kv/k", &Value::Null)[0]["ModifyIndex"]);
-        follower.until("it has caught up", || answers_itself(&follower, "GET /v1/kv/k"));
+        let line = format!(
+            "GET /v1/kv/k?raw&index={}",
+            leader.must(ROOT, "GET /v1/kv/k", &Value::Null)[0]["ModifyIndex"]
+        );
+        follower.until("it has caught up", || {
+            answers_itself(&follower, "GET /v1/kv/k")
+        });
         let idle = metric(&follower, "rpc_queries_blocking");
         thread::scope(|scope| {
             let waiting = scope.spawn(|| follower.ask(ROOT, &line, ""));
-            follower.until("the query waits there", || metric(&follower, "rpc_queries_blocking") > idle);
+            follower.until("the query waits there", || {
+                metric(&follower, "rpc_queries_blocking") > idle
+            });
             event();
             text(&waiting.join().unwrap().body)
         })
     };
-    assert_eq!(wait_through(&|| drop(leader.must(ROOT, "PUT /v1/kv/k", &1.into()))), "1");
-    let alone = wait_through(&|| [&leader, &open].into_iter().for_each(|server| server.signal(Signal::STOP)));
+    assert_eq!(
+        wait_through(&|| drop(leader.must(ROOT, "PUT /v1/kv/k", &1.into()))),
+        "1"
+    );
+    let alone = wait_through(&|| {
+        [&leader, &open]
+            .into_iter()
+            .for_each(|server| server.signal(Signal::STOP))
+    });
     assert!(alone.contains("No cluster leader"), "{alone}");
 }

@@ -34,15 +34,31 @@ fn agent(site: &Site, host: u8, program: &PathBuf, flags: &[&str]) -> Agent {
 }
 
 fn await_leader(agent: &Agent) {
-    agent.until("it serves", || agent.leader().is_some() && agent.ask(ROOT, "GET /v1/acl/token/self", "").status == 200);
+    agent.until("it serves", || {
+        agent.leader().is_some() && agent.ask(ROOT, "GET /v1/acl/token/self", "").status == 200
+    });
 }
 
 impl TwoClusters {
     fn start(test: &str, consul: PathBuf) -> TwoClusters {
         let site = Site::new(test);
         let join = format!("-retry-join={}", site.address(1));
-        let old: Vec<Agent> = (1..=3).map(|host| agent(&site, host, &consul, &["-server", "-bootstrap-expect=3", &join])).collect();
-        let new = agent(&site, 4, &MUSTER.into(), &["-server", "-bootstrap-expect=1"]);
+        let old: Vec<Agent> = (1..=3)
+            .map(|host| {
+                agent(
+                    &site,
+                    host,
+                    &consul,
+                    &["-server", "-bootstrap-expect=3", &join],
+                )
+            })
+            .collect();
+        let new = agent(
+            &site,
+            4,
+            &MUSTER.into(),
+            &["-server", "-bootstrap-expect=1"],
+        );
         old.iter().chain([&new]).for_each(await_leader);
         let host = agent(&site, 5, &consul, &[&join]);
         await_leader(&host);
@@ -51,23 +67,48 @@ impl TwoClusters {
         }
         let discovery = json!({"Name": "dns", "Rules": r#"node_prefix "" { policy = "read" } service_prefix "" { policy = "read" }"#});
         host.must(ROOT, "PUT /v1/acl/policy", &discovery);
-        host.must(ROOT, "PUT /v1/acl/token/00000000-0000-0000-0000-000000000002", &json!({"Policies": [{"Name": "dns"}]}));
+        host.must(
+            ROOT,
+            "PUT /v1/acl/token/00000000-0000-0000-0000-000000000002",
+            &json!({"Policies": [{"Name": "dns"}]}),
+        );
         host.must(
             ROOT,
             "PUT /v1/agent/service/register",
             &json!({"Name": "web", "Port": 80, "Check": {"TCP": new.http, "Interval": "2s"}}),
         );
-        host.must(ROOT, "POST /v1/query", &json!({"Name": "front", "Service": {"Service": "web"}}));
+        host.must(
+            ROOT,
+            "POST /v1/query",
+            &json!({"Name": "front", "Service": {"Service": "web"}}),
+        );
         host.must(ROOT, "PUT /v1/kv/counter", &json!(0));
-        old[0].until("web is healthy", || old[0].resolves("web.service.consul", 1).1);
-        TwoClusters { app: host.token(APP_RULES).secret, old, new, host: Mutex::new(host), site }
+        old[0].until("web is healthy", || {
+            old[0].resolves("web.service.consul", 1).1
+        });
+        TwoClusters {
+            app: host.token(APP_RULES).secret,
+            old,
+            new,
+            host: Mutex::new(host),
+            site,
+        }
     }
 
     fn run(&self, line: &str) {
         let mut host = self.host.lock().expect("no panic");
         if let Some(program) = line.strip_prefix("systemctl start ") {
-            let server = if program == "muster" { &self.new } else { &self.old[0] };
-            *host = agent(&self.site, 5, &server.program, &[&format!("-retry-join={}", server.address)]);
+            let server = if program == "muster" {
+                &self.new
+            } else {
+                &self.old[0]
+            };
+            *host = agent(
+                &self.site,
+                5,
+                &server.program,
+                &[&format!("-retry-join={}", server.address)],
+            );
             return await_leader(&host);
         } else if line.starts_with("systemctl stop ") {
             host.signal(Signal::INT);
@@ -78,13 +119,29 @@ impl TwoClusters {
             }
             return;
         }
-        let line =
-            (1..=3).fold(line.replace("web-1", "n5"), |line, number| line.replace(&format!("consul-{number}"), &self.site.address(number)));
+        let line = (1..=3).fold(line.replace("web-1", "n5"), |line, number| {
+            line.replace(&format!("consul-{number}"), &self.site.address(number))
+        });
         let path = format!("{}:/usr/bin:/bin", self.site.folder.display());
-        let variables = [("PATH", &*path), ("CONSUL_HTTP_ADDR", &self.new.http), ("CONSUL_HTTP_TOKEN", ROOT)];
-        let output =
-            Command::new("sh").args(["-c", &line]).env_clear().envs(variables).current_dir(&self.site.folder).output().expect("sh runs");
-        assert!(output.status.success(), "{line}: {}{}{}", text(&output.stdout), text(&output.stderr), self.new.said());
+        let variables = [
+            ("PATH", &*path),
+            ("CONSUL_HTTP_ADDR", &self.new.http),
+            ("CONSUL_HTTP_TOKEN", ROOT),
+        ];
+        let output = Command::new("sh")
+            .args(["-c", &line])
+            .env_clear()
+            .envs(variables)
+            .current_dir(&self.site.folder)
+            .output()
+            .expect("sh runs");
+        assert!(
+            output.status.success(),
+            "{line}: {}{}{}",
+            text(&output.stdout),
+            text(&output.stderr),
+            self.new.said()
+        );
     }
 
     fn is_real(&self) -> bool {
@@ -93,7 +150,12 @@ impl TwoClusters {
 
     fn await_advice(&self, words: &str) {
         let status = || self.new.must(ROOT, "GET /v1/operator/migration", NOTHING);
-        eventually(words, LONG, || string(&status()["NextStep"]).contains(words), || format!("{}{}", status(), self.new.said()));
+        eventually(
+            words,
+            LONG,
+            || string(&status()["NextStep"]).contains(words),
+            || format!("{}{}", status(), self.new.said()),
+        );
     }
 
     fn refuses(&self, line: &str, why: &str) {
@@ -104,32 +166,54 @@ impl TwoClusters {
     /// Locks a key through the host's agent, and returns the session.
     fn lock(&self) -> String {
         let host = self.host.lock().expect("no panic");
-        let session = string(&host.must(&self.app, "PUT /v1/session/create", &json!({"TTL": "10m"}))["ID"]);
-        assert_eq!(host.must(&self.app, &format!("PUT /v1/kv/lock?acquire={session}"), NOTHING), true);
+        let session =
+            string(&host.must(&self.app, "PUT /v1/session/create", &json!({"TTL": "10m"}))["ID"]);
+        assert_eq!(
+            host.must(
+                &self.app,
+                &format!("PUT /v1/kv/lock?acquire={session}"),
+                NOTHING
+            ),
+            true
+        );
         session
     }
 
     /// Runs `steps` while programs count with `?cas=` through both clusters and resolve names in both.
     fn under_load(&self, steps: impl FnOnce()) {
         let (began, running) = (Instant::now(), Arc::new(()));
-        let first = self.old[0].must(ROOT, "GET /v1/kv/counter?raw", NOTHING).to_string();
+        let first = self.old[0]
+            .must(ROOT, "GET /v1/kv/counter?raw", NOTHING)
+            .to_string();
         let written = Outcome::Wrote { at: 1, took: true };
-        let mut operations = vec![operation(9, Action::Put { value: first.into() }, 0, written)];
+        let mut operations = vec![operation(
+            9,
+            Action::Put {
+                value: first.into(),
+            },
+            0,
+            written,
+        )];
         let watched = Arc::downgrade(&running);
         let goes_on = || {
             thread::sleep(Duration::from_millis(15));
             watched.strong_count() > 0
         };
         thread::scope(|scope| {
-            let counters = [(0, &self.new), (1, &self.new), (2, &self.old[0])].map(|(client, agent)| {
-                scope
-                    .spawn(move || std::iter::from_fn(|| goes_on().then(|| self.count(client, agent, began))).flatten().collect::<Vec<_>>())
-            });
+            let counters =
+                [(0, &self.new), (1, &self.new), (2, &self.old[0])].map(|(client, agent)| {
+                    scope.spawn(move || {
+                        std::iter::from_fn(|| goes_on().then(|| self.count(client, agent, began)))
+                            .flatten()
+                            .collect::<Vec<_>>()
+                    })
+                });
             for agent in [&self.new, &self.old[0]] {
                 scope.spawn(move || {
                     while goes_on() {
                         assert_eq!(
-                            ["web.service.consul", "front.query.consul"].map(|name| agent.resolves(name, 1)),
+                            ["web.service.consul", "front.query.consul"]
+                                .map(|name| agent.resolves(name, 1)),
                             [(0, true); 2],
                             "{}",
                             agent.http
@@ -141,10 +225,20 @@ impl TwoClusters {
             let running = running;
             steps();
             drop(running);
-            operations.extend(counters.into_iter().flat_map(|counter| counter.join().expect("no request fails")));
+            operations.extend(
+                counters
+                    .into_iter()
+                    .flat_map(|counter| counter.join().expect("no request fails")),
+            );
         });
         operations.extend(self.count(0, &self.new, began));
-        assert!(operations.iter().filter(|one| matches!(one.outcome, Outcome::Wrote { took: true, .. })).count() > 10);
+        assert!(
+            operations
+                .iter()
+                .filter(|one| matches!(one.outcome, Outcome::Wrote { took: true, .. }))
+                .count()
+                > 10
+        );
         let report = muster_checker::check(&History { operations }, None, Budget::default());
         assert_eq!(report.exit_code(), 0, "{report:?}");
     }
@@ -152,34 +246,85 @@ impl TwoClusters {
     /// One increment. The old cluster's reads are stale once it is fenced, so they count only with a write.
     fn count(&self, client: u32, agent: &Agent, began: Instant) -> Vec<Operation> {
         let now = || began.elapsed().as_nanos() as u64;
-        let (invoked, entry, at) = (now(), agent.must(&self.app, "GET /v1/kv/counter", NOTHING)[0].clone(), now());
-        let value = text(&base64::engine::general_purpose::STANDARD.decode(string(&entry["Value"])).expect("base64"));
-        let [create, modify] = ["CreateIndex", "ModifyIndex"].map(|name| entry[name].as_u64().expect("an index"));
+        let (invoked, entry, at) = (
+            now(),
+            agent.must(&self.app, "GET /v1/kv/counter", NOTHING)[0].clone(),
+            now(),
+        );
+        let value = text(
+            &base64::engine::general_purpose::STANDARD
+                .decode(string(&entry["Value"]))
+                .expect("base64"),
+        );
+        let [create, modify] =
+            ["CreateIndex", "ModifyIndex"].map(|name| entry[name].as_u64().expect("an index"));
         let next = (value.parse::<u64>().expect("a number") + 1).to_string();
-        let (sent, answer) = (now(), agent.ask(&self.app, &format!("PUT /v1/kv/counter?cas={modify}"), &next));
+        let (sent, answer) = (
+            now(),
+            agent.ask(
+                &self.app,
+                &format!("PUT /v1/kv/counter?cas={modify}"),
+                &next,
+            ),
+        );
         if answer.status == 403 && agent.http != self.new.http {
             return Vec::new();
         }
         assert_eq!(answer.status, 200, "{}", text(&answer.body));
         let read = Outcome::Read {
             at,
-            found: Some(Found { value: value.into(), modify, create }),
-            headers: Headers { index: modify, ..Headers::default() },
+            found: Some(Found {
+                value: value.into(),
+                modify,
+                create,
+            }),
+            headers: Headers {
+                index: modify,
+                ..Headers::default()
+            },
         };
-        let wrote = Outcome::Wrote { at: now(), took: answer.body.starts_with(b"true") };
+        let wrote = Outcome::Wrote {
+            at: now(),
+            took: answer.body.starts_with(b"true"),
+        };
         vec![
-            operation(client, Action::Get { mode: Mode::Default }, invoked, read),
-            operation(client, Action::Cas { value: next.into(), expect: modify }, sent, wrote),
+            operation(
+                client,
+                Action::Get {
+                    mode: Mode::Default,
+                },
+                invoked,
+                read,
+            ),
+            operation(
+                client,
+                Action::Cas {
+                    value: next.into(),
+                    expect: modify,
+                },
+                sent,
+                wrote,
+            ),
         ]
     }
 
     /// What a move must keep, with the application's rights.
     fn state(&self, agent: &Agent) -> Value {
-        let rights =
-            ["GET /v1/kv/secret", "PUT /v1/kv/counter?cas=1", "PUT /v1/acl/bootstrap"].map(|line| agent.ask(&self.app, line, "").status);
+        let rights = [
+            "GET /v1/kv/secret",
+            "PUT /v1/kv/counter?cas=1",
+            "PUT /v1/acl/bootstrap",
+        ]
+        .map(|line| agent.ask(&self.app, line, "").status);
         assert_eq!(rights, [403, 200, 403]);
         let listed = |path: &str, field: &str| -> Value {
-            agent.must(ROOT, &format!("GET /v1/{path}"), NOTHING).as_array().expect("a list").iter().map(|row| row[field].clone()).collect()
+            agent
+                .must(ROOT, &format!("GET /v1/{path}"), NOTHING)
+                .as_array()
+                .expect("a list")
+                .iter()
+                .map(|row| row[field].clone())
+                .collect()
         };
         json!([
             agent.must(ROOT, "GET /v1/kv/lock", NOTHING),
@@ -191,70 +336,179 @@ impl TwoClusters {
 }
 
 fn operation(client: u32, action: Action, invoked: u64, outcome: Outcome) -> Operation {
-    Operation { client, asked: "".into(), key: "counter".into(), action, invoked, outcome }
+    Operation {
+        client,
+        asked: "".into(),
+        key: "counter".into(),
+        action,
+        invoked,
+        outcome,
+    }
 }
 
 /// The commands under a heading of the page.
 fn commands(heading: &str) -> Vec<&'static str> {
-    let section = include_str!("../../../docs/migrate.md").split_once(&format!("# {heading}\n")).expect("the heading").1;
-    section.lines().take_while(|line| !line.starts_with('#')).filter_map(|line| line.trim_start().strip_prefix("$ ")).collect()
+    let section = include_str!("../../../docs/migrate.md")
+        .split_once(&format!("# {heading}\n"))
+        .expect("the heading")
+        .1;
+    section
+        .lines()
+        .take_while(|line| !line.starts_with('#'))
+        .filter_map(|line| line.trim_start().strip_prefix("$ "))
+        .collect()
 }
 
 fn with_a_short_stop(both: &TwoClusters) {
     both.lock();
     let before = both.state(&both.old[0]);
-    commands("With a short stop").into_iter().for_each(|line| both.run(line));
+    commands("With a short stop")
+        .into_iter()
+        .for_each(|line| both.run(line));
     assert_eq!(both.state(&both.new), before);
     both.new.must(ROOT, "PUT /v1/kv/later?ttl=1h", &json!(7));
-    let lost = both.new.prints(ROOT, "snapshot save -format=consul", &[both.site.folder.join("lost").to_str().expect("UTF-8")]);
+    let lost = both.new.prints(
+        ROOT,
+        "snapshot save -format=consul",
+        &[both.site.folder.join("lost").to_str().expect("UTF-8")],
+    );
     assert!(lost.contains("Only in Muster: TTLs of keys (1)"), "{lost}");
-    commands("After the switch").into_iter().for_each(|line| both.run(line));
-    assert_eq!((&both.state(&both.old[0])[2], both.old[0].must(ROOT, "GET /v1/kv/later?raw", NOTHING)), (&before[2], json!(7)));
-    assert!(both.host.lock().expect("no panic").has("/v1/agent/services", "web"));
+    commands("After the switch")
+        .into_iter()
+        .for_each(|line| both.run(line));
+    assert_eq!(
+        (
+            &both.state(&both.old[0])[2],
+            both.old[0].must(ROOT, "GET /v1/kv/later?raw", NOTHING)
+        ),
+        (&before[2], json!(7))
+    );
+    assert!(
+        both.host
+            .lock()
+            .expect("no panic")
+            .has("/v1/agent/services", "web")
+    );
 }
 
 /// Each kind of write reaches the old cluster, and can be used in the new one at once.
 fn writes_are_forwarded(TwoClusters { old, new, .. }: &TwoClusters) {
-    let role = new.must(ROOT, "PUT /v1/acl/role", &json!({"Name": "admins", "Policies": [{"Name": "global-management"}]}));
-    let admin = new.must(ROOT, "PUT /v1/acl/token", &json!({"Roles": [{"ID": role["ID"]}], "ExpirationTTL": "1h"}));
+    let role = new.must(
+        ROOT,
+        "PUT /v1/acl/role",
+        &json!({"Name": "admins", "Policies": [{"Name": "global-management"}]}),
+    );
+    let admin = new.must(
+        ROOT,
+        "PUT /v1/acl/token",
+        &json!({"Roles": [{"ID": role["ID"]}], "ExpirationTTL": "1h"}),
+    );
     let secret = string(&admin["SecretID"]);
     new.must(&secret, "GET /v1/agent/self", NOTHING);
-    new.must(&secret, "PUT /v1/catalog/register", &json!({"Node": "ext", "Address": "192.0.2.1", "Service": {"Service": "db"}}));
+    new.must(
+        &secret,
+        "PUT /v1/catalog/register",
+        &json!({"Node": "ext", "Address": "192.0.2.1", "Service": {"Service": "db"}}),
+    );
     let meta = &new.must(ROOT, "GET /v1/catalog/node/ext", NOTHING)["Node"]["Meta"];
-    new.must(&secret, "PUT /v1/catalog/register", &json!({"Node": "ext", "Address": "192.0.2.2", "NodeMeta": meta}));
-    new.must(ROOT, "PUT /v1/agent/service/register", &json!({"Name": "local", "SocketPath": "/run/local"}));
-    new.until("a service with a newer field is copied", || old[0].has("/v1/catalog/services", "local"));
+    new.must(
+        &secret,
+        "PUT /v1/catalog/register",
+        &json!({"Node": "ext", "Address": "192.0.2.2", "NodeMeta": meta}),
+    );
+    new.must(
+        ROOT,
+        "PUT /v1/agent/service/register",
+        &json!({"Name": "local", "SocketPath": "/run/local"}),
+    );
+    new.until("a service with a newer field is copied", || {
+        old[0].has("/v1/catalog/services", "local")
+    });
     new.must(ROOT, "PUT /v1/agent/service/deregister/local", NOTHING);
-    let query = string(&new.must(&secret, "POST /v1/query", &json!({"Name": "back", "Service": {"Service": "db"}}))["ID"]);
-    new.must(&secret, "PUT /v1/txn", &json!([{"KV": {"Verb": "cas", "Key": "a b?&", "Value": "MQ==", "Flags": 3}}]));
+    let query = string(
+        &new.must(
+            &secret,
+            "POST /v1/query",
+            &json!({"Name": "back", "Service": {"Service": "db"}}),
+        )["ID"],
+    );
+    new.must(
+        &secret,
+        "PUT /v1/txn",
+        &json!([{"KV": {"Verb": "cas", "Key": "a b?&", "Value": "MQ==", "Flags": 3}}]),
+    );
     for path in ["kv/a%20b%3F&", "kv/?keys&separator=%20", "kv/a?recurse"] {
-        assert_eq!(new.must(&secret, &format!("GET /v1/{path}"), NOTHING), old[0].must(ROOT, &format!("GET /v1/{path}"), NOTHING));
+        assert_eq!(
+            new.must(&secret, &format!("GET /v1/{path}"), NOTHING),
+            old[0].must(ROOT, &format!("GET /v1/{path}"), NOTHING)
+        );
     }
-    assert!([new, &old[0]].iter().all(|agent| agent.has(&format!("/v1/query/{query}/execute"), "ext")));
-    new.must(ROOT, &format!("DELETE /v1/acl/token/{}", string(&admin["AccessorID"])), NOTHING);
-    assert_eq!(["GET /v1/agent/self", "GET /v1/kv/counter"].map(|line| new.ask(&secret, line, "").status), [403; 2]);
+    assert!(
+        [new, &old[0]]
+            .iter()
+            .all(|agent| agent.has(&format!("/v1/query/{query}/execute"), "ext"))
+    );
+    new.must(
+        ROOT,
+        &format!("DELETE /v1/acl/token/{}", string(&admin["AccessorID"])),
+        NOTHING,
+    );
+    assert_eq!(
+        ["GET /v1/agent/self", "GET /v1/kv/counter"].map(|line| new.ask(&secret, line, "").status),
+        [403; 2]
+    );
     for line in ["PUT /v1/kv/a?ttl=1m", "GET /v1/snapshot"] {
-        assert!(text(&new.ask(ROOT, line, "").body).contains("muster migrate switch"), "{line}");
+        assert!(
+            text(&new.ask(ROOT, line, "").body).contains("muster migrate switch"),
+            "{line}"
+        );
     }
 }
 
 /// With fewer rights, the mover is shown no prepared queries. Their copies must stay.
 fn a_weakened_mover_deletes_nothing(both: &TwoClusters) {
     let secret = fs::read_to_string(both.site.folder.join("mover.token")).expect("the token");
-    let line = format!("PUT /v1/acl/token/{}", string(&both.old[0].must(secret.trim(), "GET /v1/acl/token/self", NOTHING)["AccessorID"]));
+    let line = format!(
+        "PUT /v1/acl/token/{}",
+        string(&both.old[0].must(secret.trim(), "GET /v1/acl/token/self", NOTHING)["AccessorID"])
+    );
     both.old[0].must(ROOT, &line, &json!({"Policies": [{"Name": "dns"}]}));
-    both.new.must(ROOT, "POST /v1/query", &json!({"Name": "trigger", "Service": {"Service": "db"}}));
+    both.new.must(
+        ROOT,
+        "POST /v1/query",
+        &json!({"Name": "trigger", "Service": {"Service": "db"}}),
+    );
     both.await_advice("Fix the errors");
     assert!(both.new.resolves("front.query.consul", 1).1);
-    both.old[0].must(ROOT, &line, &json!({"Policies": [{"Name": "global-management"}]}));
+    both.old[0].must(
+        ROOT,
+        &line,
+        &json!({"Policies": [{"Name": "global-management"}]}),
+    );
     both.await_advice("migrate host n5");
 }
 
 fn without_downtime(both: &TwoClusters) {
-    both.refuses(&format!("migrate start -consul-addr={} -consul-token={}", both.old[0].http, both.app), "global-management");
-    both.refuses(&format!("migrate start -consul-addr={} -consul-token={ROOT}", both.new.http), "a node named n4 too");
+    both.refuses(
+        &format!(
+            "migrate start -consul-addr={} -consul-token={}",
+            both.old[0].http, both.app
+        ),
+        "global-management",
+    );
+    both.refuses(
+        &format!(
+            "migrate start -consul-addr={} -consul-token={ROOT}",
+            both.new.http
+        ),
+        "a node named n4 too",
+    );
     let all = commands("Without downtime");
-    let (begin, rest) = all.split_at(all.iter().position(|line| line.contains("migrate host")).expect("a move"));
+    let (begin, rest) = all.split_at(
+        all.iter()
+            .position(|line| line.contains("migrate host"))
+            .expect("a move"),
+    );
     let (switch, moves) = rest.split_last().expect("the switch");
     let follow = |lines: &[&str], advice| {
         lines.iter().for_each(|line| both.run(line));
@@ -266,44 +520,94 @@ fn without_downtime(both: &TwoClusters) {
     a_weakened_mover_deletes_nothing(both);
     both.under_load(|| {
         follow(moves, "migrate switch");
-        assert!(both.new.prints(ROOT, "migrate abort", &[]).contains("-back NAME': n5."));
-        commands("Before the switch").iter().for_each(|line| both.run(line));
+        assert!(
+            both.new
+                .prints(ROOT, "migrate abort", &[])
+                .contains("-back NAME': n5.")
+        );
+        commands("Before the switch")
+            .iter()
+            .for_each(|line| both.run(line));
         // Consul's leader may notice a returning agent only at its next reconciliation, once a minute.
         let is_noticed = || both.old[0].has("/v1/health/node/n5", "serfHealth");
-        eventually("Consul has noticed n5", LONG + Duration::from_secs(60), is_noticed, || both.old[0].said());
+        eventually(
+            "Consul has noticed n5",
+            LONG + Duration::from_secs(60),
+            is_noticed,
+            || both.old[0].said(),
+        );
         both.await_advice("No host is left");
         assert!(!both.old[0].has("/v1/catalog/nodes", "n4"));
         follow(begin, "migrate host n5");
         follow(moves, "migrate switch");
         let renewal = format!("PUT /v1/session/renew/{}", both.lock());
-        let before = (both.state(&both.new), both.new.must(&both.app, &renewal, NOTHING));
+        let before = (
+            both.state(&both.new),
+            both.new.must(&both.app, &renewal, NOTHING),
+        );
         follow(&[switch, switch], "Stop Consul's servers");
-        assert_eq!((both.state(&both.new), both.new.must(&both.app, &renewal, NOTHING)), before);
+        assert_eq!(
+            (
+                both.state(&both.new),
+                both.new.must(&both.app, &renewal, NOTHING)
+            ),
+            before
+        );
     });
-    assert_eq!([ROOT, &both.app].map(|token| both.old[0].ask(token, "PUT /v1/kv/a", "").status), [403; 2]);
-    assert!(both.new.has("/v1/catalog/nodes", "ext") && !both.new.has("/v1/catalog/nodes", "migrate-origin"));
+    assert_eq!(
+        [ROOT, &both.app].map(|token| both.old[0].ask(token, "PUT /v1/kv/a", "").status),
+        [403; 2]
+    );
+    assert!(
+        both.new.has("/v1/catalog/nodes", "ext")
+            && !both.new.has("/v1/catalog/nodes", "migrate-origin")
+    );
     both.refuses("migrate abort", "the switch is done");
 }
 
 /// A relay holds the snapshot back, so the switch stays between the fence and the activation.
 fn abort_behind_the_fence(both: &TwoClusters) {
     let (old, relay) = (&both.old[0], format!("{}:8500", both.site.address(9)));
-    crate::process::slow_link::relay(
-        &relay,
-        old.http.clone(),
-        |bytes| if bytes.starts_with(b"GET /v1/snapshot") { LONG } else { Duration::ZERO },
+    crate::process::slow_link::relay(&relay, old.http.clone(), |bytes| {
+        if bytes.starts_with(b"GET /v1/snapshot") {
+            LONG
+        } else {
+            Duration::ZERO
+        }
+    });
+    let mover = string(
+        &old.must(
+            ROOT,
+            "PUT /v1/acl/token",
+            &json!({"Policies": [{"Name": "global-management"}]}),
+        )["SecretID"],
     );
-    let mover = string(&old.must(ROOT, "PUT /v1/acl/token", &json!({"Policies": [{"Name": "global-management"}]}))["SecretID"]);
-    old.until("it has applied the token", || old.ask(&mover, "GET /v1/agent/self", "").status == 200);
-    both.new.prints(ROOT, &format!("migrate start -consul-addr={relay} -consul-token={mover}"), &[]);
+    old.until("it has applied the token", || {
+        old.ask(&mover, "GET /v1/agent/self", "").status == 200
+    });
+    both.new.prints(
+        ROOT,
+        &format!("migrate start -consul-addr={relay} -consul-token={mover}"),
+        &[],
+    );
     both.await_advice("migrate host n5");
     let writes = || [ROOT, &both.app].map(|token| old.ask(token, "PUT /v1/kv/a", "").status);
-    both.new.must(ROOT, "PUT /v1/operator/migration/switch?force=true", NOTHING);
+    both.new.must(
+        ROOT,
+        "PUT /v1/operator/migration/switch?force=true",
+        NOTHING,
+    );
     both.new.until("the fence is set", || writes() == [403; 2]);
     both.new.prints(ROOT, "migrate abort", &[]);
-    both.new.until("the fence is lifted", || writes() == [200; 2]);
+    both.new
+        .until("the fence is lifted", || writes() == [200; 2]);
     for list in ["policies", "tokens"] {
-        assert!(!old.must(ROOT, &format!("GET /v1/acl/{list}"), NOTHING).to_string().contains("fence"), "{list}");
+        assert!(
+            !old.must(ROOT, &format!("GET /v1/acl/{list}"), NOTHING)
+                .to_string()
+                .contains("fence"),
+            "{list}"
+        );
     }
 }
 
@@ -314,7 +618,9 @@ fn an_abort_lifts_the_fence() {
 
 #[test]
 fn real_consul_gets_its_rights_back_after_an_abort() {
-    let Some(consul) = crate::skip::program(&["consul"]) else { return };
+    let Some(consul) = crate::skip::program(&["consul"]) else {
+        return;
+    };
     abort_behind_the_fence(&TwoClusters::start("migrate-consul-abort", consul));
 }
 
@@ -330,36 +636,80 @@ fn a_cluster_moves_without_downtime() {
 
 #[test]
 fn real_consul_moves_with_a_short_stop_and_back() {
-    let Some(consul) = crate::skip::program(&["consul"]) else { return };
+    let Some(consul) = crate::skip::program(&["consul"]) else {
+        return;
+    };
     with_a_short_stop(&TwoClusters::start("migrate-consul-stop", consul));
 }
 
 #[test]
 fn real_consul_moves_without_downtime() {
-    let Some(consul) = crate::skip::program(&["consul"]) else { return };
+    let Some(consul) = crate::skip::program(&["consul"]) else {
+        return;
+    };
     without_downtime(&TwoClusters::start("migrate-consul-live", consul));
 }
 
 #[test]
 fn other_settings_are_refused_and_a_cluster_without_acls_needs_force() {
     let site = Site::new("migrate-open");
-    let agents = [(1, "-datacenter=dc1"), (2, "-datacenter=dc1"), (3, "-datacenter=east")]
-        .map(|(host, flag)| site.agent(host, &["-server", "-bootstrap-expect=1", flag]).started());
-    agents.iter().for_each(|agent| agent.until("it leads", || agent.leader().is_some() && agent.has("/v1/catalog/services", "consul")));
-    let ([old, new, east], closed) = (&agents, agent(&site, 4, &MUSTER.into(), &["-server", "-bootstrap-expect=1"]));
+    let agents = [
+        (1, "-datacenter=dc1"),
+        (2, "-datacenter=dc1"),
+        (3, "-datacenter=east"),
+    ]
+    .map(|(host, flag)| {
+        site.agent(host, &["-server", "-bootstrap-expect=1", flag])
+            .started()
+    });
+    agents.iter().for_each(|agent| {
+        agent.until("it leads", || {
+            agent.leader().is_some() && agent.has("/v1/catalog/services", "consul")
+        })
+    });
+    let ([old, new, east], closed) = (
+        &agents,
+        agent(
+            &site,
+            4,
+            &MUSTER.into(),
+            &["-server", "-bootstrap-expect=1"],
+        ),
+    );
     await_leader(&closed);
     let start = format!("migrate start -consul-addr={}", old.http);
-    assert!(east.run("", &start, &[]).1.contains("datacenter \"dc1\", and this is \"east\""));
-    assert!(closed.run(ROOT, &start, &[]).1.contains("Consul has no ACLs, and Muster has ACLs"));
+    assert!(
+        east.run("", &start, &[])
+            .1
+            .contains("datacenter \"dc1\", and this is \"east\"")
+    );
+    assert!(
+        closed
+            .run(ROOT, &start, &[])
+            .1
+            .contains("Consul has no ACLs, and Muster has ACLs")
+    );
     new.prints("", &start, &[]);
-    assert!(new.put("a", "1") && new.run("", "migrate switch", &[]).1.contains("the fence cannot hold: Consul has no ACLs"));
+    assert!(
+        new.put("a", "1")
+            && new
+                .run("", "migrate switch", &[])
+                .1
+                .contains("the fence cannot hold: Consul has no ACLs")
+    );
     let index = &old.must("", "GET /v1/kv/a", NOTHING)[0]["ModifyIndex"];
     thread::scope(|scope| {
         // More than may wait at the old cluster.
-        let watches: Vec<_> = (0..140).map(|_| scope.spawn(|| new.must("", &format!("GET /v1/kv/a?raw&index={index}"), NOTHING))).collect();
+        let watches: Vec<_> = (0..140)
+            .map(|_| {
+                scope.spawn(|| new.must("", &format!("GET /v1/kv/a?raw&index={index}"), NOTHING))
+            })
+            .collect();
         old.await_gauge("rpc.queries_blocking", 128);
         assert!(old.put("a", "2"));
-        watches.into_iter().for_each(|watch| assert_eq!(watch.join().expect("an answer"), 2));
+        watches
+            .into_iter()
+            .for_each(|watch| assert_eq!(watch.join().expect("an answer"), 2));
     });
     new.prints("", "migrate switch -force", &[]);
     assert!(old.put("a", "3") && new.value("a").as_deref() == Some("2"));
@@ -368,13 +718,27 @@ fn other_settings_are_refused_and_a_cluster_without_acls_needs_force() {
 #[test]
 fn a_catalog_that_takes_seconds_to_read_does_not_prevent_the_switch() {
     let site = Site::new("migrate-slow");
-    let [old, new] = [1, 2].map(|host| site.agent(host, &["-server", "-bootstrap-expect=1"]).started());
-    old.until("both have a leader", || old.put("kept", "yes") && new.leader().is_some());
+    let [old, new] = [1, 2].map(|host| {
+        site.agent(host, &["-server", "-bootstrap-expect=1"])
+            .started()
+    });
+    old.until("both have a leader", || {
+        old.put("kept", "yes") && new.leader().is_some()
+    });
     let (relay, latency) = (format!("{}:8500", site.address(3)), |bytes: &[u8]| {
-        std::time::Duration::from_secs(if bytes.starts_with(b"GET /v1/internal/ui/nodes") { 6 } else { 0 })
+        std::time::Duration::from_secs(if bytes.starts_with(b"GET /v1/internal/ui/nodes") {
+            6
+        } else {
+            0
+        })
     });
     crate::process::slow_link::relay(&relay, old.http.clone(), latency);
-    assert_eq!(new.prints("", "migrate start -consul-addr", &[&relay]).matches("Wait for the first copy").count(), 1);
+    assert_eq!(
+        new.prints("", "migrate start -consul-addr", &[&relay])
+            .matches("Wait for the first copy")
+            .count(),
+        1
+    );
     new.prints("", "migrate switch -force", &[]);
     drop(old);
     assert_eq!(new.value("kept").as_deref(), Some("yes"));

@@ -12,7 +12,9 @@ use serde_json::{Value, json};
 use std::cell::RefCell;
 
 fn lone(site: &Site, flags: &[&str]) -> Agent {
-    let server = site.agent(1, &[&["-server", "-bootstrap-expect=1"], flags].concat()).started();
+    let server = site
+        .agent(1, &[&["-server", "-bootstrap-expect=1"], flags].concat())
+        .started();
     server.says("explain service consul", &["1 is served"]);
     server
 }
@@ -22,9 +24,16 @@ fn shows(parts: &[&str], printed: impl Fn() -> String) -> String {
     let last = RefCell::new(String::new());
     let holds = || {
         last.replace(printed());
-        parts.iter().try_fold(last.borrow().as_str(), |rest, part| Some(rest.split_once(part)?.1)).is_some()
+        parts
+            .iter()
+            .try_fold(last.borrow().as_str(), |rest, part| {
+                Some(rest.split_once(part)?.1)
+            })
+            .is_some()
     };
-    eventually(&format!("{parts:?}"), LONG, holds, || format!("\n{}", last.borrow()));
+    eventually(&format!("{parts:?}"), LONG, holds, || {
+        format!("\n{}", last.borrow())
+    });
     last.take()
 }
 
@@ -43,7 +52,8 @@ impl Agent {
 
     /// Registers the instance `NAME-SUFFIX` with the tag `blue`.
     fn runs(&self, id: &str, check: &Value) {
-        let service = json!({"ID": id, "Name": id.split('-').next(), "Tags": ["blue"], "Check": check});
+        let service =
+            json!({"ID": id, "Name": id.split('-').next(), "Tags": ["blue"], "Check": check});
         self.must("", "PUT /v1/agent/service/register", &service);
     }
 

@@ -11,27 +11,77 @@ fn each_hidden_instance_is_named_with_its_cause() {
     let (asked, client) = (&cluster.servers[0], &cluster.client);
     asked.runs("web-1", &asked.healthy_check());
     cluster.other.runs("web-3", &asked.healthy_check());
-    client.says("explain service web", &["OK: web has 2 instances, 2 are served.\nexit 0"]);
-    client.says("doctor", &["OK: No problem found in 5 agents and 2 services.\n\nServer", "exit 0"]);
+    client.says(
+        "explain service web",
+        &["OK: web has 2 instances, 2 are served.\nexit 0"],
+    );
+    client.says(
+        "doctor",
+        &[
+            "OK: No problem found in 5 agents and 2 services.\n\nServer",
+            "exit 0",
+        ],
+    );
 
     client.runs("web-2", &json!({"HTTP": format!("http://{}:1/", client.address), "Interval": "1s", "Status": "passing"}));
-    cluster.other.prints("", "maint -enable -reason", &["disk swap"]);
-    let failing = ["web-2 is hidden: its HTTP check service:web-2 has failed since ", " UTC", "connection refused"];
-    let resting = ["web-3 is hidden: node n5 is in maintenance (disk swap) since ", "muster maint -disable' on n5"];
-    asked.says("explain service web", &[&["WARNING: web has 3 instances, 1 is served."], &failing[..], &resting].concat());
-    asked.says("explain node n4", &[&["n4 is alive, with 0 of 1 instance served."], &failing[..]].concat());
+    cluster
+        .other
+        .prints("", "maint -enable -reason", &["disk swap"]);
+    let failing = [
+        "web-2 is hidden: its HTTP check service:web-2 has failed since ",
+        " UTC",
+        "connection refused",
+    ];
+    let resting = [
+        "web-3 is hidden: node n5 is in maintenance (disk swap) since ",
+        "muster maint -disable' on n5",
+    ];
+    asked.says(
+        "explain service web",
+        &[
+            &["WARNING: web has 3 instances, 1 is served."],
+            &failing[..],
+            &resting,
+        ]
+        .concat(),
+    );
+    asked.says(
+        "explain node n4",
+        &[&["n4 is alive, with 0 of 1 instance served."], &failing[..]].concat(),
+    );
     asked.says("explain node n5", &["WARNING: n5 is in maintenance"]);
-    asked.says("explain dns web.service.consul", &[&format!("resolves to {}:", asked.address)]);
+    asked.says(
+        "explain dns web.service.consul",
+        &[&format!("resolves to {}:", asked.address)],
+    );
 
     asked.prints("", "maint -enable -service=web-1 -reason=deploy", &[]);
     cluster.other.kill();
     let dead = "node n5 is dead or unreachable since ";
     client.says(
         "explain service web",
-        &["CRITICAL: web has 3 instances, none is served.", dead, "web-1 is hidden: it is in maintenance (deploy)"],
+        &[
+            "CRITICAL: web has 3 instances, none is served.",
+            dead,
+            "web-1 is hidden: it is in maintenance (deploy)",
+        ],
     );
-    client.says("explain node n5", &["CRITICAL: n5 is dead or unreachable", dead, "muster force-leave n5"]);
-    client.says("doctor", &["WARNING: 2 problems. Node n5 is dead", "Service web has 0 of 3 instances served", "exit 1"]);
+    client.says(
+        "explain node n5",
+        &[
+            "CRITICAL: n5 is dead or unreachable",
+            dead,
+            "muster force-leave n5",
+        ],
+    );
+    client.says(
+        "doctor",
+        &[
+            "WARNING: 2 problems. Node n5 is dead",
+            "Service web has 0 of 3 instances served",
+            "exit 1",
+        ],
+    );
     client.prints("", "leave", &[]);
     asked.says("explain node n4", &["n4 has left the cluster"]);
 }
@@ -41,24 +91,62 @@ fn missing_silent_warning_and_flapping_checks_are_told_apart() {
     let site = Site::new("explain-checks");
     let agent = lone(&site, &["-hcl=dns_config { only_passing = true }"]);
     agent.runs("bare-1", &Value::Null);
-    agent.says("explain service bare", &["1 is served", "No check", "bare-1"]);
-    agent.says("doctor", &["no failure tolerance with 1 voter", "warning   No check", "bare", "exit 1"]);
+    agent.says(
+        "explain service bare",
+        &["1 is served", "No check", "bare-1"],
+    );
+    agent.says(
+        "doctor",
+        &[
+            "no failure tolerance with 1 voter",
+            "warning   No check",
+            "bare",
+            "exit 1",
+        ],
+    );
     agent.runs("late-1", &json!({"TTL": "1s", "Status": "passing"}));
-    agent.says("explain service late", &["none is served", "its TTL check service:late-1 has been expired"]);
+    agent.says(
+        "explain service late",
+        &[
+            "none is served",
+            "its TTL check service:late-1 has been expired",
+        ],
+    );
     agent.runs("job-1", &json!({"TTL": "1h"}));
-    agent.says("explain service job", &["has waited for its first heartbeat"]);
-    let update =
-        |status| agent.must("", "PUT /v1/agent/check/update/service:job-1", &json!({"Status": status, "Output": "a\u{1b}[2J\u{202e}\nb"}));
+    agent.says(
+        "explain service job",
+        &["has waited for its first heartbeat"],
+    );
+    let update = |status| {
+        agent.must(
+            "",
+            "PUT /v1/agent/check/update/service:job-1",
+            &json!({"Status": status, "Output": "a\u{1b}[2J\u{202e}\nb"}),
+        )
+    };
     for _ in 0..3 {
         update("warning");
-        agent.says("explain service job", &["hidden by dns_config.only_passing", r"(a\x1b[2J\u202e b)"]);
-        agent.says("explain node -format=json n1", &["2 of 4 instances served", r"a\u001b[2J\u202e b"]);
+        agent.says(
+            "explain service job",
+            &["hidden by dns_config.only_passing", r"(a\x1b[2J\u202e b)"],
+        );
+        agent.says(
+            "explain node -format=json n1",
+            &["2 of 4 instances served", r"a\u001b[2J\u202e b"],
+        );
         update("passing");
         agent.says("explain service job", &["1 is served", "Only a TTL check"]);
     }
     agent.says("explain service job", &["WARNING", "job-1 flaps"]);
-    agent.must("", "PUT /v1/agent/check/register", &json!({"Name": "memory", "TTL": "1h"}));
-    agent.says("explain service bare", &["bare-1 is hidden: the node's TTL check memory"]);
+    agent.must(
+        "",
+        "PUT /v1/agent/check/register",
+        &json!({"Name": "memory", "TTL": "1h"}),
+    );
+    agent.says(
+        "explain service bare",
+        &["bare-1 is hidden: the node's TTL check memory"],
+    );
 }
 
 #[test]
@@ -70,33 +158,74 @@ fn the_verdict_on_a_name_agrees_with_dns_and_offers_the_nearest() {
     for (name, tag) in [("front", "blue"), ("canary", "green")] {
         agent.must("", "POST /v1/query", &json!({"Name": name, "Service": {"Service": "web", "Tags": [tag], "Failover": {"NearestN": 1}}}));
     }
-    let reverse = format!("{}.in-addr.arpa", agent.address.rsplit('.').collect::<Vec<_>>().join("."));
+    let reverse = format!(
+        "{}.in-addr.arpa",
+        agent.address.rsplit('.').collect::<Vec<_>>().join(".")
+    );
     for (name, reason) in [
-        ("BLUE.Web.service.dc1.consul", "1 is served with the tag blue"),
+        (
+            "BLUE.Web.service.dc1.consul",
+            "1 is served with the tag blue",
+        ),
         ("_web._tcp.service.consul", "1 is served"),
         ("n1.node.consul", "whatever the node's health"),
         ("front.query.consul", "1 instance of web"),
         (&reverse, "the node n1"),
-        ("bleu.web.service.consul", "No instance has the tag bleu. Did you mean blue?"),
-        ("wbe.service.consul", "wbe is not registered. Did you mean web?"),
+        (
+            "bleu.web.service.consul",
+            "No instance has the tag bleu. Did you mean blue?",
+        ),
+        (
+            "wbe.service.consul",
+            "wbe is not registered. Did you mean web?",
+        ),
         ("n2.node.consul", "Did you mean n1?"),
         ("fornt.query.consul", "Did you mean front?"),
         ("canary.query.consul", "shows no healthy instance of web"),
-        ("web.service.dc2.consul", "no datacenter is named dc2. Did you mean dc1?"),
+        (
+            "web.service.dc2.consul",
+            "no datacenter is named dc2. Did you mean dc1?",
+        ),
         ("blue.web.consul", "Did you mean blue.web.service.consul?"),
         ("my.api.service.consul", "Ask for _my.api._tcp.service"),
         ("_my.api._tcp.service.consul", "1 is served"),
         ("web.services.consul", "Did you mean web.service.consul?"),
-        ("web.service.local", "there are no recursors. Did you mean web.service.consul?"),
+        (
+            "web.service.local",
+            "there are no recursors. Did you mean web.service.consul?",
+        ),
     ] {
         let printed = agent.says(&format!("explain dns {name}"), &[reason]);
-        assert_eq!(printed.starts_with("OK: "), agent.resolves(name, 255).1, "{printed}");
+        assert_eq!(
+            printed.starts_with("OK: "),
+            agent.resolves(name, 255).1,
+            "{printed}"
+        );
     }
-    agent.says("explain service -tag=red web", &["CRITICAL", "No instance has the tag red.", "Tags in use: blue."]);
-    agent.says("explain node m1", &["No node is named m1. Did you mean n1?"]);
-    agent.says("explain dns a..b", &["must have labels of 1 to 63 bytes", "exit 1"]);
-    agent.says(&format!("explain service {}", "\"".repeat(600)), &["is not registered", "does not fit into a gossip query"]);
-    agent.says("explain node -datacenter=dc2 n1", &["must be a known datacenter: dc1. Did you mean dc1?"]);
+    agent.says(
+        "explain service -tag=red web",
+        &[
+            "CRITICAL",
+            "No instance has the tag red.",
+            "Tags in use: blue.",
+        ],
+    );
+    agent.says(
+        "explain node m1",
+        &["No node is named m1. Did you mean n1?"],
+    );
+    agent.says(
+        "explain dns a..b",
+        &["must have labels of 1 to 63 bytes", "exit 1"],
+    );
+    agent.says(
+        &format!("explain service {}", "\"".repeat(600)),
+        &["is not registered", "does not fit into a gossip query"],
+    );
+    agent.says(
+        "explain node -datacenter=dc2 n1",
+        &["must be a known datacenter: dc1. Did you mean dc1?"],
+    );
     agent.says("doctor -colour", &["exit 3"]);
 }
 
@@ -105,23 +234,49 @@ fn a_lock_is_explained_while_it_is_held_delayed_and_free() {
     let site = Site::new("explain-locks");
     let agent = lone(&site, &[]);
     let hold = |key: &str, session: Value| {
-        let id = agent.must("", "PUT /v1/session/create", &session)["ID"].as_str().expect("an ID").to_owned();
-        assert_eq!(agent.must("", &format!("PUT /v1/kv/{key}?acquire={id}"), &Value::Null), true);
+        let id = agent.must("", "PUT /v1/session/create", &session)["ID"]
+            .as_str()
+            .expect("an ID")
+            .to_owned();
+        assert_eq!(
+            agent.must("", &format!("PUT /v1/kv/{key}?acquire={id}"), &Value::Null),
+            true
+        );
         id
     };
-    let id = hold("jobs/backup/.lock", json!({"Name": "nightly", "TTL": "1h", "LockDelay": "60s", "Behavior": "delete"}));
+    let id = hold(
+        "jobs/backup/.lock",
+        json!({"Name": "nightly", "TTL": "1h", "LockDelay": "60s", "Behavior": "delete"}),
+    );
     agent.says(
         "explain lock jobs/backup",
-        &[&format!("is held by session {id} (nightly) on node n1 since "), "TTL of 1h", "unless renewed"],
+        &[
+            &format!("is held by session {id} (nightly) on node n1 since "),
+            "TTL of 1h",
+            "unless renewed",
+        ],
     );
-    agent.says("explain lock jobs/bakup/.lock", &["Did you mean jobs/backup/.lock?"]);
+    agent.says(
+        "explain lock jobs/bakup/.lock",
+        &["Did you mean jobs/backup/.lock?"],
+    );
     agent.must("", &format!("PUT /v1/session/destroy/{id}"), &Value::Null);
-    agent.says("explain lock jobs/backup", &["WARNING: jobs/backup/.lock is not held, but its lock-delay blocks it for another "]);
+    agent.says(
+        "explain lock jobs/backup",
+        &["WARNING: jobs/backup/.lock is not held, but its lock-delay blocks it for another "],
+    );
 
     let id = hold("leader", json!({"NodeChecks": []}));
     agent.says("explain lock leader", &["WARNING", "no TTL and no check"]);
     agent.must("", &format!("PUT /v1/kv/leader?release={id}"), &Value::Null);
     agent.says("explain lock leader", &["OK: leader is free since "]);
-    let inside = agent.prints("", "lock -n=2 -shell=false pool", &[env!("CARGO_BIN_EXE_muster"), "explain", "lock", "pool"]);
-    assert!(inside.contains("pool/.lock is a semaphore, with 1 of 2 slots held."), "{inside}");
+    let inside = agent.prints(
+        "",
+        "lock -n=2 -shell=false pool",
+        &[env!("CARGO_BIN_EXE_muster"), "explain", "lock", "pool"],
+    );
+    assert!(
+        inside.contains("pool/.lock is a semaphore, with 1 of 2 slots held."),
+        "{inside}"
+    );
 }

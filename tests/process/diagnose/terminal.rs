@@ -12,16 +12,35 @@ struct Terminal(String);
 impl Terminal {
     fn open(agent: &Agent) -> Terminal {
         let terminal = Terminal(format!("muster-{}", agent.address));
-        terminal.tmux(&["new-session", "-d", "-x", "120", "-y", "40", &format!("CONSUL_HTTP_ADDR={} exec sh", agent.http)]);
+        terminal.tmux(&[
+            "new-session",
+            "-d",
+            "-x",
+            "120",
+            "-y",
+            "40",
+            &format!("CONSUL_HTTP_ADDR={} exec sh", agent.http),
+        ]);
         terminal
     }
 
     fn tmux(&self, arguments: &[&str]) -> String {
-        text(&Command::new("tmux").args(["-u", "-f", "/dev/null", "-L", &self.0]).args(arguments).output().expect("tmux runs").stdout)
+        text(
+            &Command::new("tmux")
+                .args(["-u", "-f", "/dev/null", "-L", &self.0])
+                .args(arguments)
+                .output()
+                .expect("tmux runs")
+                .stdout,
+        )
     }
 
     fn enter(&self, line: &str) {
-        self.tmux(&["send-keys", &format!("{} {line}; echo exit $?", env!("CARGO_BIN_EXE_muster")), "Enter"]);
+        self.tmux(&[
+            "send-keys",
+            &format!("{} {line}; echo exit $?", env!("CARGO_BIN_EXE_muster")),
+            "Enter",
+        ]);
     }
 
     fn shows(&self, parts: &[&str]) -> String {
@@ -44,17 +63,32 @@ fn top_follows_changes_and_survives_resizes_and_a_lost_agent() {
     let mut agent = lone(&site, &[]);
     let terminal = Terminal::open(&agent);
     terminal.enter("top -interval=200ms");
-    terminal.shows(&["n1 is the leader", "blocking queries 0", "Members: 1 alive", "Services: 1 passing"]);
+    terminal.shows(&[
+        "n1 is the leader",
+        "blocking queries 0",
+        "Members: 1 alive",
+        "Services: 1 passing",
+    ]);
     agent.runs("web\u{1b}[2J-1", &json!({"TTL": "1h"}));
-    terminal.shows(&["Services: 1 critical, 1 passing", "Recent changes", r"service web\x1b[2J: critical"]);
-    for (width, height, parts) in
-        [("8", "2", &["q quits"][..]), ("60", "30", &["Members", "\n Services"]), ("120", "40", &["─   Services"])]
-    {
+    terminal.shows(&[
+        "Services: 1 critical, 1 passing",
+        "Recent changes",
+        r"service web\x1b[2J: critical",
+    ]);
+    for (width, height, parts) in [
+        ("8", "2", &["q quits"][..]),
+        ("60", "30", &["Members", "\n Services"]),
+        ("120", "40", &["─   Services"]),
+    ] {
         terminal.tmux(&["resize-window", "-x", width, "-y", height]);
         terminal.shows(parts);
     }
     agent.kill();
-    terminal.shows(&["Lost the agent at", "last known state", "Services: 1 critical, 1 passing"]);
+    terminal.shows(&[
+        "Lost the agent at",
+        "last known state",
+        "Services: 1 critical, 1 passing",
+    ]);
     agent.start();
     terminal.shows(&["n1 is the leader", "the agent answers again"]);
     terminal.tmux(&["send-keys", "q"]);

@@ -10,15 +10,25 @@ struct DockerPage(VecDeque<&'static str>);
 
 impl DockerPage {
     fn read() -> DockerPage {
-        DockerPage(include_str!("../../../docs/docker.md").lines().filter_map(|line| line.strip_prefix("$ ")).collect())
+        DockerPage(
+            include_str!("../../../docs/docker.md")
+                .lines()
+                .filter_map(|line| line.strip_prefix("$ "))
+                .collect(),
+        )
     }
 
     /// The next command, which must contain `part`, with this host's addresses and paths.
     fn next(&mut self, host: &Engine, part: &str) -> String {
         let line = self.0.pop_front().unwrap_or_default();
-        assert!(line.contains(part), "the page goes on with {line:?}, not with {part:?}");
+        assert!(
+            line.contains(part),
+            "the page goes on with {line:?}, not with {part:?}"
+        );
         let folder = host.folder.display();
-        let line = line.replace("10.0.1.", "10.78.0.").replace("-v /mnt:", &format!("-v {folder}/mnt:"));
+        let line = line
+            .replace("10.0.1.", "10.78.0.")
+            .replace("-v /mnt:", &format!("-v {folder}/mnt:"));
         line.replace("-v /var/run/docker.sock:", &format!("-v {folder}/sock:"))
     }
 
@@ -29,17 +39,36 @@ impl DockerPage {
 
 fn typed(host: &Engine, line: &str) -> String {
     let output = host.type_in(line);
-    assert!(output.status.success(), "{line}: {}{}", text(&output.stdout), text(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{line}: {}{}",
+        text(&output.stdout),
+        text(&output.stderr)
+    );
     text(&output.stdout)
 }
 
 fn logs(hosts: &[Engine]) -> String {
-    hosts.iter().map(|host| text(&host.type_in("docker logs --tail 30 consul 2>&1").stdout)).collect()
+    hosts
+        .iter()
+        .map(|host| text(&host.type_in("docker logs --tail 30 consul 2>&1").stdout))
+        .collect()
 }
 
 fn takes_writes(host: &Engine, container: &str) {
-    let log = || text(&host.type_in(&format!("docker logs {container} 2>&1")).stdout);
-    eventually("it takes writes", LONG, || host.ask(container, "kv put probe 1").contains("Success"), log);
+    let log = || {
+        text(
+            &host
+                .type_in(&format!("docker logs {container} 2>&1"))
+                .stdout,
+        )
+    };
+    eventually(
+        "it takes writes",
+        LONG,
+        || host.ask(container, "kv put probe 1").contains("Success"),
+        log,
+    );
 }
 
 /// The sections that need one host.
@@ -47,7 +76,12 @@ fn try_the_images(page: &mut DockerPage, engines: &Engines) {
     let host = &engines.hosts[0];
     // The hosts have the files of this script already.
     page.next(host, "scripts/image");
-    let container = typed(host, &page.next(host, "agent -dev").replace("docker run", "docker run -d"));
+    let container = typed(
+        host,
+        &page
+            .next(host, "agent -dev")
+            .replace("docker run", "docker run -d"),
+    );
     takes_writes(host, container.trim());
     host.told(&format!("stop {}", container.trim()));
 
@@ -58,7 +92,10 @@ fn try_the_images(page: &mut DockerPage, engines: &Engines) {
     // No registry can be reached, so the base is ours.
     page.next(host, "FROM alpine");
     host.told("tag busybox base");
-    typed(host, &engines.in_checkout(&page.next(host, "BASE=base scripts/image")));
+    typed(
+        host,
+        &engines.in_checkout(&page.next(host, "BASE=base scripts/image")),
+    );
     assert!(host.told("run --rm muster:shell sh -c hostname").len() > 1);
 }
 
@@ -67,15 +104,25 @@ fn the_page_works_from_top_to_bottom_and_its_cluster_survives_restarts() {
     if !has_docker() {
         return;
     }
-    let mut engines = Engines::without_dns("page", 4).unwrap_or_else(|why| panic!("the engines could not be set up: {why}"));
+    let mut engines = Engines::without_dns("page", 4)
+        .unwrap_or_else(|why| panic!("the engines could not be set up: {why}"));
     let mut page = DockerPage::read();
     try_the_images(&mut page, &engines);
     let hosts = &mut engines.hosts;
     for host in hosts.iter() {
         page.type_next(host, "cmd:run");
     }
-    eventually("three servers vote", LONG, || voters(&hosts[3], "consul") == 3, || logs(hosts));
-    assert!(hosts[3].ask("consul", "kv put kept 1").contains("Success"), "{}", logs(hosts));
+    eventually(
+        "three servers vote",
+        LONG,
+        || voters(&hosts[3], "consul") == 3,
+        || logs(hosts),
+    );
+    assert!(
+        hosts[3].ask("consul", "kv put kept 1").contains("Success"),
+        "{}",
+        logs(hosts)
+    );
     let container = page.type_next(&hosts[0], "MUSTER_LOCAL_CONFIG");
     takes_writes(&hosts[0], container.trim());
     hosts[0].told(&format!("rm --force {}", container.trim()));
@@ -87,12 +134,20 @@ fn the_page_works_from_top_to_bottom_and_its_cluster_survives_restarts() {
     for part in ["docker stop consul", "docker.sock", "SERVICE_NAME=web"] {
         page.type_next(&hosts[3], part);
     }
-    let lines = [page.next(&hosts[0], "dns-setup"), page.next(&hosts[0], "dns-setup -format=json")];
+    let lines = [
+        page.next(&hosts[0], "dns-setup"),
+        page.next(&hosts[0], "dns-setup -format=json"),
+    ];
     for (number, host) in hosts.iter_mut().enumerate() {
-        let printed = host.run(&lines[number % 2].replacen("muster", env!("CARGO_BIN_EXE_muster"), 1));
+        let printed =
+            host.run(&lines[number % 2].replacen("muster", env!("CARGO_BIN_EXE_muster"), 1));
         let file = host.folder.join("daemon.json");
         std::fs::write(&file, &printed).expect("written");
-        host.options = if number % 2 == 0 { printed.trim().to_owned() } else { format!("--config-file {}", file.display()) };
+        host.options = if number % 2 == 0 {
+            printed.trim().to_owned()
+        } else {
+            format!("--config-file {}", file.display())
+        };
     }
     page.next(&hosts[0], "systemctl restart docker");
     for host in hosts.iter_mut() {
@@ -101,15 +156,33 @@ fn the_page_works_from_top_to_bottom_and_its_cluster_survives_restarts() {
     }
     let fetch = page.next(&hosts[0], "http://web/");
     for host in &hosts[..2] {
-        eventually("web is found by its name", LONG, || host.type_in(&fetch).stdout == b"hello\n", || logs(hosts));
-        ran(&mut host.docker(&["run", "--rm", "busybox", "ping", "-c", "1", "example.org"])).expect("other names still resolve");
+        eventually(
+            "web is found by its name",
+            LONG,
+            || host.type_in(&fetch).stdout == b"hello\n",
+            || logs(hosts),
+        );
+        ran(&mut host.docker(&["run", "--rm", "busybox", "ping", "-c", "1", "example.org"]))
+            .expect("other names still resolve");
     }
-    assert!(page.0.iter().all(|line| line.starts_with("docker compose")), "the demo's test covers only Compose: {:?}", page.0);
+    assert!(
+        page.0.iter().all(|line| line.starts_with("docker compose")),
+        "the demo's test covers only Compose: {:?}",
+        page.0
+    );
 
     hosts.iter_mut().rev().for_each(Engine::halt);
     hosts[1..].iter_mut().rev().for_each(Engine::resume);
-    eventually("it serves without the first host", LONG, || hosts[3].ask("consul", "kv get kept") == "1\n", || logs(hosts));
+    eventually(
+        "it serves without the first host",
+        LONG,
+        || hosts[3].ask("consul", "kv get kept") == "1\n",
+        || logs(hosts),
+    );
     hosts[0].resume();
-    let is_whole = || hosts[0].ask("consul", "members").matches(" alive ").count() == 4 && voters(&hosts[0], "consul") == 3;
+    let is_whole = || {
+        hosts[0].ask("consul", "members").matches(" alive ").count() == 4
+            && voters(&hosts[0], "consul") == 3
+    };
     eventually("the first host is back", LONG, is_whole, || logs(hosts));
 }

@@ -10,17 +10,34 @@ use serde_json::Value;
 
 /// The only server of a datacenter, once it is the leader.
 fn server(site: &Site, host: u8, datacenter: &str, flags: &[&str]) -> Agent {
-    led(site.agent(host, &[&["-server", "-bootstrap-expect=1", "-datacenter", datacenter], flags].concat()).started())
+    led(site
+        .agent(
+            host,
+            &[
+                &["-server", "-bootstrap-expect=1", "-datacenter", datacenter],
+                flags,
+            ]
+            .concat(),
+        )
+        .started())
 }
 
 fn led(agent: Agent) -> Agent {
-    eventually("it has a leader", LONG, || agent.leader().is_some(), || agent.said());
+    eventually(
+        "it has a leader",
+        LONG,
+        || agent.leader().is_some(),
+        || agent.said(),
+    );
     agent
 }
 
 fn ask(agent: &Agent, method: &str, path: &str, body: &Value) -> (u16, String) {
     let body = (!body.is_null()).then(|| body.to_string());
-    agent.call(method, path, body.as_deref(), LONG).map(|answer| (answer.status, text(&answer.body))).unwrap_or_default()
+    agent
+        .call(method, path, body.as_deref(), LONG)
+        .map(|answer| (answer.status, text(&answer.body)))
+        .unwrap_or_default()
 }
 
 #[track_caller]
@@ -37,7 +54,12 @@ fn read(agent: &Agent, path: &str) -> Value {
 
 fn until_answer_has(agent: &Agent, path: &str, wanted: &str) {
     let answer = || ask(agent, "GET", path, &Value::Null).1;
-    eventually(&format!("{path} says {wanted}"), LONG, || answer().contains(wanted), || answer() + &agent.said());
+    eventually(
+        &format!("{path} says {wanted}"),
+        LONG,
+        || answer().contains(wanted),
+        || answer() + &agent.said(),
+    );
 }
 
 /// A command's whole output.
@@ -52,14 +74,21 @@ fn has(found: &str, wanted: &str) {
 }
 
 fn join(one: &Agent, other: &Agent) {
-    has(&printed(one, "join", &["-wan", &other.address]), "Successfully joined");
+    has(
+        &printed(one, "join", &["-wan", &other.address]),
+        "Successfully joined",
+    );
 }
 
 fn until_pool_has(agent: &Agent, servers: usize) {
     eventually(
         "the WAN pool is complete",
         LONG,
-        || agent.json("/v1/agent/members?wan=1").is_some_and(|all| alive(&all) == servers),
+        || {
+            agent
+                .json("/v1/agent/members?wan=1")
+                .is_some_and(|all| alive(&all) == servers)
+        },
         || agent.said(),
     );
 }

@@ -17,7 +17,13 @@ use std::fs;
 /// The agent `n<host>`, not started yet, whose configuration [`configure`] writes.
 fn configured(site: &Site, host: u8, hcl: &str) -> Agent {
     configure(site, host, hcl);
-    site.agent(host, &[&format!("-config-file={}", site.folder.join(format!("n{host}.hcl")).display())])
+    site.agent(
+        host,
+        &[&format!(
+            "-config-file={}",
+            site.folder.join(format!("n{host}.hcl")).display()
+        )],
+    )
 }
 
 fn configure(site: &Site, host: u8, hcl: &str) {
@@ -39,7 +45,12 @@ impl Agent {
     }
 
     fn answer_to(&self, method: &str, path: &str, body: &str) -> Answer {
-        let answer = self.call(method, path, Some(body).filter(|body| !body.is_empty()), LONG);
+        let answer = self.call(
+            method,
+            path,
+            Some(body).filter(|body| !body.is_empty()),
+            LONG,
+        );
         answer.unwrap_or_else(|error| panic!("{method} {path}: {error}{}", self.said()))
     }
 
@@ -51,7 +62,11 @@ impl Agent {
     }
 
     fn scrape(&self) -> String {
-        text(&self.answer_to("GET", "/v1/agent/metrics?format=prometheus", "").body)
+        text(
+            &self
+                .answer_to("GET", "/v1/agent/metrics?format=prometheus", "")
+                .body,
+        )
     }
 }
 
@@ -59,10 +74,13 @@ const PROMETHEUS: &str = r#"telemetry { prometheus_retention_time = "1m" }"#;
 
 /// The value of `series` in a scrape.
 fn value_of(scraped: &str, series: &str) -> Option<f64> {
-    scraped.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
+    scraped
+        .lines()
+        .find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
 }
 
 fn document(name: &str) -> Value {
     let path = format!("{}/docs/{name}", env!("CARGO_MANIFEST_DIR"));
-    serde_json::from_str(&fs::read_to_string(&path).expect("the document")).unwrap_or_else(|error| panic!("{path}: {error}"))
+    serde_json::from_str(&fs::read_to_string(&path).expect("the document"))
+        .unwrap_or_else(|error| panic!("{path}: {error}"))
 }

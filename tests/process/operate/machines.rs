@@ -30,7 +30,12 @@ impl Machines {
     }
 
     pub(super) fn installed_from(test: &str, package: PathBuf) -> Machines {
-        let mut machines = Machines { agents: BTreeMap::new(), package, network: 0, site: Site::new(test) };
+        let mut machines = Machines {
+            agents: BTreeMap::new(),
+            package,
+            network: 0,
+            site: Site::new(test),
+        };
         machines.follow(&section("install.md", "Form a cluster"), 1..);
         machines
     }
@@ -54,10 +59,25 @@ impl Machines {
     }
 
     /// Like `follow`, with some hosts substituted.
-    pub(super) fn follow_renamed(&mut self, commands: &[Typed], steps: impl RangeBounds<u32>, names: &[(&str, &str)]) {
-        let renamed = |text: &str| names.iter().fold(text.to_owned(), |text, (old, new)| text.replace(old, new));
-        let chosen: Vec<&Typed> = commands.iter().filter(|typed| steps.contains(&typed.step)).collect();
-        assert!(!chosen.is_empty() && chosen.iter().all(|typed| !typed.hosts.is_empty()), "{commands:?}");
+    pub(super) fn follow_renamed(
+        &mut self,
+        commands: &[Typed],
+        steps: impl RangeBounds<u32>,
+        names: &[(&str, &str)],
+    ) {
+        let renamed = |text: &str| {
+            names
+                .iter()
+                .fold(text.to_owned(), |text, (old, new)| text.replace(old, new))
+        };
+        let chosen: Vec<&Typed> = commands
+            .iter()
+            .filter(|typed| steps.contains(&typed.step))
+            .collect();
+        assert!(
+            !chosen.is_empty() && chosen.iter().all(|typed| !typed.hosts.is_empty()),
+            "{commands:?}"
+        );
         for typed in chosen {
             for host in typed.hosts.iter().map(|host| renamed(host)) {
                 let line = renamed(&typed.line);
@@ -65,9 +85,19 @@ impl Machines {
                     self.run(&host, &line);
                     continue;
                 }
-                let is_shown =
-                    || self.printed(&host, &line).is_ok_and(|out| typed.is_shown(&out, |shown| self.localized(&host, &renamed(shown))));
-                let explain = || format!("\nshown: {:?}\nprinted: {:?}{}", typed.shown, self.printed(&host, &line), self.said());
+                let is_shown = || {
+                    self.printed(&host, &line).is_ok_and(|out| {
+                        typed.is_shown(&out, |shown| self.localized(&host, &renamed(shown)))
+                    })
+                };
+                let explain = || {
+                    format!(
+                        "\nshown: {:?}\nprinted: {:?}{}",
+                        typed.shown,
+                        self.printed(&host, &line),
+                        self.said()
+                    )
+                };
                 eventually(&format!("{host}$ {line}"), LONG, is_shown, explain);
             }
         }
@@ -77,22 +107,40 @@ impl Machines {
     pub(super) fn run(&mut self, host: &str, line: &str) {
         match line {
             "sudo apt install ./muster_*.deb" => self.install(host),
-            "sudo systemctl enable --now muster" | "sudo systemctl start muster" => self.start(host),
+            "sudo systemctl enable --now muster" | "sudo systemctl start muster" => {
+                self.start(host)
+            }
             "sudo systemctl stop muster" => self.stop(host),
             "sudo systemctl restart muster" => {
                 self.stop(host);
                 self.start(host);
             }
-            _ => _ = self.printed(host, line).unwrap_or_else(|why| panic!("{host}$ {line}\n{why}{}", self.said())),
+            _ => {
+                _ = self
+                    .printed(host, line)
+                    .unwrap_or_else(|why| panic!("{host}$ {line}\n{why}{}", self.said()))
+            }
         }
     }
 
     /// What a command prints, or why it fails.
     pub(super) fn printed(&self, host: &str, line: &str) -> Result<String, String> {
-        let (line, agent) = (self.localized(host, &line.replace("sudo ", "")), self.agent(host));
-        assert!(!line.contains("systemctl") && !line.contains("apt "), "{line} is not played");
-        let output = shell(&line, &agent.program, &self.site.folder, &agent.http).output().expect("a shell runs");
-        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+        let (line, agent) = (
+            self.localized(host, &line.replace("sudo ", "")),
+            self.agent(host),
+        );
+        assert!(
+            !line.contains("systemctl") && !line.contains("apt "),
+            "{line} is not played"
+        );
+        let output = shell(&line, &agent.program, &self.site.folder, &agent.http)
+            .output()
+            .expect("a shell runs");
+        if output.status.success() {
+            Ok(text(&output.stdout))
+        } else {
+            Err(text(&output.stderr))
+        }
     }
 
     /// `text` with the paths of this host and the addresses of this test.
@@ -101,19 +149,27 @@ impl Machines {
         let network = network.strip_suffix('0').expect("its last number");
         let text = ["/etc/muster.d", "/var/lib/muster"]
             .iter()
-            .fold(text.to_owned(), |text, path| text.replace(path, &format!("{}{path}", root.display())));
-        text.replace("10.0.0.", network).replace("10.0.1.", &format!("{network}10"))
+            .fold(text.to_owned(), |text, path| {
+                text.replace(path, &format!("{}{path}", root.display()))
+            });
+        text.replace("10.0.0.", network)
+            .replace("10.0.1.", &format!("{network}10"))
     }
 
     /// The last octet of a host's address.
     fn number(&self, host: &str) -> u8 {
-        self.network * 100 + host.strip_prefix('s').map_or(9, |number| number.parse().expect("s and a number"))
+        self.network * 100
+            + host
+                .strip_prefix('s')
+                .map_or(9, |number| number.parse().expect("s and a number"))
     }
 
     /// Configures the name and address that a real host would have by default. Returns the address.
     fn settle(&self, host: &str) -> String {
         let address = self.site.address(self.number(host));
-        let own = format!("node_name = {host:?} bind_addr = {address:?} client_addr = {address:?} {QUICK}");
+        let own = format!(
+            "node_name = {host:?} bind_addr = {address:?} client_addr = {address:?} {QUICK}"
+        );
         fs::write(self.localized(host, "/etc/muster.d/machine.hcl"), own).expect("written");
         address
     }
@@ -123,7 +179,11 @@ impl Machines {
         for folder in ["usr/bin", "etc/muster.d", "var/lib/muster"] {
             fs::create_dir_all(root.join(folder)).expect("a folder");
         }
-        fs::write(root.join("etc/muster.d/muster.hcl"), self.localized(host, &source("scripts/debian/muster.hcl"))).expect("written");
+        fs::write(
+            root.join("etc/muster.d/muster.hcl"),
+            self.localized(host, &source("scripts/debian/muster.hcl")),
+        )
+        .expect("written");
         for link in ["usr/bin/muster", "usr/bin/consul"].map(|name| root.join(name)) {
             // It does not exist the first time.
             let _ = fs::remove_file(&link);
@@ -131,18 +191,32 @@ impl Machines {
         }
         self.settle(host);
         let number = self.number(host);
-        self.agents.entry(host.to_owned()).or_insert_with(|| self.site.agent(number, &[])).program = root.join("usr/bin/muster");
+        self.agents
+            .entry(host.to_owned())
+            .or_insert_with(|| self.site.agent(number, &[]))
+            .program = root.join("usr/bin/muster");
     }
 
     fn start(&mut self, host: &str) {
         let (unit, address) = (source("scripts/debian/muster.service"), self.settle(host));
-        let line = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/muster agent ")).expect("the unit starts an agent");
-        let flags = line.split(' ').map(|flag| self.localized(host, flag)).collect();
+        let line = unit
+            .lines()
+            .find_map(|line| line.strip_prefix("ExecStart=/usr/bin/muster agent "))
+            .expect("the unit starts an agent");
+        let flags = line
+            .split(' ')
+            .map(|flag| self.localized(host, flag))
+            .collect();
         let agent = self.agents.get_mut(host).expect("the package is installed");
         assert!(!agent.is_running(), "{host} runs already");
         (agent.flags, agent.http, agent.address) = (flags, format!("{address}:8500"), address);
         agent.start();
-        eventually("it serves", LONG, || agent.json("/v1/agent/self").is_some(), || agent.said());
+        eventually(
+            "it serves",
+            LONG,
+            || agent.json("/v1/agent/self").is_some(),
+            || agent.said(),
+        );
     }
 
     fn stop(&mut self, host: &str) {
@@ -156,16 +230,39 @@ impl Machines {
     /// Waits until a command prints this.
     pub(super) fn until(&self, host: &str, line: &str, expected: &str) {
         let explain = || format!("\nprinted: {:?}{}", self.printed(host, line), self.said());
-        eventually(&format!("{host}$ {line}"), LONG, || self.printed(host, line).is_ok_and(|out| out.trim_end() == expected), explain);
+        eventually(
+            &format!("{host}$ {line}"),
+            LONG,
+            || {
+                self.printed(host, line)
+                    .is_ok_and(|out| out.trim_end() == expected)
+            },
+            explain,
+        );
     }
 
     /// Waits until exactly these servers are voters and have the key from `docs/install.md`.
     pub(super) fn are_whole(&self, servers: &[&str]) {
-        let voters: Vec<String> = servers.iter().map(|server| format!("{server} true")).collect();
-        self.until("c1", "muster operator raft list-peers | awk '/ true / { print $1, $5 }' | sort", &voters.join("\n"));
-        self.until("c1", "muster kv put after yes", "Success! Data written to: after");
+        let voters: Vec<String> = servers
+            .iter()
+            .map(|server| format!("{server} true"))
+            .collect();
+        self.until(
+            "c1",
+            "muster operator raft list-peers | awk '/ true / { print $1, $5 }' | sort",
+            &voters.join("\n"),
+        );
+        self.until(
+            "c1",
+            "muster kv put after yes",
+            "Success! Data written to: after",
+        );
         for server in servers {
-            self.until(server, "muster kv get -stale app/greeting; muster kv get -stale after", "hello\nyes");
+            self.until(
+                server,
+                "muster kv get -stale app/greeting; muster kv get -stale after",
+                "hello\nyes",
+            );
         }
         assert!(!self.said().contains("panicked"), "{}", self.said());
     }

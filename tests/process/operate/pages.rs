@@ -21,7 +21,9 @@ impl Typed {
         let narrow = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
         let fits = |(printed, shown): (&str, &String)| {
             let (printed, shown) = (narrow(printed), narrow(&localized(shown)));
-            shown.strip_suffix('…').map_or(printed == shown, |beginning| printed.starts_with(beginning))
+            shown
+                .strip_suffix('…')
+                .map_or(printed == shown, |beginning| printed.starts_with(beginning))
         };
         printed.lines().count() == self.shown.len() && printed.lines().zip(&self.shown).all(fits)
     }
@@ -30,24 +32,44 @@ impl Typed {
 /// The commands below a heading of a page in `docs/`.
 pub(super) fn section(page: &str, heading: &str) -> Vec<Typed> {
     let text = source(&format!("docs/{page}"));
-    let (_, rest) = text.split_once(&format!("\n## {heading}\n")).unwrap_or_else(|| panic!("{page} has no heading {heading}"));
+    let (_, rest) = text
+        .split_once(&format!("\n## {heading}\n"))
+        .unwrap_or_else(|| panic!("{page} has no heading {heading}"));
     let mut lines = rest.split("\n## ").next().expect("a first part").lines();
     let (mut found, mut step, mut is_console) = (Vec::<Typed>::new(), 0, false);
     while let Some(whole) = lines.next() {
         let line = whole.trim_start();
         if !whole.is_empty() && !whole.starts_with(' ') && !is_console {
-            step = line.split_once(". ").and_then(|(number, _)| number.parse().ok()).unwrap_or(0);
+            step = line
+                .split_once(". ")
+                .and_then(|(number, _)| number.parse().ok())
+                .unwrap_or(0);
         }
-        match line.split_once("$ ").filter(|(prompt, _)| !prompt.contains(' ')) {
+        match line
+            .split_once("$ ")
+            .filter(|(prompt, _)| !prompt.contains(' '))
+        {
             _ if line.starts_with("```") => is_console = line == "```console",
             _ if !is_console => {}
-            None => found.last_mut().expect("output follows a command").shown.push(line.to_owned()),
+            None => found
+                .last_mut()
+                .expect("output follows a command")
+                .shown
+                .push(line.to_owned()),
             Some((prompt, command)) => {
                 let mut line = command.to_owned();
                 while command.ends_with("<<EOF") && !line.ends_with("\nEOF") {
-                    line = format!("{line}\n{}", lines.next().expect("the here-document ends").trim_start());
+                    line = format!(
+                        "{line}\n{}",
+                        lines.next().expect("the here-document ends").trim_start()
+                    );
                 }
-                found.push(Typed { step, hosts: prompt.split_terminator(',').map(str::to_owned).collect(), line, shown: Vec::new() });
+                found.push(Typed {
+                    step,
+                    hosts: prompt.split_terminator(',').map(str::to_owned).collect(),
+                    line,
+                    shown: Vec::new(),
+                });
             }
         }
     }

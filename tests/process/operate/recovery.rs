@@ -15,7 +15,11 @@ fn a_lost_server_is_replaced() {
     machines.kill("s3");
     machines.follow(&steps("Replace a lost server"), 1..);
     machines.are_whole(&["s1", "s2", "s4"]);
-    machines.until("s4", "muster members | cut -d ' ' -f 1", "Node\nc1\ns1\ns2\ns4");
+    machines.until(
+        "s4",
+        "muster members | cut -d ' ' -f 1",
+        "Node\nc1\ns1\ns2\ns4",
+    );
 }
 
 #[test]
@@ -25,7 +29,13 @@ fn the_last_server_of_three_becomes_a_cluster_again() {
     machines.kill("s2");
     machines.kill("s3");
     machines.follow(&steps("Recover from a lost majority"), 1..);
-    assert!(!machines.site.folder.join("s1/var/lib/muster/raft/peers.json").exists());
+    assert!(
+        !machines
+            .site
+            .folder
+            .join("s1/var/lib/muster/raft/peers.json")
+            .exists()
+    );
     machines.are_whole(&["s1"]);
     let replace = steps("Replace a lost server");
     // Both start before either is waited for, which is quicker.
@@ -40,18 +50,35 @@ fn the_last_server_of_three_becomes_a_cluster_again() {
 fn of_several_survivors_the_newest_data_count_and_a_wrong_file_changes_nothing() {
     let mut machines = Machines::installed("survivors");
     machines.run("s1", "sudo systemctl stop muster");
-    machines.until("s2", "muster kv put newest yes", "Success! Data written to: newest");
+    machines.until(
+        "s2",
+        "muster kv put newest yes",
+        "Success! Data written to: newest",
+    );
     machines.kill("s2");
     machines.kill("s3");
     let listed = |hosts: &[u8]| {
-        let entry = |n: &u8| format!(r#"{{"id": "$(cat s{n}/var/lib/*/node-id)", "address": "10.0.0.{n}:8300"}}"#);
-        format!("cat > /var/lib/muster/raft/peers.json <<EOF\n[{}]\nEOF", hosts.iter().map(entry).collect::<Vec<_>>().join(","))
+        let entry = |n: &u8| {
+            format!(r#"{{"id": "$(cat s{n}/var/lib/*/node-id)", "address": "10.0.0.{n}:8300"}}"#)
+        };
+        format!(
+            "cat > /var/lib/muster/raft/peers.json <<EOF\n[{}]\nEOF",
+            hosts.iter().map(entry).collect::<Vec<_>>().join(",")
+        )
     };
     machines.run("s1", &listed(&[2]));
     let agent = machines.agent("s1");
-    let refused = crate::process::muster().arg("agent").args(&agent.flags).output().expect("the binary runs");
+    let refused = crate::process::muster()
+        .arg("agent")
+        .args(&agent.flags)
+        .output()
+        .expect("the binary runs");
     let message = text(&refused.stdout) + &text(&refused.stderr);
-    assert!(refused.status.code() == Some(1) && message.contains("raft/peers.json: it must list this server"), "{message}");
+    assert!(
+        refused.status.code() == Some(1)
+            && message.contains("raft/peers.json: it must list this server"),
+        "{message}"
+    );
     // The first file names a server that does not come, and is corrected.
     machines.run("s1", &listed(&[1, 2, 3]));
     machines.run("s1", "sudo systemctl start muster");
@@ -64,15 +91,22 @@ fn of_several_survivors_the_newest_data_count_and_a_wrong_file_changes_nothing()
     machines.run("s3", "sudo systemctl start muster");
     machines.are_whole(&["s1", "s2", "s3"]);
     // What is left is an ordinary cluster, which starts from its disks and works with a quorum.
-    ["s1", "s2", "s3"].into_iter().for_each(|host| machines.kill(host));
-    ["s1", "s3"].into_iter().for_each(|host| machines.run(host, "sudo systemctl start muster"));
+    ["s1", "s2", "s3"]
+        .into_iter()
+        .for_each(|host| machines.kill(host));
+    ["s1", "s3"]
+        .into_iter()
+        .for_each(|host| machines.run(host, "sudo systemctl start muster"));
     machines.until("s1", "muster kv get newest", "yes");
 }
 
 #[test]
 fn a_backup_is_restored_into_a_new_cluster() {
     let mut machines = Machines::installed("restore");
-    for typed in steps("Check cluster health").iter().chain(&steps("Back up and restore")) {
+    for typed in steps("Check cluster health")
+        .iter()
+        .chain(&steps("Back up and restore"))
+    {
         machines.run("s1", &typed.line);
     }
     machines.run("c1", "muster kv put app/greeting later");
@@ -81,7 +115,11 @@ fn a_backup_is_restored_into_a_new_cluster() {
     // The archive has nodes with these names and other IDs. A service registered before such a node is replaced may be
     // missing until the agent's next full sync, up to two minutes later.
     let id = r#"$(muster catalog nodes -detailed | awk '$1 == "s2" { print $2 }')"#;
-    machines.until("s2", &format!(r#"test "{id}" = "$(sudo cat /var/lib/muster/node-id)" && echo replaced"#), "replaced");
+    machines.until(
+        "s2",
+        &format!(r#"test "{id}" = "$(sudo cat /var/lib/muster/node-id)" && echo replaced"#),
+        "replaced",
+    );
     machines.run("s2", "muster services register -name=db");
     machines.until("c1", "muster catalog services", "consul\ndb\nweb");
 }
@@ -93,5 +131,9 @@ fn a_cluster_moves_to_new_addresses() {
     machines.network = 1;
     machines.follow(&steps, 3..);
     machines.are_whole(&["s1", "s2", "s3"]);
-    machines.until("s1", "muster catalog nodes | grep -c '10.0.1.'; muster catalog services", "4\nconsul\nweb");
+    machines.until(
+        "s1",
+        "muster catalog nodes | grep -c '10.0.1.'; muster catalog services",
+        "4\nconsul\nweb",
+    );
 }

@@ -20,32 +20,51 @@ impl Terminal {
     fn localized(&self, text: &str) -> String {
         let network = self.site.address(0);
         let text = text.replace("agent -dev", "agent -dev -bind=127.0.0.1 -client=127.0.0.1");
-        text.replace("127.0.0.", network.strip_suffix('0').expect("its last number"))
+        text.replace(
+            "127.0.0.",
+            network.strip_suffix('0').expect("its last number"),
+        )
     }
 
     /// The command's standard output, or its standard error if it fails.
     fn output(&self, line: &str) -> Result<String, String> {
-        let mut command = shell(&self.localized(line), MUSTER.as_ref(), &self.site.folder, &self.site.address(1));
+        let mut command = shell(
+            &self.localized(line),
+            MUSTER.as_ref(),
+            &self.site.folder,
+            &self.site.address(1),
+        );
         let group = Pid::from_child(&self.group_leader).as_raw_nonzero().get();
         let output = command.process_group(group).output().expect("a shell runs");
-        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+        if output.status.success() {
+            Ok(text(&output.stdout))
+        } else {
+            Err(text(&output.stderr))
+        }
     }
 
     /// Runs a command once, or until it prints what the page shows.
     fn run(&self, typed: &Typed) {
         let logs = || self.output("tail -n 30 *.log").unwrap_or_default();
         if typed.shown.is_empty() {
-            self.output(&typed.line).unwrap_or_else(|error| panic!("{}\n{error}\n{}", typed.line, logs()));
+            self.output(&typed.line)
+                .unwrap_or_else(|error| panic!("{}\n{error}\n{}", typed.line, logs()));
             return;
         }
-        let is_shown = || self.output(&typed.line).is_ok_and(|output| typed.is_shown(&output, |shown| self.localized(shown)));
-        eventually(&typed.line, LONG, is_shown, || format!("\nprinted: {:?}\n{}", self.output(&typed.line), logs()));
+        let is_shown = || {
+            self.output(&typed.line)
+                .is_ok_and(|output| typed.is_shown(&output, |shown| self.localized(shown)))
+        };
+        eventually(&typed.line, LONG, is_shown, || {
+            format!("\nprinted: {:?}\n{}", self.output(&typed.line), logs())
+        });
     }
 }
 
 impl Drop for Terminal {
     fn drop(&mut self) {
-        kill_process_group(Pid::from_child(&self.group_leader), Signal::KILL).expect("our own process group");
+        kill_process_group(Pid::from_child(&self.group_leader), Signal::KILL)
+            .expect("our own process group");
         self.group_leader.wait().expect("our own child");
     }
 }
@@ -55,11 +74,24 @@ fn every_command_prints_what_the_page_shows() {
     if !has_programs(&["curl", "dig", "python3"]) {
         return;
     }
-    let group_leader = Command::new("sleep").arg("3600").process_group(0).spawn().expect("sleep runs");
-    let terminal = Terminal { group_leader, site: Site::new("tutorial") };
+    let group_leader = Command::new("sleep")
+        .arg("3600")
+        .process_group(0)
+        .spawn()
+        .expect("sleep runs");
+    let terminal = Terminal {
+        group_leader,
+        site: Site::new("tutorial"),
+    };
     let page = source("docs/tutorial.md");
-    let commands: Vec<Typed> =
-        page.lines().filter_map(|line| line.strip_prefix("## ")).flat_map(|heading| section("tutorial.md", heading)).collect();
-    assert_eq!(commands.len(), page.lines().filter(|line| line.starts_with("$ ")).count());
+    let commands: Vec<Typed> = page
+        .lines()
+        .filter_map(|line| line.strip_prefix("## "))
+        .flat_map(|heading| section("tutorial.md", heading))
+        .collect();
+    assert_eq!(
+        commands.len(),
+        page.lines().filter(|line| line.starts_with("$ ")).count()
+    );
     commands.iter().for_each(|typed| terminal.run(typed));
 }

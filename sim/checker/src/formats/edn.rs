@@ -21,25 +21,44 @@ pub enum Edn<'a> {
 impl<'a> Edn<'a> {
     /// The map's value for a keyword; `nil` if absent.
     pub fn at(&self, keyword: &str) -> &Edn<'a> {
-        let Edn::Map(entries) = self else { return &Edn::Nil };
-        entries.chunks_exact(2).find(|entry| matches!(entry[0], Edn::Atom(key) if key == keyword)).map_or(&Edn::Nil, |entry| &entry[1])
+        let Edn::Map(entries) = self else {
+            return &Edn::Nil;
+        };
+        entries
+            .chunks_exact(2)
+            .find(|entry| matches!(entry[0], Edn::Atom(key) if key == keyword))
+            .map_or(&Edn::Nil, |entry| &entry[1])
     }
 
     /// The two elements, if this is a list of two.
     pub fn pair(&self) -> Option<(&Edn<'a>, &Edn<'a>)> {
         let Edn::List(values) = self else { return None };
-        if let [first, second] = &values[..] { Some((first, second)) } else { None }
+        if let [first, second] = &values[..] {
+            Some((first, second))
+        } else {
+            None
+        }
     }
 
     /// The value of a non-negative integer; otherwise `None`.
     pub fn number(&self) -> Option<u64> {
-        if let Edn::Atom(text) = self { text.trim_end_matches('N').parse().ok() } else { None }
+        if let Edn::Atom(text) = self {
+            text.trim_end_matches('N').parse().ok()
+        } else {
+            None
+        }
     }
 }
 
 impl fmt::Display for Edn<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let joined = |values: &[Edn<'_>]| values.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
+        let joined = |values: &[Edn<'_>]| {
+            values
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+                .join(" ")
+        };
         match self {
             Edn::Nil => f.write_str("nil"),
             Edn::Atom(text) | Edn::Text(text) => f.write_str(text),
@@ -99,20 +118,31 @@ impl<'a> Reader<'a> {
     }
 
     fn refuse<T>(&self, rule: impl Into<String>) -> Result<T, LineError> {
-        Err(LineError { line: self.line, rule: rule.into() })
+        Err(LineError {
+            line: self.line,
+            rule: rule.into(),
+        })
     }
 
     fn within(&mut self, depth: usize) -> Result<Edn<'a>, LineError> {
         match self.peek_value(depth)? {
-            _ if depth > DEEPEST => self.refuse(format!("values must not be nested more than {DEEPEST} deep")),
+            _ if depth > DEEPEST => self.refuse(format!(
+                "values must not be nested more than {DEEPEST} deep"
+            )),
             None => self.refuse("the text ends where a value must follow"),
             Some(b'[') => self.until(b']', depth).map(Edn::List),
             Some(b'(') => self.until(b')', depth).map(Edn::List),
             Some(b'{') => match (self.line, self.until(b'}', depth)?) {
-                (line, values) if values.len() % 2 == 1 => Err(LineError { line, rule: "a map must have a value for each key".to_owned() }),
+                (line, values) if values.len() % 2 == 1 => Err(LineError {
+                    line,
+                    rule: "a map must have a value for each key".to_owned(),
+                }),
                 (_, values) => Ok(Edn::Map(values)),
             },
-            Some(closer @ (b']' | b')' | b'}')) => self.refuse(format!("{} closes nothing that is open", char::from(closer))),
+            Some(closer @ (b']' | b')' | b'}')) => self.refuse(format!(
+                "{} closes nothing that is open",
+                char::from(closer)
+            )),
             Some(b'"') => self.text(),
             Some(b'#') if self.rest.starts_with("#{") => {
                 self.take(1);
@@ -120,12 +150,16 @@ impl<'a> Reader<'a> {
                 members.sort_by_cached_key(ToString::to_string);
                 Ok(Edn::List(members))
             }
-            Some(b'#') if self.rest.starts_with("#<") => Ok(Edn::Atom(self.take(self.rest.find('>').map_or(2, |end| end + 1)))),
+            Some(b'#') if self.rest.starts_with("#<") => Ok(Edn::Atom(
+                self.take(self.rest.find('>').map_or(2, |end| end + 1)),
+            )),
             Some(b'#') if !self.rest.starts_with("##") => {
                 self.atom();
                 self.within(depth + 1)
             }
-            Some(_) => Ok(Some(self.atom()).filter(|text| *text != "nil").map_or(Edn::Nil, Edn::Atom)),
+            Some(_) => Ok(Some(self.atom())
+                .filter(|text| *text != "nil")
+                .map_or(Edn::Nil, Edn::Atom)),
         }
     }
 
@@ -133,7 +167,12 @@ impl<'a> Reader<'a> {
         let (line, opener, mut values) = (self.line, self.take(1), Vec::new());
         loop {
             match self.peek_value(depth)? {
-                None => return Err(LineError { line, rule: format!("{opener} must be closed by {}", char::from(closer)) }),
+                None => {
+                    return Err(LineError {
+                        line,
+                        rule: format!("{opener} must be closed by {}", char::from(closer)),
+                    });
+                }
                 Some(byte) if byte == closer => break,
                 Some(_) => values.push(self.within(depth + 1)?),
             }
@@ -158,7 +197,11 @@ impl<'a> Reader<'a> {
     fn atom(&mut self) -> &'a str {
         // The character in `\]` closes nothing.
         let first = if self.rest.starts_with('\\') { 2 } else { 1 };
-        let end = self.rest.char_indices().skip(first).find(|(_, c)| c.is_ascii_whitespace() || ",;\"[](){}".contains(*c));
+        let end = self
+            .rest
+            .char_indices()
+            .skip(first)
+            .find(|(_, c)| c.is_ascii_whitespace() || ",;\"[](){}".contains(*c));
         self.take(end.map_or(self.rest.len(), |(at, _)| at))
     }
 }

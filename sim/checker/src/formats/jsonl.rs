@@ -6,7 +6,9 @@
 //! ```
 
 use super::{FaultSpan, LineError, Recording};
-use crate::history::{Action, Clause, Found, Headers, Mode, Operation, Outcome, SessionRules, Verb};
+use crate::history::{
+    Action, Clause, Found, Headers, Mode, Operation, Outcome, SessionRules, Verb,
+};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -71,7 +73,11 @@ pub struct Line {
     value: Option<Arc<str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     expect: Option<u64>,
-    #[serde(default, deserialize_with = "even_if_null", skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        deserialize_with = "even_if_null",
+        skip_serializing_if = "Option::is_none"
+    )]
     expect_value: Option<Option<Arc<str>>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     session: Option<Arc<str>>,
@@ -112,23 +118,46 @@ fn given<T: Clone>(field: &str, value: &Option<T>) -> Result<T, String> {
 impl Line {
     fn parse(self) -> Result<Operation, String> {
         let (action, invoked) = (self.action()?, given("invoked", &self.invoked)?);
-        let key = action.clauses().first().map_or_else(|| given("key", &self.key), |first| Ok(first.key.clone()))?;
+        let key = action
+            .clauses()
+            .first()
+            .map_or_else(|| given("key", &self.key), |first| Ok(first.key.clone()))?;
         let outcome = self.outcome(&action, invoked)?;
-        Ok(Operation { client: given("client", &self.client)?, asked: self.asked.unwrap_or_default(), key, action, invoked, outcome })
+        Ok(Operation {
+            client: given("client", &self.client)?,
+            asked: self.asked.unwrap_or_default(),
+            key,
+            action,
+            invoked,
+            outcome,
+        })
     }
 
     fn action(&self) -> Result<Action, String> {
-        if self.parts.iter().flatten().chain([self]).any(|it| it.op == Op::Get && it.value.is_some()) {
+        if self
+            .parts
+            .iter()
+            .flatten()
+            .chain([self])
+            .any(|it| it.op == Op::Get && it.value.is_some())
+        {
             return Err("value must stand within found for get".to_owned());
         }
         Ok(match self.op {
-            Op::Put => Action::Put { value: given("value", &self.value)? },
-            Op::Cas if self.expect_value.is_none() => {
-                Action::Cas { value: given("value", &self.value)?, expect: given("expect", &self.expect)? }
-            }
+            Op::Put => Action::Put {
+                value: given("value", &self.value)?,
+            },
+            Op::Cas if self.expect_value.is_none() => Action::Cas {
+                value: given("value", &self.value)?,
+                expect: given("expect", &self.expect)?,
+            },
             Op::Delete => Action::Delete,
-            Op::DeleteCas if self.expect == Some(0) => return Err("expect must be above 0 for delete-cas".to_owned()),
-            Op::DeleteCas => Action::DeleteCas { expect: given("expect", &self.expect)? },
+            Op::DeleteCas if self.expect == Some(0) => {
+                return Err("expect must be above 0 for delete-cas".to_owned());
+            }
+            Op::DeleteCas => Action::DeleteCas {
+                expect: given("expect", &self.expect)?,
+            },
             Op::Get => Action::Get {
                 mode: match self.mode {
                     None | Some(RawMode::Default) => Mode::Default,
@@ -137,8 +166,14 @@ impl Line {
                 },
             },
             Op::Txn => {
-                let parts = self.parts.as_ref().filter(|parts| !parts.is_empty()).ok_or("parts must list at least one for txn")?;
-                let clauses = (1..).zip(parts).map(|(n, part)| part.clauses().map_err(|rule| format!("part {n}: {rule}")));
+                let parts = self
+                    .parts
+                    .as_ref()
+                    .filter(|parts| !parts.is_empty())
+                    .ok_or("parts must list at least one for txn")?;
+                let clauses = (1..)
+                    .zip(parts)
+                    .map(|(n, part)| part.clauses().map_err(|rule| format!("part {n}: {rule}")));
                 Action::Transaction(clauses.collect::<Result<Vec<_>, _>>()?.concat().into())
             }
             _ => Action::Transaction(self.clauses()?.into()),
@@ -146,13 +181,19 @@ impl Line {
     }
 
     fn clauses(&self) -> Result<Vec<Clause>, String> {
-        let (put, session) = (|| given("value", &self.value).map(Verb::Put), || given("session", &self.session));
+        let (put, session) = (
+            || given("value", &self.value).map(Verb::Put),
+            || given("session", &self.session),
+        );
         let check = || match (self.expect, &self.expect_value) {
             (Some(index), None) => Ok(Verb::CheckIndex(index)),
             (None, Some(value)) => Ok(Verb::CheckValue(value.clone())),
             _ => Err("one of expect and expect_value must be given".to_owned()),
         };
-        let rules = SessionRules { expires: self.expires.unwrap_or(false), deletes: self.deletes.unwrap_or(false) };
+        let rules = SessionRules {
+            expires: self.expires.unwrap_or(false),
+            deletes: self.deletes.unwrap_or(false),
+        };
         let verbs = match self.op {
             Op::Put => vec![put()?],
             Op::Append => vec![Verb::Append(given("value", &self.value)?)],
@@ -161,18 +202,46 @@ impl Line {
             Op::Delete => vec![Verb::Delete],
             Op::Check => vec![check()?],
             Op::Holder => vec![Verb::ReadHolder(self.session.clone())],
-            Op::Acquire => [Verb::Acquire(session()?)].into_iter().chain(put().ok()).collect(),
-            Op::Release => [Verb::Release(session()?)].into_iter().chain(put().ok()).collect(),
-            Op::CreateSession => return Ok(vec![Clause { key: session()?, verb: Verb::CreateSession(rules) }]),
-            Op::DestroySession => return Ok(vec![Clause { key: session()?, verb: Verb::DestroySession }]),
-            Op::DeleteCas | Op::Txn => return Err("op must not be delete-cas or txn within a txn".to_owned()),
+            Op::Acquire => [Verb::Acquire(session()?)]
+                .into_iter()
+                .chain(put().ok())
+                .collect(),
+            Op::Release => [Verb::Release(session()?)]
+                .into_iter()
+                .chain(put().ok())
+                .collect(),
+            Op::CreateSession => {
+                return Ok(vec![Clause {
+                    key: session()?,
+                    verb: Verb::CreateSession(rules),
+                }]);
+            }
+            Op::DestroySession => {
+                return Ok(vec![Clause {
+                    key: session()?,
+                    verb: Verb::DestroySession,
+                }]);
+            }
+            Op::DeleteCas | Op::Txn => {
+                return Err("op must not be delete-cas or txn within a txn".to_owned());
+            }
         };
         let key = given("key", &self.key)?;
-        Ok(verbs.into_iter().map(|verb| Clause { key: key.clone(), verb }).collect())
+        Ok(verbs
+            .into_iter()
+            .map(|verb| Clause {
+                key: key.clone(),
+                verb,
+            })
+            .collect())
     }
 
     fn entry(&self) -> Option<Found> {
-        self.found.as_ref().map(|raw| Found { value: raw.value.clone(), modify: raw.modify, create: raw.create })
+        self.found.as_ref().map(|raw| Found {
+            value: raw.value.clone(),
+            modify: raw.modify,
+            create: raw.create,
+        })
     }
 
     fn outcome(&self, action: &Action, invoked: u64) -> Result<Outcome, String> {
@@ -181,16 +250,35 @@ impl Line {
             RawOutcome::Unknown => return Ok(Outcome::Unknown),
             RawOutcome::Ok => {}
         }
-        let (at, took) = (given("returned", &self.returned)?, self.took.unwrap_or(true));
+        let (at, took) = (
+            given("returned", &self.returned)?,
+            self.took.unwrap_or(true),
+        );
         match action {
             _ if at < invoked => Err("returned must not be before invoked".to_owned()),
-            Action::Put { .. } | Action::Delete if !took => Err("took must be true for put and delete".to_owned()),
-            Action::Transaction(clauses) if !took && !clauses.iter().any(|clause| clause.verb.is_condition()) => {
+            Action::Put { .. } | Action::Delete if !took => {
+                Err("took must be true for put and delete".to_owned())
+            }
+            Action::Transaction(clauses)
+                if !took && !clauses.iter().any(|clause| clause.verb.is_condition()) =>
+            {
                 Err("took must be true for an operation without a condition".to_owned())
             }
             Action::Get { .. } => {
-                let (index, last_contact_ms, known_leader) = (self.index.unwrap_or(0), self.last_contact_ms, self.known_leader);
-                Ok(Outcome::Read { at, found: self.entry(), headers: Headers { index, last_contact_ms, known_leader } })
+                let (index, last_contact_ms, known_leader) = (
+                    self.index.unwrap_or(0),
+                    self.last_contact_ms,
+                    self.known_leader,
+                );
+                Ok(Outcome::Read {
+                    at,
+                    found: self.entry(),
+                    headers: Headers {
+                        index,
+                        last_contact_ms,
+                        known_leader,
+                    },
+                })
             }
             _ => Ok(Outcome::Wrote { at, took }),
         }
@@ -198,69 +286,198 @@ impl Line {
 
     /// The line of an operation, which its client may have `abandoned` at some time.
     pub fn of(operation: &Operation, abandoned: Option<u64>) -> Line {
-        let line = Line { key: Some(operation.key.clone()), value: operation.action.value().cloned(), ..Line::default() };
-        let line = match &operation.action {
-            Action::Put { .. } => Line { op: Op::Put, ..line },
-            Action::Cas { expect, .. } => Line { op: Op::Cas, expect: Some(*expect), ..line },
-            Action::Delete => Line { op: Op::Delete, ..line },
-            Action::DeleteCas { expect } => Line { op: Op::DeleteCas, expect: Some(*expect), ..line },
-            Action::Get { mode: Mode::Default } => Line { mode: Some(RawMode::Default), ..line },
-            Action::Get { mode: Mode::Consistent } => Line { mode: Some(RawMode::Consistent), ..line },
-            Action::Get { mode: Mode::Stale } => Line { mode: Some(RawMode::Stale), ..line },
-            Action::Transaction(clauses) => Line { op: Op::Txn, parts: Some(clauses.iter().map(Line::part).collect()), ..Line::default() },
+        let line = Line {
+            key: Some(operation.key.clone()),
+            value: operation.action.value().cloned(),
+            ..Line::default()
         };
-        let (client, asked, invoked) = (Some(operation.client), Some(operation.asked.clone()), Some(operation.invoked));
-        let line = Line { client, asked, invoked, returned: operation.returned().or(abandoned), outcome: Some(RawOutcome::Ok), ..line };
+        let line = match &operation.action {
+            Action::Put { .. } => Line {
+                op: Op::Put,
+                ..line
+            },
+            Action::Cas { expect, .. } => Line {
+                op: Op::Cas,
+                expect: Some(*expect),
+                ..line
+            },
+            Action::Delete => Line {
+                op: Op::Delete,
+                ..line
+            },
+            Action::DeleteCas { expect } => Line {
+                op: Op::DeleteCas,
+                expect: Some(*expect),
+                ..line
+            },
+            Action::Get {
+                mode: Mode::Default,
+            } => Line {
+                mode: Some(RawMode::Default),
+                ..line
+            },
+            Action::Get {
+                mode: Mode::Consistent,
+            } => Line {
+                mode: Some(RawMode::Consistent),
+                ..line
+            },
+            Action::Get { mode: Mode::Stale } => Line {
+                mode: Some(RawMode::Stale),
+                ..line
+            },
+            Action::Transaction(clauses) => Line {
+                op: Op::Txn,
+                parts: Some(clauses.iter().map(Line::part).collect()),
+                ..Line::default()
+            },
+        };
+        let (client, asked, invoked) = (
+            Some(operation.client),
+            Some(operation.asked.clone()),
+            Some(operation.invoked),
+        );
+        let line = Line {
+            client,
+            asked,
+            invoked,
+            returned: operation.returned().or(abandoned),
+            outcome: Some(RawOutcome::Ok),
+            ..line
+        };
         match &operation.outcome {
-            Outcome::Wrote { took, .. } => Line { took: Some(*took), ..line },
-            Outcome::Read { found, headers: Headers { index, last_contact_ms, known_leader }, .. } => {
-                Line { found: raw(found), index: Some(*index), last_contact_ms: *last_contact_ms, known_leader: *known_leader, ..line }
-            }
-            Outcome::Failed => Line { outcome: Some(RawOutcome::Failed), ..line },
-            Outcome::Unknown => Line { outcome: Some(RawOutcome::Unknown), ..line },
+            Outcome::Wrote { took, .. } => Line {
+                took: Some(*took),
+                ..line
+            },
+            Outcome::Read {
+                found,
+                headers:
+                    Headers {
+                        index,
+                        last_contact_ms,
+                        known_leader,
+                    },
+                ..
+            } => Line {
+                found: raw(found),
+                index: Some(*index),
+                last_contact_ms: *last_contact_ms,
+                known_leader: *known_leader,
+                ..line
+            },
+            Outcome::Failed => Line {
+                outcome: Some(RawOutcome::Failed),
+                ..line
+            },
+            Outcome::Unknown => Line {
+                outcome: Some(RawOutcome::Unknown),
+                ..line
+            },
         }
     }
 
     fn part(clause: &Clause) -> Line {
-        let line = Line { key: Some(clause.key.clone()), ..Line::default() };
-        let of_session = Line { session: Some(clause.key.clone()), ..Line::default() };
+        let line = Line {
+            key: Some(clause.key.clone()),
+            ..Line::default()
+        };
+        let of_session = Line {
+            session: Some(clause.key.clone()),
+            ..Line::default()
+        };
         match clause.verb.clone() {
-            Verb::Put(value) => Line { op: Op::Put, value: Some(value), ..line },
-            Verb::Append(value) => Line { op: Op::Append, value: Some(value), ..line },
-            Verb::Delete => Line { op: Op::Delete, ..line },
-            Verb::Read(found) => Line { op: Op::Get, found: raw(&found), ..line },
-            Verb::ReadHolder(session) => Line { op: Op::Holder, session, ..line },
-            Verb::CheckValue(value) => Line { op: Op::Check, expect_value: Some(value), ..line },
-            Verb::CheckIndex(index) => Line { op: Op::Check, expect: Some(index), ..line },
-            Verb::Acquire(id) => Line { op: Op::Acquire, session: Some(id), ..line },
-            Verb::Release(id) => Line { op: Op::Release, session: Some(id), ..line },
-            Verb::CreateSession(it) => Line { op: Op::CreateSession, expires: Some(it.expires), deletes: Some(it.deletes), ..of_session },
-            Verb::DestroySession => Line { op: Op::DestroySession, ..of_session },
+            Verb::Put(value) => Line {
+                op: Op::Put,
+                value: Some(value),
+                ..line
+            },
+            Verb::Append(value) => Line {
+                op: Op::Append,
+                value: Some(value),
+                ..line
+            },
+            Verb::Delete => Line {
+                op: Op::Delete,
+                ..line
+            },
+            Verb::Read(found) => Line {
+                op: Op::Get,
+                found: raw(&found),
+                ..line
+            },
+            Verb::ReadHolder(session) => Line {
+                op: Op::Holder,
+                session,
+                ..line
+            },
+            Verb::CheckValue(value) => Line {
+                op: Op::Check,
+                expect_value: Some(value),
+                ..line
+            },
+            Verb::CheckIndex(index) => Line {
+                op: Op::Check,
+                expect: Some(index),
+                ..line
+            },
+            Verb::Acquire(id) => Line {
+                op: Op::Acquire,
+                session: Some(id),
+                ..line
+            },
+            Verb::Release(id) => Line {
+                op: Op::Release,
+                session: Some(id),
+                ..line
+            },
+            Verb::CreateSession(it) => Line {
+                op: Op::CreateSession,
+                expires: Some(it.expires),
+                deletes: Some(it.deletes),
+                ..of_session
+            },
+            Verb::DestroySession => Line {
+                op: Op::DestroySession,
+                ..of_session
+            },
         }
     }
 }
 
 fn raw(found: &Option<Found>) -> Option<RawFound> {
-    found.as_ref().map(|found| RawFound { value: found.value.clone(), modify: found.modify, create: found.create })
+    found.as_ref().map(|found| RawFound {
+        value: found.value.clone(),
+        modify: found.modify,
+        create: found.create,
+    })
 }
 
 /// Reads operations and faults.
 pub fn read(text: &str) -> Result<Recording, LineError> {
     let mut recording = Recording::default();
-    for (line, text) in (1..).zip(text.lines()).filter(|(_, text)| !text.trim().is_empty()) {
+    for (line, text) in (1..)
+        .zip(text.lines())
+        .filter(|(_, text)| !text.trim().is_empty())
+    {
         let refuse = |rule: String| LineError { line, rule };
         // The parser sees one line at a time, so its line number is always 1.
-        let in_words = |e: serde_json::Error| refuse(e.to_string().replace(" at line 1 column ", " at column "));
+        let in_words = |e: serde_json::Error| {
+            refuse(e.to_string().replace(" at line 1 column ", " at column "))
+        };
         match serde_json::from_str::<Line>(text) {
             Ok(raw) => {
                 let (ended, operation) = (raw.returned, raw.parse().map_err(refuse)?);
-                let abandoned = ended.filter(|at| operation.returned().is_none() && *at >= operation.invoked);
-                recording.abandoned.extend(abandoned.map(|at| (recording.history.operations.len(), at)));
+                let abandoned =
+                    ended.filter(|at| operation.returned().is_none() && *at >= operation.invoked);
+                recording
+                    .abandoned
+                    .extend(abandoned.map(|at| (recording.history.operations.len(), at)));
                 recording.history.operations.push(operation);
             }
-            Err(_) if text.contains("\"fault\"") && !text.contains("\"op\"") => {
-                recording.faults.push(serde_json::from_str::<FaultSpan>(text).map_err(in_words)?)
-            }
+            Err(_) if text.contains("\"fault\"") && !text.contains("\"op\"") => recording
+                .faults
+                .push(serde_json::from_str::<FaultSpan>(text).map_err(in_words)?),
             Err(e) => return Err(in_words(e)),
         }
     }

@@ -88,33 +88,61 @@ impl Recording {
         if text.contains('\r') && !text.contains('\n') {
             return Recording::parse_as(&text.replace('\r', "\n"), failed_cas);
         }
-        let is_json = text.trim_start().strip_prefix('{').is_some_and(|rest| rest.trim_start().starts_with('"'));
-        if is_json { jsonl::read(text) } else { jepsen::read(text, failed_cas) }
+        let is_json = text
+            .trim_start()
+            .strip_prefix('{')
+            .is_some_and(|rest| rest.trim_start().starts_with('"'));
+        if is_json {
+            jsonl::read(text)
+        } else {
+            jepsen::read(text, failed_cas)
+        }
     }
 
     /// Reads a file. An empty history is an error, since its verdict would be meaningless.
     pub fn load(path: &Path, failed_cas: FailedCas) -> Result<Recording, FileError> {
-        let refuse = |reason: String| FileError { path: path.to_owned(), reason };
+        let refuse = |reason: String| FileError {
+            path: path.to_owned(),
+            reason,
+        };
         let mut bytes = Vec::new();
         std::fs::File::open(path)
             .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes))
             .map_err(|e| refuse(e.to_string()))?;
         match bytes[..] {
-            _ if bytes.len() as u64 > MAX_FILE_BYTES => return Err(refuse("must not be larger than 2 GiB; split it by key".to_owned())),
-            [0x1f, 0x8b, ..] => return Err(refuse("is compressed; unpack it with gunzip".to_owned())),
-            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => return Err(refuse("is UTF-16; save it as UTF-8".to_owned())),
+            _ if bytes.len() as u64 > MAX_FILE_BYTES => {
+                return Err(refuse(
+                    "must not be larger than 2 GiB; split it by key".to_owned(),
+                ));
+            }
+            [0x1f, 0x8b, ..] => {
+                return Err(refuse("is compressed; unpack it with gunzip".to_owned()));
+            }
+            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
+                return Err(refuse("is UTF-16; save it as UTF-8".to_owned()));
+            }
             _ => {}
         }
-        let recording = Recording::parse_as(&String::from_utf8_lossy(&bytes), failed_cas).map_err(|e| refuse(e.to_string()))?;
-        if recording.history.operations.is_empty() { Err(refuse("holds no operation".to_owned())) } else { Ok(recording) }
+        let recording = Recording::parse_as(&String::from_utf8_lossy(&bytes), failed_cas)
+            .map_err(|e| refuse(e.to_string()))?;
+        if recording.history.operations.is_empty() {
+            Err(refuse("holds no operation".to_owned()))
+        } else {
+            Ok(recording)
+        }
     }
 
     /// Writes the recording as JSON lines.
     pub fn write(&self, mut to: impl Write) -> io::Result<()> {
         for (at, operation) in self.history.operations.iter().enumerate() {
-            jsonl::write_line(&jsonl::Line::of(operation, self.abandoned.get(&at).copied()), &mut to)?;
+            jsonl::write_line(
+                &jsonl::Line::of(operation, self.abandoned.get(&at).copied()),
+                &mut to,
+            )?;
         }
-        self.faults.iter().try_for_each(|fault| jsonl::write_line(fault, &mut to))
+        self.faults
+            .iter()
+            .try_for_each(|fault| jsonl::write_line(fault, &mut to))
     }
 
     /// Runs the index-guided check and the search. Unless it is checked strictly, a stale read only has to return a
@@ -122,41 +150,70 @@ impl Recording {
     pub fn check(&self, budget: Budget) -> Report {
         let strict = self.has_strict_stale_reads.then(|| {
             let mut strict = self.history.clone();
-            strict.operations.iter_mut().filter(|it| !it.is_linearizable()).for_each(|it| it.action = Action::Get { mode: Mode::Default });
+            strict
+                .operations
+                .iter_mut()
+                .filter(|it| !it.is_linearizable())
+                .for_each(|it| {
+                    it.action = Action::Get {
+                        mode: Mode::Default,
+                    }
+                });
             strict
         });
         let history = strict.as_ref().unwrap_or(&self.history);
         let mut report = check(history, None, budget);
-        report.operations -= history.operations.iter().filter(|operation| operation.client == INITIAL_CLIENT).count();
+        report.operations -= history
+            .operations
+            .iter()
+            .filter(|operation| operation.client == INITIAL_CLIENT)
+            .count();
         report.broken = report.broken.or_else(|| crate::stale::invented(history));
         if let Some(broken) = &mut report.broken {
             broken.clock = self.clock;
             for part in &mut broken.parts {
-                broken.says = broken.says.replacen(&part.words, &self.words_of(part.at), 1);
-                (part.operation, part.words) = (self.history.operations[part.at].clone(), self.words_of(part.at));
+                broken.says = broken
+                    .says
+                    .replacen(&part.words, &self.words_of(part.at), 1);
+                (part.operation, part.words) = (
+                    self.history.operations[part.at].clone(),
+                    self.words_of(part.at),
+                );
             }
         }
         if let Some(example) = &mut report.counterexample {
             example.clock = self.clock;
             for part in &mut example.parts {
-                (part.operation, part.words) = (self.history.operations[part.at].clone(), self.words_of(part.at));
+                (part.operation, part.words) = (
+                    self.history.operations[part.at].clone(),
+                    self.words_of(part.at),
+                );
             }
         }
         report
     }
 
     pub(crate) fn words_of(&self, at: usize) -> String {
-        self.words.get(&at).map_or_else(|| label(&self.history.operations[at]), |words| printable(words))
+        self.words.get(&at).map_or_else(
+            || label(&self.history.operations[at]),
+            |words| printable(words),
+        )
     }
 }
 
 /// Reads JSON lines. Empty lines are skipped; anything not understood is an error that names its line.
 pub fn read_lines(from: impl BufRead) -> Result<History, LineError> {
-    let text = io::read_to_string(from).map_err(|e| LineError { line: 1, rule: e.to_string() })?;
+    let text = io::read_to_string(from).map_err(|e| LineError {
+        line: 1,
+        rule: e.to_string(),
+    })?;
     Ok(jsonl::read(&text)?.history)
 }
 
 /// Writes a history as [`read_lines`] reads it.
 pub fn write_lines(history: &History, mut to: impl Write) -> io::Result<()> {
-    history.operations.iter().try_for_each(|operation| jsonl::write_line(&jsonl::Line::of(operation, None), &mut to))
+    history
+        .operations
+        .iter()
+        .try_for_each(|operation| jsonl::write_line(&jsonl::Line::of(operation, None), &mut to))
 }

@@ -82,7 +82,12 @@ pub trait Model {
     ///
     /// `output` is `None` if the outcome is unknown. Return the state after the operation takes effect then: the search
     /// also tries without it.
-    fn step(&self, state: &Self::State, input: &Self::Input, output: Option<&Self::Output>) -> Option<Self::State>;
+    fn step(
+        &self,
+        state: &Self::State,
+        input: &Self::Input,
+        output: Option<&Self::Output>,
+    ) -> Option<Self::State>;
 
     /// The independent object that `input` addresses, such as its key. Each has a state of its own and is searched
     /// separately, which is exponentially faster. By default there is one.
@@ -92,7 +97,10 @@ pub trait Model {
 
     /// An operation in a counterexample.
     fn describe(&self, input: &Self::Input, output: Option<&Self::Output>) -> String {
-        output.map_or_else(|| format!("{input:?}, outcome unknown"), |output| format!("{input:?} -> {output:?}"))
+        output.map_or_else(
+            || format!("{input:?}, outcome unknown"),
+            |output| format!("{input:?} -> {output:?}"),
+        )
     }
 }
 
@@ -114,12 +122,22 @@ pub struct Call<I, O> {
 impl<I, O> Call<I, O> {
     /// A call that took effect between `invoked` and `returned`.
     pub fn returned(client: u32, input: I, invoked: u64, returned: u64, output: O) -> Call<I, O> {
-        Call { client, input, invoked, response: Some((returned, output)) }
+        Call {
+            client,
+            input,
+            invoked,
+            response: Some((returned, output)),
+        }
     }
 
     /// A call without a response. It may take effect at any time after `invoked`, or never.
     pub fn unknown(client: u32, input: I, invoked: u64) -> Call<I, O> {
-        Call { client, input, invoked, response: None }
+        Call {
+            client,
+            input,
+            invoked,
+            response: None,
+        }
     }
 
     fn returned_at(&self) -> Option<u64> {
@@ -188,9 +206,20 @@ impl Report {
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}: {}, {}", self.verdict(), counted(self.calls, "call"), counted(self.steps as usize, "search step"))?;
-        self.undecided.iter().filter(|it| !it.is_empty()).try_for_each(|it| writeln!(f, "undecided: partition {}", printable(it)))?;
-        self.counterexample.iter().try_for_each(|example| write!(f, "{example}"))
+        writeln!(
+            f,
+            "{}: {}, {}",
+            self.verdict(),
+            counted(self.calls, "call"),
+            counted(self.steps as usize, "search step")
+        )?;
+        self.undecided
+            .iter()
+            .filter(|it| !it.is_empty())
+            .try_for_each(|it| writeln!(f, "undecided: partition {}", printable(it)))?;
+        self.counterexample
+            .iter()
+            .try_for_each(|example| write!(f, "{example}"))
     }
 }
 
@@ -198,16 +227,38 @@ impl fmt::Display for Report {
 ///
 /// States are compared exactly, so a counterexample is certain. Partitions share the budget in turns, so that a hard
 /// one does not hide a violation in another. [`Budget::room`] bounds the number of states, but not their size.
-pub fn check<M: Model>(model: &M, calls: &[Call<M::Input, M::Output>], budget: Budget) -> Result<Report, CallError> {
+pub fn check<M: Model>(
+    model: &M,
+    calls: &[Call<M::Input, M::Output>],
+    budget: Budget,
+) -> Result<Report, CallError> {
     let mut partitions: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for (at, call) in calls.iter().enumerate() {
-        if let Some(returned) = call.returned_at().filter(|returned| *returned < call.invoked) {
-            return Err(CallError { at, invoked: call.invoked, returned });
+        if let Some(returned) = call
+            .returned_at()
+            .filter(|returned| *returned < call.invoked)
+        {
+            return Err(CallError {
+                at,
+                invoked: call.invoked,
+                returned,
+            });
         }
-        partitions.entry(model.partition(&call.input)).or_default().push(at);
+        partitions
+            .entry(model.partition(&call.input))
+            .or_default()
+            .push(at);
     }
-    let mut going: Vec<_> = partitions.into_iter().map(|(name, members)| (name, Search::new(model, calls, members))).collect();
-    let mut report = Report { calls: calls.len(), steps: 0, counterexample: None, undecided: Vec::new() };
+    let mut going: Vec<_> = partitions
+        .into_iter()
+        .map(|(name, members)| (name, Search::new(model, calls, members)))
+        .collect();
+    let mut report = Report {
+        calls: calls.len(),
+        steps: 0,
+        counterexample: None,
+        undecided: Vec::new(),
+    };
     let (mut portion, mut room) = (FIRST_PORTION, budget.room);
     while !going.is_empty() && report.steps < budget.steps {
         for (name, mut search) in std::mem::take(&mut going) {
@@ -217,25 +268,41 @@ pub fn check<M: Model>(model: &M, calls: &[Call<M::Input, M::Output>], budget: B
             report.steps += allowed - left;
             match progress {
                 Progress::Going => going.push((name, search)),
-                Progress::Illegal => return Ok(Report { counterexample: Some(explain(model, calls, name, &search)), ..report }),
+                Progress::Illegal => {
+                    return Ok(Report {
+                        counterexample: Some(explain(model, calls, name, &search)),
+                        ..report
+                    });
+                }
                 Progress::OutOfRoom | Progress::Linearizable => {
                     room += search.room_taken();
-                    report.undecided.extend((progress == Progress::OutOfRoom).then_some(name));
+                    report
+                        .undecided
+                        .extend((progress == Progress::OutOfRoom).then_some(name));
                 }
             }
         }
         portion = portion.saturating_mul(2);
     }
-    report.undecided.extend(going.into_iter().map(|(name, _)| name));
+    report
+        .undecided
+        .extend(going.into_iter().map(|(name, _)| name));
     report.undecided.sort();
     Ok(report)
 }
 
-fn explain<M: Model>(model: &M, calls: &[Call<M::Input, M::Output>], partition: String, search: &Search<'_, M>) -> Counterexample {
+fn explain<M: Model>(
+    model: &M,
+    calls: &[Call<M::Input, M::Output>],
+    partition: String,
+    search: &Search<'_, M>,
+) -> Counterexample {
     let (longest, state, open) = search.dead_end();
     let mut shown = [&longest[..], &open].concat();
     shown.sort_by_key(|at| (calls[*at].invoked, *at));
-    let place = |at: &usize| shown.partition_point(|other| (calls[*other].invoked, other) < (calls[*at].invoked, at));
+    let place = |at: &usize| {
+        shown.partition_point(|other| (calls[*other].invoked, other) < (calls[*at].invoked, at))
+    };
     let rows = shown.iter().map(|at| &calls[*at]).map(|call| Row {
         client: Some(call.client),
         asked: "",
@@ -244,9 +311,29 @@ fn explain<M: Model>(model: &M, calls: &[Call<M::Input, M::Output>], partition: 
         returned: call.returned_at(),
     });
     let order: Vec<usize> = longest.iter().map(place).collect();
-    let remark = Some(format!("the state after the longest legal order: {}", printable(&format!("{state:?}"))));
-    let listing = Listing { rows: rows.collect(), longest: &order, stuck: place(&open[0]), remark };
-    let name = if partition.is_empty() { String::new() } else { format!("partition {}: ", printable(&partition)) };
-    let text = format!("{name}no order of the calls explains every answer\n{}", listing.render(|at| at.to_string()));
-    Counterexample { partition, longest, stuck: open[0], text }
+    let remark = Some(format!(
+        "the state after the longest legal order: {}",
+        printable(&format!("{state:?}"))
+    ));
+    let listing = Listing {
+        rows: rows.collect(),
+        longest: &order,
+        stuck: place(&open[0]),
+        remark,
+    };
+    let name = if partition.is_empty() {
+        String::new()
+    } else {
+        format!("partition {}: ", printable(&partition))
+    };
+    let text = format!(
+        "{name}no order of the calls explains every answer\n{}",
+        listing.render(|at| at.to_string())
+    );
+    Counterexample {
+        partition,
+        longest,
+        stuck: open[0],
+        text,
+    }
 }

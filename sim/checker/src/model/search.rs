@@ -19,7 +19,10 @@ struct Interner<T> {
 impl<T: Eq + Hash> Interner<T> {
     /// `first` gets the number 0.
     fn new(first: T) -> Interner<T> {
-        let mut interner = Interner { numbers: Table::default(), values: Vec::new() };
+        let mut interner = Interner {
+            numbers: Table::default(),
+            values: Vec::new(),
+        };
         interner.number(first);
         interner
     }
@@ -69,34 +72,78 @@ pub struct Search<'a, M: Model> {
 
 impl<'a, M: Model> Search<'a, M> {
     /// A search over the `members` of `calls`.
-    pub fn new(model: &'a M, calls: &'a [Call<M::Input, M::Output>], mut members: Vec<usize>) -> Search<'a, M> {
+    pub fn new(
+        model: &'a M,
+        calls: &'a [Call<M::Input, M::Output>],
+        mut members: Vec<usize>,
+    ) -> Search<'a, M> {
         members.sort_by_key(|at| calls[*at].invoked);
-        let (answered, unknown): (Vec<usize>, _) = members.into_iter().partition(|at| calls[*at].response.is_some());
-        let first = Configuration { state: 0, used: 0, opened: 0, open: Vec::new() }.refilled(calls, &answered);
-        let (states, sets, seen) = (Interner::new(model.initial()), Interner::new(Vec::new()), Interner::new(first));
+        let (answered, unknown): (Vec<usize>, _) = members
+            .into_iter()
+            .partition(|at| calls[*at].response.is_some());
+        let first = Configuration {
+            state: 0,
+            used: 0,
+            opened: 0,
+            open: Vec::new(),
+        }
+        .refilled(calls, &answered);
+        let (states, sets, seen) = (
+            Interner::new(model.initial()),
+            Interner::new(Vec::new()),
+            Interner::new(first),
+        );
         let (parents, stack) = (vec![(0, 0)], vec![(0, 0)]);
-        Search { model, calls, answered, unknown, states, sets, seen, parents, stack, deepest: (0, 0), room_taken: 0 }
+        Search {
+            model,
+            calls,
+            answered,
+            unknown,
+            states,
+            sets,
+            seen,
+            parents,
+            stack,
+            deepest: (0, 0),
+            room_taken: 0,
+        }
     }
 
     /// Takes steps and counts `budget` and `room` down, until one is used up or the result is known.
     pub fn run(&mut self, budget: &mut u64, room: &mut usize) -> Progress {
         loop {
-            let Some((at, tried)) = self.stack.last_mut() else { return Progress::Illegal };
+            let Some((at, tried)) = self.stack.last_mut() else {
+                return Progress::Illegal;
+            };
             let (at, here) = (*at, self.seen.values[*at].clone());
-            let Some(due) = here.open.first().and_then(|call| self.calls[*call].returned_at()) else { return Progress::Linearizable };
+            let Some(due) = here
+                .open
+                .first()
+                .and_then(|call| self.calls[*call].returned_at())
+            else {
+                return Progress::Linearizable;
+            };
             if *budget == 0 {
                 return Progress::Going;
             }
             *budget -= 1;
-            let unknown = || self.unknown.get(*tried - here.open.len()).filter(|call| self.calls[**call].invoked <= due);
+            let unknown = || {
+                self.unknown
+                    .get(*tried - here.open.len())
+                    .filter(|call| self.calls[**call].invoked <= due)
+            };
             let Some(call) = here.open.get(*tried).or_else(unknown).copied() else {
                 self.stack.pop();
                 continue;
             };
             *tried += 1;
-            let Some(state) = self.apply(at, call) else { continue };
+            let Some(state) = self.apply(at, call) else {
+                continue;
+            };
             let size = self.enter(at, call, state);
-            let Some(left) = room.checked_sub(size) else { return Progress::OutOfRoom };
+            let Some(left) = room.checked_sub(size) else {
+                return Progress::OutOfRoom;
+            };
             (*room, self.room_taken) = (left, self.room_taken + size);
         }
     }
@@ -108,7 +155,8 @@ impl<'a, M: Model> Search<'a, M> {
 
     /// The longest order, the state after it, and the answered calls that were open there, the most urgent first.
     pub fn dead_end(&self) -> (Vec<usize>, &M::State, Vec<usize>) {
-        let path = std::iter::successors(Some(self.deepest.1), |at| Some(self.parents[*at].0)).take_while(|at| *at > 0);
+        let path = std::iter::successors(Some(self.deepest.1), |at| Some(self.parents[*at].0))
+            .take_while(|at| *at > 0);
         let mut order: Vec<usize> = path.map(|at| self.parents[at].1).collect();
         order.reverse();
         let end = &self.seen.values[self.deepest.1];
@@ -122,9 +170,19 @@ impl<'a, M: Model> Search<'a, M> {
     /// The state after `call`; `None` if it does not fit, or if the same state is reached with fewer unknown outcomes.
     /// Those may come later or never, so that configuration allows every order that this one would.
     fn apply(&self, at: usize, call: usize) -> Option<M::State> {
-        let step = |at| self.model.step(self.state(at), &self.calls[call].input, self.calls[call].output());
+        let step = |at| {
+            self.model.step(
+                self.state(at),
+                &self.calls[call].input,
+                self.calls[call].output(),
+            )
+        };
         let is_unknown = |call: usize| self.calls[call].response.is_none();
-        if is_unknown(call) && self.sets.values[self.seen.values[at].used].binary_search(&call).is_ok() {
+        if is_unknown(call)
+            && self.sets.values[self.seen.values[at].used]
+                .binary_search(&call)
+                .is_ok()
+        {
             return None;
         }
         let (next, (parent, last)) = (step(at)?, self.parents[at]);
@@ -143,10 +201,23 @@ impl<'a, M: Model> Search<'a, M> {
             let (length, (number, is_new)) = (set.len(), self.sets.number(set));
             (used, size) = (number, size + usize::from(is_new) * (2 + length / 6));
         }
-        let open = here.open.iter().copied().filter(|other| *other != call).collect();
-        let next = Configuration { state, used, opened: here.opened, open }.refilled(self.calls, &self.answered);
+        let open = here
+            .open
+            .iter()
+            .copied()
+            .filter(|other| *other != call)
+            .collect();
+        let next = Configuration {
+            state,
+            used,
+            opened: here.opened,
+            open,
+        }
+        .refilled(self.calls, &self.answered);
         let (open, placed) = (next.open.len(), next.opened - next.open.len());
-        let (next, true) = self.seen.number(next) else { return size };
+        let (next, true) = self.seen.number(next) else {
+            return size;
+        };
         self.parents.push((at, call));
         self.stack.push((next, 0));
         if placed > self.deepest.0 {
@@ -161,10 +232,18 @@ impl Configuration {
     fn refilled<I, O>(mut self, calls: &[Call<I, O>], answered: &[usize]) -> Configuration {
         let deadline = |call: &usize| (calls[*call].returned_at(), *call);
         for call in &answered[self.opened..] {
-            if self.open.first().is_some_and(|due| calls[*due].returned_at() < Some(calls[*call].invoked)) {
+            if self
+                .open
+                .first()
+                .is_some_and(|due| calls[*due].returned_at() < Some(calls[*call].invoked))
+            {
                 break;
             }
-            self.open.insert(self.open.partition_point(|other| deadline(other) < deadline(call)), *call);
+            self.open.insert(
+                self.open
+                    .partition_point(|other| deadline(other) < deadline(call)),
+                *call,
+            );
             self.opened += 1;
         }
         self

@@ -127,49 +127,108 @@ impl Page {
             Verdict::Illegal => "WRONG",
             Verdict::Unknown => "undecided",
         };
-        let mut page = Page { title: format!("{name}: {verdict}"), text: report.to_string(), clock: recording.clock, ..Page::default() };
+        let mut page = Page {
+            title: format!("{name}: {verdict}"),
+            text: report.to_string(),
+            clock: recording.clock,
+            ..Page::default()
+        };
         page.add_history(&recording.history, report);
         for (at, bar) in page.bars.iter_mut().enumerate() {
-            bar.text = format!("{} [{}]", recording.words_of(at), recording.history.operations[at].key);
+            bar.text = format!(
+                "{} [{}]",
+                recording.words_of(at),
+                recording.history.operations[at].key
+            );
             bar.to = bar.to.or(recording.abandoned.get(&at).copied());
-            bar.shade = if recording.has_strict_stale_reads && bar.shade == Shade::Unjudged { Shade::Answered } else { bar.shade };
+            bar.shade = if recording.has_strict_stale_reads && bar.shade == Shade::Unjudged {
+                Shade::Answered
+            } else {
+                bar.shade
+            };
         }
-        page.bars.retain(|bar| bar.lane != Lane::Client(INITIAL_CLIENT));
-        let pairs: BTreeSet<(u32, &str)> = recording.history.operations.iter().map(|it| (it.client, &*it.asked)).collect();
+        page.bars
+            .retain(|bar| bar.lane != Lane::Client(INITIAL_CLIENT));
+        let pairs: BTreeSet<(u32, &str)> = recording
+            .history
+            .operations
+            .iter()
+            .map(|it| (it.client, &*it.asked))
+            .collect();
         for of_client in Vec::from_iter(pairs).chunk_by(|one, other| one.0 == other.0) {
             if let [(client, node)] = of_client {
-                page.captions.extend((!node.is_empty()).then(|| (Lane::Client(*client), format!("asks {node}"))));
+                page.captions.extend(
+                    (!node.is_empty()).then(|| (Lane::Client(*client), format!("asks {node}"))),
+                );
             }
         }
-        let nodes: BTreeSet<Lane> = page.bars.iter().filter_map(|bar| bar.asked.clone()).collect();
-        recording.faults.iter().for_each(|fault| page.add_fault(fault, &nodes));
+        let nodes: BTreeSet<Lane> = page
+            .bars
+            .iter()
+            .filter_map(|bar| bar.asked.clone())
+            .collect();
+        recording
+            .faults
+            .iter()
+            .for_each(|fault| page.add_fault(fault, &nodes));
         page
     }
 
     /// Draws a fault in the lanes of the `nodes` that its text names. A kill or a pause also shows in their state.
     fn add_fault(&mut self, FaultSpan { fault, from, to }: &FaultSpan, nodes: &BTreeSet<Lane>) {
         let words = fault.split(|c: char| c.is_whitespace() || ",\"#(){}".contains(c));
-        let spellings = words.flat_map(|word| [word, word.trim_matches([':', '[', ']']), word.trim_matches(['[', ']'])]);
-        let struck: BTreeSet<Lane> = spellings.map(|word| Lane::Node(word.to_owned())).filter(|lane| nodes.contains(lane)).collect();
+        let spellings = words.flat_map(|word| {
+            [
+                word,
+                word.trim_matches([':', '[', ']']),
+                word.trim_matches(['[', ']']),
+            ]
+        });
+        let struck: BTreeSet<Lane> = spellings
+            .map(|word| Lane::Node(word.to_owned()))
+            .filter(|lane| nodes.contains(lane))
+            .collect();
         let state = match fault.split(' ').next() {
             Some("kill") => Some((Shade::Down, "down")),
             Some("pause") => Some((Shade::Paused, "paused")),
             _ => None,
         };
-        for (lane, (shade, text)) in
-            struck.iter().flat_map(|lane| state.into_iter().chain([(Shade::Fault, &**fault)]).map(move |it| (lane, it)))
-        {
-            self.bars.push(Bar { lane: lane.clone(), asked: None, from: *from, to: *to, shade, text: text.to_owned() });
+        for (lane, (shade, text)) in struck.iter().flat_map(|lane| {
+            state
+                .into_iter()
+                .chain([(Shade::Fault, &**fault)])
+                .map(move |it| (lane, it))
+        }) {
+            self.bars.push(Bar {
+                lane: lane.clone(),
+                asked: None,
+                from: *from,
+                to: *to,
+                shade,
+                text: text.to_owned(),
+            });
         }
-        self.faults.extend(struck.is_empty().then(|| FaultSpan { fault: fault.clone(), from: *from, to: *to }));
+        self.faults.extend(struck.is_empty().then(|| FaultSpan {
+            fault: fault.clone(),
+            from: *from,
+            to: *to,
+        }));
     }
 
     /// Adds a bar for each operation of a history, in its order and in the colours of its report.
     pub fn add_history(&mut self, history: &History, report: &Report) {
         // The two checks may fail far apart, and the page zooms in on one place.
-        let parts = report.counterexample.as_ref().map(|it| &it.parts).or(report.broken.as_ref().map(|it| &it.parts));
+        let parts = report
+            .counterexample
+            .as_ref()
+            .map(|it| &it.parts)
+            .or(report.broken.as_ref().map(|it| &it.parts));
         let involved: BTreeSet<usize> = parts.into_iter().flatten().map(|part| part.at).collect();
-        let outdated: BTreeSet<usize> = Staleness::of(history).outdated.into_iter().map(|(_, at)| at).collect();
+        let outdated: BTreeSet<usize> = Staleness::of(history)
+            .outdated
+            .into_iter()
+            .map(|(_, at)| at)
+            .collect();
         for (at, operation) in history.operations.iter().enumerate() {
             let shade = match operation.outcome {
                 _ if report.culprit() == Some(at) => Shade::Violation,
@@ -186,27 +245,56 @@ impl Page {
                 let (first, last) = self.violation.unwrap_or((from, from));
                 self.violation = Some((first.min(from), last.max(to.unwrap_or(from))));
             }
-            let asked = (!operation.asked.is_empty()).then(|| Lane::Node(operation.asked.to_string()));
+            let asked =
+                (!operation.asked.is_empty()).then(|| Lane::Node(operation.asked.to_string()));
             let text = format!("{} [{}]", label(operation), operation.key);
-            self.bars.push(Bar { lane: Lane::Client(operation.client), asked, from, to, shade, text });
+            self.bars.push(Bar {
+                lane: Lane::Client(operation.client),
+                asked,
+                from,
+                to,
+                shade,
+                text,
+            });
         }
     }
 
     /// The HTML. Detail beyond [`MAX_PAGE_BYTES`] is aggregated, starting furthest from the violation.
     pub fn html(&self) -> String {
         let lanes = self.lanes();
-        let faults = self.bars.iter().filter(|bar| bar.shade == Shade::Fault).map(|bar| bar.from);
-        let first_fault = faults.chain(self.faults.iter().map(|fault| fault.from)).min();
-        let focus = self.violation.map(|(_, last)| last).or(first_fault).unwrap_or(0);
+        let faults = self
+            .bars
+            .iter()
+            .filter(|bar| bar.shade == Shade::Fault)
+            .map(|bar| bar.from);
+        let first_fault = faults
+            .chain(self.faults.iter().map(|fault| fault.from))
+            .min();
+        let focus = self
+            .violation
+            .map(|(_, last)| last)
+            .or(first_fault)
+            .unwrap_or(0);
         let mut bars: Vec<&Bar> = self.bars.iter().collect();
-        bars.sort_by_cached_key(|bar| (bar.shade < Shade::Involved, bar.shade < Shade::Follower, bar.from.abs_diff(focus)));
+        bars.sort_by_cached_key(|bar| {
+            (
+                bar.shade < Shade::Involved,
+                bar.shade < Shade::Follower,
+                bar.from.abs_diff(focus),
+            )
+        });
         let mut messages: Vec<&Message> = self.messages.iter().collect();
         messages.sort_by_cached_key(|message| message.from.1.abs_diff(focus));
         let mut detail = 24_000;
         loop {
             // Escaped, so that no text of a history can close the script element.
-            let content = self.content(&lanes, &bars, &messages, detail).to_string().replace('<', "\\u003c");
-            let html = TEMPLATE.replace("/*SCRIPT*/", SCRIPT).replace("/*RUN*/", &content);
+            let content = self
+                .content(&lanes, &bars, &messages, detail)
+                .to_string()
+                .replace('<', "\\u003c");
+            let html = TEMPLATE
+                .replace("/*SCRIPT*/", SCRIPT)
+                .replace("/*RUN*/", &content);
             if html.len() <= MAX_PAGE_BYTES || detail == 0 {
                 return html;
             }
@@ -215,23 +303,44 @@ impl Page {
     }
 
     fn lanes(&self) -> BTreeMap<&Lane, usize> {
-        let of_bars = self.bars.iter().flat_map(|bar| [Some(&bar.lane), bar.asked.as_ref()]).flatten();
-        let all: BTreeSet<&Lane> = of_bars.chain(self.messages.iter().flat_map(|it| [&it.from.0, &it.to.0])).collect();
+        let of_bars = self
+            .bars
+            .iter()
+            .flat_map(|bar| [Some(&bar.lane), bar.asked.as_ref()])
+            .flatten();
+        let all: BTreeSet<&Lane> = of_bars
+            .chain(self.messages.iter().flat_map(|it| [&it.from.0, &it.to.0]))
+            .collect();
         let mut all: Vec<&Lane> = all.into_iter().collect();
         // So that n9 comes before n10.
         all.sort_by_key(|lane| match lane {
-            Lane::Node(name) => (false, name.trim_end_matches(|c: char| c.is_ascii_digit()), name.len()),
+            Lane::Node(name) => (
+                false,
+                name.trim_end_matches(|c: char| c.is_ascii_digit()),
+                name.len(),
+            ),
             Lane::Client(_) => (true, "", 0),
         });
-        all.into_iter().zip((0..).map(|n: usize| n.min(MAX_LANES))).collect()
+        all.into_iter()
+            .zip((0..).map(|n: usize| n.min(MAX_LANES)))
+            .collect()
     }
 
     /// The script's input, with the first `detail` bars and messages unaggregated.
-    fn content(&self, lanes: &BTreeMap<&Lane, usize>, bars: &[&Bar], messages: &[&Message], detail: usize) -> serde_json::Value {
+    fn content(
+        &self,
+        lanes: &BTreeMap<&Lane, usize>,
+        bars: &[&Bar],
+        messages: &[&Message],
+        detail: usize,
+    ) -> serde_json::Value {
         let times = || {
             let of_bars = bars.iter().flat_map(|bar| [Some(bar.from), bar.to]);
             let of_bars = of_bars.chain([self.violation.map(|(_, last)| last)]);
-            of_bars.chain(messages.iter().map(|it| Some(it.from.1))).chain(self.faults.iter().map(|it| Some(it.from))).flatten()
+            of_bars
+                .chain(messages.iter().map(|it| Some(it.from.1)))
+                .chain(self.faults.iter().map(|it| Some(it.from)))
+                .flatten()
         };
         // JavaScript's numbers are exact only to 53 bits, so times are relative to the first.
         let (first, last) = (times().min().unwrap_or(0), times().max().unwrap_or(0));
@@ -243,19 +352,61 @@ impl Page {
                 (_, Some(name)) | (Lane::Node(name), None) => printable(name),
                 (Lane::Client(client), None) => format!("client {client}"),
             };
-            names[*number] = [name, self.captions.get(lane).filter(|_| *number < MAX_LANES).map_or_else(String::new, |it| printable(it))];
+            names[*number] = [
+                name,
+                self.captions
+                    .get(lane)
+                    .filter(|_| *number < MAX_LANES)
+                    .map_or_else(String::new, |it| printable(it)),
+            ];
         }
         let (single, summed) = bars.split_at(detail.min(bars.len()));
         let bar = |it: &&Bar| {
-            json!([lanes[&it.lane], since(it.from), it.to.map(since), it.shade, printable(&it.text), it.asked.as_ref().map(|at| lanes[at])])
+            json!([
+                lanes[&it.lane],
+                since(it.from),
+                it.to.map(since),
+                it.shade,
+                printable(&it.text),
+                it.asked.as_ref().map(|at| lanes[at])
+            ])
         };
-        let slice = ((last - first) / (detail / 4 / names.len().max(1)).clamp(1, 400) as u64).saturating_add(1);
-        let sums = sums(summed, lanes, |at| since(at) / slice).into_iter().map(|((shade, lane, is_asked, _), (from, to, count))| {
-            let text = format!("{}, drawn as one", counted(count, if shade < Shade::Follower { "operation" } else { "bar" }));
-            json!([(!is_asked).then_some(lane), since(from), since(to), shade, text, is_asked.then_some(lane)])
-        });
-        let message = |it: &&Message| json!([lanes[&it.from.0], since(it.from.1), lanes[&it.to.0], it.to.1.map(since), it.text]);
-        let fault = |it: &FaultSpan| json!([since(it.from), it.to.map(since), printable(&it.fault)]);
+        let slice = ((last - first) / (detail / 4 / names.len().max(1)).clamp(1, 400) as u64)
+            .saturating_add(1);
+        let sums = sums(summed, lanes, |at| since(at) / slice).into_iter().map(
+            |((shade, lane, is_asked, _), (from, to, count))| {
+                let text = format!(
+                    "{}, drawn as one",
+                    counted(
+                        count,
+                        if shade < Shade::Follower {
+                            "operation"
+                        } else {
+                            "bar"
+                        }
+                    )
+                );
+                json!([
+                    (!is_asked).then_some(lane),
+                    since(from),
+                    since(to),
+                    shade,
+                    text,
+                    is_asked.then_some(lane)
+                ])
+            },
+        );
+        let message = |it: &&Message| {
+            json!([
+                lanes[&it.from.0],
+                since(it.from.1),
+                lanes[&it.to.0],
+                it.to.1.map(since),
+                it.text
+            ])
+        };
+        let fault =
+            |it: &FaultSpan| json!([since(it.from), it.to.map(since), printable(&it.fault)]);
         json!({
             "title": printable(&self.title),
             "text": self.text.chars().take(MAX_TEXT_LEN).collect::<String>(),
@@ -278,12 +429,21 @@ impl Page {
 type Group = (Shade, usize, bool, u64);
 
 /// The begin, end and number of the bars in each group.
-fn sums(bars: &[&Bar], lanes: &BTreeMap<&Lane, usize>, slice_of: impl Fn(Nanos) -> u64) -> BTreeMap<Group, (Nanos, Nanos, usize)> {
+fn sums(
+    bars: &[&Bar],
+    lanes: &BTreeMap<&Lane, usize>,
+    slice_of: impl Fn(Nanos) -> u64,
+) -> BTreeMap<Group, (Nanos, Nanos, usize)> {
     let mut sums = BTreeMap::new();
     for bar in bars {
         let to = bar.to.unwrap_or(bar.from);
-        for (lane, is_asked) in [(&bar.lane, false)].into_iter().chain(bar.asked.iter().map(|lane| (lane, true))) {
-            let sum = sums.entry((bar.shade, lanes[lane], is_asked, slice_of(bar.from))).or_insert((bar.from, to, 0));
+        for (lane, is_asked) in [(&bar.lane, false)]
+            .into_iter()
+            .chain(bar.asked.iter().map(|lane| (lane, true)))
+        {
+            let sum = sums
+                .entry((bar.shade, lanes[lane], is_asked, slice_of(bar.from)))
+                .or_insert((bar.from, to, 0));
             *sum = (sum.0.min(bar.from), sum.1.max(to), sum.2 + 1);
         }
     }

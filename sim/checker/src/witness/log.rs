@@ -54,7 +54,9 @@ pub struct Version {
 impl Version {
     /// Whether a read's result matches this version.
     pub(super) fn is(&self, found: &Found) -> bool {
-        self.modify == found.modify && self.create == found.create && self.value.as_ref() == Some(&found.value)
+        self.modify == found.modify
+            && self.create == found.create
+            && self.value.as_ref() == Some(&found.value)
     }
 }
 
@@ -65,10 +67,18 @@ pub(super) fn hash(key: &str, value: &str) -> u64 {
 
 /// The linearizable reads that found an entry with its index, and their positions.
 fn reads(history: &History) -> impl Iterator<Item = (usize, &Arc<str>, &Found)> {
-    history.operations.iter().enumerate().filter_map(|(at, operation)| match &operation.outcome {
-        Outcome::Read { found: Some(found), .. } if operation.is_linearizable() && found.modify > 0 => Some((at, &operation.key, found)),
-        _ => None,
-    })
+    history
+        .operations
+        .iter()
+        .enumerate()
+        .filter_map(|(at, operation)| match &operation.outcome {
+            Outcome::Read {
+                found: Some(found), ..
+            } if operation.is_linearizable() && found.modify > 0 => {
+                Some((at, &operation.key, found))
+            }
+            _ => None,
+        })
 }
 
 /// The versions of every key by index, and the rejected writes.
@@ -101,10 +111,22 @@ impl Log {
         for written in sorted {
             match &written.change {
                 Change::Put(value) => {
-                    let attempts = log.puts.entry((written.key.clone(), value.clone())).or_default();
-                    if written.took { &mut attempts.took } else { &mut attempts.refused }.push(written.index);
+                    let attempts = log
+                        .puts
+                        .entry((written.key.clone(), value.clone()))
+                        .or_default();
+                    if written.took {
+                        &mut attempts.took
+                    } else {
+                        &mut attempts.refused
+                    }
+                    .push(written.index);
                 }
-                Change::Delete => log.deletes.entry(written.key.clone()).or_default().push(written.index),
+                Change::Delete => log
+                    .deletes
+                    .entry(written.key.clone())
+                    .or_default()
+                    .push(written.index),
             }
             if written.took {
                 log.push(written);
@@ -114,7 +136,13 @@ impl Log {
     }
 
     fn empty(coverage: Coverage) -> Log {
-        Log { coverage, versions: BTreeMap::new(), hashes: Vec::new(), deletes: BTreeMap::new(), puts: Table::default() }
+        Log {
+            coverage,
+            versions: BTreeMap::new(),
+            hashes: Vec::new(),
+            deletes: BTreeMap::new(),
+            puts: Table::default(),
+        }
     }
 
     fn push(&mut self, written: &Written) {
@@ -124,11 +152,23 @@ impl Log {
             Change::Delete => None,
         };
         let create = match versions.last() {
-            Some(Version { value: Some(_), create, .. }) => *create,
+            Some(Version {
+                value: Some(_),
+                create,
+                ..
+            }) => *create,
             Some(Version { value: None, .. }) | None => written.index,
         };
-        self.hashes.extend(value.as_ref().map(|value| (hash(&written.key, value), written.index)));
-        versions.push(Version { modify: written.index, create, value });
+        self.hashes.extend(
+            value
+                .as_ref()
+                .map(|value| (hash(&written.key, value), written.index)),
+        );
+        versions.push(Version {
+            modify: written.index,
+            create,
+            value,
+        });
     }
 
     /// The part of the log that the reads in `history` reveal. Fails if two of them disagree about one index.
@@ -137,18 +177,38 @@ impl Log {
         let mut seen: Table<&Arc<str>, Vec<Version>> = Table::default();
         for (_, key, found) in reads(history) {
             let versions = seen.entry(key).or_default();
-            if !versions.iter().rev().take(2).any(|version| version.is(found)) {
-                versions.push(Version { modify: found.modify, create: found.create, value: Some(found.value.clone()) });
+            if !versions
+                .iter()
+                .rev()
+                .take(2)
+                .any(|version| version.is(found))
+            {
+                versions.push(Version {
+                    modify: found.modify,
+                    create: found.create,
+                    value: Some(found.value.clone()),
+                });
                 log.hashes.push((hash(key, &found.value), found.modify));
             }
         }
-        log.versions = seen.into_iter().map(|(key, versions)| (key.clone(), versions)).collect();
+        log.versions = seen
+            .into_iter()
+            .map(|(key, versions)| (key.clone(), versions))
+            .collect();
         for (key, versions) in &mut log.versions {
             versions.sort_by_key(|version| version.modify);
             versions.dedup();
-            if let Some([first, second]) = versions.array_windows().find(|[first, second]| first.modify == second.modify) {
-                let at = reads(history).find(|(_, of, found)| *of == key && second.is(found)).map_or(0, |(at, ..)| at);
-                let says = format!("{key} has two contents at ModifyIndex {}: {first:?} and {second:?}", first.modify);
+            if let Some([first, second]) = versions
+                .array_windows()
+                .find(|[first, second]| first.modify == second.modify)
+            {
+                let at = reads(history)
+                    .find(|(_, of, found)| *of == key && second.is(found))
+                    .map_or(0, |(at, ..)| at);
+                let says = format!(
+                    "{key} has two contents at ModifyIndex {}: {first:?} and {second:?}",
+                    first.modify
+                );
                 return Err(broken(history, at, Law::IndexHonesty, says));
             }
         }
@@ -183,14 +243,24 @@ pub struct Bookmarks<'a>(Table<&'a str, (&'a [Version], usize)>);
 impl<'a> Bookmarks<'a> {
     /// Starts at the first version of every key.
     pub fn new(log: &'a Log) -> Bookmarks<'a> {
-        Bookmarks(log.versions.iter().map(|(key, versions)| (&**key, (&versions[..], 0))).collect())
+        Bookmarks(
+            log.versions
+                .iter()
+                .map(|(key, versions)| (&**key, (&versions[..], 0)))
+                .collect(),
+        )
     }
 
     /// The version of `key` written at `index`, and the next one.
     pub fn find(&mut self, key: &str, index: Index) -> Option<(&'a Version, Option<&'a Version>)> {
         let (versions, last) = self.0.get_mut(key)?;
-        let near = (last.saturating_sub(1)..versions.len().min(*last + 4)).find(|at| versions[*at].modify == index);
-        *last = near.or_else(|| versions.binary_search_by_key(&index, |version| version.modify).ok())?;
+        let near = (last.saturating_sub(1)..versions.len().min(*last + 4))
+            .find(|at| versions[*at].modify == index);
+        *last = near.or_else(|| {
+            versions
+                .binary_search_by_key(&index, |version| version.modify)
+                .ok()
+        })?;
         Some((&versions[*last], versions.get(*last + 1)))
     }
 }

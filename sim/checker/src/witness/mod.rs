@@ -70,21 +70,34 @@ impl Broken {
     /// Adds another operation that the description names.
     fn naming(mut self, history: &History, other: Option<usize>) -> Broken {
         self.parts.extend(other.map(|at| Part::of(history, at)));
-        self.parts.sort_by_key(|part| (part.operation.invoked, part.at));
+        self.parts
+            .sort_by_key(|part| (part.operation.invoked, part.at));
         self
     }
 
     /// A line for each of [`parts`](Self::parts), with its key, client and times.
     pub fn listing(&self) -> String {
-        let line =
-            |part: &Part| format!("      {}, key {}\n", part.row().line(|at| moment(at, self.clock)), printable(&part.operation.key));
+        let line = |part: &Part| {
+            format!(
+                "      {}, key {}\n",
+                part.row().line(|at| moment(at, self.clock)),
+                printable(&part.operation.key)
+            )
+        };
         self.parts.iter().map(line).collect()
     }
 }
 
 impl fmt::Display for Broken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {} (t={}.{:03} s)", self.law.id(), self.says, self.at / 1_000_000_000, self.at / 1_000_000 % 1_000)
+        write!(
+            f,
+            "{}: {} (t={}.{:03} s)",
+            self.law.id(),
+            self.says,
+            self.at / 1_000_000_000,
+            self.at / 1_000_000 % 1_000
+        )
     }
 }
 
@@ -111,33 +124,74 @@ struct Floor {
 
 /// Invocations sort before responses of the same time: operations that touch are concurrent.
 fn sweep(history: &History, positions: &Positions<'_>) -> Result<(), Broken> {
-    let placed = history.operations.iter().enumerate().filter(|(at, _)| positions.place(*at) != Place::Anywhere);
+    let placed = history
+        .operations
+        .iter()
+        .enumerate()
+        .filter(|(at, _)| positions.place(*at) != Place::Anywhere);
     // Sorted by response time: what returned before an invocation precedes it, and recorders write in this order.
-    let mut order: Vec<(Nanos, usize)> = placed.map(|(at, it)| (it.returned().unwrap_or(it.invoked), at)).collect();
+    let mut order: Vec<(Nanos, usize)> = placed
+        .map(|(at, it)| (it.returned().unwrap_or(it.invoked), at))
+        .collect();
     order.sort();
     let mut floors: Vec<(Nanos, Floor)> = Vec::new();
     for (time, at) in order {
         let operation = &history.operations[at];
         let is_before = |(since, _): &(Nanos, Floor)| *since < operation.invoked;
         let recent = floors.len().saturating_sub(16);
-        let among = if floors.get(recent).is_some_and(is_before) { &floors[recent..] } else { &floors[..recent] };
-        let floor = among[..among.partition_point(is_before)].last().map_or(Floor::default(), |(_, floor)| *floor);
+        let among = if floors.get(recent).is_some_and(is_before) {
+            &floors[recent..]
+        } else {
+            &floors[..recent]
+        };
+        let floor = among[..among.partition_point(is_before)]
+            .last()
+            .map_or(Floor::default(), |(_, floor)| *floor);
         let index = settle(history, positions, at, floor)?;
-        if operation.returned().is_some() && floors.last().is_none_or(|(_, highest)| index > highest.index) {
-            floors.push((time, Floor { index, by: Some(at) }));
+        if operation.returned().is_some()
+            && floors
+                .last()
+                .is_none_or(|(_, highest)| index > highest.index)
+        {
+            floors.push((
+                time,
+                Floor {
+                    index,
+                    by: Some(at),
+                },
+            ));
         }
     }
     Ok(())
 }
 
 /// The least possible position of the operation.
-fn settle(history: &History, positions: &Positions<'_>, at: usize, floor: Floor) -> Result<Index, Broken> {
+fn settle(
+    history: &History,
+    positions: &Positions<'_>,
+    at: usize,
+    floor: Floor,
+) -> Result<Index, Broken> {
     let stale = |stands: Index| {
         let operation = &history.operations[at];
-        let by = floor.by.map(|by| format!("{} was answered at index {}", told(&history.operations[by]), floor.index));
+        let by = floor.by.map(|by| {
+            format!(
+                "{} was answered at index {}",
+                told(&history.operations[by]),
+                floor.index
+            )
+        });
         let by = by.unwrap_or_else(|| "the beginning".to_owned());
-        broken(history, at, Law::RealTime, format!("{} stands at index {stands}, but before it was asked, {by}", told(operation)))
-            .naming(history, floor.by)
+        broken(
+            history,
+            at,
+            Law::RealTime,
+            format!(
+                "{} stands at index {stands}, but before it was asked, {by}",
+                told(operation)
+            ),
+        )
+        .naming(history, floor.by)
     };
     match positions.place(at) {
         Place::Anywhere => Ok(0),
@@ -145,7 +199,11 @@ fn settle(history: &History, positions: &Positions<'_>, at: usize, floor: Floor)
         Place::At(index) => Err(stale(index)),
         Place::Within { from, until } => {
             let index = from.max(floor.index);
-            if index < until { Ok(index) } else { Err(stale(from)) }
+            if index < until {
+                Ok(index)
+            } else {
+                Err(stale(from))
+            }
         }
         Place::Search => positions.search(at, floor.index).ok_or_else(|| stale(0)),
     }
@@ -163,7 +221,11 @@ pub(crate) fn broken(history: &History, operation: usize, law: Law, says: String
 }
 
 fn told(operation: &Operation) -> String {
-    format!("client {}'s {}", operation.client, super::lanes::label(operation))
+    format!(
+        "client {}'s {}",
+        operation.client,
+        super::lanes::label(operation)
+    )
 }
 
 #[cfg(test)]

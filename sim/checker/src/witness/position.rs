@@ -34,9 +34,17 @@ pub struct Positions<'a> {
 
 impl<'a> Positions<'a> {
     /// Places all operations, and checks that their results are in the log.
-    pub fn new(history: &'a History, log: &'a Log, writers: &Writers) -> Result<Positions<'a>, Broken> {
-        let mut positions =
-            Positions { history, log, bookmarks: Bookmarks::new(log), places: Vec::with_capacity(history.operations.len()) };
+    pub fn new(
+        history: &'a History,
+        log: &'a Log,
+        writers: &Writers,
+    ) -> Result<Positions<'a>, Broken> {
+        let mut positions = Positions {
+            history,
+            log,
+            bookmarks: Bookmarks::new(log),
+            places: Vec::with_capacity(history.operations.len()),
+        };
         for at in 0..history.operations.len() {
             let place = positions.find(at, writers)?;
             positions.places.push(place);
@@ -56,10 +64,20 @@ impl<'a> Positions<'a> {
         }
         match &operation.outcome {
             Outcome::Failed => Ok(Place::Anywhere),
-            Outcome::Unknown => Ok(self.own_index(at, writers).map_or(Place::Anywhere, Place::At)),
+            Outcome::Unknown => Ok(self
+                .own_index(at, writers)
+                .map_or(Place::Anywhere, Place::At)),
             Outcome::Wrote { took, .. } => self.of_write(at, operation, *took, writers),
-            Outcome::Read { found: Some(found), headers, .. } => self.of_read(at, operation, found, *headers),
-            Outcome::Read { found: None, headers, .. } => self.of_absence(at, operation, *headers),
+            Outcome::Read {
+                found: Some(found),
+                headers,
+                ..
+            } => self.of_read(at, operation, found, *headers),
+            Outcome::Read {
+                found: None,
+                headers,
+                ..
+            } => self.of_absence(at, operation, *headers),
         }
     }
 
@@ -70,59 +88,137 @@ impl<'a> Positions<'a> {
         (version.value.as_ref() == operation.action.value()).then_some(version.modify)
     }
 
-    fn of_write(&mut self, at: usize, operation: &Operation, took: bool, writers: &Writers) -> Result<Place, Broken> {
+    fn of_write(
+        &mut self,
+        at: usize,
+        operation: &Operation,
+        took: bool,
+        writers: &Writers,
+    ) -> Result<Place, Broken> {
         let whole = self.log.coverage == Coverage::Whole;
         let (value, expect) = match &operation.action {
             Action::Get { .. } | Action::Transaction(_) => return Ok(Place::Anywhere),
-            Action::Delete | Action::DeleteCas { .. } => return Ok(if whole { Place::Search } else { Place::Anywhere }),
+            Action::Delete | Action::DeleteCas { .. } => {
+                return Ok(if whole {
+                    Place::Search
+                } else {
+                    Place::Anywhere
+                });
+            }
             Action::Put { value } => (value, None),
             Action::Cas { value, expect } => (value, Some(*expect)),
         };
         let log = self.log;
-        let refused = || log.puts.get(&(operation.key.clone(), value.clone()))?.refused.first().copied();
-        let index = if took { self.own_index(at, writers) } else { refused().filter(|_| writers.is_unique(at)) };
+        let refused = || {
+            log.puts
+                .get(&(operation.key.clone(), value.clone()))?
+                .refused
+                .first()
+                .copied()
+        };
+        let index = if took {
+            self.own_index(at, writers)
+        } else {
+            refused().filter(|_| writers.is_unique(at))
+        };
         let Some(index) = index else {
-            return Ok(if whole && !took { Place::Search } else { Place::Anywhere });
+            return Ok(if whole && !took {
+                Place::Search
+            } else {
+                Place::Anywhere
+            });
         };
         if let (Some(expect), true) = (expect, whole) {
             let was = present(self.log.at(&operation.key, index - 1));
             if (was == expect) != took {
-                let says = format!("{} at index {index} answered {took} over version {was}", told(operation));
+                let says = format!(
+                    "{} at index {index} answered {took} over version {was}",
+                    told(operation)
+                );
                 return Err(broken(self.history, at, Law::CasHonesty, says));
             }
         }
         Ok(Place::At(index))
     }
 
-    fn of_read(&mut self, at: usize, operation: &Operation, found: &Found, headers: Headers) -> Result<Place, Broken> {
+    fn of_read(
+        &mut self,
+        at: usize,
+        operation: &Operation,
+        found: &Found,
+        headers: Headers,
+    ) -> Result<Place, Broken> {
         if found.modify == 0 {
             return Ok(Place::Anywhere);
         }
         let written = self.bookmarks.find(&operation.key, found.modify);
-        let fail = |says: String| Err(broken(self.history, at, Law::IndexHonesty, format!("{} {says}", told(operation))));
+        let fail = |says: String| {
+            Err(broken(
+                self.history,
+                at,
+                Law::IndexHonesty,
+                format!("{} {says}", told(operation)),
+            ))
+        };
         let Some((_, next)) = written.filter(|(it, _)| it.is(found)) else {
-            return fail(format!("shows create {} and modify {}, which was never written", found.create, found.modify));
+            return fail(format!(
+                "shows create {} and modify {}, which was never written",
+                found.create, found.modify
+            ));
         };
         let until = next.map_or(Index::MAX, |v| v.modify);
         if headers.index != 0 && !(found.modify..until).contains(&headers.index) {
-            return fail(format!("shows ModifyIndex {} under X-Consul-Index {}", found.modify, headers.index));
+            return fail(format!(
+                "shows ModifyIndex {} under X-Consul-Index {}",
+                found.modify, headers.index
+            ));
         }
-        Ok(Place::Within { from: found.modify.max(headers.index), until })
+        Ok(Place::Within {
+            from: found.modify.max(headers.index),
+            until,
+        })
     }
 
-    fn of_absence(&self, at: usize, operation: &Operation, headers: Headers) -> Result<Place, Broken> {
+    fn of_absence(
+        &self,
+        at: usize,
+        operation: &Operation,
+        headers: Headers,
+    ) -> Result<Place, Broken> {
         let whole = self.log.coverage == Coverage::Whole;
         if headers.index == 0 {
-            return Ok(if whole { Place::Search } else { Place::Anywhere });
+            return Ok(if whole {
+                Place::Search
+            } else {
+                Place::Anywhere
+            });
         }
         let next = self.log.after(&operation.key, headers.index);
-        let until = next.map_or(Index::MAX, |v| if whole { v.modify } else { v.create.max(1) });
-        let was = if whole { present(self.log.at(&operation.key, headers.index)) } else { 0 };
+        let until = next.map_or(
+            Index::MAX,
+            |v| if whole { v.modify } else { v.create.max(1) },
+        );
+        let was = if whole {
+            present(self.log.at(&operation.key, headers.index))
+        } else {
+            0
+        };
         if was != 0 || until <= headers.index {
-            let says = format!("found nothing at X-Consul-Index {}, where the key had a value", headers.index);
-            return Err(broken(self.history, at, Law::IndexHonesty, format!("{} {says}", told(operation))));
+            let says = format!(
+                "found nothing at X-Consul-Index {}, where the key had a value",
+                headers.index
+            );
+            return Err(broken(
+                self.history,
+                at,
+                Law::IndexHonesty,
+                format!("{} {says}", told(operation)),
+            ));
         }
-        Ok(Place::Within { from: headers.index, until })
+        Ok(Place::Within {
+            from: headers.index,
+            until,
+        })
     }
 
     /// The least index above or at `floor` where the operation, which has no index of its own, fits.
@@ -135,8 +231,16 @@ impl<'a> Positions<'a> {
         let fits = |version: Option<&Version>| match (&operation.action, &operation.outcome) {
             (Action::Get { .. }, _) => present(version) == 0,
             (Action::Cas { expect, .. }, _) => present(version) != *expect,
-            (Action::DeleteCas { expect }, Outcome::Wrote { took: false, .. }) => present(version) != 0 && present(version) != *expect,
-            (Action::Put { .. } | Action::Delete | Action::DeleteCas { .. } | Action::Transaction(_), _) => true,
+            (Action::DeleteCas { expect }, Outcome::Wrote { took: false, .. }) => {
+                present(version) != 0 && present(version) != *expect
+            }
+            (
+                Action::Put { .. }
+                | Action::Delete
+                | Action::DeleteCas { .. }
+                | Action::Transaction(_),
+                _,
+            ) => true,
         };
         let deletes = matches!(
             (&operation.action, &operation.outcome),
@@ -144,7 +248,9 @@ impl<'a> Positions<'a> {
         );
         if deletes {
             let deletes = self.log.deletes.get(key)?;
-            return deletes.get(deletes.partition_point(|index| *index <= floor)).copied();
+            return deletes
+                .get(deletes.partition_point(|index| *index <= floor))
+                .copied();
         }
         let mut index = floor;
         while !fits(self.log.at(key, index)) {

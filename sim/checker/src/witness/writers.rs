@@ -19,10 +19,20 @@ impl Writers {
         for (at, operation) in history.operations.iter().enumerate() {
             // The end of a session gives its keys new versions with their old values, so a value does not identify a
             // write. Nor does it if appends may produce it too.
-            if operation.action.clauses().iter().any(|clause| matches!(clause.verb, Verb::Acquire(_) | Verb::Append(_))) {
+            if operation
+                .action
+                .clauses()
+                .iter()
+                .any(|clause| matches!(clause.verb, Verb::Acquire(_) | Verb::Append(_)))
+            {
                 return Writers { own };
             }
-            asked.extend(operation.puts().map(|(key, value)| (hash(key, value), operation.action.value().map(|_| at as u32))));
+            asked.extend(operation.puts().map(|(key, value)| {
+                (
+                    hash(key, value),
+                    operation.action.value().map(|_| at as u32),
+                )
+            }));
         }
         let mut logged = log.hashes.clone();
         asked.sort_unstable_by_key(|(hash, _)| *hash);
@@ -55,15 +65,33 @@ pub fn check(history: &History, log: &Log, writers: &Writers) -> Result<(), Brok
     }
     let nothing = Attempts::default();
     for (at, operation) in history.operations.iter().enumerate() {
-        let Some(value) = operation.action.value().filter(|_| writers.is_unique(at)) else { continue };
-        let attempts = log.puts.get(&(operation.key.clone(), value.clone())).unwrap_or(&nothing);
+        let Some(value) = operation.action.value().filter(|_| writers.is_unique(at)) else {
+            continue;
+        };
+        let attempts = log
+            .puts
+            .get(&(operation.key.clone(), value.clone()))
+            .unwrap_or(&nothing);
         let (law, rule) = match judge(operation, attempts) {
             Ok(()) => continue,
             Err(found) => found,
         };
-        let places = |indexes: &[u64]| indexes.iter().map(|index| format!("index {index}")).collect::<Vec<_>>().join(" and ");
-        let logged = [("took effect", &attempts.took), ("was refused", &attempts.refused)].into_iter().filter(|(_, all)| !all.is_empty());
-        let logged: String = logged.map(|(how, all)| format!("; it {how} at {}", places(all))).collect();
+        let places = |indexes: &[u64]| {
+            indexes
+                .iter()
+                .map(|index| format!("index {index}"))
+                .collect::<Vec<_>>()
+                .join(" and ")
+        };
+        let logged = [
+            ("took effect", &attempts.took),
+            ("was refused", &attempts.refused),
+        ]
+        .into_iter()
+        .filter(|(_, all)| !all.is_empty());
+        let logged: String = logged
+            .map(|(how, all)| format!("; it {how} at {}", places(all)))
+            .collect();
         let says = format!("{} {rule}{logged}", told(operation));
         return Err(broken(history, at, law, says));
     }
@@ -75,8 +103,13 @@ fn judge(operation: &Operation, attempts: &Attempts) -> Result<(), (Law, &'stati
     match &operation.outcome {
         _ if times > 1 => Err((Law::AtMostOnce, "took effect more than once")),
         Outcome::Failed if times > 0 => Err((Law::AtMostOnce, "was refused, yet it took effect")),
-        Outcome::Wrote { took: true, .. } if times == 0 => Err((Law::AcknowledgedIsCommitted, "was acknowledged and is not in the log")),
-        Outcome::Wrote { took: false, .. } if times > 0 => Err((Law::CasHonesty, "was answered false, yet it took effect")),
+        Outcome::Wrote { took: true, .. } if times == 0 => Err((
+            Law::AcknowledgedIsCommitted,
+            "was acknowledged and is not in the log",
+        )),
+        Outcome::Wrote { took: false, .. } if times > 0 => {
+            Err((Law::CasHonesty, "was answered false, yet it took effect"))
+        }
         Outcome::Failed | Outcome::Unknown | Outcome::Wrote { .. } | Outcome::Read { .. } => Ok(()),
     }
 }

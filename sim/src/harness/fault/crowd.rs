@@ -19,31 +19,84 @@ const HUGE: usize = 512 * 1024;
 /// Runs client `number` of the crowd until its task is aborted.
 pub(super) async fn member(crowd: Crowd, number: u32, agent: HostId) {
     let (mut rng, mut index) = (Prng::new(0, "crowd", number.into()), "0".to_owned());
-    let ask =
-        |method, path: String, body: String| async move { Connection::new(agent).ask(method, &path, body.into(), TIMEOUT).await.ok() };
+    let ask = |method, path: String, body: String| async move {
+        Connection::new(agent)
+            .ask(method, &path, body.into(), TIMEOUT)
+            .await
+            .ok()
+    };
     loop {
         match crowd {
             Crowd::Watchers if number > 0 => {
-                let reply = ask(Method::GET, format!("/v1/health/service/crowd?index={index}"), String::new()).await;
-                if let Some(next) = reply.and_then(|reply| Some(reply.headers.get("x-consul-index")?.to_str().ok()?.to_owned())) {
+                let reply = ask(
+                    Method::GET,
+                    format!("/v1/health/service/crowd?index={index}"),
+                    String::new(),
+                )
+                .await;
+                if let Some(next) = reply.and_then(|reply| {
+                    Some(
+                        reply
+                            .headers
+                            .get("x-consul-index")?
+                            .to_str()
+                            .ok()?
+                            .to_owned(),
+                    )
+                }) {
                     index = next;
                     continue;
                 }
             }
             Crowd::Watchers | Crowd::Churn => {
                 let id = format!("crowd-{number}");
-                ask(Method::PUT, "/v1/agent/service/register".to_owned(), json!({"ID": id, "Name": "crowd"}).to_string()).await;
-                ask(Method::PUT, format!("/v1/agent/service/deregister/{id}"), String::new()).await;
+                ask(
+                    Method::PUT,
+                    "/v1/agent/service/register".to_owned(),
+                    json!({"ID": id, "Name": "crowd"}).to_string(),
+                )
+                .await;
+                ask(
+                    Method::PUT,
+                    format!("/v1/agent/service/deregister/{id}"),
+                    String::new(),
+                )
+                .await;
             }
-            Crowd::Sessions => drop(ask(Method::PUT, "/v1/session/create".to_owned(), json!({"TTL": "1s"}).to_string()).await),
-            Crowd::Reconnects => drop(ask(Method::GET, "/v1/status/leader".to_owned(), String::new()).await),
-            Crowd::Dns => drop(dns::ask(agent.addr(DNS), "consul.service.consul", DnsTransport::Udp, &mut rng, TIMEOUT).await),
+            Crowd::Sessions => drop(
+                ask(
+                    Method::PUT,
+                    "/v1/session/create".to_owned(),
+                    json!({"TTL": "1s"}).to_string(),
+                )
+                .await,
+            ),
+            Crowd::Reconnects => {
+                drop(ask(Method::GET, "/v1/status/leader".to_owned(), String::new()).await)
+            }
+            Crowd::Dns => drop(
+                dns::ask(
+                    agent.addr(DNS),
+                    "consul.service.consul",
+                    DnsTransport::Udp,
+                    &mut rng,
+                    TIMEOUT,
+                )
+                .await,
+            ),
             Crowd::HugeValues => {
                 let (path, mark) = (format!("/v1/kv/crowd/{number}"), Sim::random().to_string());
-                ask(Method::PUT, path.clone(), "x".repeat(HUGE - mark.len()) + &mark).await;
+                ask(
+                    Method::PUT,
+                    path.clone(),
+                    "x".repeat(HUGE - mark.len()) + &mark,
+                )
+                .await;
                 ask(Method::DELETE, path, String::new()).await;
             }
-            Crowd::SlowReaders | Crowd::DeafReaders => drop(dawdle(agent, crowd == Crowd::SlowReaders).await),
+            Crowd::SlowReaders | Crowd::DeafReaders => {
+                drop(dawdle(agent, crowd == Crowd::SlowReaders).await)
+            }
         }
         KernelWait::after(Duration::from_secs(1)).await;
     }
@@ -51,7 +104,8 @@ pub(super) async fn member(crowd: Crowd, number: u32, agent: HostId) {
 
 async fn dawdle(agent: HostId, reads: bool) -> std::io::Result<()> {
     let mut stream = Sim::tcp_connect(agent.addr(HTTP)).await?;
-    let request = format!("GET /v1/agent/self HTTP/1.1\r\nHost: agent\r\nX-Consul-Token: {TOKEN}\r\n\r\n");
+    let request =
+        format!("GET /v1/agent/self HTTP/1.1\r\nHost: agent\r\nX-Consul-Token: {TOKEN}\r\n\r\n");
     stream.write_all(request.repeat(500).as_bytes()).await?;
     while !reads || stream.read(&mut [0; 64]).await? > 0 {
         KernelWait::after(Duration::from_millis(100)).await;

@@ -60,11 +60,20 @@ impl Faults {
         world::record(Entry::with("fault", 0, 0, fault.words().as_bytes()));
         let number = world::with(|w| {
             w.note(Topic::Fault, format!("fault: {}", fault.words()));
-            w.injected.push(InjectedFault { fault: fault.clone(), hosts: hosts.clone(), from: w.now(), to: None });
+            w.injected.push(InjectedFault {
+                fault: fault.clone(),
+                hosts: hosts.clone(),
+                from: w.now(),
+                to: None,
+            });
             w.injected.len() - 1
         });
         self.apply_conditions(&hosts);
-        let undo = if hosts.is_empty() { Undo::Nothing } else { self.act(&fault, &hosts, leader.is_some(), number) };
+        let undo = if hosts.is_empty() {
+            Undo::Nothing
+        } else {
+            self.act(&fault, &hosts, leader.is_some(), number)
+        };
         ActiveFault { undo, number }
     }
 
@@ -77,7 +86,9 @@ impl Faults {
     fn act(&self, fault: &Fault, hosts: &[HostId], has_leader: bool, number: usize) -> Undo {
         let host = hosts[0];
         match *fault {
-            Fault::Isolate(_) | Fault::Split(_) | Fault::Minority(..) => return Undo::Mend(self.cut(hosts, true, true)),
+            Fault::Isolate(_) | Fault::Split(_) | Fault::Minority(..) => {
+                return Undo::Mend(self.cut(hosts, true, true));
+            }
             Fault::Deafen(_) => return Undo::Mend(self.cut(hosts, true, false)),
             Fault::Mute(_) => return Undo::Mend(self.cut(hosts, false, true)),
             Fault::Unlink(a, b) => return Undo::Mend(cut_all(vec![(a, b), (b, a)])),
@@ -91,11 +102,22 @@ impl Faults {
                 return undo;
             }
             Fault::Rename(_) => {
-                crate::harness::script::configure(host, "node_name", format!("{host}-renamed-{number}").into());
+                crate::harness::script::configure(
+                    host,
+                    "node_name",
+                    format!("{host}-renamed-{number}").into(),
+                );
                 return self.crash(hosts, Crash::Process);
             }
             Fault::Stop(_) | Fault::Leave(_) => {
-                self.nodes.stop(host, if matches!(fault, Fault::Leave(_)) { ShutdownMode::Leave } else { ShutdownMode::Vanish });
+                self.nodes.stop(
+                    host,
+                    if matches!(fault, Fault::Leave(_)) {
+                        ShutdownMode::Leave
+                    } else {
+                        ShutdownMode::Vanish
+                    },
+                );
                 return Undo::Release(host);
             }
             Fault::Freeze(_) => {
@@ -115,9 +137,18 @@ impl Faults {
                 return Undo::Space(host);
             }
             Fault::Crowd(size, kind, _) => {
-                return Undo::Abort((0..size).map(|n| JoinHandle::spawn(crowd::member(kind, n, host))).collect());
+                return Undo::Abort(
+                    (0..size)
+                        .map(|n| JoinHandle::spawn(crowd::member(kind, n, host)))
+                        .collect(),
+                );
             }
-            Fault::SlowCpu(_, factor) => drop(JoinHandle::spawn(throttle(self.nodes.clone(), host, factor, number))),
+            Fault::SlowCpu(_, factor) => drop(JoinHandle::spawn(throttle(
+                self.nodes.clone(),
+                host,
+                factor,
+                number,
+            ))),
             Fault::WallStep(_, millis) => self.nodes.step_wall(host, millis * 1_000_000),
             Fault::Reset(_) => world::with(|w| tcp::reset_all(w, host, true)),
             Fault::HalfOpen(_) => world::with(|w| tcp::reset_all(w, host, false)),
@@ -130,13 +161,19 @@ impl Faults {
     pub fn heal(&self, fault: ActiveFault) {
         let hosts = world::with(|w| {
             w.injected[fault.number].to = Some(w.now());
-            w.note(Topic::Fault, format!("over: {}", w.injected[fault.number].fault.words()));
+            w.note(
+                Topic::Fault,
+                format!("over: {}", w.injected[fault.number].fault.words()),
+            );
             w.injected[fault.number].hosts.clone()
         });
         self.apply_conditions(&hosts);
         match fault.undo {
             Undo::Mend(ways) => mend_all(&ways),
-            Undo::Restart(all) => all.into_iter().filter(|host| !is_under(*host, DEATHS)).for_each(|host| self.nodes.restart(host)),
+            Undo::Restart(all) => all
+                .into_iter()
+                .filter(|host| !is_under(*host, DEATHS))
+                .for_each(|host| self.nodes.restart(host)),
             Undo::Release(host) => self.nodes.release(host),
             Undo::Thaw(host) if is_under(host, &["freeze"]) => {}
             Undo::Thaw(host) => self.nodes.thaw(host),
@@ -156,12 +193,21 @@ impl Faults {
 
     /// Recomputes the network and these hosts from all active faults, so that overlapping faults combine.
     fn apply_conditions(&self, hosts: &[HostId]) {
-        let active: Vec<InjectedFault> = self.injected().into_iter().filter(|injected| injected.to.is_none()).collect();
+        let active: Vec<InjectedFault> = self
+            .injected()
+            .into_iter()
+            .filter(|injected| injected.to.is_none())
+            .collect();
         let mut config = self.base.clone();
-        active.iter().for_each(|injected| worsen(&mut config, injected));
+        active
+            .iter()
+            .for_each(|injected| worsen(&mut config, injected));
         world::with(|w| w.reconfigure_network(config));
         for host in hosts {
-            let faults = active.iter().filter(|injected| injected.hosts.contains(host)).map(|injected| &injected.fault);
+            let faults = active
+                .iter()
+                .filter(|injected| injected.hosts.contains(host))
+                .map(|injected| &injected.fault);
             let now = now();
             world::with(|w| afflict(w.host(*host), faults, now));
         }
@@ -170,7 +216,12 @@ impl Faults {
     /// Cuts the links between `side` and all other hosts, in the given directions.
     fn cut(&self, side: &[HostId], inward: bool, outward: bool) -> Vec<(HostId, HostId)> {
         let mut ways = Vec::new();
-        for other in self.nodes.everyone().into_iter().filter(|host| !side.contains(host)) {
+        for other in self
+            .nodes
+            .everyone()
+            .into_iter()
+            .filter(|host| !side.contains(host))
+        {
             for host in side {
                 ways.extend(inward.then_some((other, *host)));
                 ways.extend(outward.then_some((*host, other)));
@@ -190,15 +241,31 @@ pub const DEATHS: &[&str] = &["crash", "blackout", "wipe", "rename"];
 
 /// Whether one of these faults is active on the host. Of overlapping faults, only the last to end undoes the effect.
 pub fn is_under(host: HostId, faults: &[&str]) -> bool {
-    world::with(|w| w.injected.iter().any(|it| it.to.is_none() && it.hosts.contains(&host) && faults.contains(&it.fault.word())))
+    world::with(|w| {
+        w.injected.iter().any(|it| {
+            it.to.is_none() && it.hosts.contains(&host) && faults.contains(&it.fault.word())
+        })
+    })
 }
 
 /// The drift of the newest active fault, or else the host's own.
 fn drift_of(host: HostId) -> i64 {
     world::with(|w| {
         let active = w.injected.iter().filter(|injected| injected.to.is_none());
-        let of_faults = active.filter_map(|injected| if let Fault::Drift(host, ppm) = injected.fault { Some((host, ppm)) } else { None });
-        current_plan().drifts.iter().copied().chain(of_faults).rfind(|(of, _)| *of == host).map_or(0, |(_, ppm)| ppm)
+        let of_faults = active.filter_map(|injected| {
+            if let Fault::Drift(host, ppm) = injected.fault {
+                Some((host, ppm))
+            } else {
+                None
+            }
+        });
+        current_plan()
+            .drifts
+            .iter()
+            .copied()
+            .chain(of_faults)
+            .rfind(|(of, _)| *of == host)
+            .map_or(0, |(_, ppm)| ppm)
     })
 }
 
@@ -209,10 +276,14 @@ fn worsen(config: &mut NetworkConfig, InjectedFault { fault, hosts, .. }: &Injec
         Fault::Echo(ppm) => config.echoes = config.echoes.max(ppm),
         Fault::Reorder(ppm) => config.reordering = config.reordering.max(ppm),
         Fault::Corrupt(ppm) => config.corruption = config.corruption.max(ppm),
-        Fault::Slow(ref latency) if latency.end > config.latency.end => config.latency = latency.clone(),
+        Fault::Slow(ref latency) if latency.end > config.latency.end => {
+            config.latency = latency.clone()
+        }
         Fault::Jitter(mean) => config.jitter = config.jitter.max(mean),
         Fault::HeavyTail(longest) => config.tail = config.tail.max(longest),
-        Fault::Bandwidth(rate) => config.bandwidth = Some(config.bandwidth.unwrap_or(rate).min(rate)),
+        Fault::Bandwidth(rate) => {
+            config.bandwidth = Some(config.bandwidth.unwrap_or(rate).min(rate))
+        }
         Fault::Block(_, traffic) => config.blocked.push((hosts[0], traffic)),
         Fault::ClogIn(_) => config.clogged.push((None, Some(hosts[0]))),
         Fault::ClogOut(_) => config.clogged.push((Some(hosts[0]), None)),
@@ -223,7 +294,11 @@ fn worsen(config: &mut NetworkConfig, InjectedFault { fault, hosts, .. }: &Injec
 
 fn afflict<'a>(host: &mut world::Host, faults: impl Iterator<Item = &'a Fault>, now: u64) {
     let (disk, mut wall_rate) = (&mut host.disk_state.hardware, 0);
-    *disk = DiskConfig { capacity: disk.capacity, fsync_mode: disk.fsync_mode, ..DiskConfig::default() };
+    *disk = DiskConfig {
+        capacity: disk.capacity,
+        fsync_mode: disk.fsync_mode,
+        ..DiskConfig::default()
+    };
     host.lacks_descriptors = false;
     for fault in faults {
         match *fault {
@@ -258,7 +333,10 @@ fn cut_all(ways: Vec<(HostId, HostId)>) -> Vec<(HostId, HostId)> {
 }
 
 fn mend_all(ways: &[(HostId, HostId)]) {
-    world::with(|w| ways.iter().for_each(|(from, to)| w.network.heal(*from, *to)));
+    world::with(|w| {
+        ways.iter()
+            .for_each(|(from, to)| w.network.heal(*from, *to))
+    });
 }
 
 fn set_capacity(host: HostId, capacity: impl FnOnce(u64) -> u64) {

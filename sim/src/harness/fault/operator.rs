@@ -15,14 +15,26 @@ const TIMEOUT: Duration = Duration::from_millis(900);
 pub(super) fn act(fault: &Fault, host: HostId) {
     let mut body = String::new();
     let (via, method, path) = match *fault {
-        Fault::TransferLeader(via) => (via, Method::POST, "/v1/operator/raft/transfer-leader".to_owned()),
+        Fault::TransferLeader(via) => (
+            via,
+            Method::POST,
+            "/v1/operator/raft/transfer-leader".to_owned(),
+        ),
         Fault::ForceLeave(_, via) => (via, Method::PUT, format!("/v1/agent/force-leave/{host}")),
-        Fault::RemovePeer(_, via) => (via, Method::DELETE, format!("/v1/operator/raft/peer?address={}", host.addr(8300))),
+        Fault::RemovePeer(_, via) => (
+            via,
+            Method::DELETE,
+            format!("/v1/operator/raft/peer?address={}", host.addr(8300)),
+        ),
         Fault::Autopilot(via, time) => {
             let mut settings = json!({"CleanupDeadServers": true, "LastContactThreshold": "200ms", "MaxTrailingLogs": 250});
             settings["ServerStabilizationTime"] = time.words().into();
             body = settings.to_string();
-            (via, Method::PUT, "/v1/operator/autopilot/configuration".to_owned())
+            (
+                via,
+                Method::PUT,
+                "/v1/operator/autopilot/configuration".to_owned(),
+            )
         }
         Fault::Reload(_) => {
             world::with(|w| w.host(host).has_next_certificate ^= true);
@@ -30,5 +42,11 @@ pub(super) fn act(fault: &Fault, host: HostId) {
         }
         _ => return,
     };
-    drop(JoinHandle::spawn(async move { drop(Connection::new(via).ask(method, &path, body.into(), TIMEOUT).await) }));
+    drop(JoinHandle::spawn(async move {
+        drop(
+            Connection::new(via)
+                .ask(method, &path, body.into(), TIMEOUT)
+                .await,
+        )
+    }));
 }

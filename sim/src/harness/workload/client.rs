@@ -39,13 +39,24 @@ impl KvClient {
     pub async fn single(&mut self, key: &Arc<str>, action: Action) -> RequestResult {
         let (method, path, body) = request(key, &action);
         let invoked = now();
-        let reply = self.connection.of_client(self.client).ask(method, &path, body, self.timeout).await;
+        let reply = self
+            .connection
+            .of_client(self.client)
+            .ask(method, &path, body, self.timeout)
+            .await;
         let (outcome, went) = match &action {
             Action::Get { .. } => self.read(key, reply),
             _ => self.wrote(reply),
         };
         let asked = self.connection.to().to_string().into();
-        self.recorder.operation(Operation { client: self.client, asked, key: key.clone(), action, invoked, outcome });
+        self.recorder.operation(Operation {
+            client: self.client,
+            asked,
+            key: key.clone(),
+            action,
+            invoked,
+            outcome,
+        });
         went
     }
 
@@ -56,7 +67,10 @@ impl KvClient {
             Err(NoReply::Unknown) => return (Completion::Unknown, RequestResult::Failed),
         };
         match of_write(&reply) {
-            Ok(Outcome::Ok(took)) => (Completion::Wrote { at: now(), took }, RequestResult::Answered(None, Headers::default())),
+            Ok(Outcome::Ok(took)) => (
+                Completion::Wrote { at: now(), took },
+                RequestResult::Answered(None, Headers::default()),
+            ),
             Ok(Outcome::Failed) => (Completion::Failed, RequestResult::Failed),
             Ok(Outcome::Unknown) => (Completion::Unknown, RequestResult::Failed),
             Err(message) => {
@@ -67,11 +81,18 @@ impl KvClient {
     }
 
     fn read(&self, key: &str, reply: Result<Reply, NoReply>) -> (Completion, RequestResult) {
-        let Ok(reply) = reply else { return (Completion::Unknown, RequestResult::Failed) };
+        let Ok(reply) = reply else {
+            return (Completion::Unknown, RequestResult::Failed);
+        };
         match of_read(&reply, key) {
-            Ok(Outcome::Ok((found, headers))) => {
-                (Completion::Read { at: now(), found: found.clone(), headers }, RequestResult::Answered(found, headers))
-            }
+            Ok(Outcome::Ok((found, headers))) => (
+                Completion::Read {
+                    at: now(),
+                    found: found.clone(),
+                    headers,
+                },
+                RequestResult::Answered(found, headers),
+            ),
             Ok(Outcome::Failed | Outcome::Unknown) => (Completion::Unknown, RequestResult::Failed),
             Err(message) => {
                 self.garbled(message);
@@ -87,7 +108,12 @@ impl KvClient {
             Listing::Keys => format!("/v1/kv/{PREFIX}?keys"),
         };
         let invoked = now();
-        let Ok(reply) = self.connection.of_client(self.client).ask(Method::GET, &path, Bytes::new(), self.timeout).await else {
+        let Ok(reply) = self
+            .connection
+            .of_client(self.client)
+            .ask(Method::GET, &path, Bytes::new(), self.timeout)
+            .await
+        else {
             return RequestResult::Failed;
         };
         let parsed = match what {
@@ -100,7 +126,13 @@ impl KvClient {
                 if what == Listing::Entries {
                     self.list_as_reads(known, &keys, invoked, returned);
                 }
-                self.recorder.listed(Listed { prefix: PREFIX.into(), invoked, returned, keys, headers });
+                self.recorder.listed(Listed {
+                    prefix: PREFIX.into(),
+                    invoked,
+                    returned,
+                    keys,
+                    headers,
+                });
                 RequestResult::Answered(None, headers)
             }
             Ok(Outcome::Failed | Outcome::Unknown) => RequestResult::Failed,
@@ -111,13 +143,38 @@ impl KvClient {
         }
     }
 
-    fn list_as_reads(&self, known: &[Arc<str>], keys: &[(Arc<str>, Option<Found>)], invoked: Nanos, at: Nanos) {
+    fn list_as_reads(
+        &self,
+        known: &[Arc<str>],
+        keys: &[(Arc<str>, Option<Found>)],
+        invoked: Nanos,
+        at: Nanos,
+    ) {
         for key in known {
-            let found = keys.iter().find(|(name, _)| name == key).and_then(|(_, found)| found.clone());
+            let found = keys
+                .iter()
+                .find(|(name, _)| name == key)
+                .and_then(|(_, found)| found.clone());
             // The index of the list is not that of the key, so it is left out.
-            let outcome = Completion::Read { at, found, headers: Headers::default() };
-            let (asked, action) = (self.connection.to().to_string().into(), Action::Get { mode: Mode::Default });
-            self.recorder.operation(Operation { client: self.client, asked, key: key.clone(), action, invoked, outcome });
+            let outcome = Completion::Read {
+                at,
+                found,
+                headers: Headers::default(),
+            };
+            let (asked, action) = (
+                self.connection.to().to_string().into(),
+                Action::Get {
+                    mode: Mode::Default,
+                },
+            );
+            self.recorder.operation(Operation {
+                client: self.client,
+                asked,
+                key: key.clone(),
+                action,
+                invoked,
+                outcome,
+            });
         }
     }
 
@@ -126,14 +183,28 @@ impl KvClient {
         let path = format!("/v1/kv/{key}?index={after}&wait={}ms", wait.as_millis());
         let invoked = now();
         let timeout = self.timeout + wait + wait / 16;
-        let Ok(reply) = self.connection.of_client(self.client).ask(Method::GET, &path, Bytes::new(), timeout).await else {
+        let Ok(reply) = self
+            .connection
+            .of_client(self.client)
+            .ask(Method::GET, &path, Bytes::new(), timeout)
+            .await
+        else {
             return RequestResult::Failed;
         };
         match of_read(&reply, key) {
             Ok(Outcome::Ok((found, headers))) => {
                 let (asked, wait) = (self.connection.to(), wait.as_millis() as u64 * 1_000_000);
                 let (key, found, returned) = (key.clone(), found.clone(), now());
-                self.recorder.watched(Watched { asked, key, after, wait, invoked, returned, found: found.clone(), headers });
+                self.recorder.watched(Watched {
+                    asked,
+                    key,
+                    after,
+                    wait,
+                    invoked,
+                    returned,
+                    found: found.clone(),
+                    headers,
+                });
                 RequestResult::Answered(found, headers)
             }
             Ok(Outcome::Failed | Outcome::Unknown) => RequestResult::Failed,
@@ -145,7 +216,10 @@ impl KvClient {
     }
 
     fn garbled(&self, message: String) {
-        self.recorder.malformed(Malformed { at: now(), message: format!("{}: {message}", self.connection.to()) });
+        self.recorder.malformed(Malformed {
+            at: now(),
+            message: format!("{}: {message}", self.connection.to()),
+        });
     }
 }
 
@@ -163,12 +237,20 @@ fn request(key: &str, action: &Action) -> (Method, String, Bytes) {
     let bytes = |value: &Arc<str>| Bytes::copy_from_slice(value.as_bytes());
     match action {
         Action::Put { value } => (Method::PUT, path, bytes(value)),
-        Action::Cas { value, expect } => (Method::PUT, format!("{path}?cas={expect}"), bytes(value)),
-        Action::Get { mode: Mode::Default } => (Method::GET, path, Bytes::new()),
-        Action::Get { mode: Mode::Consistent } => (Method::GET, format!("{path}?consistent"), Bytes::new()),
+        Action::Cas { value, expect } => {
+            (Method::PUT, format!("{path}?cas={expect}"), bytes(value))
+        }
+        Action::Get {
+            mode: Mode::Default,
+        } => (Method::GET, path, Bytes::new()),
+        Action::Get {
+            mode: Mode::Consistent,
+        } => (Method::GET, format!("{path}?consistent"), Bytes::new()),
         Action::Get { mode: Mode::Stale } => (Method::GET, format!("{path}?stale"), Bytes::new()),
         Action::Delete => (Method::DELETE, path, Bytes::new()),
-        Action::DeleteCas { expect } => (Method::DELETE, format!("{path}?cas={expect}"), Bytes::new()),
+        Action::DeleteCas { expect } => {
+            (Method::DELETE, format!("{path}?cas={expect}"), Bytes::new())
+        }
         Action::Transaction(_) => unreachable!("a transaction is not a request about one key"),
     }
 }

@@ -34,9 +34,15 @@ pub struct Reply {
 
 impl Reply {
     fn in_short(&self) -> String {
-        match self.headers.get("x-consul-index").and_then(|index| index.to_str().ok()) {
+        match self
+            .headers
+            .get("x-consul-index")
+            .and_then(|index| index.to_str().ok())
+        {
             // The start of a list of rows says nothing, unlike a raw value.
-            Some(index) if self.body.starts_with(b"[") => format!("{} at index {index}", self.status),
+            Some(index) if self.body.starts_with(b"[") => {
+                format!("{} at index {index}", self.status)
+            }
             Some(index) => format!("{}{} at index {index}", self.status, preview(&self.body)),
             None => format!("{}{}", self.status, preview(&self.body)),
         }
@@ -45,8 +51,24 @@ impl Reply {
 
 /// The start of a body with a leading space, if it is text.
 fn preview(body: &[u8]) -> String {
-    let begin: String = body.iter().take(48).take_while(|byte| (b' '..=b'~').contains(byte)).map(|byte| char::from(*byte)).collect();
-    if begin.is_empty() { begin } else { format!(" {begin}{}", if body.trim_ascii().len() > begin.len() { "..." } else { "" }) }
+    let begin: String = body
+        .iter()
+        .take(48)
+        .take_while(|byte| (b' '..=b'~').contains(byte))
+        .map(|byte| char::from(*byte))
+        .collect();
+    if begin.is_empty() {
+        begin
+    } else {
+        format!(
+            " {begin}{}",
+            if body.trim_ascii().len() > begin.len() {
+                "..."
+            } else {
+                ""
+            }
+        )
+    }
 }
 
 /// Why a request got no response.
@@ -93,9 +115,18 @@ pub enum NextChunk {
 impl ResponseStream {
     /// Waits up to `timeout` for the next bytes.
     pub async fn more(&mut self, timeout: Duration) -> NextChunk {
-        let Ok(frame) = runtime::timeout::<Sim, _>(timeout, self.body.frame()).await else { return NextChunk::Nothing };
-        let bytes = frame.and_then(Result::ok).and_then(|frame| frame.into_data().ok());
-        world::record(Entry::with("http.part", u64::from(self.to.0), 0, bytes.as_deref().unwrap_or_default()));
+        let Ok(frame) = runtime::timeout::<Sim, _>(timeout, self.body.frame()).await else {
+            return NextChunk::Nothing;
+        };
+        let bytes = frame
+            .and_then(Result::ok)
+            .and_then(|frame| frame.into_data().ok());
+        world::record(Entry::with(
+            "http.part",
+            u64::from(self.to.0),
+            0,
+            bytes.as_deref().unwrap_or_default(),
+        ));
         bytes.map_or(NextChunk::Over, NextChunk::Bytes)
     }
 }
@@ -108,7 +139,12 @@ impl Connection {
 
     /// Like [`new`](Self::new), to any HTTP server.
     pub fn to_port(to: HostId, port: u16) -> Connection {
-        Connection { to, port, client: CLIENT.try_with(|client| *client).ok(), open: None }
+        Connection {
+            to,
+            port,
+            client: CLIENT.try_with(|client| *client).ok(),
+            open: None,
+        }
     }
 
     /// Names the sender `client N` in the journal and on the page, as the checker does, instead of by its host.
@@ -131,8 +167,15 @@ impl Connection {
 
     /// Sends a request. `timeout` applies to connecting and again to the response. Closes the connection if none
     /// arrives.
-    pub async fn ask(&mut self, method: Method, path: &str, body: Bytes, timeout: Duration) -> Result<Reply, NoReply> {
-        self.ask_with(method, path, HeaderMap::new(), body, timeout).await
+    pub async fn ask(
+        &mut self,
+        method: Method,
+        path: &str,
+        body: Bytes,
+        timeout: Duration,
+    ) -> Result<Reply, NoReply> {
+        self.ask_with(method, path, HeaderMap::new(), body, timeout)
+            .await
     }
 
     /// [`ask`](Self::ask) with request headers.
@@ -145,25 +188,62 @@ impl Connection {
         timeout: Duration,
     ) -> Result<Reply, NoReply> {
         let sent = now();
-        runtime::timeout::<Sim, _>(timeout, self.connect()).await.map_err(|_| NoReply::NotSent)??;
+        runtime::timeout::<Sim, _>(timeout, self.connect())
+            .await
+            .map_err(|_| NoReply::NotSent)??;
         let text = format!("{method} {path}");
-        world::record(Entry::with("http.request", u64::from(self.to.0), body.len() as u64, text.as_bytes()));
-        let answered = runtime::timeout::<Sim, _>(timeout, self.exchange(method, path, headers, body.clone())).await.ok().flatten();
+        world::record(Entry::with(
+            "http.request",
+            u64::from(self.to.0),
+            body.len() as u64,
+            text.as_bytes(),
+        ));
+        let answered =
+            runtime::timeout::<Sim, _>(timeout, self.exchange(method, path, headers, body.clone()))
+                .await
+                .ok()
+                .flatten();
         if world::with(|w| w.journals_requests || w.timeline.is_some()) {
-            let answer = answered.as_ref().map_or_else(|| "no answer".to_owned(), Reply::in_short);
+            let answer = answered
+                .as_ref()
+                .map_or_else(|| "no answer".to_owned(), Reply::in_short);
             let took = (now() - sent) / 1_000_000;
             let (me, status) = (world::me(), answered.as_ref().map(|reply| reply.status));
-            let sender = self.client.map_or_else(|| me.to_string(), |client| format!("client {client}"));
-            let line = format!("{sender} asked {} {text}{}: {answer} after {took} ms", self.to, preview(&body));
+            let sender = self
+                .client
+                .map_or_else(|| me.to_string(), |client| format!("client {client}"));
+            let line = format!(
+                "{sender} asked {} {text}{}: {answer} after {took} ms",
+                self.to,
+                preview(&body)
+            );
             world::with(|w| {
-                crate::world::timeline::request_of(w, self.client, (me, self.to), sent, status, format!("{text}: {answer}"));
+                crate::world::timeline::request_of(
+                    w,
+                    self.client,
+                    (me, self.to),
+                    sent,
+                    status,
+                    format!("{text}: {answer}"),
+                );
                 w.note_since(sent, Topic::Request, line);
             });
         }
         match &answered {
             Some(reply) => {
-                let content = reply.headers.values().map(|value| value.as_bytes()).chain([&reply.body[..]]).collect::<Vec<_>>().concat();
-                world::record(Entry::with("http.reply", u64::from(self.to.0), u64::from(reply.status), &content));
+                let content = reply
+                    .headers
+                    .values()
+                    .map(|value| value.as_bytes())
+                    .chain([&reply.body[..]])
+                    .collect::<Vec<_>>()
+                    .concat();
+                world::record(Entry::with(
+                    "http.reply",
+                    u64::from(self.to.0),
+                    u64::from(reply.status),
+                    &content,
+                ));
             }
             None => {
                 world::record(Entry::plain("http.silence", u64::from(self.to.0), 0));
@@ -174,20 +254,49 @@ impl Connection {
     }
 
     /// Opens a streaming response on its own connection. `timeout` applies to connecting and again to the headers.
-    pub async fn follow(to: HostId, path: &str, headers: &[(&'static str, String)], timeout: Duration) -> Result<ResponseStream, NoReply> {
+    pub async fn follow(
+        to: HostId,
+        path: &str,
+        headers: &[(&'static str, String)],
+        timeout: Duration,
+    ) -> Result<ResponseStream, NoReply> {
         let mut connection = Connection::new(to);
-        runtime::timeout::<Sim, _>(timeout, connection.connect()).await.map_err(|_| NoReply::NotSent)??;
-        world::record(Entry::with("http.request", u64::from(to.0), 0, format!("GET {path} {headers:?}").as_bytes()));
-        let mut request = user_request().uri(path).header("host", to.addr(HTTP_PORT).to_string());
+        runtime::timeout::<Sim, _>(timeout, connection.connect())
+            .await
+            .map_err(|_| NoReply::NotSent)??;
+        world::record(Entry::with(
+            "http.request",
+            u64::from(to.0),
+            0,
+            format!("GET {path} {headers:?}").as_bytes(),
+        ));
+        let mut request = user_request()
+            .uri(path)
+            .header("host", to.addr(HTTP_PORT).to_string());
         for (name, value) in headers {
             request = request.header(*name, value);
         }
-        let request = request.body(Full::default()).map_err(|_| NoReply::NotSent)?;
+        let request = request
+            .body(Full::default())
+            .map_err(|_| NoReply::NotSent)?;
         let http = connection.open.as_mut().ok_or(NoReply::NotSent)?;
         let answered = runtime::timeout::<Sim, _>(timeout, http.send_request(request)).await;
-        let (head, body) = answered.map_err(|_| NoReply::Unknown)?.map_err(|_| NoReply::Unknown)?.into_parts();
-        world::record(Entry::plain("http.reply", u64::from(to.0), u64::from(head.status.as_u16())));
-        Ok(ResponseStream { to, status: head.status.as_u16(), headers: head.headers, body, _connection: connection })
+        let (head, body) = answered
+            .map_err(|_| NoReply::Unknown)?
+            .map_err(|_| NoReply::Unknown)?
+            .into_parts();
+        world::record(Entry::plain(
+            "http.reply",
+            u64::from(to.0),
+            u64::from(head.status.as_u16()),
+        ));
+        Ok(ResponseStream {
+            to,
+            status: head.status.as_u16(),
+            headers: head.headers,
+            body,
+            _connection: connection,
+        })
     }
 
     /// Connects, unless the connection is open.
@@ -196,22 +305,41 @@ impl Connection {
             return Ok(());
         }
         self.open = None;
-        let stream = Sim::tcp_connect(self.to.addr(self.port)).await.map_err(|_| NoReply::NotSent)?;
-        let (http, connection) = handshake(TokioIo::new(stream)).await.map_err(|_| NoReply::NotSent)?;
+        let stream = Sim::tcp_connect(self.to.addr(self.port))
+            .await
+            .map_err(|_| NoReply::NotSent)?;
+        let (http, connection) = handshake(TokioIo::new(stream))
+            .await
+            .map_err(|_| NoReply::NotSent)?;
         drop(Sim::spawn(async move { drop(connection.await) }));
         self.open = Some(http);
         Ok(())
     }
 
-    async fn exchange(&mut self, method: Method, path: &str, headers: HeaderMap, body: Bytes) -> Option<Reply> {
+    async fn exchange(
+        &mut self,
+        method: Method,
+        path: &str,
+        headers: HeaderMap,
+        body: Bytes,
+    ) -> Option<Reply> {
         let http = self.open.as_mut()?;
         http.ready().await.ok()?;
         let host = self.to.addr(self.port).to_string();
-        let mut request = user_request().method(method).uri(path).header("host", host).body(Full::new(body)).ok()?;
+        let mut request = user_request()
+            .method(method)
+            .uri(path)
+            .header("host", host)
+            .body(Full::new(body))
+            .ok()?;
         request.headers_mut().extend(headers);
         let answer = http.send_request(request).await.ok()?;
         let (status, headers) = (answer.status().as_u16(), answer.headers().clone());
         let body = answer.into_body().collect().await.ok()?.to_bytes();
-        Some(Reply { status, headers, body })
+        Some(Reply {
+            status,
+            headers,
+            body,
+        })
     }
 }

@@ -14,17 +14,33 @@ const MAX_USERS: u64 = 10;
 /// more often. In one of eight, all users idle and then start in a burst.
 pub fn generate_users(plan: &mut Plan, until: Duration) {
     let mut rng = Prng::new(plan.seed, "work", 0);
-    let pacing = Pacing { think: 15..*rng.pick(&[100, 200, 400]), until };
-    let kept = if rng.chance(250_000) { rng.bits() | 0b11 } else { u64::MAX };
+    let pacing = Pacing {
+        think: 15..*rng.pick(&[100, 200, 400]),
+        until,
+    };
+    let kept = if rng.chance(250_000) {
+        rng.bits() | 0b11
+    } else {
+        u64::MAX
+    };
     let (keys, timeout) = (rng.within(1..7), rng.millis(2_000..12_000));
     for _ in 0..rng.within(3..MAX_USERS + 1) {
-        plan.generate_program(Job::User(timeout), &pacing, |rng| generate_op(rng, keys, kept));
+        plan.generate_program(Job::User(timeout), &pacing, |rng| {
+            generate_op(rng, keys, kept)
+        });
     }
     if rng.chance(125_000) {
-        let (idle, burst) = (until / 8..until * 3 / 4, until * 3 / 4 + Duration::from_secs(2));
+        let (idle, burst) = (
+            until / 8..until * 3 / 4,
+            until * 3 / 4 + Duration::from_secs(2),
+        );
         for program in &mut plan.programs {
             program.steps.retain(|step| !idle.contains(&step.at));
-            program.steps.iter_mut().filter(|step| (idle.end..burst).contains(&step.at)).for_each(|step| step.at = idle.end);
+            program
+                .steps
+                .iter_mut()
+                .filter(|step| (idle.end..burst).contains(&step.at))
+                .for_each(|step| step.at = idle.end);
         }
     }
 }
@@ -32,7 +48,14 @@ pub fn generate_users(plan: &mut Plan, until: Duration) {
 /// Generates five users that together send 100 requests per second, and never block.
 pub fn generate_steady_users(plan: &mut Plan, until: Duration) {
     for _ in 0..5 {
-        plan.generate_program(Job::User(Duration::from_secs(5)), &Pacing { think: 25..76, until }, |rng| generate_op(rng, 6, 0x1ff));
+        plan.generate_program(
+            Job::User(Duration::from_secs(5)),
+            &Pacing {
+                think: 25..76,
+                until,
+            },
+            |rng| generate_op(rng, 6, 0x1ff),
+        );
     }
 }
 
@@ -51,5 +74,10 @@ fn generate_op(rng: &mut Prng, keys: u64, kept: u64) -> Op {
         (2, Op::Keys),
         (4, Op::Watch(key, rng.millis(200..3_000))),
     ];
-    rng.weighted((0..).zip(mix).filter(|(bit, _)| kept >> bit & 1 == 1).map(|(_, choice)| choice))
+    rng.weighted(
+        (0..)
+            .zip(mix)
+            .filter(|(bit, _)| kept >> bit & 1 == 1)
+            .map(|(_, choice)| choice),
+    )
 }

@@ -28,7 +28,12 @@ use std::sync::Arc;
 pub fn start(nodes: &Nodes, plan: &Arc<Plan>, recorder: &HistoryRecorder) -> Vec<JoinHandle<()>> {
     let keys = plan.keys();
     Schedule::all(plan)
-        .map(|schedule| nodes.spawn(schedule.program().machine, user::live(schedule, keys.clone(), recorder.clone())))
+        .map(|schedule| {
+            nodes.spawn(
+                schedule.program().machine,
+                user::live(schedule, keys.clone(), recorder.clone()),
+            )
+        })
         .collect()
 }
 

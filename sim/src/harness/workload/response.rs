@@ -31,22 +31,36 @@ pub fn of_write(reply: &Reply) -> Parsed<bool> {
         (200, b"false") => Ok(Outcome::Ok(false)),
         (400..500, _) => Ok(Outcome::Failed),
         (500.., _) => Ok(Outcome::Unknown),
-        (status, body) => Err(format!("a write was answered {status} {}", body.escape_ascii())),
+        (status, body) => Err(format!(
+            "a write was answered {status} {}",
+            body.escape_ascii()
+        )),
     }
 }
 
 /// The response to a read of one key.
 pub fn of_read(reply: &Reply, key: &str) -> Parsed<(Option<Found>, Headers)> {
-    of_rows(reply, |rows| match <[(Arc<str>, Found); 1]>::try_from(rows) {
-        Ok([(name, found)]) if *name == *key => Ok(Some(found)),
-        Ok([(name, _)]) => Err(format!("a read of {key} was answered with {name}")),
-        Err(rows) => Err(format!("a read of {key} was answered with {} entries", rows.len())),
+    of_rows(reply, |rows| {
+        match <[(Arc<str>, Found); 1]>::try_from(rows) {
+            Ok([(name, found)]) if *name == *key => Ok(Some(found)),
+            Ok([(name, _)]) => Err(format!("a read of {key} was answered with {name}")),
+            Err(rows) => Err(format!(
+                "a read of {key} was answered with {} entries",
+                rows.len()
+            )),
+        }
     })
 }
 
 /// The response to a read of a prefix.
 pub fn of_list(reply: &Reply) -> Parsed<(Keys, Headers)> {
-    let parsed = of_rows(reply, |rows| Ok(Some(rows.into_iter().map(|(key, found)| (key, Some(found))).collect())));
+    let parsed = of_rows(reply, |rows| {
+        Ok(Some(
+            rows.into_iter()
+                .map(|(key, found)| (key, Some(found)))
+                .collect(),
+        ))
+    });
     match parsed {
         Ok(Outcome::Ok((rows, headers))) => Ok(Outcome::Ok((rows.unwrap_or_default(), headers))),
         Ok(Outcome::Unknown) => Ok(Outcome::Unknown),
@@ -67,7 +81,10 @@ pub fn of_keys(reply: &Reply) -> Parsed<(Keys, Headers)> {
         _ => return Ok(Outcome::Unknown),
     };
     match headers(reply) {
-        Ok(headers) => Ok(Outcome::Ok((keys.into_iter().map(|key| (key, None)).collect(), headers))),
+        Ok(headers) => Ok(Outcome::Ok((
+            keys.into_iter().map(|key| (key, None)).collect(),
+            headers,
+        ))),
         Err(message) => Err(message),
     }
 }
@@ -77,7 +94,10 @@ pub type Keys = Vec<(Arc<str>, Option<Found>)>;
 
 type KvRows = Vec<(Arc<str>, Found)>;
 
-fn of_rows<T>(reply: &Reply, check: impl FnOnce(KvRows) -> Result<Option<T>, String>) -> Parsed<(Option<T>, Headers)> {
+fn of_rows<T>(
+    reply: &Reply,
+    check: impl FnOnce(KvRows) -> Result<Option<T>, String>,
+) -> Parsed<(Option<T>, Headers)> {
     let shown = match reply.status {
         200 => rows(reply).and_then(check),
         404 if reply.body.is_empty() => Ok(None),
@@ -92,23 +112,46 @@ fn of_rows<T>(reply: &Reply, check: impl FnOnce(KvRows) -> Result<Option<T>, Str
 }
 
 fn rows(reply: &Reply) -> Result<KvRows, String> {
-    let rows: Vec<RowJson> =
-        serde_json::from_slice(&reply.body).map_err(|e| format!("a read was answered with no list of entries: {e}"))?;
+    let rows: Vec<RowJson> = serde_json::from_slice(&reply.body)
+        .map_err(|e| format!("a read was answered with no list of entries: {e}"))?;
     rows.into_iter().map(entry).collect()
 }
 
 fn entry(row: RowJson) -> Result<(Arc<str>, Found), String> {
-    let bytes = STANDARD.decode(row.value.unwrap_or_default()).map_err(|e| format!("the value of {} is no base64: {e}", row.key))?;
-    let value = String::from_utf8(bytes).map_err(|_| format!("the value of {} was never written", row.key))?;
+    let bytes = STANDARD
+        .decode(row.value.unwrap_or_default())
+        .map_err(|e| format!("the value of {} is no base64: {e}", row.key))?;
+    let value = String::from_utf8(bytes)
+        .map_err(|_| format!("the value of {} was never written", row.key))?;
     if row.create_index == 0 || row.create_index > row.modify_index {
-        return Err(format!("{} shows CreateIndex {} and ModifyIndex {}", row.key, row.create_index, row.modify_index));
+        return Err(format!(
+            "{} shows CreateIndex {} and ModifyIndex {}",
+            row.key, row.create_index, row.modify_index
+        ));
     }
-    Ok((row.key, Found { value: value.into(), modify: row.modify_index, create: row.create_index }))
+    Ok((
+        row.key,
+        Found {
+            value: value.into(),
+            modify: row.modify_index,
+            create: row.create_index,
+        },
+    ))
 }
 
 fn headers(reply: &Reply) -> Result<Headers, String> {
-    let text = |name: &str| reply.headers.get(name).and_then(|value| value.to_str().ok()).ok_or_else(|| format!("{name} is missing"));
-    let number = |name: &str| text(name)?.parse::<u64>().map_err(|_| format!("{name} is no number"));
+    let text = |name: &str| {
+        reply
+            .headers
+            .get(name)
+            .and_then(|value| value.to_str().ok())
+            .ok_or_else(|| format!("{name} is missing"))
+    };
+    let number = |name: &str| {
+        text(name)?
+            .parse::<u64>()
+            .map_err(|_| format!("{name} is no number"))
+    };
     let index = number("x-consul-index")?;
     if index == 0 {
         return Err("X-Consul-Index is 0".to_owned());
@@ -118,5 +161,9 @@ fn headers(reply: &Reply) -> Result<Headers, String> {
         "false" => false,
         other => return Err(format!("X-Consul-Knownleader is {other}")),
     };
-    Ok(Headers { index, last_contact_ms: Some(number("x-consul-lastcontact")?), known_leader: Some(known_leader) })
+    Ok(Headers {
+        index,
+        last_contact_ms: Some(number("x-consul-lastcontact")?),
+        known_leader: Some(known_leader),
+    })
 }

@@ -76,7 +76,14 @@ impl Store {
             self.before = self.entries.clone();
             let create = self.entries.get(key).map_or(index, |e| e.create);
             match value {
-                Some(value) => drop(self.entries.insert(key.to_owned(), Entry { value, create, modify: index })),
+                Some(value) => drop(self.entries.insert(
+                    key.to_owned(),
+                    Entry {
+                        value,
+                        create,
+                        modify: index,
+                    },
+                )),
                 None if self.entries.remove(key).is_none() => return holds.to_string(),
                 None => {}
             }
@@ -85,32 +92,86 @@ impl Store {
         holds.to_string()
     }
 
-    fn write(&mut self, method: &Method, key: &str, cas: Option<Index>, body: Bytes, flaw: Flaw) -> String {
+    fn write(
+        &mut self,
+        method: &Method,
+        key: &str,
+        cas: Option<Index>,
+        body: Bytes,
+        flaw: Flaw,
+    ) -> String {
         let current = self.entries.get(key).map_or(0, |e| e.modify);
         let (condition, fits) = match cas {
             None => (Condition::Always, true),
             Some(0) => (Condition::Absent, current == 0),
-            Some(index) => (Condition::At(index), current == index || (current == 0 && *method == Method::DELETE)),
+            Some(index) => (
+                Condition::At(index),
+                current == index || (current == 0 && *method == Method::DELETE),
+            ),
         };
-        let condition = if flaw == Flaw::BlindCas { Condition::Always } else { condition };
+        let condition = if flaw == Flaw::BlindCas {
+            Condition::Always
+        } else {
+            condition
+        };
         let holds = fits || flaw == Flaw::BlindCas;
         if flaw == Flaw::LostWrite && self.requests.is_multiple_of(23) {
             return "true".to_owned();
         }
         if *method == Method::DELETE {
-            return self.apply(KvCommand::Delete { key: key.into(), condition }, key, None, holds);
+            return self.apply(
+                KvCommand::Delete {
+                    key: key.into(),
+                    condition,
+                },
+                key,
+                None,
+                holds,
+            );
         }
         let value = String::from_utf8_lossy(&body).into_owned();
-        self.apply(KvCommand::Put { key: key.into(), value: body, flags: 0, condition }, key, Some(value), holds)
+        self.apply(
+            KvCommand::Put {
+                key: key.into(),
+                value: body,
+                flags: 0,
+                condition,
+            },
+            key,
+            Some(value),
+            holds,
+        )
     }
 
     fn read(&self, path: &str, query: &str, flaw: Flaw) -> (u16, Index, String) {
-        let old = flaw == Flaw::OldRead && self.requests.is_multiple_of(7) && !query.contains("stale");
+        let old =
+            flaw == Flaw::OldRead && self.requests.is_multiple_of(7) && !query.contains("stale");
         let entries = if old { &self.before } else { &self.entries };
         let many = query.contains("recurse") || query.contains("keys");
-        let shown: Vec<(&String, &Entry)> = entries.iter().filter(|(k, _)| if many { k.starts_with(path) } else { *k == path }).collect();
-        let below = |(k, _): &(&String, &Index)| if many { k.starts_with(path) } else { k.as_str() == path };
-        let mark = self.changed.iter().filter(below).map(|(_, index)| *index).max().unwrap_or(1);
+        let shown: Vec<(&String, &Entry)> = entries
+            .iter()
+            .filter(|(k, _)| {
+                if many {
+                    k.starts_with(path)
+                } else {
+                    *k == path
+                }
+            })
+            .collect();
+        let below = |(k, _): &(&String, &Index)| {
+            if many {
+                k.starts_with(path)
+            } else {
+                k.as_str() == path
+            }
+        };
+        let mark = self
+            .changed
+            .iter()
+            .filter(below)
+            .map(|(_, index)| *index)
+            .max()
+            .unwrap_or(1);
         let index = match flaw {
             Flaw::LateIndex => self.index + 11,
             Flaw::OldRead if old => shown.first().map_or(mark, |(_, entry)| entry.modify),
@@ -120,12 +181,19 @@ impl Store {
             return (404, index, String::new());
         }
         let row = |(key, e): &(&String, &Entry)| {
-            let value = base64::Engine::encode(&base64::engine::general_purpose::STANDARD, &e.value);
+            let value =
+                base64::Engine::encode(&base64::engine::general_purpose::STANDARD, &e.value);
             let (create, modify) = (e.create, e.modify);
-            format!(r#"{{"LockIndex":0,"Key":"{key}","Flags":0,"Value":"{value}","CreateIndex":{create},"ModifyIndex":{modify}}}"#)
+            format!(
+                r#"{{"LockIndex":0,"Key":"{key}","Flags":0,"Value":"{value}","CreateIndex":{create},"ModifyIndex":{modify}}}"#
+            )
         };
         let name = |(key, _): &(&String, &Entry)| format!("{key:?}");
-        let rows: Vec<String> = if query.contains("keys") { shown.iter().map(name).collect() } else { shown.iter().map(row).collect() };
+        let rows: Vec<String> = if query.contains("keys") {
+            shown.iter().map(name).collect()
+        } else {
+            shown.iter().map(row).collect()
+        };
         (200, index, format!("[{}]", rows.join(",")))
     }
 }
@@ -133,33 +201,59 @@ impl Store {
 type Shared = Arc<Mutex<Store>>;
 
 fn number(query: &str, name: &str) -> Option<u64> {
-    let value = query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))?;
+    let value = query
+        .split('&')
+        .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))?;
     value.trim_end_matches("ms").parse().ok()
 }
 
 async fn answer(store: Shared, flaw: Flaw, request: Request<Incoming>) -> Response<Full<Bytes>> {
-    let path = request.uri().path().trim_start_matches("/v1/kv/").to_owned();
+    let path = request
+        .uri()
+        .path()
+        .trim_start_matches("/v1/kv/")
+        .to_owned();
     let query = request.uri().query().unwrap_or_default().to_owned();
     let method = request.method().clone();
-    let body = request.into_body().collect().await.map(|b| b.to_bytes()).unwrap_or_default();
+    let body = request
+        .into_body()
+        .collect()
+        .await
+        .map(|b| b.to_bytes())
+        .unwrap_or_default();
     sleep::<Sim>(Duration::from_micros(200)).await;
     let until = crate::world::now() + number(&query, "wait").unwrap_or(0) * 1_000_000;
     let after = number(&query, "index").unwrap_or(0);
-    while method == Method::GET && crate::world::now() < until && store.lock().unwrap().read(&path, &query, Flaw::None).1 <= after {
+    while method == Method::GET
+        && crate::world::now() < until
+        && store.lock().unwrap().read(&path, &query, Flaw::None).1 <= after
+    {
         sleep::<Sim>(Duration::from_millis(5)).await;
     }
     let mut store = store.lock().unwrap();
     store.requests += 1;
     let (status, index, text) = match method {
         Method::GET => store.read(&path, &query, flaw),
-        _ => (200, 0, store.write(&method, &path, number(&query, "cas"), body, flaw)),
+        _ => (
+            200,
+            0,
+            store.write(&method, &path, number(&query, "cas"), body, flaw),
+        ),
     };
-    let answer = Response::builder().status(status).header("X-Consul-Index", index);
-    answer.header("X-Consul-Knownleader", "true").header("X-Consul-Lastcontact", 0).body(Full::new(text.into())).unwrap()
+    let answer = Response::builder()
+        .status(status)
+        .header("X-Consul-Index", index);
+    answer
+        .header("X-Consul-Knownleader", "true")
+        .header("X-Consul-Lastcontact", 0)
+        .body(Full::new(text.into()))
+        .unwrap()
 }
 
 async fn serve(store: Shared, flaw: Flaw) {
-    let listener = Sim::tcp_listen(HostId(1).addr(8500)).await.expect("listens");
+    let listener = Sim::tcp_listen(HostId(1).addr(8500))
+        .await
+        .expect("listens");
     loop {
         let (stream, _) = listener.accept().await.expect("accepts");
         let store = store.clone();
@@ -169,7 +263,10 @@ async fn serve(store: Shared, flaw: Flaw) {
         });
         drop(Sim::spawn(async move {
             let mut http = hyper::server::conn::http1::Builder::new();
-            let _ = http.auto_date_header(false).serve_connection(TokioIo::new(stream), service).await;
+            let _ = http
+                .auto_date_header(false)
+                .serve_connection(TokioIo::new(stream), service)
+                .await;
         }));
     }
 }
@@ -184,9 +281,15 @@ fn run(seed: u64, flaw: Flaw) -> (CheckResult, HistoryRecording) {
         let users = [HostId(101), HostId(102)];
         users.iter().for_each(|host| nodes.add_idle(*host));
         let recorder = HistoryRecorder::new();
-        let mut plan = Plan { servers: vec![HostId(1)], users: users.to_vec(), ..Plan::empty("", seed) };
+        let mut plan = Plan {
+            servers: vec![HostId(1)],
+            users: users.to_vec(),
+            ..Plan::empty("", seed)
+        };
         super::generate_users(&mut plan, Duration::from_secs(8));
-        plan.programs.iter_mut().for_each(|program| program.job = Job::User(Duration::from_millis(700)));
+        plan.programs
+            .iter_mut()
+            .for_each(|program| program.job = Job::User(Duration::from_millis(700)));
         let tasks = start(&nodes, &plan.into(), &recorder);
         for _ in 0..3 {
             madsim::time::sleep(Duration::from_secs(1)).await;
@@ -198,14 +301,28 @@ fn run(seed: u64, flaw: Flaw) -> (CheckResult, HistoryRecording) {
             task.await.expect("users do not panic");
         }
         let book = recorder.clone();
-        let trials = nodes.spawn(HostId(102), async move { trials(&[HostId(1)], &book).await }).await.expect("trials do not panic");
-        assert!(trials.iter().all(|trial| trial.succeeded.is_some()) || flaw != Flaw::None, "{trials:?}");
-        let mut record = Record { applied: store.lock().unwrap().applied.clone(), ..Record::default() };
+        let trials = nodes
+            .spawn(
+                HostId(102),
+                async move { trials(&[HostId(1)], &book).await },
+            )
+            .await
+            .expect("trials do not panic");
+        assert!(
+            trials.iter().all(|trial| trial.succeeded.is_some()) || flaw != Flaw::None,
+            "{trials:?}"
+        );
+        let mut record = Record {
+            applied: store.lock().unwrap().applied.clone(),
+            ..Record::default()
+        };
         let recording = recorder.take();
         let history = recording.clone().into_record(&mut record);
         (check(&record, &history), recording)
     });
-    simulated.value.unwrap_or_else(|panic| panic!("seed {seed}: {panic}"))
+    simulated
+        .value
+        .unwrap_or_else(|panic| panic!("seed {seed}: {panic}"))
 }
 
 #[test]
@@ -213,17 +330,42 @@ fn a_correct_store_behind_cuts_is_found_right_and_enough_was_asked_of_it() {
     let mut unknown = 0;
     for seed in 0..6 {
         let (checked, recording) = run(seed, Flaw::None);
-        assert_eq!(checked.verdict(), Verdict::Linearizable, "seed {seed}: {:?} {}", checked.violations, checked.report);
-        assert!(recording.history.operations.len() > 100, "seed {seed}: {}", recording.history.operations.len());
-        unknown += recording.history.operations.iter().filter(|o| o.returned().is_none()).count();
+        assert_eq!(
+            checked.verdict(),
+            Verdict::Linearizable,
+            "seed {seed}: {:?} {}",
+            checked.violations,
+            checked.report
+        );
+        assert!(
+            recording.history.operations.len() > 100,
+            "seed {seed}: {}",
+            recording.history.operations.len()
+        );
+        unknown += recording
+            .history
+            .operations
+            .iter()
+            .filter(|o| o.returned().is_none())
+            .count();
     }
-    assert!(unknown > 20, "cuts must leave requests without an answer: {unknown}");
+    assert!(
+        unknown > 20,
+        "cuts must leave requests without an answer: {unknown}"
+    );
 }
 
 #[test]
 fn every_flaw_of_a_store_is_found() {
-    for flaw in [Flaw::OldRead, Flaw::LostWrite, Flaw::BlindCas, Flaw::LateIndex] {
-        let caught = (0..4).filter(|seed| run(*seed, flaw).0.verdict() == Verdict::Illegal).count();
+    for flaw in [
+        Flaw::OldRead,
+        Flaw::LostWrite,
+        Flaw::BlindCas,
+        Flaw::LateIndex,
+    ] {
+        let caught = (0..4)
+            .filter(|seed| run(*seed, flaw).0.verdict() == Verdict::Illegal)
+            .count();
         assert!(caught >= 3, "{flaw:?} was found in {caught} of 4 runs");
     }
 }

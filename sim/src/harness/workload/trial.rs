@@ -26,7 +26,12 @@ pub async fn trials(agents: &[HostId], recorder: &HistoryRecorder) -> Vec<Livene
     for number in 0..EACH * 2 {
         let key: Arc<str> = format!("trial/{}", number / 2).into();
         let connection = Connection::new(agents[number % agents.len()]);
-        let kv_client = KvClient { client: CLIENT, connection, recorder: recorder.clone(), timeout: GIVEN_UP_AFTER };
+        let kv_client = KvClient {
+            client: CLIENT,
+            connection,
+            recorder: recorder.clone(),
+            timeout: GIVEN_UP_AFTER,
+        };
         trials.push(one(kv_client, &key, number).await);
     }
     trials
@@ -39,8 +44,12 @@ async fn one(mut kv_client: KvClient, key: &Arc<str>, number: usize) -> Liveness
     let (invoked, given_up) = (now(), now() + GIVEN_UP_AFTER.as_nanos() as u64);
     for attempt in 0.. {
         let action = match writes {
-            true => Action::Put { value: format!("0-{number}-{attempt}").into() },
-            false => Action::Get { mode: Mode::Consistent },
+            true => Action::Put {
+                value: format!("0-{number}-{attempt}").into(),
+            },
+            false => Action::Get {
+                mode: Mode::Consistent,
+            },
         };
         kv_client.timeout = Duration::from_nanos(given_up - now());
         let went = kv_client.single(key, action).await;
@@ -49,12 +58,20 @@ async fn one(mut kv_client: KvClient, key: &Arc<str>, number: usize) -> Liveness
             RequestResult::Failed => false,
         };
         if succeeded {
-            return LivenessProbe { what, invoked, succeeded: Some(now()) };
+            return LivenessProbe {
+                what,
+                invoked,
+                succeeded: Some(now()),
+            };
         }
         sleep::<Sim>(PAUSE).await;
         if now() >= given_up {
             break;
         }
     }
-    LivenessProbe { what, invoked, succeeded: None }
+    LivenessProbe {
+        what,
+        invoked,
+        succeeded: None,
+    }
 }

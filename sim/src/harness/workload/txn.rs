@@ -57,9 +57,16 @@ pub fn check(key: &str, index: Index) -> Value {
 }
 
 /// Sends a transaction and parses the response.
-pub async fn ask(connection: &mut Connection, operations: Vec<Value>, timeout: Duration) -> TxnResponse {
+pub async fn ask(
+    connection: &mut Connection,
+    operations: Vec<Value>,
+    timeout: Duration,
+) -> TxnResponse {
     let body = Value::Array(operations).to_string();
-    match connection.ask(Method::PUT, "/v1/txn", body.into(), timeout).await {
+    match connection
+        .ask(Method::PUT, "/v1/txn", body.into(), timeout)
+        .await
+    {
         Ok(reply) => read(&reply),
         Err(NoReply::NotSent) => Ok(Outcome::Failed),
         Err(NoReply::Unknown) => Ok(Outcome::Unknown),
@@ -67,7 +74,13 @@ pub async fn ask(connection: &mut Connection, operations: Vec<Value>, timeout: D
 }
 
 fn read(reply: &Reply) -> TxnResponse {
-    let garbled = || Err(format!("a transaction was answered {} {}", reply.status, reply.body.escape_ascii()));
+    let garbled = || {
+        Err(format!(
+            "a transaction was answered {} {}",
+            reply.status,
+            reply.body.escape_ascii()
+        ))
+    };
     match reply.status {
         200 => {}
         409 => return Ok(Outcome::Ok(None)),
@@ -75,19 +88,26 @@ fn read(reply: &Reply) -> TxnResponse {
         _ => return garbled(),
     }
     let parsed: Value = serde_json::from_slice(&reply.body).unwrap_or_default();
-    let rows = parsed["Results"].as_array().map(|rows| rows.iter().map(|row| shown(&row["KV"])).collect::<Option<Vec<_>>>());
+    let rows = parsed["Results"].as_array().map(|rows| {
+        rows.iter()
+            .map(|row| shown(&row["KV"]))
+            .collect::<Option<Vec<_>>>()
+    });
     match rows {
         Some(Some(rows)) => Ok(Outcome::Ok(Some(rows))),
         Some(None) => garbled(),
         // A transaction without reads has no results.
-        None if parsed["Results"].is_null() && parsed["Errors"].is_null() => Ok(Outcome::Ok(Some(Vec::new()))),
+        None if parsed["Results"].is_null() && parsed["Errors"].is_null() => {
+            Ok(Outcome::Ok(Some(Vec::new())))
+        }
         None => garbled(),
     }
 }
 
 fn shown(row: &Value) -> Option<(String, Option<Found>)> {
     let key = row["Key"].as_str()?.to_owned();
-    let (modify, create): (Index, Index) = (row["ModifyIndex"].as_u64()?, row["CreateIndex"].as_u64()?);
+    let (modify, create): (Index, Index) =
+        (row["ModifyIndex"].as_u64()?, row["CreateIndex"].as_u64()?);
     if modify == 0 {
         return Some((key, None));
     }
@@ -95,5 +115,12 @@ fn shown(row: &Value) -> Option<(String, Option<Found>)> {
         Value::String(text) => String::from_utf8(STANDARD.decode(text).ok()?).ok()?,
         _ => String::new(),
     };
-    Some((key, Some(Found { value: value.into(), modify, create })))
+    Some((
+        key,
+        Some(Found {
+            value: value.into(),
+            modify,
+            create,
+        }),
+    ))
 }

@@ -38,8 +38,16 @@ pub struct Expectation {
 impl Expectation {
     /// An error that shows both sides, unless `actual` fits.
     pub fn check(&self, actual: &Value) -> Result<(), String> {
-        let Expectation { host, observable, pattern } = self;
-        let why = || format!("{observable:?} at {host} is not the model's\n    model: {pattern}\n    agent: {actual}");
+        let Expectation {
+            host,
+            observable,
+            pattern,
+        } = self;
+        let why = || {
+            format!(
+                "{observable:?} at {host} is not the model's\n    model: {pattern}\n    agent: {actual}"
+            )
+        };
         fits(pattern, actual, false).then_some(()).ok_or_else(why)
     }
 }
@@ -47,15 +55,33 @@ impl Expectation {
 impl PoolModel {
     /// Everything that an agent must show.
     pub fn expectations(&self, host: HostId) -> Vec<Expectation> {
-        let (agent, http) = (&self.agents[&host], |path: &str| Observable::Http(path.to_owned()));
-        let services = || agent.services.iter().map(|(id, service)| (id.clone(), service_row(&service.fields)));
-        let checks = || agent.checks.iter().map(|(id, check)| (id.clone(), self.check_row(host, check)));
-        let (serf, server) = (json!({"CheckID": "serfHealth", "Status": "passing"}), ("consul".to_owned(), json!({"Service": "consul"})));
+        let (agent, http) = (&self.agents[&host], |path: &str| {
+            Observable::Http(path.to_owned())
+        });
+        let services = || {
+            agent
+                .services
+                .iter()
+                .map(|(id, service)| (id.clone(), service_row(&service.fields)))
+        };
+        let checks = || {
+            agent
+                .checks
+                .iter()
+                .map(|(id, check)| (id.clone(), self.check_row(host, check)))
+        };
+        let (serf, server) = (
+            json!({"CheckID": "serfHealth", "Status": "passing"}),
+            ("consul".to_owned(), json!({"Service": "consul"})),
+        );
         let listed = closed(services().chain((agent.files["server"] == true).then_some(server)));
         let members = self.agents.iter().map(|(host, it)| {
             json!({"Name": host.to_string(), "Status": 1, "Tags": {"tag.role": it.tags.get("role"), "tag.zone": it.tags.get("zone")}})
         });
-        let zones = self.agents.iter().map(|(host, it)| (host.to_string(), json!(it.tags.get("zone"))));
+        let zones = self
+            .agents
+            .iter()
+            .map(|(host, it)| (host.to_string(), json!(it.tags.get("zone"))));
         let node_ttl = seconds(&agent.files["dns_config"]["node_ttl"]);
         let mut all = vec![
             (http("agent/services"), closed(services())),
@@ -65,25 +91,56 @@ impl PoolModel {
                 http(&format!("catalog/node/{host}")),
                 json!({"Node": {"Address": host.ip(), "Meta": agent.files["node_meta"]}, "Services": listed}),
             ),
-            (http(&format!("health/node/{host}")), checks().map(|(_, row)| row).chain([serf]).collect()),
-            (http("health/service/db?cached&passing"), self.passing_rows("db")),
-            (Observable::Addresses(format!("{host}.node.consul")), json!([format!("{node_ttl} {}", host.ip())])),
+            (
+                http(&format!("health/node/{host}")),
+                checks().map(|(_, row)| row).chain([serf]).collect(),
+            ),
+            (
+                http("health/service/db?cached&passing"),
+                self.passing_rows("db"),
+            ),
+            (
+                Observable::Addresses(format!("{host}.node.consul")),
+                json!([format!("{node_ttl} {}", host.ip())]),
+            ),
             (Observable::ServiceHandler, self.passing_rows("web")),
             (Observable::MemberHandler, closed(zones)),
-            (Observable::EventHandler(agent.may_repeat_events.then(|| agent.events.clone())), json!(agent.events)),
+            (
+                Observable::EventHandler(agent.may_repeat_events.then(|| agent.events.clone())),
+                json!(agent.events),
+            ),
         ];
         for id in agent.services.keys() {
-            let is_paused = ["_node_maintenance", &format!("_service_maintenance:{id}")].iter().any(|id| agent.checks.contains_key(*id));
-            let status = if is_paused { "maintenance" } else { STATUSES[self.health(host, id)] };
-            all.push((http(&format!("agent/health/service/id/{id}")), json!({"AggregatedStatus": status})));
+            let is_paused = ["_node_maintenance", &format!("_service_maintenance:{id}")]
+                .iter()
+                .any(|id| agent.checks.contains_key(*id));
+            let status = if is_paused {
+                "maintenance"
+            } else {
+                STATUSES[self.health(host, id)]
+            };
+            all.push((
+                http(&format!("agent/health/service/id/{id}")),
+                json!({"AggregatedStatus": status}),
+            ));
         }
         all.extend(services().map(|(id, row)| (http(&format!("agent/service/{id}")), row)));
         all.extend(
-            [("web.service", "web", ""), ("_db._tcp.service", "db", ""), ("_web._a.service", "web", "a")]
-                .into_iter()
-                .flat_map(|it| self.records(host, it)),
+            [
+                ("web.service", "web", ""),
+                ("_db._tcp.service", "db", ""),
+                ("_web._a.service", "web", "a"),
+            ]
+            .into_iter()
+            .flat_map(|it| self.records(host, it)),
         );
-        all.into_iter().map(|(observable, pattern)| Expectation { host, observable, pattern }).collect()
+        all.into_iter()
+            .map(|(observable, pattern)| Expectation {
+                host,
+                observable,
+                pattern,
+            })
+            .collect()
     }
 
     /// What an agent of another datacenter with `translate_wan_addrs` must show.
@@ -92,18 +149,42 @@ impl PoolModel {
             let wan = service["tagged_addresses"].get("wan").unwrap_or(service);
             json!({"ServiceID": service["id"], "ServiceAddress": wan["address"], "ServicePort": wan["port"]})
         };
-        let record =
-            |(node, service): (HostId, &Value)| format!("0 {}", address(node, service["tagged_addresses"].get("wan").unwrap_or(service)));
+        let record = |(node, service): (HostId, &Value)| {
+            format!(
+                "0 {}",
+                address(
+                    node,
+                    service["tagged_addresses"].get("wan").unwrap_or(service)
+                )
+            )
+        };
         [
-            (Observable::Http("catalog/service/web?dc=dc1".into()), self.instances("web", CRITICAL).map(row).collect()),
-            (Observable::Addresses("web.service.dc1.consul".into()), json!(BTreeSet::from_iter(self.instances("web", 1).map(record)))),
+            (
+                Observable::Http("catalog/service/web?dc=dc1".into()),
+                self.instances("web", CRITICAL).map(row).collect(),
+            ),
+            (
+                Observable::Addresses("web.service.dc1.consul".into()),
+                json!(BTreeSet::from_iter(self.instances("web", 1).map(record))),
+            ),
         ]
-        .map(|(observable, pattern)| Expectation { host, observable, pattern })
+        .map(|(observable, pattern)| Expectation {
+            host,
+            observable,
+            pattern,
+        })
     }
 
     fn instances(&self, name: &str, worst: usize) -> impl Iterator<Item = (HostId, &Value)> {
-        let all = self.agents.iter().flat_map(|(host, agent)| agent.services.values().map(|service| (*host, &service.fields)));
-        all.filter(move |(host, service)| service["name"] == name && self.health(*host, text(&service["id"])) <= worst)
+        let all = self.agents.iter().flat_map(|(host, agent)| {
+            agent
+                .services
+                .values()
+                .map(|service| (*host, &service.fields))
+        });
+        all.filter(move |(host, service)| {
+            service["name"] == name && self.health(*host, text(&service["id"])) <= worst
+        })
     }
 
     fn passing_rows(&self, name: &str) -> Value {
@@ -112,7 +193,10 @@ impl PoolModel {
 
     fn check_row(&self, host: HostId, check: &ModelDefinition) -> Value {
         let (fields, status) = (&check.fields, STATUSES[self.status(host, check)]);
-        let service = self.agents[&host].services.get(text(&fields["service_id"])).map_or(&Value::Null, |it| &it.fields);
+        let service = self.agents[&host]
+            .services
+            .get(text(&fields["service_id"]))
+            .map_or(&Value::Null, |it| &it.fields);
         json!({
             "CheckID": fields["id"], "Status": status, "Notes": fields["notes"],
             "ServiceID": service["id"], "ServiceName": service["name"], "ServiceTags": service["tags"],
@@ -120,22 +204,41 @@ impl PoolModel {
     }
 
     /// The records of a service under the DNS settings of `host`.
-    fn records(&self, host: HostId, (labels, name, tag): (&str, &str, &str)) -> [(Observable, Value); 2] {
+    fn records(
+        &self,
+        host: HostId,
+        (labels, name, tag): (&str, &str, &str),
+    ) -> [(Observable, Value); 2] {
         let settings = &self.agents[&host].files["dns_config"];
-        let ttl = [name, &format!("{}*", &name[..1]), "*"].iter().find_map(|key| settings["service_ttl"].get(key)).map_or("0", seconds);
+        let ttl = [name, &format!("{}*", &name[..1]), "*"]
+            .iter()
+            .find_map(|key| settings["service_ttl"].get(key))
+            .map_or("0", seconds);
         let (mut addresses, mut targets) = (BTreeSet::new(), Vec::new());
         let served = self.instances(name, usize::from(settings["only_passing"] != true));
-        for (node, service) in served.filter(|(_, service)| tag.is_empty() || list(&service["tags"]).any(|own| own == tag)) {
+        for (node, service) in served
+            .filter(|(_, service)| tag.is_empty() || list(&service["tags"]).any(|own| own == tag))
+        {
             let number = |value: &Value| value.as_u64().unwrap_or(1);
             let weight =
-                number(&service["weights"][STATUSES[self.health(node, text(&service["id"]))]]) * number(&settings["srv_weight_factor"]);
-            let target =
-                text(&service["address"]).parse().map_or(format!("{node}.node"), |ip: Ipv4Addr| format!("{:08x}.addr", ip.to_bits()));
+                number(&service["weights"][STATUSES[self.health(node, text(&service["id"]))]])
+                    * number(&settings["srv_weight_factor"]);
+            let target = text(&service["address"])
+                .parse()
+                .map_or(format!("{node}.node"), |ip: Ipv4Addr| {
+                    format!("{:08x}.addr", ip.to_bits())
+                });
             addresses.insert(format!("{ttl} {}", address(node, service)));
-            targets.push(format!("{ttl} 1 {weight} {} {target}.dc1.consul", service["port"]));
+            targets.push(format!(
+                "{ttl} 1 {weight} {} {target}.dc1.consul",
+                service["port"]
+            ));
         }
         [
-            (Observable::Addresses(format!("{labels}.consul")), json!(addresses)),
+            (
+                Observable::Addresses(format!("{labels}.consul")),
+                json!(addresses),
+            ),
             (Observable::Srv(format!("{labels}.consul")), json!(targets)),
         ]
     }
@@ -152,9 +255,13 @@ fn service_row(service: &Value) -> Value {
 }
 
 fn address(node: HostId, service: &Value) -> String {
-    service["address"].as_str().map_or_else(|| node.ip().to_string(), str::to_owned)
+    service["address"]
+        .as_str()
+        .map_or_else(|| node.ip().to_string(), str::to_owned)
 }
 
 fn seconds(duration: &Value) -> &str {
-    duration.as_str().map_or("0", |text| text.trim_end_matches('s'))
+    duration
+        .as_str()
+        .map_or("0", |text| text.trim_end_matches('s'))
 }

@@ -56,30 +56,61 @@ pub struct PoolModel {
 impl AgentModel {
     /// Registers a service with its checks. It keeps its other checks.
     pub fn put_service(&mut self, fields: &Value, is_from_file: bool) {
-        self.services.insert(text(&fields["id"]).into(), ModelDefinition { fields: fields.clone(), is_from_file, heartbeat: None });
+        self.services.insert(
+            text(&fields["id"]).into(),
+            ModelDefinition {
+                fields: fields.clone(),
+                is_from_file,
+                heartbeat: None,
+            },
+        );
         list(&fields["checks"]).for_each(|check| self.put_check(check, is_from_file));
     }
 
     /// Registers a check. One that exists keeps its status.
     pub fn put_check(&mut self, fields: &Value, is_from_file: bool) {
-        let (id, initial) = (text(&fields["id"]), STATUSES.iter().position(|status| fields["status"] == *status));
-        let heartbeat = self.checks.get(id).map_or(initial, |old| old.heartbeat).filter(|_| fields["ttl"].is_string());
-        self.checks.insert(id.into(), ModelDefinition { fields: fields.clone(), is_from_file, heartbeat });
+        let (id, initial) = (
+            text(&fields["id"]),
+            STATUSES
+                .iter()
+                .position(|status| fields["status"] == *status),
+        );
+        let heartbeat = self
+            .checks
+            .get(id)
+            .map_or(initial, |old| old.heartbeat)
+            .filter(|_| fields["ttl"].is_string());
+        self.checks.insert(
+            id.into(),
+            ModelDefinition {
+                fields: fields.clone(),
+                is_from_file,
+                heartbeat,
+            },
+        );
     }
 
     /// Deregisters a service with its checks.
     pub fn remove_service(&mut self, id: &str) {
         self.services.remove(id);
-        self.checks.retain(|_, check| check.fields["service_id"] != id);
+        self.checks
+            .retain(|_, check| check.fields["service_id"] != id);
     }
 
     /// Files override the API, and what they no longer define is deregistered.
     pub fn reload(&mut self, files: Value) {
-        let checks = || list(&files["services"]).flat_map(|service| list(&service["checks"])).chain(list(&files["checks"]));
-        self.services.retain(|id, service| !service.is_from_file || list(&files["services"]).any(|it| it["id"] == *id));
+        let checks = || {
+            list(&files["services"])
+                .flat_map(|service| list(&service["checks"]))
+                .chain(list(&files["checks"]))
+        };
+        self.services.retain(|id, service| {
+            !service.is_from_file || list(&files["services"]).any(|it| it["id"] == *id)
+        });
         self.checks.retain(|id, check| {
             let service = text(&check.fields["service_id"]);
-            (service.is_empty() || self.services.contains_key(service)) && (!check.is_from_file || checks().any(|it| it["id"] == *id))
+            (service.is_empty() || self.services.contains_key(service))
+                && (!check.is_from_file || checks().any(|it| it["id"] == *id))
         });
         list(&files["services"]).for_each(|service| self.put_service(service, true));
         list(&files["checks"]).for_each(|check| self.put_check(check, true));
@@ -93,14 +124,24 @@ impl AgentModel {
     pub fn restart(&mut self, was_graceful: bool) {
         let (files, before) = (self.files.take(), self.checks.clone());
         self.reload(files);
-        self.checks.iter_mut().filter(|(id, _)| !was_graceful || !before.contains_key(*id)).for_each(|(_, check)| check.heartbeat = None);
+        self.checks
+            .iter_mut()
+            .filter(|(id, _)| !was_graceful || !before.contains_key(*id))
+            .for_each(|(_, check)| check.heartbeat = None);
     }
 
     /// Turns maintenance of a service on or off; of the node if `service` is empty.
     pub fn set_maintenance(&mut self, service: &str, is_on: bool) {
-        let id = if service.is_empty() { "_node_maintenance".to_owned() } else { format!("_service_maintenance:{service}") };
+        let id = if service.is_empty() {
+            "_node_maintenance".to_owned()
+        } else {
+            format!("_service_maintenance:{service}")
+        };
         match is_on {
-            true => self.put_check(&json!({"id": id, "service_id": service, "notes": super::api::REASON}), false),
+            true => self.put_check(
+                &json!({"id": id, "service_id": service, "notes": super::api::REASON}),
+                false,
+            ),
             false => drop(self.checks.remove(&id)),
         }
     }
@@ -113,14 +154,26 @@ impl PoolModel {
         if !service.is_empty() && !agent.services.contains_key(service) {
             return CRITICAL;
         }
-        let checks = agent.checks.values().filter(|check| ["", service].contains(&text(&check.fields["service_id"])));
-        checks.map(|check| self.status(host, check)).max().unwrap_or(0)
+        let checks = agent
+            .checks
+            .values()
+            .filter(|check| ["", service].contains(&text(&check.fields["service_id"])));
+        checks
+            .map(|check| self.status(host, check))
+            .max()
+            .unwrap_or(0)
     }
 
     fn status(&self, host: HostId, check: &ModelDefinition) -> usize {
         match check.fields["alias_service"].as_str() {
-            Some(service) => self.health(HostId::from_words(text(&check.fields["alias_node"])).unwrap_or(host), service),
-            None => check.heartbeat.or_else(|| self.probe(&check.fields)).unwrap_or(CRITICAL),
+            Some(service) => self.health(
+                HostId::from_words(text(&check.fields["alias_node"])).unwrap_or(host),
+                service,
+            ),
+            None => check
+                .heartbeat
+                .or_else(|| self.probe(&check.fields))
+                .unwrap_or(CRITICAL),
         }
     }
 
@@ -128,7 +181,13 @@ impl PoolModel {
     fn probe(&self, check: &Value) -> Option<usize> {
         let parts = |kind| list(&check[kind]).filter_map(|part| self.probe(part));
         parts("all").max().or(parts("any").min()).or_else(|| {
-            let target: usize = check["http"].as_str().or(check["args"][1].as_str())?.rsplit('/').next()?.parse().ok()?;
+            let target: usize = check["http"]
+                .as_str()
+                .or(check["args"][1].as_str())?
+                .rsplit('/')
+                .next()?
+                .parse()
+                .ok()?;
             Some(self.targets[target].min(CRITICAL))
         })
     }

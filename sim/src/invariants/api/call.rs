@@ -27,8 +27,17 @@ impl Url {
     /// Splits `/v1/PATH?PARAMS`.
     pub fn parse(text: &str) -> Url {
         let (path, params) = text.split_once('?').unwrap_or((text, ""));
-        let pair = |param: &str| param.split_once('=').map_or((param.into(), String::new()), |(name, value)| (name.into(), value.into()));
-        Url { path: path.trim_start_matches("/v1/").to_owned(), params: params.split_terminator('&').map(pair).collect() }
+        let pair = |param: &str| {
+            param
+                .split_once('=')
+                .map_or((param.into(), String::new()), |(name, value)| {
+                    (name.into(), value.into())
+                })
+        };
+        Url {
+            path: path.trim_start_matches("/v1/").to_owned(),
+            params: params.split_terminator('&').map(pair).collect(),
+        }
     }
 
     /// The value of a parameter.
@@ -42,7 +51,10 @@ impl Url {
     }
 
     pub(super) fn all<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a str> {
-        self.params.iter().filter(move |(known, _)| known == name).map(|(_, value)| &**value)
+        self.params
+            .iter()
+            .filter(move |(known, _)| known == name)
+            .map(|(_, value)| &**value)
     }
 
     pub(super) fn number(&self, name: &str) -> Option<u64> {
@@ -95,17 +107,29 @@ pub struct ApiCall {
 impl ApiCall {
     /// The datacenter that it is about.
     pub fn datacenter(&self) -> &str {
-        let of_name = self.url.path.split('.').find(|label| self.method == DNS && label.starts_with("dc"));
-        of_name.or(self.url.param("dc")).unwrap_or(datacenter_of(self.agent))
+        let of_name = self
+            .url
+            .path
+            .split('.')
+            .find(|label| self.method == DNS && label.starts_with("dc"));
+        of_name
+            .or(self.url.param("dc"))
+            .unwrap_or(datacenter_of(self.agent))
     }
 
     /// Its ACL token; `None` for the management token.
     pub(super) fn secret(&self) -> Option<&str> {
-        self.url.param("token").filter(|_| self.url.path != "lock/verify")
+        self.url
+            .param("token")
+            .filter(|_| self.url.path != "lock/verify")
     }
 
     pub(super) fn is_linearizable(&self) -> bool {
-        self.method != DNS && !self.url.path.starts_with("agent/") && !["stale", "cached", "stream"].iter().any(|mode| self.url.has(mode))
+        self.method != DNS
+            && !self.url.path.starts_with("agent/")
+            && !["stale", "cached", "stream"]
+                .iter()
+                .any(|mode| self.url.has(mode))
     }
 
     pub(super) fn json(&self) -> Value {
@@ -118,18 +142,52 @@ impl ApiCall {
 
     /// A violation by this call: the request, its response, and `why` that is wrong.
     pub(super) fn violates(&self, id: &'static str, why: &str) -> Violation {
-        let params: Vec<String> =
-            self.url.params.iter().map(|(name, value)| format!("{name}={value}").trim_end_matches('=').into()).collect();
-        let request = format!("{} {}?{} {}", self.method, self.url.path, params.join("&"), shown(&self.body));
-        let response = |it: &Arc<ApiResponse>| format!("{} at index {} {}", it.status, it.index, shown(&it.body.to_string()));
-        let (response, took) = (self.response.as_ref().map_or("nothing".into(), response), (self.time.end - self.time.start) / 1_000_000);
-        let ApiCall { method, url: Url { path, .. }, agent, .. } = self;
-        let message = format!("{method} {path} at {agent}: {why}\n    request: {request}\n    response after {took} ms: {response}");
-        Violation { id, message, at: self.time.end }
+        let params: Vec<String> = self
+            .url
+            .params
+            .iter()
+            .map(|(name, value)| format!("{name}={value}").trim_end_matches('=').into())
+            .collect();
+        let request = format!(
+            "{} {}?{} {}",
+            self.method,
+            self.url.path,
+            params.join("&"),
+            shown(&self.body)
+        );
+        let response = |it: &Arc<ApiResponse>| {
+            format!(
+                "{} at index {} {}",
+                it.status,
+                it.index,
+                shown(&it.body.to_string())
+            )
+        };
+        let (response, took) = (
+            self.response.as_ref().map_or("nothing".into(), response),
+            (self.time.end - self.time.start) / 1_000_000,
+        );
+        let ApiCall {
+            method,
+            url: Url { path, .. },
+            agent,
+            ..
+        } = self;
+        let message = format!(
+            "{method} {path} at {agent}: {why}\n    request: {request}\n    response after {took} ms: {response}"
+        );
+        Violation {
+            id,
+            message,
+            at: self.time.end,
+        }
     }
 }
 
 /// The start of a long text.
 pub(super) fn shown(text: &str) -> String {
-    text.char_indices().nth(MAX_SHOWN).map_or_else(|| text.to_owned(), |(end, _)| format!("{}...", &text[..end]))
+    text.char_indices().nth(MAX_SHOWN).map_or_else(
+        || text.to_owned(),
+        |(end, _)| format!("{}...", &text[..end]),
+    )
 }

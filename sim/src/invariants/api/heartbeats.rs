@@ -17,37 +17,76 @@ const LATE: Nanos = 100 * MILLISECOND;
 
 pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
     let path = format!("agent/check/update/{BEAT}");
-    let beats: Vec<&ApiCall> = run.calls.iter().filter(|call| call.url.path == path).collect();
-    let reads = run.calls.iter().filter(|call| call.url.path == "agent/checks" && call.secret().is_none());
-    reads.filter_map(|read| violation(run, &beats, read).or_else(|| revived(run, &beats, read))).collect()
+    let beats: Vec<&ApiCall> = run
+        .calls
+        .iter()
+        .filter(|call| call.url.path == path)
+        .collect();
+    let reads = run
+        .calls
+        .iter()
+        .filter(|call| call.url.path == "agent/checks" && call.secret().is_none());
+    reads
+        .filter_map(|read| violation(run, &beats, read).or_else(|| revived(run, &beats, read)))
+        .collect()
 }
 
 /// An agent that was down for much longer than the TTL does not restore the last status.
 fn revived(run: &ApiRun, beats: &[&ApiCall], read: &ApiCall) -> Option<Violation> {
-    let crashes = run.faults.iter().filter(|it| matches!(it.fault, Fault::Crash(..)) && it.hosts == [read.agent]);
-    let long = crashes.filter_map(|it| it.to.filter(|to| to - it.from > 3 * BEAT_TTL.as_nanos() as Nanos));
+    let crashes = run
+        .faults
+        .iter()
+        .filter(|it| matches!(it.fault, Fault::Crash(..)) && it.hosts == [read.agent]);
+    let long = crashes.filter_map(|it| {
+        it.to
+            .filter(|to| to - it.from > 3 * BEAT_TTL.as_nanos() as Nanos)
+    });
     let back = long.filter(|back| *back < read.time.start).max()?;
-    let has_beaten = beats.iter().any(|beat| beat.agent == read.agent && beat.time.end > back && beat.time.start < read.time.end);
-    let has_wrong_clock = run.faults.iter().any(|it| matches!(it.fault, Fault::WallStep(..) | Fault::WallRate(..)));
+    let has_beaten = beats.iter().any(|beat| {
+        beat.agent == read.agent && beat.time.end > back && beat.time.start < read.time.end
+    });
+    let has_wrong_clock = run
+        .faults
+        .iter()
+        .any(|it| matches!(it.fault, Fault::WallStep(..) | Fault::WallRate(..)));
     let status = read.response.as_ref()?.body[BEAT].get("Status")?;
     (!has_beaten && !has_wrong_clock && status != "critical")
         .then(|| read.violates(ID, &format!("{BEAT} is {status} after a long downtime")))
 }
 
 fn violation(run: &ApiRun, beats: &[&ApiCall], read: &ApiCall) -> Option<Violation> {
-    let mut earlier = beats.iter().filter(|beat| beat.agent == read.agent && beat.time.start < read.time.end);
-    // A heartbeat without a response may arrive at any time.
-    let last = earlier.clone().next_back().filter(|last| last.status() == Some(200) && earlier.all(|beat| beat.response.is_some()))?;
-    let is_disturbed = run
-        .faults
+    let mut earlier = beats
         .iter()
-        .any(|fault| fault.concerns(read.agent) && fault.disturbs(last.time.start.saturating_sub(super::ELECTION), read.time.end));
+        .filter(|beat| beat.agent == read.agent && beat.time.start < read.time.end);
+    // A heartbeat without a response may arrive at any time.
+    let last = earlier
+        .clone()
+        .next_back()
+        .filter(|last| last.status() == Some(200) && earlier.all(|beat| beat.response.is_some()))?;
+    let is_disturbed = run.faults.iter().any(|fault| {
+        fault.concerns(read.agent)
+            && fault.disturbs(
+                last.time.start.saturating_sub(super::ELECTION),
+                read.time.end,
+            )
+    });
     if is_disturbed || last.time.end > read.time.start || has_restarted(run, last, read.time.end) {
         return None;
     }
-    let (status, ttl) = (read.response.as_ref()?.body[BEAT].get("Status")?, BEAT_TTL.as_nanos() as Nanos);
-    let (may_run, may_be_over) = (read.time.start < last.time.end + at_most(ttl) + LATE, read.time.end > last.time.start + at_least(ttl));
-    let is_right = may_run && *status == last.json()["Status"] || may_be_over && status == "critical";
-    let why = format!("{BEAT} is {status}, {} ms after the heartbeat {}", (read.time.end - last.time.end) / MILLISECOND, last.body);
+    let (status, ttl) = (
+        read.response.as_ref()?.body[BEAT].get("Status")?,
+        BEAT_TTL.as_nanos() as Nanos,
+    );
+    let (may_run, may_be_over) = (
+        read.time.start < last.time.end + at_most(ttl) + LATE,
+        read.time.end > last.time.start + at_least(ttl),
+    );
+    let is_right =
+        may_run && *status == last.json()["Status"] || may_be_over && status == "critical";
+    let why = format!(
+        "{BEAT} is {status}, {} ms after the heartbeat {}",
+        (read.time.end - last.time.end) / MILLISECOND,
+        last.body
+    );
     (!is_right).then(|| read.violates(ID, &why))
 }

@@ -46,48 +46,114 @@ pub struct ModelHistory {
 impl ModelHistory {
     /// Replays the log of a datacenter.
     pub fn of(record: &Record) -> ModelHistory {
-        let is_at_leader = |entry: &&Applied| record.roles.iter().any(|role| (role.term, role.server) == (entry.term, entry.server));
-        let at_leader: BTreeMap<Index, Nanos> =
-            record.applied.iter().rev().filter(is_at_leader).map(|entry| (entry.index, entry.at)).collect();
-        let mut moments = vec![Moment { index: 0, at: 0, visible: 0, entry: None, expected: None, model: StateModel::default() }];
+        let is_at_leader = |entry: &&Applied| {
+            record
+                .roles
+                .iter()
+                .any(|role| (role.term, role.server) == (entry.term, entry.server))
+        };
+        let at_leader: BTreeMap<Index, Nanos> = record
+            .applied
+            .iter()
+            .rev()
+            .filter(is_at_leader)
+            .map(|entry| (entry.index, entry.at))
+            .collect();
+        let mut moments = vec![Moment {
+            index: 0,
+            at: 0,
+            visible: 0,
+            entry: None,
+            expected: None,
+            model: StateModel::default(),
+        }];
         state_model::replay_log(&record.applied, |entry, model, expected| {
-            let (index, visible) = (model.index_of(entry.index), at_leader.get(&entry.index).copied().unwrap_or(Nanos::MAX));
-            moments.push(Moment { index, at: entry.at, visible, entry: Some(entry.clone()), expected, model: model.clone() });
+            let (index, visible) = (
+                model.index_of(entry.index),
+                at_leader.get(&entry.index).copied().unwrap_or(Nanos::MAX),
+            );
+            moments.push(Moment {
+                index,
+                at: entry.at,
+                visible,
+                entry: Some(entry.clone()),
+                expected,
+                model: model.clone(),
+            });
         });
         // An entry whose own leader never applied it becomes visible with a later one.
         moments.iter_mut().rev().fold(Nanos::MAX, |later, moment| {
             moment.visible = moment.visible.min(later);
             moment.visible
         });
-        let restores = moments.iter().filter(|moment| moment.model.replaced().is_some()).map(|moment| moment.at).collect();
+        let restores = moments
+            .iter()
+            .filter(|moment| moment.model.replaced().is_some())
+            .map(|moment| moment.at)
+            .collect();
         let mut progress: BTreeMap<HostId, Vec<(Nanos, Index)>> = BTreeMap::new();
-        let installed = record.installed.iter().map(|it| (it.server, it.at, it.index));
-        for (server, at, log) in record.applied.iter().map(|it| (it.server, it.at, it.index)).chain(installed) {
+        let installed = record
+            .installed
+            .iter()
+            .map(|it| (it.server, it.at, it.index));
+        for (server, at, log) in record
+            .applied
+            .iter()
+            .map(|it| (it.server, it.at, it.index))
+            .chain(installed)
+        {
             progress.entry(server).or_default().push((at, log));
         }
         progress.values_mut().for_each(|line| line.sort_unstable());
         let removal = |change: &VoterChange| {
-            let removed = record.identities.iter().filter(|(_, id)| change.before.contains(id) && !change.after.contains(id));
-            (change.clone(), removed.map(|((host, _), _)| *host).collect())
+            let removed = record
+                .identities
+                .iter()
+                .filter(|(_, id)| change.before.contains(id) && !change.after.contains(id));
+            (
+                change.clone(),
+                removed.map(|((host, _), _)| *host).collect(),
+            )
         };
         let removals = record.voter_changes.values().map(removal).collect();
-        ModelHistory { moments, elections: record.roles.clone(), boots: record.boots.clone(), removals, progress, restores }
+        ModelHistory {
+            moments,
+            elections: record.roles.clone(),
+            boots: record.boots.clone(),
+            removals,
+            progress,
+            restores,
+        }
     }
 
     /// The states that were current at some point of `time`, oldest first. Never empty.
     pub(super) fn during(&self, time: Range<Nanos>) -> &[Moment] {
-        let first = self.moments.partition_point(|moment| moment.visible < time.start).saturating_sub(1);
-        &self.moments[first..self.moments.partition_point(|moment| moment.at <= time.end).max(first + 1)]
+        let first = self
+            .moments
+            .partition_point(|moment| moment.visible < time.start)
+            .saturating_sub(1);
+        &self.moments[first
+            ..self
+                .moments
+                .partition_point(|moment| moment.at <= time.end)
+                .max(first + 1)]
     }
 
     /// Like [`during`](Self::during), for one server's own states. `None` if `host` is no server.
     pub(super) fn at_server(&self, host: HostId, time: Range<Nanos>) -> Option<&[Moment]> {
         let line = self.progress.get(&host)?;
         let place = |at: Nanos| {
-            let log = line.iter().rfind(|(applied, _)| *applied <= at).map_or(0, |(_, log)| *log);
-            self.moments.partition_point(|moment| moment.entry.as_ref().is_none_or(|entry| entry.index <= log)) - 1
+            let log = line
+                .iter()
+                .rfind(|(applied, _)| *applied <= at)
+                .map_or(0, |(_, log)| *log);
+            self.moments.partition_point(|moment| {
+                moment.entry.as_ref().is_none_or(|entry| entry.index <= log)
+            }) - 1
         };
-        self.moments.get(place(time.start)..=place(time.end)).filter(|moments| !moments.is_empty())
+        self.moments
+            .get(place(time.start)..=place(time.end))
+            .filter(|moments| !moments.is_empty())
     }
 
     /// The state at an index.

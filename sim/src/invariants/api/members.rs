@@ -22,16 +22,44 @@ const DEAD_WITHIN: Nanos = 30 * SECOND;
 const REAPED_WITHIN: Nanos = 190 * SECOND;
 
 pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
-    let mut found: Vec<Violation> = run.faults.iter().filter_map(|fault| lingering(run, fault)).collect();
-    found.extend(run.datacenters[PRIMARY].removals.iter().filter_map(|(change, hosts)| forbidden_cleanup(run, change, hosts)));
-    found.extend(run.datacenters.iter().filter_map(|(name, history)| ghost(run, name, history)));
-    for (before, after) in run.datacenters[PRIMARY].steps().filter(|(_, after)| after.model.replaced().is_none()) {
-        let hosts = before.model.catalog.nodes.keys().filter_map(|name| HostId::from_words(name).ok());
-        for host in hosts.filter(|host| is_healthy(&before.model, *host) && !is_healthy(&after.model, *host)) {
+    let mut found: Vec<Violation> = run
+        .faults
+        .iter()
+        .filter_map(|fault| lingering(run, fault))
+        .collect();
+    found.extend(
+        run.datacenters[PRIMARY]
+            .removals
+            .iter()
+            .filter_map(|(change, hosts)| forbidden_cleanup(run, change, hosts)),
+    );
+    found.extend(
+        run.datacenters
+            .iter()
+            .filter_map(|(name, history)| ghost(run, name, history)),
+    );
+    for (before, after) in run.datacenters[PRIMARY]
+        .steps()
+        .filter(|(_, after)| after.model.replaced().is_none())
+    {
+        let hosts = before
+            .model
+            .catalog
+            .nodes
+            .keys()
+            .filter_map(|name| HostId::from_words(name).ok());
+        for host in hosts
+            .filter(|host| is_healthy(&before.model, *host) && !is_healthy(&after.model, *host))
+        {
             let since = after.at.saturating_sub(REJOINING);
-            let explains = |fault: &InjectedFault| fault.disturbs(since, after.at) && may_hide(fault, run);
+            let explains =
+                |fault: &InjectedFault| fault.disturbs(since, after.at) && may_hide(fault, run);
             if !run.faults.iter().any(explains) && !run.was_restored(since..after.at) {
-                found.push(Violation { id: ID, message: format!("{host} fails at index {}, but is reachable", after.index), at: after.at });
+                found.push(Violation {
+                    id: ID,
+                    message: format!("{host} fails at index {}, but is reachable", after.index),
+                    at: after.at,
+                });
             }
         }
     }
@@ -40,39 +68,80 @@ pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
 
 /// Autopilot removes a server that has merely failed only if its settings allow that.
 fn forbidden_cleanup(run: &ApiRun, change: &VoterChange, removed: &[HostId]) -> Option<Violation> {
-    let is_deliberate =
-        |host: &&HostId| run.faults.iter().any(|it| it.fault.removes_voter() && it.hosts.contains(host) && it.from <= change.at);
+    let is_deliberate = |host: &&HostId| {
+        run.faults
+            .iter()
+            .any(|it| it.fault.removes_voter() && it.hosts.contains(host) && it.from <= change.at)
+    };
     let host = removed.iter().find(|host| !is_deliberate(host))?;
-    let mut settings =
-        run.datacenters[PRIMARY].during(change.at.saturating_sub(ELECTION)..change.at).iter().map(|it| it.model.autopilot.as_ref());
-    let allows = |row: &Versioned<AutopilotSettings>| row.spec.cleanup_dead_servers && change.after.len() >= row.spec.min_quorum as usize;
-    let message = format!("autopilot removes {host} and leaves {} voters, against its settings", change.after.len());
-    (!settings.any(|row| row.is_none_or(allows))).then_some(Violation { id: "R15-quorum-margin", message, at: change.at })
+    let mut settings = run.datacenters[PRIMARY]
+        .during(change.at.saturating_sub(ELECTION)..change.at)
+        .iter()
+        .map(|it| it.model.autopilot.as_ref());
+    let allows = |row: &Versioned<AutopilotSettings>| {
+        row.spec.cleanup_dead_servers && change.after.len() >= row.spec.min_quorum as usize
+    };
+    let message = format!(
+        "autopilot removes {host} and leaves {} voters, against its settings",
+        change.after.len()
+    );
+    (!settings.any(|row| row.is_none_or(allows))).then_some(Violation {
+        id: "R15-quorum-margin",
+        message,
+        at: change.at,
+    })
 }
 
 /// A node that has a `serfHealth` check and is no member is removed, if one leader stays long enough.
 fn ghost(run: &ApiRun, datacenter: &str, history: &ModelHistory) -> Option<Violation> {
-    let since = run.end.checked_sub(REAPED_WITHIN).filter(|since| history.elections.iter().all(|role| role.at < *since))?;
+    let since = run
+        .end
+        .checked_sub(REAPED_WITHIN)
+        .filter(|since| history.elections.iter().all(|role| role.at < *since))?;
     let is_ghost = |name: &str, model: &StateModel| {
-        let is_member = HostId::from_words(name).is_ok_and(|host| datacenter_of(host) == datacenter);
-        !is_member && model.replaced().is_none() && model.catalog.node(name).is_some_and(|node| node.checks.contains_key(SERF_HEALTH))
+        let is_member =
+            HostId::from_words(name).is_ok_and(|host| datacenter_of(host) == datacenter);
+        !is_member
+            && model.replaced().is_none()
+            && model
+                .catalog
+                .node(name)
+                .is_some_and(|node| node.checks.contains_key(SERF_HEALTH))
     };
     let states = history.during(since..run.end);
     let first = &states[0].model.catalog.nodes;
     let stays = |(name, node): &(&String, &Arc<CatalogNode>)| {
-        states.iter().all(|it| is_ghost(name, &it.model) && it.model.catalog.nodes[*name].node == node.node)
+        states
+            .iter()
+            .all(|it| is_ghost(name, &it.model) && it.model.catalog.nodes[*name].node == node.node)
     };
     let (name, _) = first.iter().find(stays)?;
-    let message = format!("{name} is no member of {datacenter}, and has been in its catalog for {} s", REAPED_WITHIN / SECOND);
-    Some(Violation { id: ID, message, at: run.end })
+    let message = format!(
+        "{name} is no member of {datacenter}, and has been in its catalog for {} s",
+        REAPED_WITHIN / SECOND
+    );
+    Some(Violation {
+        id: ID,
+        message,
+        at: run.end,
+    })
 }
 
 /// Whether gossip may lose a member by this fault. Without UDP it falls back to TCP.
 fn may_hide(fault: &InjectedFault, run: &ApiRun) -> bool {
-    let is_local = fault.hosts.iter().all(|host| datacenter_of(*host) == PRIMARY);
-    let is_alone = || !run.faults.iter().any(|other| other != fault && other.disturbs(fault.from, fault.to.unwrap_or(Nanos::MAX)));
+    let is_local = fault
+        .hosts
+        .iter()
+        .all(|host| datacenter_of(*host) == PRIMARY);
+    let is_alone = || {
+        !run.faults.iter().any(|other| {
+            other != fault && other.disturbs(fault.from, fault.to.unwrap_or(Nanos::MAX))
+        })
+    };
     match fault.fault {
-        Fault::Block(_, Traffic::Udp | Traffic::Port(_)) | Fault::Unlink(..) | Fault::TransferLeader(_) => is_local && !is_alone(),
+        Fault::Block(_, Traffic::Udp | Traffic::Port(_))
+        | Fault::Unlink(..)
+        | Fault::TransferLeader(_) => is_local && !is_alone(),
         _ => is_local,
     }
 }
@@ -85,18 +154,36 @@ fn lingering(run: &ApiRun, fault: &InjectedFault) -> Option<Violation> {
             _ => return None,
         };
     let (host, since) = (fault.hosts[0], fault.from.saturating_sub(ELECTION));
-    let is_alone = !run.faults.iter().any(|other| other != fault && other.disturbs(since, due)) && !run.was_restored(since..due);
+    let is_alone = !run
+        .faults
+        .iter()
+        .any(|other| other != fault && other.disturbs(since, due))
+        && !run.was_restored(since..due);
     let model = &run.datacenters[PRIMARY].during(due..due).last()?.model;
     // A member that has left takes its rows with it.
-    let lingers =
-        if matches!(fault.fault, Fault::Leave(_)) { model.catalog.node(&host.to_string()).is_some() } else { is_healthy(model, host) };
-    let message = format!("{host} is still in the results {} s after: {}", (due - fault.from) / SECOND, fault.fault.words());
-    (is_alone && fault.to? > due && datacenter_of(host) == PRIMARY && lingers).then_some(Violation { id: ID, message, at: due })
+    let lingers = if matches!(fault.fault, Fault::Leave(_)) {
+        model.catalog.node(&host.to_string()).is_some()
+    } else {
+        is_healthy(model, host)
+    };
+    let message = format!(
+        "{host} is still in the results {} s after: {}",
+        (due - fault.from) / SECOND,
+        fault.fault.words()
+    );
+    (is_alone && fault.to? > due && datacenter_of(host) == PRIMARY && lingers).then_some(
+        Violation {
+            id: ID,
+            message,
+            at: due,
+        },
+    )
 }
 
 fn is_healthy(model: &StateModel, host: HostId) -> bool {
-    model
-        .catalog
-        .node(&host.to_string())
-        .is_some_and(|node| node.checks.get(SERF_HEALTH).is_none_or(|check| check.status.as_str() != "critical"))
+    model.catalog.node(&host.to_string()).is_some_and(|node| {
+        node.checks
+            .get(SERF_HEALTH)
+            .is_none_or(|check| check.status.as_str() != "critical")
+    })
 }

@@ -94,8 +94,12 @@ pub fn check(run: &ApiRun) -> Vec<Violation> {
 
 /// Checks the states of one datacenter's servers, and the results that `queries` have in them.
 pub fn check_states(record: &Record, history: &ModelHistory, queries: &[Query]) -> Vec<Violation> {
-    [states::differences(record, history), states::missed_changes(record, queries), Vec::from_iter(grants::violation(record, history))]
-        .concat()
+    [
+        states::differences(record, history),
+        states::missed_changes(record, queries),
+        Vec::from_iter(grants::violation(record, history)),
+    ]
+    .concat()
 }
 
 impl ApiRun {
@@ -104,13 +108,25 @@ impl ApiRun {
         let involved = [PRIMARY, datacenter, datacenter_of(agent)];
         let disturbs = |fault: &InjectedFault| {
             let is_long = fault.to.is_none_or(|to| to - fault.from > SUSPICION);
-            let is_remote = fault.hosts.iter().any(|host| datacenter_of(*host) != PRIMARY);
-            let recovery = if is_long && (fault.concerns(agent) || is_remote) { REJOINING } else { ELECTION };
-            let is_involved = fault.concerns(agent) || fault.hosts.iter().any(|host| involved.contains(&datacenter_of(*host)));
+            let is_remote = fault
+                .hosts
+                .iter()
+                .any(|host| datacenter_of(*host) != PRIMARY);
+            let recovery = if is_long && (fault.concerns(agent) || is_remote) {
+                REJOINING
+            } else {
+                ELECTION
+            };
+            let is_involved = fault.concerns(agent)
+                || fault
+                    .hosts
+                    .iter()
+                    .any(|host| involved.contains(&datacenter_of(*host)));
             is_involved && fault.disturbs(time.start.saturating_sub(recovery), time.end)
         };
         // A restore makes a secondary datacenter replicate the ACLs again.
-        let replicates = involved.iter().any(|name| *name != PRIMARY) && self.was_restored(time.start.saturating_sub(ELECTION)..time.end);
+        let replicates = involved.iter().any(|name| *name != PRIMARY)
+            && self.was_restored(time.start.saturating_sub(ELECTION)..time.end);
         time.start > STARTUP && !replicates && !self.faults.iter().any(disturbs)
     }
 
@@ -119,49 +135,123 @@ impl ApiRun {
     }
 
     fn was_restored(&self, time: Range<Nanos>) -> bool {
-        self.datacenters.values().flat_map(ModelHistory::restores).any(|at| time.contains(at))
+        self.datacenters
+            .values()
+            .flat_map(ModelHistory::restores)
+            .any(|at| time.contains(at))
     }
 
     /// The times whose state a lagging copy may show: from shortly before the faults began.
     fn lagging(&self, call: &ApiCall, datacenter: &str) -> Range<Nanos> {
-        let restores = self.datacenters.values().flat_map(ModelHistory::restores).copied();
-        let starts = self.faults.iter().map(|fault| fault.from).chain(restores).map(|at| at.saturating_sub(1));
-        let candidates = starts.filter(|at| *at < call.time.start).chain([call.time.start]);
-        let calm = candidates.filter(|at| self.is_calm(call.agent, datacenter, *at..*at)).max().unwrap_or(0);
+        let restores = self
+            .datacenters
+            .values()
+            .flat_map(ModelHistory::restores)
+            .copied();
+        let starts = self
+            .faults
+            .iter()
+            .map(|fault| fault.from)
+            .chain(restores)
+            .map(|at| at.saturating_sub(1));
+        let candidates = starts
+            .filter(|at| *at < call.time.start)
+            .chain([call.time.start]);
+        let calm = candidates
+            .filter(|at| self.is_calm(call.agent, datacenter, *at..*at))
+            .max()
+            .unwrap_or(0);
         // Without servers, DNS repeats the last answer that it had for the name.
         let asked = |earlier: &&ApiCall| {
-            earlier.method == DNS && earlier.url == call.url && earlier.agent == call.agent && earlier.time.end < call.time.start
+            earlier.method == DNS
+                && earlier.url == call.url
+                && earlier.agent == call.agent
+                && earlier.time.end < call.time.start
         };
-        let last_known = || self.calls.iter().filter(asked).rfind(|it| self.is_calm_during(it)).map_or(0, |it| it.time.start);
-        let fresh = if call.method == DNS && !self.is_calm(call.agent, datacenter, call.time.clone()) { last_known() } else { calm };
+        let last_known = || {
+            self.calls
+                .iter()
+                .filter(asked)
+                .rfind(|it| self.is_calm_during(it))
+                .map_or(0, |it| it.time.start)
+        };
+        let fresh =
+            if call.method == DNS && !self.is_calm(call.agent, datacenter, call.time.clone()) {
+                last_known()
+            } else {
+                calm
+            };
         fresh.min(calm).saturating_sub(LAG)..call.time.end
     }
 
     /// The states that a response may show, newest first.
     fn states(&self, call: &ApiCall, datacenter: &str) -> impl Iterator<Item = &Moment> + use<'_> {
-        let mut time = if call.is_linearizable() { call.time.clone() } else { self.lagging(call, datacenter) };
+        let mut time = if call.is_linearizable() {
+            call.time.clone()
+        } else {
+            self.lagging(call, datacenter)
+        };
         // The staleness that an agent reports is true, unless a fault has held messages back or stopped its clock.
         let only_drops = |it: &InjectedFault| {
-            matches!(it.fault, Fault::Isolate(_) | Fault::Split(_) | Fault::Unlink(..) | Fault::Crash(..) | Fault::Reset(_))
+            matches!(
+                it.fault,
+                Fault::Isolate(_)
+                    | Fault::Split(_)
+                    | Fault::Unlink(..)
+                    | Fault::Crash(..)
+                    | Fault::Reset(_)
+            )
         };
-        if let Some(staleness) = call.response.as_ref().and_then(|it| it.staleness).filter(|_| self.faults.iter().all(only_drops)) {
-            time.start = time.start.max(call.time.start.saturating_sub(staleness + UNNOTICED));
+        if let Some(staleness) = call
+            .response
+            .as_ref()
+            .and_then(|it| it.staleness)
+            .filter(|_| self.faults.iter().all(only_drops))
+        {
+            time.start = time
+                .start
+                .max(call.time.start.saturating_sub(staleness + UNNOTICED));
         }
-        self.datacenters.get(datacenter).map(|history| history.during(time)).unwrap_or_default().iter().rev()
+        self.datacenters
+            .get(datacenter)
+            .map(|history| history.during(time))
+            .unwrap_or_default()
+            .iter()
+            .rev()
     }
 
     /// The permissions that `secret` may have had for a request. `None` stands for an unknown token.
-    fn permissions(&self, call: &ApiCall, secret: Option<&str>, datacenter: &str) -> Vec<Option<Permissions>> {
-        let Some(secret) = secret.filter(|_| self.tokens.is_some()) else { return vec![Some(Permissions::all())] };
-        let is_current = call.is_linearizable() && datacenter == PRIMARY && datacenter_of(call.agent) == PRIMARY;
-        let mut time = if is_current { call.time.clone() } else { self.lagging(call, datacenter) };
+    fn permissions(
+        &self,
+        call: &ApiCall,
+        secret: Option<&str>,
+        datacenter: &str,
+    ) -> Vec<Option<Permissions>> {
+        let Some(secret) = secret.filter(|_| self.tokens.is_some()) else {
+            return vec![Some(Permissions::all())];
+        };
+        let is_current =
+            call.is_linearizable() && datacenter == PRIMARY && datacenter_of(call.agent) == PRIMARY;
+        let mut time = if is_current {
+            call.time.clone()
+        } else {
+            self.lagging(call, datacenter)
+        };
         // An archive brings old ACLs, which a secondary datacenter uses until it has replicated them again.
         if datacenter != PRIMARY && self.was_restored(time.clone()) {
             time.start = 0;
         }
-        let mut tables: Vec<_> = self.datacenters[PRIMARY].during(time).iter().rev().map(|moment| &moment.model.acl).collect();
+        let mut tables: Vec<_> = self.datacenters[PRIMARY]
+            .during(time)
+            .iter()
+            .rev()
+            .map(|moment| &moment.model.acl)
+            .collect();
         tables.dedup_by(|one, other| std::sync::Arc::ptr_eq(one, other));
-        let mut all: Vec<_> = tables.into_iter().map(|acl| acl.permissions(secret, datacenter)).collect();
+        let mut all: Vec<_> = tables
+            .into_iter()
+            .map(|acl| acl.permissions(secret, datacenter))
+            .collect();
         all.dedup();
         all
     }
@@ -174,6 +264,10 @@ impl ApiRun {
     /// `None` if ACLs are off.
     fn secret_of<'a>(&'a self, call: &'a ApiCall) -> Option<&'a str> {
         let tokens = self.tokens.as_ref()?;
-        Some(if call.method == DNS { &tokens.dns } else { call.secret().unwrap_or(&tokens.http) })
+        Some(if call.method == DNS {
+            &tokens.dns
+        } else {
+            call.secret().unwrap_or(&tokens.http)
+        })
     }
 }

@@ -11,7 +11,10 @@ use std::collections::BTreeMap;
 pub(super) const BY_THE_MODEL: &str = "Q1-answer-by-the-model";
 
 pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
-    run.calls.iter().filter_map(|call| violation(run, call)).collect()
+    run.calls
+        .iter()
+        .filter_map(|call| violation(run, call))
+        .collect()
 }
 
 fn violation(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
@@ -24,22 +27,45 @@ fn violation(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
     if call.method != "GET" && call.url.path != "txn" {
         return None;
     }
-    let (history, permissions) = (run.datacenters.get(call.datacenter())?, run.permissions_of(call));
-    let at = |model| permissions.iter().filter_map(move |may| answer(call, model, may.as_ref(), history));
-    judge(run, call, run.states(call, call.datacenter()).flat_map(|moment| at(&moment.model))).or_else(|| {
-        let response = call.response.as_deref().filter(|response| has_index(call, response))?;
+    let (history, permissions) = (
+        run.datacenters.get(call.datacenter())?,
+        run.permissions_of(call),
+    );
+    let at = |model| {
+        permissions
+            .iter()
+            .filter_map(move |may| answer(call, model, may.as_ref(), history))
+    };
+    judge(
+        run,
+        call,
+        run.states(call, call.datacenter())
+            .flat_map(|moment| at(&moment.model)),
+    )
+    .or_else(|| {
+        let response = call
+            .response
+            .as_deref()
+            .filter(|response| has_index(call, response))?;
         if response.index > history.during(call.time.clone()).last()?.index.max(1) {
-            return Some(call.violates("Q2-answer-at-its-index", "no server has reached this index"));
+            return Some(
+                call.violates("Q2-answer-at-its-index", "no server has reached this index"),
+            );
         }
         let mut expected = at(&history.at(response.index).model).peekable();
         let first = expected.peek()?.clone();
         let why = || format!("at the index of the response the model has {first}");
-        (!expected.any(|it| it.matches(response))).then(|| call.violates("Q2-answer-at-its-index", &why()))
+        (!expected.any(|it| it.matches(response)))
+            .then(|| call.violates("Q2-answer-at-its-index", &why()))
     })
 }
 
 /// Requires one of the `expected` responses. A server error is allowed only after a fault.
-pub(super) fn judge(run: &ApiRun, call: &ApiCall, expected: impl Iterator<Item = ModelResponse>) -> Option<Violation> {
+pub(super) fn judge(
+    run: &ApiRun,
+    call: &ApiCall,
+    expected: impl Iterator<Item = ModelResponse>,
+) -> Option<Violation> {
     let mut expected = expected.peekable();
     let newest = expected.peek()?.clone();
     let is_right = match call.response.as_deref() {
@@ -53,7 +79,11 @@ pub(super) fn judge(run: &ApiRun, call: &ApiCall, expected: impl Iterator<Item =
 /// Whether the response's index dates its rows. Rendering a prepared query gives the constant index 1.
 fn has_index(call: &ApiCall, response: &ApiResponse) -> bool {
     let is_rendered = call.url.path.ends_with("/explain") || call.url.path.ends_with("/execute");
-    matches!(response.status, 200 | 404) && response.index > 0 && !response.has_own_checks && !is_rendered && !call.url.has("at")
+    matches!(response.status, 200 | 404)
+        && response.index > 0
+        && !response.has_own_checks
+        && !is_rendered
+        && !call.url.has("at")
 }
 
 /// Linearizable reads share one order. Cache hits have one for each process of an agent.
@@ -62,23 +92,48 @@ pub(super) fn regressions(run: &ApiRun) -> Vec<Violation> {
     let mut earlier: BTreeMap<Reader<'_>, Vec<(u64, u64)>> = BTreeMap::new();
     let mut found = Vec::new();
     for call in run.calls.iter().filter(|call| call.method == "GET") {
-        let Some(response) = call.response.as_deref().filter(|response| has_index(call, response)) else { continue };
+        let Some(response) = call
+            .response
+            .as_deref()
+            .filter(|response| has_index(call, response))
+        else {
+            continue;
+        };
         if !call.is_linearizable() && !response.is_cache_hit {
             continue;
         }
         let mut url = call.url.clone();
-        url.params.retain(|(name, _)| !["index", "wait", "consistent", "dc"].contains(&&**name));
+        url.params
+            .retain(|(name, _)| !["index", "wait", "consistent", "dc"].contains(&&**name));
         // A new token with the secret of a deleted one is another reader.
         let mut tokens = run.datacenters[PRIMARY]
             .during(run.lagging(call, call.datacenter()))
             .iter()
-            .map(|moment| call.secret().and_then(|secret| moment.model.acl.token_of(secret)).map(|(_, token)| token.version.created));
-        let Some(token) = tokens.next().filter(|first| tokens.all(|token| token == *first)) else { continue };
+            .map(|moment| {
+                call.secret()
+                    .and_then(|secret| moment.model.acl.token_of(secret))
+                    .map(|(_, token)| token.version.created)
+            });
+        let Some(token) = tokens
+            .next()
+            .filter(|first| tokens.all(|token| token == *first))
+        else {
+            continue;
+        };
         let cache = response.is_cache_hit.then_some((call.agent, call.process));
-        let seen = earlier.entry((url, call.datacenter(), token, cache)).or_default();
-        let highest = seen.iter().filter(|(at, _)| *at < call.time.start).map(|(_, index)| *index).max();
+        let seen = earlier
+            .entry((url, call.datacenter(), token, cache))
+            .or_default();
+        let highest = seen
+            .iter()
+            .filter(|(at, _)| *at < call.time.start)
+            .map(|(_, index)| *index)
+            .max();
         if let Some(highest) = highest.filter(|highest| *highest > response.index) {
-            found.push(call.violates("Q3-index-never-back", &format!("the same query had index {highest} before")));
+            found.push(call.violates(
+                "Q3-index-never-back",
+                &format!("the same query had index {highest} before"),
+            ));
         }
         seen.push((call.time.end, response.index));
     }

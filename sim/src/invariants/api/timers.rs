@@ -27,14 +27,30 @@ struct TimerRun<'a> {
 }
 
 pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
-    let mut found: Vec<Violation> = run.calls.iter().filter_map(|call| wrong_renewal(run, call)).collect();
+    let mut found: Vec<Violation> = run
+        .calls
+        .iter()
+        .filter_map(|call| wrong_renewal(run, call))
+        .collect();
     for (datacenter, history) in &run.datacenters {
         for (place, (before, set)) in history.steps().enumerate() {
-            let is_new = |(timer, span): &(&Timer, &Span)| set.model.replaced().is_some() || before.model.timers().get(timer) != Some(span);
+            let is_new = |(timer, span): &(&Timer, &Span)| {
+                set.model.replaced().is_some() || before.model.timers().get(timer) != Some(span)
+            };
             for (timer, span) in set.model.timers().iter().filter(is_new) {
-                let ends = |later: &&Moment| later.model.replaced().is_some() || later.model.timers().get(timer) != Some(span);
-                let timer =
-                    TimerRun { run, datacenter, history, timer, span: *span, set, ended: history.moments[place + 2..].iter().find(ends) };
+                let ends = |later: &&Moment| {
+                    later.model.replaced().is_some()
+                        || later.model.timers().get(timer) != Some(span)
+                };
+                let timer = TimerRun {
+                    run,
+                    datacenter,
+                    history,
+                    timer,
+                    span: *span,
+                    set,
+                    ended: history.moments[place + 2..].iter().find(ends),
+                };
                 found.extend(timer.early().or_else(|| timer.late()));
             }
         }
@@ -45,64 +61,140 @@ pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
 fn renewed_by(call: &ApiCall) -> Option<Timer> {
     match call.url.path.strip_prefix("session/renew/") {
         Some(id) => SessionId::parse(id).ok().map(Timer::Session),
-        None => call.url.has("ttl-refresh").then(|| Timer::Key(Key::from(call.url.path.trim_start_matches("kv/")))),
+        None => call
+            .url
+            .has("ttl-refresh")
+            .then(|| Timer::Key(Key::from(call.url.path.trim_start_matches("kv/")))),
     }
 }
 
 fn wrong_renewal(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
-    let Timer::Session(id) = renewed_by(call)? else { return None };
+    let Timer::Session(id) = renewed_by(call)? else {
+        return None;
+    };
     let permissions = run.permissions_of(call);
     let statuses = run.states(call, call.datacenter()).flat_map(|moment| {
-        permissions.iter().map(move |may| match (may, moment.model.sessions.get(&id)) {
-            (Some(_), None) => 404,
-            (Some(may), Some(session)) if may.writes("session", session.spec.node.as_str()) => 200,
-            _ => 403,
-        })
+        permissions
+            .iter()
+            .map(move |may| match (may, moment.model.sessions.get(&id)) {
+                (Some(_), None) => 404,
+                (Some(may), Some(session)) if may.writes("session", session.spec.node.as_str()) => {
+                    200
+                }
+                _ => 403,
+            })
     });
-    super::reads::judge(run, call, statuses.map(super::pattern::ModelResponse::status))
+    super::reads::judge(
+        run,
+        call,
+        statuses.map(super::pattern::ModelResponse::status),
+    )
 }
 
 impl TimerRun<'_> {
     /// A session lives for twice its TTL.
     fn life(&self) -> Nanos {
-        self.span.length.as_nanos() as Nanos * if matches!(self.timer, Timer::Session(_)) { 2 } else { 1 }
+        self.span.length.as_nanos() as Nanos
+            * if matches!(self.timer, Timer::Session(_)) {
+                2
+            } else {
+                1
+            }
     }
 
     fn renewals(&self) -> impl Iterator<Item = &ApiCall> {
-        self.run
-            .calls
-            .iter()
-            .filter(|call| call.method == "PUT" && renewed_by(call).as_ref() == Some(self.timer) && call.datacenter() == self.datacenter)
+        self.run.calls.iter().filter(|call| {
+            call.method == "PUT"
+                && renewed_by(call).as_ref() == Some(self.timer)
+                && call.datacenter() == self.datacenter
+        })
     }
 
     fn early(&self) -> Option<Violation> {
         let entry = self.ended?.entry.as_ref()?;
-        let Command::Expire(expired) = entry.whole.as_deref()? else { return None };
+        let Command::Expire(expired) = entry.whole.as_deref()? else {
+            return None;
+        };
         expired.iter().find(|expiry| expiry.timer == *self.timer)?;
-        let leader = self.history.elections.iter().find(|role| role.term == entry.term)?;
+        let leader = self
+            .history
+            .elections
+            .iter()
+            .find(|role| role.term == entry.term)?;
         // A later request may have renewed a new key of the same name.
-        let is_before = |call: &ApiCall| matches!(self.timer, Timer::Session(_)) && call.time.start < entry.at || call.time.end < entry.at;
-        let has_renewed =
-            |call: &&ApiCall| call.response.as_ref().is_some_and(|it| it.status == 200 && it.body != false) && is_before(call);
-        let start = self.renewals().filter(has_renewed).map(|call| call.time.start).fold(self.set.at.max(leader.at), Nanos::max);
-        let ran = entry.at.saturating_sub(start).saturating_sub(self.frozen(leader.server, start, entry.at));
-        let message = format!("{:?} ended after {} ms, and {} ms are guaranteed", self.timer, ran / 1_000_000, self.life() / 1_000_000);
-        (ran < at_least(self.life())).then_some(Violation { id: ID, message, at: entry.at })
+        let is_before = |call: &ApiCall| {
+            matches!(self.timer, Timer::Session(_)) && call.time.start < entry.at
+                || call.time.end < entry.at
+        };
+        let has_renewed = |call: &&ApiCall| {
+            call.response
+                .as_ref()
+                .is_some_and(|it| it.status == 200 && it.body != false)
+                && is_before(call)
+        };
+        let start = self
+            .renewals()
+            .filter(has_renewed)
+            .map(|call| call.time.start)
+            .fold(self.set.at.max(leader.at), Nanos::max);
+        let ran = entry.at.saturating_sub(start).saturating_sub(self.frozen(
+            leader.server,
+            start,
+            entry.at,
+        ));
+        let message = format!(
+            "{:?} ended after {} ms, and {} ms are guaranteed",
+            self.timer,
+            ran / 1_000_000,
+            self.life() / 1_000_000
+        );
+        (ran < at_least(self.life())).then_some(Violation {
+            id: ID,
+            message,
+            at: entry.at,
+        })
     }
 
     /// The longest freeze of a host between two times. An entry that was proposed before a freeze is applied after it.
     fn frozen(&self, host: HostId, from: Nanos, to: Nanos) -> Nanos {
-        let freezes = self.run.faults.iter().filter(|it| matches!(it.fault, Fault::Freeze(_) | Fault::Suspend(_)) && it.hosts == [host]);
-        let within = freezes.map(|it| it.to.unwrap_or(to).min(to).saturating_sub(it.from.max(from)));
+        let freezes = self.run.faults.iter().filter(|it| {
+            matches!(it.fault, Fault::Freeze(_) | Fault::Suspend(_)) && it.hosts == [host]
+        });
+        let within = freezes.map(|it| {
+            it.to
+                .unwrap_or(to)
+                .min(to)
+                .saturating_sub(it.from.max(from))
+        });
         within.max().unwrap_or(0).saturating_sub(STALL_RESOLUTION)
     }
 
     fn late(&self) -> Option<Violation> {
         let end = self.ended.map_or(self.run.end, |moment| moment.at);
-        let renewed = self.renewals().filter(|call| call.time.start < end).map(|call| call.time.end).fold(self.set.at, Nanos::max);
-        let start = end.checked_sub(at_most(self.life()) + LAG).filter(|start| *start > renewed)?;
-        let server = self.history.elections.last().filter(|_| self.datacenter != PRIMARY).map_or(HostId(1), |role| role.server);
-        let message = format!("{:?} of {:?} has not ended, although nobody renews it", self.timer, self.span.length);
-        self.run.is_calm(server, self.datacenter, start..end).then_some(Violation { id: ID, message, at: end })
+        let renewed = self
+            .renewals()
+            .filter(|call| call.time.start < end)
+            .map(|call| call.time.end)
+            .fold(self.set.at, Nanos::max);
+        let start = end
+            .checked_sub(at_most(self.life()) + LAG)
+            .filter(|start| *start > renewed)?;
+        let server = self
+            .history
+            .elections
+            .last()
+            .filter(|_| self.datacenter != PRIMARY)
+            .map_or(HostId(1), |role| role.server);
+        let message = format!(
+            "{:?} of {:?} has not ended, although nobody renews it",
+            self.timer, self.span.length
+        );
+        self.run
+            .is_calm(server, self.datacenter, start..end)
+            .then_some(Violation {
+                id: ID,
+                message,
+                at: end,
+            })
     }
 }

@@ -27,21 +27,45 @@ struct LoggedWrite<'a> {
 pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
     let mut found = Vec::new();
     for (datacenter, history) in &run.datacenters {
-        let logged = |moment| Some(LoggedWrite { moment, command: comparable(moment_command(moment)?), is_claimed: false });
+        let logged = |moment| {
+            Some(LoggedWrite {
+                moment,
+                command: comparable(moment_command(moment)?),
+                is_claimed: false,
+            })
+        };
         let mut log: Vec<LoggedWrite<'_>> = history.moments.iter().filter_map(logged).collect();
-        let calls = run.calls.iter().filter(|call| call.datacenter() == datacenter);
-        let mut writes: Vec<(&ApiCall, Command)> = calls.filter_map(|call| Some((call, command_of(call)?))).collect();
+        let calls = run
+            .calls
+            .iter()
+            .filter(|call| call.datacenter() == datacenter);
+        let mut writes: Vec<(&ApiCall, Command)> = calls
+            .filter_map(|call| Some((call, command_of(call)?)))
+            .collect();
         // Equal requests compete for entries. Serving the earliest deadline first leaves the most for the others.
         writes.sort_by_key(|(call, _)| (is_unknown(call), call.time.end));
         for (call, command) in &writes {
             found.extend(violation(run, call, command, &mut log));
         }
-        let unclaimed =
-            log.iter().filter(|entry| !entry.is_claimed && !is_internal(&entry.command, &history.at(entry.moment.index - 1).model));
-        found.extend(unclaimed.map(|LoggedWrite { moment, command, .. }| {
-            let message = format!("no request accounts for the entry at index {} of {datacenter}: {command:?}", moment.index);
-            Violation { id: BY_THE_LOG, message, at: moment.at }
-        }));
+        let unclaimed = log.iter().filter(|entry| {
+            !entry.is_claimed
+                && !is_internal(&entry.command, &history.at(entry.moment.index - 1).model)
+        });
+        found.extend(unclaimed.map(
+            |LoggedWrite {
+                 moment, command, ..
+             }| {
+                let message = format!(
+                    "no request accounts for the entry at index {} of {datacenter}: {command:?}",
+                    moment.index
+                );
+                Violation {
+                    id: BY_THE_LOG,
+                    message,
+                    at: moment.at,
+                }
+            },
+        ));
     }
     found
 }
@@ -49,7 +73,12 @@ pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
 fn moment_command(moment: &Moment) -> Option<&Command> {
     let entry = moment.entry.as_ref()?;
     // A login whose rules have changed meanwhile has no effect, and the leader verifies it again.
-    entry.whole.as_deref().filter(|command| !matches!((command, &entry.reply), (Command::Acl(_), Reply::Took(false))))
+    entry.whole.as_deref().filter(|command| {
+        !matches!(
+            (command, &entry.reply),
+            (Command::Acl(_), Reply::Took(false))
+        )
+    })
 }
 
 /// Whether agents or the harness issue such a command by themselves, in the state `before`.
@@ -57,19 +86,29 @@ fn is_internal(command: &Command, before: &StateModel) -> bool {
     // The leader manages the nodes of members, and those that claim to be one by a `serfHealth` check.
     let is_member = |name: &NodeName| {
         HostId::from_words(name.as_str()).is_ok()
-            || before.catalog.node(name.as_str()).is_none_or(|node| node.checks.contains_key(SERF_HEALTH))
+            || before
+                .catalog
+                .node(name.as_str())
+                .is_none_or(|node| node.checks.contains_key(SERF_HEALTH))
     };
     match command {
-        Command::Catalog(CatalogCommand::Register { node, .. }) => HostId::from_words(node.name.as_str()).is_ok(),
+        Command::Catalog(CatalogCommand::Register { node, .. }) => {
+            HostId::from_words(node.name.as_str()).is_ok()
+        }
         Command::Catalog(CatalogCommand::DeregisterNode { node, only_id }) => {
             is_member(node) || only_id.is_some() && before.catalog.with_id(*only_id).is_none()
         }
-        Command::Catalog(CatalogCommand::DeregisterService { node, .. } | CatalogCommand::DeregisterCheck { node, .. }) => is_member(node),
+        Command::Catalog(
+            CatalogCommand::DeregisterService { node, .. }
+            | CatalogCommand::DeregisterCheck { node, .. },
+        ) => is_member(node),
         // The trials of the recovery phase.
         Command::Kv(KvCommand::Put { key, .. }) => key.starts_with(b"trial/"),
         Command::Autopilot { condition, .. } => *condition == Condition::Absent,
         Command::Kv(KvCommand::ReapTombstones)
-        | Command::Acl(AclCommand::Initialize(_) | AclCommand::DeleteExpired | AclCommand::Replicate(_)) => true,
+        | Command::Acl(
+            AclCommand::Initialize(_) | AclCommand::DeleteExpired | AclCommand::Replicate(_),
+        ) => true,
         Command::Ordered { .. }
         | Command::Expire(_)
         | Command::Locate(_)
@@ -86,32 +125,70 @@ fn is_unknown(call: &ApiCall) -> bool {
     call.status().is_none_or(|status| status >= 500)
 }
 
-fn violation(run: &ApiRun, call: &ApiCall, command: &Command, log: &mut [LoggedWrite<'_>]) -> Option<Violation> {
-    let is_open = matches!(command, Command::Acl(AclCommand::Bootstrap { .. } | AclCommand::Auth(AuthCommand::Login(_))));
+fn violation(
+    run: &ApiRun,
+    call: &ApiCall,
+    command: &Command,
+    log: &mut [LoggedWrite<'_>],
+) -> Option<Violation> {
+    let is_open = matches!(
+        command,
+        Command::Acl(AclCommand::Bootstrap { .. } | AclCommand::Auth(AuthCommand::Login(_)))
+    );
     // A denied request must not claim the entry of an equal one. If it was applied, its entry stays unclaimed.
     let may_be_its = |moment: &Moment| {
-        let call = ApiCall { time: call.time.start..moment.at.max(call.time.end), ..call.clone() };
+        let call = ApiCall {
+            time: call.time.start..moment.at.max(call.time.end),
+            ..call.clone()
+        };
         let permissions = run.permissions_of(&call);
-        let is_allowed = |state: &Moment| permissions.iter().flatten().any(|may| allows(may, &state.model, command));
+        let is_allowed = |state: &Moment| {
+            permissions
+                .iter()
+                .flatten()
+                .any(|may| allows(may, &state.model, command))
+        };
         is_open || run.states(&call, call.datacenter()).any(is_allowed)
     };
     let is_its = |entry: &&mut LoggedWrite<'_>| {
-        let is_in_time = call.time.start <= entry.moment.at && (entry.moment.at <= call.time.end || is_unknown(call));
+        let is_in_time = call.time.start <= entry.moment.at
+            && (entry.moment.at <= call.time.end || is_unknown(call));
         is_in_time
             && !entry.is_claimed
             && entry.command == *command
-            && if is_unknown(call) { may_be_its(entry.moment) } else { agrees(run, call, Some(entry.moment), None) }
+            && if is_unknown(call) {
+                may_be_its(entry.moment)
+            } else {
+                agrees(run, call, Some(entry.moment), None)
+            }
     };
     let entry = log.iter_mut().find(is_its).map(|entry| {
         entry.is_claimed = true;
         entry.moment
     });
-    let call = &ApiCall { time: call.time.start..entry.map_or(0, |moment| moment.at).max(call.time.end), ..call.clone() };
-    let permissions = run.permissions(call, run.secret_of(call).filter(|_| !is_open), call.datacenter());
-    let states =
-        || run.states(call, call.datacenter()).map(|moment| (&moment.model, moment.entry.as_ref().map(|it| it.stamp).unwrap_or_default()));
+    let call = &ApiCall {
+        time: call.time.start..entry.map_or(0, |moment| moment.at).max(call.time.end),
+        ..call.clone()
+    };
+    let permissions = run.permissions(
+        call,
+        run.secret_of(call).filter(|_| !is_open),
+        call.datacenter(),
+    );
+    let states = || {
+        run.states(call, call.datacenter()).map(|moment| {
+            (
+                &moment.model,
+                moment.entry.as_ref().map(|it| it.stamp).unwrap_or_default(),
+            )
+        })
+    };
     let may_be = |is_allowed: bool| {
-        states().any(|(model, _)| permissions.iter().any(|may| may.as_ref().is_some_and(|may| allows(may, model, command)) == is_allowed))
+        states().any(|(model, _)| {
+            permissions.iter().any(|may| {
+                may.as_ref().is_some_and(|may| allows(may, model, command)) == is_allowed
+            })
+        })
     };
     let is_rejected = || states().any(|(model, now)| model.rejects(command, now));
     match call.response.as_deref() {
@@ -119,43 +196,87 @@ fn violation(run: &ApiRun, call: &ApiCall, command: &Command, log: &mut [LoggedW
             Some(call.violates(AUTHORIZED, "the token lacks a permission"))
         }
         Some(response) if is_denial(response) && may_be(false) => None,
-        Some(response) if response.status >= 400 && !matches!(command, Command::Txn(_)) && is_rejected() => None,
-        Some(response) if is_denial(response) => Some(call.violates(AUTHORIZED, "the token has every permission")),
-        _ if is_unknown(call) => run.is_calm_during(call).then(|| call.violates(BY_THE_LOG, "the write fails without a fault")),
-        _ if entry.is_some() || states().any(|(model, now)| changes_nothing(run, call, command, model, now)) => None,
-        _ => Some(call.violates(BY_THE_LOG, &format!("the log has no entry with this result for {command:?}"))),
+        Some(response)
+            if response.status >= 400 && !matches!(command, Command::Txn(_)) && is_rejected() =>
+        {
+            None
+        }
+        Some(response) if is_denial(response) => {
+            Some(call.violates(AUTHORIZED, "the token has every permission"))
+        }
+        _ if is_unknown(call) => run
+            .is_calm_during(call)
+            .then(|| call.violates(BY_THE_LOG, "the write fails without a fault")),
+        _ if entry.is_some()
+            || states().any(|(model, now)| changes_nothing(run, call, command, model, now)) =>
+        {
+            None
+        }
+        _ => Some(call.violates(
+            BY_THE_LOG,
+            &format!("the log has no entry with this result for {command:?}"),
+        )),
     }
 }
 
 fn is_denial(response: &ApiResponse) -> bool {
-    response.status == 403 || response.status == 409 && response.body["Errors"].to_string().contains("Permission denied")
+    response.status == 403
+        || response.status == 409
+            && response.body["Errors"]
+                .to_string()
+                .contains("Permission denied")
 }
 
 /// A leader may answer such a write without the log.
-fn changes_nothing(run: &ApiRun, call: &ApiCall, command: &Command, before: &StateModel, now: Timestamp) -> bool {
+fn changes_nothing(
+    run: &ApiRun,
+    call: &ApiCall,
+    command: &Command,
+    before: &StateModel,
+    now: Timestamp,
+) -> bool {
     let mut after = before.clone();
     let expected = after.apply(u64::MAX / 2, now, command);
-    !before.rejects(command, now) && before.difference(&after).is_none() && agrees(run, call, None, expected.as_ref())
+    !before.rejects(command, now)
+        && before.difference(&after).is_none()
+        && agrees(run, call, None, expected.as_ref())
 }
 
 /// Whether the response is the result of an entry, or else the `expected` one.
-fn agrees(run: &ApiRun, call: &ApiCall, entry: Option<&Moment>, expected: Option<&Expected>) -> bool {
-    let Some(response) = call.response.as_deref() else { return false };
-    if entry.and_then(|moment| moment.entry.as_ref()).is_some_and(|entry| matches!(entry.reply, Reply::Refused(_))) {
+fn agrees(
+    run: &ApiRun,
+    call: &ApiCall,
+    entry: Option<&Moment>,
+    expected: Option<&Expected>,
+) -> bool {
+    let Some(response) = call.response.as_deref() else {
+        return false;
+    };
+    if entry
+        .and_then(|moment| moment.entry.as_ref())
+        .is_some_and(|entry| matches!(entry.reply, Reply::Refused(_)))
+    {
         return response.status >= 400;
     }
     match entry.map_or(expected, |moment| moment.expected.as_ref()) {
         None => response.status == 200,
         Some(Expected::Took(took)) => response.status == 200 && response.body == *took,
-        Some(Expected::Created(key)) => response.status == 200 && response.body == *String::from_utf8_lossy(key),
+        Some(Expected::Created(key)) => {
+            response.status == 200 && response.body == *String::from_utf8_lossy(key)
+        }
         Some(Expected::LockLost) => response.status == 409,
         Some(Expected::Refused) => response.status >= 400,
         // The model does not filter the catalog rows of a transaction.
-        Some(Expected::Txn(Some(rows))) if call.secret().is_some() && rows.iter().any(|row| !matches!(row, ModelRow::Entry(..))) => {
+        Some(Expected::Txn(Some(rows)))
+            if call.secret().is_some()
+                && rows.iter().any(|row| !matches!(row, ModelRow::Entry(..))) =>
+        {
             response.status == 200
         }
-        Some(Expected::Txn(rows)) => {
-            run.permissions_of(call).iter().flatten().any(|may| txn_results(rows.as_deref(), may).matches(response))
-        }
+        Some(Expected::Txn(rows)) => run
+            .permissions_of(call)
+            .iter()
+            .flatten()
+            .any(|may| txn_results(rows.as_deref(), may).matches(response)),
     }
 }

@@ -7,7 +7,16 @@ use crate::record::observation::Watched;
 pub(super) fn violation(watch: &Watched) -> Option<Violation> {
     let bound = watch.invoked + longest(watch) + SLACK;
     (watch.returned > bound).then(|| {
-        let message = format!("a blocking read of {} took {} ms of {} ms", watch.key, ms(watch.returned - watch.invoked), ms(watch.wait));
-        Violation { id: "B2-wait-ends", message, at: watch.returned }
+        let message = format!(
+            "a blocking read of {} took {} ms of {} ms",
+            watch.key,
+            ms(watch.returned - watch.invoked),
+            ms(watch.wait)
+        );
+        Violation {
+            id: "B2-wait-ends",
+            message,
+            at: watch.returned,
+        }
     })
 }

@@ -18,10 +18,13 @@ pub(super) fn violations(record: &Record, reference: &Reference) -> Vec<Violatio
     let mut found = Vec::new();
     for watch in &record.watches {
         found.extend(one_state::violation(watch, reference));
-        found.extend(
-            spurious::violation(watch)
-                .filter(|_| !record.injected.iter().flatten().any(|injected| injected.stops(watch.invoked, watch.returned))),
-        );
+        found.extend(spurious::violation(watch).filter(|_| {
+            !record
+                .injected
+                .iter()
+                .flatten()
+                .any(|injected| injected.stops(watch.invoked, watch.returned))
+        }));
         if watch.invoked >= record.settled_from() {
             found.extend(deadline::violation(watch));
             found.extend(wake_up::violation(watch, reference));

@@ -11,6 +11,10 @@ pub(super) fn violation(watch: &Watched, reference: &Reference) -> Option<Violat
             "a blocking read of {} shows {:?} under X-Consul-Index {}, where it was {was:?}",
             watch.key, watch.found, watch.headers.index
         );
-        Violation { id: "B4-one-snapshot", message, at: watch.returned }
+        Violation {
+            id: "B4-one-snapshot",
+            message,
+            at: watch.returned,
+        }
     })
 }

@@ -10,9 +10,16 @@ pub(super) fn violation(watch: &Watched) -> Option<Violation> {
     let message = if watch.headers.index == 0 {
         format!("a blocking read of {} was answered with index 0", watch.key)
     } else if early && watch.headers.index <= watch.after {
-        format!("a blocking read of {} after {} came back early with {}", watch.key, watch.after, watch.headers.index)
+        format!(
+            "a blocking read of {} after {} came back early with {}",
+            watch.key, watch.after, watch.headers.index
+        )
     } else {
         return None;
     };
-    Some(Violation { id: "B3-index-rises", message, at: watch.returned })
+    Some(Violation {
+        id: "B3-index-rises",
+        message,
+        at: watch.returned,
+    })
 }

@@ -15,6 +15,10 @@ pub(super) fn violation(watch: &Watched, reference: &Reference) -> Option<Violat
             watch.after,
             ms(watch.returned - applied)
         );
-        Violation { id: "B1-no-lost-wake-up", message, at: watch.returned }
+        Violation {
+            id: "B1-no-lost-wake-up",
+            message,
+            at: watch.returned,
+        }
     })
 }

@@ -11,8 +11,10 @@ pub(super) fn violations(seen: &CatalogObservations) -> Vec<Violation> {
     let mut last: BTreeMap<(u32, &crate::plan::catalog::Subject), &ObservedRead> = BTreeMap::new();
     let mut found = Vec::new();
     for observed_read in &seen.reads {
-        if let Some(before) = last.insert((observed_read.watcher, &observed_read.subject), observed_read)
-            && before.asked == observed_read.asked
+        if let Some(before) = last.insert(
+            (observed_read.watcher, &observed_read.subject),
+            observed_read,
+        ) && before.asked == observed_read.asked
             && before.returned <= observed_read.invoked
             && observed_read.index < before.index
             && binds(seen, before, observed_read)
@@ -21,14 +23,23 @@ pub(super) fn violations(seen: &CatalogObservations) -> Vec<Violation> {
                 "{:?} at {} went back from index {} to {}",
                 observed_read.subject, observed_read.asked, before.index, observed_read.index
             );
-            found.push(Violation { id: "C7-index-rises", message, at: observed_read.returned });
+            found.push(Violation {
+                id: "C7-index-rises",
+                message,
+                at: observed_read.returned,
+            });
         }
     }
     found
 }
 
 fn binds(seen: &CatalogObservations, before: &ObservedRead, now: &ObservedRead) -> bool {
-    let process = |at: Nanos| seen.boots.iter().filter(|boot| boot.agent == now.asked && boot.at <= at).count();
+    let process = |at: Nanos| {
+        seen.boots
+            .iter()
+            .filter(|boot| boot.agent == now.asked && boot.at <= at)
+            .count()
+    };
     let same_process = process(before.invoked) == process(now.returned);
     match before.staleness.max(now.staleness) {
         Staleness::Fresh => true,

@@ -37,7 +37,10 @@ pub enum Strictness {
 impl<'a> Exemptions<'a> {
     /// Derives the exemptions from the injected faults.
     pub fn of(seen: &'a CatalogObservations) -> Exemptions<'a> {
-        Exemptions { seen, quorum_outages: quorum_outages(seen) }
+        Exemptions {
+            seen,
+            quorum_outages: quorum_outages(seen),
+        }
     }
 
     /// Whether no exemption applies to `host` between `from` and `to`.
@@ -48,13 +51,20 @@ impl<'a> Exemptions<'a> {
             let its = concerns(injected, host) && meets(injected.from, end);
             its || (strictness == Strictness::Bound && self.elects(injected, from, to))
         };
-        !self.quorum_outages.iter().any(|(begin, end)| meets(*begin, *end)) && !self.seen.injected.iter().any(injected)
+        !self
+            .quorum_outages
+            .iter()
+            .any(|(begin, end)| meets(*begin, *end))
+            && !self.seen.injected.iter().any(injected)
     }
 
     /// Whether a fault may have caused an election in or shortly before `from..to`.
     fn elects(&self, injected: &InjectedFault, from: Nanos, to: Nanos) -> bool {
         let near = |at: Nanos| at <= to && at.saturating_add(ELECTION) >= from;
-        let servers = injected.hosts.iter().any(|host| self.seen.servers.contains(host));
+        let servers = injected
+            .hosts
+            .iter()
+            .any(|host| self.seen.servers.contains(host));
         servers && injected.fault.harms() && (near(injected.from) || injected.to.is_some_and(near))
     }
 }
@@ -67,17 +77,37 @@ fn concerns(injected: &InjectedFault, host: HostId) -> bool {
 /// Periods in which the healthy servers did not form a quorum. A server counts as unhealthy for a while after its
 /// fault.
 fn quorum_outages(seen: &CatalogObservations) -> Vec<(Nanos, Nanos)> {
-    let hits = |injected: &&InjectedFault| injected.fault.harms() && injected.hosts.iter().any(|host| seen.servers.contains(host));
+    let hits = |injected: &&InjectedFault| {
+        injected.fault.harms()
+            && injected
+                .hosts
+                .iter()
+                .any(|host| seen.servers.contains(host))
+    };
     let hits: Vec<(Nanos, Nanos, &InjectedFault)> = seen
         .injected
         .iter()
         .filter(hits)
-        .map(|injected| (injected.from, injected.to.map_or(Nanos::MAX, |to| to.saturating_add(ELECTION)), injected))
+        .map(|injected| {
+            (
+                injected.from,
+                injected
+                    .to
+                    .map_or(Nanos::MAX, |to| to.saturating_add(ELECTION)),
+                injected,
+            )
+        })
         .collect();
     let mut times = Vec::new();
     for (begin, _, _) in &hits {
-        let at_once = hits.iter().filter(|(from, to, _)| from <= begin && begin <= to);
-        let injected: BTreeSet<HostId> = at_once.clone().flat_map(|(_, _, injected)| &injected.hosts).copied().collect();
+        let at_once = hits
+            .iter()
+            .filter(|(from, to, _)| from <= begin && begin <= to);
+        let injected: BTreeSet<HostId> = at_once
+            .clone()
+            .flat_map(|(_, _, injected)| &injected.hosts)
+            .copied()
+            .collect();
         let injected = injected.intersection(&seen.servers).count();
         if injected * 2 >= seen.servers.len() {
             let end = at_once.map(|(_, to, _)| *to).max().unwrap_or(*begin);

@@ -10,7 +10,11 @@ use crate::record::Violation;
 /// How long before the change a fault of the agent or the network may explain it.
 const BEFORE: u64 = 1_000_000_000;
 
-pub(super) fn violations(seen: &CatalogObservations, history: &History, exemptions: &Exemptions<'_>) -> Vec<Violation> {
+pub(super) fn violations(
+    seen: &CatalogObservations,
+    history: &History,
+    exemptions: &Exemptions<'_>,
+) -> Vec<Violation> {
     let mut found = Vec::new();
     for truth in GroundTruth::all(seen) {
         let node = truth.instance.agent.to_string();
@@ -19,8 +23,15 @@ pub(super) fn violations(seen: &CatalogObservations, history: &History, exemptio
             let passes = catalog.passes(&node, &truth.instance.id) == Some(true);
             let at = history.first_applied(index).unwrap_or(0);
             if shown && !passes && truth.reason(at).is_none() {
-                let excused = !exemptions.none(truth.instance.agent, at.saturating_sub(BEFORE), at, Strictness::Never);
-                found.extend((!excused).then(|| violation(&truth, index, at, catalog.nodes.get(&node))));
+                let excused = !exemptions.none(
+                    truth.instance.agent,
+                    at.saturating_sub(BEFORE),
+                    at,
+                    Strictness::Never,
+                );
+                found.extend(
+                    (!excused).then(|| violation(&truth, index, at, catalog.nodes.get(&node))),
+                );
             }
             shown = passes;
         }
@@ -35,10 +46,23 @@ fn violation(
     catalog_node: Option<&std::sync::Arc<super::reference::CatalogNode>>,
 ) -> Violation {
     let failing = |catalog_node: &std::sync::Arc<super::reference::CatalogNode>| {
-        let failing = catalog_node.checks.values().filter(|check| !check.status.is_passing());
-        failing.map(|check| format!("{}={} ({})", check.id, check.status.as_str(), check.output)).collect::<Vec<_>>().join(", ")
+        let failing = catalog_node
+            .checks
+            .values()
+            .filter(|check| !check.status.is_passing());
+        failing
+            .map(|check| format!("{}={} ({})", check.id, check.status.as_str(), check.output))
+            .collect::<Vec<_>>()
+            .join(", ")
     };
     let now = catalog_node.map_or_else(|| "its node is gone".to_owned(), failing);
-    let message = format!("{} of {} was well and is hidden at index {index}: {now}", truth.instance.id, truth.instance.agent);
-    Violation { id: "C2-living-stays", message, at }
+    let message = format!(
+        "{} of {} was well and is hidden at index {index}: {now}",
+        truth.instance.id, truth.instance.agent
+    );
+    Violation {
+        id: "C2-living-stays",
+        message,
+        at,
+    }
 }

@@ -65,11 +65,21 @@ impl History {
                 catalog.apply(command);
                 let changed = difference(&before, &catalog);
                 if !changed.is_empty() {
-                    steps.push(CatalogStep { index, catalog: catalog.clone(), changed });
+                    steps.push(CatalogStep {
+                        index,
+                        catalog: catalog.clone(),
+                        changed,
+                    });
                 }
             }
         }
-        History { start: Catalog::default(), steps, first_applied, progress, marks: RefCell::default() }
+        History {
+            start: Catalog::default(),
+            steps,
+            first_applied,
+            progress,
+            marks: RefCell::default(),
+        }
     }
 
     /// Every state but the empty one, by its index.
@@ -91,17 +101,26 @@ impl History {
         }
         let mut marks = Marks::default();
         for (n, step) in self.steps.iter().enumerate() {
-            let grounded = step.changed.iter().any(|pair| grounds_differ(pair, subject));
+            let grounded = step
+                .changed
+                .iter()
+                .any(|pair| grounds_differ(pair, subject));
             if grounded {
                 marks.grounds.push(step.index);
-                let before = if n == 0 { &self.start } else { &self.steps[n - 1].catalog };
+                let before = if n == 0 {
+                    &self.start
+                } else {
+                    &self.steps[n - 1].catalog
+                };
                 if before.answer(subject) != step.catalog.answer(subject) {
                     marks.answers.push(step.index);
                 }
             }
         }
         let marks = Rc::new(marks);
-        self.marks.borrow_mut().insert(subject.clone(), marks.clone());
+        self.marks
+            .borrow_mut()
+            .insert(subject.clone(), marks.clone());
         marks
     }
 
@@ -125,7 +144,10 @@ impl History {
     /// Whether a row that the result depends on changed in `after + 1..=to`.
     pub fn is_grounded(&self, subject: &Subject, after: Index, to: Index) -> bool {
         let marks = self.marks(subject);
-        marks.grounds.get(marks.grounds.partition_point(|index| *index <= after)).is_some_and(|index| *index <= to)
+        marks
+            .grounds
+            .get(marks.grounds.partition_point(|index| *index <= after))
+            .is_some_and(|index| *index <= to)
     }
 
     /// When an index was first applied anywhere.
@@ -136,7 +158,8 @@ impl History {
     /// When `server` reached `index`; `Nanos::MAX` if never.
     pub fn applied_at(&self, server: HostId, index: Index) -> Nanos {
         let line = self.progress.get(&server).map_or(&[][..], Vec::as_slice);
-        line.get(line.partition_point(|(_, applied)| *applied < index)).map_or(Nanos::MAX, |(at, _)| *at)
+        line.get(line.partition_point(|(_, applied)| *applied < index))
+            .map_or(Nanos::MAX, |(at, _)| *at)
     }
 
     /// The applied index of `server` at a time.
@@ -151,14 +174,22 @@ impl History {
 
 fn grounds_differ<'a>((before, after): &'a Pair, subject: &Subject) -> bool {
     let ground = |catalog_node: &'a Option<Arc<CatalogNode>>| {
-        catalog_node.as_ref().map(|catalog_node| catalog_node.ground(subject)).filter(|ground| !ground.is_empty())
+        catalog_node
+            .as_ref()
+            .map(|catalog_node| catalog_node.ground(subject))
+            .filter(|ground| !ground.is_empty())
     };
     ground(before) != ground(after)
 }
 
 fn difference(before: &Catalog, after: &Catalog) -> Vec<Pair> {
     let names: BTreeSet<&String> = before.nodes.keys().chain(after.nodes.keys()).collect();
-    let pair = |name: &&String| (before.nodes.get(*name).cloned(), after.nodes.get(*name).cloned());
+    let pair = |name: &&String| {
+        (
+            before.nodes.get(*name).cloned(),
+            after.nodes.get(*name).cloned(),
+        )
+    };
     let differs = |(one, other): &Pair| match (one, other) {
         (Some(one), Some(other)) => !Arc::ptr_eq(one, other) && one != other,
         (None, None) => false,

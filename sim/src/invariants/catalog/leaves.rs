@@ -11,11 +11,21 @@ use crate::record::Violation;
 
 const ID: &str = "C1-critical-leaves";
 
-pub(super) fn violations(seen: &CatalogObservations, history: &History, exemptions: &Exemptions<'_>) -> Vec<Violation> {
+pub(super) fn violations(
+    seen: &CatalogObservations,
+    history: &History,
+    exemptions: &Exemptions<'_>,
+) -> Vec<Violation> {
     let mut found = Vec::new();
     for truth in GroundTruth::all(seen) {
         for bad in truth.unhealthy_spans() {
-            let held = bad.seen_by < bad.to && exemptions.none(truth.instance.agent, bad.from, bad.seen_by, Strictness::Bound);
+            let held = bad.seen_by < bad.to
+                && exemptions.none(
+                    truth.instance.agent,
+                    bad.from,
+                    bad.seen_by,
+                    Strictness::Bound,
+                );
             if held {
                 found.extend(on_servers(seen, history, exemptions, &truth, &bad));
                 found.extend(in_answers(seen, exemptions, &truth, &bad));
@@ -34,26 +44,74 @@ fn on_servers(
     bad: &UnhealthySpan,
 ) -> Vec<Violation> {
     let node = truth.instance.agent.to_string();
-    let well = seen.servers.iter().filter(|server| exemptions.none(**server, bad.from, bad.seen_by, Strictness::Bound));
-    let shows = well.filter(|server| history.at(history.reached(**server, bad.seen_by)).passes(&node, &truth.instance.id) == Some(true));
-    shows.map(|server| violation(truth, bad, &format!("server {server}"), bad.seen_by)).collect()
+    let well = seen
+        .servers
+        .iter()
+        .filter(|server| exemptions.none(**server, bad.from, bad.seen_by, Strictness::Bound));
+    let shows = well.filter(|server| {
+        history
+            .at(history.reached(**server, bad.seen_by))
+            .passes(&node, &truth.instance.id)
+            == Some(true)
+    });
+    shows
+        .map(|server| violation(truth, bad, &format!("server {server}"), bad.seen_by))
+        .collect()
 }
 
 /// No read that starts after the deadline returns the instance.
-fn in_answers(seen: &CatalogObservations, exemptions: &Exemptions<'_>, truth: &GroundTruth<'_>, bad: &UnhealthySpan) -> Vec<Violation> {
+fn in_answers(
+    seen: &CatalogObservations,
+    exemptions: &Exemptions<'_>,
+    truth: &GroundTruth<'_>,
+    bad: &UnhealthySpan,
+) -> Vec<Violation> {
     let (node, id) = (truth.instance.agent.to_string(), &truth.instance.id);
     let begins = format!("{node}/{id}:");
     let asks = |observed_read: &&ObservedRead| match &observed_read.subject {
-        Subject::Health { service, which: InstanceFilter::Passing } => *service == truth.instance.service,
-        Subject::Health { .. } | Subject::Instances { .. } | Subject::Services | Subject::Nodes => false,
+        Subject::Health {
+            service,
+            which: InstanceFilter::Passing,
+        } => *service == truth.instance.service,
+        Subject::Health { .. } | Subject::Instances { .. } | Subject::Services | Subject::Nodes => {
+            false
+        }
     };
-    let within = |observed_read: &&ObservedRead| observed_read.invoked >= bad.seen_by && observed_read.returned <= bad.to;
-    let well = |observed_read: &&ObservedRead| exemptions.none(observed_read.asked, bad.from, observed_read.returned, Strictness::Bound);
-    let shows = |observed_read: &&ObservedRead| observed_read.lines.iter().any(|line| line.starts_with(&begins));
-    let reads = seen.reads.iter().filter(asks).filter(within).filter(shows).filter(well);
+    let within = |observed_read: &&ObservedRead| {
+        observed_read.invoked >= bad.seen_by && observed_read.returned <= bad.to
+    };
+    let well = |observed_read: &&ObservedRead| {
+        exemptions.none(
+            observed_read.asked,
+            bad.from,
+            observed_read.returned,
+            Strictness::Bound,
+        )
+    };
+    let shows = |observed_read: &&ObservedRead| {
+        observed_read
+            .lines
+            .iter()
+            .any(|line| line.starts_with(&begins))
+    };
+    let reads = seen
+        .reads
+        .iter()
+        .filter(asks)
+        .filter(within)
+        .filter(shows)
+        .filter(well);
     reads
         .map(|observed_read| {
-            violation(truth, bad, &format!("{}, asked by {}", observed_read.asked, observed_read.watcher), observed_read.returned)
+            violation(
+                truth,
+                bad,
+                &format!(
+                    "{}, asked by {}",
+                    observed_read.asked, observed_read.watcher
+                ),
+                observed_read.returned,
+            )
         })
         .collect()
 }
@@ -68,5 +126,9 @@ fn violation(truth: &GroundTruth<'_>, bad: &UnhealthySpan, shown: &str, at: u64)
         bad.why,
         ms(bad.seen_by - bad.from)
     );
-    Violation { id: ID, message, at }
+    Violation {
+        id: ID,
+        message,
+        at,
+    }
 }

@@ -34,7 +34,11 @@ pub fn check(seen: &CatalogObservations) -> Vec<Violation> {
     violations.extend(wakes::violations(seen, &history, &exemptions));
     violations.extend(backwards::violations(seen));
     violations.extend(names::violations(seen, &history, &exemptions));
-    let shapes = seen.malformed.iter().map(|m| Violation { id: "A1-answer-shape", message: m.message.clone(), at: m.at });
+    let shapes = seen.malformed.iter().map(|m| Violation {
+        id: "A1-answer-shape",
+        message: m.message.clone(),
+        at: m.at,
+    });
     violations.extend(shapes);
     violations.sort_by_key(|violation| violation.at);
     violations

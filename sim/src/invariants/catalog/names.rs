@@ -12,8 +12,16 @@ use crate::checker::Nanos;
 use crate::record::Violation;
 use muster::model::{CheckStatus, Index};
 
-pub(super) fn violations(seen: &CatalogObservations, history: &History, exemptions: &Exemptions<'_>) -> Vec<Violation> {
-    let mut found: Vec<Violation> = seen.lookups.iter().filter_map(|lookup| disagreement(seen, history, exemptions, lookup)).collect();
+pub(super) fn violations(
+    seen: &CatalogObservations,
+    history: &History,
+    exemptions: &Exemptions<'_>,
+) -> Vec<Violation> {
+    let mut found: Vec<Violation> = seen
+        .lookups
+        .iter()
+        .filter_map(|lookup| disagreement(seen, history, exemptions, lookup))
+        .collect();
     for truth in GroundTruth::all(seen) {
         found.extend(named_although_critical(seen, history, exemptions, &truth));
     }
@@ -23,30 +31,62 @@ pub(super) fn violations(seen: &CatalogObservations, history: &History, exemptio
 /// How long after a fault, or after the start, an agent may still have changes to write.
 const CATCHING_UP: Nanos = 40_000_000_000;
 
-fn disagreement(seen: &CatalogObservations, history: &History, exemptions: &Exemptions<'_>, lookup: &ObservedLookup) -> Option<Violation> {
+fn disagreement(
+    seen: &CatalogObservations,
+    history: &History,
+    exemptions: &Exemptions<'_>,
+    lookup: &ObservedLookup,
+) -> Option<Violation> {
     let from = least_index(seen, history, lookup);
-    let known = |index: Index| history.first_applied(index).is_some_and(|at| at <= lookup.returned);
+    let known = |index: Index| {
+        history
+            .first_applied(index)
+            .is_some_and(|at| at <= lookup.returned)
+    };
     // The state at `from`, and every later one that the agent may have reached.
-    let later = history.states().filter(|(index, _)| *index > from && known(*index)).map(|(_, catalog)| catalog);
+    let later = history
+        .states()
+        .filter(|(index, _)| *index > from && known(*index))
+        .map(|(_, catalog)| catalog);
     let since = lookup.invoked.checked_sub(CATCHING_UP);
     let is_calm = since.is_some_and(|since| {
-        seen.servers.iter().chain([&lookup.asked]).all(|host| exemptions.none(*host, since, lookup.returned, Strictness::Bound))
+        seen.servers
+            .iter()
+            .chain([&lookup.asked])
+            .all(|host| exemptions.none(*host, since, lookup.returned, Strictness::Bound))
     });
     let own = format!("{}:", lookup.asked);
     let counts = |line: &&String| is_calm || !line.starts_with(&own);
     let mut catalogs = std::iter::once(history.at(from)).chain(later);
-    let agrees = catalogs.any(|catalog| catalog.named(&lookup.service).iter().filter(counts).eq(lookup.lines.iter().filter(counts)));
+    let agrees = catalogs.any(|catalog| {
+        catalog
+            .named(&lookup.service)
+            .iter()
+            .filter(counts)
+            .eq(lookup.lines.iter().filter(counts))
+    });
     (!agrees).then(|| Violation {
         id: "D1-names-agree",
-        message: format!("{} at {} is {:?}, which it is at no index from {from} on", lookup.service, lookup.asked, lookup.lines),
+        message: format!(
+            "{} at {} is {:?}, which it is at no index from {from} on",
+            lookup.service, lookup.asked, lookup.lines
+        ),
         at: lookup.returned,
     })
 }
 
 /// The index that a server's current process had applied at the query. Unknown for client agents.
 fn least_index(seen: &CatalogObservations, history: &History, lookup: &ObservedLookup) -> Index {
-    let lives = seen.boots.iter().filter(|boot| boot.agent == lookup.asked && boot.at <= lookup.returned).count();
-    if lives == 1 && seen.servers.contains(&lookup.asked) { history.reached(lookup.asked, lookup.invoked) } else { 0 }
+    let lives = seen
+        .boots
+        .iter()
+        .filter(|boot| boot.agent == lookup.asked && boot.at <= lookup.returned)
+        .count();
+    if lives == 1 && seen.servers.contains(&lookup.asked) {
+        history.reached(lookup.asked, lookup.invoked)
+    } else {
+        0
+    }
 }
 
 fn named_although_critical(
@@ -55,20 +95,33 @@ fn named_although_critical(
     exemptions: &Exemptions<'_>,
     truth: &GroundTruth<'_>,
 ) -> Vec<Violation> {
-    let Some(line) = history.states().find_map(|(_, catalog)| catalog.name_of(&truth.instance.agent.to_string(), &truth.instance.id))
-    else {
+    let Some(line) = history.states().find_map(|(_, catalog)| {
+        catalog.name_of(&truth.instance.agent.to_string(), &truth.instance.id)
+    }) else {
         return Vec::new();
     };
     let mut found = Vec::new();
-    for bad in truth.unhealthy_spans().into_iter().filter(|bad| bad.least == CheckStatus::Critical && bad.seen_by < bad.to) {
+    for bad in truth
+        .unhealthy_spans()
+        .into_iter()
+        .filter(|bad| bad.least == CheckStatus::Critical && bad.seen_by < bad.to)
+    {
         let held = |host, to: Nanos| exemptions.none(host, bad.from, to, Strictness::Bound);
-        let of_it = |lookup: &&ObservedLookup| lookup.service == truth.instance.service && lookup.lines.contains(&line);
-        let within = |lookup: &&ObservedLookup| lookup.invoked >= bad.seen_by && lookup.returned <= bad.to;
+        let of_it = |lookup: &&ObservedLookup| {
+            lookup.service == truth.instance.service && lookup.lines.contains(&line)
+        };
+        let within =
+            |lookup: &&ObservedLookup| lookup.invoked >= bad.seen_by && lookup.returned <= bad.to;
         let named = seen.lookups.iter().filter(of_it).filter(within);
-        let named = named.filter(|lookup| held(truth.instance.agent, bad.seen_by) && held(lookup.asked, lookup.returned));
+        let named = named.filter(|lookup| {
+            held(truth.instance.agent, bad.seen_by) && held(lookup.asked, lookup.returned)
+        });
         found.extend(named.map(|lookup| Violation {
             id: "D2-critical-unnamed",
-            message: format!("{line} of {} is named by {} although {}", truth.instance.service, lookup.asked, bad.why),
+            message: format!(
+                "{line} of {} is named by {} although {}",
+                truth.instance.service, lookup.asked, bad.why
+            ),
             at: lookup.returned,
         }));
     }

@@ -202,6 +202,11 @@ pub struct Union {
 impl Applied {
     /// The part that the catalog's invariants need.
     pub fn to_catalog(&self) -> CatalogWrite {
-        CatalogWrite { at: self.at, server: self.server, index: self.index, command: self.catalog().cloned() }
+        CatalogWrite {
+            at: self.at,
+            server: self.server,
+            index: self.index,
+            command: self.catalog().cloned(),
+        }
     }
 }

@@ -1,7 +1,9 @@
 //! C5: a TTL check turns critical one TTL after its last update, on the agent's clock: never earlier, and at most one
 //! iteration of the agent's driver later.
 
-use super::observed::{CatalogObservations, CheckTransition, Heartbeat, InstanceOp, InstanceRequest};
+use super::observed::{
+    CatalogObservations, CheckTransition, Heartbeat, InstanceOp, InstanceRequest,
+};
 use super::truth::{GroundTruth, at_least, at_most};
 use crate::checker::Nanos;
 use crate::plan::catalog::Probe;
@@ -17,9 +19,13 @@ const ID: &str = "C5-ttl-on-time";
 pub(super) fn violations(seen: &CatalogObservations) -> Vec<Violation> {
     let mut found = Vec::new();
     for truth in GroundTruth::all(seen) {
-        let Probe::Ttl(ttl) = truth.instance.probe else { continue };
+        let Probe::Ttl(ttl) = truth.instance.probe else {
+            continue;
+        };
         let check = format!("service:{}", truth.instance.id);
-        let of_check = |inside: &&CheckTransition| inside.agent == truth.instance.agent && *inside.check == *check;
+        let of_check = |inside: &&CheckTransition| {
+            inside.agent == truth.instance.agent && *inside.check == *check
+        };
         let inside: Vec<&CheckTransition> = seen.inside.iter().filter(of_check).collect();
         for (n, pair) in inside.windows(2).enumerate() {
             let resumed = n == 0 || inside[n - 1].process != pair[0].process;
@@ -43,22 +49,37 @@ fn early(
     after: &CheckTransition,
 ) -> Option<Violation> {
     let same_process = before.process == after.process;
-    if !same_process || before.status != Some(CheckStatus::Passing) || after.status != Some(CheckStatus::Critical) {
+    if !same_process
+        || before.status != Some(CheckStatus::Passing)
+        || after.status != Some(CheckStatus::Critical)
+    {
         return None;
     }
-    let mut failed = truth.heartbeats().filter(|beat| beat.status == CheckStatus::Critical && beat.outcome != Outcome::Failed);
+    let mut failed = truth
+        .heartbeats()
+        .filter(|beat| beat.status == CheckStatus::Critical && beat.outcome != Outcome::Failed);
     if failed.any(|beat| beat.invoked <= after.at && beat.over + TURN >= after.at) {
         return None;
     }
     // Between two samples it may have been deregistered and registered again, which starts it as critical.
-    let is_reset = |order: &InstanceRequest| order.action == InstanceOp::Deregister && order.invoked <= after.at;
-    if truth.orders().any(|order| is_reset(order) && order.done.is_none_or(|done| done >= before.at)) {
+    let is_reset = |order: &InstanceRequest| {
+        order.action == InstanceOp::Deregister && order.invoked <= after.at
+    };
+    if truth
+        .orders()
+        .any(|order| is_reset(order) && order.done.is_none_or(|done| done >= before.at))
+    {
         return None;
     }
-    let received = truth
-        .heartbeats()
-        .filter(|beat| beat.outcome == Outcome::Ok(()) && beat.over <= after.at && beat.invoked >= before.at.min(after.at));
-    let last = received.map(|beat| beat.invoked).chain((!resumed).then_some(before.at)).max()?;
+    let received = truth.heartbeats().filter(|beat| {
+        beat.outcome == Outcome::Ok(())
+            && beat.over <= after.at
+            && beat.invoked >= before.at.min(after.at)
+    });
+    let last = received
+        .map(|beat| beat.invoked)
+        .chain((!resumed).then_some(before.at))
+        .max()?;
     (after.at < last + at_least(ttl.as_nanos() as Nanos)).then(|| {
         let message = format!(
             "the TTL of {} on {} expired {} ms after a heartbeat, not {} ms",
@@ -67,7 +88,11 @@ fn early(
             (after.at - last) / 1_000_000,
             ttl.as_millis()
         );
-        Violation { id: ID, message, at: after.at }
+        Violation {
+            id: ID,
+            message,
+            at: after.at,
+        }
     })
 }
 
@@ -89,7 +114,9 @@ fn late(
     {
         return None;
     }
-    let ordered = truth.orders().any(|order| order.invoked <= due && order.done.is_none_or(|done| done >= beat.invoked));
+    let ordered = truth
+        .orders()
+        .any(|order| order.invoked <= due && order.done.is_none_or(|done| done >= beat.invoked));
     let then = inside.iter().rev().find(|inside| inside.at <= due)?;
     (!ordered && matches!(then.status, Some(CheckStatus::Passing | CheckStatus::Warning))).then(|| {
         let message = format!(
@@ -106,13 +133,29 @@ fn late(
 /// Whether its host was frozen, dead or unable to write.
 fn disturbed(seen: &CatalogObservations, truth: &GroundTruth<'_>, from: Nanos, to: Nanos) -> bool {
     let stops = |injected: &InjectedFault| {
-        let stands_still = matches!(injected.fault, Fault::Freeze(_) | Fault::Suspend(_) | Fault::SlowCpu(..));
-        let ends = matches!(injected.fault, Fault::Crash(..) | Fault::Blackout(_) | Fault::Stop(_) | Fault::Leave(_));
-        let cannot_write =
-            matches!(injected.fault, Fault::FillDisk(..) | Fault::SyncErrors(..) | Fault::WriteErrors(..) | Fault::ReadOnly(_));
+        let stands_still = matches!(
+            injected.fault,
+            Fault::Freeze(_) | Fault::Suspend(_) | Fault::SlowCpu(..)
+        );
+        let ends = matches!(
+            injected.fault,
+            Fault::Crash(..) | Fault::Blackout(_) | Fault::Stop(_) | Fault::Leave(_)
+        );
+        let cannot_write = matches!(
+            injected.fault,
+            Fault::FillDisk(..)
+                | Fault::SyncErrors(..)
+                | Fault::WriteErrors(..)
+                | Fault::ReadOnly(_)
+        );
         (stands_still || ends || cannot_write) && injected.hosts.contains(&truth.instance.agent)
     };
-    let met = |injected: &&InjectedFault| stops(injected) && injected.from <= to && injected.to.is_none_or(|end| end + TURN >= from);
-    let started = seen.boots.iter().any(|boot| boot.agent == truth.instance.agent && boot.at >= from && boot.at <= to);
+    let met = |injected: &&InjectedFault| {
+        stops(injected) && injected.from <= to && injected.to.is_none_or(|end| end + TURN >= from)
+    };
+    let started = seen
+        .boots
+        .iter()
+        .any(|boot| boot.agent == truth.instance.agent && boot.at >= from && boot.at <= to);
     started || seen.injected.iter().any(|injected| met(&injected))
 }

@@ -9,13 +9,35 @@ use crate::record::Violation;
 pub const AGREED_WITHIN: Nanos = 130_000_000_000;
 
 pub(super) fn violations(seen: &CatalogObservations) -> Vec<Violation> {
-    let Some(union) = &seen.union else { return Vec::new() };
-    let mut found: Vec<Violation> =
-        union.forgotten.iter().map(|message| Violation { id: "C4-registration-kept", message: message.clone(), at: seen.end }).collect();
-    if union.agreed.is_none_or(|at| at > union.from + AGREED_WITHIN) {
-        let took = union.agreed.map_or_else(|| "never".to_owned(), |at| format!("after {} ms", (at - union.from) / 1_000_000));
-        let message = format!("the catalog and the agents agree {took} of recovery: {:?}", union.differences);
-        found.push(Violation { id: "C3-catalog-is-union", message, at: union.from });
+    let Some(union) = &seen.union else {
+        return Vec::new();
+    };
+    let mut found: Vec<Violation> = union
+        .forgotten
+        .iter()
+        .map(|message| Violation {
+            id: "C4-registration-kept",
+            message: message.clone(),
+            at: seen.end,
+        })
+        .collect();
+    if union
+        .agreed
+        .is_none_or(|at| at > union.from + AGREED_WITHIN)
+    {
+        let took = union.agreed.map_or_else(
+            || "never".to_owned(),
+            |at| format!("after {} ms", (at - union.from) / 1_000_000),
+        );
+        let message = format!(
+            "the catalog and the agents agree {took} of recovery: {:?}",
+            union.differences
+        );
+        found.push(Violation {
+            id: "C3-catalog-is-union",
+            message,
+            at: union.from,
+        });
     }
     found
 }

@@ -12,49 +12,96 @@ use muster::model::Index;
 /// Allowance for scheduling, forwarding and replication.
 const SLACK: Nanos = 1_000_000_000;
 
-pub(super) fn violations(seen: &CatalogObservations, history: &History, exemptions: &Exemptions<'_>) -> Vec<Violation> {
+pub(super) fn violations(
+    seen: &CatalogObservations,
+    history: &History,
+    exemptions: &Exemptions<'_>,
+) -> Vec<Violation> {
     let mut found = Vec::new();
     for observed_read in &seen.reads {
         found.extend(mixed(observed_read, history));
         if observed_read.after > 0 {
             found.extend(missed(seen, observed_read, history, exemptions));
-            found.extend(
-                woken(observed_read, history)
-                    .filter(|_| !seen.injected.iter().any(|injected| injected.stops(observed_read.invoked, observed_read.returned))),
-            );
+            found.extend(woken(observed_read, history).filter(|_| {
+                !seen
+                    .injected
+                    .iter()
+                    .any(|injected| injected.stops(observed_read.invoked, observed_read.returned))
+            }));
         }
     }
     found
 }
 
 fn mixed(observed_read: &ObservedRead, history: &History) -> Option<Violation> {
-    let was = history.at(observed_read.index).answer(&observed_read.subject);
+    let was = history
+        .at(observed_read.index)
+        .answer(&observed_read.subject);
     (was != observed_read.lines).then(|| {
         let message = format!(
             "{:?} at {} shows {:?} under X-Consul-Index {}, where it was {was:?}",
             observed_read.subject, observed_read.asked, observed_read.lines, observed_read.index
         );
-        Violation { id: "C6-one-state", message, at: observed_read.returned }
+        Violation {
+            id: "C6-one-state",
+            message,
+            at: observed_read.returned,
+        }
     })
 }
 
 /// Detects a query that kept blocking although its result had changed a while ago.
-fn missed(seen: &CatalogObservations, observed_read: &ObservedRead, history: &History, exemptions: &Exemptions<'_>) -> Option<Violation> {
+fn missed(
+    seen: &CatalogObservations,
+    observed_read: &ObservedRead,
+    history: &History,
+    exemptions: &Exemptions<'_>,
+) -> Option<Violation> {
     let applied = |index| {
         let anywhere = || history.first_applied(index).unwrap_or(Nanos::MAX);
-        if seen.servers.contains(&observed_read.asked) { history.applied_at(observed_read.asked, index) } else { anywhere() }
+        if seen.servers.contains(&observed_read.asked) {
+            history.applied_at(observed_read.asked, index)
+        } else {
+            anywhere()
+        }
     };
     let slept = |(from, to): &(Index, Option<Index>)| {
         let begin = applied(*from).max(observed_read.invoked);
-        (*from, to.map_or(Nanos::MAX, applied).min(observed_read.returned).saturating_sub(begin))
+        (
+            *from,
+            to.map_or(Nanos::MAX, applied)
+                .min(observed_read.returned)
+                .saturating_sub(begin),
+        )
     };
     let stretches = history.differences(&observed_read.subject, observed_read.after);
-    let (change, slept) = stretches.iter().map(slept).find(|(_, slept)| *slept > SLACK)?;
-    exemptions.none(observed_read.asked, observed_read.invoked, observed_read.returned, Strictness::Bound).then(|| {
-        let (subject, asked, after, ms) = (&observed_read.subject, observed_read.asked, observed_read.after, slept / 1_000_000);
-        let message = format!("{subject:?} at {asked} after {after} slept {ms} ms over the change at {change}");
-        Violation { id: "C6-no-lost-wake-up", message, at: observed_read.returned }
-    })
+    let (change, slept) = stretches
+        .iter()
+        .map(slept)
+        .find(|(_, slept)| *slept > SLACK)?;
+    exemptions
+        .none(
+            observed_read.asked,
+            observed_read.invoked,
+            observed_read.returned,
+            Strictness::Bound,
+        )
+        .then(|| {
+            let (subject, asked, after, ms) = (
+                &observed_read.subject,
+                observed_read.asked,
+                observed_read.after,
+                slept / 1_000_000,
+            );
+            let message = format!(
+                "{subject:?} at {asked} after {after} slept {ms} ms over the change at {change}"
+            );
+            Violation {
+                id: "C6-no-lost-wake-up",
+                message,
+                at: observed_read.returned,
+            }
+        })
 }
 
 /// An early response has a newer index, explained by a relevant change. Since the index rises, no change wakes it
@@ -69,7 +116,11 @@ fn woken(observed_read: &ObservedRead, history: &History) -> Option<Violation> {
             observed_read.subject, observed_read.asked, observed_read.after, observed_read.index
         )
     } else {
-        if history.is_grounded(&observed_read.subject, observed_read.after, observed_read.index) {
+        if history.is_grounded(
+            &observed_read.subject,
+            observed_read.after,
+            observed_read.index,
+        ) {
             return None;
         }
         format!(
@@ -77,5 +128,9 @@ fn woken(observed_read: &ObservedRead, history: &History) -> Option<Violation> {
             observed_read.subject, observed_read.asked, observed_read.after, observed_read.index
         )
     };
-    Some(Violation { id: "C6-woken-by-something", message, at: observed_read.returned })
+    Some(Violation {
+        id: "C6-woken-by-something",
+        message,
+        at: observed_read.returned,
+    })
 }

@@ -37,19 +37,29 @@ impl Reached {
 }
 
 fn within(by: &[(Index, Nanos)], index: Index, before: Nanos) -> bool {
-    by.iter().rev().any(|(reached, at)| *reached >= index && *at < before)
+    by.iter()
+        .rev()
+        .any(|(reached, at)| *reached >= index && *at < before)
 }
 
 pub(super) fn violations(named: &[ResumeRequest], reached: &Reached) -> Vec<Violation> {
     let wrong = |named: &&ResumeRequest| match (named.answer, named.freshness) {
         (ResumeResult::Taken, Freshness::Current) => !reached.perhaps(named.index, named.returned),
         (ResumeResult::Taken, Freshness::Stale) => false,
-        (ResumeResult::Refused, Freshness::Current | Freshness::Stale) => reached.surely(named.index, named.invoked),
+        (ResumeResult::Refused, Freshness::Current | Freshness::Stale) => {
+            reached.surely(named.index, named.invoked)
+        }
     };
     let violation = |named: &ResumeRequest| {
-        let message =
-            format!("index {}, named at {} to somebody {:?}, was {:?}", named.index, named.invoked, named.freshness, named.answer);
-        Violation { id: "W5-future", message, at: named.returned }
+        let message = format!(
+            "index {}, named at {} to somebody {:?}, was {:?}",
+            named.index, named.invoked, named.freshness, named.answer
+        );
+        Violation {
+            id: "W5-future",
+            message,
+            at: named.returned,
+        }
     };
     named.iter().filter(wrong).map(violation).collect()
 }

@@ -10,7 +10,10 @@ use crate::record::Violation;
 const CHECKED_WITHIN: Nanos = 10_000_000_000;
 
 pub(super) fn violations(streams: &[FollowedStream], reached: &Reached) -> Vec<Violation> {
-    streams.iter().filter_map(|followed| dishonest(followed, reached)).collect()
+    streams
+        .iter()
+        .filter_map(|followed| dishonest(followed, reached))
+        .collect()
 }
 
 fn dishonest(followed: &FollowedStream, reached: &Reached) -> Option<Violation> {
@@ -20,8 +23,10 @@ fn dishonest(followed: &FollowedStream, reached: &Reached) -> Option<Violation> 
             FeedEvent::Change { id, .. } | FeedEvent::Alive { id } => position = *id,
             FeedEvent::Gap { id, oldest, resume } => {
                 let last = number + 1 == followed.events.len();
-                let nowhere = resume < &position && !reached.surely(position, at.saturating_sub(CHECKED_WITHIN));
-                let honest = last && id == resume && oldest <= resume && (position < *oldest || nowhere);
+                let nowhere = resume < &position
+                    && !reached.surely(position, at.saturating_sub(CHECKED_WITHIN));
+                let honest =
+                    last && id == resume && oldest <= resume && (position < *oldest || nowhere);
                 return (!honest).then(|| {
                     let (host, asked) = (followed.follower, followed.asked);
                     let message =

@@ -12,16 +12,26 @@ pub(super) fn violations(reread: &[Reread], applied: &[Applied]) -> Vec<Violatio
     state_model::replay_log(applied, |entry, model, _| {
         let index = model.index_of(entry.index);
         // A state that was restored since also qualifies.
-        open.retain(|reread| index < reread.resume || entry.at > reread.returned || below(model, &reread.prefix) != reread.rows);
+        open.retain(|reread| {
+            index < reread.resume
+                || entry.at > reread.returned
+                || below(model, &reread.prefix) != reread.rows
+        });
     });
     let wrong = |reread: &&Reread| Violation {
         id: "W3-read-anew",
-        message: format!("{:?} under {:?} is no state at {} or later", reread.rows, reread.prefix, reread.resume),
+        message: format!(
+            "{:?} under {:?} is no state at {} or later",
+            reread.rows, reread.prefix, reread.resume
+        ),
         at: reread.returned,
     };
     open.iter().map(wrong).collect()
 }
 
 fn below(model: &StateModel, prefix: &str) -> BTreeMap<String, KeyRow> {
-    model.below(prefix).map(|(key, row)| (text(key), shown(row))).collect()
+    model
+        .below(prefix)
+        .map(|(key, row)| (text(key), shown(row)))
+        .collect()
 }

@@ -4,11 +4,24 @@ use super::observed::ChangeObservations;
 use crate::record::Violation;
 
 pub(super) fn violations(seen: &ChangeObservations) -> Vec<Violation> {
-    let fell_silent =
-        seen.streams.iter().filter_map(|followed| Some((followed, followed.silent.filter(|since| *since >= seen.recovery_from)?)));
+    let fell_silent = seen.streams.iter().filter_map(|followed| {
+        Some((
+            followed,
+            followed
+                .silent
+                .filter(|since| *since >= seen.recovery_from)?,
+        ))
+    });
     let blamed = fell_silent.map(|(followed, since)| {
-        let message = format!("{} sent follower {} of {:?} nothing after {since} ns", followed.asked, followed.follower, followed.prefix);
-        Violation { id: "W6-alive", message, at: followed.until }
+        let message = format!(
+            "{} sent follower {} of {:?} nothing after {since} ns",
+            followed.asked, followed.follower, followed.prefix
+        );
+        Violation {
+            id: "W6-alive",
+            message,
+            at: followed.until,
+        }
     });
     blamed.collect()
 }

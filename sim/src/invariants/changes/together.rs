@@ -12,14 +12,26 @@ use muster::model::Index;
 pub(super) fn violations(txn_reads: &[TxnRead], applied: &[Applied]) -> Vec<Violation> {
     let first = state_model::first_applied(applied);
     // Entries are applied in log order, as far as virtual time can tell them apart.
-    let floor = |look: &TxnRead| first.iter().rev().find(|(_, at)| **at < look.invoked).map_or(0, |(index, _)| *index);
-    let mut open: Vec<(Index, &TxnRead)> = txn_reads.iter().map(|look| (floor(look), look)).collect();
+    let floor = |look: &TxnRead| {
+        first
+            .iter()
+            .rev()
+            .find(|(_, at)| **at < look.invoked)
+            .map_or(0, |(index, _)| *index)
+    };
+    let mut open: Vec<(Index, &TxnRead)> =
+        txn_reads.iter().map(|look| (floor(look), look)).collect();
     state_model::replay_log(applied, |entry, model, _| {
-        open.retain(|(floor, look)| entry.index < *floor || entry.at > look.returned || !shows(look, model));
+        open.retain(|(floor, look)| {
+            entry.index < *floor || entry.at > look.returned || !shows(look, model)
+        });
     });
     let wrong = |(floor, look): &(Index, &TxnRead)| Violation {
         id: "K6-one-state",
-        message: format!("a transaction sent at {} shows {:?}, which is no state at {floor} or later", look.invoked, look.rows),
+        message: format!(
+            "a transaction sent at {} shows {:?}, which is no state at {floor} or later",
+            look.invoked, look.rows
+        ),
         at: look.returned,
     };
     open.iter().map(wrong).collect()
@@ -27,7 +39,9 @@ pub(super) fn violations(txn_reads: &[TxnRead], applied: &[Applied]) -> Vec<Viol
 
 fn shows(look: &TxnRead, model: &StateModel) -> bool {
     look.rows.iter().all(|(key, shown)| {
-        let row = model.row(&key.as_str().into()).map(|row| (text(&row.value), row.modified));
+        let row = model
+            .row(&key.as_str().into())
+            .map(|row| (text(&row.value), row.modified));
         row == *shown
     })
 }

@@ -9,7 +9,11 @@ use muster::state::acl::AclRow;
 const ID: &str = "X4-acls-are-copies";
 
 fn global_rows(state: &State) -> Vec<AclRow> {
-    state.acl().global_rows().map(|row| row.with_indexes(0, 0)).collect()
+    state
+        .acl()
+        .global_rows()
+        .map(|row| row.with_indexes(0, 0))
+        .collect()
 }
 
 pub(super) fn breach(history: &WanHistory) -> Option<Breach> {
@@ -17,15 +21,30 @@ pub(super) fn breach(history: &WanHistory) -> Option<Breach> {
         let mut before = 0;
         history.states_of(datacenter).find_map(|(_, state)| {
             let index = state.acl().replicated()?.0.index;
-            let original = history.states.get(&1)?.get(&index).map(|(_, state)| global_rows(state));
-            let is_copy = std::mem::replace(&mut before, index) <= index && original == Some(global_rows(state));
-            (!is_copy).then(|| (ID, format!("at its index {} dc{datacenter} does not have what dc1 had at {index}", state.last_change())))
+            let original = history
+                .states
+                .get(&1)?
+                .get(&index)
+                .map(|(_, state)| global_rows(state));
+            let is_copy = std::mem::replace(&mut before, index) <= index
+                && original == Some(global_rows(state));
+            (!is_copy).then(|| {
+                (
+                    ID,
+                    format!(
+                        "at its index {} dc{datacenter} does not have what dc1 had at {index}",
+                        state.last_change()
+                    ),
+                )
+            })
         })
     })
 }
 
 pub(super) fn lag(states: &[(HostId, State)]) -> Option<Breach> {
-    let mut servers = states.iter().map(|(host, state)| (host, global_rows(state)));
+    let mut servers = states
+        .iter()
+        .map(|(host, state)| (host, global_rows(state)));
     let (first, newest) = servers.next()?;
     servers
         .find(|(_, rows)| rows.is_empty() || *rows != newest)

@@ -8,8 +8,9 @@ pub const ID: &str = "X1-local-promises";
 const MAX_MILLIS: u64 = 500;
 
 pub(super) fn breach(history: &WanHistory) -> Option<Breach> {
-    let mut local =
-        history.calls.iter().filter(|call| call.from == call.to && call.op != WanOp::Acl && !history.had_fault(call.from, &call.time));
+    let mut local = history.calls.iter().filter(|call| {
+        call.from == call.to && call.op != WanOp::Acl && !history.had_fault(call.from, &call.time)
+    });
     local
         .find(|call| call.status != 200 || call.millis() > MAX_MILLIS)
         .map(|call| (ID, format!("a local request failed or was slow: {call:?}")))

@@ -90,28 +90,46 @@ impl WanHistory {
     /// Adds applied states, each with its server, time and index.
     pub fn take_states(&mut self, applied: Vec<(HostId, u64, u64, State)>) {
         for (host, at, index, state) in applied {
-            self.states.entry(datacenter_of(host)).or_default().entry(index).or_insert((at, state));
+            self.states
+                .entry(datacenter_of(host))
+                .or_default()
+                .entry(index)
+                .or_insert((at, state));
         }
     }
 
     /// Whether a fault began long ago and is far from over.
     pub fn is_deep_in_trouble(&self, now: u64) -> bool {
-        self.troubles.iter().any(|(_, time)| time.start + RECOVERY / 2 < now && now + RECOVERY / 2 < time.end)
+        self.troubles
+            .iter()
+            .any(|(_, time)| time.start + RECOVERY / 2 < now && now + RECOVERY / 2 < time.end)
     }
 
     fn states_of(&self, datacenter: u8) -> impl DoubleEndedIterator<Item = &(u64, State)> {
-        self.states.get(&datacenter).into_iter().flat_map(BTreeMap::values)
+        self.states
+            .get(&datacenter)
+            .into_iter()
+            .flat_map(BTreeMap::values)
     }
 
     /// The states that a datacenter had at any moment of `time`.
     fn states_during(&self, datacenter: u8, time: Range<u64>) -> impl Iterator<Item = &State> {
         let at_start = self.states_of(datacenter).rfind(|(at, _)| *at < time.start);
-        at_start.into_iter().chain(self.states_of(datacenter).filter(move |(at, _)| time.contains(at))).map(|(_, state)| state)
+        at_start
+            .into_iter()
+            .chain(
+                self.states_of(datacenter)
+                    .filter(move |(at, _)| time.contains(at)),
+            )
+            .map(|(_, state)| state)
     }
 
     /// Whether servers of this datacenter had a fault during `time`, or shortly before.
     fn had_fault(&self, datacenter: u8, time: &Range<u64>) -> bool {
-        let mut near = self.troubles.iter().filter(|(_, of)| of.start <= time.end && time.start <= of.end + RECOVERY);
+        let mut near = self
+            .troubles
+            .iter()
+            .filter(|(_, of)| of.start <= time.end && time.start <= of.end + RECOVERY);
         near.any(|(trouble, _)| matches!(*trouble, WanTrouble::Away(it) | WanTrouble::OneFrozen(it) | WanTrouble::Election(it) if it == datacenter))
     }
 }
@@ -124,7 +142,13 @@ impl WanCall {
 
 /// The first violation of each invariant.
 pub fn check(history: &WanHistory) -> impl Iterator<Item = Breach> {
-    let checks = [local_promises::breach, remote_answers::breach, failover::breach, acl_copy::breach, quick_answers::breach];
+    let checks = [
+        local_promises::breach,
+        remote_answers::breach,
+        failover::breach,
+        acl_copy::breach,
+        quick_answers::breach,
+    ];
     checks.into_iter().filter_map(|breach| breach(history))
 }
 

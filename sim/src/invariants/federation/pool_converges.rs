@@ -6,8 +6,17 @@ use muster::gossip::{Member, MemberStatus};
 
 pub(super) fn breach(pools: &[(HostId, Vec<Member>)]) -> Option<Breach> {
     let lacking = pools.iter().find_map(|(host, members)| {
-        let has = |other: &HostId| members.iter().any(|member| member.addr().ip() == other.ip() && member.status == MemberStatus::Alive);
-        pools.iter().find(|(other, _)| !has(other)).map(|(other, _)| format!("{host} does not have {other} alive in its WAN pool"))
+        let has = |other: &HostId| {
+            members.iter().any(|member| {
+                member.addr().ip() == other.ip() && member.status == MemberStatus::Alive
+            })
+        };
+        pools
+            .iter()
+            .find(|(other, _)| !has(other))
+            .map(|(other, _)| format!("{host} does not have {other} alive in its WAN pool"))
     });
-    lacking.or_else(|| (pools.len() != 9).then(|| format!("{} of 9 servers run", pools.len()))).map(|message| ("X5-wan-converges", message))
+    lacking
+        .or_else(|| (pools.len() != 9).then(|| format!("{} of 9 servers run", pools.len())))
+        .map(|message| ("X5-wan-converges", message))
 }

@@ -16,31 +16,71 @@ const BACK_WITHIN: u64 = 5_000 * MILLISECOND;
 const SHORT_CUT: u64 = 50_000 * MILLISECOND;
 
 pub(super) fn breach(history: &WanHistory) -> Option<Breach> {
-    let calls: Vec<&WanCall> =
-        history.calls.iter().filter(|call| call.from != call.to && !matches!(call.op, WanOp::Execute | WanOp::Acl)).collect();
+    let calls: Vec<&WanCall> = history
+        .calls
+        .iter()
+        .filter(|call| call.from != call.to && !matches!(call.op, WanOp::Execute | WanOp::Acl))
+        .collect();
     let mut known_away = BTreeMap::new();
-    for call in calls.iter().filter(|call| !history.had_fault(call.from, &call.time)) {
-        for (trouble, time) in history.troubles.iter().filter(|(_, time)| time.start < call.time.start && call.time.end < time.end) {
+    for call in calls
+        .iter()
+        .filter(|call| !history.had_fault(call.from, &call.time))
+    {
+        for (trouble, time) in history
+            .troubles
+            .iter()
+            .filter(|(_, time)| time.start < call.time.start && call.time.end < time.end)
+        {
             let longest = match *trouble {
-                WanTrouble::OneFrozen(it) if it == call.to && call.op == WanOp::StaleRead => HEDGED_MILLIS,
+                WanTrouble::OneFrozen(it) if it == call.to && call.op == WanOp::StaleRead => {
+                    HEDGED_MILLIS
+                }
                 _ if !parts(*trouble, call) => continue,
-                _ if known_away.get(&(call.from, call.to, time.start)).is_some_and(|since| *since < call.time.start) => LATER_MILLIS,
+                _ if known_away
+                    .get(&(call.from, call.to, time.start))
+                    .is_some_and(|since| *since < call.time.start) =>
+                {
+                    LATER_MILLIS
+                }
                 _ => FIRST_MILLIS,
             };
             if call.millis() > longest {
-                return Some(("X6-quick-answers", format!("more than {longest} ms during {trouble:?}: {call:?}")));
+                return Some((
+                    "X6-quick-answers",
+                    format!("more than {longest} ms during {trouble:?}: {call:?}"),
+                ));
             }
             // Packets in flight when the fault began may still arrive, and count as contact.
-            if call.body.contains("has not answered since") && call.time.start > time.start + 1_000 * MILLISECOND {
-                known_away.entry((call.from, call.to, time.start)).or_insert(call.time.end);
+            if call.body.contains("has not answered since")
+                && call.time.start > time.start + 1_000 * MILLISECOND
+            {
+                known_away
+                    .entry((call.from, call.to, time.start))
+                    .or_insert(call.time.end);
             }
         }
     }
-    let healed = history.troubles.last().filter(|(_, time)| time.end - time.start < SHORT_CUT)?.1.end + BACK_WITHIN;
-    let late = calls.iter().find(|call| call.time.start > healed && call.body.contains("has not answered since"))?;
-    Some(("X6-quick-answers", format!("a datacenter is still away after the heal: {late:?}")))
+    let healed = history
+        .troubles
+        .last()
+        .filter(|(_, time)| time.end - time.start < SHORT_CUT)?
+        .1
+        .end
+        + BACK_WITHIN;
+    let late = calls
+        .iter()
+        .find(|call| call.time.start > healed && call.body.contains("has not answered since"))?;
+    Some((
+        "X6-quick-answers",
+        format!("a datacenter is still away after the heal: {late:?}"),
+    ))
 }
 
 fn parts(trouble: WanTrouble, call: &WanCall) -> bool {
-    [WanTrouble::Cut(call.from, call.to), WanTrouble::Cut(call.to, call.from), WanTrouble::Away(call.to)].contains(&trouble)
+    [
+        WanTrouble::Cut(call.from, call.to),
+        WanTrouble::Cut(call.to, call.from),
+        WanTrouble::Away(call.to),
+    ]
+    .contains(&trouble)
 }

@@ -5,8 +5,12 @@ use crate::record::Violation;
 
 pub(super) fn violations(seen: &LockObservations) -> Vec<Violation> {
     let torn = seen.tuples.iter().filter(|tuple| !is_whole(tuple));
-    torn.map(|tuple| Violation { id: "L5-atomic", message: format!("a transaction read half of another: {:?}", tuple.rows), at: tuple.at })
-        .collect()
+    torn.map(|tuple| Violation {
+        id: "L5-atomic",
+        message: format!("a transaction read half of another: {:?}", tuple.rows),
+        at: tuple.at,
+    })
+    .collect()
 }
 
 /// Whether all keys are from the same write, or all are absent.

@@ -8,14 +8,27 @@ use crate::record::{Outcome, Violation};
 
 pub(super) fn violations(seen: &LockObservations) -> Vec<Violation> {
     let mut found = Vec::new();
-    for write in seen.fenced.iter().filter(|write| write.outcome == Outcome::Ok(())) {
+    for write in seen
+        .fenced
+        .iter()
+        .filter(|write| write.outcome == Outcome::Ok(()))
+    {
         let rank = |token: &muster::model::LockToken| (token.create_index, token.lock_index);
         let later = |taken: &&super::observed::Taken| {
-            taken.token.key == write.token.key && rank(&taken.token) > rank(&write.token) && taken.returned < write.invoked
+            taken.token.key == write.token.key
+                && rank(&taken.token) > rank(&write.token)
+                && taken.returned < write.invoked
         };
         if let Some(taken) = seen.taken.iter().find(later) {
-            let message = format!("{} was written under {} after {} was given", write.value, write.token, taken.token);
-            found.push(Violation { id: "L2-mutual-exclusion", message, at: write.invoked });
+            let message = format!(
+                "{} was written under {} after {} was given",
+                write.value, write.token, taken.token
+            );
+            found.push(Violation {
+                id: "L2-mutual-exclusion",
+                message,
+                at: write.invoked,
+            });
         }
     }
     found

@@ -17,7 +17,10 @@ const ELECTION: Nanos = 12 * SECOND;
 pub(super) fn violations(seen: &LockObservations, replay: &Replay) -> Vec<Violation> {
     let mut found = Vec::new();
     for created in &seen.sessions {
-        let ended = replay.ended.iter().find(|ended| ended.session == created.session);
+        let ended = replay
+            .ended
+            .iter()
+            .find(|ended| ended.session == created.session);
         found.extend(ended.and_then(|ended| early(seen, created, ended)));
         found.extend(late(seen, created, ended));
     }
@@ -34,8 +37,16 @@ fn early(seen: &LockObservations, created: &Created, ended: &Ended) -> Option<Vi
     if ended.cause != Cause::Expired {
         return None;
     }
-    let renewed = |renewal: &&super::observed::Renewal| renewal.session == created.session && renewal.outcome == Outcome::Ok(());
-    let last = seen.renewals.iter().filter(renewed).map(|renewal| renewal.invoked).max().unwrap_or(created.invoked);
+    let renewed = |renewal: &&super::observed::Renewal| {
+        renewal.session == created.session && renewal.outcome == Outcome::Ok(())
+    };
+    let last = seen
+        .renewals
+        .iter()
+        .filter(renewed)
+        .map(|renewal| renewal.invoked)
+        .max()
+        .unwrap_or(created.invoked);
     let due = last + at_least(life(created));
     (ended.at < due).then(|| {
         let (after, promised) = (ended.at.saturating_sub(last) / 1_000_000, life(created) / 1_000_000);
@@ -46,20 +57,42 @@ fn early(seen: &LockObservations, created: &Created, ended: &Ended) -> Option<Vi
 
 /// Counts from the latest of: a renewal that may have arrived, an election, a fault.
 fn late(seen: &LockObservations, created: &Created, ended: Option<&Ended>) -> Option<Violation> {
-    let signs = seen.renewals.iter().filter(|renewal| renewal.session == created.session).map(|renewal| renewal.over);
+    let signs = seen
+        .renewals
+        .iter()
+        .filter(|renewal| renewal.session == created.session)
+        .map(|renewal| renewal.over);
     let at = ended.map_or(seen.end, |ended| ended.at);
     let received = signs.max().unwrap_or(created.invoked + ELECTION);
-    let due = received.max(undisturbed_from(seen, at)).saturating_add(at_most(life(created)) + LATE);
+    let due = received
+        .max(undisturbed_from(seen, at))
+        .saturating_add(at_most(life(created)) + LATE);
     (at > due).then(|| {
-        let message = format!("session {} with a TTL of {:?} has not expired, although nobody renews it", created.session, created.ttl);
-        Violation { id: "L4-not-late", message, at: due }
+        let message = format!(
+            "session {} with a TTL of {:?} has not expired, although nobody renews it",
+            created.session, created.ttl
+        );
+        Violation {
+            id: "L4-not-late",
+            message,
+            at: due,
+        }
     })
 }
 
 /// The start of the period before `at` with one stable leader: no election, and no fault that could cause one.
 pub(super) fn undisturbed_from(seen: &LockObservations, at: Nanos) -> Nanos {
-    let elected = seen.roles.iter().map(|role| role.at).filter(|elected| *elected <= at).max().unwrap_or(0);
+    let elected = seen
+        .roles
+        .iter()
+        .map(|role| role.at)
+        .filter(|elected| *elected <= at)
+        .max()
+        .unwrap_or(0);
     let injected = seen.injected.iter().filter(|injected| injected.from <= at);
-    let injected = injected.map(|injected| injected.to.unwrap_or(Nanos::MAX).saturating_add(ELECTION)).max().unwrap_or(0);
+    let injected = injected
+        .map(|injected| injected.to.unwrap_or(Nanos::MAX).saturating_add(ELECTION))
+        .max()
+        .unwrap_or(0);
     elected.max(injected)
 }

@@ -84,24 +84,49 @@ impl Replay {
         replay
     }
 
-    fn step(&mut self, entry: &Applied, command: &Command, before: &StateModel, after: &StateModel, expected: Option<&Expected>) {
+    fn step(
+        &mut self,
+        entry: &Applied,
+        command: &Command,
+        before: &StateModel,
+        after: &StateModel,
+        expected: Option<&Expected>,
+    ) {
         let of_locks = expected.filter(|_| is_of_locks(command));
         if let Some(expected) = of_locks.filter(|expected| !expected.is(&entry.reply)) {
-            let message = format!("{} answered {:?} at {} instead of {expected:?}: {command:?}", entry.server, entry.reply, entry.index);
+            let message = format!(
+                "{} answered {:?} at {} instead of {expected:?}: {command:?}",
+                entry.server, entry.reply, entry.index
+            );
             self.disagreements.push((entry.at, message));
         }
         self.put_for(entry, command, before, after);
-        let cause = if matches!(command, Command::Expire(_)) { Cause::Expired } else { Cause::Otherwise };
+        let cause = if matches!(command, Command::Expire(_)) {
+            Cause::Expired
+        } else {
+            Cause::Otherwise
+        };
         let (was, is) = (before.sessions(), after.sessions());
-        let gone = was.difference(&is).map(|session| Ended { session: *session, index: entry.index, at: entry.at, cause });
+        let gone = was.difference(&is).map(|session| Ended {
+            session: *session,
+            index: entry.index,
+            at: entry.at,
+            cause,
+        });
         self.ended.extend(gone);
         let (held, holds) = (before.tokens(), after.tokens());
-        if let (Command::Kv(KvCommand::Lock { key, .. }), Reply::Locked(_)) = (command, &entry.reply) {
+        if let (Command::Kv(KvCommand::Lock { key, .. }), Reply::Locked(_)) =
+            (command, &entry.reply)
+        {
             self.given.push((key.clone(), entry.index, entry.at));
         }
         for lost in held.difference(&holds) {
-            self.orphaned.extend((!is.contains(&lost.session)).then(|| (lost.clone(), entry.index, entry.at)));
-            self.spans.entry(lost.clone()).and_modify(|span| span.1 = entry.at);
+            self.orphaned.extend(
+                (!is.contains(&lost.session)).then(|| (lost.clone(), entry.index, entry.at)),
+            );
+            self.spans
+                .entry(lost.clone())
+                .and_modify(|span| span.1 = entry.at);
         }
         for taken in holds.difference(&held) {
             self.spans.insert(taken.clone(), (entry.at, Nanos::MAX));
@@ -109,17 +134,36 @@ impl Replay {
     }
 
     /// Records the TTLs that a command started or ended.
-    fn put_for(&mut self, entry: &Applied, command: &Command, before: &StateModel, after: &StateModel) {
+    fn put_for(
+        &mut self,
+        entry: &Applied,
+        command: &Command,
+        before: &StateModel,
+        after: &StateModel,
+    ) {
         for Lapsed { key, since } in before.lapsing(command) {
-            let life = self.lives.iter_mut().find(|life| life.key == key && life.since == since);
-            life.into_iter().for_each(|life| life.ended = Some((entry.at, LifeEnd::Expired)));
+            let life = self
+                .lives
+                .iter_mut()
+                .find(|life| life.key == key && life.since == since);
+            life.into_iter()
+                .for_each(|life| life.ended = Some((entry.at, LifeEnd::Expired)));
         }
         for key in after.touched() {
-            let earlier = self.lives.iter_mut().filter(|life| life.key == *key && life.ended.is_none());
+            let earlier = self
+                .lives
+                .iter_mut()
+                .filter(|life| life.key == *key && life.ended.is_none());
             earlier.for_each(|life| life.ended = Some((entry.at, LifeEnd::Otherwise)));
             if let Some((since, row)) = after.lives_since(key).zip(after.row(key)) {
                 let value = String::from_utf8_lossy(&row.value).into_owned();
-                self.lives.push(Life { key: key.clone(), value, since, at: entry.at, ended: None });
+                self.lives.push(Life {
+                    key: key.clone(),
+                    value,
+                    since,
+                    at: entry.at,
+                    ended: None,
+                });
             }
         }
     }
@@ -132,9 +176,20 @@ impl Replay {
 
 fn is_of_locks(command: &Command) -> bool {
     match command {
-        Command::Fenced { .. } | Command::Kv(KvCommand::Lock { .. } | KvCommand::Unlock { .. }) => true,
-        Command::Kv(_) | Command::Nothing | Command::Catalog(_) | Command::Ordered { .. } | Command::Autopilot { .. } => false,
-        Command::Locate(_) | Command::Session(_) | Command::Expire(_) | Command::Txn(_) | Command::Query(_) | Command::Restore(_) => false,
+        Command::Fenced { .. } | Command::Kv(KvCommand::Lock { .. } | KvCommand::Unlock { .. }) => {
+            true
+        }
+        Command::Kv(_)
+        | Command::Nothing
+        | Command::Catalog(_)
+        | Command::Ordered { .. }
+        | Command::Autopilot { .. } => false,
+        Command::Locate(_)
+        | Command::Session(_)
+        | Command::Expire(_)
+        | Command::Txn(_)
+        | Command::Query(_)
+        | Command::Restore(_) => false,
         Command::Identity(_)
         | Command::Migration(_)
         | Command::RaiseFormat(_)

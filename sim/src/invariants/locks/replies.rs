@@ -4,6 +4,10 @@ use super::Replay;
 use crate::record::Violation;
 
 pub(super) fn violations(replay: &Replay) -> Vec<Violation> {
-    let wrong = |(at, message): &(u64, String)| Violation { id: "L1-lock-by-the-log", message: message.clone(), at: *at };
+    let wrong = |(at, message): &(u64, String)| Violation {
+        id: "L1-lock-by-the-log",
+        message: message.clone(),
+        at: *at,
+    };
     replay.disagreements.iter().map(wrong).collect()
 }

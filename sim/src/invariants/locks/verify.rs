@@ -16,9 +16,15 @@ pub(super) fn violations(seen: &LockObservations, replay: &Replay) -> Vec<Violat
             (false, Some((from, to))) => from > asked.invoked || to <= asked.returned,
         };
         if !possible {
-            let message =
-                format!("{} was said to hold: {}, but it held over {span:?}, asked at {}", asked.token, asked.holds, asked.invoked);
-            found.push(Violation { id: "L3-verify", message, at: asked.returned });
+            let message = format!(
+                "{} was said to hold: {}, but it held over {span:?}, asked at {}",
+                asked.token, asked.holds, asked.invoked
+            );
+            found.push(Violation {
+                id: "L3-verify",
+                message,
+                at: asked.returned,
+            });
         }
     }
     found

@@ -3,6 +3,12 @@
 use super::Rows;
 
 pub(super) fn violation(rows: &Rows) -> Option<(&'static str, String)> {
-    let (key, session) = rows.holders.iter().find(|(_, session)| !rows.sessions.contains_key(session))?;
-    Some(("L12-holder-exists", format!("{key} is locked by session {session}, which has ended")))
+    let (key, session) = rows
+        .holders
+        .iter()
+        .find(|(_, session)| !rows.sessions.contains_key(session))?;
+    Some((
+        "L12-holder-exists",
+        format!("{key} is locked by session {session}, which has ended"),
+    ))
 }

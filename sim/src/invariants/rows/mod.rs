@@ -28,20 +28,58 @@ impl Rows {
     /// Copies the rows of a state.
     pub fn of(state: &State) -> Rows {
         let (services, checks, all) = (state.services().iter(), state.checks().iter(), "".into());
-        let locked = state.kv().below(&all).filter_map(|entry| Some((entry.session()?, entry)));
+        let locked = state
+            .kv()
+            .below(&all)
+            .filter_map(|entry| Some((entry.session()?, entry)));
         Rows {
-            nodes: state.nodes().iter().map(|node| (node.spec.name.to_string(), node.spec.id)).collect(),
-            services: services.map(|row| ((row.node().to_string(), row.id().into()), row.modify_index())).collect(),
-            checks: checks.map(|row| ((row.node().to_string(), row.id().into()), (row.service_id().into(), row.modify_index()))).collect(),
-            sessions: state.sessions().iter().map(|session| (session.id, session.spec.node.to_string())).collect(),
-            holders: locked.map(|(session, entry)| (entry.key.escape_ascii().to_string(), session)).collect(),
+            nodes: state
+                .nodes()
+                .iter()
+                .map(|node| (node.spec.name.to_string(), node.spec.id))
+                .collect(),
+            services: services
+                .map(|row| {
+                    (
+                        (row.node().to_string(), row.id().into()),
+                        row.modify_index(),
+                    )
+                })
+                .collect(),
+            checks: checks
+                .map(|row| {
+                    (
+                        (row.node().to_string(), row.id().into()),
+                        (row.service_id().into(), row.modify_index()),
+                    )
+                })
+                .collect(),
+            sessions: state
+                .sessions()
+                .iter()
+                .map(|session| (session.id, session.spec.node.to_string()))
+                .collect(),
+            holders: locked
+                .map(|(session, entry)| (entry.key.escape_ascii().to_string(), session))
+                .collect(),
         }
     }
 
     /// The violated invariants, each with a message. `agent` is the author of the change from `before`, if it was an
     /// agent.
-    pub fn violations(&self, before: &Rows, agent: Option<(NodeId, &str)>) -> impl Iterator<Item = (&'static str, String)> {
+    pub fn violations(
+        &self,
+        before: &Rows,
+        agent: Option<(NodeId, &str)>,
+    ) -> impl Iterator<Item = (&'static str, String)> {
         let own_rows = agent.and_then(|agent| own_rows::violation(before, self, agent));
-        [references::violation(self), identity::violation(self), holders::violation(self), own_rows].into_iter().flatten()
+        [
+            references::violation(self),
+            identity::violation(self),
+            holders::violation(self),
+            own_rows,
+        ]
+        .into_iter()
+        .flatten()
     }
 }

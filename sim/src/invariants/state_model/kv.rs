@@ -14,18 +14,49 @@ struct Write<'a> {
 impl StateModel {
     pub(super) fn kv(&mut self, index: Index, command: &KvCommand) -> Option<Expected> {
         match command {
-            KvCommand::Put { key, value, flags, condition } => {
+            KvCommand::Put {
+                key,
+                value,
+                flags,
+                condition,
+            } => {
                 let holds = self.holds(key, *condition);
                 if holds {
-                    self.write(index, &Write { key, value, flags: *flags });
+                    self.write(
+                        index,
+                        &Write {
+                            key,
+                            value,
+                            flags: *flags,
+                        },
+                    );
                 }
                 Some(Expected::Took(holds))
             }
-            KvCommand::PutFor { key, value, flags, condition, ttl } => {
+            KvCommand::PutFor {
+                key,
+                value,
+                flags,
+                condition,
+                ttl,
+            } => {
                 let holds = self.holds(key, *condition);
                 if holds {
-                    self.put(index, &Write { key, value, flags: *flags });
-                    self.timers.insert(Timer::Key(key.clone()), Span { length: *ttl, since: index });
+                    self.put(
+                        index,
+                        &Write {
+                            key,
+                            value,
+                            flags: *flags,
+                        },
+                    );
+                    self.timers.insert(
+                        Timer::Key(key.clone()),
+                        Span {
+                            length: *ttl,
+                            since: index,
+                        },
+                    );
                 }
                 Some(Expected::Took(holds))
             }
@@ -37,15 +68,49 @@ impl StateModel {
                 Some(Expected::Took(holds))
             }
             KvCommand::DeleteTree { prefix } => {
-                let gone: Vec<Key> = self.rows.keys().filter(|key| key.starts_with(prefix)).cloned().collect();
+                let gone: Vec<Key> = self
+                    .rows
+                    .keys()
+                    .filter(|key| key.starts_with(prefix))
+                    .cloned()
+                    .collect();
                 gone.iter().for_each(|key| self.delete(key));
                 Some(Expected::Took(true))
             }
-            KvCommand::Lock { key, value, flags, session } => Some(self.lock(index, &Write { key, value, flags: *flags }, *session)),
-            KvCommand::Unlock { key, value, flags, session } => {
-                let held = self.rows.get(key).is_some_and(|row| row.holder == Some(*session));
+            KvCommand::Lock {
+                key,
+                value,
+                flags,
+                session,
+            } => Some(self.lock(
+                index,
+                &Write {
+                    key,
+                    value,
+                    flags: *flags,
+                },
+                *session,
+            )),
+            KvCommand::Unlock {
+                key,
+                value,
+                flags,
+                session,
+            } => {
+                let held = self
+                    .rows
+                    .get(key)
+                    .is_some_and(|row| row.holder == Some(*session));
                 if held {
-                    self.put(index, &Write { key, value, flags: *flags }).holder = None;
+                    self.put(
+                        index,
+                        &Write {
+                            key,
+                            value,
+                            flags: *flags,
+                        },
+                    )
+                    .holder = None;
                 }
                 Some(Expected::Took(held))
             }
@@ -56,7 +121,10 @@ impl StateModel {
     /// Writes the key that ends with the index.
     pub(super) fn sequence(&mut self, index: Index, write: &KvCommand) -> Option<Expected> {
         let mut write = write.clone();
-        let (KvCommand::Put { key, .. } | KvCommand::PutFor { key, .. } | KvCommand::Lock { key, .. }) = &mut write else {
+        let (KvCommand::Put { key, .. }
+        | KvCommand::PutFor { key, .. }
+        | KvCommand::Lock { key, .. }) = &mut write
+        else {
             return Some(Expected::Refused);
         };
         *key = Key::from(format!("{}{index:020}", String::from_utf8_lossy(key)).as_str());
@@ -64,7 +132,13 @@ impl StateModel {
         if self.rows.contains_key(&key) {
             return Some(Expected::Refused);
         }
-        self.kv(index, &write).map(|reply| if reply == Expected::Took(true) { Expected::Created(key) } else { reply })
+        self.kv(index, &write).map(|reply| {
+            if reply == Expected::Took(true) {
+                Expected::Created(key)
+            } else {
+                reply
+            }
+        })
     }
 
     fn holds(&self, key: &Key, condition: Condition) -> bool {
@@ -73,7 +147,10 @@ impl StateModel {
 
     /// Writing the same content is a no-op, unless it removes the key's TTL.
     fn write(&mut self, index: Index, write: &Write<'_>) {
-        let same = self.rows.get(write.key).is_some_and(|row| row.value == write.value && row.flags == write.flags);
+        let same = self
+            .rows
+            .get(write.key)
+            .is_some_and(|row| row.value == write.value && row.flags == write.flags);
         if !same || self.lives_since(write.key).is_some() {
             self.put(index, write);
         }
@@ -82,7 +159,10 @@ impl StateModel {
     fn put(&mut self, index: Index, write: &Write<'_>) -> &mut Row {
         self.touched.insert(write.key.clone());
         self.timers.remove(&Timer::Key(write.key.clone()));
-        let row = self.rows.entry(write.key.clone()).or_insert(Row { created: index, ..Row::default() });
+        let row = self.rows.entry(write.key.clone()).or_insert(Row {
+            created: index,
+            ..Row::default()
+        });
         (row.value, row.flags, row.modified) = (write.value.to_vec(), write.flags, index);
         row
     }
@@ -99,7 +179,9 @@ impl StateModel {
             return Expected::Refused;
         }
         let holder = self.rows.get(write.key).and_then(|row| row.holder);
-        if self.delayed.values().any(|keys| keys.contains(write.key)) || holder.is_some_and(|holder| holder != session) {
+        if self.delayed.values().any(|keys| keys.contains(write.key))
+            || holder.is_some_and(|holder| holder != session)
+        {
             return Expected::Took(false);
         }
         if holder.is_some() {

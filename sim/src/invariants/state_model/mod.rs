@@ -43,7 +43,10 @@ pub struct RowVersion {
 impl RowVersion {
     /// The version that a write at `index` gives a row.
     fn after(before: Option<RowVersion>, index: Index) -> RowVersion {
-        RowVersion { created: before.map_or(index, |before| before.created), modified: index }
+        RowVersion {
+            created: before.map_or(index, |before| before.created),
+            modified: index,
+        }
     }
 }
 
@@ -63,9 +66,20 @@ fn store<K: Ord, T>(table: &mut BTreeMap<K, Versioned<T>>, key: K, spec: T, inde
 }
 
 /// The first row in which a server's table differs from the model's.
-fn differing<K: Ord + Debug, T: PartialEq + Debug>(what: &str, model: &BTreeMap<K, T>, server: &BTreeMap<K, T>) -> Option<String> {
-    let key = model.keys().chain(server.keys()).find(|key| model.get(key) != server.get(key))?;
-    Some(format!("{what} {key:?} is {:?} in place of {:?}", server.get(key), model.get(key)))
+fn differing<K: Ord + Debug, T: PartialEq + Debug>(
+    what: &str,
+    model: &BTreeMap<K, T>,
+    server: &BTreeMap<K, T>,
+) -> Option<String> {
+    let key = model
+        .keys()
+        .chain(server.keys())
+        .find(|key| model.get(key) != server.get(key))?;
+    Some(format!(
+        "{what} {key:?} is {:?} in place of {:?}",
+        server.get(key),
+        model.get(key)
+    ))
 }
 
 /// A KV entry.
@@ -145,7 +159,9 @@ impl Expected {
             Expected::Took(false) => *reply == Reply::Took(false),
             Expected::LockLost => matches!(reply, Reply::LockLost(_)),
             Expected::Refused => matches!(reply, Reply::Refused(_)),
-            Expected::Created(key) => matches!(reply, Reply::Created(made) | Reply::Locked(LockToken { key: made, .. }) if made == key),
+            Expected::Created(key) => {
+                matches!(reply, Reply::Created(made) | Reply::Locked(LockToken { key: made, .. }) if made == key)
+            }
             Expected::Txn(rows) => txn::is(rows.as_deref(), reply),
         }
     }
@@ -165,12 +181,17 @@ pub fn entries(applied: &[Applied]) -> BTreeMap<Index, &Applied> {
 
 /// Replays the log. `look` receives each entry, the model after it and the expected reply. A rejected command is
 /// skipped unless the model can predict the rejection.
-pub fn replay_log(applied: &[Applied], mut look: impl FnMut(&Applied, &StateModel, Option<Expected>)) {
+pub fn replay_log(
+    applied: &[Applied],
+    mut look: impl FnMut(&Applied, &StateModel, Option<Expected>),
+) {
     let mut model = StateModel::default();
     for entry in entries(applied).into_values() {
         let refused = matches!(entry.reply, Reply::Refused(_) | Reply::Superseded { .. });
         let expected = match &entry.whole {
-            Some(command) if !refused || is_known(command) => model.apply(entry.index, entry.stamp, command),
+            Some(command) if !refused || is_known(command) => {
+                model.apply(entry.index, entry.stamp, command)
+            }
             Some(_) | None => model.rest(),
         };
         look(entry, &model, expected);
@@ -179,7 +200,10 @@ pub fn replay_log(applied: &[Applied], mut look: impl FnMut(&Applied, &StateMode
 
 /// Whether [`StateModel::apply`] itself rejects such a command. For the others, see [`StateModel::rejects`].
 fn is_known(command: &Command) -> bool {
-    matches!(command, Command::Kv(_) | Command::Fenced { .. } | Command::Sequence { .. } | Command::Restore(_))
+    matches!(
+        command,
+        Command::Kv(_) | Command::Fenced { .. } | Command::Sequence { .. } | Command::Restore(_)
+    )
 }
 
 impl StateModel {
@@ -190,7 +214,9 @@ impl StateModel {
 
     /// The entries with this prefix.
     pub fn below<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = (&'a Key, &'a Row)> {
-        self.rows.iter().filter(move |(key, _)| key.starts_with(prefix.as_bytes()))
+        self.rows
+            .iter()
+            .filter(move |(key, _)| key.starts_with(prefix.as_bytes()))
     }
 
     /// `None` if the key is absent.
@@ -225,20 +251,32 @@ impl StateModel {
 
     /// The index at which a key's TTL started, if it has one.
     pub fn lives_since(&self, key: &Key) -> Option<Index> {
-        self.timers.get(&Timer::Key(key.clone())).map(|span| span.since)
+        self.timers
+            .get(&Timer::Key(key.clone()))
+            .map(|span| span.since)
     }
 
     /// The tokens of all locks that are held.
     pub fn tokens(&self) -> BTreeSet<LockToken> {
         let token = |(key, row): (&Key, &Row)| {
-            Some(LockToken { session: row.holder?, key: key.clone(), create_index: row.created, lock_index: row.locks })
+            Some(LockToken {
+                session: row.holder?,
+                key: key.clone(),
+                create_index: row.created,
+                lock_index: row.locks,
+            })
         };
         self.rows.iter().filter_map(token).collect()
     }
 
     /// How the state differs from another, in a sentence.
     pub fn difference(&self, other: &StateModel) -> Option<String> {
-        let autopilot = || format!("autopilot has {:?} in place of {:?}", other.autopilot, self.autopilot);
+        let autopilot = || {
+            format!(
+                "autopilot has {:?} in place of {:?}",
+                other.autopilot, self.autopilot
+            )
+        };
         differing("key", &self.rows, &other.rows)
             .or_else(|| differing("session", &self.sessions, &other.sessions))
             .or_else(|| differing("the lock-delay of", &self.delayed, &other.delayed))
@@ -254,11 +292,15 @@ impl StateModel {
     /// Whether a server in this state must reject the command, at the leader's time `now`.
     pub fn rejects(&self, command: &Command, now: Timestamp) -> bool {
         match command {
-            Command::Catalog(command) | Command::Ordered { command, .. } => self.rejects_catalog(command),
+            Command::Catalog(command) | Command::Ordered { command, .. } => {
+                self.rejects_catalog(command)
+            }
             Command::Session(command) => self.rejects_session(command),
             Command::Query(command) => self.rejects_query(command),
             Command::Acl(command) => self.acl.rejects(command, now),
-            _ if is_known(command) => self.clone().apply(Index::MAX / 2, now, command) == Some(Expected::Refused),
+            _ if is_known(command) => {
+                self.clone().apply(Index::MAX / 2, now, command) == Some(Expected::Refused)
+            }
             _ => false,
         }
     }
@@ -269,28 +311,47 @@ impl StateModel {
         self.rest();
         let index = self.index_of(log);
         match command {
-            Command::Fenced { token, .. } | Command::Sequence { fence: Some(token), .. } if !self.tokens().contains(token) => {
+            Command::Fenced { token, .. }
+            | Command::Sequence {
+                fence: Some(token), ..
+            } if !self.tokens().contains(token) => {
                 return Some(Expected::LockLost);
             }
-            Command::Kv(command) | Command::Fenced { then: command, .. } => return self.kv(index, command),
+            Command::Kv(command) | Command::Fenced { then: command, .. } => {
+                return self.kv(index, command);
+            }
             Command::Sequence { write, .. } => return self.sequence(index, write),
             Command::Txn(ops) => return Some(self.txn(index, ops)),
             Command::Restore(command) => return Some(self.restore(log, command)),
-            Command::Autopilot { settings, condition } => {
+            Command::Autopilot {
+                settings,
+                condition,
+            } => {
                 let before = self.autopilot.as_ref().map(|row| row.version);
                 let holds = kv::holds(*condition, before.map(|version| version.modified));
                 if holds {
-                    self.autopilot = Some(Versioned { spec: settings.clone(), version: RowVersion::after(before, index) });
+                    self.autopilot = Some(Versioned {
+                        spec: settings.clone(),
+                        version: RowVersion::after(before, index),
+                    });
                 }
                 return Some(Expected::Took(holds));
             }
             Command::Session(command) => self.session(index, command),
-            Command::Expire(expired) => expired.iter().for_each(|expiry| self.expire(index, expiry)),
-            Command::Catalog(command) | Command::Ordered { command, .. } => self.change_catalog(index, command),
+            Command::Expire(expired) => {
+                expired.iter().for_each(|expiry| self.expire(index, expiry))
+            }
+            Command::Catalog(command) | Command::Ordered { command, .. } => {
+                self.change_catalog(index, command)
+            }
             Command::Locate(located) => located.iter().for_each(|one| self.locate(one)),
             Command::Query(command) => self.change_query(index, command),
             Command::Acl(command) => Arc::make_mut(&mut self.acl).apply(index, now, command),
-            Command::Nothing | Command::Identity(_) | Command::Migration(_) | Command::RaiseFormat(_) | Command::NameCluster(_) => {}
+            Command::Nothing
+            | Command::Identity(_)
+            | Command::Migration(_)
+            | Command::RaiseFormat(_)
+            | Command::NameCluster(_) => {}
         }
         None
     }
@@ -304,10 +365,15 @@ impl StateModel {
 
     /// The keys that `command` expires.
     pub fn lapsing(&self, command: &Command) -> Vec<Lapsed> {
-        let Command::Expire(expired) = command else { return Vec::new() };
+        let Command::Expire(expired) = command else {
+            return Vec::new();
+        };
         let lapsed = expired.iter().filter(|expiry| self.stands(expiry));
         let keys = lapsed.filter_map(|expiry| match &expiry.timer {
-            Timer::Key(key) => Some(Lapsed { key: key.clone(), since: self.lives_since(key)? }),
+            Timer::Key(key) => Some(Lapsed {
+                key: key.clone(),
+                since: self.lives_since(key)?,
+            }),
             Timer::Session(_) | Timer::LockDelay(_) => None,
         });
         keys.collect()
@@ -315,13 +381,18 @@ impl StateModel {
 
     /// Whether the expiry refers to the timer's current run.
     fn stands(&self, expiry: &Expiry) -> bool {
-        self.timers.get(&expiry.timer).is_some_and(|span| self.restores.counts_from(span.since) == expiry.since)
+        self.timers
+            .get(&expiry.timer)
+            .is_some_and(|span| self.restores.counts_from(span.since) == expiry.since)
     }
 }
 
 /// When each index was first applied.
 pub fn first_applied(applied: &[Applied]) -> BTreeMap<Index, Nanos> {
-    entries(applied).into_iter().map(|(index, entry)| (index, entry.at)).collect()
+    entries(applied)
+        .into_iter()
+        .map(|(index, entry)| (index, entry.at))
+        .collect()
 }
 
 #[cfg(test)]

@@ -33,7 +33,9 @@ impl Restores {
     }
 
     fn is_under_way(&self, restore: u128) -> bool {
-        self.under_way.as_ref().is_some_and(|(number, ..)| *number == restore)
+        self.under_way
+            .as_ref()
+            .is_some_and(|(number, ..)| *number == restore)
     }
 }
 
@@ -47,7 +49,11 @@ impl StateModel {
                 }
                 Expected::Took(true)
             }
-            RestoreCommand::Piece { restore, offset, bytes } => match restores.under_way.take() {
+            RestoreCommand::Piece {
+                restore,
+                offset,
+                bytes,
+            } => match restores.under_way.take() {
                 Some((number, length, mut came)) if number == *restore => {
                     // An earlier offset is a retry of a piece whose acknowledgement was lost.
                     if *offset == came.len() as u64 {
@@ -66,19 +72,33 @@ impl StateModel {
                 }
             },
             RestoreCommand::Commit { restore } if restores.last == *restore => Expected::Took(true),
-            RestoreCommand::Commit { restore } => match restores.under_way.take_if(|(number, ..)| number == restore) {
-                Some((number, _, bytes)) => self.replace(log, number, &bytes),
-                None => Expected::Refused,
-            },
-            RestoreCommand::Forget { restore } => Expected::Took(restores.under_way.take_if(|(number, ..)| number == restore).is_some()),
+            RestoreCommand::Commit { restore } => {
+                match restores.under_way.take_if(|(number, ..)| number == restore) {
+                    Some((number, _, bytes)) => self.replace(log, number, &bytes),
+                    None => Expected::Refused,
+                }
+            }
+            RestoreCommand::Forget { restore } => Expected::Took(
+                restores
+                    .under_way
+                    .take_if(|(number, ..)| number == restore)
+                    .is_some(),
+            ),
         }
     }
 
     fn replace(&mut self, log: Index, restore: u128, bytes: &[u8]) -> Expected {
-        let Ok(state) = State::decode(bytes) else { return Expected::Refused };
+        let Ok(state) = State::decode(bytes) else {
+            return Expected::Refused;
+        };
         let at = self.index_of(log).max(state.last_change() + 1);
         *self = StateModel::of(&state);
-        self.restores = Restores { under_way: None, last: restore, ahead: at - log, at };
+        self.restores = Restores {
+            under_way: None,
+            last: restore,
+            ahead: at - log,
+            at,
+        };
         self.replaced = Some((at, digest(bytes)));
         Expected::Took(true)
     }
@@ -89,25 +109,58 @@ impl StateModel {
         for entry in state.kv().below(&everything) {
             model.rows.insert(entry.key.clone(), row_of(entry));
         }
-        model.delayed = state.sessions().delays().map(|(session, keys)| (session, keys.iter().cloned().collect())).collect();
-        let session = |row: &Arc<Session>| (row.id, versioned(Arc::new(row.spec.clone()), row.create_index, row.modify_index));
+        model.delayed = state
+            .sessions()
+            .delays()
+            .map(|(session, keys)| (session, keys.iter().cloned().collect()))
+            .collect();
+        let session = |row: &Arc<Session>| {
+            (
+                row.id,
+                versioned(
+                    Arc::new(row.spec.clone()),
+                    row.create_index,
+                    row.modify_index,
+                ),
+            )
+        };
         model.sessions = state.sessions().iter().map(session).collect();
-        let query = |row: &Arc<PreparedQuery>| (row.id.clone(), versioned(row.spec.clone(), row.create_index, row.modify_index));
+        let query = |row: &Arc<PreparedQuery>| {
+            (
+                row.id.clone(),
+                versioned(row.spec.clone(), row.create_index, row.modify_index),
+            )
+        };
         model.queries = Arc::new(state.queries().iter().map(query).collect());
-        model.autopilot = state.autopilot().row().map(|row| versioned(row.settings.clone(), row.create_index, row.modify_index));
-        model.coordinates = state.coordinates().iter().map(|row| (row.node.as_str().to_lowercase(), row.coordinate)).collect();
+        model.autopilot = state
+            .autopilot()
+            .row()
+            .map(|row| versioned(row.settings.clone(), row.create_index, row.modify_index));
+        model.coordinates = state
+            .coordinates()
+            .iter()
+            .map(|row| (row.node.as_str().to_lowercase(), row.coordinate))
+            .collect();
         model.acl = Arc::new(AclModel::of(state.acl()));
         model.copy_catalog(state);
         // The timers of keys that a large deletion has removed are cleared later.
         let is_running = |timer: &Timer| !matches!(timer, Timer::Key(key) if state.kv().get(key).and_then(|entry| entry.ttl()).is_none());
-        model.timers =
-            state.timers().rows().iter().filter(|(timer, _)| is_running(timer)).map(|(timer, span)| (timer.clone(), *span)).collect();
+        model.timers = state
+            .timers()
+            .rows()
+            .iter()
+            .filter(|(timer, _)| is_running(timer))
+            .map(|(timer, span)| (timer.clone(), *span))
+            .collect();
         model
     }
 }
 
 pub(super) fn versioned<T>(spec: T, created: Index, modified: Index) -> Versioned<T> {
-    Versioned { spec, version: RowVersion { created, modified } }
+    Versioned {
+        spec,
+        version: RowVersion { created, modified },
+    }
 }
 
 pub(super) fn row_of(entry: &Entry) -> Row {

@@ -8,7 +8,9 @@ use muster::state::nodes::NodeSpec;
 use muster::state::sessions::{Behavior, SessionCommand, SessionSpec, SessionTtl};
 use muster::state::timers::{Expiry, since};
 use muster::state::txn::{TxnOp, TxnRead};
-use muster::state::{CatalogCommand, Command, Condition, KvCommand, NodeUpdate, RestoreCommand, Stamped, State};
+use muster::state::{
+    CatalogCommand, Command, Condition, KvCommand, NodeUpdate, RestoreCommand, Stamped, State,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,9 +22,19 @@ fn node() -> NodeName {
 }
 
 fn register() -> Command {
-    let node =
-        NodeSpec { id: None, name: node(), address: "10.0.0.1".to_owned(), tagged_addresses: BTreeMap::new(), meta: BTreeMap::new() };
-    Command::Catalog(CatalogCommand::Register { node, update: NodeUpdate::Apply, service: None, checks: Vec::new() })
+    let node = NodeSpec {
+        id: None,
+        name: node(),
+        address: "10.0.0.1".to_owned(),
+        tagged_addresses: BTreeMap::new(),
+        meta: BTreeMap::new(),
+    };
+    Command::Catalog(CatalogCommand::Register {
+        node,
+        update: NodeUpdate::Apply,
+        service: None,
+        checks: Vec::new(),
+    })
 }
 
 /// Generates commands from the current state, so that many of them have an effect.
@@ -42,7 +54,11 @@ impl Commands {
 
     fn version(&mut self, state: &State, key: &Key) -> Index {
         let now = state.kv().get(key).map_or(0, |entry| entry.modify_index);
-        if self.rng.chance(700_000) { now } else { self.rng.below(now + 2) }
+        if self.rng.chance(700_000) {
+            now
+        } else {
+            self.rng.below(now + 2)
+        }
     }
 
     fn condition(&mut self, state: &State, key: &Key) -> Condition {
@@ -58,12 +74,33 @@ impl Commands {
         let (condition, session) = (self.condition(state, &key), self.session());
         let value = vec![b'x' + self.rng.below(2) as u8].into();
         match self.rng.below(12) {
-            0..4 => KvCommand::Put { key, value, flags: 0, condition },
-            4..6 => KvCommand::PutFor { key, value, flags: 0, condition, ttl: Duration::from_secs(5) },
+            0..4 => KvCommand::Put {
+                key,
+                value,
+                flags: 0,
+                condition,
+            },
+            4..6 => KvCommand::PutFor {
+                key,
+                value,
+                flags: 0,
+                condition,
+                ttl: Duration::from_secs(5),
+            },
             6 => KvCommand::Delete { key, condition },
             7 => KvCommand::DeleteTree { prefix: key },
-            8..11 => KvCommand::Lock { key, value, flags: 0, session },
-            _ => KvCommand::Unlock { key, value, flags: 0, session },
+            8..11 => KvCommand::Lock {
+                key,
+                value,
+                flags: 0,
+                session,
+            },
+            _ => KvCommand::Unlock {
+                key,
+                value,
+                flags: 0,
+                session,
+            },
         }
     }
 
@@ -73,9 +110,15 @@ impl Commands {
             0 => TxnRead::Get { key },
             1 => TxnRead::GetOrEmpty { key },
             2 => TxnRead::GetTree { prefix: key },
-            3 => TxnRead::CheckIndex { index: self.version(state, &key), key },
+            3 => TxnRead::CheckIndex {
+                index: self.version(state, &key),
+                key,
+            },
             4 => TxnRead::CheckNotExists { key },
-            _ => TxnRead::CheckSession { session: self.session().to_string(), key },
+            _ => TxnRead::CheckSession {
+                session: self.session().to_string(),
+                key,
+            },
         }
     }
 
@@ -94,10 +137,24 @@ impl Commands {
     fn create(&mut self) -> Command {
         let behavior = *self.rng.pick(&[Behavior::Release, Behavior::Delete]);
         let lock_delay = Duration::from_secs(self.rng.below(2));
-        let ttl = self.rng.chance(500_000).then(|| SessionTtl { text: "10s".to_owned(), length: Duration::from_secs(10) });
+        let ttl = self.rng.chance(500_000).then(|| SessionTtl {
+            text: "10s".to_owned(),
+            length: Duration::from_secs(10),
+        });
         let (name, checks) = (String::new(), Vec::new());
-        let spec = SessionSpec { name, node: node(), lock_delay, behavior, ttl, node_checks: checks, service_checks: Vec::new() };
-        Command::Session(SessionCommand::Create { id: self.session(), spec })
+        let spec = SessionSpec {
+            name,
+            node: node(),
+            lock_delay,
+            behavior,
+            ttl,
+            node_checks: checks,
+            service_checks: Vec::new(),
+        };
+        Command::Session(SessionCommand::Create {
+            id: self.session(),
+            spec,
+        })
     }
 
     /// The expiry of a current or a former timer.
@@ -106,10 +163,20 @@ impl Commands {
             .timers()
             .rows()
             .iter()
-            .map(|(timer, span)| Expiry { timer: timer.clone(), since: since(*span, state.restored_at()) })
+            .map(|(timer, span)| Expiry {
+                timer: timer.clone(),
+                since: since(*span, state.restored_at()),
+            })
             .collect();
-        let stale = |expiry: &Expiry| Expiry { since: expiry.since.saturating_sub(1), ..expiry.clone() };
-        let mut expired: Vec<Expiry> = running.iter().filter(|_| self.rng.chance(400_000)).cloned().collect();
+        let stale = |expiry: &Expiry| Expiry {
+            since: expiry.since.saturating_sub(1),
+            ..expiry.clone()
+        };
+        let mut expired: Vec<Expiry> = running
+            .iter()
+            .filter(|_| self.rng.chance(400_000))
+            .cloned()
+            .collect();
         expired.extend(running.first().map(stale));
         Command::Expire(expired)
     }
@@ -118,15 +185,34 @@ impl Commands {
     fn next(&mut self, state: &State) -> Vec<Command> {
         match self.rng.below(40) {
             0..20 => vec![Command::Kv(self.kv(state))],
-            20..27 => vec![Command::Txn((0..self.rng.within(1..5)).map(|_| self.op(state)).collect())],
+            20..27 => vec![Command::Txn(
+                (0..self.rng.within(1..5)).map(|_| self.op(state)).collect(),
+            )],
             27..31 => vec![self.create()],
-            31 => vec![Command::Session(SessionCommand::Destroy { id: self.session() })],
+            31 => vec![Command::Session(SessionCommand::Destroy {
+                id: self.session(),
+            })],
             32..36 => vec![self.expire(state)],
-            36 => vec![Command::Catalog(CatalogCommand::DeregisterNode { node: node(), only_id: None }), register()],
+            36 => vec![
+                Command::Catalog(CatalogCommand::DeregisterNode {
+                    node: node(),
+                    only_id: None,
+                }),
+                register(),
+            ],
             37 => self.restore(state),
             _ => {
-                let token = state.kv().below(&Key::default()).find_map(|entry| entry.token());
-                token.map(|token| Command::Fenced { token, then: self.kv(state) }).into_iter().collect()
+                let token = state
+                    .kv()
+                    .below(&Key::default())
+                    .find_map(|entry| entry.token());
+                token
+                    .map(|token| Command::Fenced {
+                        token,
+                        then: self.kv(state),
+                    })
+                    .into_iter()
+                    .collect()
             }
         }
     }
@@ -136,16 +222,29 @@ impl Commands {
         self.restores += 1;
         let (restore, bytes) = (self.restores, state.archived().collect::<Vec<_>>().concat());
         let cut = self.rng.below(bytes.len() as u64) as usize;
-        let piece =
-            |offset: usize, end: usize| RestoreCommand::Piece { restore, offset: offset as u64, bytes: bytes[offset..end].to_vec().into() };
-        let mut steps = vec![RestoreCommand::Begin { restore, bytes: bytes.len() as u64 }, piece(0, cut)];
+        let piece = |offset: usize, end: usize| RestoreCommand::Piece {
+            restore,
+            offset: offset as u64,
+            bytes: bytes[offset..end].to_vec().into(),
+        };
+        let mut steps = vec![
+            RestoreCommand::Begin {
+                restore,
+                bytes: bytes.len() as u64,
+            },
+            piece(0, cut),
+        ];
         if self.rng.chance(500_000) {
             steps.push(piece(0, cut));
         }
         if self.rng.chance(800_000) {
             steps.push(piece(cut, bytes.len()));
         }
-        let last = if self.rng.chance(800_000) { RestoreCommand::Commit { restore } } else { RestoreCommand::Forget { restore } };
+        let last = if self.rng.chance(800_000) {
+            RestoreCommand::Commit { restore }
+        } else {
+            RestoreCommand::Forget { restore }
+        };
         steps.extend([last.clone(), last]);
         steps.into_iter().map(Command::Restore).collect()
     }
@@ -154,13 +253,22 @@ impl Commands {
 /// Applies random commands to the real state machine. Returns the log and the state after each entry.
 fn story(seed: u64) -> (Vec<Applied>, Vec<State>) {
     let (mut state, mut applied, mut states) = (State::default(), Vec::new(), Vec::new());
-    let mut commands = Commands { rng: Prng::new(seed, "board", 0), restores: 0 };
+    let mut commands = Commands {
+        rng: Prng::new(seed, "board", 0),
+        restores: 0,
+    };
     let mut coming = vec![register()];
     while applied.len() < 300 {
         for command in std::mem::take(&mut coming) {
             let index = applied.len() as Index + 1;
             let at = index * 1_000_000_000;
-            let (reply, _) = state.apply(index, &Stamped { at: Timestamp::from_unix_nanos(at), command: command.clone() });
+            let (reply, _) = state.apply(
+                index,
+                &Stamped {
+                    at: Timestamp::from_unix_nanos(at),
+                    command: command.clone(),
+                },
+            );
             let (server, whole) = (HostId(1), Some(Arc::new(command)));
             applied.push(Applied {
                 stamp: Default::default(),
@@ -190,16 +298,28 @@ fn the_model_and_the_tables_agree_after_every_command_and_on_every_answer() {
         replay_log(&applied, |entry, model, expected| {
             let state = &states[entry.index as usize - 1];
             let differs = model.difference(&StateModel::of(state));
-            assert_eq!(differs, None, "seed {seed}, entry {}: {:?}", entry.index, entry.whole);
+            assert_eq!(
+                differs, None,
+                "seed {seed}, entry {}: {:?}",
+                entry.index, entry.whole
+            );
             if let Some(expected) = expected {
-                assert!(expected.is(&entry.reply), "seed {seed}: {:?} in place of {expected:?} to {:?}", entry.reply, entry.whole);
+                assert!(
+                    expected.is(&entry.reply),
+                    "seed {seed}: {:?} in place of {expected:?} to {:?}",
+                    entry.reply,
+                    entry.whole
+                );
                 checked += 1;
             }
             assert_eq!(model.index_of(entry.index), state.index_of(entry.index));
             replaced += usize::from(model.replaced().is_some());
         });
     }
-    assert!(checked > 5_000 && replaced > 30, "{checked} answers were judged, {replaced} states replaced");
+    assert!(
+        checked > 5_000 && replaced > 30,
+        "{checked} answers were judged, {replaced} states replaced"
+    );
 }
 
 #[test]
@@ -207,13 +327,29 @@ fn what_the_model_says_was_touched_is_what_the_product_remembers_as_changed() {
     for seed in 0..60 {
         let (applied, states) = story(seed);
         replay_log(&applied, |entry, model, _| {
-            let (state, index) = (&states[entry.index as usize - 1], model.index_of(entry.index));
-            let (changes, _) = state.kv().history().after(&Key::default(), index - 1, usize::MAX);
+            let (state, index) = (
+                &states[entry.index as usize - 1],
+                model.index_of(entry.index),
+            );
+            let (changes, _) = state
+                .kv()
+                .history()
+                .after(&Key::default(), index - 1, usize::MAX);
             // A key that one command created and deleted is reported as deleted, which is harmless.
-            let changed = changes.iter().filter(|change| change.before.is_some() || change.after.is_some());
+            let changed = changes
+                .iter()
+                .filter(|change| change.before.is_some() || change.after.is_some());
             let changed: Vec<&Key> = changed.map(|change| &change.key).collect();
-            let touched: Vec<&Key> = model.touched().iter().filter(|key| state.kv().get(key).is_some() || changed.contains(key)).collect();
-            assert_eq!(changed, touched, "seed {seed}, entry {index}: {:?}", entry.whole);
+            let touched: Vec<&Key> = model
+                .touched()
+                .iter()
+                .filter(|key| state.kv().get(key).is_some() || changed.contains(key))
+                .collect();
+            assert_eq!(
+                changed, touched,
+                "seed {seed}, entry {index}: {:?}",
+                entry.whole
+            );
         });
     }
 }

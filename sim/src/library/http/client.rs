@@ -38,7 +38,13 @@ pub fn delete(url: impl Into<String>) -> RequestBuilder {
 
 /// A request with any method.
 pub fn request(method: &str, url: impl Into<String>) -> RequestBuilder {
-    RequestBuilder { method: method.to_owned(), url: url.into(), headers: Vec::new(), body: Ok(Vec::new()), timeout: DEFAULT_TIMEOUT }
+    RequestBuilder {
+        method: method.to_owned(),
+        url: url.into(),
+        headers: Vec::new(),
+        body: Ok(Vec::new()),
+        timeout: DEFAULT_TIMEOUT,
+    }
 }
 
 /// A request. Awaiting it sends it once, on a connection of its own, and gives a [`Response`] or an [`HttpError`].
@@ -61,23 +67,36 @@ impl RequestBuilder {
 
     /// Sets the body.
     pub fn body(self, body: impl Into<Vec<u8>>) -> RequestBuilder {
-        RequestBuilder { body: Ok(body.into()), ..self }
+        RequestBuilder {
+            body: Ok(body.into()),
+            ..self
+        }
     }
 
     /// Sets the body to `value` as JSON.
     pub fn json(self, value: &(impl Serialize + ?Sized)) -> RequestBuilder {
-        let body = serde_json::to_vec(value).map_err(|error| format!("the body cannot be written as JSON: {error}"));
+        let body = serde_json::to_vec(value)
+            .map_err(|error| format!("the body cannot be written as JSON: {error}"));
         RequestBuilder { body, ..self }.header("content-type", "application/json")
     }
 
     /// The limit for connecting and for the whole response together; by default 10 s. A blocking query needs more than
     /// its `wait`.
     pub fn timeout(self, timeout: Duration) -> RequestBuilder {
-        RequestBuilder { timeout: timeout.min(MAX_TIMEOUT), ..self }
+        RequestBuilder {
+            timeout: timeout.min(MAX_TIMEOUT),
+            ..self
+        }
     }
 
     async fn send(self) -> Result<Response, HttpError> {
-        let RequestBuilder { method, url, headers, body, timeout } = self;
+        let RequestBuilder {
+            method,
+            url,
+            headers,
+            body,
+            timeout,
+        } = self;
         // So that a loop which retries an immediate error does not spin.
         time::sleep(Duration::from_micros(100)).await;
         // A program that retries after any error would hide this mistake.
@@ -87,21 +106,52 @@ impl RequestBuilder {
             error
         };
         let (to, port, path) = locate(&url).map_err(invalid)?;
-        let method =
-            Method::try_from(method.as_str()).map_err(|_| invalid(format!("the method {method:?} must be a token such as GET")))?;
-        let (headers, body) = (header_map(&headers).map_err(invalid)?, body.map_err(invalid)?);
+        let method = Method::try_from(method.as_str())
+            .map_err(|_| invalid(format!("the method {method:?} must be a token such as GET")))?;
+        let (headers, body) = (
+            header_map(&headers).map_err(invalid)?,
+            body.map_err(invalid)?,
+        );
 
-        let (mut connection, me, sent, began) = (Connection::to_port(to, port), context::me(), world::now(), time::now());
+        let (mut connection, me, sent, began) = (
+            Connection::to_port(to, port),
+            context::me(),
+            world::now(),
+            time::now(),
+        );
         let text = format!("{method} {url}");
         if time::timeout(timeout, connection.connect()).await != Ok(Ok(())) {
             world::with(|w| {
-                world::timeline::request(w, (me, to), sent, None, format!("{method} {path}: no connection"));
-                w.note_since(sent, Topic::Request, format!("{me} asked {to} {method} {path}: no connection"));
+                world::timeline::request(
+                    w,
+                    (me, to),
+                    sent,
+                    None,
+                    format!("{method} {path}: no connection"),
+                );
+                w.note_since(
+                    sent,
+                    Topic::Request,
+                    format!("{me} asked {to} {method} {path}: no connection"),
+                );
             });
             return Err(HttpError::NotSent(text));
         }
-        match connection.ask_with(method, &path, headers, body.into(), timeout.saturating_sub(time::now() - began)).await {
-            Ok(reply) => Ok(Response { status: reply.status, headers: header_list(&reply.headers), body: reply.body.into() }),
+        match connection
+            .ask_with(
+                method,
+                &path,
+                headers,
+                body.into(),
+                timeout.saturating_sub(time::now() - began),
+            )
+            .await
+        {
+            Ok(reply) => Ok(Response {
+                status: reply.status,
+                headers: header_list(&reply.headers),
+                body: reply.body.into(),
+            }),
             Err(NoReply::NotSent) => Err(HttpError::NotSent(text)),
             Err(NoReply::Unknown) => Err(HttpError::NoResponse(text)),
         }
@@ -119,14 +169,23 @@ impl IntoFuture for RequestBuilder {
 
 /// The host, the port, and the path with its query.
 fn locate(url: &str) -> Result<(HostId, u16, String), String> {
-    let rule = || format!("the URL {url:?} must be /PATH or http://HOST:PORT/PATH, with spaces and the like percent-encoded");
+    let rule = || {
+        format!(
+            "the URL {url:?} must be /PATH or http://HOST:PORT/PATH, with spaces and the like percent-encoded"
+        )
+    };
     let uri = Uri::try_from(url).map_err(|_| rule())?;
-    let path = uri.query().map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path()));
+    let path = uri.query().map_or_else(
+        || uri.path().to_owned(),
+        |query| format!("{}?{query}", uri.path()),
+    );
     match (uri.scheme_str(), uri.authority()) {
         (None, None) if path.starts_with('/') => Ok((context::agent(), HTTP, path)),
-        (Some("http"), Some(at)) if at.port().is_some() || at.as_str() == at.host() => {
-            Ok((context::resolve(at.host())?, at.port_u16().unwrap_or(80), path))
-        }
+        (Some("http"), Some(at)) if at.port().is_some() || at.as_str() == at.host() => Ok((
+            context::resolve(at.host())?,
+            at.port_u16().unwrap_or(80),
+            path,
+        )),
         _ => Err(rule()),
     }
 }

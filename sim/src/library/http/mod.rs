@@ -62,7 +62,15 @@ pub enum HttpError {
 impl HttpError {
     /// False if the request certainly had no effect: it was never sent, or was refused with a 4xx status.
     pub fn may_have_had_effect(&self) -> bool {
-        !matches!(self, HttpError::Invalid(_) | HttpError::NotSent(_) | HttpError::Status { status: 400..500, .. })
+        !matches!(
+            self,
+            HttpError::Invalid(_)
+                | HttpError::NotSent(_)
+                | HttpError::Status {
+                    status: 400..500,
+                    ..
+                }
+        )
     }
 }
 
@@ -77,7 +85,11 @@ pub struct Response {
 impl Response {
     /// A response for a handler of [`serve`].
     pub fn new(status: u16, body: impl Into<Vec<u8>>) -> Response {
-        Response { status, headers: Vec::new(), body: body.into() }
+        Response {
+            status,
+            headers: Vec::new(),
+            body: body.into(),
+        }
     }
 
     /// Adds a header.
@@ -118,33 +130,59 @@ impl Response {
     }
 
     fn status_error(&self) -> Option<HttpError> {
-        (!(200..300).contains(&self.status)).then(|| HttpError::Status { status: self.status, body: start_of(&self.body) })
+        (!(200..300).contains(&self.status)).then(|| HttpError::Status {
+            status: self.status,
+            body: start_of(&self.body),
+        })
     }
 }
 
 fn start_of(body: &[u8]) -> String {
-    String::from_utf8_lossy(body).trim().chars().take(MAX_SHOWN_LEN).collect()
+    String::from_utf8_lossy(body)
+        .trim()
+        .chars()
+        .take(MAX_SHOWN_LEN)
+        .collect()
 }
 
 fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, HttpError> {
-    serde_json::from_slice(body).map_err(|error| HttpError::Json(format!("{error} in {:?}", start_of(body))))
+    serde_json::from_slice(body)
+        .map_err(|error| HttpError::Json(format!("{error} in {:?}", start_of(body))))
 }
 
 fn find_header<'a>(headers: &'a [(String, String)], name: &str) -> Option<&'a str> {
-    headers.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, value)| value.as_str())
+    headers
+        .iter()
+        .find(|(known, _)| known.eq_ignore_ascii_case(name))
+        .map(|(_, value)| value.as_str())
 }
 
 fn header_list(headers: &HeaderMap) -> Vec<(String, String)> {
-    headers.iter().map(|(name, value)| (name.to_string(), String::from_utf8_lossy(value.as_bytes()).into_owned())).collect()
+    headers
+        .iter()
+        .map(|(name, value)| {
+            (
+                name.to_string(),
+                String::from_utf8_lossy(value.as_bytes()).into_owned(),
+            )
+        })
+        .collect()
 }
 
 fn header_map(headers: &[(String, String)]) -> Result<HeaderMap, String> {
     let mut map = HeaderMap::new();
     for (name, value) in headers {
-        let parsed = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
-        let rule = || format!("the header {name:?}: {value:?} must be a token and a value without control characters");
+        let parsed = HeaderName::try_from(name)
+            .ok()
+            .zip(HeaderValue::try_from(value).ok());
+        let rule = || {
+            format!(
+                "the header {name:?}: {value:?} must be a token and a value without control characters"
+            )
+        };
         let (name, value) = parsed.ok_or_else(rule)?;
-        map.try_append(name, value).map_err(|_| format!("{} headers are too many", headers.len()))?;
+        map.try_append(name, value)
+            .map_err(|_| format!("{} headers are too many", headers.len()))?;
     }
     Ok(map)
 }

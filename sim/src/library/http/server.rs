@@ -21,7 +21,8 @@ const MAX_BODY_BYTES: usize = 16 << 20;
 /// The pause while the host is out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-type RequestHandler = Rc<dyn Fn(IncomingRequest) -> Pin<Box<dyn Future<Output = Result<Response>>>>>;
+type RequestHandler =
+    Rc<dyn Fn(IncomingRequest) -> Pin<Box<dyn Future<Output = Result<Response>>>>>;
 
 /// A request that [`serve`] has received.
 #[derive(Debug, Clone)]
@@ -45,8 +46,14 @@ impl IncomingRequest {
 
     /// The value of a query parameter, not percent-decoded. It is empty if the parameter has no `=`.
     pub fn query(&self, name: &str) -> Option<&str> {
-        let mut pairs = self.uri.query()?.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-        pairs.find(|(known, _)| *known == name).map(|(_, value)| value)
+        let mut pairs = self
+            .uri
+            .query()?
+            .split('&')
+            .map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        pairs
+            .find(|(known, _)| *known == name)
+            .map(|(_, value)| value)
     }
 
     /// The first value of a header. The case of `name` does not matter.
@@ -91,7 +98,8 @@ where
 }
 
 async fn listen(port: u16, handler: RequestHandler) -> Result {
-    let listener = net::listen(port).map_err(|error| format!("cannot serve port {port}: {error}"))?;
+    let listener =
+        net::listen(port).map_err(|error| format!("cannot serve port {port}: {error}"))?;
     loop {
         let Ok((stream, _)) = listener.accept().await else {
             time::sleep(ACCEPT_PAUSE).await;
@@ -99,23 +107,51 @@ async fn listen(port: u16, handler: RequestHandler) -> Result {
         };
         let handler = handler.clone();
         let service = service_fn(move |request| respond(request, handler.clone()));
-        drop(spawn(http1::Builder::new().auto_date_header(false).serve_connection(TokioIo::new(stream), service)));
+        drop(spawn(
+            http1::Builder::new()
+                .auto_date_header(false)
+                .serve_connection(TokioIo::new(stream), service),
+        ));
     }
 }
 
 /// An error closes the connection.
-async fn respond(request: hyper::Request<Incoming>, handler: RequestHandler) -> std::io::Result<hyper::Response<Full<Bytes>>> {
+async fn respond(
+    request: hyper::Request<Incoming>,
+    handler: RequestHandler,
+) -> std::io::Result<hyper::Response<Full<Bytes>>> {
     let (head, body) = request.into_parts();
-    let body = Limited::new(body, MAX_BODY_BYTES).collect().await.map_err(std::io::Error::other)?.to_bytes();
-    let request = IncomingRequest { method: head.method, uri: head.uri, headers: header_list(&head.headers), body };
+    let body = Limited::new(body, MAX_BODY_BYTES)
+        .collect()
+        .await
+        .map_err(std::io::Error::other)?
+        .to_bytes();
+    let request = IncomingRequest {
+        method: head.method,
+        uri: head.uri,
+        headers: header_list(&head.headers),
+        body,
+    };
     let response = spawn(async move { context::require(handler(request).await.and_then(encode)) });
-    response.await.ok_or_else(|| std::io::ErrorKind::Other.into())
+    response
+        .await
+        .ok_or_else(|| std::io::ErrorKind::Other.into())
 }
 
-fn encode(Response { status, headers, body }: Response) -> Result<hyper::Response<Full<Bytes>>> {
+fn encode(
+    Response {
+        status,
+        headers,
+        body,
+    }: Response,
+) -> Result<hyper::Response<Full<Bytes>>> {
     let mut response = hyper::Response::new(Full::from(body));
-    let code = StatusCode::from_u16(status).ok().filter(|code| !code.is_informational());
-    *response.status_mut() = code.ok_or_else(|| format!("the status of a response is {status} and must be from 200 to 999"))?;
+    let code = StatusCode::from_u16(status)
+        .ok()
+        .filter(|code| !code.is_informational());
+    *response.status_mut() = code.ok_or_else(|| {
+        format!("the status of a response is {status} and must be from 200 to 999")
+    })?;
     *response.headers_mut() = header_map(&headers)?;
     Ok(response)
 }

@@ -27,8 +27,21 @@ pub struct Planted {
     pub seeds: u64,
 }
 
-const fn planted(name: &'static str, scenario: &'static str, caught_by: &'static [&'static str], seeds: u64) -> Planted {
-    Planted { name, switch: name, about: "", scenario, overrides: None, caught_by, seeds }
+const fn planted(
+    name: &'static str,
+    scenario: &'static str,
+    caught_by: &'static [&'static str],
+    seeds: u64,
+) -> Planted {
+    Planted {
+        name,
+        switch: name,
+        about: "",
+        scenario,
+        overrides: None,
+        caught_by,
+        seeds,
+    }
 }
 
 impl Planted {
@@ -37,7 +50,10 @@ impl Planted {
     }
 
     const fn with_overrides(self, overrides: ScenarioOverrides) -> Planted {
-        Planted { overrides: Some(overrides), ..self }
+        Planted {
+            overrides: Some(overrides),
+            ..self
+        }
     }
 
     const fn only(self, kinds: &'static [FaultKind]) -> Planted {
@@ -50,7 +66,12 @@ impl Planted {
 
     /// The planted fault called `name`.
     pub fn find(name: &str) -> Result<&'static Planted, String> {
-        let names = || ALL.iter().map(|planted| planted.name).collect::<Vec<_>>().join(", ");
+        let names = || {
+            ALL.iter()
+                .map(|planted| planted.name)
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
         ALL.iter()
             .chain(HARMLESS)
             .find(|planted| planted.name == name)
@@ -68,7 +89,9 @@ impl Planted {
 
     /// The first violation of an invariant in `caught_by`.
     pub fn catch<'a>(&self, violations: &'a [Violation]) -> Option<&'a Violation> {
-        violations.iter().find(|violation| self.caught_by.contains(&violation.id))
+        violations
+            .iter()
+            .find(|violation| self.caught_by.contains(&violation.id))
     }
 }
 
@@ -81,15 +104,22 @@ mod tests {
 
     fn sources(path: &Path) -> String {
         match std::fs::read_dir(path) {
-            Ok(entries) => entries.map(|entry| sources(&entry.unwrap().path())).collect(),
+            Ok(entries) => entries
+                .map(|entry| sources(&entry.unwrap().path()))
+                .collect(),
             Err(_) => std::fs::read_to_string(path).unwrap_or_default(),
         }
     }
 
     #[test]
     fn a_retired_name_is_accepted_and_plants_nothing() {
-        let find = |name| Planted::find_unless_retired(name).map(|found| found.map(|planted| planted.name));
-        assert_eq!([find("stop-is-error"), find("own-lease")], [Ok(None), Ok(Some("own-lease"))]);
+        let find = |name| {
+            Planted::find_unless_retired(name).map(|found| found.map(|planted| planted.name))
+        };
+        assert_eq!(
+            [find("stop-is-error"), find("own-lease")],
+            [Ok(None), Ok(Some("own-lease"))]
+        );
         assert!(find("no-such-fault").is_err());
     }
 
@@ -97,16 +127,32 @@ mod tests {
     fn the_tables_have_every_name_that_the_product_asks_for() {
         let product = sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../src"));
         let names = |calls: &[&str]| -> BTreeSet<&str> {
-            let asked = calls.iter().flat_map(|call| product.split(&format!("{call}(\"")).skip(1).collect::<Vec<_>>());
+            let asked = calls.iter().flat_map(|call| {
+                product
+                    .split(&format!("{call}(\""))
+                    .skip(1)
+                    .collect::<Vec<_>>()
+            });
             asked.filter_map(|rest| rest.split('"').next()).collect()
         };
         let unlisted = &names(&["if_planted!", "is_planted", "is_planted_every"])
-            - &ALL.iter().chain(HARMLESS).map(|planted| planted.switch).collect();
+            - &ALL
+                .iter()
+                .chain(HARMLESS)
+                .map(|planted| planted.switch)
+                .collect();
         assert_eq!(unlisted, BTreeSet::new());
-        assert_eq!(names(&[" bound", "is_at_bound", "takes_rare_turn"]), BUGGIFY_POINTS.iter().map(|(name, _)| *name).collect());
+        assert_eq!(
+            names(&[" bound", "is_at_bound", "takes_rare_turn"]),
+            BUGGIFY_POINTS.iter().map(|(name, _)| *name).collect()
+        );
         assert_eq!(
             names(&[" reached", "!reached", "is_at_bound", "takes_rare_turn"]),
-            BUGGIFY_POINTS.iter().chain(PLACES).map(|(name, _)| *name).collect()
+            BUGGIFY_POINTS
+                .iter()
+                .chain(PLACES)
+                .map(|(name, _)| *name)
+                .collect()
         );
     }
 }

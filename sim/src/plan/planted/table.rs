@@ -2,7 +2,8 @@
 
 use super::{Planted, planted};
 use crate::plan::fault_kind::FaultKind::{
-    Clock, Clog, DiskErrors, DiskFull, Freeze, PowerLoss, ProcessCrash, Protocol, Rename, Reset, Transfer,
+    Clock, Clog, DiskErrors, DiskFull, Freeze, PowerLoss, ProcessCrash, Protocol, Rename, Reset,
+    Transfer,
 };
 use crate::plan::{Logs, ScenarioOverrides};
 
@@ -175,9 +176,19 @@ pub const ALL: &[Planted] = &[
 
 /// Faults that older plan files may plant, but that violate no invariant: `late-failure-news` costs at most 250 ms of
 /// the 3 s that `X6-quick-answers` allows.
-pub const HARMLESS: &[Planted] = &[planted("late-failure-news", "federation", &["X6-quick-answers"], 0)
-    .about("an RPC to another datacenter learns of its server's failure only once it counts as slow")];
+pub const HARMLESS: &[Planted] = &[planted(
+    "late-failure-news",
+    "federation",
+    &["X6-quick-answers"],
+    0,
+)
+.about("an RPC to another datacenter learns of its server's failure only once it counts as slow")];
 
 /// Faults that only changed a log level. Their names are accepted with a notice, and plant nothing.
-pub const RETIRED: [&str; 5] =
-    ["abandoned-look-is-error", "stop-is-error", "torn-state-is-error", "unwritten-claim-is-error", "unwritten-state-is-error"];
+pub const RETIRED: [&str; 5] = [
+    "abandoned-look-is-error",
+    "stop-is-error",
+    "torn-state-is-error",
+    "unwritten-claim-is-error",
+    "unwritten-state-is-error",
+];

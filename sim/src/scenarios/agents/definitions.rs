@@ -13,7 +13,9 @@ pub(super) const SERVICES: [&str; 3] = ["s0", "s1", "s2"];
 /// Fields have few values, so that a new definition often differs from the last in only one.
 pub(super) fn service(host: HostId, number: usize, rng: &mut Prng) -> Value {
     let (id, tags) = (SERVICES[number], &["a", "b"][..rng.below(3) as usize]);
-    let checks: Vec<Value> = (0..rng.below(3)).map(|place| check(id, place, rng)).collect();
+    let checks: Vec<Value> = (0..rng.below(3))
+        .map(|place| check(id, place, rng))
+        .collect();
     let mut service = json!({
         "id": id, "name": rng.pick(&["web", "web", "db"]), "port": 8_000 + 10 * number as u64 + rng.below(2), "token": TOKEN,
         "tags": tags, "meta": {"v": rng.pick(&["a", "b"])}, "checks": checks,
@@ -23,7 +25,8 @@ pub(super) fn service(host: HostId, number: usize, rng: &mut Prng) -> Value {
         service["address"] = format!("192.0.2.{}", host.0).into();
     }
     if rng.chance(300_000) {
-        service["tagged_addresses"] = json!({"wan": {"address": format!("198.51.100.{}", host.0), "port": 443}});
+        service["tagged_addresses"] =
+            json!({"wan": {"address": format!("198.51.100.{}", host.0), "port": 443}});
     }
     service
 }
@@ -35,13 +38,19 @@ pub(super) fn check(service: &str, place: u64, rng: &mut Prng) -> Value {
             json!({"alias_node": rng.pick(&AGENTS).to_string(), "alias_service": rng.pick(&["s0", "s1", ""])})
         }
         0 | 2 => json!({"ttl": "24h"}),
-        _ => merged(probe(2, rng), json!({"interval": rng.pick(&["2s", "3s"]), "timeout": "1s"})),
+        _ => merged(
+            probe(2, rng),
+            json!({"interval": rng.pick(&["2s", "3s"]), "timeout": "1s"}),
+        ),
     };
     if !service.is_empty() {
         check["service_id"] = service.into();
     }
     let (id, notes) = (format!("c{place}{service}"), rng.below(2).to_string());
-    merged(check, json!({"id": id, "name": "check", "notes": notes, "status": STATUSES[status(rng)], "token": TOKEN}))
+    merged(
+        check,
+        json!({"id": id, "name": "check", "notes": notes, "status": STATUSES[status(rng)], "token": TOKEN}),
+    )
 }
 
 /// Mostly passing, or few instances would be in any answer.
@@ -51,22 +60,32 @@ pub(super) fn status(rng: &mut Prng) -> usize {
 
 fn probe(depth: u8, rng: &mut Prng) -> Value {
     match rng.below(5) {
-        0 | 1 if depth > 0 => json!({*rng.pick(&["all", "any"]): [probe(depth - 1, rng), probe(depth - 1, rng)]}),
+        0 | 1 if depth > 0 => {
+            json!({*rng.pick(&["all", "any"]): [probe(depth - 1, rng), probe(depth - 1, rng)]})
+        }
         2 => json!({"http": format!("http://{}/{}", SUPERVISOR.addr(80), rng.below(3))}),
         _ => json!({"args": ["probe", rng.below(3).to_string()]}),
     }
 }
 
 fn merged(mut object: Value, more: Value) -> Value {
-    more.as_object().into_iter().flatten().for_each(|(key, value)| object[key] = value.clone());
+    more.as_object()
+        .into_iter()
+        .flatten()
+        .for_each(|(key, value)| object[key] = value.clone());
     object
 }
 
 /// Replaces an agent's configuration, and returns it.
 pub(super) fn write_files(host: HostId, rng: &mut Prng) -> Value {
-    let services: Vec<Value> = (1..3).flat_map(|number| rng.chance(600_000).then(|| service(host, number, rng))).collect();
+    let services: Vec<Value> = (1..3)
+        .flat_map(|number| rng.chance(600_000).then(|| service(host, number, rng)))
+        .collect();
     let checks = Vec::from_iter(rng.chance(300_000).then(|| check("", 0, rng)));
-    let ttls: Value = [("web", "5s"), ("w*", "6s"), ("*", "7s")].into_iter().filter(|_| rng.chance(600_000)).collect();
+    let ttls: Value = [("web", "5s"), ("w*", "6s"), ("*", "7s")]
+        .into_iter()
+        .filter(|_| rng.chance(600_000))
+        .collect();
     let files = json!({
         "server": host == SERVER, "enable_script_checks": true, "services": services, "checks": checks,
         "node_meta": {"rack": rng.pick(&["a", "b"])}, "member_tags": {"zone": rng.pick(&["a", "b"])},
@@ -82,6 +101,10 @@ pub(super) fn write_files(host: HostId, rng: &mut Prng) -> Value {
         ],
     });
     note(format!("the files of {host} are {files}"));
-    files.as_object().into_iter().flatten().for_each(|(key, value)| configure(host, key, value.clone()));
+    files
+        .as_object()
+        .into_iter()
+        .flatten()
+        .for_each(|(key, value)| configure(host, key, value.clone()));
     files
 }

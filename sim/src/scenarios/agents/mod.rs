@@ -52,19 +52,51 @@ async fn simulate() -> Result<u64, String> {
     super::everything::federate(&plan, &[REMOTE], TOKEN);
     configure(REMOTE, "translate_wan_addrs", json!(true));
     for host in AGENTS {
-        model.agents.entry(host).or_default().reload(definitions::write_files(host, &mut rng));
+        model
+            .agents
+            .entry(host)
+            .or_default()
+            .reload(definitions::write_files(host, &mut rng));
     }
     for host in &AGENTS[1..] {
-        world::with(|w| w.settings.get_mut(host)?.get_mut("acl").map(|acl| acl["tokens"]["agent"] = NODE_TOKEN.into()));
+        world::with(|w| {
+            w.settings
+                .get_mut(host)?
+                .get_mut("acl")
+                .map(|acl| acl["tokens"]["agent"] = NODE_TOKEN.into())
+        });
     }
-    let mut operator = AgentOperator { cluster: Cluster::start(&plan), model, rng, fault: None };
+    let mut operator = AgentOperator {
+        cluster: Cluster::start(&plan),
+        model,
+        rng,
+        fault: None,
+    };
     targets::start().await?;
     if world::with(|w| w.with_acls) {
         let rules = r#"node_prefix "" { policy = "read" } service_prefix "" { policy = "read" } service "web" { policy = "write" }"#;
-        insist(SERVER, Method::PUT, "/v1/acl/policy", &json!({"Name": "web", "Rules": rules})).await?;
-        insist(SERVER, Method::PUT, "/v1/acl/token", &json!({"SecretID": WEB_TOKEN, "Policies": [{"Name": "web"}]})).await?;
+        insist(
+            SERVER,
+            Method::PUT,
+            "/v1/acl/policy",
+            &json!({"Name": "web", "Rules": rules}),
+        )
+        .await?;
+        insist(
+            SERVER,
+            Method::PUT,
+            "/v1/acl/token",
+            &json!({"SecretID": WEB_TOKEN, "Policies": [{"Name": "web"}]}),
+        )
+        .await?;
         let nodes = AGENTS.map(|host| json!({"NodeName": host.to_string(), "Datacenter": "dc1"}));
-        insist(SERVER, Method::PUT, "/v1/acl/token", &json!({"SecretID": NODE_TOKEN, "NodeIdentities": nodes})).await?;
+        insist(
+            SERVER,
+            Method::PUT,
+            "/v1/acl/token",
+            &json!({"SecretID": NODE_TOKEN, "NodeIdentities": nodes}),
+        )
+        .await?;
     }
     operator.converge(EVENTUALLY).await?;
     for round in (operator.rng.below(1_000)..).take(ROUNDS as usize) {
@@ -103,9 +135,17 @@ impl AgentOperator {
             Fault::Freeze(at),
             Fault::Isolate(at),
             // A server would exit.
-            if victim == SERVER { Fault::Freeze(at) } else { Fault::ReadOnly(at) },
+            if victim == SERVER {
+                Fault::Freeze(at)
+            } else {
+                Fault::ReadOnly(at)
+            },
             // No random errors, which could also fail a rollback: `put` fails one disk operation of each request.
-            if victim == SERVER { Fault::Freeze(at) } else { Fault::WriteErrors(at, 0) },
+            if victim == SERVER {
+                Fault::Freeze(at)
+            } else {
+                Fault::WriteErrors(at, 0)
+            },
             Fault::Block(at, Traffic::Udp),
             Fault::Unlink(SERVER, AGENTS[1]),
         ];
@@ -117,20 +157,45 @@ impl AgentOperator {
         let is_of_disk = matches!(fault, Fault::ReadOnly(_) | Fault::WriteErrors(..));
         let is_of_link = matches!(fault, Fault::Unlink(..) | Fault::Block(..));
         let responds = is_of_disk || is_of_link;
-        self.operate(&Vec::from_iter(AGENTS.into_iter().filter(|host| is_of_link || (*host == victim) == is_of_disk))).await?;
-        let sees_failure = |agent: &RealAgent| agent.view().values().any(|member| *member != Liveness::Alive);
-        let lasts = Duration::from_secs(if is_of_link { 45 } else { *self.rng.pick(&[0, 2, 10, 45]) });
-        if until(lasts, || responds && self.cluster.agents().values().any(sees_failure)).await {
-            return Err("a member is declared failed, although indirect probes or TCP reach it".to_owned());
+        self.operate(&Vec::from_iter(
+            AGENTS
+                .into_iter()
+                .filter(|host| is_of_link || (*host == victim) == is_of_disk),
+        ))
+        .await?;
+        let sees_failure = |agent: &RealAgent| {
+            agent
+                .view()
+                .values()
+                .any(|member| *member != Liveness::Alive)
+        };
+        let lasts = Duration::from_secs(if is_of_link {
+            45
+        } else {
+            *self.rng.pick(&[0, 2, 10, 45])
+        });
+        if until(lasts, || {
+            responds && self.cluster.agents().values().any(sees_failure)
+        })
+        .await
+        {
+            return Err(
+                "a member is declared failed, although indirect probes or TCP reach it".to_owned(),
+            );
         }
         if matches!(fault, Fault::Crash(..) | Fault::Stop(_)) {
             until(EVENTUALLY, || self.cluster.agent(victim).is_none()).await;
             self.agent(victim).restart(matches!(fault, Fault::Stop(_)));
         }
-        self.agent(victim).may_repeat_events |= is_of_disk || fault == Fault::Crash(at, Crash::Power);
+        self.agent(victim).may_repeat_events |=
+            is_of_disk || fault == Fault::Crash(at, Crash::Power);
         self.cluster.faults.heal(active);
         self.fault = None;
         self.converge(EVENTUALLY).await?;
-        if is_of_disk { self.restart(victim).await } else { Ok(()) }
+        if is_of_disk {
+            self.restart(victim).await
+        } else {
+            Ok(())
+        }
     }
 }

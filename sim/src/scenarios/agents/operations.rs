@@ -22,8 +22,14 @@ impl AgentOperator {
             let host = *self.rng.pick(hosts);
             match self.rng.below(12) {
                 0 => {
-                    let (target, result) = (self.rng.below(3) as usize, *self.rng.pick(&[0, 0, 0, 1, 1, 2, targets::HANGS]));
-                    note(format!("target {target} {}", ["passes", "warns", "fails", "hangs"][result]));
+                    let (target, result) = (
+                        self.rng.below(3) as usize,
+                        *self.rng.pick(&[0, 0, 0, 1, 1, 2, targets::HANGS]),
+                    );
+                    note(format!(
+                        "target {target} {}",
+                        ["passes", "warns", "fails", "hangs"][result]
+                    ));
                     targets::install(&["probe", &target.to_string()], result);
                     self.model.targets[target] = result;
                 }
@@ -36,9 +42,19 @@ impl AgentOperator {
                 _ => {
                     let mut next = self.agent(host).clone();
                     let (path, body, service) = self.change(host, &mut next);
-                    let owners = [&*self.agent(host), &next].map(|agent| agent.services.get(service).map(|it| it.fields["name"] == "web"));
+                    let owners = [&*self.agent(host), &next].map(|agent| {
+                        agent
+                            .services
+                            .get(service)
+                            .map(|it| it.fields["name"] == "web")
+                    });
                     if self
-                        .put(host, &format!("agent/{path}"), &body, !service.is_empty() && !owners.contains(&Some(false)))
+                        .put(
+                            host,
+                            &format!("agent/{path}"),
+                            &body,
+                            !service.is_empty() && !owners.contains(&Some(false)),
+                        )
                         .await?
                         .is_some()
                     {
@@ -54,12 +70,20 @@ impl AgentOperator {
     fn change(&mut self, host: HostId, agent: &mut AgentModel) -> (String, Value, &'static str) {
         let rng = &mut self.rng;
         let (number, place) = (rng.below(3) as usize, rng.below(2));
-        let owner = if agent.services.contains_key(SERVICES[number]) && rng.chance(850_000) { SERVICES[number] } else { "" };
+        let owner = if agent.services.contains_key(SERVICES[number]) && rng.chance(850_000) {
+            SERVICES[number]
+        } else {
+            ""
+        };
         let id = format!("c{place}{owner}");
         match (rng.below(12), agent.checks.get_mut(&id)) {
             (0..=3, Some(check)) if check.fields["ttl"].is_string() => {
                 let status = *check.heartbeat.insert(definitions::status(rng));
-                (format!("check/{}/{id}", ["pass", "warn", "fail"][status]), Value::Null, owner)
+                (
+                    format!("check/{}/{id}", ["pass", "warn", "fail"][status]),
+                    Value::Null,
+                    owner,
+                )
             }
             (3 | 4, Some(_)) => {
                 agent.checks.remove(&id);
@@ -77,23 +101,64 @@ impl AgentOperator {
             (7 | 8, _) => {
                 let (is_on, path) = (rng.chance(300_000), format!("service/maintenance/{owner}"));
                 agent.set_maintenance(owner, is_on);
-                (format!("{}?enable={is_on}&reason={REASON}", if owner.is_empty() { "maintenance" } else { &path }), Value::Null, owner)
+                (
+                    format!(
+                        "{}?enable={is_on}&reason={REASON}",
+                        if owner.is_empty() {
+                            "maintenance"
+                        } else {
+                            &path
+                        }
+                    ),
+                    Value::Null,
+                    owner,
+                )
             }
             (9, _) => {
-                let ([set, deleted], value) = (*rng.pick(&[["zone", "role"], ["role", "zone"]]), *rng.pick(&["a", "b"]));
+                let ([set, deleted], value) = (
+                    *rng.pick(&[["zone", "role"], ["role", "zone"]]),
+                    *rng.pick(&["a", "b"]),
+                );
                 agent.tags = [(set.into(), value.into())].into();
-                ("tags".into(), json!({"Set": {set: value}, "Delete": [deleted]}), "")
+                (
+                    "tags".into(),
+                    json!({"Set": {set: value}, "Delete": [deleted]}),
+                    "",
+                )
             }
             _ => {
-                let (mut service, replaces) = (definitions::service(host, number, rng), rng.chance(500_000));
-                if let Some(old) = agent.services.get(SERVICES[number]).filter(|_| rng.chance(500_000)) {
+                let (mut service, replaces) =
+                    (definitions::service(host, number, rng), rng.chance(500_000));
+                if let Some(old) = agent
+                    .services
+                    .get(SERVICES[number])
+                    .filter(|_| rng.chance(500_000))
+                {
                     let field = *rng.pick(&["name", "port", "tags", "meta", "weights", "checks"]);
-                    service[field] = std::mem::replace(&mut service, old.fields.clone())[field].take();
+                    service[field] =
+                        std::mem::replace(&mut service, old.fields.clone())[field].take();
                 }
-                let stays = |id: &str| !replaces || id.starts_with('_') || list(&service["checks"]).any(|check| check["id"] == id);
-                agent.checks.retain(|id, check| check.fields["service_id"] != service["id"] || stays(id));
+                let stays = |id: &str| {
+                    !replaces
+                        || id.starts_with('_')
+                        || list(&service["checks"]).any(|check| check["id"] == id)
+                };
+                agent
+                    .checks
+                    .retain(|id, check| check.fields["service_id"] != service["id"] || stays(id));
                 agent.put_service(&service, false);
-                (format!("service/register{}", if replaces { "?replace-existing-checks" } else { "" }), service, SERVICES[number])
+                (
+                    format!(
+                        "service/register{}",
+                        if replaces {
+                            "?replace-existing-checks"
+                        } else {
+                            ""
+                        }
+                    ),
+                    service,
+                    SERVICES[number],
+                )
             }
         }
     }
@@ -105,51 +170,114 @@ impl AgentOperator {
         let scopes: [(&str, Selects); 4] = [
             ("node=n", |_, _| true),
             ("node=n1.", |host, _| host != SERVER),
-            ("member-tag=zone=a", |_, agent| agent.tags.get("zone").is_some_and(|zone| zone == "a")),
-            ("service=web&tag=b", |_, agent| agent.services.values().any(|it| it.fields["name"] == "web" && it.fields["tags"][1] == "b")),
+            ("member-tag=zone=a", |_, agent| {
+                agent.tags.get("zone").is_some_and(|zone| zone == "a")
+            }),
+            ("service=web&tag=b", |_, agent| {
+                agent
+                    .services
+                    .values()
+                    .any(|it| it.fields["name"] == "web" && it.fields["tags"][1] == "b")
+            }),
         ];
-        let ((scope, selects), payload) = (*self.rng.pick(&scopes[..if self.fault.is_some() { 2 } else { 4 }]), json!(now()));
-        let recipients = Vec::from_iter(AGENTS.into_iter().filter(|host| selects(*host, &self.model.agents[host])));
-        if self.put(host, &format!("event/fire/deploy?{scope}"), &payload, false).await?.is_some() {
-            recipients.iter().for_each(|host| self.agent(*host).events.push(payload.to_string()));
+        let ((scope, selects), payload) = (
+            *self
+                .rng
+                .pick(&scopes[..if self.fault.is_some() { 2 } else { 4 }]),
+            json!(now()),
+        );
+        let recipients = Vec::from_iter(
+            AGENTS
+                .into_iter()
+                .filter(|host| selects(*host, &self.model.agents[host])),
+        );
+        if self
+            .put(host, &format!("event/fire/deploy?{scope}"), &payload, false)
+            .await?
+            .is_some()
+        {
+            recipients
+                .iter()
+                .for_each(|host| self.agent(*host).events.push(payload.to_string()));
         }
         if self.fault.is_some() {
             return Ok(());
         }
         KernelWait::after(SPREAD).await;
-        let path = format!("event/query/load?{scope}&relay-factor={}", self.rng.below(2));
-        let responses = self.put(host, &path, &payload, false).await?.unwrap_or_default();
-        let answers: Value = recipients.iter().map(|host| json!({"Node": host.to_string(), "Payload": "ZG9uZQ=="})).collect();
-        Expectation { host, observable: Observable::Http(path), pattern: json!({"Answers": answers}) }.check(&responses)
+        let path = format!(
+            "event/query/load?{scope}&relay-factor={}",
+            self.rng.below(2)
+        );
+        let responses = self
+            .put(host, &path, &payload, false)
+            .await?
+            .unwrap_or_default();
+        let answers: Value = recipients
+            .iter()
+            .map(|host| json!({"Node": host.to_string(), "Payload": "ZG9uZQ=="}))
+            .collect();
+        Expectation {
+            host,
+            observable: Observable::Http(path),
+            pattern: json!({"Answers": answers}),
+        }
+        .check(&responses)
     }
 
     /// Returns the response, or `None` if a fault made the agent reject the request. Unless the request concerns only
     /// the service `web`, that service's token must be denied first.
-    async fn put(&mut self, host: HostId, path: &str, body: &Value, is_of_web: bool) -> Result<Option<Value>, String> {
+    async fn put(
+        &mut self,
+        host: HostId,
+        path: &str,
+        body: &Value,
+        is_of_web: bool,
+    ) -> Result<Option<Value>, String> {
         let has_acls = world::with(|w| w.with_acls);
         if has_acls && !is_of_web && self.fault.is_none() {
-            let path = format!("{path}{}token={WEB_TOKEN}", if path.contains('?') { '&' } else { '?' });
+            let path = format!(
+                "{path}{}token={WEB_TOKEN}",
+                if path.contains('?') { '&' } else { '?' }
+            );
             if request(host, Method::PUT, &path, body).await?.0 != 403 {
                 return Err(format!("{host} does not deny PUT {path} {body}"));
             }
         }
-        let fails_in = matches!(self.fault, Some(Fault::WriteErrors(..))).then(|| self.rng.below(12));
+        let fails_in =
+            matches!(self.fault, Some(Fault::WriteErrors(..))).then(|| self.rng.below(12));
         world::with(|w| w.host(host).disk_state.hardware.fails_in = fails_in);
         let response = request(host, Method::PUT, path, body).await;
         world::with(|w| w.host(host).disk_state.hardware.fails_in = None);
         match response? {
             (200, response) => Ok(Some(response)),
-            (500, _) if fails_in.is_some() || self.fault == Some(Fault::ReadOnly(FaultTarget::At(host))) => Ok(None),
-            (status, response) => Err(format!("{host} answers PUT {path} {body} with {status} {response}")),
+            (500, _)
+                if fails_in.is_some()
+                    || self.fault == Some(Fault::ReadOnly(FaultTarget::At(host))) =>
+            {
+                Ok(None)
+            }
+            (status, response) => Err(format!(
+                "{host} answers PUT {path} {body} with {status} {response}"
+            )),
         }
     }
 
     /// Gives a status to each TTL check whose status the model does not know.
     pub(super) async fn send_heartbeats(&mut self) -> Result<(), String> {
         for (host, agent) in &mut self.model.agents {
-            for (id, check) in agent.checks.iter_mut().filter(|(_, check)| check.fields["ttl"].is_string() && check.heartbeat.is_none()) {
+            for (id, check) in agent
+                .checks
+                .iter_mut()
+                .filter(|(_, check)| check.fields["ttl"].is_string() && check.heartbeat.is_none())
+            {
                 let status = STATUSES[*check.heartbeat.insert(definitions::status(&mut self.rng))];
-                insist(*host, Method::PUT, &format!("/v1/agent/check/update/{id}"), &json!({"Status": status})).await?;
+                insist(
+                    *host,
+                    Method::PUT,
+                    &format!("/v1/agent/check/update/{id}"),
+                    &json!({"Status": status}),
+                )
+                .await?;
             }
         }
         Ok(())
@@ -157,12 +285,16 @@ impl AgentOperator {
 
     /// Moves the token for DNS from an agent's files to the API, which must keep it across restarts.
     pub(super) async fn persist_token(&mut self, host: HostId) -> Result<(), String> {
-        let Some(mut acl) = world::with(|w| w.settings[&host].get("acl").cloned()) else { return Ok(()) };
+        let Some(mut acl) = world::with(|w| w.settings[&host].get("acl").cloned()) else {
+            return Ok(());
+        };
         let token = std::mem::replace(&mut acl["tokens"]["dns"], "anonymous".into());
         acl["enable_token_persistence"] = true.into();
         configure(host, "acl", acl);
         self.put(host, "agent/reload", &Value::Null, false).await?;
-        self.put(host, "agent/token/dns", &json!({"Token": token}), false).await.map(drop)
+        self.put(host, "agent/token/dns", &json!({"Token": token}), false)
+            .await
+            .map(drop)
     }
 
     /// Changes the catalog behind the agents' backs. Anti-entropy must undo all but tags with `enable_tag_override`.
@@ -170,25 +302,38 @@ impl AgentOperator {
         self.restart(AGENTS[1]).await?;
         let mut shared = definitions::service(SERVER, 0, &mut self.rng);
         shared["enable_tag_override"] = json!(true);
-        self.put(SERVER, "agent/service/register", &shared, true).await?;
+        self.put(SERVER, "agent/service/register", &shared, true)
+            .await?;
         self.agent(SERVER).put_service(&shared, false);
         self.converge(PROMPTLY).await?;
         shared["tags"] = json!(["outside"]);
         self.agent(SERVER).put_service(&shared, false);
-        let service = |id: &str| json!({"Service": {"ID": id, "Service": "web", "Tags": ["outside"]}});
-        let mut writes = vec![(SERVER, "register", service(text(&shared["id"]))), (AGENTS[1], "deregister", json!({}))];
+        let service =
+            |id: &str| json!({"Service": {"ID": id, "Service": "web", "Tags": ["outside"]}});
+        let mut writes = vec![
+            (SERVER, "register", service(text(&shared["id"]))),
+            (AGENTS[1], "deregister", json!({})),
+        ];
         for host in [AGENTS[2]; 5] {
-            let (id, check) = (*self.rng.pick(&["s0", "s1", "stray"]), *self.rng.pick(&["c0", "c0s0", "c0s1", "stray"]));
+            let (id, check) = (
+                *self.rng.pick(&["s0", "s1", "stray"]),
+                *self.rng.pick(&["c0", "c0s0", "c0s1", "stray"]),
+            );
             writes.push(match self.rng.within(1..8) {
                 1 => (host, "deregister", json!({"ServiceID": id})),
                 2 => (host, "deregister", json!({"CheckID": check})),
-                3..=5 => (host, "register", json!({"Check": {"CheckID": check, "Name": "check", "Status": "warning"}})),
+                3..=5 => (
+                    host,
+                    "register",
+                    json!({"Check": {"CheckID": check, "Name": "check", "Status": "warning"}}),
+                ),
                 _ => (host, "register", service(id)),
             });
         }
         for (host, verb, mut body) in writes {
             (body["Node"], body["Address"]) = (host.to_string().into(), "192.0.2.200".into());
-            self.put(SERVER, &format!("catalog/{verb}"), &body, true).await?;
+            self.put(SERVER, &format!("catalog/{verb}"), &body, true)
+                .await?;
         }
         Ok(())
     }

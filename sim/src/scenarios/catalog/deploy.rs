@@ -23,7 +23,10 @@ const OVERTIME: Duration = Duration::from_secs(20);
 
 /// Sleeps until `at` after the start of the run.
 pub async fn until(recorder: &CatalogRecorder, at: Duration) {
-    while let Some(left) = at.checked_sub(recorder.passed()).filter(|left| !left.is_zero()) {
+    while let Some(left) = at
+        .checked_sub(recorder.passed())
+        .filter(|left| !left.is_zero())
+    {
         sleep::<Sim>(left).await;
     }
 }
@@ -40,12 +43,17 @@ pub async fn deploy(number: usize, plan: Arc<CatalogPlan>, recorder: CatalogReco
             if recorder.passed() > plan.until + OVERTIME {
                 return;
             }
-            if let Ok(reply) = connection.ask(Method::PUT, &path, body.clone(), TIMEOUT).await {
+            if let Ok(reply) = connection
+                .ask(Method::PUT, &path, body.clone(), TIMEOUT)
+                .await
+            {
                 match reply.status {
                     200 => break,
                     // An earlier attempt without a response took effect.
                     404 if order.what == InstanceOp::Deregister => break,
-                    400 | 405 => return recorder.malformed(refusal(instance, order.what, &reply.body)),
+                    400 | 405 => {
+                        return recorder.malformed(refusal(instance, order.what, &reply.body));
+                    }
                     _ => {}
                 }
             }
@@ -56,16 +64,30 @@ pub async fn deploy(number: usize, plan: Arc<CatalogPlan>, recorder: CatalogReco
 }
 
 fn refusal(instance: &Instance, action: InstanceOp, body: &[u8]) -> String {
-    format!("{action:?} of {} on {} was refused: {}", instance.id, instance.agent, body.escape_ascii())
+    format!(
+        "{action:?} of {} on {} was refused: {}",
+        instance.id,
+        instance.agent,
+        body.escape_ascii()
+    )
 }
 
 fn request(number: usize, instance: &Instance, action: InstanceOp) -> (String, Bytes) {
     let id = &instance.id;
     match action {
-        InstanceOp::Register(tags) => ("/v1/agent/service/register".to_owned(), registration(number, instance, tags)),
+        InstanceOp::Register(tags) => (
+            "/v1/agent/service/register".to_owned(),
+            registration(number, instance, tags),
+        ),
         InstanceOp::Deregister => (format!("/v1/agent/service/deregister/{id}"), Bytes::new()),
-        InstanceOp::MaintenanceOn => (format!("/v1/agent/service/maintenance/{id}?enable=true&reason=planned"), Bytes::new()),
-        InstanceOp::MaintenanceOff => (format!("/v1/agent/service/maintenance/{id}?enable=false"), Bytes::new()),
+        InstanceOp::MaintenanceOn => (
+            format!("/v1/agent/service/maintenance/{id}?enable=true&reason=planned"),
+            Bytes::new(),
+        ),
+        InstanceOp::MaintenanceOff => (
+            format!("/v1/agent/service/maintenance/{id}?enable=false"),
+            Bytes::new(),
+        ),
     }
 }
 
@@ -98,15 +120,29 @@ pub async fn meddle(plan: Arc<CatalogPlan>, recorder: CatalogRecorder) {
             CatalogBypass::Wipe(number) => {
                 recorder.wipe(number);
                 let instance = &plan.instances[number];
-                ("/v1/catalog/deregister", json!({"Node": instance.agent.to_string(), "ServiceID": &*instance.id}))
+                (
+                    "/v1/catalog/deregister",
+                    json!({"Node": instance.agent.to_string(), "ServiceID": &*instance.id}),
+                )
             }
-            CatalogBypass::External(which, passes) => ("/v1/catalog/register", external(which, passes)),
-            CatalogBypass::Gone(which) => ("/v1/catalog/deregister", json!({"Node": external_name(which)})),
+            CatalogBypass::External(which, passes) => {
+                ("/v1/catalog/register", external(which, passes))
+            }
+            CatalogBypass::Gone(which) => (
+                "/v1/catalog/deregister",
+                json!({"Node": external_name(which)}),
+            ),
         };
-        if let Ok(reply) = connection.ask(Method::PUT, path, body.to_string().into(), TIMEOUT).await
+        if let Ok(reply) = connection
+            .ask(Method::PUT, path, body.to_string().into(), TIMEOUT)
+            .await
             && (400..500).contains(&reply.status)
         {
-            recorder.malformed(format!("{path} {body} was refused: {} {}", reply.status, reply.body.escape_ascii()));
+            recorder.malformed(format!(
+                "{path} {body} was refused: {} {}",
+                reply.status,
+                reply.body.escape_ascii()
+            ));
         }
     }
 }

@@ -2,7 +2,9 @@
 
 use super::plan::SERVICES;
 use crate::plan::catalog::{EndpointBehavior, InstanceFilter, Probe, Staleness, Subject};
-use crate::plan::{FaultKind, FaultProfile, Job, Op, Pacing, Plan, ScenarioOverrides, ScheduledFault, Step};
+use crate::plan::{
+    FaultKind, FaultProfile, Job, Op, Pacing, Plan, ScenarioOverrides, ScheduledFault, Step,
+};
 use crate::record::{Fault, HostId, Prng};
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,23 +27,59 @@ const OUTAGES: u64 = 16;
 
 fn generate_programs(plan: &mut Plan, overrides: &ScenarioOverrides) {
     let mut rng = Prng::new(plan.seed, "catalog", 0);
-    if rng.below(OUTAGES) == 0 && overrides.kinds.is_empty() && !overrides.without.contains(&FaultKind::PowerLoss) {
+    if rng.below(OUTAGES) == 0
+        && overrides.kinds.is_empty()
+        && !overrides.without.contains(&FaultKind::PowerLoss)
+    {
         let at = Duration::from_secs(12);
-        plan.scheduled_faults = vec![ScheduledFault { at, lasts: OUTAGE, fault: Fault::Blackout(plan.servers.clone()) }];
+        plan.scheduled_faults = vec![ScheduledFault {
+            at,
+            lasts: OUTAGE,
+            fault: Fault::Blackout(plan.servers.clone()),
+        }];
         plan.storm = at + OUTAGE;
         let dropped = plan.clients.split_off(plan.clients.len().min(3));
         plan.drifts.retain(|(host, _)| !dropped.contains(host));
     }
     let (agents, until) = (plan.agents(), plan.storm + PROFILE.afterwards);
-    agents.iter().for_each(|agent| generate_instances(plan, *agent, until));
-    plan.generate_program(Job::Meddler, &Pacing { think: 3_000..14_000, until: until - Duration::from_secs(5) }, |rng| {
-        let node = rng.below(2) as u8;
-        rng.weighted([(1, Op::ExternalGone(node)), (2, Op::ExternalPassing(node)), (2, Op::ExternalCritical(node))])
-    });
+    agents
+        .iter()
+        .for_each(|agent| generate_instances(plan, *agent, until));
+    plan.generate_program(
+        Job::Meddler,
+        &Pacing {
+            think: 3_000..14_000,
+            until: until - Duration::from_secs(5),
+        },
+        |rng| {
+            let node = rng.below(2) as u8;
+            rng.weighted([
+                (1, Op::ExternalGone(node)),
+                (2, Op::ExternalPassing(node)),
+                (2, Op::ExternalCritical(node)),
+            ])
+        },
+    );
     for _ in 0..rng.within(6..12) {
-        let wait = if rng.chance(200_000) { Duration::ZERO } else { rng.millis(2_000..10_000) };
-        let staleness = rng.weighted([(3, Staleness::Fresh), (1, Staleness::Stale), (1, Staleness::Cached)]);
-        plan.add_program(Job::Watcher(generate_subject(&mut rng), *rng.pick(&agents), staleness, wait), Vec::new());
+        let wait = if rng.chance(200_000) {
+            Duration::ZERO
+        } else {
+            rng.millis(2_000..10_000)
+        };
+        let staleness = rng.weighted([
+            (3, Staleness::Fresh),
+            (1, Staleness::Stale),
+            (1, Staleness::Cached),
+        ]);
+        plan.add_program(
+            Job::Watcher(
+                generate_subject(&mut rng),
+                *rng.pick(&agents),
+                staleness,
+                wait,
+            ),
+            Vec::new(),
+        );
     }
     for _ in 0..rng.within(2..5) {
         plan.add_program(Job::Resolver(*rng.pick(&agents)), Vec::new());
@@ -50,15 +88,35 @@ fn generate_programs(plan: &mut Plan, overrides: &ScenarioOverrides) {
 
 fn generate_instances(plan: &mut Plan, agent: HostId, until: Duration) {
     let of_agent = Prng::new(plan.seed, "instances", agent.0.into());
-    for n in 0..of_agent.clone().within(if plan.servers.contains(&agent) { 0..2 } else { 1..4 }) {
+    for n in 0..of_agent.clone().within(if plan.servers.contains(&agent) {
+        0..2
+    } else {
+        1..4
+    }) {
         let rng = &mut of_agent.of(n);
         let service = *rng.pick(&SERVICES);
-        let job = Job::Instance(format!("{service}-{n}").into(), service.into(), agent, generate_probe(rng));
-        let ops = [generate_orders(rng, until), generate_failures(rng, until, if plan.storm > PROFILE.lasts { 6 } else { 1 })].concat();
-        let mut steps: Vec<Step> = ops.into_iter().map(|(at, op)| Step { at, agent, op }).collect();
+        let job = Job::Instance(
+            format!("{service}-{n}").into(),
+            service.into(),
+            agent,
+            generate_probe(rng),
+        );
+        let ops = [
+            generate_orders(rng, until),
+            generate_failures(rng, until, if plan.storm > PROFILE.lasts { 6 } else { 1 }),
+        ]
+        .concat();
+        let mut steps: Vec<Step> = ops
+            .into_iter()
+            .map(|(at, op)| Step { at, agent, op })
+            .collect();
         if rng.chance(250_000) {
             let at = rng.millis(4_000..until.as_millis() as u64 - 5_000);
-            steps.push(Step { at, agent: *rng.pick(&plan.agents()), op: Op::RemoveFromCatalog });
+            steps.push(Step {
+                at,
+                agent: *rng.pick(&plan.agents()),
+                op: Op::RemoveFromCatalog,
+            });
         }
         steps.sort_by_key(|step| step.at);
         plan.add_program(job, steps);
@@ -73,7 +131,12 @@ fn generate_failures(rng: &mut Prng, until: Duration, pace: u32) -> Vec<(Duratio
         all.push((
             at,
             Op::Fail(
-                *rng.pick(&[EndpointBehavior::Broken, EndpointBehavior::Broken, EndpointBehavior::Mute, EndpointBehavior::Busy]),
+                *rng.pick(&[
+                    EndpointBehavior::Broken,
+                    EndpointBehavior::Broken,
+                    EndpointBehavior::Mute,
+                    EndpointBehavior::Busy,
+                ]),
                 lasts,
             ),
         ));
@@ -107,21 +170,43 @@ fn generate_probe(rng: &mut Prng) -> Probe {
     if rng.chance(400_000) {
         return Probe::Ttl(Duration::from_millis(rng.within(1_500..6_000)));
     }
-    Probe::Http { interval: Duration::from_millis(rng.within(1_000..3_000)), timeout: Duration::from_millis(rng.within(200..1_000)) }
+    Probe::Http {
+        interval: Duration::from_millis(rng.within(1_000..3_000)),
+        timeout: Duration::from_millis(rng.within(200..1_000)),
+    }
 }
 
 fn generate_subject(rng: &mut Prng) -> Subject {
     let service: Arc<str> = (*rng.pick(&SERVICES)).into();
     let tag: Arc<str> = (*rng.pick(&["v1", "v2"])).into();
     match rng.below(10) {
-        0..=2 => Subject::Health { service, which: InstanceFilter::Passing },
-        3 => Subject::Health { service, which: InstanceFilter::All },
-        4 => Subject::Health { service, which: InstanceFilter::Tagged(tag) },
-        5 => Subject::Health { service, which: InstanceFilter::Filtered(tag) },
-        6 => Subject::Instances { service, which: InstanceFilter::All },
+        0..=2 => Subject::Health {
+            service,
+            which: InstanceFilter::Passing,
+        },
+        3 => Subject::Health {
+            service,
+            which: InstanceFilter::All,
+        },
+        4 => Subject::Health {
+            service,
+            which: InstanceFilter::Tagged(tag),
+        },
+        5 => Subject::Health {
+            service,
+            which: InstanceFilter::Filtered(tag),
+        },
+        6 => Subject::Instances {
+            service,
+            which: InstanceFilter::All,
+        },
         7 => Subject::Instances {
             service,
-            which: if rng.chance(500_000) { InstanceFilter::Tagged(tag) } else { InstanceFilter::Filtered(tag) },
+            which: if rng.chance(500_000) {
+                InstanceFilter::Tagged(tag)
+            } else {
+                InstanceFilter::Filtered(tag)
+            },
         },
         8 => Subject::Services,
         _ => Subject::Nodes,

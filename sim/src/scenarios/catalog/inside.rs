@@ -32,14 +32,33 @@ pub async fn follow(cluster: Arc<Cluster<RealAgent>>, recorder: CatalogRecorder)
     }
 }
 
-fn note(recorder: &CatalogRecorder, (agent, process): (HostId, u64), before: &LocalView, view: &LocalView) {
-    let inside = |check: &Arc<str>, status| CheckTransition { at: now(), agent, process, check: check.clone(), status };
+fn note(
+    recorder: &CatalogRecorder,
+    (agent, process): (HostId, u64),
+    before: &LocalView,
+    view: &LocalView,
+) {
+    let inside = |check: &Arc<str>, status| CheckTransition {
+        at: now(),
+        agent,
+        process,
+        check: check.clone(),
+        status,
+    };
     for (id, check) in &view.checks {
-        if before.checks.get(id).is_none_or(|was| was.status != check.status) {
+        if before
+            .checks
+            .get(id)
+            .is_none_or(|was| was.status != check.status)
+        {
             recorder.inside(inside(id, Some(check.status)));
         }
     }
-    for id in before.checks.keys().filter(|id| !view.checks.contains_key(*id)) {
+    for id in before
+        .checks
+        .keys()
+        .filter(|id| !view.checks.contains_key(*id))
+    {
         recorder.inside(inside(id, None));
     }
 }

@@ -39,14 +39,23 @@ pub async fn catalog(plan: Arc<Plan>) -> Findings {
     let plan = Arc::new(CatalogPlan::of(&plan));
     let recorder = CatalogRecorder::new(&plan);
     let (companion, shared) = (plan.clone(), recorder.clone());
-    let sidecar: Sidecar = Arc::new(move |host| Box::pin(sidecar::sidecar(host, companion.clone(), shared.clone())));
+    let sidecar: Sidecar =
+        Arc::new(move |host| Box::pin(sidecar::sidecar(host, companion.clone(), shared.clone())));
     let cluster = Arc::new(Cluster::<RealAgent>::start_with(&plan.base, sidecar));
-    for host in plan.base.clients.iter().filter(|_| is_planted("lying-agents")) {
+    for host in plan
+        .base
+        .clients
+        .iter()
+        .filter(|_| is_planted("lying-agents"))
+    {
         world::with(|w| w.host(*host).disk_state.hardware.fsync_mode = FsyncMode::Lying);
     }
     let programs = start(&cluster, &plan, &recorder);
     drop(Sim::spawn(change_behaviors(plan.clone(), recorder.clone())));
-    drop(Sim::spawn(inside::follow(cluster.clone(), recorder.clone())));
+    drop(Sim::spawn(inside::follow(
+        cluster.clone(),
+        recorder.clone(),
+    )));
     cluster.inject_faults(&plan.base).await;
     KernelWait::after(plan.until.saturating_sub(recorder.passed())).await;
     for program in programs {
@@ -57,28 +66,60 @@ pub async fn catalog(plan: Arc<Plan>) -> Findings {
     let mut seen = recorder.take();
     seen.injected = cluster.faults.injected();
     seen.boots.clone_from(&record.boots);
-    seen.applied = record.applied.iter().map(|applied| applied.to_catalog()).collect();
+    seen.applied = record
+        .applied
+        .iter()
+        .map(|applied| applied.to_catalog())
+        .collect();
     seen.union = Some(union);
     seen.end = world::with(|w| w.now());
     let checked = invariants::check(&record, &History::default());
-    let violations: Vec<Violation> = checked.violations.into_iter().chain(invariants::catalog::check(&seen)).collect();
-    Findings { violations, counts: counts(&seen, record.roles.len()) }
+    let violations: Vec<Violation> = checked
+        .violations
+        .into_iter()
+        .chain(invariants::catalog::check(&seen))
+        .collect();
+    Findings {
+        violations,
+        counts: counts(&seen, record.roles.len()),
+    }
 }
 
 /// Starts all clients, each on a host without faults.
-fn start(cluster: &Cluster<RealAgent>, plan: &Arc<CatalogPlan>, recorder: &CatalogRecorder) -> Vec<JoinHandle<()>> {
+fn start(
+    cluster: &Cluster<RealAgent>,
+    plan: &Arc<CatalogPlan>,
+    recorder: &CatalogRecorder,
+) -> Vec<JoinHandle<()>> {
     let users = &plan.base.users;
     let mut programs = Vec::new();
     for number in 0..plan.instances.len() {
-        programs.push(cluster.nodes.spawn_client(plan.machines[number], deploy::deploy(number, plan.clone(), recorder.clone())));
+        programs.push(cluster.nodes.spawn_client(
+            plan.machines[number],
+            deploy::deploy(number, plan.clone(), recorder.clone()),
+        ));
     }
-    let meddler = plan.base.programs.iter().find(|program| program.job == Job::Meddler).map_or(0, |program| program.number);
-    programs.push(cluster.nodes.spawn_client((meddler, users[0]), deploy::meddle(plan.clone(), recorder.clone())));
+    let meddler = plan
+        .base
+        .programs
+        .iter()
+        .find(|program| program.job == Job::Meddler)
+        .map_or(0, |program| program.number);
+    programs.push(cluster.nodes.spawn_client(
+        (meddler, users[0]),
+        deploy::meddle(plan.clone(), recorder.clone()),
+    ));
     for (number, watcher) in plan.watchers.iter().enumerate() {
-        programs.push(cluster.nodes.spawn_client((watcher.number, watcher.machine), watch::watch(number, plan.clone(), recorder.clone())));
+        programs.push(cluster.nodes.spawn_client(
+            (watcher.number, watcher.machine),
+            watch::watch(number, plan.clone(), recorder.clone()),
+        ));
     }
     for (number, machine, asked) in &plan.resolvers {
-        programs.push(cluster.nodes.spawn(*machine, names::resolve(*number, *asked, plan.clone(), recorder.clone())));
+        programs.push(cluster.nodes.spawn(
+            *machine,
+            names::resolve(*number, *asked, plan.clone(), recorder.clone()),
+        ));
     }
     programs
 }
@@ -94,12 +135,29 @@ async fn change_behaviors(plan: Arc<CatalogPlan>, recorder: CatalogRecorder) {
 }
 
 fn counts(seen: &CatalogObservations, leaders: usize) -> BTreeMap<&'static str, u64> {
-    let healthy = seen.reads.iter().filter(|observed_read| observed_read.after > 0).count();
-    let agreed = seen.union.as_ref().and_then(|union| Some(union.agreed? - union.from)).map_or(u64::MAX, |took| took / 1_000_000);
+    let healthy = seen
+        .reads
+        .iter()
+        .filter(|observed_read| observed_read.after > 0)
+        .count();
+    let agreed = seen
+        .union
+        .as_ref()
+        .and_then(|union| Some(union.agreed? - union.from))
+        .map_or(u64::MAX, |took| took / 1_000_000);
     BTreeMap::from([
-        ("operations", (seen.orders.len() + seen.reads.len() + seen.lookups.len()) as u64),
+        (
+            "operations",
+            (seen.orders.len() + seen.reads.len() + seen.lookups.len()) as u64,
+        ),
         ("instances", seen.instances.len() as u64),
-        ("orders", seen.orders.iter().filter(|order| order.done.is_some()).count() as u64),
+        (
+            "orders",
+            seen.orders
+                .iter()
+                .filter(|order| order.done.is_some())
+                .count() as u64,
+        ),
         ("heartbeats", seen.heartbeats.len() as u64),
         ("looks", seen.reads.len() as u64),
         ("blocking", healthy as u64),

@@ -18,18 +18,33 @@ const SERVFAIL: u8 = 2;
 const NXDOMAIN: u8 = 3;
 
 /// Runs resolver `number`, which always queries the agent `asked`.
-pub async fn resolve(number: u32, asked: HostId, plan: Arc<CatalogPlan>, recorder: CatalogRecorder) {
+pub async fn resolve(
+    number: u32,
+    asked: HostId,
+    plan: Arc<CatalogPlan>,
+    recorder: CatalogRecorder,
+) {
     let mut rng = Prng::new(plan.base.seed, "resolver", u64::from(number));
     sleep::<Sim>(Duration::from_millis(rng.within(100..4_000))).await;
     while recorder.passed() < plan.until {
         let service = *rng.pick(&SERVICES);
-        let over = if rng.chance(300_000) { DnsTransport::Tcp } else { DnsTransport::Udp };
+        let over = if rng.chance(300_000) {
+            DnsTransport::Tcp
+        } else {
+            DnsTransport::Udp
+        };
         observed_read(asked, service, over, &mut rng, &recorder).await;
         sleep::<Sim>(Duration::from_millis(rng.within(300..1_500))).await;
     }
 }
 
-async fn observed_read(asked: HostId, service: &str, over: DnsTransport, rng: &mut Prng, recorder: &CatalogRecorder) {
+async fn observed_read(
+    asked: HostId,
+    service: &str,
+    over: DnsTransport,
+    rng: &mut Prng,
+    recorder: &CatalogRecorder,
+) {
     let name = format!("{service}.service.consul");
     let invoked = now();
     let found = match ask(SocketAddr::new(asked.ip(), DNS), &name, over, rng, TIMEOUT).await {
@@ -38,7 +53,13 @@ async fn observed_read(asked: HostId, service: &str, over: DnsTransport, rng: &m
         Err(message) => Err(message),
     };
     match found {
-        Ok(Some(lines)) => recorder.lookup(ObservedLookup { asked, service: service.into(), invoked, returned: now(), lines }),
+        Ok(Some(lines)) => recorder.lookup(ObservedLookup {
+            asked,
+            service: service.into(),
+            invoked,
+            returned: now(),
+            lines,
+        }),
         Ok(None) => {}
         Err(message) => recorder.malformed(format!("{asked} {name} {over:?}: {message}")),
     }
@@ -50,11 +71,16 @@ fn targets(named: &SrvResponse) -> Result<Option<Vec<String>>, String> {
         (SERVFAIL, false, true) => Ok(None),
         (NXDOMAIN, false, true) => Ok(Some(Vec::new())),
         (NOERROR, false, false) => {
-            let line = |(target, port): &(String, u16)| match target.strip_suffix(".node.dc1.consul") {
-                Some(node) => Ok(format!("{node}:{port}")),
-                None => Err(format!("target {target} is no node")),
-            };
-            let mut lines = named.targets.iter().map(line).collect::<Result<Vec<_>, _>>()?;
+            let line =
+                |(target, port): &(String, u16)| match target.strip_suffix(".node.dc1.consul") {
+                    Some(node) => Ok(format!("{node}:{port}")),
+                    None => Err(format!("target {target} is no node")),
+                };
+            let mut lines = named
+                .targets
+                .iter()
+                .map(line)
+                .collect::<Result<Vec<_>, _>>()?;
             // `n1:` sorts after `n11:`, but `n1.` before `n11.`.
             lines.sort();
             Ok(Some(lines))

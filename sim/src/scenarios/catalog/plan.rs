@@ -86,7 +86,16 @@ pub struct CatalogPlan {
 impl CatalogPlan {
     /// Regroups the clients of `base`.
     pub fn of(base: &Arc<Plan>) -> CatalogPlan {
-        let (instances, machines, behavior_changes, silences, orders, meddlings, watchers, resolvers) = Default::default();
+        let (
+            instances,
+            machines,
+            behavior_changes,
+            silences,
+            orders,
+            meddlings,
+            watchers,
+            resolvers,
+        ) = Default::default();
         let until = base.storm + super::PROFILE.afterwards;
         let mut plan = CatalogPlan {
             base: base.clone(),
@@ -100,16 +109,34 @@ impl CatalogPlan {
             resolvers,
             until,
         };
-        for Program { number, machine, job, steps } in base.programs.iter().cloned() {
+        for Program {
+            number,
+            machine,
+            job,
+            steps,
+        } in base.programs.iter().cloned()
+        {
             match job {
                 Job::Instance(id, service, agent, probe) => {
-                    plan.instances.push(Instance { agent, id, service, probe });
+                    plan.instances.push(Instance {
+                        agent,
+                        id,
+                        service,
+                        probe,
+                    });
                     plan.machines.push((number, machine));
                     plan.silences.push(Vec::new());
                     plan.orders.push(Vec::new());
                 }
                 Job::Watcher(subject, asked, staleness, wait) => {
-                    plan.watchers.push(Watcher { number, machine, asked, subject, staleness, wait: (!wait.is_zero()).then_some(wait) });
+                    plan.watchers.push(Watcher {
+                        number,
+                        machine,
+                        asked,
+                        subject,
+                        staleness,
+                        wait: (!wait.is_zero()).then_some(wait),
+                    });
                 }
                 Job::Resolver(asked) => plan.resolvers.push((number, machine, asked)),
                 _ => {}
@@ -125,7 +152,12 @@ impl CatalogPlan {
     fn add(&mut self, Step { at, agent, op }: Step) {
         let number = self.instances.len().saturating_sub(1);
         let mut order = |what| self.orders[number].push(Timed { at, what });
-        let mut meddle = |what| self.meddlings.push(Timed { at, what: (agent, what) });
+        let mut meddle = |what| {
+            self.meddlings.push(Timed {
+                at,
+                what: (agent, what),
+            })
+        };
         match op {
             Op::Register(tag) => order(InstanceOp::Register(tag)),
             Op::Deregister => order(InstanceOp::Deregister),
@@ -139,9 +171,16 @@ impl CatalogPlan {
                 let end = (at + lasts).min(self.until);
                 match self.instances[number].probe {
                     Probe::Ttl(_) => self.silences[number].push(SilentSpan { from: at, to: end }),
-                    Probe::Http { .. } => self
-                        .behavior_changes
-                        .extend([Timed { at, what: (number, behavior) }, Timed { at: end, what: (number, EndpointBehavior::Well) }]),
+                    Probe::Http { .. } => self.behavior_changes.extend([
+                        Timed {
+                            at,
+                            what: (number, behavior),
+                        },
+                        Timed {
+                            at: end,
+                            what: (number, EndpointBehavior::Well),
+                        },
+                    ]),
                 }
             }
             _ => unreachable!("plans are checked for the operations of their programs"),

@@ -4,7 +4,8 @@ use super::plan::CatalogPlan;
 use crate::checker::Nanos;
 use crate::harness::recorder;
 use crate::invariants::catalog::observed::{
-    BehaviorChange, CatalogObservations, CheckTransition, Heartbeat, InstanceOp, InstanceRequest, ObservedLookup, ObservedRead, Wipe,
+    BehaviorChange, CatalogObservations, CheckTransition, Heartbeat, InstanceOp, InstanceRequest,
+    ObservedLookup, ObservedRead, Wipe,
 };
 use crate::plan::catalog::EndpointBehavior;
 use crate::record::Outcome;
@@ -33,7 +34,10 @@ impl CatalogRecorder {
             instances: plan.instances.clone(),
             ..CatalogObservations::default()
         };
-        CatalogRecorder::begin(CatalogRecording { seen, behaviors: vec![EndpointBehavior::Well; plan.instances.len()] })
+        CatalogRecorder::begin(CatalogRecording {
+            seen,
+            behaviors: vec![EndpointBehavior::Well; plan.instances.len()],
+        })
     }
 
     /// Takes everything recorded so far.
@@ -55,13 +59,23 @@ impl CatalogRecorder {
     pub fn turn(&self, instance: usize, behavior: EndpointBehavior) {
         let mut recording = self.lock();
         recording.behaviors[instance] = behavior;
-        recording.seen.behavior_changes.push(BehaviorChange { at: now(), instance, behavior });
+        recording.seen.behavior_changes.push(BehaviorChange {
+            at: now(),
+            instance,
+            behavior,
+        });
     }
 
     /// Records a heartbeat that times out at `over`. Returns its index.
     pub fn heartbeat(&self, instance: usize, status: CheckStatus, over: Nanos) -> usize {
         let mut recording = self.lock();
-        recording.seen.heartbeats.push(Heartbeat { instance, invoked: now(), over, status, outcome: Outcome::Unknown });
+        recording.seen.heartbeats.push(Heartbeat {
+            instance,
+            invoked: now(),
+            over,
+            status,
+            outcome: Outcome::Unknown,
+        });
         recording.seen.heartbeats.len() - 1
     }
 
@@ -69,14 +83,29 @@ impl CatalogRecorder {
     pub fn heartbeat_finished(&self, number: usize, outcome: Outcome) {
         let mut recording = self.lock();
         let heartbeat = &mut recording.seen.heartbeats[number];
-        (heartbeat.outcome, heartbeat.over) = (outcome, if outcome == Outcome::Unknown { heartbeat.over } else { now() });
+        (heartbeat.outcome, heartbeat.over) = (
+            outcome,
+            if outcome == Outcome::Unknown {
+                heartbeat.over
+            } else {
+                now()
+            },
+        );
     }
 
     /// Records the start of a request. Returns its index.
     pub fn order(&self, instance: usize, action: InstanceOp) -> usize {
         let mut recording = self.lock();
-        trace_line(format_args!("order {action:?} of {:?}", recording.seen.instances[instance]));
-        recording.seen.orders.push(InstanceRequest { instance, action, invoked: now(), done: None });
+        trace_line(format_args!(
+            "order {action:?} of {:?}",
+            recording.seen.instances[instance]
+        ));
+        recording.seen.orders.push(InstanceRequest {
+            instance,
+            action,
+            invoked: now(),
+            done: None,
+        });
         recording.seen.orders.len() - 1
     }
 
@@ -84,15 +113,26 @@ impl CatalogRecorder {
     pub fn order_done(&self, number: usize) {
         let mut recording = self.lock();
         recording.seen.orders[number].done = Some(now());
-        let InstanceRequest { instance, action, .. } = recording.seen.orders[number];
-        trace_line(format_args!("done {action:?} of {:?}", recording.seen.instances[instance]));
+        let InstanceRequest {
+            instance, action, ..
+        } = recording.seen.orders[number];
+        trace_line(format_args!(
+            "done {action:?} of {:?}",
+            recording.seen.instances[instance]
+        ));
     }
 
     /// Records a direct removal from the catalog.
     pub fn wipe(&self, instance: usize) {
         let mut recording = self.lock();
-        trace_line(format_args!("wipe {:?}", recording.seen.instances[instance]));
-        recording.seen.wipes.push(Wipe { instance, invoked: now() });
+        trace_line(format_args!(
+            "wipe {:?}",
+            recording.seen.instances[instance]
+        ));
+        recording.seen.wipes.push(Wipe {
+            instance,
+            invoked: now(),
+        });
     }
 
     /// Records a status change of a check inside an agent.
@@ -115,6 +155,9 @@ impl CatalogRecorder {
 
     /// Records a malformed response.
     pub fn malformed(&self, message: String) {
-        self.lock().seen.malformed.push(Malformed { at: now(), message });
+        self.lock()
+            .seen
+            .malformed
+            .push(Malformed { at: now(), message });
     }
 }

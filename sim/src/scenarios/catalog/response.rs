@@ -58,13 +58,26 @@ pub fn read(reply: &Reply, subject: &Subject) -> Result<Option<(u64, Vec<String>
         status => return Err(format!("{status} {}", reply.body.escape_ascii())),
     }
     let mut lines = match subject {
-        Subject::Health { .. } => rows::<Vec<HealthJson>>(reply)?.iter().map(HealthJson::line).collect(),
-        Subject::Instances { .. } => rows::<Vec<InstanceJson>>(reply)?.iter().map(InstanceJson::line).collect(),
+        Subject::Health { .. } => rows::<Vec<HealthJson>>(reply)?
+            .iter()
+            .map(HealthJson::line)
+            .collect(),
+        Subject::Instances { .. } => rows::<Vec<InstanceJson>>(reply)?
+            .iter()
+            .map(InstanceJson::line)
+            .collect(),
         Subject::Services => services(&rows(reply)?),
-        Subject::Nodes => rows::<Vec<NodeJson>>(reply)?.iter().map(NodeJson::line).collect::<Vec<String>>(),
+        Subject::Nodes => rows::<Vec<NodeJson>>(reply)?
+            .iter()
+            .map(NodeJson::line)
+            .collect::<Vec<String>>(),
     };
     lines.sort();
-    let index = reply.headers.get("x-consul-index").and_then(|value| value.to_str().ok()).and_then(|text| text.parse().ok());
+    let index = reply
+        .headers
+        .get("x-consul-index")
+        .and_then(|value| value.to_str().ok())
+        .and_then(|text| text.parse().ok());
     match index {
         Some(0) | None => Err("X-Consul-Index is missing, no number, or 0".to_owned()),
         Some(index) => Ok(Some((index, lines))),
@@ -76,19 +89,41 @@ fn rows<'a, T: Deserialize<'a>>(reply: &'a Reply) -> Result<T, String> {
 }
 
 fn services(map: &BTreeMap<String, Vec<String>>) -> Vec<String> {
-    map.iter().map(|(name, tags)| services_line(name, tags.iter().map(String::as_str).collect::<BTreeSet<_>>())).collect()
+    map.iter()
+        .map(|(name, tags)| {
+            services_line(
+                name,
+                tags.iter().map(String::as_str).collect::<BTreeSet<_>>(),
+            )
+        })
+        .collect()
 }
 
 impl HealthJson {
     fn line(&self) -> String {
-        let checks = self.checks.iter().map(|check| format!("{}={}", check.check_id, check.status)).collect();
-        health_line(&self.node.node, &self.service.id, &self.service.tags, self.service.port, checks)
+        let checks = self
+            .checks
+            .iter()
+            .map(|check| format!("{}={}", check.check_id, check.status))
+            .collect();
+        health_line(
+            &self.node.node,
+            &self.service.id,
+            &self.service.tags,
+            self.service.port,
+            checks,
+        )
     }
 }
 
 impl InstanceJson {
     fn line(&self) -> String {
-        instance_line(&self.node, &self.service_id, &self.service_tags, self.service_port)
+        instance_line(
+            &self.node,
+            &self.service_id,
+            &self.service_tags,
+            self.service_port,
+        )
     }
 }
 

@@ -20,10 +20,21 @@ const MAX_REQUEST_BYTES: usize = 4_096;
 
 /// Runs all services of a host until it dies.
 pub async fn sidecar(host: HostId, plan: Arc<CatalogPlan>, recorder: CatalogRecorder) {
-    for (number, instance) in plan.instances.iter().enumerate().filter(|(_, instance)| instance.agent == host) {
+    for (number, instance) in plan
+        .instances
+        .iter()
+        .enumerate()
+        .filter(|(_, instance)| instance.agent == host)
+    {
         match instance.probe {
             Probe::Http { .. } => drop(Sim::spawn(endpoint(number, recorder.clone()))),
-            Probe::Ttl(ttl) => drop(Sim::spawn(send_heartbeats(host, number, ttl, plan.clone(), recorder.clone()))),
+            Probe::Ttl(ttl) => drop(Sim::spawn(send_heartbeats(
+                host,
+                number,
+                ttl,
+                plan.clone(),
+                recorder.clone(),
+            ))),
         }
     }
 }
@@ -35,7 +46,9 @@ pub fn port(number: usize) -> u16 {
 
 async fn endpoint(number: usize, recorder: CatalogRecorder) {
     let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, port(number)));
-    let Ok(listener) = Sim::tcp_listen(addr).await else { return };
+    let Ok(listener) = Sim::tcp_listen(addr).await else {
+        return;
+    };
     while let Ok((stream, _)) = listener.accept().await {
         drop(Sim::spawn(answer(stream, number, recorder.clone())));
     }
@@ -66,7 +79,10 @@ async fn answer(mut stream: tcp::Stream, number: usize, recorder: CatalogRecorde
                 return;
             }
         };
-        let text = format!("HTTP/1.1 {status}\r\nContent-Length: {}\r\nContent-Type: text/plain\r\n\r\n{body}", body.len());
+        let text = format!(
+            "HTTP/1.1 {status}\r\nContent-Length: {}\r\nContent-Type: text/plain\r\n\r\n{body}",
+            body.len()
+        );
         if stream.write_all(text.as_bytes()).await.is_err() {
             return;
         }
@@ -74,7 +90,13 @@ async fn answer(mut stream: tcp::Stream, number: usize, recorder: CatalogRecorde
 }
 
 /// Sends about four heartbeats per TTL, except in the planned pauses.
-async fn send_heartbeats(host: HostId, number: usize, ttl: Duration, plan: Arc<CatalogPlan>, recorder: CatalogRecorder) {
+async fn send_heartbeats(
+    host: HostId,
+    number: usize,
+    ttl: Duration,
+    plan: Arc<CatalogPlan>,
+    recorder: CatalogRecorder,
+) {
     let path = format!("/v1/agent/check/pass/service:{}", plan.instances[number].id);
     let mut connection = Connection::new(host);
     loop {
@@ -83,9 +105,19 @@ async fn send_heartbeats(host: HostId, number: usize, ttl: Duration, plan: Arc<C
         if passed > plan.until {
             return;
         }
-        if !plan.silences[number].iter().any(|silence| covers(silence, passed)) {
-            let written = recorder.heartbeat(number, CheckStatus::Passing, now() + TIMEOUT.as_nanos() as u64);
-            let outcome = match connection.ask(Method::PUT, &path, Bytes::new(), TIMEOUT).await {
+        if !plan.silences[number]
+            .iter()
+            .any(|silence| covers(silence, passed))
+        {
+            let written = recorder.heartbeat(
+                number,
+                CheckStatus::Passing,
+                now() + TIMEOUT.as_nanos() as u64,
+            );
+            let outcome = match connection
+                .ask(Method::PUT, &path, Bytes::new(), TIMEOUT)
+                .await
+            {
                 Ok(reply) if reply.status == 200 => Outcome::Ok(()),
                 Ok(_) | Err(NoReply::NotSent) => Outcome::Failed,
                 Err(NoReply::Unknown) => Outcome::Unknown,

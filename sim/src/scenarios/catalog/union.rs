@@ -23,14 +23,23 @@ use std::time::Duration;
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Waits until the catalog agrees with the agents.
-pub async fn settle(cluster: &Cluster<RealAgent>, plan: &CatalogPlan, recorder: &CatalogRecorder) -> Union {
+pub async fn settle(
+    cluster: &Cluster<RealAgent>,
+    plan: &CatalogPlan,
+    recorder: &CatalogRecorder,
+) -> Union {
     let from = now();
     loop {
         let differences = differences(cluster, &plan.base);
         let at = now();
         if differences.is_empty() || at > from + TIMEOUT.as_nanos() as u64 {
             let agreed = differences.is_empty().then_some(at);
-            return Union { from, agreed, differences, forgotten: forgotten(cluster, plan, recorder) };
+            return Union {
+                from,
+                agreed,
+                differences,
+                forgotten: forgotten(cluster, plan, recorder),
+            };
         }
         KernelWait::after(POLL_INTERVAL).await;
     }
@@ -38,11 +47,18 @@ pub async fn settle(cluster: &Cluster<RealAgent>, plan: &CatalogPlan, recorder: 
 
 /// The differences between the leader's catalog and the agents.
 pub fn differences(cluster: &Cluster<RealAgent>, plan: &Plan) -> Vec<String> {
-    let Some(state) = leader_state(cluster) else { return vec!["nobody leads".to_owned()] };
+    let Some(state) = leader_state(cluster) else {
+        return vec!["nobody leads".to_owned()];
+    };
     let mut found = Vec::new();
     for host in plan.agents() {
         match cluster.agent(host) {
-            Some(agent) => found.extend(of_agent(host, plan.servers.contains(&host), &agent.0.local(), &state)),
+            Some(agent) => found.extend(of_agent(
+                host,
+                plan.servers.contains(&host),
+                &agent.0.local(),
+                &state,
+            )),
             None => found.push(format!("{host} does not run")),
         }
     }
@@ -50,12 +66,21 @@ pub fn differences(cluster: &Cluster<RealAgent>, plan: &Plan) -> Vec<String> {
 }
 
 fn of_agent(host: HostId, server: bool, local: &LocalView, state: &State) -> Vec<String> {
-    let Some(node) = whole(state, &host.to_string()) else { return vec![format!("{host} is not in the catalog")] };
+    let Some(node) = whole(state, &host.to_string()) else {
+        return vec![format!("{host} is not in the catalog")];
+    };
     let mut found = Vec::new();
     let mut wanted: BTreeSet<String> = local
         .services
         .values()
-        .map(|service| instance(&service.spec.id, &service.spec.name, &service.spec.tags, service.spec.port))
+        .map(|service| {
+            instance(
+                &service.spec.id,
+                &service.spec.name,
+                &service.spec.tags,
+                service.spec.port,
+            )
+        })
         .collect();
     let mut listed: BTreeSet<String> = BTreeSet::new();
     for service in &node.services {
@@ -63,22 +88,45 @@ fn of_agent(host: HostId, server: bool, local: &LocalView, state: &State) -> Vec
         if service.id() == SERVERS {
             found.extend((!server).then(|| format!("{host} is no server, and is listed as one")));
         } else {
-            listed.insert(instance(service.id(), service.name(), &tags, service.port()));
+            listed.insert(instance(
+                service.id(),
+                service.name(),
+                &tags,
+                service.port(),
+            ));
         }
     }
     found.extend(
-        (server && !node.services.iter().any(|service| service.id() == SERVERS)).then(|| format!("{host} is not listed as a server")),
+        (server && !node.services.iter().any(|service| service.id() == SERVERS))
+            .then(|| format!("{host} is not listed as a server")),
     );
-    wanted.extend(local.checks.values().map(|row| check(&row.definition.id, &row.definition.service_id, row.status.as_str())));
+    wanted.extend(local.checks.values().map(|row| {
+        check(
+            &row.definition.id,
+            &row.definition.service_id,
+            row.status.as_str(),
+        )
+    }));
     for row in &node.checks {
         if row.id() == SERF_HEALTH {
-            found.extend((*row.status() != CheckStatus::Passing).then(|| format!("{host} runs and is {}", row.output())));
+            found.extend(
+                (*row.status() != CheckStatus::Passing)
+                    .then(|| format!("{host} runs and is {}", row.output())),
+            );
         } else {
             listed.insert(check(row.id(), row.service_id(), row.status().as_str()));
         }
     }
-    found.extend(wanted.difference(&listed).map(|line| format!("{host} has {line}, the catalog has not")));
-    found.extend(listed.difference(&wanted).map(|line| format!("the catalog has {line} of {host}, which has not")));
+    found.extend(
+        wanted
+            .difference(&listed)
+            .map(|line| format!("{host} has {line}, the catalog has not")),
+    );
+    found.extend(
+        listed
+            .difference(&wanted)
+            .map(|line| format!("the catalog has {line} of {host}, which has not")),
+    );
     found
 }
 
@@ -91,22 +139,45 @@ fn check(id: &str, service: &str, status: &str) -> String {
 }
 
 fn whole(state: &State, node: &str) -> Option<WholeNode> {
-    let answer = Query::WholeNode { node: node.to_owned() }.answer(state);
-    let Rows::WholeNode(found) = answer.rows.into_rows() else { unreachable!("a query for a whole node returns one") };
+    let answer = Query::WholeNode {
+        node: node.to_owned(),
+    }
+    .answer(state);
+    let Rows::WholeNode(found) = answer.rows.into_rows() else {
+        unreachable!("a query for a whole node returns one")
+    };
     found
 }
 
 /// Acknowledged registrations that an agent lost, and deregistered ones that it still has.
-fn forgotten(cluster: &Cluster<RealAgent>, plan: &CatalogPlan, recorder: &CatalogRecorder) -> Vec<String> {
+fn forgotten(
+    cluster: &Cluster<RealAgent>,
+    plan: &CatalogPlan,
+    recorder: &CatalogRecorder,
+) -> Vec<String> {
     let mut found = Vec::new();
     for (number, instance) in plan.instances.iter().enumerate() {
-        let last: Option<InstanceRequest> = recorder.with(|seen| seen.orders.iter().rfind(|order| order.instance == number).copied());
-        let Some((order, agent)) = last.filter(|order| order.done.is_some()).zip(cluster.agent(instance.agent)) else { continue };
+        let last: Option<InstanceRequest> = recorder.with(|seen| {
+            seen.orders
+                .iter()
+                .rfind(|order| order.instance == number)
+                .copied()
+        });
+        let Some((order, agent)) = last
+            .filter(|order| order.done.is_some())
+            .zip(cluster.agent(instance.agent))
+        else {
+            continue;
+        };
         let local: Arc<LocalView> = agent.0.local();
         let there = local.services.contains_key(&instance.id);
-        let out = local.checks.contains_key(&*format!("_service_maintenance:{}", instance.id));
+        let out = local
+            .checks
+            .contains_key(&*format!("_service_maintenance:{}", instance.id));
         let should = match order.action {
-            InstanceOp::Register(_) | InstanceOp::MaintenanceOff => there && (!out || matches!(order.action, InstanceOp::Register(_))),
+            InstanceOp::Register(_) | InstanceOp::MaintenanceOff => {
+                there && (!out || matches!(order.action, InstanceOp::Register(_)))
+            }
             InstanceOp::MaintenanceOn => there && out,
             InstanceOp::Deregister => !there,
         };
@@ -118,7 +189,10 @@ fn forgotten(cluster: &Cluster<RealAgent>, plan: &CatalogPlan, recorder: &Catalo
             } else {
                 "has it in use"
             };
-            let message = format!("{} {now}, against the last order for {} that it acknowledged", instance.agent, instance.id);
+            let message = format!(
+                "{} {now}, against the last order for {} that it acknowledged",
+                instance.agent, instance.id
+            );
             found.push(message);
         }
     }

@@ -37,16 +37,31 @@ pub async fn watch(place: usize, plan: Arc<CatalogPlan>, recorder: CatalogRecord
 }
 
 /// Performs one read. Returns its index if it was answered.
-async fn observed_read(number: u32, watcher: &Watcher, connection: &mut Connection, recorder: &CatalogRecorder, after: u64) -> Option<u64> {
+async fn observed_read(
+    number: u32,
+    watcher: &Watcher,
+    connection: &mut Connection,
+    recorder: &CatalogRecorder,
+    after: u64,
+) -> Option<u64> {
     let wait = watcher.wait.filter(|_| after > 0).unwrap_or_default();
     let path = path(watcher, after, wait);
     let invoked = now();
-    let reply = connection.ask(Method::GET, &path, Bytes::new(), TIMEOUT + wait + wait / 16).await.ok()?;
+    let reply = connection
+        .ask(Method::GET, &path, Bytes::new(), TIMEOUT + wait + wait / 16)
+        .await
+        .ok()?;
     match read(&reply, &watcher.subject) {
         // The response is marked as differing from the catalog at its index. The `outage` scenario checks those.
-        Ok(Some((index, _))) if watcher.staleness != Staleness::Fresh && reply.headers.contains_key("x-muster-own-checks") => Some(index),
+        Ok(Some((index, _)))
+            if watcher.staleness != Staleness::Fresh
+                && reply.headers.contains_key("x-muster-own-checks") =>
+        {
+            Some(index)
+        }
         Ok(Some((index, lines))) => {
-            let (asked, subject, staleness) = (watcher.asked, watcher.subject.clone(), watcher.staleness);
+            let (asked, subject, staleness) =
+                (watcher.asked, watcher.subject.clone(), watcher.staleness);
             let wait = wait.as_nanos() as u64;
             recorder.observed_read(ObservedRead {
                 watcher: number,
@@ -72,8 +87,14 @@ async fn observed_read(number: u32, watcher: &Watcher, connection: &mut Connecti
 
 fn path(watcher: &Watcher, after: u64, wait: Duration) -> String {
     let mut path = match &watcher.subject {
-        Subject::Health { service, which } => format!("/v1/health/service/{service}?{}", parameters(which, "Service.Tags")),
-        Subject::Instances { service, which } => format!("/v1/catalog/service/{service}?{}", parameters(which, "ServiceTags")),
+        Subject::Health { service, which } => format!(
+            "/v1/health/service/{service}?{}",
+            parameters(which, "Service.Tags")
+        ),
+        Subject::Instances { service, which } => format!(
+            "/v1/catalog/service/{service}?{}",
+            parameters(which, "ServiceTags")
+        ),
         Subject::Services => "/v1/catalog/services?".to_owned(),
         Subject::Nodes => "/v1/catalog/nodes?".to_owned(),
     };

@@ -6,7 +6,9 @@ use super::recorder::{ChangesRecorder, now};
 use super::sse::{self, SseReader};
 use crate::checker::Nanos;
 use crate::harness::workload::{Connection, NextChunk, ResponseStream};
-use crate::invariants::changes::observed::{FeedEvent, FollowedStream, Freshness, Reread, ResumeRequest, ResumeResult};
+use crate::invariants::changes::observed::{
+    FeedEvent, FollowedStream, Freshness, Reread, ResumeRequest, ResumeResult,
+};
 use crate::plan::{Plan, Schedule};
 use crate::record::{HostId, Prng};
 use crate::world::runtime::Sim;
@@ -38,8 +40,20 @@ struct Follower {
 
 /// Runs one subscriber.
 pub async fn follow(schedule: Schedule, prefix: Arc<str>, observations: ChangesRecorder) {
-    let (number, rng, plan) = (schedule.program().number.into(), schedule.rng(), schedule.plan);
-    let mut follower = Follower { number, prefix, rng, plan, observations, position: None, missed: None };
+    let (number, rng, plan) = (
+        schedule.program().number.into(),
+        schedule.rng(),
+        schedule.plan,
+    );
+    let mut follower = Follower {
+        number,
+        prefix,
+        rng,
+        plan,
+        observations,
+        position: None,
+        missed: None,
+    };
     while follower.left() > Duration::ZERO {
         match follower.missed {
             Some(resume) => follower.reread(resume).await,
@@ -63,7 +77,11 @@ impl Follower {
     /// The longest that it stays on one stream, in milliseconds. On a quiet prefix this exceeds the keep-alive
     /// interval.
     fn longest(&self) -> u64 {
-        if *self.prefix == *RARE { 40_000 } else { 15_000 }
+        if *self.prefix == *RARE {
+            40_000
+        } else {
+            15_000
+        }
     }
 
     fn agent(&mut self) -> HostId {
@@ -73,7 +91,11 @@ impl Follower {
     /// The index to resume at: its position, or occasionally a future one.
     fn named(&mut self) -> Option<Index> {
         let position = self.position?;
-        let ahead = if !self.is_late() && self.rng.chance(100_000) { self.rng.within(1..60) } else { 0 };
+        let ahead = if !self.is_late() && self.rng.chance(100_000) {
+            self.rng.within(1..60)
+        } else {
+            0
+        };
         Some(position + ahead)
     }
 
@@ -92,8 +114,14 @@ impl Follower {
             None => {}
         }
         let invoked = now();
-        let Ok(feed) = Connection::follow(asked, &path, &headers, TIMEOUT.min(self.left())).await else { return };
-        let start = feed.headers.get("x-consul-index").and_then(|text| text.to_str().ok()?.parse().ok());
+        let Ok(feed) = Connection::follow(asked, &path, &headers, TIMEOUT.min(self.left())).await
+        else {
+            return;
+        };
+        let start = feed
+            .headers
+            .get("x-consul-index")
+            .and_then(|text| text.to_str().ok()?.parse().ok());
         self.note_answer(named, mode, invoked, feed.status);
         let from = match (feed.status, named.or(start)) {
             (200, Some(from)) => from,
@@ -101,7 +129,11 @@ impl Follower {
             // Its position never existed, because it once asked for a future index. Start over.
             (400, Some(from)) if self.position == Some(from) => return self.position = None,
             (400, Some(_)) => return,
-            (status, from) => return self.observations.malformed(format!("a stream was answered {status} {from:?}")),
+            (status, from) => {
+                return self
+                    .observations
+                    .malformed(format!("a stream was answered {status} {from:?}"));
+            }
         };
         let mut followed = FollowedStream {
             follower: self.number,
@@ -124,15 +156,30 @@ impl Follower {
             400 => ResumeResult::Refused,
             _ => return,
         };
-        let freshness = if mode == "&stale" { Freshness::Stale } else { Freshness::Current };
-        let named = named.map(|index| ResumeRequest { index, freshness, invoked, returned: now(), answer });
-        named.into_iter().for_each(|named| self.observations.named(named));
+        let freshness = if mode == "&stale" {
+            Freshness::Stale
+        } else {
+            Freshness::Current
+        };
+        let named = named.map(|index| ResumeRequest {
+            index,
+            freshness,
+            invoked,
+            returned: now(),
+            answer,
+        });
+        named
+            .into_iter()
+            .for_each(|named| self.observations.named(named));
     }
 
     /// Reads events until its time is up or the stream ends.
     async fn read_stream(&mut self, mut feed: ResponseStream, followed: &mut FollowedStream) {
-        let enough =
-            if self.is_late() { super::plan::end(&self.plan) } else { Duration::from_millis(self.rng.within(200..self.longest())) };
+        let enough = if self.is_late() {
+            super::plan::end(&self.plan)
+        } else {
+            Duration::from_millis(self.rng.within(200..self.longest()))
+        };
         let begun = self.observations.passed();
         let slow = !self.is_late() && self.rng.chance(200_000);
         let mut reader = SseReader::default();
@@ -152,14 +199,19 @@ impl Follower {
             spoke = now();
             let events = match reader.take(&bytes) {
                 Ok(events) => events,
-                Err(why) => return self.observations.malformed(format!("{} sent a follower {why}", followed.asked)),
+                Err(why) => {
+                    return self
+                        .observations
+                        .malformed(format!("{} sent a follower {why}", followed.asked));
+                }
             };
             for event in events {
                 self.note(&event);
                 followed.events.push((now(), event));
             }
             if slow {
-                sleep::<Sim>(Duration::from_millis(self.rng.within(50..1_500)).min(self.left())).await;
+                sleep::<Sim>(Duration::from_millis(self.rng.within(50..1_500)).min(self.left()))
+                    .await;
             }
         }
     }
@@ -177,7 +229,12 @@ impl Follower {
     async fn reread(&mut self, resume: Index) {
         let mut connection = Connection::new(self.agent());
         let path = format!("/v1/kv/{}?recurse", self.prefix);
-        let Ok(reply) = connection.ask(Method::GET, &path, Bytes::new(), TIMEOUT.min(self.left())).await else { return };
+        let Ok(reply) = connection
+            .ask(Method::GET, &path, Bytes::new(), TIMEOUT.min(self.left()))
+            .await
+        else {
+            return;
+        };
         let rows = match reply.status {
             200 => sse::rows(&reply.body),
             404 => Ok(Default::default()),
@@ -187,9 +244,16 @@ impl Follower {
         match rows {
             Ok(rows) => {
                 self.missed = None;
-                self.observations.reread(Reread { prefix: self.prefix.to_string(), resume, rows, returned: now() });
+                self.observations.reread(Reread {
+                    prefix: self.prefix.to_string(),
+                    resume,
+                    rows,
+                    returned: now(),
+                });
             }
-            Err(why) => self.observations.malformed(format!("keys were reread as {why}")),
+            Err(why) => self
+                .observations
+                .malformed(format!("keys were reread as {why}")),
         }
     }
 }

@@ -34,10 +34,20 @@ struct Keeper {
 }
 
 /// Runs a keeper.
-pub async fn keep(mut schedule: Schedule, keys: Vec<Arc<str>>, observations: ChangesRecorder, recorder: HistoryRecorder) {
+pub async fn keep(
+    mut schedule: Schedule,
+    keys: Vec<Arc<str>>,
+    observations: ChangesRecorder,
+    recorder: HistoryRecorder,
+) {
     while let Some((step, rng)) = schedule.next().await {
-        let mut keeper =
-            Keeper { rng, agent: step.agent, keys: keys.clone(), observations: observations.clone(), recorder: recorder.clone() };
+        let mut keeper = Keeper {
+            rng,
+            agent: step.agent,
+            keys: keys.clone(),
+            observations: observations.clone(),
+            recorder: recorder.clone(),
+        };
         match step.op {
             Op::Restore => keeper.restore().await,
             Op::RestoreDamaged => keeper.restore_damaged().await,
@@ -50,23 +60,53 @@ pub async fn keep(mut schedule: Schedule, keys: Vec<Arc<str>>, observations: Cha
 impl Keeper {
     async fn save(&mut self, path: &str, freshness: Freshness) {
         let invoked = now();
-        let Ok(reply) = Connection::new(self.agent).ask(Method::GET, path, Bytes::new(), TIMEOUT).await else { return };
+        let Ok(reply) = Connection::new(self.agent)
+            .ask(Method::GET, path, Bytes::new(), TIMEOUT)
+            .await
+        else {
+            return;
+        };
         match reply.status {
             200 => {}
             500 => return,
-            status => return self.observations.malformed(format!("snapshot was answered {status} {}", reply.body.escape_ascii())),
+            status => {
+                return self.observations.malformed(format!(
+                    "snapshot was answered {status} {}",
+                    reply.body.escape_ascii()
+                ));
+            }
         }
         match open(&reply.body) {
             Ok((index, bytes, state)) => {
                 let model = StateModel::of(&state);
-                let known = model.below(PREFIX).filter(|(key, _)| !key.starts_with(BRIEF.as_bytes()));
+                let known = model
+                    .below(PREFIX)
+                    .filter(|(key, _)| !key.starts_with(BRIEF.as_bytes()));
                 let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-                let rows = known.map(|(key, row)| (text(key), text(&row.value))).collect();
+                let rows = known
+                    .map(|(key, row)| (text(key), text(&row.value)))
+                    .collect();
                 let state = digest(&bytes);
-                let archive = Archive { file: reply.body.clone(), state, rows };
-                self.observations.saved(Saved { invoked, returned: now(), freshness, index, state, model }, archive);
+                let archive = Archive {
+                    file: reply.body.clone(),
+                    state,
+                    rows,
+                };
+                self.observations.saved(
+                    Saved {
+                        invoked,
+                        returned: now(),
+                        freshness,
+                        index,
+                        state,
+                        model,
+                    },
+                    archive,
+                );
             }
-            Err(why) => self.observations.malformed(format!("a snapshot is no archive: {why}")),
+            Err(why) => self
+                .observations
+                .malformed(format!("a snapshot is no archive: {why}")),
         }
     }
 
@@ -77,25 +117,44 @@ impl Keeper {
         }
         let archive = self.rng.pick(&archives).clone();
         let (invoked, outcome) = (now(), self.send(archive.file.clone()).await);
-        self.observations.restored(Restored { state: Some(archive.state), invoked, over: now(), outcome });
+        self.observations.restored(Restored {
+            state: Some(archive.state),
+            invoked,
+            over: now(),
+            outcome,
+        });
         // In each key's history, a restore is a write of the archive's value.
         let completion = match outcome {
-            Outcome::Ok(()) => Completion::Wrote { at: now(), took: true },
+            Outcome::Ok(()) => Completion::Wrote {
+                at: now(),
+                took: true,
+            },
             Outcome::Failed => Completion::Failed,
             Outcome::Unknown => Completion::Unknown,
         };
         for key in &self.keys {
             let held = archive.rows.iter().find(|(name, _)| **name == **key);
-            let action = held.map_or(Action::Delete, |(_, value)| Action::Put { value: value.as_str().into() });
+            let action = held.map_or(Action::Delete, |(_, value)| Action::Put {
+                value: value.as_str().into(),
+            });
             let (asked, outcome) = ("".into(), completion.clone());
-            self.recorder.operation(Operation { client: CLIENT, asked, key: key.clone(), action, invoked, outcome });
+            self.recorder.operation(Operation {
+                client: CLIENT,
+                asked,
+                key: key.clone(),
+                action,
+                invoked,
+                outcome,
+            });
         }
     }
 
     /// A truncated or corrupted archive must change nothing.
     async fn restore_damaged(&mut self) {
         let archives = self.observations.archives();
-        let Some(archive) = archives.last() else { return };
+        let Some(archive) = archives.last() else {
+            return;
+        };
         let mut file = archive.file.to_vec();
         let place = self.rng.below(file.len() as u64) as usize;
         if self.rng.chance(500_000) {
@@ -109,13 +168,21 @@ impl Keeper {
         }
         let (invoked, outcome) = (now(), self.send(file.into()).await);
         if outcome == Outcome::Ok(()) {
-            self.observations.malformed("a damaged archive was restored".to_owned());
+            self.observations
+                .malformed("a damaged archive was restored".to_owned());
         }
-        self.observations.restored(Restored { state: None, invoked, over: now(), outcome });
+        self.observations.restored(Restored {
+            state: None,
+            invoked,
+            over: now(),
+            outcome,
+        });
     }
 
     async fn send(&mut self, file: Bytes) -> Outcome {
-        let answered = Connection::new(self.agent).ask(Method::PUT, "/v1/snapshot", file, TIMEOUT).await;
+        let answered = Connection::new(self.agent)
+            .ask(Method::PUT, "/v1/snapshot", file, TIMEOUT)
+            .await;
         match answered.as_ref().map(|reply| reply.status) {
             Ok(200) => Outcome::Ok(()),
             Ok(400..500) | Err(NoReply::NotSent) => Outcome::Failed,

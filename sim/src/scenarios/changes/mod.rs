@@ -41,11 +41,19 @@ pub async fn changes(plan: Arc<Plan>) -> Findings {
     let ends = final_states(&cluster);
     let mut record = world::with(|w| w.seen.take());
     let history = recorder.take().into_record(&mut record);
-    let seen =
-        ChangeObservations { ends, applied: record.applied.clone(), recovery_from, end: world::with(|w| w.now()), ..observations.take() };
+    let seen = ChangeObservations {
+        ends,
+        applied: record.applied.clone(),
+        recovery_from,
+        end: world::with(|w| w.now()),
+        ..observations.take()
+    };
     let mut violations = invariants::check(&record, &Default::default()).violations;
     violations.extend(invariants::changes::check(&seen));
-    let silent = plan.servers.iter().filter(|host| !seen.ends.iter().any(|end| end.server == **host));
+    let silent = plan
+        .servers
+        .iter()
+        .filter(|host| !seen.ends.iter().any(|end| end.server == **host));
     violations.extend(silent.map(|host| Violation {
         id: "R12-liveness",
         message: format!("{host} does not run at the end"),
@@ -58,11 +66,21 @@ pub async fn changes(plan: Arc<Plan>) -> Findings {
     };
     crate::world::timeline::history(&history, &writes);
     if writes.verdict() == Verdict::Illegal {
-        violations.extend(Violation::of_history(&writes).map(|found| Violation { id: "K1-linearizable", ..found }));
+        violations.extend(Violation::of_history(&writes).map(|found| Violation {
+            id: "K1-linearizable",
+            ..found
+        }));
     }
     let mut counts = counts(&seen);
     counts.insert("operations", history.operations.len() as u64);
-    counts.insert("requests", history.operations.iter().filter(|operation| operation.returned().is_some()).count() as u64);
+    counts.insert(
+        "requests",
+        history
+            .operations
+            .iter()
+            .filter(|operation| operation.returned().is_some())
+            .count() as u64,
+    );
     counts.insert("undecided", writes.undecided.len() as u64);
     counts.insert("elections", record.roles.len() as u64);
     counts.insert("faults", plan.scheduled_faults.len() as u64);
@@ -77,32 +95,91 @@ fn start(
 ) -> Vec<crate::world::runtime::JoinHandle<()>> {
     let (nodes, keys) = (&cluster.nodes, plan.keys());
     let start = |schedule: Schedule| match (schedule.client(), schedule.program().job.clone()) {
-        (client, Job::Follower(prefix)) => nodes.spawn_client(client, follower::follow(schedule, prefix, observations.clone())),
-        (client, Job::Waiter(agent)) => nodes.spawn_client(client, waiter::wait(agent, plan.clone())),
-        (client, Job::Keeper) => nodes.spawn_client(client, keeper::keep(schedule, keys.clone(), observations.clone(), recorder.clone())),
-        (client, _) => nodes.spawn_client(client, writer::write(schedule, keys.clone(), observations.clone(), recorder.clone())),
+        (client, Job::Follower(prefix)) => nodes.spawn_client(
+            client,
+            follower::follow(schedule, prefix, observations.clone()),
+        ),
+        (client, Job::Waiter(agent)) => {
+            nodes.spawn_client(client, waiter::wait(agent, plan.clone()))
+        }
+        (client, Job::Keeper) => nodes.spawn_client(
+            client,
+            keeper::keep(
+                schedule,
+                keys.clone(),
+                observations.clone(),
+                recorder.clone(),
+            ),
+        ),
+        (client, _) => nodes.spawn_client(
+            client,
+            writer::write(
+                schedule,
+                keys.clone(),
+                observations.clone(),
+                recorder.clone(),
+            ),
+        ),
     };
     Schedule::all(plan).map(start).collect()
 }
 
 fn counts(seen: &ChangeObservations) -> BTreeMap<&'static str, u64> {
     let count_events = |wanted: fn(&FeedEvent) -> bool| {
-        seen.streams.iter().flat_map(|followed| &followed.events).filter(|(_, event)| wanted(event)).count() as u64
+        seen.streams
+            .iter()
+            .flat_map(|followed| &followed.events)
+            .filter(|(_, event)| wanted(event))
+            .count() as u64
     };
-    let restored = |outcome: Outcome| seen.restored.iter().filter(|one| one.state.is_some() && one.outcome == outcome).count() as u64;
+    let restored = |outcome: Outcome| {
+        seen.restored
+            .iter()
+            .filter(|one| one.state.is_some() && one.outcome == outcome)
+            .count() as u64
+    };
     BTreeMap::from([
         ("streams", seen.streams.len() as u64),
-        ("fell-silent", seen.streams.iter().filter(|followed| followed.silent.is_some()).count() as u64),
-        ("changes-heard", count_events(|event| matches!(event, FeedEvent::Change { .. }))),
-        ("of-many-keys", count_events(|event| matches!(event, FeedEvent::Change { rows, .. } if rows.len() > 1))),
-        ("alive", count_events(|event| matches!(event, FeedEvent::Alive { .. }))),
-        ("refused-future", seen.named.iter().filter(|named| named.answer == ResumeResult::Refused).count() as u64),
-        ("gaps", count_events(|event| matches!(event, FeedEvent::Gap { .. }))),
+        (
+            "fell-silent",
+            seen.streams
+                .iter()
+                .filter(|followed| followed.silent.is_some())
+                .count() as u64,
+        ),
+        (
+            "changes-heard",
+            count_events(|event| matches!(event, FeedEvent::Change { .. })),
+        ),
+        (
+            "of-many-keys",
+            count_events(|event| matches!(event, FeedEvent::Change { rows, .. } if rows.len() > 1)),
+        ),
+        (
+            "alive",
+            count_events(|event| matches!(event, FeedEvent::Alive { .. })),
+        ),
+        (
+            "refused-future",
+            seen.named
+                .iter()
+                .filter(|named| named.answer == ResumeResult::Refused)
+                .count() as u64,
+        ),
+        (
+            "gaps",
+            count_events(|event| matches!(event, FeedEvent::Gap { .. })),
+        ),
         ("read-anew", seen.reread.len() as u64),
         ("looks", seen.txn_reads.len() as u64),
         ("archives", seen.saved.len() as u64),
         ("restored", restored(Outcome::Ok(()))),
         ("restored-perhaps", restored(Outcome::Unknown)),
-        ("replaced", invariants::changes::ChangeHistory::of(&seen.applied).replacements().len() as u64),
+        (
+            "replaced",
+            invariants::changes::ChangeHistory::of(&seen.applied)
+                .replacements()
+                .len() as u64,
+        ),
     ])
 }

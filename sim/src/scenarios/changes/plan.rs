@@ -43,25 +43,68 @@ fn generate_programs(plan: &mut Plan, _: &ScenarioOverrides) {
     let (mut rng, until) = (Prng::new(plan.seed, "changes", 0), until(plan));
     let keys = rng.within(3..8);
     for _ in 0..rng.within(3..6) {
-        plan.generate_program(Job::Writer, &Pacing { think: 10..500, until }, |rng| generate_change(rng, keys));
+        plan.generate_program(
+            Job::Writer,
+            &Pacing {
+                think: 10..500,
+                until,
+            },
+            |rng| generate_change(rng, keys),
+        );
     }
     for _ in 0..rng.within(4..7) {
-        plan.add_program(Job::Follower((*rng.pick(&[PREFIX, PREFIX, RARE, "s/1", ""])).into()), Vec::new());
+        plan.add_program(
+            Job::Follower((*rng.pick(&[PREFIX, PREFIX, RARE, "s/1", ""])).into()),
+            Vec::new(),
+        );
     }
     plan.add_program(Job::Waiter(*rng.pick(&plan.agents())), Vec::new());
     for number in 0..rng.within(1..4) {
-        let (damaged, whole, until) = if number == 0 { (2, *rng.pick(&[0, 2]), plan.storm) } else { (0, 0, until) };
-        plan.generate_program(Job::Keeper, &Pacing { think: 300..5_000, until }, |rng| {
-            rng.weighted([(12, Op::Save), (4, Op::SaveStale), (whole, Op::Restore), (damaged, Op::RestoreDamaged)])
-        });
+        let (damaged, whole, until) = if number == 0 {
+            (2, *rng.pick(&[0, 2]), plan.storm)
+        } else {
+            (0, 0, until)
+        };
+        plan.generate_program(
+            Job::Keeper,
+            &Pacing {
+                think: 300..5_000,
+                until,
+            },
+            |rng| {
+                rng.weighted([
+                    (12, Op::Save),
+                    (4, Op::SaveStale),
+                    (whole, Op::Restore),
+                    (damaged, Op::RestoreDamaged),
+                ])
+            },
+        );
     }
 }
 
 fn generate_change(rng: &mut Prng, keys: u64) -> Op {
     let first = rng.below(keys);
-    let some: Vec<Arc<str>> = (0..rng.within(2..keys.min(4) + 1)).map(|n| format!("{PREFIX}{}", (first + n) % keys).into()).collect();
-    let (key, brief) = (|| some[0].clone(), Op::PutBrief(rng.below(4) as u8, Duration::from_secs(rng.within(1..8))));
-    let single = [(22, Op::Put(key())), (12, Op::Cas(key())), (14, Op::Get(key())), (5, Op::Delete(key())), (4, Op::DeleteCas(key()))];
-    let others = [(20, Op::WriteTogether(some.clone())), (8, Op::ReadTogether(some)), (1, Op::Clear), (8, brief), (1, Op::PutRare)];
+    let some: Vec<Arc<str>> = (0..rng.within(2..keys.min(4) + 1))
+        .map(|n| format!("{PREFIX}{}", (first + n) % keys).into())
+        .collect();
+    let (key, brief) = (
+        || some[0].clone(),
+        Op::PutBrief(rng.below(4) as u8, Duration::from_secs(rng.within(1..8))),
+    );
+    let single = [
+        (22, Op::Put(key())),
+        (12, Op::Cas(key())),
+        (14, Op::Get(key())),
+        (5, Op::Delete(key())),
+        (4, Op::DeleteCas(key())),
+    ];
+    let others = [
+        (20, Op::WriteTogether(some.clone())),
+        (8, Op::ReadTogether(some)),
+        (1, Op::Clear),
+        (8, brief),
+        (1, Op::PutRare),
+    ];
     rng.weighted(single.into_iter().chain(others))
 }

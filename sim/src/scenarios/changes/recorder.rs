@@ -1,7 +1,9 @@
 //! Records the observations of the `changes` scenario, and holds its archives.
 
 use crate::harness::recorder;
-use crate::invariants::changes::observed::{ChangeObservations, FollowedStream, Reread, Restored, ResumeRequest, Saved, TxnRead};
+use crate::invariants::changes::observed::{
+    ChangeObservations, FollowedStream, Reread, Restored, ResumeRequest, Saved, TxnRead,
+};
 use crate::record::observation::Malformed;
 use crate::world::trace_line;
 use bytes::Bytes;
@@ -60,7 +62,10 @@ impl ChangesRecorder {
 
     /// Records a downloaded archive, and keeps it for restores.
     pub fn saved(&self, saved: Saved, archive: Archive) {
-        trace_line(format_args!("saved {:?} of index {} at {}", saved.freshness, saved.index, saved.invoked));
+        trace_line(format_args!(
+            "saved {:?} of index {} at {}",
+            saved.freshness, saved.index, saved.invoked
+        ));
         let mut recording = self.lock();
         recording.seen.saved.push(saved);
         recording.archives.push(archive);
@@ -79,6 +84,9 @@ impl ChangesRecorder {
 
     /// Records a malformed response.
     pub fn malformed(&self, message: String) {
-        self.lock().seen.malformed.push(Malformed { at: now(), message });
+        self.lock()
+            .seen
+            .malformed
+            .push(Malformed { at: now(), message });
     }
 }

@@ -60,7 +60,8 @@ impl SseReader {
         let mut events = Vec::new();
         while let Some(end) = self.rest.windows(2).position(|two| two == b"\n\n") {
             let block: Vec<u8> = self.rest.drain(..end + 2).collect();
-            let block = std::str::from_utf8(&block).map_err(|_| format!("no text: {}", block.escape_ascii()))?;
+            let block = std::str::from_utf8(&block)
+                .map_err(|_| format!("no text: {}", block.escape_ascii()))?;
             events.extend(read(block).map_err(|why| format!("{why}: {block:?}"))?);
         }
         Ok(events)
@@ -70,7 +71,10 @@ impl SseReader {
 /// Parses one block. `None` if it carries no event.
 fn read(block: &str) -> Result<Option<FeedEvent>, String> {
     let (mut kind, mut id, mut content) = ("", None, "");
-    for line in block.lines().filter(|line| !line.is_empty() && !line.starts_with(':')) {
+    for line in block
+        .lines()
+        .filter(|line| !line.is_empty() && !line.starts_with(':'))
+    {
         match line.split_once(": ") {
             Some(("event", text)) => kind = text,
             Some(("id", text)) => id = Some(text.parse().map_err(|_| "an id that is no index")?),
@@ -83,7 +87,8 @@ fn read(block: &str) -> Result<Option<FeedEvent>, String> {
         ("", Some(id)) => Ok(Some(FeedEvent::Alive { id })),
         ("change", Some(id)) => change(id, content).map(Some),
         ("gap", Some(id)) => {
-            let GapJson { oldest, resume, .. } = serde_json::from_str(content).map_err(|e| e.to_string())?;
+            let GapJson { oldest, resume, .. } =
+                serde_json::from_str(content).map_err(|e| e.to_string())?;
             Ok(Some(FeedEvent::Gap { id, oldest, resume }))
         }
         (_, _) => Err("an unknown event, or one without an id".to_owned()),
@@ -94,7 +99,10 @@ fn change(id: Index, content: &str) -> Result<FeedEvent, String> {
     let ChangeJson { index, changes } = serde_json::from_str(content).map_err(|e| e.to_string())?;
     let mut rows = BTreeMap::new();
     for changed in changes {
-        let shown = changed.entry.map(|entry| shown(&changed.key, entry)).transpose()?;
+        let shown = changed
+            .entry
+            .map(|entry| shown(&changed.key, entry))
+            .transpose()?;
         if changed.deleted != shown.is_none() || rows.insert(changed.key, shown).is_some() {
             return Err("a key that is deleted and has an entry, or is named twice".to_owned());
         }
@@ -103,10 +111,31 @@ fn change(id: Index, content: &str) -> Result<FeedEvent, String> {
 }
 
 fn shown(key: &str, entry: EntryJson) -> Result<KeyRow, String> {
-    let EntryJson { lock_index: locks, key: named, flags, value, session, create_index: create, modify_index: modify } = entry;
-    let value = STANDARD.decode(value.unwrap_or_default()).map_err(|e| e.to_string())?;
+    let EntryJson {
+        lock_index: locks,
+        key: named,
+        flags,
+        value,
+        session,
+        create_index: create,
+        modify_index: modify,
+    } = entry;
+    let value = STANDARD
+        .decode(value.unwrap_or_default())
+        .map_err(|e| e.to_string())?;
     let value = String::from_utf8(value).map_err(|e| e.to_string())?;
-    if key == named { Ok(KeyRow { value, flags, create, modify, locks, session }) } else { Err("an entry of another key".to_owned()) }
+    if key == named {
+        Ok(KeyRow {
+            value,
+            flags,
+            create,
+            modify,
+            locks,
+            session,
+        })
+    } else {
+        Err("an entry of another key".to_owned())
+    }
 }
 
 /// The rows of a response to `?recurse`.
@@ -135,17 +164,38 @@ mod tests {
             let (one, other) = text.as_bytes().split_at(cut);
             let mut reader = SseReader::default();
             let events = [reader.take(one).unwrap(), reader.take(other).unwrap()].concat();
-            let change = FeedEvent::Change { id: 5, index: 5, rows: BTreeMap::from([("a".to_owned(), None)]) };
-            assert_eq!(events, [FeedEvent::Alive { id: 3 }, change, FeedEvent::Gap { id: 9, oldest: 8, resume: 9 }]);
+            let change = FeedEvent::Change {
+                id: 5,
+                index: 5,
+                rows: BTreeMap::from([("a".to_owned(), None)]),
+            };
+            assert_eq!(
+                events,
+                [
+                    FeedEvent::Alive { id: 3 },
+                    change,
+                    FeedEvent::Gap {
+                        id: 9,
+                        oldest: 8,
+                        resume: 9
+                    }
+                ]
+            );
         }
     }
 
     #[test]
     fn what_is_no_event_of_ours_is_refused() {
-        for wrong in
-            ["event: change\ndata: {}\n\n", "id: x\n\n", "event: other\nid: 3\n\n", "event: change\nid: 5\ndata: {\"Index\":5}\n\n"]
-        {
-            assert!(SseReader::default().take(wrong.as_bytes()).is_err(), "{wrong}");
+        for wrong in [
+            "event: change\ndata: {}\n\n",
+            "id: x\n\n",
+            "event: other\nid: 3\n\n",
+            "event: change\nid: 5\ndata: {\"Index\":5}\n\n",
+        ] {
+            assert!(
+                SseReader::default().take(wrong.as_bytes()).is_err(),
+                "{wrong}"
+            );
         }
     }
 }

@@ -16,8 +16,19 @@ pub async fn wait(agent: HostId, plan: Arc<Plan>) {
     let (mut connection, mut index) = (Connection::new(agent), "0".to_owned());
     while Duration::from_nanos(now()) < until(&plan) {
         let (invoked, path) = (now(), format!("/v1/kv/unwritten?index={index}&wait=10s"));
-        let reply = connection.ask(Method::GET, &path, Bytes::new(), Duration::from_secs(18)).await;
-        if let Some(next) = reply.ok().and_then(|reply| Some(reply.headers.get("x-consul-index")?.to_str().ok()?.to_owned())) {
+        let reply = connection
+            .ask(Method::GET, &path, Bytes::new(), Duration::from_secs(18))
+            .await;
+        if let Some(next) = reply.ok().and_then(|reply| {
+            Some(
+                reply
+                    .headers
+                    .get("x-consul-index")?
+                    .to_str()
+                    .ok()?
+                    .to_owned(),
+            )
+        }) {
             index = next;
             world::with(|w| w.seen.with(|record| record.waits.push(invoked..w.now())));
         }

@@ -31,10 +31,27 @@ struct Writer {
 }
 
 /// Runs a writer.
-pub async fn write(mut schedule: Schedule, keys: Vec<Arc<str>>, observations: ChangesRecorder, recorder: HistoryRecorder) {
+pub async fn write(
+    mut schedule: Schedule,
+    keys: Vec<Arc<str>>,
+    observations: ChangesRecorder,
+    recorder: HistoryRecorder,
+) {
     let connection = Connection::new(schedule.plan.servers[0]);
-    let kv_client = KvClient { client: schedule.program().number, connection, recorder, timeout: TIMEOUT };
-    let mut writer = Writer { rng: schedule.rng(), keys, observations, kv_client, versions: BTreeMap::new(), written: 0 };
+    let kv_client = KvClient {
+        client: schedule.program().number,
+        connection,
+        recorder,
+        timeout: TIMEOUT,
+    };
+    let mut writer = Writer {
+        rng: schedule.rng(),
+        keys,
+        observations,
+        kv_client,
+        versions: BTreeMap::new(),
+        written: 0,
+    };
     while let Some((step, rng)) = schedule.next().await {
         writer.rng = rng;
         writer.kv_client.connection.turn_to(step.agent);
@@ -48,11 +65,18 @@ impl Writer {
             Op::WriteTogether(keys) => self.together(keys).await,
             Op::ReadTogether(keys) => self.look(keys).await,
             Op::Clear => self.clear().await,
-            Op::PutBrief(key, ttl) => self.unrecorded(format!("{BRIEF}{key}?ttl={}", ttl.words())).await,
+            Op::PutBrief(key, ttl) => {
+                self.unrecorded(format!("{BRIEF}{key}?ttl={}", ttl.words()))
+                    .await
+            }
             Op::PutRare => self.unrecorded(format!("{RARE}0")).await,
             single => {
                 let key = single.keys()[0].clone();
-                let action = action(&single, self.next_value(), self.versions.get(&key).copied().unwrap_or(0));
+                let action = action(
+                    &single,
+                    self.next_value(),
+                    self.versions.get(&key).copied().unwrap_or(0),
+                );
                 self.single(key, action).await;
             }
         }
@@ -68,7 +92,8 @@ impl Writer {
         if let RequestResult::Answered(found, headers) = self.kv_client.single(&key, action).await
             && headers.index > 0
         {
-            self.versions.insert(key, found.map_or(0, |found| found.modify));
+            self.versions
+                .insert(key, found.map_or(0, |found| found.modify));
         }
     }
 
@@ -97,9 +122,15 @@ impl Writer {
         let (invoked, operations) = (now(), operations.collect());
         let response = txn::ask(&mut self.kv_client.connection, operations, TIMEOUT).await;
         for (key, action) in actions {
-            let refused = Completion::Wrote { at: now(), took: false };
+            let refused = Completion::Wrote {
+                at: now(),
+                took: false,
+            };
             let outcome = match &response {
-                Ok(Outcome::Ok(Some(_))) => Completion::Wrote { at: now(), took: true },
+                Ok(Outcome::Ok(Some(_))) => Completion::Wrote {
+                    at: now(),
+                    took: true,
+                },
                 // The only condition failed, so the transaction had no effect.
                 Ok(Outcome::Ok(None)) if matches!(action, Action::Cas { .. }) => refused,
                 Ok(Outcome::Ok(None)) | Ok(Outcome::Failed) => Completion::Failed,
@@ -114,15 +145,36 @@ impl Writer {
         let (invoked, operations) = (now(), keys.iter().map(|key| txn::show(key)).collect());
         let response = txn::ask(&mut self.kv_client.connection, operations, TIMEOUT).await;
         if let Ok(Outcome::Ok(Some(rows))) = &response {
-            let row = |(key, found): &(String, Option<Found>)| (key.clone(), found.as_ref().map(|f| (f.value.to_string(), f.modify)));
-            self.observations.txn_read(TxnRead { invoked, returned: now(), rows: rows.iter().map(row).collect() });
+            let row = |(key, found): &(String, Option<Found>)| {
+                (
+                    key.clone(),
+                    found.as_ref().map(|f| (f.value.to_string(), f.modify)),
+                )
+            };
+            self.observations.txn_read(TxnRead {
+                invoked,
+                returned: now(),
+                rows: rows.iter().map(row).collect(),
+            });
             for (key, (named, found)) in keys.into_iter().zip(rows) {
                 if *named != *key {
                     self.garbled(format!("a transaction shows {named} in place of {key}"));
                 }
-                self.versions.insert(key.clone(), found.as_ref().map_or(0, |found| found.modify));
-                let outcome = Completion::Read { at: now(), found: found.clone(), headers: Default::default() };
-                self.record(invoked, key, Action::Get { mode: Mode::Default }, outcome);
+                self.versions
+                    .insert(key.clone(), found.as_ref().map_or(0, |found| found.modify));
+                let outcome = Completion::Read {
+                    at: now(),
+                    found: found.clone(),
+                    headers: Default::default(),
+                };
+                self.record(
+                    invoked,
+                    key,
+                    Action::Get {
+                        mode: Mode::Default,
+                    },
+                    outcome,
+                );
             }
         }
         self.check_shape(&response);
@@ -138,10 +190,21 @@ impl Writer {
     async fn clear(&mut self) {
         let invoked = now();
         let path = format!("/v1/kv/{PREFIX}?recurse");
-        let replied = self.kv_client.connection.ask(Method::DELETE, &path, Bytes::new(), TIMEOUT).await;
+        let replied = self
+            .kv_client
+            .connection
+            .ask(Method::DELETE, &path, Bytes::new(), TIMEOUT)
+            .await;
         let done = replied.is_ok_and(|reply| reply.status == 200);
         for key in self.keys.clone() {
-            let outcome = if done { Completion::Wrote { at: now(), took: true } } else { Completion::Unknown };
+            let outcome = if done {
+                Completion::Wrote {
+                    at: now(),
+                    took: true,
+                }
+            } else {
+                Completion::Unknown
+            };
             self.record(invoked, key, Action::Delete, outcome);
         }
     }
@@ -149,15 +212,34 @@ impl Writer {
     /// Writes a key that has no history.
     async fn unrecorded(&mut self, to: String) {
         let (value, path) = (self.next_value(), format!("/v1/kv/{to}"));
-        drop(self.kv_client.connection.ask(Method::PUT, &path, Bytes::copy_from_slice(value.as_bytes()), TIMEOUT).await);
+        drop(
+            self.kv_client
+                .connection
+                .ask(
+                    Method::PUT,
+                    &path,
+                    Bytes::copy_from_slice(value.as_bytes()),
+                    TIMEOUT,
+                )
+                .await,
+        );
     }
 
     fn record(&self, invoked: Nanos, key: Arc<str>, action: Action, outcome: Completion) {
         let asked = self.kv_client.connection.to().to_string().into();
-        self.kv_client.recorder.operation(Operation { client: self.kv_client.client, asked, key, action, invoked, outcome });
+        self.kv_client.recorder.operation(Operation {
+            client: self.kv_client.client,
+            asked,
+            key,
+            action,
+            invoked,
+            outcome,
+        });
     }
 
     fn garbled(&self, message: String) {
-        self.kv_client.recorder.malformed(Malformed { at: now(), message });
+        self.kv_client
+            .recorder
+            .malformed(Malformed { at: now(), message });
     }
 }

@@ -35,8 +35,15 @@ struct EngineState {
 impl Engine {
     /// An engine that is not started yet.
     pub fn new(host: HostId, rng: Prng) -> Engine {
-        let state =
-            EngineState { host, rng, containers: BTreeMap::new(), streams: Vec::new(), version: VERSIONS[0], life: 0, is_calm: false };
+        let state = EngineState {
+            host,
+            rng,
+            containers: BTreeMap::new(),
+            streams: Vec::new(),
+            version: VERSIONS[0],
+            life: 0,
+            is_calm: false,
+        };
         Engine(Arc::new(Mutex::new(state)))
     }
 
@@ -94,10 +101,18 @@ impl Engine {
             Some(container) => drop(state.containers.insert(id.to_owned(), container)),
             None => drop(state.containers.remove(id)),
         }
-        let told = if state.is_calm { 1 } else { *state.rng.pick(&[0, 1, 1, 1, 2]) };
-        let event = json!({"Type": "container", "Action": "start", "Actor": {"ID": id, "Attributes": {}}}).to_string();
+        let told = if state.is_calm {
+            1
+        } else {
+            *state.rng.pick(&[0, 1, 1, 1, 2])
+        };
+        let event =
+            json!({"Type": "container", "Action": "start", "Actor": {"ID": id, "Attributes": {}}})
+                .to_string();
         for _ in 0..told {
-            state.streams.retain(|stream| stream.send(format!("{event}\n")).is_ok());
+            state
+                .streams
+                .retain(|stream| stream.send(format!("{event}\n")).is_ok());
         }
     }
 
@@ -126,7 +141,10 @@ impl Engine {
         }
         // The response may be stale when it arrives.
         KernelWait::after(after).await;
-        let head = format!("HTTP/1.1 {status} Said\r\nContent-Length: {}\r\n\r\n", body.len());
+        let head = format!(
+            "HTTP/1.1 {status} Said\r\nContent-Length: {}\r\n\r\n",
+            body.len()
+        );
         // The client may be gone.
         let _ = stream.write_all(format!("{head}{body}").as_bytes()).await;
     }
@@ -147,7 +165,11 @@ impl Engine {
     async fn note(self, mut stream: UnixStream) {
         let (told, mut events) = tokio::sync::mpsc::unbounded_channel();
         self.state().streams.push(told);
-        if stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n\r\n").await.is_err() {
+        if stream
+            .write_all(b"HTTP/1.1 200 OK\r\nContent-Type: application/json\r\n\r\n")
+            .await
+            .is_err()
+        {
             return;
         }
         while let Some(event) = events.recv().await {
@@ -164,31 +186,62 @@ impl EngineState {
         if target == "/version" {
             return (200, json!({"ApiVersion": format!("1.{newest}"), "MinAPIVersion": format!("1.{oldest}")}).to_string());
         }
-        let asked = target.strip_prefix("/v1.").and_then(|rest| rest.split_once('/'));
-        let Some((version, path)) = asked.and_then(|(version, path)| Some((version.parse::<u16>().ok()?, path))) else {
+        let asked = target
+            .strip_prefix("/v1.")
+            .and_then(|rest| rest.split_once('/'));
+        let Some((version, path)) =
+            asked.and_then(|(version, path)| Some((version.parse::<u16>().ok()?, path)))
+        else {
             return (404, json!({"message": "page not found"}).to_string());
         };
         if !(oldest..=newest).contains(&version) {
-            let fault = if version < oldest { "too old" } else { "too new" };
-            return (400, json!({"message": format!("client version 1.{version} is {fault}")}).to_string());
+            let fault = if version < oldest {
+                "too old"
+            } else {
+                "too new"
+            };
+            return (
+                400,
+                json!({"message": format!("client version 1.{version} is {fault}")}).to_string(),
+            );
         }
         if path.starts_with("events") {
             return (200, String::new());
         }
         if path.starts_with("containers/json") {
-            let up = self.containers.values().filter(|container| container["State"]["Running"] == true);
+            let up = self
+                .containers
+                .values()
+                .filter(|container| container["State"]["Running"] == true);
             return (200, Value::Array(up.map(listed).collect()).to_string());
         }
-        let id = path.trim_start_matches("containers/").trim_end_matches("/json");
-        let found = self.containers.get(id).map(|container| (200, container.to_string()));
-        found.unwrap_or_else(|| (404, json!({"message": format!("No such container: {id}")}).to_string()))
+        let id = path
+            .trim_start_matches("containers/")
+            .trim_end_matches("/json");
+        let found = self
+            .containers
+            .get(id)
+            .map(|container| (200, container.to_string()));
+        found.unwrap_or_else(|| {
+            (
+                404,
+                json!({"message": format!("No such container: {id}")}).to_string(),
+            )
+        })
     }
 }
 
 /// A container as the list shows it.
 fn listed(container: &Value) -> Value {
-    let health = container.pointer("/State/Health/Status").and_then(Value::as_str).unwrap_or_default();
-    let state = if container["State"]["Paused"] == true { "paused" } else { "running" };
+    let health = container
+        .pointer("/State/Health/Status")
+        .and_then(Value::as_str)
+        .unwrap_or_default();
+    let state = if container["State"]["Paused"] == true {
+        "paused"
+    } else {
+        "running"
+    };
     json!({
         "Id": container["Id"],
         "Names": [container["Name"]],
@@ -199,6 +252,8 @@ fn listed(container: &Value) -> Value {
 }
 
 fn published(container: &Value) -> u64 {
-    let port = container.pointer("/NetworkSettings/Ports/80~1tcp/0/HostPort").and_then(Value::as_str);
+    let port = container
+        .pointer("/NetworkSettings/Ports/80~1tcp/0/HostPort")
+        .and_then(Value::as_str);
     port.and_then(|port| port.parse().ok()).unwrap_or_default()
 }

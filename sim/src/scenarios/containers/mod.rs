@@ -14,7 +14,9 @@ use bytes::Bytes;
 use engine::{Engine, SOCKET};
 use hyper::Method;
 use muster::config::ContainerRules;
-use muster::logic::registrar::{Container, HostScripts, RegistrarOptions, docker_check_id, services_of};
+use muster::logic::registrar::{
+    Container, HostScripts, RegistrarOptions, docker_check_id, services_of,
+};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -56,7 +58,8 @@ pub async fn containers() -> Findings {
     engine.start();
     let (end, mut changes) = (now() + STORM.as_nanos() as u64, 0);
     while now() < end {
-        KernelWait::after(rng.duration(&(Duration::from_millis(1)..Duration::from_millis(1500)))).await;
+        KernelWait::after(rng.duration(&(Duration::from_millis(1)..Duration::from_millis(1500))))
+            .await;
         match rng.below(40) {
             0 => crash_or_restart(&cluster, &mut rng),
             1 => engine.stop(),
@@ -82,14 +85,21 @@ pub async fn containers() -> Findings {
         }
         if now() > began + TIMEOUT.as_nanos() as u64 {
             let message = format!("registered are {registered:?}, and what runs is {expected:?}");
-            violations.push(Violation { id: "D1-what-runs", message, at: now() });
+            violations.push(Violation {
+                id: "D1-what-runs",
+                message,
+                at: now(),
+            });
             break;
         }
         KernelWait::after(Duration::from_millis(500)).await;
         registered = ask(&mut connection).await;
     }
     let running = registered.map_or(0, |registered| registered.len() as u64);
-    Findings { violations, counts: BTreeMap::from([("changes", changes), ("registered", running)]) }
+    Findings {
+        violations,
+        counts: BTreeMap::from([("changes", changes), ("registered", running)]),
+    }
 }
 
 /// In half of the runs, one of two cases that a later change of the container would hide.
@@ -101,26 +111,44 @@ async fn final_fault(cluster: &Cluster<RealAgent>, engine: &Engine, rng: &mut Pr
     if rng.chance(500_000) {
         note("more healthy containers start".to_owned());
         for id in (CONTAINERS..2 * CONTAINERS).map(|number| format!("{number:064x}")) {
-            engine.change(&id, Some(container(&id, json!({"Running": true, "Health": {"Status": "healthy"}}), rng)));
+            engine.change(
+                &id,
+                Some(container(
+                    &id,
+                    json!({"Running": true, "Health": {"Status": "healthy"}}),
+                    rng,
+                )),
+            );
         }
         KernelWait::after(rng.millis(1..500)).await;
         cluster.nodes.crash(AGENT, Crash::Power);
         return cluster.nodes.restart(AGENT);
     }
-    note("all containers get another port, and soon their old one back without an event".to_owned());
+    note(
+        "all containers get another port, and soon their old one back without an event".to_owned(),
+    );
     let before = engine.containers();
     for (id, mut container) in before.clone() {
         container["NetworkSettings"]["Ports"]["80/tcp"][0]["HostPort"] = json!("9000");
         engine.change(&id, Some(container));
     }
     KernelWait::after(rng.millis(1..2_000)).await;
-    before.into_iter().for_each(|(id, container)| engine.change_silently(&id, container));
+    before
+        .into_iter()
+        .for_each(|(id, container)| engine.change_silently(&id, container));
 }
 
 fn crash_or_restart(cluster: &Cluster<RealAgent>, rng: &mut Prng) {
     match cluster.nodes.condition(AGENT) {
         Condition::Dead => cluster.nodes.restart(AGENT),
-        _ => cluster.nodes.crash(AGENT, if rng.chance(300_000) { Crash::Power } else { Crash::Process }),
+        _ => cluster.nodes.crash(
+            AGENT,
+            if rng.chance(300_000) {
+                Crash::Power
+            } else {
+                Crash::Process
+            },
+        ),
     }
 }
 
@@ -139,8 +167,14 @@ fn change(engine: &Engine, rng: &mut Prng) {
 
 fn container(id: &str, state: Value, rng: &mut Prng) -> Value {
     let zone = format!("ZONE={}", &id[62..]);
-    let variables = VARIABLES.iter().copied().filter(|_| rng.chance(120_000)).chain([&*zone]);
-    let variables: Vec<String> = variables.map(|variable| format!("SERVICE_{variable}")).collect();
+    let variables = VARIABLES
+        .iter()
+        .copied()
+        .filter(|_| rng.chance(120_000))
+        .chain([&*zone]);
+    let variables: Vec<String> = variables
+        .map(|variable| format!("SERVICE_{variable}"))
+        .collect();
     let mode = *rng.pick(&["default", "default", "default", "host", "back", "none"]);
     let mut container = json!({
         "Id": id,
@@ -154,7 +188,8 @@ fn container(id: &str, state: Value, rng: &mut Prng) -> Value {
         container["NetworkSettings"]["Networks"] = json!({"back": {"IPAddress": "172.18.0.2"}});
     }
     if rng.chance(300_000) {
-        container["NetworkSettings"]["Ports"]["53/udp"] = json!([{"HostIp": "0.0.0.0", "HostPort": "5353"}]);
+        container["NetworkSettings"]["Ports"]["53/udp"] =
+            json!([{"HostIp": "0.0.0.0", "HostPort": "5353"}]);
     }
     container
 }
@@ -167,11 +202,22 @@ fn expected(engine: &Engine, agent: &RealAgent) -> Registrations {
         registrar: agent.0.node_id().to_string(),
         scripts: HostScripts::Refused,
     };
-    let containers = engine.containers().into_values().map(|container| serde_json::from_value::<Container>(container).expect("is one"));
-    let services = containers.filter(Container::is_up).flat_map(|container| services_of(&container, None, &options));
+    let containers = engine
+        .containers()
+        .into_values()
+        .map(|container| serde_json::from_value::<Container>(container).expect("is one"));
+    let services = containers
+        .filter(Container::is_up)
+        .flat_map(|container| services_of(&container, None, &options));
     let shown = services.map(|service| {
-        let message = service.docker_says.as_ref().map(|message| message.status.as_str().to_owned());
-        (service.definition.spec.id.clone(), (service.signature().to_owned(), message))
+        let message = service
+            .docker_says
+            .as_ref()
+            .map(|message| message.status.as_str().to_owned());
+        (
+            service.definition.spec.id.clone(),
+            (service.signature().to_owned(), message),
+        )
     });
     shown.collect()
 }
@@ -181,14 +227,22 @@ async fn ask(connection: &mut Connection) -> Option<Registrations> {
     let services = json_of(connection, "/v1/agent/services").await?;
     let checks = json_of(connection, "/v1/agent/checks").await?;
     let shown = services.as_object()?.iter().map(|(id, service)| {
-        let signature = service["Meta"]["docker-registration"].as_str().unwrap_or_default().to_owned();
-        let message = checks[docker_check_id(id)]["Status"].as_str().map(str::to_owned);
+        let signature = service["Meta"]["docker-registration"]
+            .as_str()
+            .unwrap_or_default()
+            .to_owned();
+        let message = checks[docker_check_id(id)]["Status"]
+            .as_str()
+            .map(str::to_owned);
         (id.clone(), (signature, message))
     });
     Some(shown.collect())
 }
 
 async fn json_of(connection: &mut Connection, path: &str) -> Option<Value> {
-    let answer = connection.ask(Method::GET, path, Bytes::new(), Duration::from_secs(10)).await.ok()?;
+    let answer = connection
+        .ask(Method::GET, path, Bytes::new(), Duration::from_secs(10))
+        .await
+        .ok()?;
     serde_json::from_slice(&answer.body).ok()
 }

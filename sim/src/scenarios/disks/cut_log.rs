@@ -27,34 +27,62 @@ pub async fn rotten_log() -> Findings {
     harm_log("F9-damage-is-refused", rot_somewhere).await
 }
 
-async fn harm_log(id: &'static str, harm: fn(&mut world::Host, &mut Prng) -> (&'static str, u64)) -> Findings {
+async fn harm_log(
+    id: &'static str,
+    harm: fn(&mut world::Host, &mut Prng) -> (&'static str, u64),
+) -> Findings {
     let mut rng = Prng::new(world::with(|w| w.seed), "cut-log", 0);
     let cluster = Cluster::<RealAgent>::start(&plan(1));
     until(TIMEOUT, || cluster.leader().is_some()).await;
     let mut acknowledged = 0;
     for key in 0..KEYS {
-        let answer = ask(&cluster, SERVER, Method::PUT, &format!("/v1/kv/{key}"), vec![b'x'; 300].into(), TIMEOUT).await;
+        let answer = ask(
+            &cluster,
+            SERVER,
+            Method::PUT,
+            &format!("/v1/kv/{key}"),
+            vec![b'x'; 300].into(),
+            TIMEOUT,
+        )
+        .await;
         acknowledged += u64::from(answer.is_some_and(|answer| answer.status == 200));
     }
-    cluster.nodes.crash(SERVER, *rng.pick(&[Crash::Process, Crash::Power]));
+    cluster
+        .nodes
+        .crash(SERVER, *rng.pick(&[Crash::Process, Crash::Power]));
     let (how, cut) = world::with(|w| harm(w.host(SERVER), &mut rng));
     crate::harness::script::note(format!("the log of {SERVER} is {how} at offset {cut}"));
     cluster.nodes.restart(SERVER);
     KernelWait::after(STARTS_WITHIN).await;
     let mut violations = Vec::new();
     if acknowledged > 0 && cluster.agent(SERVER).is_some() {
-        let message = format!("{SERVER} has started on a log that was {how} at offset {cut}, before the end of what it had acknowledged");
-        violations.push(Violation { id, message, at: now() });
+        let message = format!(
+            "{SERVER} has started on a log that was {how} at offset {cut}, before the end of what it had acknowledged"
+        );
+        violations.push(Violation {
+            id,
+            message,
+            at: now(),
+        });
     }
-    Findings { violations, counts: BTreeMap::from([("acknowledged", acknowledged), ("cut-at", cut)]) }
+    Findings {
+        violations,
+        counts: BTreeMap::from([("acknowledged", acknowledged), ("cut-at", cut)]),
+    }
 }
 
 /// The first segment's path and content, and up to where it was written.
 fn first_segment(host: &world::Host) -> (String, Vec<u8>, u64) {
     let segments = host.disk_state.files_in(DIRECTORY);
-    let path = format!("{DIRECTORY}/{}", segments.first().expect("a server that served has a log"));
+    let path = format!(
+        "{DIRECTORY}/{}",
+        segments.first().expect("a server that served has a log")
+    );
     let content = host.disk_state.content(&path).expect("it is there");
-    let written = content.iter().rposition(|byte| *byte != 0).expect("something was written") as u64;
+    let written = content
+        .iter()
+        .rposition(|byte| *byte != 0)
+        .expect("something was written") as u64;
     (path, content, written)
 }
 
@@ -72,10 +100,20 @@ fn rot_somewhere(host: &mut world::Host, rng: &mut Prng) -> (&'static str, u64) 
     let at = rng.within(written / 2..written * 7 / 8) as usize;
     let sector = at / SECTOR * SECTOR;
     let (how, at, bytes) = match rng.below(3) {
-        0 => ("damaged by a flipped bit", at, vec![content[at] ^ 1 << rng.below(8)]),
+        0 => (
+            "damaged by a flipped bit",
+            at,
+            vec![content[at] ^ 1 << rng.below(8)],
+        ),
         1 => ("damaged by a lost sector", sector, vec![0; SECTOR]),
-        _ => ("damaged by a misdirected sector", sector, content[sector - SECTOR * rng.within(1..8) as usize..][..SECTOR].to_vec()),
+        _ => (
+            "damaged by a misdirected sector",
+            sector,
+            content[sector - SECTOR * rng.within(1..8) as usize..][..SECTOR].to_vec(),
+        ),
     };
-    host.disk_state.damage(&path, at as u64, &bytes).expect("it is there");
+    host.disk_state
+        .damage(&path, at as u64, &bytes)
+        .expect("it is there");
     (how, at as u64)
 }

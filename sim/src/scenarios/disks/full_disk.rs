@@ -35,34 +35,59 @@ pub async fn full_disk() -> Findings {
     let servers = *rng.pick(&[1, 3]);
     let cluster = Cluster::<RealAgent>::start(&plan(servers));
     for n in 1..=servers {
-        world::with(|w| w.host(HostId(n)).disk_state.hardware.capacity = rng.within(36 << 20..64 << 20));
+        world::with(|w| {
+            w.host(HostId(n)).disk_state.hardware.capacity = rng.within(36 << 20..64 << 20)
+        });
     }
     let (mut keys, mut violations) = (BTreeMap::<u64, KeyWrites>::new(), Vec::new());
     let (mut acknowledged, mut refused, mut crashes) = (0, 0, 0);
     let mut last_acknowledged = now();
     while acknowledged < WRITES {
         if now() - last_acknowledged > COMES_BACK_WITHIN.as_nanos() as u64 {
-            let message =
-                format!("no write was acknowledged for {COMES_BACK_WITHIN:?} after {acknowledged} of them, {refused} were refused");
-            violations.push(Violation { id: "F1-writes-come-back", message, at: now() });
+            let message = format!(
+                "no write was acknowledged for {COMES_BACK_WITHIN:?} after {acknowledged} of them, {refused} were refused"
+            );
+            violations.push(Violation {
+                id: "F1-writes-come-back",
+                message,
+                at: now(),
+            });
             return Findings {
                 violations,
-                counts: BTreeMap::from([("acknowledged", acknowledged), ("refused", refused), ("crashes", crashes)]),
+                counts: BTreeMap::from([
+                    ("acknowledged", acknowledged),
+                    ("refused", refused),
+                    ("crashes", crashes),
+                ]),
             };
         }
         if rng.chance(30_000) {
             let host = HostId(rng.within(1..u64::from(servers) + 1) as u8);
-            cluster.nodes.crash(host, *rng.pick(&[Crash::Process, Crash::Power]));
+            cluster
+                .nodes
+                .crash(host, *rng.pick(&[Crash::Process, Crash::Power]));
             KernelWait::after(rng.duration(&(Duration::ZERO..Duration::from_secs(2)))).await;
             cluster.nodes.restart(host);
             crashes += 1;
         }
-        let (key, to) = (rng.below(KEYS), HostId(rng.within(1..u64::from(servers) + 1) as u8));
+        let (key, to) = (
+            rng.below(KEYS),
+            HostId(rng.within(1..u64::from(servers) + 1) as u8),
+        );
         let written = keys.entry(key).or_default();
         written.tried += 1;
         let mut value = written.tried.to_be_bytes().to_vec();
         value.resize(VALUE, b'x');
-        match ask(&cluster, to, Method::PUT, &format!("/v1/kv/{key}"), value.into(), TIMEOUT).await {
+        match ask(
+            &cluster,
+            to,
+            Method::PUT,
+            &format!("/v1/kv/{key}"),
+            value.into(),
+            TIMEOUT,
+        )
+        .await
+        {
             Some(answer) if answer.status == 200 => {
                 written.acknowledged = written.tried;
                 acknowledged += 1;
@@ -78,22 +103,51 @@ pub async fn full_disk() -> Findings {
     for (key, written) in keys {
         violations.extend(lost(&cluster, key, written).await);
     }
-    Findings { violations, counts: BTreeMap::from([("acknowledged", acknowledged), ("refused", refused), ("crashes", crashes)]) }
+    Findings {
+        violations,
+        counts: BTreeMap::from([
+            ("acknowledged", acknowledged),
+            ("refused", refused),
+            ("crashes", crashes),
+        ]),
+    }
 }
 
 /// Reads a key back: it must hold the last value acknowledged, or one from a later attempt.
 async fn lost(cluster: &Cluster<RealAgent>, key: u64, written: KeyWrites) -> Option<Violation> {
     let end = now() + COMES_BACK_WITHIN.as_nanos() as u64;
     while now() < end {
-        let answer = ask(cluster, HostId(1), Method::GET, &format!("/v1/kv/{key}?raw"), Bytes::new(), TIMEOUT).await;
+        let answer = ask(
+            cluster,
+            HostId(1),
+            Method::GET,
+            &format!("/v1/kv/{key}?raw"),
+            Bytes::new(),
+            TIMEOUT,
+        )
+        .await;
         let Some(answer) = answer.filter(|answer| matches!(answer.status, 200 | 404)) else {
             KernelWait::after(Duration::from_millis(500)).await;
             continue;
         };
-        let found = answer.body.first_chunk::<8>().map_or(0, |number| u64::from_be_bytes(*number));
+        let found = answer
+            .body
+            .first_chunk::<8>()
+            .map_or(0, |number| u64::from_be_bytes(*number));
         let is_kept = (written.acknowledged..=written.tried).contains(&found);
-        let message = format!("key {key} holds write {found}, but {} was acknowledged to {USER}", written.acknowledged);
-        return (!is_kept).then(|| Violation { id: "F4-acknowledged-is-kept", message, at: now() });
+        let message = format!(
+            "key {key} holds write {found}, but {} was acknowledged to {USER}",
+            written.acknowledged
+        );
+        return (!is_kept).then(|| Violation {
+            id: "F4-acknowledged-is-kept",
+            message,
+            at: now(),
+        });
     }
-    Some(Violation { id: "F5-reads-go-on", message: format!("key {key} could not be read"), at: now() })
+    Some(Violation {
+        id: "F5-reads-go-on",
+        message: format!("key {key} could not be read"),
+        at: now(),
+    })
 }

@@ -29,15 +29,28 @@ impl LogModel {
     async fn of(wal: &Wal<Sim>) -> std::io::Result<LogModel> {
         let reader = wal.reader();
         let entries = reader.read(reader.first()..u64::MAX, usize::MAX).await?;
-        Ok(LogModel { vote: wal.vote(), purged: wal.purged(), entries: entries.into_iter().map(|it| (it.id, it.body)).collect() })
+        Ok(LogModel {
+            vote: wal.vote(),
+            purged: wal.purged(),
+            entries: entries.into_iter().map(|it| (it.id, it.body)).collect(),
+        })
     }
 
     fn next_index(&self) -> u64 {
-        self.entries.last().map(|(id, _)| *id).or(self.purged).map_or(0, |last| last.index + 1)
+        self.entries
+            .last()
+            .map(|(id, _)| *id)
+            .or(self.purged)
+            .map_or(0, |last| last.index + 1)
     }
 
     fn summary(&self) -> String {
-        format!("{} entries below index {} and the vote {:?}", self.entries.len(), self.next_index(), self.vote)
+        format!(
+            "{} entries below index {} and the vote {:?}",
+            self.entries.len(),
+            self.next_index(),
+            self.vote
+        )
     }
 }
 
@@ -56,21 +69,38 @@ struct LogWriter(Arc<Mutex<LogVersions>>);
 /// Crashes a writer of the log again and again, also while it recovers.
 pub async fn log_recovery() -> Findings {
     let (nodes, seed) = (Nodes::default(), world::with(|w| w.seed));
-    let writer = LogWriter(Arc::new(Mutex::new(LogVersions { all: vec![LogModel::default()], durable: 0, recoveries: 0 })));
+    let writer = LogWriter(Arc::new(Mutex::new(LogVersions {
+        all: vec![LogModel::default()],
+        durable: 0,
+        recoveries: 0,
+    })));
     let mut rng = Prng::new(seed, "crashes", 0);
     nodes.add_idle(HOST);
     for term in 1..=CRASHES {
-        let task = nodes.spawn(HOST, writer.clone().run(term, Prng::new(seed, "records", term)));
+        let task = nodes.spawn(
+            HOST,
+            writer.clone().run(term, Prng::new(seed, "records", term)),
+        );
         tokio::select! {
             biased;
             Ok(Err(error)) = task => return Findings::of_script(ID, Err(error.to_string())),
             () = KernelWait::after(rng.millis(1..80)) => {}
         }
-        nodes.crash(HOST, *rng.pick(&[Crash::Power, Crash::Power, Crash::Process]));
+        nodes.crash(
+            HOST,
+            *rng.pick(&[Crash::Power, Crash::Power, Crash::Process]),
+        );
         nodes.restart(HOST);
     }
     let recoveries = writer.versions().recoveries;
-    Findings::of_script(ID, if recoveries > CRASHES / 2 { Ok(recoveries) } else { Err(format!("the log opened only {recoveries} times")) })
+    Findings::of_script(
+        ID,
+        if recoveries > CRASHES / 2 {
+            Ok(recoveries)
+        } else {
+            Err(format!("the log opened only {recoveries} times"))
+        },
+    )
 }
 
 impl LogWriter {
@@ -89,20 +119,40 @@ impl LogWriter {
     fn recover(&self, found: &LogModel) -> Result<(), String> {
         let mut versions = self.versions();
         if !versions.all[versions.durable..].contains(found) {
-            return Err(format!("the log opens with {}, but {} were durable", found.summary(), versions.all[versions.durable].summary()));
+            return Err(format!(
+                "the log opens with {}, but {} were durable",
+                found.summary(),
+                versions.all[versions.durable].summary()
+            ));
         }
-        *versions = LogVersions { all: vec![found.clone()], durable: 0, recoveries: versions.recoveries + 1 };
+        *versions = LogVersions {
+            all: vec![found.clone()],
+            durable: 0,
+            recoveries: versions.recoveries + 1,
+        };
         Ok(())
     }
 
     async fn run(self, term: u64, mut rng: Prng) -> Result<(), Box<dyn Error + Send + Sync>> {
-        let mut wal = Wal::<Sim>::open(Sim::disk("/log".as_ref())?, Options { segment_bytes: SEGMENT_BYTES }).await?;
+        let mut wal = Wal::<Sim>::open(
+            Sim::disk("/log".as_ref())?,
+            Options {
+                segment_bytes: SEGMENT_BYTES,
+            },
+        )
+        .await?;
         let mut log = LogModel::of(&wal).await?;
         self.recover(&log)?;
         while LogModel::of(&wal).await? == log {
             // A snapshot may cover more than the log has.
-            let beyond = EntryId { index: log.next_index() + rng.below(3), term };
-            let any = log.entries.get(rng.below(log.entries.len() as u64 + 1) as usize).map(|(id, _)| *id);
+            let beyond = EntryId {
+                index: log.next_index() + rng.below(3),
+                term,
+            };
+            let any = log
+                .entries
+                .get(rng.below(log.entries.len() as u64 + 1) as usize)
+                .map(|(id, _)| *id);
             match (rng.below(30), any) {
                 (0, _) => {
                     let vote = log.vote.insert(rng.bits().to_string().into()).clone();
@@ -128,15 +178,34 @@ impl LogWriter {
         Err(format!("the open log does not have {}", log.summary()).into())
     }
 
-    async fn append(&self, wal: &mut Wal<Sim>, log: &mut LogModel, term: u64, rng: &mut Prng) -> Result<(), WalError> {
+    async fn append(
+        &self,
+        wal: &mut Wal<Sim>,
+        log: &mut LogModel,
+        term: u64,
+        rng: &mut Prng,
+    ) -> Result<(), WalError> {
         let (first, mut version, writer) = (log.entries.len(), 0, self.clone());
         for _ in 0..rng.within(1..6) {
             let longest = rng.weighted([(25, 100), (25, 5_000), (1, SEGMENT_BYTES * 2)]);
-            log.entries.push((EntryId { index: log.next_index(), term }, vec![rng.bits() as u8; rng.below(longest) as usize].into()));
+            log.entries.push((
+                EntryId {
+                    index: log.next_index(),
+                    term,
+                },
+                vec![rng.bits() as u8; rng.below(longest) as usize].into(),
+            ));
             version = self.push(log);
         }
-        let batch = log.entries[first..].iter().cloned().map(|(id, body)| (id, move |out: &mut Vec<u8>| out.extend_from_slice(&body)));
-        let done = move |outcome: Result<(), WalError>| outcome.iter().for_each(|()| writer.versions().durable = version);
+        let batch = log.entries[first..]
+            .iter()
+            .cloned()
+            .map(|(id, body)| (id, move |out: &mut Vec<u8>| out.extend_from_slice(&body)));
+        let done = move |outcome: Result<(), WalError>| {
+            outcome
+                .iter()
+                .for_each(|()| writer.versions().durable = version)
+        };
         wal.append(Vec::from_iter(batch), Box::new(done)).await
     }
 }

@@ -27,8 +27,20 @@ fn plan(servers: u8) -> Plan {
 }
 
 /// Sends a request from the client's host; `None` on timeout.
-async fn ask(cluster: &Cluster<RealAgent>, to: HostId, method: Method, path: &str, body: Bytes, timeout: Duration) -> Option<Reply> {
+async fn ask(
+    cluster: &Cluster<RealAgent>,
+    to: HostId,
+    method: Method,
+    path: &str,
+    body: Bytes,
+    timeout: Duration,
+) -> Option<Reply> {
     let path = path.to_owned();
-    let request = cluster.nodes.spawn(USER, async move { Connection::new(to).ask(method, &path, body, timeout).await.ok() });
+    let request = cluster.nodes.spawn(USER, async move {
+        Connection::new(to)
+            .ask(method, &path, body, timeout)
+            .await
+            .ok()
+    });
     request.await.expect("users' hosts have no faults")
 }

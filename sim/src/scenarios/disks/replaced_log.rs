@@ -30,18 +30,32 @@ pub async fn replaced_log() -> Findings {
     let cluster = Cluster::<RealAgent>::start(&plan);
     let (mut violations, mut installed) = (Vec::new(), 0);
     for round in 0..ROUNDS {
-        if !until(TIMEOUT, || cluster.leader().is_some() && cluster.agents().len() == 3).await {
+        if !until(TIMEOUT, || {
+            cluster.leader().is_some() && cluster.agents().len() == 3
+        })
+        .await
+        {
             break;
         }
         KernelWait::after(Duration::from_secs(2)).await;
         let Some(old) = cluster.leader() else { break };
-        let cut_off = cluster.faults.inject(&Fault::Isolate(FaultTarget::At(old)), None);
+        let cut_off = cluster
+            .faults
+            .inject(&Fault::Isolate(FaultTarget::At(old)), None);
         write_in_vain(&cluster, old, round).await;
         let others = || cluster.leader().filter(|leader| *leader != old);
         until(TIMEOUT, || others().is_some()).await;
         let Some(new) = others() else { break };
         for key in 0..KEPT {
-            ask(&cluster, new, Method::PUT, &format!("/v1/kv/kept-{round}-{key}"), "x".into(), TIMEOUT).await;
+            ask(
+                &cluster,
+                new,
+                Method::PUT,
+                &format!("/v1/kv/kept-{round}-{key}"),
+                "x".into(),
+                TIMEOUT,
+            )
+            .await;
         }
         KernelWait::after(SNAPSHOT_WITHIN).await;
         let before = snapshots(old);
@@ -55,13 +69,26 @@ pub async fn replaced_log() -> Findings {
         cluster.nodes.crash(old, Crash::Power);
         cluster.nodes.restart(old);
         let applied = |host| Some(cluster.agent(host)?.raft_status()?.applied);
-        if !until(TIMEOUT, || applied(old).is_some() && applied(old) == applied(new)).await {
-            let message = format!("{old} lost power while it took over a snapshot, and did not come back within {TIMEOUT:?}");
-            violations.push(Violation { id: "F3-starts-again", message, at: now() });
+        if !until(TIMEOUT, || {
+            applied(old).is_some() && applied(old) == applied(new)
+        })
+        .await
+        {
+            let message = format!(
+                "{old} lost power while it took over a snapshot, and did not come back within {TIMEOUT:?}"
+            );
+            violations.push(Violation {
+                id: "F3-starts-again",
+                message,
+                at: now(),
+            });
             break;
         }
     }
-    Findings { violations, counts: BTreeMap::from([("snapshots-installed", installed)]) }
+    Findings {
+        violations,
+        counts: BTreeMap::from([("snapshots-installed", installed)]),
+    }
 }
 
 /// Sends many concurrent writes to a leader that was just partitioned. It still appends them, but never commits them.
@@ -69,7 +96,9 @@ async fn write_in_vain(cluster: &Cluster<RealAgent>, old: HostId, round: u64) {
     let write = |key: u64| {
         let writes = cluster.agent(old).map(|agent| agent.0);
         cluster.nodes.spawn(old, async move {
-            let Some(raft) = writes.as_ref().and_then(|agent| agent.raft()) else { return };
+            let Some(raft) = writes.as_ref().and_then(|agent| agent.raft()) else {
+                return;
+            };
             drop(raft.propose(put(&format!("lost-{round}-{key}"))).await);
         })
     };
@@ -80,11 +109,19 @@ async fn write_in_vain(cluster: &Cluster<RealAgent>, old: HostId, round: u64) {
 
 fn snapshots(host: HostId) -> Vec<String> {
     let names = world::with(|w| w.host(host).disk_state.files_in(DIRECTORY));
-    names.into_iter().filter(|name| name.ends_with(".snapshot")).collect()
+    names
+        .into_iter()
+        .filter(|name| name.ends_with(".snapshot"))
+        .collect()
 }
 
 fn put(key: &str) -> muster::state::Command {
     use muster::state::{Command, Condition, KvCommand};
     let key = muster::model::Key::new(key.as_bytes());
-    Command::Kv(KvCommand::Put { key, value: "x".into(), flags: 0, condition: Condition::Always })
+    Command::Kv(KvCommand::Put {
+        key,
+        value: "x".into(),
+        flags: 0,
+        condition: Condition::Always,
+    })
 }

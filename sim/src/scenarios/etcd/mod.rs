@@ -56,7 +56,9 @@ impl Runs {
 
 /// The etcd scenario called `name`.
 pub fn named(name: &str) -> Option<Scenario> {
-    runs().find(|runs| runs.name == name).map(|runs| runs.scenario())
+    runs()
+        .find(|runs| runs.name == name)
+        .map(|runs| runs.scenario())
 }
 
 /// The scenario called `name`, whether an etcd scenario or any other.
@@ -78,7 +80,10 @@ const fn under(kinds: &'static [FaultKind]) -> ScenarioOverrides {
 }
 
 const fn on_short_logs(kinds: &'static [FaultKind]) -> ScenarioOverrides {
-    ScenarioOverrides { logs: Logs::Short, ..ScenarioOverrides::only(kinds) }
+    ScenarioOverrides {
+        logs: Logs::Short,
+        ..ScenarioOverrides::only(kinds)
+    }
 }
 
 #[cfg(test)]
@@ -95,7 +100,11 @@ mod tests {
             match bug.counterpart {
                 Counterpart::Runs(runs) => {
                     assert_eq!(runs.name, format!("etcd-{}", bug.number));
-                    assert!(!runs.checked_by.is_empty() && !runs.overrides.kinds.is_empty(), "{}", bug.number);
+                    assert!(
+                        !runs.checked_by.is_empty() && !runs.overrides.kinds.is_empty(),
+                        "{}",
+                        bug.number
+                    );
                 }
                 Counterpart::None(why) => assert!(why.len() > 20, "{}", bug.number),
             }

@@ -2,7 +2,9 @@
 
 use super::{Bug, Counterpart, Runs, on_short_logs, under};
 use crate::plan::ScenarioOverrides;
-use crate::plan::fault_kind::FaultKind::{Clock, Delay, DiskFull, Freeze, Loss, OneWay, Partition, PowerLoss, ProcessCrash};
+use crate::plan::fault_kind::FaultKind::{
+    Clock, Delay, DiskFull, Freeze, Loss, OneWay, Partition, PowerLoss, ProcessCrash,
+};
 
 /// The bugs, sorted by issue number.
 pub const RECORD: &[Bug] = &[
@@ -13,7 +15,11 @@ pub const RECORD: &[Bug] = &[
             name: "etcd-12528",
             scenario: "locks",
             overrides: under(&[Partition, OneWay, Delay]),
-            checked_by: &["L4-never-early", "L7-key-never-early", "L2-mutual-exclusion"],
+            checked_by: &[
+                "L4-never-early",
+                "L7-key-never-early",
+                "L2-mutual-exclusion",
+            ],
             about: "partitioned leaders: a deposed one expires no session and no key",
         }),
     },
@@ -34,8 +40,16 @@ pub const RECORD: &[Bug] = &[
         counterpart: Counterpart::Runs(Runs {
             name: "etcd-14370",
             scenario: "chaos",
-            overrides: ScenarioOverrides { servers: Some(1), kinds: &[ProcessCrash, PowerLoss, DiskFull], ..ScenarioOverrides::NONE },
-            checked_by: &["R9-acknowledged-is-committed", "K2-real-time-order", "linearizability"],
+            overrides: ScenarioOverrides {
+                servers: Some(1),
+                kinds: &[ProcessCrash, PowerLoss, DiskFull],
+                ..ScenarioOverrides::NONE
+            },
+            checked_by: &[
+                "R9-acknowledged-is-committed",
+                "K2-real-time-order",
+                "linearizability",
+            ],
             about: "a single server whose disk loses or tears unsynced writes: no acknowledged write is lost",
         }),
     },
@@ -53,7 +67,9 @@ pub const RECORD: &[Bug] = &[
     Bug {
         number: 14_685,
         what: "a crash while the file was defragmented lost data",
-        counterpart: Counterpart::None("nothing is defragmented: the state lies in memory, and segments of the log are removed whole"),
+        counterpart: Counterpart::None(
+            "nothing is defragmented: the state lies in memory, and segments of the log are removed whole",
+        ),
     },
     Bug {
         number: 15_220,
@@ -73,7 +89,11 @@ pub const RECORD: &[Bug] = &[
             name: "etcd-15247",
             scenario: "locks",
             overrides: under(&[Freeze]),
-            checked_by: &["L4-never-early", "L7-key-never-early", "L2-mutual-exclusion"],
+            checked_by: &[
+                "L4-never-early",
+                "L7-key-never-early",
+                "L2-mutual-exclusion",
+            ],
             about: "frozen leaders: sessions that could not be renewed meanwhile do not expire",
         }),
     },
@@ -117,7 +137,12 @@ pub const RECORD: &[Bug] = &[
             name: "etcd-17780",
             scenario: "chaos",
             overrides: on_short_logs(&[ProcessCrash, PowerLoss, DiskFull]),
-            checked_by: &["R8-monotonic", "K3-stale-order", "B3-index-rises", "R5-state-machine-safety"],
+            checked_by: &[
+                "R8-monotonic",
+                "K3-stale-order",
+                "B3-index-rises",
+                "R5-state-machine-safety",
+            ],
             about: "crashes during snapshots and log compaction: no index goes down",
         }),
     },
@@ -128,7 +153,11 @@ pub const RECORD: &[Bug] = &[
             name: "etcd-18055",
             scenario: "changes",
             overrides: on_short_logs(&[ProcessCrash, Partition]),
-            checked_by: &["panic", "R5-state-machine-safety", "S1-archive-is-its-index"],
+            checked_by: &[
+                "panic",
+                "R5-state-machine-safety",
+                "S1-archive-is-its-index",
+            ],
             about: "snapshots written, sent, fetched and restored all at once",
         }),
     },
@@ -146,7 +175,9 @@ pub const RECORD: &[Bug] = &[
     Bug {
         number: 18_667,
         what: "members diverged after a transaction that read a compacted revision",
-        counterpart: Counterpart::None("a transaction cannot read past revisions, and the change history is not replicated state"),
+        counterpart: Counterpart::None(
+            "a transaction cannot read past revisions, and the change history is not replicated state",
+        ),
     },
     Bug {
         number: 19_179,
@@ -173,7 +204,9 @@ pub const RECORD: &[Bug] = &[
     Bug {
         number: 20_271,
         what: "a page of the data file was used after it had been freed",
-        counterpart: Counterpart::None("there is no file of pages: the state is rebuilt from a snapshot and a checksummed log"),
+        counterpart: Counterpart::None(
+            "there is no file of pages: the state is rebuilt from a snapshot and a checksummed log",
+        ),
     },
     Bug {
         number: 20_418,

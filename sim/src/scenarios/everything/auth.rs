@@ -5,8 +5,7 @@ use super::writes::HttpRequest;
 use serde_json::{Value, json};
 
 /// The key that has signed [`BEARERS`].
-const ISSUER_KEY: &str =
-    "-----BEGIN PUBLIC KEY-----\nMCowBQYDK2VwAyEAVgdAcqjfN/sHvKiZaHTiccWOVw7UWCzTr3QtgD8vc/Q=\n-----END PUBLIC KEY-----";
+const ISSUER_KEY: &str = "-----BEGIN PUBLIC KEY-----\nMCowBQYDK2VwAyEAVgdAcqjfN/sHvKiZaHTiccWOVw7UWCzTr3QtgD8vc/Q=\n-----END PUBLIC KEY-----";
 
 /// JWTs by their `sub`, valid from 1970 to 2255. The last has the signature of another one.
 const BEARERS: [(&str, &str); 3] = [
@@ -29,20 +28,44 @@ const BEARERS: [(&str, &str); 3] = [
 
 impl RandomRequest<'_> {
     pub fn auth_request(&mut self) -> HttpRequest {
-        let (method, rule) = (self.of(&["m0", "m0", "m1"]), format!("acl/binding-rule/{}", self.any("rule")));
+        let (method, rule) = (
+            self.of(&["m0", "m0", "m1"]),
+            format!("acl/binding-rule/{}", self.any("rule")),
+        );
         let method_path = format!("acl/auth-method/{method}");
         match self.below(24) {
             0 => ("DELETE", method_path, Value::Null),
             1 => ("DELETE", rule, Value::Null),
-            2..=5 => ("PUT", "acl/auth-method".to_owned(), self.auth_method(method)),
-            6..=9 => ("PUT", "acl/binding-rule".to_owned(), self.binding_rule(method)),
+            2..=5 => (
+                "PUT",
+                "acl/auth-method".to_owned(),
+                self.auth_method(method),
+            ),
+            6..=9 => (
+                "PUT",
+                "acl/binding-rule".to_owned(),
+                self.binding_rule(method),
+            ),
             10 => ("PUT", rule, self.binding_rule(method)),
-            11 | 12 => ("POST", format!("acl/logout?token={}", self.any("login")), Value::Null),
-            13..=16 => ("GET", self.of(&["acl/auth-methods", "acl/binding-rules", &method_path, &rule]).to_owned(), Value::Null),
+            11 | 12 => (
+                "POST",
+                format!("acl/logout?token={}", self.any("login")),
+                Value::Null,
+            ),
+            13..=16 => (
+                "GET",
+                self.of(&["acl/auth-methods", "acl/binding-rules", &method_path, &rule])
+                    .to_owned(),
+                Value::Null,
+            ),
             _ => {
                 // The log has no bearer token, so `Meta` tells the model whose login an entry is.
                 let (subject, bearer) = self.of(&BEARERS);
-                ("POST", "acl/login".to_owned(), json!({"AuthMethod": method, "BearerToken": bearer, "Meta": {"sub": subject}}))
+                (
+                    "POST",
+                    "acl/login".to_owned(),
+                    json!({"AuthMethod": method, "BearerToken": bearer, "Meta": {"sub": subject}}),
+                )
             }
         }
     }
@@ -54,8 +77,17 @@ impl RandomRequest<'_> {
     }
 
     fn binding_rule(&mut self, method: &str) -> Value {
-        let binds = [("service", "${value.sub}"), ("node", "x1"), ("role", "r0"), ("policy", "p0"), ("templated-policy", "builtin/dns")];
-        let ((bind_type, name), selector) = (self.of(&binds), self.of(&["", "value.sub==web", "value.sub==db"]));
+        let binds = [
+            ("service", "${value.sub}"),
+            ("node", "x1"),
+            ("role", "r0"),
+            ("policy", "p0"),
+            ("templated-policy", "builtin/dns"),
+        ];
+        let ((bind_type, name), selector) = (
+            self.of(&binds),
+            self.of(&["", "value.sub==web", "value.sub==db"]),
+        );
         json!({"AuthMethod": method, "Selector": selector, "BindType": bind_type, "BindName": name})
     }
 }

@@ -48,31 +48,57 @@ pub(super) struct ApiClient {
 
 impl ApiClient {
     pub fn new(agent: HostId, log: SharedLog) -> ApiClient {
-        ApiClient { connection: Connection::new(agent), log }
+        ApiClient {
+            connection: Connection::new(agent),
+            log,
+        }
     }
 
     pub async fn run(mut schedule: Schedule, log: SharedLog) {
         let mut client = ApiClient::new(schedule.plan.servers[0], log);
         while let Some((step, mut rng)) = schedule.next().await {
             client.connection.turn_to(step.agent);
-            let datacenter = |path: &str| Url::parse(path).param("dc").unwrap_or(datacenter_of(step.agent)).to_owned();
+            let datacenter = |path: &str| {
+                Url::parse(path)
+                    .param("dc")
+                    .unwrap_or(datacenter_of(step.agent))
+                    .to_owned()
+            };
             match &step.op {
                 Op::Request(method, path, body) if path.0.starts_with("/v1/snapshot") => {
-                    client.snapshot(&method.0, &path.0, &body.0, datacenter(&path.0)).await;
+                    client
+                        .snapshot(&method.0, &path.0, &body.0, datacenter(&path.0))
+                        .await;
                 }
                 // The model knows no HTML. The laws on states check the queries behind the page.
                 Op::Request(_, path, _) if path.0.starts_with("/ui/") => {
-                    _ = client.connection.ask(hyper::Method::GET, &path.0, Bytes::new(), TIMEOUT).await;
+                    _ = client
+                        .connection
+                        .ask(hyper::Method::GET, &path.0, Bytes::new(), TIMEOUT)
+                        .await;
                 }
                 Op::Request(method, path, body) => {
                     let state = placeholders::recent_state(&datacenter(&path.0), &mut rng);
-                    let body = if &*body.0 == "-" { String::new() } else { placeholders::fill(&body.0, &state) };
-                    client.send(&method.0, &placeholders::fill(&path.0, &state), body).await;
+                    let body = if &*body.0 == "-" {
+                        String::new()
+                    } else {
+                        placeholders::fill(&body.0, &state)
+                    };
+                    client
+                        .send(&method.0, &placeholders::fill(&path.0, &state), body)
+                        .await;
                 }
                 Op::Follow(path, lasts) => {
-                    let path = placeholders::fill(&path.0, &placeholders::recent_state(&datacenter(&path.0), &mut rng));
+                    let path = placeholders::fill(
+                        &path.0,
+                        &placeholders::recent_state(&datacenter(&path.0), &mut rng),
+                    );
                     let end = now() + lasts.as_nanos() as u64;
-                    if Url::parse(&path).has("stream") { client.stream(&path, end).await } else { client.watch(&path, end).await }
+                    if Url::parse(&path).has("stream") {
+                        client.stream(&path, end).await
+                    } else {
+                        client.watch(&path, end).await
+                    }
                 }
                 Op::Resolve(name) => client.resolve(&name.0, &mut rng).await,
                 _ => unreachable!("plans are checked for the operations of their programs"),
@@ -84,21 +110,61 @@ impl ApiClient {
     fn call(&self, method: &str, path: &str) -> ApiCall {
         let (agent, url, time) = (self.connection.to(), Url::parse(path), now()..now());
         let process = world::with(|w| w.host(agent).process);
-        ApiCall { agent, process, method: method.to_owned(), url, body: String::new(), time, response: None, known: None }
+        ApiCall {
+            agent,
+            process,
+            method: method.to_owned(),
+            url,
+            body: String::new(),
+            time,
+            response: None,
+            known: None,
+        }
     }
 
     fn record(&self, call: ApiCall, response: Option<ApiResponse>) -> Option<Arc<ApiResponse>> {
         let response = response.map(Arc::new);
-        self.log.lock().calls.push(ApiCall { time: call.time.start..now(), response: response.clone(), ..call });
+        self.log.lock().calls.push(ApiCall {
+            time: call.time.start..now(),
+            response: response.clone(),
+            ..call
+        });
         response
     }
 
-    pub async fn send(&mut self, method: &str, path: &str, body: String) -> Option<Arc<ApiResponse>> {
-        self.exchange(ApiCall { body, ..self.call(method, path) }, path, TIMEOUT).await
+    pub async fn send(
+        &mut self,
+        method: &str,
+        path: &str,
+        body: String,
+    ) -> Option<Arc<ApiResponse>> {
+        self.exchange(
+            ApiCall {
+                body,
+                ..self.call(method, path)
+            },
+            path,
+            TIMEOUT,
+        )
+        .await
     }
 
-    async fn exchange(&mut self, call: ApiCall, path: &str, timeout: Duration) -> Option<Arc<ApiResponse>> {
-        match self.connection.ask(call.method.parse().ok()?, path, call.body.clone().into(), timeout).await {
+    async fn exchange(
+        &mut self,
+        call: ApiCall,
+        path: &str,
+        timeout: Duration,
+    ) -> Option<Arc<ApiResponse>> {
+        match self
+            .connection
+            .ask(
+                call.method.parse().ok()?,
+                path,
+                call.body.clone().into(),
+                timeout,
+            )
+            .await
+        {
             Err(NoReply::NotSent) => None,
             reply => self.record(call, reply.ok().map(response)),
         }
@@ -106,27 +172,63 @@ impl ApiClient {
 
     /// Saves an archive, or restores `$archive(DC)` or `$damaged(DC)`. The log shows the effect.
     async fn snapshot(&mut self, method: &str, path: &str, body: &str, datacenter: String) {
-        let (kind, source) = body.trim_end_matches(')').split_once('(').unwrap_or_default();
-        let mut archive = self.log.lock().archives.get(source).map(|archive| archive.to_vec()).unwrap_or_default();
+        let (kind, source) = body
+            .trim_end_matches(')')
+            .split_once('(')
+            .unwrap_or_default();
+        let mut archive = self
+            .log
+            .lock()
+            .archives
+            .get(source)
+            .map(|archive| archive.to_vec())
+            .unwrap_or_default();
         if kind == "$damaged" {
             archive.truncate(archive.len().saturating_sub(9));
         }
         let Ok(method) = method.parse() else { return };
-        match self.connection.ask(method, path, archive.into(), TIMEOUT).await {
-            Ok(reply) if reply.status == 200 && source.is_empty() => drop(self.log.lock().archives.insert(datacenter, reply.body)),
+        match self
+            .connection
+            .ask(method, path, archive.into(), TIMEOUT)
+            .await
+        {
+            Ok(reply) if reply.status == 200 && source.is_empty() => {
+                drop(self.log.lock().archives.insert(datacenter, reply.body))
+            }
             Ok(_) | Err(_) => {}
         }
     }
 
     async fn watch(&mut self, path: &str, end: u64) {
         let mut known: Option<Arc<ApiResponse>> = None;
-        while let Some(wait) = end.checked_sub(now()).map(Duration::from_nanos).filter(|wait| wait.as_millis() > 0) {
+        while let Some(wait) = end
+            .checked_sub(now())
+            .map(Duration::from_nanos)
+            .filter(|wait| wait.as_millis() > 0)
+        {
             let separator = if path.contains('?') { '&' } else { '?' };
-            let blocking = known.as_ref().map(|known| format!("{path}{separator}index={}&wait={}ms", known.index, wait.as_millis()));
+            let blocking = known.as_ref().map(|known| {
+                format!(
+                    "{path}{separator}index={}&wait={}ms",
+                    known.index,
+                    wait.as_millis()
+                )
+            });
             let path = blocking.as_deref().unwrap_or(path);
-            let response = self.exchange(ApiCall { known: known.clone(), ..self.call("GET", path) }, path, wait + TIMEOUT).await;
+            let response = self
+                .exchange(
+                    ApiCall {
+                        known: known.clone(),
+                        ..self.call("GET", path)
+                    },
+                    path,
+                    wait + TIMEOUT,
+                )
+                .await;
             match response {
-                Some(response) if response.index > 0 && matches!(response.status, 200 | 404) => known = Some(response),
+                Some(response) if response.index > 0 && matches!(response.status, 200 | 404) => {
+                    known = Some(response)
+                }
                 // After an error, a client reads again without an index.
                 _ => {
                     known = None;
@@ -139,23 +241,49 @@ impl ApiClient {
     /// Records each event as the read that must give the same rows.
     async fn stream(&mut self, path: &str, end: u64) {
         let (opened, mut text) = (self.call("GET", path), String::new());
-        let Ok(mut stream) = Connection::follow(opened.agent, path, &[], TIMEOUT).await else { return };
-        while let NextChunk::Bytes(bytes) = stream.more(Duration::from_nanos(end.saturating_sub(now()))).await {
+        let Ok(mut stream) = Connection::follow(opened.agent, path, &[], TIMEOUT).await else {
+            return;
+        };
+        while let NextChunk::Bytes(bytes) = stream
+            .more(Duration::from_nanos(end.saturating_sub(now())))
+            .await
+        {
             text.push_str(&String::from_utf8_lossy(&bytes));
             while let Some(length) = text.find("\n\n") {
                 let block: String = text.drain(..length + 2).collect();
-                let event = block.split_once("data: ").filter(|_| block.contains("event: change"));
-                let Some(event) = event.and_then(|(_, json)| serde_json::from_str::<Value>(json).ok()) else { continue };
+                let event = block
+                    .split_once("data: ")
+                    .filter(|_| block.contains("event: change"));
+                let Some(event) =
+                    event.and_then(|(_, json)| serde_json::from_str::<Value>(json).ok())
+                else {
+                    continue;
+                };
                 let index = event["Index"].as_u64().unwrap_or(0);
                 for change in event["Changes"].as_array().into_iter().flatten() {
                     let mut read = opened.clone();
                     read.url.path = format!("kv/{}", change["Key"].as_str().unwrap_or_default());
                     read.url.params.push(("at".to_owned(), index.to_string()));
                     let status = if change["Deleted"] == true { 404 } else { 200 };
-                    self.record(read, Some(ApiResponse { status, body: json!([change["Entry"]]), ..ApiResponse::default() }));
+                    self.record(
+                        read,
+                        Some(ApiResponse {
+                            status,
+                            body: json!([change["Entry"]]),
+                            ..ApiResponse::default()
+                        }),
+                    );
                 }
                 if let Some(rows) = event.get("Instances").or(event.get("Services")) {
-                    self.record(opened.clone(), Some(ApiResponse { status: 200, index, body: rows.clone(), ..ApiResponse::default() }));
+                    self.record(
+                        opened.clone(),
+                        Some(ApiResponse {
+                            status: 200,
+                            index,
+                            body: rows.clone(),
+                            ..ApiResponse::default()
+                        }),
+                    );
                 }
             }
         }
@@ -170,41 +298,87 @@ impl ApiClient {
         } else {
             dns::SRV
         };
-        let (question, over) = ((name, kind), *rng.pick(&[DnsTransport::Udp, DnsTransport::Tcp]));
-        match dns::lookup(call.agent.addr(dns::DNS), question, over, rng.below(65_536) as u16, DNS_TIMEOUT).await {
+        let (question, over) = (
+            (name, kind),
+            *rng.pick(&[DnsTransport::Udp, DnsTransport::Tcp]),
+        );
+        match dns::lookup(
+            call.agent.addr(dns::DNS),
+            question,
+            over,
+            rng.below(65_536) as u16,
+            DNS_TIMEOUT,
+        )
+        .await
+        {
             // A bit that flips in a datagram is no fault of the agent.
-            Ok(response) if over == DnsTransport::Tcp || !corrupts() => drop(self.record(call, response.map(|it| records(&it, kind)))),
-            Err(message) if over == DnsTransport::Tcp || !corrupts() => world::with(|w| w.fail("A1-answer-shape", message)),
+            Ok(response) if over == DnsTransport::Tcp || !corrupts() => {
+                drop(self.record(call, response.map(|it| records(&it, kind))))
+            }
+            Err(message) if over == DnsTransport::Tcp || !corrupts() => {
+                world::with(|w| w.fail("A1-answer-shape", message))
+            }
             Ok(_) | Err(_) => {}
         }
     }
 }
 
 fn corrupts() -> bool {
-    world::with(|w| w.injected.iter().any(|injected| injected.fault.word() == "corrupt"))
+    world::with(|w| {
+        w.injected
+            .iter()
+            .any(|injected| injected.fault.word() == "corrupt")
+    })
 }
 
 fn response(reply: Reply) -> ApiResponse {
-    let header = |name: &str| reply.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let header = |name: &str| {
+        reply
+            .headers
+            .get(name)
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default()
+    };
     ApiResponse {
         status: reply.status,
         index: header("x-consul-index").parse().unwrap_or(0),
-        body: serde_json::from_slice(&reply.body).unwrap_or_else(|_| String::from_utf8_lossy(&reply.body).into()),
+        body: serde_json::from_slice(&reply.body)
+            .unwrap_or_else(|_| String::from_utf8_lossy(&reply.body).into()),
         staleness: header("x-consul-lastcontact")
             .parse::<u64>()
             .ok()
-            .map(|millis| (millis + header("age").parse::<u64>().unwrap_or(0) * 1_000).saturating_mul(1_000_000)),
+            .map(|millis| {
+                (millis + header("age").parse::<u64>().unwrap_or(0) * 1_000)
+                    .saturating_mul(1_000_000)
+            }),
         is_cache_hit: header("x-cache") == "HIT",
         has_own_checks: header("x-muster-own-checks") == "true",
     }
 }
 
 fn records(response: &DnsResponse, kind: u16) -> ApiResponse {
-    let address =
-        |name: &str| response.addresses.iter().find(|(owner, ..)| owner.eq_ignore_ascii_case(name)).map(|(_, ip, _)| ip.to_string());
-    let body = match kind {
-        dns::A | dns::PTR => response.answers.iter().filter_map(|record| Some(record.split_once(' ')?.1.to_lowercase())).collect(),
-        _ => response.services.iter().map(|(target, port, _)| format!("{}:{port}", address(target).unwrap_or_default())).collect(),
+    let address = |name: &str| {
+        response
+            .addresses
+            .iter()
+            .find(|(owner, ..)| owner.eq_ignore_ascii_case(name))
+            .map(|(_, ip, _)| ip.to_string())
     };
-    ApiResponse { status: response.rcode.into(), body, ..ApiResponse::default() }
+    let body = match kind {
+        dns::A | dns::PTR => response
+            .answers
+            .iter()
+            .filter_map(|record| Some(record.split_once(' ')?.1.to_lowercase()))
+            .collect(),
+        _ => response
+            .services
+            .iter()
+            .map(|(target, port, _)| format!("{}:{port}", address(target).unwrap_or_default()))
+            .collect(),
+    };
+    ApiResponse {
+        status: response.rcode.into(),
+        body,
+        ..ApiResponse::default()
+    }
 }

@@ -4,7 +4,10 @@ use super::names::{RandomRequest, TOKENS, secret};
 use super::writes::HttpRequest;
 use crate::invariants::api::{BEAT, BEAT_TTL};
 use crate::plan::rare::LATE_APPLY;
-use crate::plan::{FaultKind, FaultProfile, Job, Op, Pacing, Plan, Protection, ScenarioOverrides, ScheduledFault, Step};
+use crate::plan::{
+    FaultKind, FaultProfile, Job, Op, Pacing, Plan, Protection, ScenarioOverrides, ScheduledFault,
+    Step,
+};
 use crate::record::fault::Traffic;
 use crate::record::{Crash, Fault, FaultTarget, HostId, PlanSyntax, Prng};
 use crate::world::LinkConfig;
@@ -22,7 +25,11 @@ pub const PROFILE: FaultProfile = FaultProfile {
     afterwards: Duration::from_secs(8),
     clients: 1,
     pause: 1_000..14_000,
-    kinds: &[FaultKind::COMMON, FaultKind::SELDOM, &[FaultKind::Leave, FaultKind::Removal]],
+    kinds: &[
+        FaultKind::COMMON,
+        FaultKind::SELDOM,
+        &[FaultKind::Leave, FaultKind::Removal],
+    ],
     jobs: &["client"],
     prefix: "",
     finish,
@@ -40,17 +47,37 @@ enum RequestSubject {
 }
 
 fn finish(plan: &mut Plan, overrides: &ScenarioOverrides) {
-    plan.protection.retain(|protection| *protection != Protection::Tls);
-    plan.rare.extend(Prng::new(plan.seed, LATE_APPLY, 0).chance(400_000).then_some(LATE_APPLY));
+    plan.protection
+        .retain(|protection| *protection != Protection::Tls);
+    plan.rare.extend(
+        Prng::new(plan.seed, LATE_APPLY, 0)
+            .chance(400_000)
+            .then_some(LATE_APPLY),
+    );
     plan.clients.truncate(3);
     let clients = plan.clients.clone();
-    plan.scheduled_faults.retain(|it| it.fault.hosts(None).iter().all(|host| plan.servers.contains(host) || clients.contains(host)));
-    plan.drifts.retain(|(host, _)| plan.servers.contains(host) || clients.contains(host) || plan.users.contains(host));
+    plan.scheduled_faults.retain(|it| {
+        it.fault
+            .hosts(None)
+            .iter()
+            .all(|host| plan.servers.contains(host) || clients.contains(host))
+    });
+    plan.drifts.retain(|(host, _)| {
+        plan.servers.contains(host) || clients.contains(host) || plan.users.contains(host)
+    });
     let mut rng = Prng::new(plan.seed, "everything", 0);
     add_clients(plan, &mut rng);
     plan.clients.extend(REMOTE);
-    let far = LinkConfig { round_trip: Duration::from_millis(30), bandwidth: 1_000 * LinkConfig::MIN_BANDWIDTH, queue: SECOND / 10 };
-    plan.links.extend(plan.servers.iter().map(|server| ((*server, REMOTE[1]), far)));
+    let far = LinkConfig {
+        round_trip: Duration::from_millis(30),
+        bandwidth: 1_000 * LinkConfig::MIN_BANDWIDTH,
+        queue: SECOND / 10,
+    };
+    plan.links.extend(
+        plan.servers
+            .iter()
+            .map(|server| ((*server, REMOTE[1]), far)),
+    );
     if overrides.kinds.is_empty() && overrides.without.is_empty() {
         add_faults(plan, clients[0], &mut rng);
     }
@@ -61,82 +88,191 @@ fn add_clients(plan: &mut Plan, rng: &mut Prng) {
     let has_acls = plan.protection.contains(&Protection::Acls);
     let until = plan.storm + PROFILE.afterwards;
     let pacing = |think| Pacing { think, until };
-    let usual = [(8, Keys), (5, Sessions), (10, Catalog), (4, Transactions), (3, Queries), (1, Autopilot)];
-    let weights = usual.map(|(weight, subject)| (weight * *rng.pick(&[0, 1, 1, 1, 3]) + 1, subject));
+    let usual = [
+        (8, Keys),
+        (5, Sessions),
+        (10, Catalog),
+        (4, Transactions),
+        (3, Queries),
+        (1, Autopilot),
+    ];
+    let weights =
+        usual.map(|(weight, subject)| (weight * *rng.pick(&[0, 1, 1, 1, 3]) + 1, subject));
     let slowness = *rng.pick(&[1, 1, 2, 5]);
     for _ in 0..3 {
         plan.generate_program(Job::Client, &pacing(20..400 * slowness), |rng| {
             let subject = rng.weighted(weights);
             RandomRequest(rng).write(subject, has_acls)
         });
-        plan.generate_program(Job::Client, &pacing(20..250), |rng| RandomRequest(rng).read(has_acls));
+        plan.generate_program(Job::Client, &pacing(20..250), |rng| {
+            RandomRequest(rng).read(has_acls)
+        });
     }
     let (client, server) = (plan.clients[0], *rng.pick(&plan.servers));
     for number in 0..12 {
         let lasts = *rng.pick(&[2_000, 5_000, 15_000]);
-        plan.generate_program(Job::Client, &pacing(lasts + lasts / 12..lasts + lasts / 4), |rng| {
-            RandomRequest(rng).follow(number, lasts, has_acls)
-        });
-        last_steps(plan).for_each(|step| step.at = step.at + 2 * SECOND - Duration::from_millis(lasts));
-        last_steps(plan).filter(|_| number < 5).for_each(|step| step.agent = if number < 3 { client } else { server });
+        plan.generate_program(
+            Job::Client,
+            &pacing(lasts + lasts / 12..lasts + lasts / 4),
+            |rng| RandomRequest(rng).follow(number, lasts, has_acls),
+        );
+        last_steps(plan)
+            .for_each(|step| step.at = step.at + 2 * SECOND - Duration::from_millis(lasts));
+        last_steps(plan)
+            .filter(|_| number < 5)
+            .for_each(|step| step.agent = if number < 3 { client } else { server });
     }
     add_local_clients(plan, [client, server], has_acls);
-    plan.generate_program(Job::Client, &pacing(500..4_000), |rng| request(RandomRequest(rng).write_far()));
+    plan.generate_program(Job::Client, &pacing(500..4_000), |rng| {
+        request(RandomRequest(rng).write_far())
+    });
     if has_acls {
-        plan.generate_program(Job::Client, &pacing(300..2_500), |rng| RandomRequest(rng).manage());
-        let first = (0..).zip(RandomRequest(rng).first_acls()).map(|(n, it)| (2 * SECOND + n * SECOND / 20, request(it)));
-        plan.add_program(Job::Client, first.map(|(at, op)| Step { at, agent: plan.servers[0], op }).collect());
+        plan.generate_program(Job::Client, &pacing(300..2_500), |rng| {
+            RandomRequest(rng).manage()
+        });
+        let first = (0..)
+            .zip(RandomRequest(rng).first_acls())
+            .map(|(n, it)| (2 * SECOND + n * SECOND / 20, request(it)));
+        plan.add_program(
+            Job::Client,
+            first
+                .map(|(at, op)| Step {
+                    at,
+                    agent: plan.servers[0],
+                    op,
+                })
+                .collect(),
+        );
     }
     if rng.chance(300_000) {
-        plan.generate_program(Job::Client, &pacing(2_000..8_000), |rng| RandomRequest(rng).archive());
+        plan.generate_program(Job::Client, &pacing(2_000..8_000), |rng| {
+            RandomRequest(rng).archive()
+        });
         // A second operator does the same at another agent, so that restores collide.
-        let rival = last_steps(plan).map(|step| Step { agent: server, ..step.clone() }).collect();
+        let rival = last_steps(plan)
+            .map(|step| Step {
+                agent: server,
+                ..step.clone()
+            })
+            .collect();
         plan.add_program(Job::Client, rival);
     }
     if has_acls {
-        plan.generate_program(Job::Client, &pacing(100..900), |rng| RandomRequest(rng).authenticate());
+        plan.generate_program(Job::Client, &pacing(100..900), |rng| {
+            RandomRequest(rng).authenticate()
+        });
     }
-    plan.generate_program(Job::Client, &pacing(500..2_500), |rng| request(RandomRequest(rng).write_far_ttl()));
+    plan.generate_program(Job::Client, &pacing(500..2_500), |rng| {
+        request(RandomRequest(rng).write_far_ttl())
+    });
 }
 
 /// Clients that stay with one agent: they change its registrations, send heartbeats, and repeat DNS queries.
 fn add_local_clients(plan: &mut Plan, agents: [HostId; 2], has_acls: bool) {
     let until = plan.storm + PROFILE.afterwards;
     let mut add = |agent: HostId, think, op: &dyn Fn(&mut RandomRequest<'_>) -> Op| {
-        plan.generate_program(Job::Client, &Pacing { think, until }, |rng| op(&mut RandomRequest(rng)));
+        plan.generate_program(Job::Client, &Pacing { think, until }, |rng| {
+            op(&mut RandomRequest(rng))
+        });
         last_steps(plan).for_each(|step| step.agent = agent);
     };
-    agents.into_iter().for_each(|agent| add(agent, 100..1_200, &|names| names.local(has_acls)));
+    agents
+        .into_iter()
+        .for_each(|agent| add(agent, 100..1_200, &|names| names.local(has_acls)));
     add(agents[0], 200..1_100, &|names| names.heartbeat());
-    let names = ["x1.node.consul", "x2.node.consul", "q0.query.consul", "web.service.consul", "a.db.service.consul"];
+    let names = [
+        "x1.node.consul",
+        "x2.node.consul",
+        "q0.query.consul",
+        "web.service.consul",
+        "a.db.service.consul",
+    ];
     add(agents[0], 100..700, &|it| Op::Resolve(it.of(&names).into()));
-    let beat = ("PUT", "agent/check/register".to_owned(), json!({"ID": BEAT, "Name": BEAT, "TTL": BEAT_TTL.words(), "Notes": BEAT}));
-    plan.add_program(Job::Client, vec![Step { at: 2 * SECOND, agent: agents[0], op: request(beat) }]);
+    let beat = (
+        "PUT",
+        "agent/check/register".to_owned(),
+        json!({"ID": BEAT, "Name": BEAT, "TTL": BEAT_TTL.words(), "Notes": BEAT}),
+    );
+    plan.add_program(
+        Job::Client,
+        vec![Step {
+            at: 2 * SECOND,
+            agent: agents[0],
+            op: request(beat),
+        }],
+    );
 }
 
 fn last_steps(plan: &mut Plan) -> impl Iterator<Item = &mut Step> {
-    plan.programs.last_mut().into_iter().flat_map(|program| &mut program.steps)
+    plan.programs
+        .last_mut()
+        .into_iter()
+        .flat_map(|program| &mut program.steps)
 }
 
 /// Faults that are alone in their run, so that the time limits around them apply.
 fn lone_faults(plan: &Plan, client: HostId, rng: &mut Prng) -> Vec<ScheduledFault> {
     let (server, at) = (*rng.pick(&plan.servers), rng.millis(9_000..16_000));
-    let target = *rng.pick(&[FaultTarget::At(client), FaultTarget::At(server), FaultTarget::AtLeaderOr(server)]);
-    let lasting = |fault| vec![ScheduledFault { at, lasts: plan.storm - at, fault }];
+    let target = *rng.pick(&[
+        FaultTarget::At(client),
+        FaultTarget::At(server),
+        FaultTarget::AtLeaderOr(server),
+    ]);
+    let lasting = |fault| {
+        vec![ScheduledFault {
+            at,
+            lasts: plan.storm - at,
+            fault,
+        }]
+    };
     let repeated = |lasts: Duration, every: Duration, fault: Fault| {
-        (0..3).map(|n| ScheduledFault { at: at + every * n, lasts, fault: fault.clone() }).collect::<Vec<_>>()
+        (0..3)
+            .map(|n| ScheduledFault {
+                at: at + every * n,
+                lasts,
+                fault: fault.clone(),
+            })
+            .collect::<Vec<_>>()
     };
     match rng.below(13) {
         _ if plan.storm == LONG_RUN => lasting(Fault::Crash(FaultTarget::At(server), Crash::Power)),
         0 => lasting(Fault::Leave(target)),
-        1 => lasting(rng.pick(&[Fault::Crash(target, Crash::Power), Fault::Stop(target), Fault::Isolate(target)]).clone()),
-        2 => lasting(rng.pick(&[Fault::Block(target, Traffic::Udp), Fault::Unlink(server, client)]).clone()),
+        1 => lasting(
+            rng.pick(&[
+                Fault::Crash(target, Crash::Power),
+                Fault::Stop(target),
+                Fault::Isolate(target),
+            ])
+            .clone(),
+        ),
+        2 => lasting(
+            rng.pick(&[
+                Fault::Block(target, Traffic::Udp),
+                Fault::Unlink(server, client),
+            ])
+            .clone(),
+        ),
         3 => lasting(Fault::Isolate(FaultTarget::At(client))),
-        4 => lasting(Fault::Crash(FaultTarget::At(*rng.pick(&REMOTE)), Crash::Power)),
-        5 => repeated(5 * SECOND, 9 * SECOND, Fault::Freeze(FaultTarget::At(REMOTE[0]))),
-        6 => repeated(SECOND, 8 * SECOND, Fault::Crash(FaultTarget::AtLeaderOr(server), Crash::Process)),
+        4 => lasting(Fault::Crash(
+            FaultTarget::At(*rng.pick(&REMOTE)),
+            Crash::Power,
+        )),
+        5 => repeated(
+            5 * SECOND,
+            9 * SECOND,
+            Fault::Freeze(FaultTarget::At(REMOTE[0])),
+        ),
+        6 => repeated(
+            SECOND,
+            8 * SECOND,
+            Fault::Crash(FaultTarget::AtLeaderOr(server), Crash::Process),
+        ),
         11 => lasting(Fault::Split(vec![server, client])),
-        12 => repeated(7 * SECOND, 10 * SECOND, Fault::Crash(FaultTarget::At(client), Crash::Process)),
+        12 => repeated(
+            7 * SECOND,
+            10 * SECOND,
+            Fault::Crash(FaultTarget::At(client), Crash::Process),
+        ),
         // A follower falls behind, and catches up by a snapshot.
         7 | 8 => plan
             .servers
@@ -146,8 +282,19 @@ fn lone_faults(plan: &Plan, client: HostId, rng: &mut Prng) -> Vec<ScheduledFaul
             .collect(),
         // A client agent moves from server to server while one lags.
         _ => {
-            let reset = |n| ScheduledFault { at: at + 2 * SECOND * n, lasts: SECOND / 1_000, fault: Fault::Reset(FaultTarget::At(client)) };
-            repeated(7 * SECOND, 8 * SECOND, Fault::StallDisk(FaultTarget::At(server))).into_iter().chain((1..12).map(reset)).collect()
+            let reset = |n| ScheduledFault {
+                at: at + 2 * SECOND * n,
+                lasts: SECOND / 1_000,
+                fault: Fault::Reset(FaultTarget::At(client)),
+            };
+            repeated(
+                7 * SECOND,
+                8 * SECOND,
+                Fault::StallDisk(FaultTarget::At(server)),
+            )
+            .into_iter()
+            .chain((1..12).map(reset))
+            .collect()
         }
     }
 }
@@ -158,14 +305,29 @@ fn add_faults(plan: &mut Plan, client: HostId, rng: &mut Prng) {
     // Some runs last beyond the timers of autopilot, reconciliation and anti-entropy.
     if rng.chance(150_000) {
         let until = std::mem::replace(&mut plan.storm, LONG_RUN);
-        plan.generate_program(Job::Client, &Pacing { think: 3_000..12_000, until }, |rng| request(RandomRequest(rng).bypass(client)));
+        plan.generate_program(
+            Job::Client,
+            &Pacing {
+                think: 3_000..12_000,
+                until,
+            },
+            |rng| request(RandomRequest(rng).bypass(client)),
+        );
     }
     if plan.storm == LONG_RUN || rng.chance(350_000) {
         plan.scheduled_faults = lone_faults(plan, client, rng);
         return plan.scheduled_faults.sort_by_key(|scheduled| scheduled.at);
     }
-    let (server, storm, faults) = (*rng.pick(&plan.servers), plan.storm, &mut plan.scheduled_faults);
-    let add = |at: Duration, lasts: Duration, fault| ScheduledFault { at, lasts: lasts.min(storm - at), fault };
+    let (server, storm, faults) = (
+        *rng.pick(&plan.servers),
+        plan.storm,
+        &mut plan.scheduled_faults,
+    );
+    let add = |at: Duration, lasts: Duration, fault| ScheduledFault {
+        at,
+        lasts: lasts.min(storm - at),
+        fault,
+    };
     if rng.chance(200_000) {
         faults.clear();
     }
@@ -173,25 +335,52 @@ fn add_faults(plan: &mut Plan, client: HostId, rng: &mut Prng) {
         step.at < storm - SECOND
             && matches!(&step.op, Op::Request(_, path, _) if path.0.starts_with("/v1/agent/") && path.0.matches('/').count() > 3)
     };
-    let writes: Vec<&Step> = plan.programs.iter().flat_map(|program| &program.steps).filter(is_local_write).collect();
+    let writes: Vec<&Step> = plan
+        .programs
+        .iter()
+        .flat_map(|program| &program.steps)
+        .filter(is_local_write)
+        .collect();
     for _ in 0..*rng.pick(&[0, 0, 4]) {
         let step = rng.pick(&writes);
-        faults.push(add(step.at + rng.millis(20..90), rng.millis(50..400), Fault::Crash(FaultTarget::At(step.agent), Crash::Power)));
+        faults.push(add(
+            step.at + rng.millis(20..90),
+            rng.millis(50..400),
+            Fault::Crash(FaultTarget::At(step.agent), Crash::Power),
+        ));
     }
     if rng.chance(400_000) {
-        faults.push(add(rng.millis(15_000..35_000), SECOND, Fault::WallStep(FaultTarget::AtLeaderOr(server), 1_800_000)));
+        faults.push(add(
+            rng.millis(15_000..35_000),
+            SECOND,
+            Fault::WallStep(FaultTarget::AtLeaderOr(server), 1_800_000),
+        ));
     }
     for _ in 0..*rng.pick(&[0, 1, 2]) {
         let target = FaultTarget::At(*rng.pick(&REMOTE));
-        let fault = rng.pick(&[Fault::Crash(target, Crash::Power), Fault::Isolate(target), Fault::Freeze(target)]).clone();
-        faults.push(add(rng.millis(6_000..35_000), rng.millis(500..15_000), fault));
+        let fault = rng
+            .pick(&[
+                Fault::Crash(target, Crash::Power),
+                Fault::Isolate(target),
+                Fault::Freeze(target),
+            ])
+            .clone();
+        faults.push(add(
+            rng.millis(6_000..35_000),
+            rng.millis(500..15_000),
+            fault,
+        ));
     }
     faults.sort_by_key(|scheduled| scheduled.at);
 }
 
 fn request((method, path, body): HttpRequest) -> Op {
     // A body is one word of a plan.
-    let body = if body.is_null() { "-".to_owned() } else { body.to_string().replace(' ', "\\u0020") };
+    let body = if body.is_null() {
+        "-".to_owned()
+    } else {
+        body.to_string().replace(' ', "\\u0020")
+    };
     Op::Request(method.into(), format!("/v1/{path}").into(), body.into())
 }
 
@@ -200,24 +389,41 @@ fn get(path: String) -> Op {
 }
 
 fn with(path: String, param: Option<String>) -> String {
-    param.map_or(path.clone(), |param| format!("{path}{}{param}", if path.contains('?') { '&' } else { '?' }))
+    param.map_or(path.clone(), |param| {
+        format!(
+            "{path}{}{param}",
+            if path.contains('?') { '&' } else { '?' }
+        )
+    })
 }
 
 impl RandomRequest<'_> {
     /// A limited token for every other request, if there are ACLs.
     fn token_param(&mut self, has_acls: bool) -> Option<String> {
-        let token = if self.one_in(20) { "anonymous".to_owned() } else { secret(self.below(TOKENS)) };
+        let token = if self.one_in(20) {
+            "anonymous".to_owned()
+        } else {
+            secret(self.below(TOKENS))
+        };
         (has_acls && self.one_in(2)).then(|| format!("token={token}"))
     }
 
     fn datacenter_param(&mut self, rarity: u64) -> Option<String> {
-        self.one_in(rarity).then(|| format!("dc={}", self.of(&["dc2", "dc2", "dc3"])))
+        self.one_in(rarity)
+            .then(|| format!("dc={}", self.of(&["dc2", "dc2", "dc3"])))
     }
 
     fn mode_param(&mut self, path: &str) -> Option<String> {
-        self.of(&[None, None, None, Some("stale"), Some("stale"), Some("consistent")])
-            .filter(|_| !path.contains("cached"))
-            .map(str::to_owned)
+        self.of(&[
+            None,
+            None,
+            None,
+            Some("stale"),
+            Some("stale"),
+            Some("consistent"),
+        ])
+        .filter(|_| !path.contains("cached"))
+        .map(str::to_owned)
     }
 
     fn write(&mut self, subject: RequestSubject, has_acls: bool) -> Op {
@@ -226,7 +432,9 @@ impl RandomRequest<'_> {
             RequestSubject::Keys => (self.write_key(), self.datacenter_param(8)),
             RequestSubject::Sessions => (self.write_session(), self.datacenter_param(5)),
             RequestSubject::Catalog => (self.write_catalog(), self.datacenter_param(4)),
-            RequestSubject::Transactions => (self.transaction(token.is_some()), self.datacenter_param(8)),
+            RequestSubject::Transactions => {
+                (self.transaction(token.is_some()), self.datacenter_param(8))
+            }
             RequestSubject::Queries => (self.write_query(has_acls), None),
             RequestSubject::Autopilot => (self.write_autopilot(), None),
         };
@@ -251,7 +459,10 @@ impl RandomRequest<'_> {
     fn follow(&mut self, watcher: u64, millis: u64, has_acls: bool) -> Op {
         let path = match self.below(16) {
             _ if watcher < 3 => self.cached_read(),
-            _ if watcher < 5 => with(self.blocking_read().replace("cached", "stale"), Some("stale".to_owned())),
+            _ if watcher < 5 => with(
+                self.blocking_read().replace("cached", "stale"),
+                Some("stale".to_owned()),
+            ),
             0 => self.stream(),
             1 => self.definition_read(),
             2 if has_acls => self.acl_read(),
@@ -261,7 +472,10 @@ impl RandomRequest<'_> {
                 with(path, mode)
             }
         };
-        Op::Follow(format!("/v1/{}", with(path, self.token_param(has_acls))).into(), Duration::from_millis(millis))
+        Op::Follow(
+            format!("/v1/{}", with(path, self.token_param(has_acls))).into(),
+            Duration::from_millis(millis),
+        )
     }
 
     fn local(&mut self, has_acls: bool) -> Op {
@@ -287,7 +501,9 @@ impl RandomRequest<'_> {
 
     fn authenticate(&mut self) -> Op {
         let (method, path, body) = self.auth_request();
-        let token = self.token_param(!path.contains("token=")).filter(|_| self.one_in(4));
+        let token = self
+            .token_param(!path.contains("token="))
+            .filter(|_| self.one_in(4));
         request((method, with(path, token), body))
     }
 

@@ -23,7 +23,9 @@ use crate::harness::recovery::settle;
 use crate::harness::script::{configure, insist};
 use crate::harness::workload::HistoryRecorder;
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::invariants::api::{self, ApiCall, ApiRun, DNS, DefaultTokens, GUEST, ModelHistory, PRIMARY, datacenter_of};
+use crate::invariants::api::{
+    self, ApiCall, ApiRun, DNS, DefaultTokens, GUEST, ModelHistory, PRIMARY, datacenter_of,
+};
 use crate::plan::{Plan, Schedule};
 use crate::record::{HostId, Record, Records};
 use crate::world::runtime::KernelWait;
@@ -52,19 +54,36 @@ struct Observed {
 
 /// Runs a plan.
 pub async fn everything(plan: Arc<Plan>) -> Findings {
-    let Observed { run, records, queries } = observe(plan).await;
-    let mut violations = crate::invariants::check(&records[PRIMARY], &History::default()).violations;
+    let Observed {
+        run,
+        records,
+        queries,
+    } = observe(plan).await;
+    let mut violations =
+        crate::invariants::check(&records[PRIMARY], &History::default()).violations;
     violations.extend(api::check(&run));
     for (name, record) in &records {
         violations.extend(api::check_states(record, &run.datacenters[name], &queries));
     }
-    let count = |is_counted: fn(&ApiCall) -> bool| run.calls.iter().filter(|call| is_counted(call)).count() as u64;
+    let count = |is_counted: fn(&ApiCall) -> bool| {
+        run.calls.iter().filter(|call| is_counted(call)).count() as u64
+    };
     let counts = BTreeMap::from([
         ("requests", run.calls.len() as u64),
         ("blocking", count(|call| call.known.is_some())),
-        ("denied", count(|call| call.response.as_ref().is_some_and(|response| response.status == 403))),
+        (
+            "denied",
+            count(|call| {
+                call.response
+                    .as_ref()
+                    .is_some_and(|response| response.status == 403)
+            }),
+        ),
         ("dns", count(|call| call.method == DNS)),
-        ("remote", count(|call| call.datacenter() != datacenter_of(call.agent))),
+        (
+            "remote",
+            count(|call| call.datacenter() != datacenter_of(call.agent)),
+        ),
         ("elections", records[PRIMARY].roles.len() as u64),
         ("faults", run.faults.len() as u64),
     ]);
@@ -72,13 +91,24 @@ pub async fn everything(plan: Arc<Plan>) -> Findings {
 }
 
 async fn observe(plan: Arc<Plan>) -> Observed {
-    let (local, remote): (Vec<HostId>, Vec<HostId>) = plan.clients.iter().partition(|host| datacenter_of(**host) == PRIMARY);
+    let (local, remote): (Vec<HostId>, Vec<HostId>) = plan
+        .clients
+        .iter()
+        .partition(|host| datacenter_of(**host) == PRIMARY);
     let tokens = set_up(&plan, &remote);
     let (cluster, log) = (Cluster::<RealAgent>::start(&plan), SharedLog::default());
-    let start = |schedule: Schedule| cluster.nodes.spawn_client(schedule.client(), ApiClient::run(schedule, log.clone()));
+    let start = |schedule: Schedule| {
+        cluster
+            .nodes
+            .spawn_client(schedule.client(), ApiClient::run(schedule, log.clone()))
+    };
     let clients: Vec<_> = Schedule::all(&plan).map(start).collect();
     cluster.inject_faults(&plan).await;
-    let primary = Plan { clients: local, programs: Vec::new(), ..Plan::clone(&plan) };
+    let primary = Plan {
+        clients: local,
+        programs: Vec::new(),
+        ..Plan::clone(&plan)
+    };
     super::chaos::await_returns(&cluster, &primary).await;
     let mut recovery = settle(&cluster, &primary, || async { Vec::new() }).await;
     // The trials come last, because the clients could delete their keys.
@@ -89,28 +119,63 @@ async fn observe(plan: Arc<Plan>) -> Observed {
     await_sync(&cluster, &primary, &log).await;
 
     let mut record = world::with(|w| w.seen.take());
-    record.disks.retain(|event| datacenter_of(event.server) == PRIMARY);
+    record
+        .disks
+        .retain(|event| datacenter_of(event.server) == PRIMARY);
     record.recovery = Some(recovery);
-    let others =
-        world::with(|w| w.seen_elsewhere.iter().map(|(host, it)| (datacenter_of(*host).to_owned(), it.take())).collect::<Vec<_>>());
-    let records: BTreeMap<String, Record> = others.into_iter().chain([(PRIMARY.to_owned(), record)]).collect();
-    let datacenters = records.iter().map(|(name, record)| (name.clone(), ModelHistory::of(record))).collect();
+    let others = world::with(|w| {
+        w.seen_elsewhere
+            .iter()
+            .map(|(host, it)| (datacenter_of(*host).to_owned(), it.take()))
+            .collect::<Vec<_>>()
+    });
+    let records: BTreeMap<String, Record> = others
+        .into_iter()
+        .chain([(PRIMARY.to_owned(), record)])
+        .collect();
+    let datacenters = records
+        .iter()
+        .map(|(name, record)| (name.clone(), ModelHistory::of(record)))
+        .collect();
     let queries = switches(|run| run.queries.take()).unwrap_or_default();
     Observed {
-        run: ApiRun { calls: log.take_calls(), datacenters, faults: cluster.faults.injected(), tokens, end: now() },
+        run: ApiRun {
+            calls: log.take_calls(),
+            datacenters,
+            faults: cluster.faults.injected(),
+            tokens,
+            end: now(),
+        },
         records,
-        queries: queries.iter().map(|query| codec::decode("query", 1, query).expect("this build has encoded it")).collect(),
+        queries: queries
+            .iter()
+            .map(|query| codec::decode("query", 1, query).expect("this build has encoded it"))
+            .collect(),
     }
 }
 
 /// Configures the datacenters. Returns the default tokens, if there are ACLs.
 fn set_up(plan: &Plan, remote: &[HostId]) -> Option<DefaultTokens> {
-    let dns = if plan.seed.is_multiple_of(3) { names::secret(0) } else { TOKEN.to_owned() };
+    let dns = if plan.seed.is_multiple_of(3) {
+        names::secret(0)
+    } else {
+        TOKEN.to_owned()
+    };
     federate(plan, remote, &dns);
-    plan.agents().into_iter().for_each(|host| configure(host, "ui_config", json!({"enabled": true})));
+    plan.agents()
+        .into_iter()
+        .for_each(|host| configure(host, "ui_config", json!({"enabled": true})));
     switches(|run| run.queries = Some(Default::default()));
-    world::with(|w| w.seen_elsewhere.values().chain([&w.seen]).for_each(|it| it.with(|record| record.states = Some(Vec::new()))));
-    world::with(|w| w.with_acls).then(|| DefaultTokens { http: TOKEN.to_owned(), dns })
+    world::with(|w| {
+        w.seen_elsewhere
+            .values()
+            .chain([&w.seen])
+            .for_each(|it| it.with(|record| record.states = Some(Vec::new())))
+    });
+    world::with(|w| w.with_acls).then(|| DefaultTokens {
+        http: TOKEN.to_owned(),
+        dns,
+    })
 }
 
 /// Makes each of `remote` the only server of its datacenter. `dns` is the agents' token for DNS.
@@ -121,17 +186,29 @@ pub(super) fn federate(plan: &Plan, remote: &[HostId], dns: &str) {
         configure(host, "primary_datacenter", json!(PRIMARY));
         if world::with(|w| w.with_acls) {
             let tokens = json!({"initial_management": TOKEN, "agent": TOKEN, "replication": TOKEN, "dns": dns});
-            configure(host, "acl", json!({"enabled": true, "default_policy": "deny", "tokens": tokens}));
+            configure(
+                host,
+                "acl",
+                json!({"enabled": true, "default_policy": "deny", "tokens": tokens}),
+            );
         }
     }
     for host in remote {
         world::with(|w| w.seen_elsewhere.insert(*host, Records::default()));
-        let peers: Value = plan.servers.iter().map(|server| server.ip().to_string()).collect();
+        let peers: Value = plan
+            .servers
+            .iter()
+            .map(|server| server.ip().to_string())
+            .collect();
         let settings = json!({
             "datacenter": datacenter_of(*host), "server": true, "bootstrap_expect": 1, "retry_join": [],
             "retry_join_wan": peers, "retry_interval_wan": "1s",
         });
-        settings.as_object().into_iter().flatten().for_each(|(key, value)| configure(*host, key, value.clone()));
+        settings
+            .as_object()
+            .into_iter()
+            .flatten()
+            .for_each(|(key, value)| configure(*host, key, value.clone()));
     }
 }
 
@@ -141,28 +218,61 @@ async fn await_sync(cluster: &Cluster<RealAgent>, plan: &Plan, log: &SharedLog) 
     for host in plan.agents() {
         while !is_synced(cluster, host).await {
             if now() > end {
-                let message = format!("{SYNCED_WITHIN:?} after the faults the catalog's rows of {host} are not the agent's");
+                let message = format!(
+                    "{SYNCED_WITHIN:?} after the faults the catalog's rows of {host} are not the agent's"
+                );
                 return world::with(|w| w.fail("C3-catalog-is-union", message));
             }
             KernelWait::after(Duration::from_secs(2)).await;
         }
         let mut client = ApiClient::new(host, log.clone());
-        client.send("GET", "/v1/agent/services", Default::default()).await;
-        client.send("GET", "/v1/agent/checks", Default::default()).await;
+        client
+            .send("GET", "/v1/agent/services", Default::default())
+            .await;
+        client
+            .send("GET", "/v1/agent/checks", Default::default())
+            .await;
     }
 }
 
 async fn is_synced(cluster: &Cluster<RealAgent>, host: HostId) -> bool {
     let read = async |path: &str, fields: [&str; 2]| {
-        let rows = insist(host, Method::GET, path, &Value::Null).await.unwrap_or_default();
-        let rows = rows.as_object().into_iter().flatten().filter(|(id, _)| *id != GUEST);
-        rows.map(|(id, row)| json!([id, row[fields[0]], row[fields[1]]])).collect::<Vec<_>>()
+        let rows = insist(host, Method::GET, path, &Value::Null)
+            .await
+            .unwrap_or_default();
+        let rows = rows
+            .as_object()
+            .into_iter()
+            .flatten()
+            .filter(|(id, _)| *id != GUEST);
+        rows.map(|(id, row)| json!([id, row[fields[0]], row[fields[1]]]))
+            .collect::<Vec<_>>()
     };
-    let own = [read("/v1/agent/services", ["Service", "Port"]).await, read("/v1/agent/checks", ["Status", "Notes"]).await];
-    let (Some(state), node) = (leader_state(cluster), host.to_string()) else { return false };
-    let services = state.services().on(&node).filter(|it| ![GUEST, "consul"].contains(&it.id()));
-    let mut checks: Vec<_> = state.checks().on(&node).filter(|it| it.id() != "serfHealth").collect();
+    let own = [
+        read("/v1/agent/services", ["Service", "Port"]).await,
+        read("/v1/agent/checks", ["Status", "Notes"]).await,
+    ];
+    let (Some(state), node) = (leader_state(cluster), host.to_string()) else {
+        return false;
+    };
+    let services = state
+        .services()
+        .on(&node)
+        .filter(|it| ![GUEST, "consul"].contains(&it.id()));
+    let mut checks: Vec<_> = state
+        .checks()
+        .on(&node)
+        .filter(|it| it.id() != "serfHealth")
+        .collect();
     checks.sort_by_key(|it| it.id());
-    let services: Vec<Value> = services.map(|it| json!([it.id(), it.name(), it.port()])).collect();
-    own == [services, checks.iter().map(|it| json!([it.id(), it.status().as_str(), it.notes()])).collect()]
+    let services: Vec<Value> = services
+        .map(|it| json!([it.id(), it.name(), it.port()]))
+        .collect();
+    own == [
+        services,
+        checks
+            .iter()
+            .map(|it| json!([it.id(), it.status().as_str(), it.notes()]))
+            .collect(),
+    ]
 }

@@ -8,7 +8,10 @@ const KEYS: &[&str] = &["a/x", "a/y", "a/b/z", "ab", "b/x", "b/y"];
 const PREFIXES: &[&str] = &["a", "a/", "a/b/", "a/x", "ab", "b/", "q/", ""];
 /// Nodes without an agent. Two differ in case only. None is hexadecimal, or it could match the start of an ID.
 const NODES: &[&str] = &["x1", "x1", "X1", "x2", "x2", "x3.zone"];
-const NODE_IDS: &[&str] = &["cccccccc-0000-0000-0000-000000000001", "cccccccc-0000-0000-0000-000000000002"];
+const NODE_IDS: &[&str] = &[
+    "cccccccc-0000-0000-0000-000000000001",
+    "cccccccc-0000-0000-0000-000000000002",
+];
 const SERVICES: &[&str] = &["web", "web", "web", "db", "db", "WEB"];
 
 /// The number of tokens that clients use.
@@ -47,7 +50,11 @@ impl RandomRequest<'_> {
 
     /// Nearly unique, but sometimes the same as in other writes, which must then change nothing.
     pub fn value(&mut self) -> u64 {
-        if self.one_in(4) { 1 } else { self.0.within(2..60_000) }
+        if self.one_in(4) {
+            1
+        } else {
+            self.0.within(2..60_000)
+        }
     }
 
     pub fn key(&mut self) -> &'static str {
@@ -64,7 +71,11 @@ impl RandomRequest<'_> {
 
     /// A node with or without an agent.
     pub fn any_node(&mut self) -> &'static str {
-        if self.one_in(4) { self.of(&["n1", "n2", "n11"]) } else { self.node() }
+        if self.one_in(4) {
+            self.of(&["n1", "n2", "n11"])
+        } else {
+            self.node()
+        }
     }
 
     pub fn node_id(&mut self) -> &'static str {

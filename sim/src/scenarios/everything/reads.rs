@@ -9,13 +9,23 @@ impl RandomRequest<'_> {
         match self.below(30) {
             0..=2 => format!("kv/{}", self.key()),
             3..=5 => format!("kv/{}?recurse", self.prefix()),
-            6 => format!("kv/{}?keys{}", self.prefix(), self.of(&["", "&separator=/"])),
+            6 => format!(
+                "kv/{}?keys{}",
+                self.prefix(),
+                self.of(&["", "&separator=/"])
+            ),
             7 => self.narrowed("catalog/nodes", "Meta.rack", &[]),
             8..=10 => self.narrowed("catalog/services", "ServiceMeta.v", &["cached"]),
-            11..=13 => {
-                self.narrowed(&format!("catalog/service/{service}"), "ServiceMeta.v", &["cached", "near=x1", &format!("tag={letter}")])
-            }
-            14 => format!("catalog/node/{}{}", self.node_or_id(), self.of(&["", "?filter=Meta.v==a"])),
+            11..=13 => self.narrowed(
+                &format!("catalog/service/{service}"),
+                "ServiceMeta.v",
+                &["cached", "near=x1", &format!("tag={letter}")],
+            ),
+            14 => format!(
+                "catalog/node/{}{}",
+                self.node_or_id(),
+                self.of(&["", "?filter=Meta.v==a"])
+            ),
             15 => format!("catalog/node-services/{}", self.node_or_id()),
             16..=21 => {
                 let params = [
@@ -28,17 +38,41 @@ impl RandomRequest<'_> {
                     "near=_agent",
                     &format!("cached&tag={letter}"),
                 ];
-                self.narrowed(&format!("health/service/{service}"), "Service.Meta.v", &params)
+                self.narrowed(
+                    &format!("health/service/{service}"),
+                    "Service.Meta.v",
+                    &params,
+                )
             }
-            22 => self.narrowed(&format!("health/checks/{service}"), "", &["filter=Status==passing"]),
+            22 => self.narrowed(
+                &format!("health/checks/{service}"),
+                "",
+                &["filter=Status==passing"],
+            ),
             23 => {
-                let path = format!("health/state/{}", self.of(&["any", "passing", "warning", "critical"]));
+                let path = format!(
+                    "health/state/{}",
+                    self.of(&["any", "passing", "warning", "critical"])
+                );
                 self.narrowed(&path, "", &["filter=ServiceName==web"])
             }
             24 => format!("health/node/{}", self.any_node()),
             25 => format!("health/history/{service}"),
-            26 => self.0.pick(&["internal/ui/nodes".into(), "internal/ui/node/x1".into(), "internal/ui/node/x2".to_owned()]).clone(),
-            27 => self.of(&["coordinate/nodes", "coordinate/node/x1", "coordinate/node/n1"]).to_owned(),
+            26 => self
+                .0
+                .pick(&[
+                    "internal/ui/nodes".into(),
+                    "internal/ui/node/x1".into(),
+                    "internal/ui/node/x2".to_owned(),
+                ])
+                .clone(),
+            27 => self
+                .of(&[
+                    "coordinate/nodes",
+                    "coordinate/node/x1",
+                    "coordinate/node/n1",
+                ])
+                .to_owned(),
             _ => match self.below(3) {
                 0 => "session/list".to_owned(),
                 1 => format!("session/info/{}", self.any("session")),
@@ -63,7 +97,11 @@ impl RandomRequest<'_> {
     pub fn stream(&mut self) -> String {
         match self.below(3) {
             0 => format!("kv/{}?stream", self.prefix()),
-            1 => format!("health/service/{}?stream{}", self.service(), self.of(&["", "&passing"])),
+            1 => format!(
+                "health/service/{}?stream{}",
+                self.service(),
+                self.of(&["", "&passing"])
+            ),
             _ => "catalog/services?stream".to_owned(),
         }
     }
@@ -74,21 +112,31 @@ impl RandomRequest<'_> {
             0 => format!("kv/{}?at={}", self.key(), self.any("past")),
             1 => format!("kv/{}?recurse&at={}", self.prefix(), self.any("past")),
             2 => format!("kv/{}?history", self.key()),
-            3 => self.of(&["operator/autopilot/configuration", "operator/usage"]).to_owned(),
+            3 => self
+                .of(&["operator/autopilot/configuration", "operator/usage"])
+                .to_owned(),
             _ => self.blocking_read(),
         }
     }
 
     /// The path of a read of prepared queries that can block.
     pub fn definition_read(&mut self) -> String {
-        if self.one_in(2) { "query".to_owned() } else { format!("query/{}", self.any("query")) }
+        if self.one_in(2) {
+            "query".to_owned()
+        } else {
+            format!("query/{}", self.any("query"))
+        }
     }
 
     pub fn query_read(&mut self) -> String {
         match self.below(8) {
             0 => self.definition_read(),
             1 => format!("query/{}/explain", self.query()),
-            _ => format!("query/{}/execute{}", self.query(), self.of(&["", "", "?near=x2"])),
+            _ => format!(
+                "query/{}/execute{}",
+                self.query(),
+                self.of(&["", "", "?near=x2"])
+            ),
         }
     }
 
@@ -108,8 +156,16 @@ impl RandomRequest<'_> {
     /// The path of a page of the web UI.
     pub fn page(&mut self) -> String {
         let (service, node) = (self.service(), self.any_node());
-        let search =
-            self.of(&["", "", "?filter=tag:a", "?filter=node:x", "?filter=b", "?filter=status:crit", "?status=passing", "?sort=name"]);
+        let search = self.of(&[
+            "",
+            "",
+            "?filter=tag:a",
+            "?filter=node:x",
+            "?filter=b",
+            "?filter=status:crit",
+            "?status=passing",
+            "?sort=name",
+        ]);
         let pages = [
             "overview".to_owned(),
             "locks".to_owned(),
@@ -123,8 +179,16 @@ impl RandomRequest<'_> {
     }
 
     pub fn why(&mut self) -> String {
-        let (resource, name) = if self.one_in(2) { ("key", self.key()) } else { ("service", self.service()) };
-        format!("acl/why?accessor={}&permission={resource}:{}&name={name}", accessor(self.below(TOKENS)), self.of(&["read", "write"]))
+        let (resource, name) = if self.one_in(2) {
+            ("key", self.key())
+        } else {
+            ("service", self.service())
+        };
+        format!(
+            "acl/why?accessor={}&permission={resource}:{}&name={name}",
+            accessor(self.below(TOKENS)),
+            self.of(&["read", "write"])
+        )
     }
 
     pub fn dns_name(&mut self) -> String {
@@ -134,13 +198,21 @@ impl RandomRequest<'_> {
             8 | 9 => format!("{}.2.0.192.in-addr.arpa", self.of(&[1, 2, 9, 9])),
             1 | 2 => format!("{}.node{datacenter}.consul", self.of(&["x1", "x2", "n1"])),
             3..=5 => format!("{}.query.consul", self.query()),
-            6 | 7 => format!("{}.{}.service{datacenter}.consul", self.letter(), self.service()),
+            6 | 7 => format!(
+                "{}.{}.service{datacenter}.consul",
+                self.letter(),
+                self.service()
+            ),
             _ => format!("{}.service{datacenter}.consul", self.service()),
         }
     }
 
     fn node_or_id(&mut self) -> &'static str {
-        if self.one_in(4) { self.node_id() } else { self.any_node() }
+        if self.one_in(4) {
+            self.node_id()
+        } else {
+            self.any_node()
+        }
     }
 
     /// A path with one of `params`, with a condition on nodes, with a filter on `field`, or with none of them.

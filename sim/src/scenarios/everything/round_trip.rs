@@ -35,10 +35,31 @@ async fn simulate() -> Result<u64, String> {
         configure(host, "bootstrap_expect", json!(1));
         configure(host, "retry_join", json!([]));
     }
-    let (cluster, mut rng) = (Cluster::<RealAgent>::start(&plan), Prng::new(plan.seed, "round-trip", 0));
-    let state = |host| cluster.agent(host).and_then(|agent| Some(agent.0.raft()?.view().state.clone())).unwrap_or_default();
-    let mover = insist(OLD, Method::PUT, "/v1/acl/token", &json!({"Policies": [{"Name": "global-management"}]})).await?["SecretID"].take();
-    insist(NEW, Method::PUT, "/v1/operator/migration/start", &json!({"Addresses": [OLD.addr(8500)], "Token": mover})).await?;
+    let (cluster, mut rng) = (
+        Cluster::<RealAgent>::start(&plan),
+        Prng::new(plan.seed, "round-trip", 0),
+    );
+    let state = |host| {
+        cluster
+            .agent(host)
+            .and_then(|agent| Some(agent.0.raft()?.view().state.clone()))
+            .unwrap_or_default()
+    };
+    let mover = insist(
+        OLD,
+        Method::PUT,
+        "/v1/acl/token",
+        &json!({"Policies": [{"Name": "global-management"}]}),
+    )
+    .await?["SecretID"]
+        .take();
+    insist(
+        NEW,
+        Method::PUT,
+        "/v1/operator/migration/start",
+        &json!({"Addresses": [OLD.addr(8500)], "Token": mover}),
+    )
+    .await?;
     let mut random = RandomRequest(&mut rng);
     for write in random.first_acls() {
         forward(write, &state(OLD)).await?;
@@ -56,58 +77,121 @@ async fn simulate() -> Result<u64, String> {
         forward(write, &state(OLD)).await?;
     }
     let expected = read_all(OLD).await?;
-    eventually(TIMEOUT, async || compare(NEW, &expected, "before the switch").await).await?;
-    eventually(TIMEOUT, async || match request(NEW, Method::PUT, "operator/migration/switch", &json!({})).await?.1 {
-        status if status["Phase"] == "switched" => Ok(()),
-        status => Err(format!("the switch is at {status}")),
+    eventually(TIMEOUT, async || {
+        compare(NEW, &expected, "before the switch").await
+    })
+    .await?;
+    eventually(TIMEOUT, async || {
+        match request(NEW, Method::PUT, "operator/migration/switch", &json!({}))
+            .await?
+            .1
+        {
+            status if status["Phase"] == "switched" => Ok(()),
+            status => Err(format!("the switch is at {status}")),
+        }
     })
     .await?;
     compare(NEW, &expected, "after the switch").await?;
     move_back(&state(NEW), mover.as_str().unwrap_or_default()).await?;
-    compare(OLD, &expected, "after the way back").await.map(|()| WRITES)
+    compare(OLD, &expected, "after the way back")
+        .await
+        .map(|()| WRITES)
 }
 
 /// What fails through the new cluster must fail at the old one too, unless the error names the migration.
 async fn forward((method, path, mut body): HttpRequest, state: &State) -> Result<(), String> {
     // Nothing may end by a timer, or with the old server, between the reads that are compared.
-    for (field, value) in [("TTL", "1h"), ("LockDelay", "0s"), ("ExpirationTTL", "1h"), ("MaxTokenTTL", "1h")] {
-        body.get_mut(field).into_iter().for_each(|given| *given = json!(value));
+    for (field, value) in [
+        ("TTL", "1h"),
+        ("LockDelay", "0s"),
+        ("ExpirationTTL", "1h"),
+        ("MaxTokenTTL", "1h"),
+    ] {
+        body.get_mut(field)
+            .into_iter()
+            .for_each(|given| *given = json!(value));
     }
     let (path, text) = (fill(&path, state), fill(&body.to_string(), state));
     if text.contains("serfHealth") || text.contains(r#""Node":"n"#) {
         return Ok(());
     }
-    let (method, body): (Method, _) = (method.parse().expect("a method"), serde_json::from_str(&text).expect("JSON"));
+    let (method, body): (Method, _) = (
+        method.parse().expect("a method"),
+        serde_json::from_str(&text).expect("JSON"),
+    );
     let succeeds = |(status, body): &(u16, Value)| *status == 200 && *body != false;
     let forwarded = request(NEW, method.clone(), &path, &body).await?;
     // The catalog is read from copies, which lag.
-    let is_excused =
-        forwarded.1.to_string().contains("muster migrate") || path == "txn" && !text.contains("KV") || path == "coordinate/update";
-    if !succeeds(&forwarded) && !is_excused && succeeds(&request(OLD, method.clone(), &path, &body).await?) {
-        return Err(format!("{method} {path} {text} gets {forwarded:?} only through the new cluster"));
+    let is_excused = forwarded.1.to_string().contains("muster migrate")
+        || path == "txn" && !text.contains("KV")
+        || path == "coordinate/update";
+    if !succeeds(&forwarded)
+        && !is_excused
+        && succeeds(&request(OLD, method.clone(), &path, &body).await?)
+    {
+        return Err(format!(
+            "{method} {path} {text} gets {forwarded:?} only through the new cluster"
+        ));
     }
     Ok(())
 }
 
 async fn move_back(state: &State, token: &str) -> Result<(), String> {
     let (mut archive, rows) = (std::io::Cursor::new(Vec::new()), state.rows());
-    let meta = Meta { format: String::new(), ..Meta::new(rows.index, 1, 0) };
-    write_encoded(&mut archive, muster::logic::consul::export(rows, "dc1"), meta).map_err(|error| error.to_string())?;
-    match Connection::new(OLD).ask(Method::PUT, &format!("/v1/snapshot?token={token}"), archive.into_inner().into(), TIMEOUT).await {
+    let meta = Meta {
+        format: String::new(),
+        ..Meta::new(rows.index, 1, 0)
+    };
+    write_encoded(
+        &mut archive,
+        muster::logic::consul::export(rows, "dc1"),
+        meta,
+    )
+    .map_err(|error| error.to_string())?;
+    match Connection::new(OLD)
+        .ask(
+            Method::PUT,
+            &format!("/v1/snapshot?token={token}"),
+            archive.into_inner().into(),
+            TIMEOUT,
+        )
+        .await
+    {
         Ok(reply) if reply.status == 200 => Ok(()),
-        other => Err(format!("the restore fails: {:?}", other.map(|reply| reply.body))),
+        other => Err(format!(
+            "the restore fails: {:?}",
+            other.map(|reply| reply.body)
+        )),
     }
 }
 
 async fn read_all(host: HostId) -> Result<Vec<(String, Value)>, String> {
     let lists = "kv/?recurse kv/?keys&separator=/ session/list session/node/x1 query acl/roles acl/auth-method/m0 acl/binding-rules";
-    let nodes = ["x1", "x2", "x3.zone"].into_iter().flat_map(|node| [format!("catalog/node/{node}"), format!("health/node/{node}")]);
-    let acls = (0..=TOKENS).flat_map(|n| [format!("acl/token/{}?expanded=true", accessor(n)), format!("acl/policy/name/p{n}")]);
-    let paths: Vec<String> = lists.split(' ').map(str::to_owned).chain(nodes).chain(acls).collect();
+    let nodes = ["x1", "x2", "x3.zone"].into_iter().flat_map(|node| {
+        [
+            format!("catalog/node/{node}"),
+            format!("health/node/{node}"),
+        ]
+    });
+    let acls = (0..=TOKENS).flat_map(|n| {
+        [
+            format!("acl/token/{}?expanded=true", accessor(n)),
+            format!("acl/policy/name/p{n}"),
+        ]
+    });
+    let paths: Vec<String> = lists
+        .split(' ')
+        .map(str::to_owned)
+        .chain(nodes)
+        .chain(acls)
+        .collect();
     let mut responses = Vec::new();
     for path in paths {
         let mut body = request(host, Method::GET, &path, &Value::Null).await?.1;
-        if ["acl/", "catalog/", "health/"].iter().any(|copied| path.starts_with(copied)) {
+        if ["acl/", "catalog/", "health/"]
+            .iter()
+            .any(|copied| path.starts_with(copied))
+        {
             forget_origin(&mut body);
         }
         responses.push((path, body));
@@ -122,7 +206,10 @@ fn forget_origin(value: &mut Value) {
         Value::Object(fields) => {
             let is_node = fields.contains_key("Node");
             fields.retain(|name, _| {
-                !(name.ends_with("Index") || name.starts_with("migrate-") || name == "ResolvedByAgent" || is_node && name == "ID")
+                !(name.ends_with("Index")
+                    || name.starts_with("migrate-")
+                    || name == "ResolvedByAgent"
+                    || is_node && name == "ID")
             });
             fields.values_mut().for_each(forget_origin);
         }
@@ -131,7 +218,19 @@ fn forget_origin(value: &mut Value) {
 }
 
 async fn compare(host: HostId, expected: &[(String, Value)], when: &str) -> Result<(), String> {
-    let differing = read_all(host).await?.into_iter().zip(expected).filter(|(found, expected)| found != *expected);
-    let lines: Vec<_> = differing.map(|((path, found), (_, expected))| format!("{when}, {path} is {found}, and was {expected}")).collect();
-    if lines.is_empty() { Ok(()) } else { Err(lines.join("\n")) }
+    let differing = read_all(host)
+        .await?
+        .into_iter()
+        .zip(expected)
+        .filter(|(found, expected)| found != *expected);
+    let lines: Vec<_> = differing
+        .map(|((path, found), (_, expected))| {
+            format!("{when}, {path} is {found}, and was {expected}")
+        })
+        .collect();
+    if lines.is_empty() {
+        Ok(())
+    } else {
+        Err(lines.join("\n"))
+    }
 }

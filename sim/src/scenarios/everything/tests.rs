@@ -7,7 +7,10 @@ use crate::scenarios::{Scenario, lookup};
 use crate::world;
 use muster::logic::query::{AclQuery, AuthQuery, Query};
 use muster::state::acl::{AclCommand, AuthCommand};
-use muster::state::{CatalogCommand, CatalogOp, Command, KvCommand, QueryCommand, RestoreCommand, SessionCommand, TxnOp, TxnRead};
+use muster::state::{
+    CatalogCommand, CatalogOp, Command, KvCommand, QueryCommand, RestoreCommand, SessionCommand,
+    TxnOp, TxnRead,
+};
 use serde::de::DeserializeOwned;
 use std::any::type_name;
 use std::collections::BTreeSet;
@@ -43,13 +46,21 @@ fn short_name<T>() -> &'static str {
 /// All variants of an enum, from the error in which serde lists them.
 fn variants<T: DeserializeOwned + Debug>() -> Vec<String> {
     let error = serde_json::from_str::<T>("\"?\"").unwrap_err().to_string();
-    let names: Vec<String> = error.split('`').skip(3).step_by(2).map(|name| format!("{}::{name}", short_name::<T>())).collect();
+    let names: Vec<String> = error
+        .split('`')
+        .skip(3)
+        .step_by(2)
+        .map(|name| format!("{}::{name}", short_name::<T>()))
+        .collect();
     assert!(names.len() > 1, "{error}");
     names
 }
 
 fn variant<T: Debug>(value: &T) -> String {
-    let name: String = format!("{value:?}").chars().take_while(char::is_ascii_alphanumeric).collect();
+    let name: String = format!("{value:?}")
+        .chars()
+        .take_while(char::is_ascii_alphanumeric)
+        .collect();
     format!("{}::{name}", short_name::<T>())
 }
 
@@ -89,8 +100,15 @@ fn reached_by(plan: Plan) -> Vec<String> {
         world::with(|w| w.with_acls = true);
         set_plan(plan.clone());
         let observed = observe(plan).await;
-        let commands = observed.records.values().flat_map(|record| &record.applied).filter_map(|entry| entry.whole.as_deref());
-        commands.flat_map(in_command).chain(observed.queries.iter().flat_map(in_query)).collect()
+        let commands = observed
+            .records
+            .values()
+            .flat_map(|record| &record.applied)
+            .filter_map(|entry| entry.whole.as_deref());
+        commands
+            .flat_map(in_command)
+            .chain(observed.queries.iter().flat_map(in_query))
+            .collect()
     });
     simulated.value.unwrap()
 }
@@ -113,29 +131,55 @@ fn the_workload_reaches_every_variant_of_command_and_query() {
         variants::<AuthCommand>(),
         variants::<AuthQuery>(),
     ];
-    let mut missing: BTreeSet<String> = all.concat().into_iter().filter(|name| !UNREACHED.contains(&&**name)).collect();
+    let mut missing: BTreeSet<String> = all
+        .concat()
+        .into_iter()
+        .filter(|name| !UNREACHED.contains(&&**name))
+        .collect();
     let scenario = Scenario::named("everything").unwrap();
     // These plans have the rarer requests and faults, which saves time.
     let is_rich = |plan: &Plan| {
-        plan.protection.contains(&Protection::Acls) && ["snapshot $archive", "wall-step"].iter().all(|it| plan.to_string().contains(it))
+        plan.protection.contains(&Protection::Acls)
+            && ["snapshot $archive", "wall-step"]
+                .iter()
+                .all(|it| plan.to_string().contains(it))
     };
-    for plan in (0..).map(|seed| scenario.plan(seed)).filter(is_rich).take(10) {
-        reached_by(plan).iter().for_each(|name| _ = missing.remove(name));
+    for plan in (0..)
+        .map(|seed| scenario.plan(seed))
+        .filter(is_rich)
+        .take(10)
+    {
+        reached_by(plan)
+            .iter()
+            .for_each(|name| _ = missing.remove(name));
         if missing.is_empty() {
             return;
         }
     }
-    panic!("add requests for these to writes.rs or reads.rs, and their effect to the model: {missing:?}");
+    panic!(
+        "add requests for these to writes.rs or reads.rs, and their effect to the model: {missing:?}"
+    );
 }
 
 #[test]
 fn a_request_that_cannot_be_sent_is_refused_with_its_rule() {
     let error = |op: &str| {
-        let text = format!("scenario everything\nservers n1\nusers n101\nstorm 5s\nprogram 1 on n101 client\nat 1s n1 {op}");
+        let text = format!(
+            "scenario everything\nservers n1\nusers n101\nstorm 5s\nprogram 1 on n101 client\nat 1s n1 {op}"
+        );
         Plan::parse(&text, lookup).err().map(|(_, rule)| rule)
     };
     assert_eq!(error(r#"request PUT /v1/kv/a?cas=$index(a) {"a":1}"#), None);
-    assert_eq!(error("request GRAB /v1/kv/a -").unwrap(), r#""GRAB" must be a method: GET, PUT, POST, DELETE"#);
-    assert_eq!(error("follow kv/a for 1s").unwrap(), r#""kv/a" must be a path that begins with /v1/"#);
-    assert_eq!(error("resolve web..consul").unwrap(), r#""web..consul" must be a DNS name such as web.service.consul"#);
+    assert_eq!(
+        error("request GRAB /v1/kv/a -").unwrap(),
+        r#""GRAB" must be a method: GET, PUT, POST, DELETE"#
+    );
+    assert_eq!(
+        error("follow kv/a for 1s").unwrap(),
+        r#""kv/a" must be a path that begins with /v1/"#
+    );
+    assert_eq!(
+        error("resolve web..consul").unwrap(),
+        r#""web..consul" must be a DNS name such as web.service.consul"#
+    );
 }

@@ -48,31 +48,59 @@ impl WanFault {
         WanFault::PrimaryGone(4),
     ];
 
-    pub(super) async fn inject_and_heal(self, cluster: &Cluster<RealAgent>, history: &Mutex<WanHistory>, rng: &mut Prng) {
+    pub(super) async fn inject_and_heal(
+        self,
+        cluster: &Cluster<RealAgent>,
+        history: &Mutex<WanHistory>,
+        rng: &mut Prng,
+    ) {
         let (saboteur, one) = (Saboteur { cluster, history }, *rng.pick(&DATACENTERS));
         let (other, lasts) = (one % 3 + 1, rng.millis(5_000..60_000));
         match self {
             WanFault::FullCut => saboteur.cut(&all_ways_of(one), lasts).await,
             WanFault::OneWayCut => saboteur.cut(&[(one, other)], lasts).await,
             WanFault::MissingSide => saboteur.cut(&[(one, other), (other, one)], lasts).await,
-            WanFault::PrimaryGone(minutes) => saboteur.cut(&all_ways_of(1), Duration::from_secs(minutes * 60)).await,
+            WanFault::PrimaryGone(minutes) => {
+                saboteur
+                    .cut(&all_ways_of(1), Duration::from_secs(minutes * 60))
+                    .await
+            }
             WanFault::Flapping => {
                 for _ in 0..8 {
-                    saboteur.cut(&[(one, other), (other, one)], rng.millis(200..2_500)).await;
+                    saboteur
+                        .cut(&[(one, other), (other, one)], rng.millis(200..2_500))
+                        .await;
                     KernelWait::after(rng.millis(500..3_000)).await;
                 }
             }
             WanFault::Frozen => {
-                saboteur.freeze(WanTrouble::OneFrozen(one), saboteur.leader_of(one).as_slice(), Duration::from_secs(3)).await;
+                saboteur
+                    .freeze(
+                        WanTrouble::OneFrozen(one),
+                        saboteur.leader_of(one).as_slice(),
+                        Duration::from_secs(3),
+                    )
+                    .await;
                 KernelWait::after(Duration::from_secs(3)).await;
-                saboteur.freeze(WanTrouble::Away(one), &servers_of(one), lasts / 3).await;
+                saboteur
+                    .freeze(WanTrouble::Away(one), &servers_of(one), lasts / 3)
+                    .await;
             }
             WanFault::Moved => saboteur.move_second(lasts / 3).await,
             WanFault::NewLeaders => {
                 for datacenter in [2, 1, 3, 2] {
-                    let Some(leader) = saboteur.leader_of(datacenter) else { continue };
-                    cluster.nodes.crash(leader, *rng.pick(&[Crash::Process, Crash::Power]));
-                    saboteur.during(&[WanTrouble::Election(datacenter)], rng.millis(2_000..5_000)).await;
+                    let Some(leader) = saboteur.leader_of(datacenter) else {
+                        continue;
+                    };
+                    cluster
+                        .nodes
+                        .crash(leader, *rng.pick(&[Crash::Process, Crash::Power]));
+                    saboteur
+                        .during(
+                            &[WanTrouble::Election(datacenter)],
+                            rng.millis(2_000..5_000),
+                        )
+                        .await;
                     cluster.nodes.restart(leader);
                 }
             }
@@ -81,41 +109,67 @@ impl WanFault {
 }
 
 fn all_ways_of(one: u8) -> Vec<(u8, u8)> {
-    DATACENTERS.into_iter().filter(|other| *other != one).flat_map(|other| [(one, other), (other, one)]).collect()
+    DATACENTERS
+        .into_iter()
+        .filter(|other| *other != one)
+        .flat_map(|other| [(one, other), (other, one)])
+        .collect()
 }
 
 impl Saboteur<'_> {
     async fn during(&self, troubles: &[WanTrouble], lasts: Duration) {
         note(format!("{troubles:?} for {lasts:?}"));
         let time = now()..now() + lasts.as_nanos() as u64;
-        self.history.lock().expect("no panic while held").troubles.extend(troubles.iter().map(|trouble| (*trouble, time.clone())));
+        self.history
+            .lock()
+            .expect("no panic while held")
+            .troubles
+            .extend(troubles.iter().map(|trouble| (*trouble, time.clone())));
         KernelWait::after(lasts).await;
     }
 
     async fn cut(&self, links: &[(u8, u8)], lasts: Duration) {
         let all = || links.iter().flat_map(|(from, to)| ways(*from, *to));
         world::with(|w| all().for_each(|(from, to)| w.network.cut(from, to)));
-        self.during(&links.iter().map(|(from, to)| WanTrouble::Cut(*from, *to)).collect::<Vec<_>>(), lasts).await;
+        self.during(
+            &links
+                .iter()
+                .map(|(from, to)| WanTrouble::Cut(*from, *to))
+                .collect::<Vec<_>>(),
+            lasts,
+        )
+        .await;
         world::with(|w| all().for_each(|(from, to)| w.network.heal(from, to)));
     }
 
     async fn freeze(&self, trouble: WanTrouble, servers: &[HostId], lasts: Duration) {
-        servers.iter().for_each(|host| self.cluster.nodes.freeze(*host));
+        servers
+            .iter()
+            .for_each(|host| self.cluster.nodes.freeze(*host));
         self.during(&[trouble], lasts).await;
-        servers.iter().for_each(|host| self.cluster.nodes.thaw(*host));
+        servers
+            .iter()
+            .for_each(|host| self.cluster.nodes.thaw(*host));
     }
 
     async fn move_second(&self, lasts: Duration) {
-        servers_of(2).into_iter().for_each(|host| self.cluster.nodes.crash(host, Crash::Process));
+        servers_of(2)
+            .into_iter()
+            .for_each(|host| self.cluster.nodes.crash(host, Crash::Process));
         self.during(&[WanTrouble::Away(2)], lasts).await;
         for (old, new) in servers_of(2).into_iter().zip(SPARES) {
             world::with(|w| w.host(new).disk_state = w.host(old).disk_state.clone());
             self.cluster.nodes.restart(new);
         }
-        self.during(&[WanTrouble::Election(2)], Duration::from_secs(15)).await;
+        self.during(&[WanTrouble::Election(2)], Duration::from_secs(15))
+            .await;
     }
 
     fn leader_of(&self, datacenter: u8) -> Option<HostId> {
-        servers_of(datacenter).into_iter().find(|host| self.cluster.agent(*host).is_some_and(|agent| agent.leads().is_some()))
+        servers_of(datacenter).into_iter().find(|host| {
+            self.cluster
+                .agent(*host)
+                .is_some_and(|agent| agent.leads().is_some())
+        })
     }
 }

@@ -43,18 +43,33 @@ fn hosts_of(datacenter: u8) -> impl Iterator<Item = HostId> + Clone {
 
 /// Runs the scenario: with `fault`, or with the one that the seed picks.
 pub async fn federation(fault: Option<WanFault>) -> Findings {
-    let servers: Vec<HostId> = DATACENTERS.into_iter().flat_map(servers_of).chain(SPARES).collect();
-    let plan = Plan { latency: NetworkConfig::healthy().latency, ..plan(&servers, &DATACENTERS.map(client_of), &[users::USER]) };
+    let servers: Vec<HostId> = DATACENTERS
+        .into_iter()
+        .flat_map(servers_of)
+        .chain(SPARES)
+        .collect();
+    let plan = Plan {
+        latency: NetworkConfig::healthy().latency,
+        ..plan(&servers, &DATACENTERS.map(client_of), &[users::USER])
+    };
     let fault = fault.unwrap_or(WanFault::BY_SEED[plan.seed as usize % WanFault::BY_SEED.len()]);
     let mut rng = Prng::new(plan.seed, "federation", 0);
     set_up(&plan, fault, &mut rng);
     let cluster = Cluster::<RealAgent>::start(&plan);
-    SPARES.into_iter().for_each(|host| cluster.nodes.crash(host, Crash::Power));
+    SPARES
+        .into_iter()
+        .for_each(|host| cluster.nodes.crash(host, Crash::Power));
     let history = Arc::new(Mutex::new(WanHistory::default()));
     let unsettled = || {
         let agents = cluster.agents();
-        let pools: Vec<_> = agents.iter().filter_map(|(host, agent)| Some((*host, agent.0.wan()?.members().to_vec()))).collect();
-        let states: Vec<_> = agents.iter().filter_map(|(host, agent)| Some((*host, agent.0.raft()?.view().state.clone()))).collect();
+        let pools: Vec<_> = agents
+            .iter()
+            .filter_map(|(host, agent)| Some((*host, agent.0.wan()?.members().to_vec())))
+            .collect();
+        let states: Vec<_> = agents
+            .iter()
+            .filter_map(|(host, agent)| Some((*host, agent.0.raft()?.view().state.clone())))
+            .collect();
         invariants::unsettled(&pools, &states)
     };
     let settle = async |within| {
@@ -69,7 +84,9 @@ pub async fn federation(fault: Option<WanFault>) -> Findings {
             .await
             .expect("users have no faults")
             .map_err(|message| (invariants::LOCAL, message))?;
-        let working = cluster.nodes.spawn(users::USER, users::work(plan.seed, history.clone()));
+        let working = cluster
+            .nodes
+            .spawn(users::USER, users::work(plan.seed, history.clone()));
         KernelWait::after(Duration::from_secs(5)).await;
         fault.inject_and_heal(&cluster, &history, &mut rng).await;
         KernelWait::after(Duration::from_secs(8)).await;
@@ -83,7 +100,9 @@ pub async fn federation(fault: Option<WanFault>) -> Findings {
     let restored = async {
         ending?;
         let archive = snapshot(Method::GET, Bytes::new()).await?;
-        insist(client_of(1), Method::PUT, "/v1/acl/token", &json!({})).await.map_err(|message| (invariants::LOCAL, message))?;
+        insist(client_of(1), Method::PUT, "/v1/acl/token", &json!({}))
+            .await
+            .map_err(|message| (invariants::LOCAL, message))?;
         settle(HEALS_WITHIN).await?;
         snapshot(Method::PUT, archive).await?;
         settle(HEALS_WITHIN).await
@@ -92,18 +111,34 @@ pub async fn federation(fault: Option<WanFault>) -> Findings {
     let mut history = history.lock().expect("no panic while held");
     history.take_states(states);
     let found = invariants::check(&history).chain(ending.err());
-    let answered = history.calls.iter().filter(|call| call.from != call.to && call.status == 200).count() as u64;
+    let answered = history
+        .calls
+        .iter()
+        .filter(|call| call.from != call.to && call.status == 200)
+        .count() as u64;
     Findings {
-        violations: found.map(|(id, message)| Violation { id, message: format!("{fault:?}: {message}"), at: now() }).collect(),
+        violations: found
+            .map(|(id, message)| Violation {
+                id,
+                message: format!("{fault:?}: {message}"),
+                at: now(),
+            })
+            .collect(),
         counts: [("answers-across", answered)].into(),
     }
 }
 
 /// Saves or restores the primary's state.
 async fn snapshot(method: Method, archive: Bytes) -> Result<Bytes, (&'static str, String)> {
-    match Connection::new(client_of(1)).ask(method.clone(), "/v1/snapshot", archive, HEALS_WITHIN).await {
+    match Connection::new(client_of(1))
+        .ask(method.clone(), "/v1/snapshot", archive, HEALS_WITHIN)
+        .await
+    {
         Ok(reply) if reply.status == 200 => Ok(reply.body),
-        other => Err((invariants::LOCAL, format!("{method} /v1/snapshot fails: {other:?}"))),
+        other => Err((
+            invariants::LOCAL,
+            format!("{method} /v1/snapshot fails: {other:?}"),
+        )),
     }
 }
 
@@ -113,13 +148,32 @@ fn set_up(plan: &Plan, fault: WanFault, rng: &mut Prng) {
     world::with(|w| w.seen.with(|record| record.states = Some(Vec::new())));
     for host in plan.agents() {
         let (datacenter, is_spare) = (datacenter_of(host), SPARES.contains(&host));
-        let neighbours = if is_spare { SPARES } else { servers_of(datacenter) };
+        let neighbours = if is_spare {
+            SPARES
+        } else {
+            servers_of(datacenter)
+        };
         let tokens = json!({"initial_management": TOKEN, "agent": TOKEN, "replication": TOKEN});
-        configure(host, "acl", json!({"enabled": true, "default_policy": "deny", "tokens": tokens}));
+        configure(
+            host,
+            "acl",
+            json!({"enabled": true, "default_policy": "deny", "tokens": tokens}),
+        );
         configure(host, "datacenter", json!(format!("dc{datacenter}")));
         configure(host, "primary_datacenter", json!("dc1"));
-        configure(host, "node_name", json!(HostId(host.0 - if is_spare { 4 } else { 0 }).to_string()));
-        configure(host, "retry_join", neighbours.iter().map(|server| server.ip().to_string()).collect());
+        configure(
+            host,
+            "node_name",
+            json!(HostId(host.0 - if is_spare { 4 } else { 0 }).to_string()),
+        );
+        configure(
+            host,
+            "retry_join",
+            neighbours
+                .iter()
+                .map(|server| server.ip().to_string())
+                .collect(),
+        );
         // Scaled down in the ratio of 72 hours to a one-week partition.
         configure(host, "reconnect_timeout_wan", json!("20s"));
         if plan.servers.contains(&host) {
@@ -134,10 +188,22 @@ fn set_up(plan: &Plan, fault: WanFault, rng: &mut Prng) {
             loss: if fault == WanFault::Frozen { 0 } else { 3_000 },
             ..NetworkConfig::default()
         };
-        world::with(|w| ways(one, other).chain(ways(other, one)).for_each(|way| drop(w.network.wan_configs.insert(way, config.clone()))));
+        world::with(|w| {
+            ways(one, other)
+                .chain(ways(other, one))
+                .for_each(|way| drop(w.network.wan_configs.insert(way, config.clone())))
+        });
     }
-    configure(HostId(21), "retry_join_wan", json!([HostId(11).ip().to_string()]));
-    configure(HostId(31), "retry_join_wan", json!([HostId(12).ip().to_string()]));
+    configure(
+        HostId(21),
+        "retry_join_wan",
+        json!([HostId(11).ip().to_string()]),
+    );
+    configure(
+        HostId(31),
+        "retry_join_wan",
+        json!([HostId(12).ip().to_string()]),
+    );
 }
 
 /// All host pairs from one datacenter to another.

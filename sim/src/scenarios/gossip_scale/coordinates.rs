@@ -30,7 +30,9 @@ fn simulate(seed: u64) -> GossipSample {
     };
     world.link.places = (0..MEMBERS).map(|_| place(&mut world)).collect();
     world.run_for(TIME);
-    let coordinates: Vec<Coordinate> = (0..MEMBERS).map(|n| world.machine(n).coordinate()).collect();
+    let coordinates: Vec<Coordinate> = (0..MEMBERS)
+        .map(|n| world.machine(n).coordinate())
+        .collect();
     let (short, long) = world.link.latency;
     let mut errors = Vec::new();
     for a in 0..MEMBERS {
@@ -39,12 +41,24 @@ fn simulate(seed: u64) -> GossipSample {
             errors.push((coordinates[a].seconds(&coordinates[b]) - real).abs() / real * 100.0);
         }
     }
-    GossipSample { seed, values: [0.5, 0.9].map(|p| percentile(errors.iter().copied(), p)).to_vec() }
+    GossipSample {
+        seed,
+        values: [0.5, 0.9]
+            .map(|p| percentile(errors.iter().copied(), p))
+            .to_vec(),
+    }
 }
 
 fn check(samples: &[GossipSample]) -> Verdict {
     let worst = |column: usize| percentile(samples.iter().map(|sample| sample.values[column]), 1.0);
     let median = percentile(samples.iter().map(|sample| sample.values[0]), 0.5);
-    let summary = format!("median error {median:.1} %, worst run {:.1} % (p90 {:.1} %)", worst(0), worst(1));
-    Verdict { summary, reached: worst(0) <= 10.0 }
+    let summary = format!(
+        "median error {median:.1} %, worst run {:.1} % (p90 {:.1} %)",
+        worst(0),
+        worst(1)
+    );
+    Verdict {
+        summary,
+        reached: worst(0) <= 10.0,
+    }
 }

@@ -37,15 +37,34 @@ fn simulate(seed: u64, members: usize) -> GossipSample {
     world.noticed.clear();
     let died = world.now();
     world.run_until(died + GIVE_UP, |world| world.noticed.len() >= members - 1);
-    let failures = || world.noticed.iter().filter(|noticed| noticed.event.kind == EventKind::Failed).map(|noticed| noticed.at);
+    let failures = || {
+        world
+            .noticed
+            .iter()
+            .filter(|noticed| noticed.event.kind == EventKind::Failed)
+            .map(|noticed| noticed.at)
+    };
     let seconds = |at: muster::model::Instant| at.since(died).as_secs_f64();
     let first = failures().min().map_or(f64::INFINITY, seconds);
-    let all = if failures().count() == members - 1 { failures().max().map_or(f64::INFINITY, seconds) } else { f64::INFINITY };
-    GossipSample { seed, values: vec![first, all] }
+    let all = if failures().count() == members - 1 {
+        failures().max().map_or(f64::INFINITY, seconds)
+    } else {
+        f64::INFINITY
+    };
+    GossipSample {
+        seed,
+        values: vec![first, all],
+    }
 }
 
 fn check(samples: &[GossipSample], p50: f64, p99: f64) -> Verdict {
     let all = || samples.iter().map(|sample| sample.values[1]);
     let (median, worst) = (percentile(all(), 0.5), percentile(all(), 0.99));
-    Verdict { summary: format!("p50 {median:.2} s, p99 {worst:.2} s of {} runs", samples.len()), reached: median <= p50 && worst <= p99 }
+    Verdict {
+        summary: format!(
+            "p50 {median:.2} s, p99 {worst:.2} s of {} runs",
+            samples.len()
+        ),
+        reached: median <= p50 && worst <= p99,
+    }
 }

@@ -41,7 +41,14 @@ pub const EVENTS: GossipScenario = GossipScenario {
 fn event(id: u128) -> UserEvent {
     // The short form of the id must differ as those of random ids do.
     let id = id.wrapping_mul(0x9E37_79B9_7F4A_7C15_F39C_C060_5CED_C835);
-    UserEvent { id, at: 0, name: "deploy".to_owned(), payload: Bytes::from_static(b"v42"), scope: Scope::default(), after: Vec::new() }
+    UserEvent {
+        id,
+        at: 0,
+        name: "deploy".to_owned(),
+        payload: Bytes::from_static(b"v42"),
+        scope: Scope::default(),
+        after: Vec::new(),
+    }
 }
 
 fn simulate(seed: u64) -> GossipSample {
@@ -49,15 +56,41 @@ fn simulate(seed: u64) -> GossipSample {
     world.run_for(Duration::from_secs(5));
     let last = peace(&mut world);
     let sent_events = storm(&mut world);
-    let (missed, twice) = (deliveries::missed(&world.fired, &sent_events, MEMBERS), deliveries::twice(&world.fired));
+    let (missed, twice) = (
+        deliveries::missed(&world.fired, &sent_events, MEMBERS),
+        deliveries::twice(&world.fired),
+    );
     let breaks = deliveries::time_breaks(&world.fired, &sent_events);
     let (disorder, of_one_origin) = deliveries::disorder(&world.fired, &sent_events);
-    let counted = |counter: fn(&Stats) -> u64| (0..MEMBERS).map(|n| counter(&world.machine(n).stats())).sum::<u64>();
-    let (early, sought) = (counted(|stats| stats.events_early), counted(|stats| stats.events_sought));
+    let counted = |counter: fn(&Stats) -> u64| {
+        (0..MEMBERS)
+            .map(|n| counter(&world.machine(n).stats()))
+            .sum::<u64>()
+    };
+    let (early, sought) = (
+        counted(|stats| stats.events_early),
+        counted(|stats| stats.events_sought),
+    );
     let new = newcomer(&mut world);
     let (again, lacking) = returner(&mut world);
-    let counts = [missed, twice, breaks, disorder, of_one_origin, early as usize, sought as usize, new + again, lacking];
-    GossipSample { seed, values: [last].into_iter().chain(counts.map(|count| count as f64)).collect() }
+    let counts = [
+        missed,
+        twice,
+        breaks,
+        disorder,
+        of_one_origin,
+        early as usize,
+        sought as usize,
+        new + again,
+        lacking,
+    ];
+    GossipSample {
+        seed,
+        values: [last]
+            .into_iter()
+            .chain(counts.map(|count| count as f64))
+            .collect(),
+    }
 }
 
 /// Milliseconds until the last member receives an event in a quiet pool.
@@ -66,9 +99,18 @@ fn peace(world: &mut GossipWorld) -> f64 {
     world.input(7, GossipInput::Fire { event: event(1) });
     world.run_for(Duration::from_secs(3));
     let received: BTreeSet<usize> = world.fired.iter().map(|fired| fired.by).collect();
-    let last = world.fired.iter().map(|fired| fired.at).max().unwrap_or(Instant::ZERO);
+    let last = world
+        .fired
+        .iter()
+        .map(|fired| fired.at)
+        .max()
+        .unwrap_or(Instant::ZERO);
     world.fired.clear();
-    if received.len() == MEMBERS { last.since(began).as_secs_f64() * 1000.0 } else { f64::INFINITY }
+    if received.len() == MEMBERS {
+        last.since(began).as_secs_f64() * 1000.0
+    } else {
+        f64::INFINITY
+    }
 }
 
 /// Fires events all over the pool under faults.
@@ -77,7 +119,9 @@ fn storm(world: &mut GossipWorld) -> Vec<SentEvent> {
     (world.link.loss, world.link.duplicates) = (0.05, 0.05);
     for n in 0..STORM {
         if n == STORM / 3 {
-            world.link.groups = (0..MEMBERS).map(|_| world.rng().random_range(0..2)).collect();
+            world.link.groups = (0..MEMBERS)
+                .map(|_| world.rng().random_range(0..2))
+                .collect();
         }
         if n == 2 * STORM / 3 {
             world.run_for(Duration::from_secs(60));
@@ -106,29 +150,58 @@ fn newcomer(world: &mut GossipWorld) -> usize {
 /// again, and that it still misses.
 fn returner(world: &mut GossipWorld) -> (usize, usize) {
     let returner = MEMBERS - 2;
-    let reported = world.fired.iter().filter(|fired| fired.by == returner).map(|fired| fired.event.at).max().unwrap_or(0);
+    let reported = world
+        .fired
+        .iter()
+        .filter(|fired| fired.by == returner)
+        .map(|fired| fired.event.at)
+        .max()
+        .unwrap_or(0);
     world.kill(returner);
     let meanwhile = [event(1000), event(1001)];
     for fired in &meanwhile {
-        world.input(9, GossipInput::Fire { event: fired.clone() });
+        world.input(
+            9,
+            GossipInput::Fire {
+                event: fired.clone(),
+            },
+        );
         world.run_for(Duration::from_secs(10));
     }
     world.come_back(returner, reported);
     let received = heard_after_joining(world, returner);
-    let missed = meanwhile.iter().filter(|fired| !received.contains(&fired.id)).count();
+    let missed = meanwhile
+        .iter()
+        .filter(|fired| !received.contains(&fired.id))
+        .count();
     (received.len() + missed - meanwhile.len(), missed)
 }
 
 /// The events that a member which joins now receives within two minutes.
 fn heard_after_joining(world: &mut GossipWorld, member: usize) -> Vec<u128> {
     let before = world.fired.len();
-    world.input(member, GossipInput::Join { ticket: 1, addrs: vec![addr_of(0), addr_of(3)] });
+    world.input(
+        member,
+        GossipInput::Join {
+            ticket: 1,
+            addrs: vec![addr_of(0), addr_of(3)],
+        },
+    );
     world.run_for(Duration::from_secs(120));
-    world.fired[before..].iter().filter(|fired| fired.by == member).map(|fired| fired.event.id).collect()
+    world.fired[before..]
+        .iter()
+        .filter(|fired| fired.by == member)
+        .map(|fired| fired.event.id)
+        .collect()
 }
 
 fn check(samples: &[GossipSample]) -> Verdict {
-    let sum = |column: usize| samples.iter().map(|sample| sample.values[column]).sum::<f64>();
+    let sum = |column: usize| {
+        samples
+            .iter()
+            .map(|sample| sample.values[column])
+            .sum::<f64>()
+    };
     let last = percentile(samples.iter().map(|sample| sample.values[0]), 1.0);
     let median = percentile(samples.iter().map(|sample| sample.values[0]), 0.5);
     let received = samples.len() * MEMBERS * STORM as usize;
@@ -146,6 +219,11 @@ fn check(samples: &[GossipSample]) -> Verdict {
         sum(9)
     );
     // Events are out of order only if one was delivered early, ahead of one that did not arrive in time.
-    let sound = [1, 2, 3, 4, 5, 8, 9].into_iter().all(|column| sum(column) == 0.0);
-    Verdict { summary, reached: last <= LAST.as_secs_f64() * 1000.0 && sound }
+    let sound = [1, 2, 3, 4, 5, 8, 9]
+        .into_iter()
+        .all(|column| sum(column) == 0.0);
+    Verdict {
+        summary,
+        reached: last <= LAST.as_secs_f64() * 1000.0 && sound,
+    }
 }

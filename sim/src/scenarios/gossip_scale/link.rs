@@ -27,7 +27,13 @@ impl PoolNetwork {
     /// A quiet LAN of `members`: 0.3 to 4 ms, nothing lost.
     pub fn lan(members: usize) -> PoolNetwork {
         let latency = (Duration::from_micros(300), Duration::from_millis(4));
-        PoolNetwork { latency, loss: 0.0, duplicates: 0.0, groups: vec![0; members], places: Vec::new() }
+        PoolNetwork {
+            latency,
+            loss: 0.0,
+            duplicates: 0.0,
+            groups: vec![0; members],
+            places: Vec::new(),
+        }
     }
 
     /// Whether they can reach one another.
@@ -37,16 +43,25 @@ impl PoolNetwork {
 
     /// The one-way latency between two members, on top of the common one.
     pub fn way(&self, a: usize, b: usize) -> Duration {
-        let (Some([ax, ay, own]), Some([bx, by, its])) = (self.places.get(a), self.places.get(b)) else { return Duration::ZERO };
+        let (Some([ax, ay, own]), Some([bx, by, its])) = (self.places.get(a), self.places.get(b))
+        else {
+            return Duration::ZERO;
+        };
         Duration::from_secs_f64((ax - bx).hypot(ay - by) + own + its)
     }
 
     /// The arrival times of a datagram sent now: none, one, or two if it is duplicated.
-    pub fn datagram(&self, rng: &mut ChaCha8Rng, now: Instant, (from, to): (usize, usize)) -> impl Iterator<Item = Instant> {
+    pub fn datagram(
+        &self,
+        rng: &mut ChaCha8Rng,
+        now: Instant,
+        (from, to): (usize, usize),
+    ) -> impl Iterator<Item = Instant> {
         let way = self.way(from, to);
         let first = (!rng.random_bool(self.loss)).then(|| now + self.delay(rng) + way);
         // Consume no randomness without duplicates, so that those runs stay the same.
-        let again = (self.duplicates > 0.0 && rng.random_bool(self.duplicates)).then(|| now + self.delay(rng) + way);
+        let again = (self.duplicates > 0.0 && rng.random_bool(self.duplicates))
+            .then(|| now + self.delay(rng) + way);
         first.into_iter().chain(again)
     }
 

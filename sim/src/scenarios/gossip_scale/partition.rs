@@ -23,7 +23,15 @@ fn simulate(seed: u64) -> GossipSample {
     world.run_for(Duration::from_secs(5));
     let parts = [2, 3, MEMBERS as u32][(seed % 3) as usize];
     let alone = parts as usize == MEMBERS;
-    world.link.groups = (0..MEMBERS).map(|n| if alone { n as u32 } else { world.rng().random_range(0..parts) }).collect();
+    world.link.groups = (0..MEMBERS)
+        .map(|n| {
+            if alone {
+                n as u32
+            } else {
+                world.rng().random_range(0..parts)
+            }
+        })
+        .collect();
     world.run_for(CUT);
     assert!(!world.all_alive_to_all(), "an hour apart is noticed");
     world.link.groups = vec![0; MEMBERS];
@@ -37,11 +45,26 @@ fn simulate(seed: u64) -> GossipSample {
         next = world.now() + Duration::from_millis(50);
         world.all_alive_to_all()
     });
-    let took = if world.all_alive_to_all() { world.now().since(healed).as_secs_f64() } else { f64::INFINITY };
-    GossipSample { seed, values: vec![f64::from(parts), took] }
+    let took = if world.all_alive_to_all() {
+        world.now().since(healed).as_secs_f64()
+    } else {
+        f64::INFINITY
+    };
+    GossipSample {
+        seed,
+        values: vec![f64::from(parts), took],
+    }
 }
 
 fn check(samples: &[GossipSample]) -> Verdict {
-    let (median, worst) = [0.5, 1.0].map(|p| percentile(samples.iter().map(|sample| sample.values[1]), p)).into();
-    Verdict { summary: format!("p50 {median:.1} s, slowest {worst:.1} s of {} runs", samples.len()), reached: worst <= 60.0 }
+    let (median, worst) = [0.5, 1.0]
+        .map(|p| percentile(samples.iter().map(|sample| sample.values[1]), p))
+        .into();
+    Verdict {
+        summary: format!(
+            "p50 {median:.1} s, slowest {worst:.1} s of {} runs",
+            samples.len()
+        ),
+        reached: worst <= 60.0,
+    }
 }

@@ -20,14 +20,36 @@ pub const QUIET: GossipScenario = GossipScenario {
 fn simulate(seed: u64) -> GossipSample {
     let mut world = GossipWorld::formed(seed, MEMBERS);
     world.run_for(TIME);
-    let false_positives = world.noticed.iter().filter(|noticed| noticed.event.kind == EventKind::Failed).count();
-    let suspicions: u64 = (0..MEMBERS).map(|n| world.machine(n).stats().suspicions).sum();
+    let false_positives = world
+        .noticed
+        .iter()
+        .filter(|noticed| noticed.event.kind == EventKind::Failed)
+        .count();
+    let suspicions: u64 = (0..MEMBERS)
+        .map(|n| world.machine(n).stats().suspicions)
+        .sum();
     let member_hours = MEMBERS as f64 * TIME.as_secs_f64() / 3600.0;
-    GossipSample { seed, values: vec![member_hours, false_positives as f64, suspicions as f64] }
+    GossipSample {
+        seed,
+        values: vec![member_hours, false_positives as f64, suspicions as f64],
+    }
 }
 
 fn check(samples: &[GossipSample]) -> Verdict {
-    let sum = |column: usize| samples.iter().map(|sample| sample.values[column]).sum::<f64>();
-    let summary = format!("{} false positives and {} suspicions in {:.0} member-hours", sum(1), sum(2), sum(0));
-    Verdict { summary, reached: sum(1) == 0.0 }
+    let sum = |column: usize| {
+        samples
+            .iter()
+            .map(|sample| sample.values[column])
+            .sum::<f64>()
+    };
+    let summary = format!(
+        "{} false positives and {} suspicions in {:.0} member-hours",
+        sum(1),
+        sum(2),
+        sum(0)
+    );
+    Verdict {
+        summary,
+        reached: sum(1) == 0.0,
+    }
 }

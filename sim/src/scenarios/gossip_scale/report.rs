@@ -52,7 +52,11 @@ impl GossipReport {
     pub fn of(scenario: &GossipScenario, seeds: Range<u64>) -> GossipReport {
         let samples: Vec<GossipSample> = seeds.map(scenario.simulate).collect();
         let verdict = (scenario.check)(&samples);
-        GossipReport { scenario: *scenario, samples, verdict }
+        GossipReport {
+            scenario: *scenario,
+            samples,
+            verdict,
+        }
     }
 }
 
@@ -61,7 +65,10 @@ pub(super) fn percentile(values: impl Iterator<Item = f64>, p: f64) -> f64 {
     let mut sorted: Vec<f64> = values.collect();
     sorted.sort_by(f64::total_cmp);
     let rank = (sorted.len() as f64 * p).ceil() as usize;
-    sorted.get(rank.saturating_sub(1)).copied().unwrap_or(f64::NAN)
+    sorted
+        .get(rank.saturating_sub(1))
+        .copied()
+        .unwrap_or(f64::NAN)
 }
 
 /// A table with one line per seed, then the verdict.
@@ -80,7 +87,11 @@ impl fmt::Display for GossipReport {
             }
             writeln!(f)?;
         }
-        let reached = if self.verdict.reached { "reached" } else { "MISSED" };
+        let reached = if self.verdict.reached {
+            "reached"
+        } else {
+            "MISSED"
+        };
         writeln!(f, "{reached}: {}", self.verdict.summary)
     }
 }

@@ -27,7 +27,13 @@ pub const MASS_RESTART: GossipScenario = GossipScenario {
 fn form(seed: u64) -> GossipSample {
     let mut world = GossipWorld::strangers(seed, 200);
     for n in 1..200 {
-        world.input(n, GossipInput::Join { ticket: 1, addrs: vec![addr_of(0)] });
+        world.input(
+            n,
+            GossipInput::Join {
+                ticket: 1,
+                addrs: vec![addr_of(0)],
+            },
+        );
     }
     time_to_agree(seed, world)
 }
@@ -39,7 +45,13 @@ pub(super) fn mass_restart(seed: u64) -> GossipSample {
     world.run_for(Duration::from_secs(60));
     for n in 0..30 {
         world.restart(n);
-        world.input(n, GossipInput::Join { ticket: 1, addrs: vec![addr_of(30 + n)] });
+        world.input(
+            n,
+            GossipInput::Join {
+                ticket: 1,
+                addrs: vec![addr_of(30 + n)],
+            },
+        );
     }
     time_to_agree(seed, world)
 }
@@ -54,11 +66,25 @@ fn time_to_agree(seed: u64, mut world: GossipWorld) -> GossipSample {
         next = world.now() + Duration::from_millis(50);
         world.all_alive_to_all()
     });
-    let took = if world.all_alive_to_all() { world.now().since(begun).as_secs_f64() } else { f64::INFINITY };
-    GossipSample { seed, values: vec![took] }
+    let took = if world.all_alive_to_all() {
+        world.now().since(begun).as_secs_f64()
+    } else {
+        f64::INFINITY
+    };
+    GossipSample {
+        seed,
+        values: vec![took],
+    }
 }
 
 fn check(samples: &[GossipSample]) -> Verdict {
-    let [median, worst] = [0.5, 1.0].map(|p| percentile(samples.iter().map(|sample| sample.values[0]), p));
-    Verdict { summary: format!("p50 {median:.2} s, slowest {worst:.2} s of {} runs", samples.len()), reached: worst <= 30.0 }
+    let [median, worst] =
+        [0.5, 1.0].map(|p| percentile(samples.iter().map(|sample| sample.values[0]), p));
+    Verdict {
+        summary: format!(
+            "p50 {median:.2} s, slowest {worst:.2} s of {} runs",
+            samples.len()
+        ),
+        reached: worst <= 30.0,
+    }
 }

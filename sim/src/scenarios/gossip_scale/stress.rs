@@ -25,7 +25,9 @@ pub const STRESS: GossipScenario = GossipScenario {
 fn simulate(seed: u64) -> GossipSample {
     let mut world = GossipWorld::formed(seed, MEMBERS);
     world.link.loss = 0.05;
-    let weak: Vec<usize> = (0..MEMBERS / 10).map(|_| world.rng().random_range(0..MEMBERS)).collect();
+    let weak: Vec<usize> = (0..MEMBERS / 10)
+        .map(|_| world.rng().random_range(0..MEMBERS))
+        .collect();
     let end = world.now() + TIME;
     while world.now() < end {
         let step = Duration::from_millis(world.rng().random_range(100..1500));
@@ -36,7 +38,10 @@ fn simulate(seed: u64) -> GossipSample {
     }
     world.run_for(AFTERMATH);
     let (episodes, longest) = failed_episodes(&world);
-    GossipSample { seed, values: vec![episodes as f64, longest.as_secs_f64()] }
+    GossipSample {
+        seed,
+        values: vec![episodes as f64, longest.as_secs_f64()],
+    }
 }
 
 /// The number and the longest duration of false positives.
@@ -51,18 +56,27 @@ fn failed_episodes(world: &GossipWorld) -> (usize, Duration) {
                 since.insert(pair, noticed.at);
             }
             EventKind::Joined => {
-                let time = since.remove(&pair).map_or(Duration::ZERO, |at| noticed.at.since(at));
+                let time = since
+                    .remove(&pair)
+                    .map_or(Duration::ZERO, |at| noticed.at.since(at));
                 longest = longest.max(time);
             }
             EventKind::Updated | EventKind::Leaving | EventKind::Left | EventKind::Reaped => {}
         }
     }
-    let stuck = since.values().map(|at| world.now().since(*at)).max().unwrap_or_default();
+    let stuck = since
+        .values()
+        .map(|at| world.now().since(*at))
+        .max()
+        .unwrap_or_default();
     (episodes, longest.max(stuck))
 }
 
 fn check(samples: &[GossipSample]) -> Verdict {
     let longest = percentile(samples.iter().map(|sample| sample.values[1]), 1.0);
     let episodes: f64 = samples.iter().map(|sample| sample.values[0]).sum();
-    Verdict { summary: format!("longest {longest:.2} s of {episodes} false positives"), reached: longest <= 30.0 }
+    Verdict {
+        summary: format!("longest {longest:.2} s of {episodes} false positives"),
+        reached: longest <= 30.0,
+    }
 }

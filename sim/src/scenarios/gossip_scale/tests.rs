@@ -48,7 +48,10 @@ fn coordinates_come_to_tell_round_trips() {
 
 #[test]
 fn a_run_repeats() {
-    assert_eq!(run("detect-30", 7..9).map(|report| report.samples), run("detect-30", 7..9).map(|report| report.samples));
+    assert_eq!(
+        run("detect-30", 7..9).map(|report| report.samples),
+        run("detect-30", 7..9).map(|report| report.samples)
+    );
 }
 
 #[test]
@@ -68,7 +71,17 @@ fn a_leaver_is_left_to_all_and_failed_to_none() {
     world.run_for(Duration::from_secs(10));
     world.kill(3);
     world.run_for(Duration::from_secs(30));
-    let left = |n: usize| world.machine(n).member(&name_of(3)).is_some_and(|member| member.status == MemberStatus::Left);
+    let left = |n: usize| {
+        world
+            .machine(n)
+            .member(&name_of(3))
+            .is_some_and(|member| member.status == MemberStatus::Left)
+    };
     assert!(world.living().all(left));
-    assert!(world.noticed.iter().all(|noticed| noticed.event.kind != muster::gossip::EventKind::Failed));
+    assert!(
+        world
+            .noticed
+            .iter()
+            .all(|noticed| noticed.event.kind != muster::gossip::EventKind::Failed)
+    );
 }

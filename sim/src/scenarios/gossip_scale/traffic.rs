@@ -17,7 +17,10 @@ pub const TRAFFIC: GossipScenario = GossipScenario {
 
 fn simulate(seed: u64) -> GossipSample {
     let (small, large) = (bytes_per_second(seed, 30), bytes_per_second(seed, 1000));
-    GossipSample { seed, values: vec![small, large, large / small] }
+    GossipSample {
+        seed,
+        values: vec![small, large, large / small],
+    }
 }
 
 /// Payload sent per second and member, over datagrams and streams.
@@ -25,12 +28,17 @@ pub(super) fn bytes_per_second(seed: u64, members: usize) -> f64 {
     let mut world = GossipWorld::formed(seed, members);
     world.run_for(TIME);
     let stats = (0..members).map(|n| world.machine(n).stats());
-    let bytes: u64 = stats.map(|stats| stats.datagram_bytes_sent + stats.frame_bytes_sent).sum();
+    let bytes: u64 = stats
+        .map(|stats| stats.datagram_bytes_sent + stats.frame_bytes_sent)
+        .sum();
     bytes as f64 / TIME.as_secs_f64() / members as f64
 }
 
 fn check(samples: &[GossipSample]) -> Verdict {
     let ratio = |p| percentile(samples.iter().map(|sample| sample.values[2]), p);
     let (least, max) = (ratio(0.0), ratio(1.0));
-    Verdict { summary: format!("ratio {least:.2} to {max:.2} over {} runs", samples.len()), reached: least >= 0.8 && max <= 1.2 }
+    Verdict {
+        summary: format!("ratio {least:.2} to {max:.2} over {} runs", samples.len()),
+        reached: least >= 0.8 && max <= 1.2,
+    }
 }

@@ -4,7 +4,8 @@ use super::link::PoolNetwork;
 use bytes::Bytes;
 use muster::config::GossipTuning;
 use muster::gossip::{
-    Clocks, Gossip, GossipInput, GossipOutput, GossipSetup, MemberEvent, Profile, RejoinKind, StreamEvent, StreamId, Tags, UserEvent,
+    Clocks, Gossip, GossipInput, GossipOutput, GossipSetup, MemberEvent, Profile, RejoinKind,
+    StreamEvent, StreamId, Tags, UserEvent,
 };
 use muster::model::{Instant, Machine, NodeName};
 use rand::{RngExt, SeedableRng};
@@ -152,7 +153,20 @@ impl GossipWorld {
         let nodes: Vec<PoolMember> = (0..members).map(node).collect();
         let link = PoolNetwork::lan(members);
         let (noticed, fired, replies, heap) = Default::default();
-        let mut world = GossipWorld { link, noticed, fired, replies, overheard: None, slow: None, now, rng, heap, order: 0, nodes, tuning };
+        let mut world = GossipWorld {
+            link,
+            noticed,
+            fired,
+            replies,
+            overheard: None,
+            slow: None,
+            now,
+            rng,
+            heap,
+            order: 0,
+            nodes,
+            tuning,
+        };
         (0..members).for_each(|n| world.arm(n));
         world
     }
@@ -160,9 +174,16 @@ impl GossipWorld {
     /// `members` in a converged pool.
     pub fn formed(seed: u64, members: usize) -> GossipWorld {
         let mut world = GossipWorld::strangers(seed, members);
-        let profiles: Vec<Arc<Profile>> = world.nodes.iter().map(|node| node.machine.local().profile).collect();
+        let profiles: Vec<Arc<Profile>> = world
+            .nodes
+            .iter()
+            .map(|node| node.machine.local().profile)
+            .collect();
         for n in 0..members {
-            world.nodes[n].machine.acquaint(world.now, profiles.iter().map(|profile| (profile.clone(), 0)));
+            world.nodes[n].machine.acquaint(
+                world.now,
+                profiles.iter().map(|profile| (profile.clone(), 0)),
+            );
             world.arm(n);
         }
         world
@@ -200,13 +221,27 @@ impl GossipWorld {
 
     /// Restarts a member with the event clock that the driver keeps on disk.
     pub fn come_back(&mut self, member: usize, events: u64) {
-        self.begin_anew(member, Clocks { events, questions: 0 }, RejoinKind::Back);
+        self.begin_anew(
+            member,
+            Clocks {
+                events,
+                questions: 0,
+            },
+            RejoinKind::Back,
+        );
     }
 
     fn begin_anew(&mut self, member: usize, clocks: Clocks, homecoming: RejoinKind) {
         let seed = self.rng.random();
         let node = &mut self.nodes[member];
-        node.machine = Gossip::new(self.now, GossipSetup { clocks, homecoming, ..setup(member, &self.tuning, seed) });
+        node.machine = Gossip::new(
+            self.now,
+            GossipSetup {
+                clocks,
+                homecoming,
+                ..setup(member, &self.tuning, seed)
+            },
+        );
         node.condition = MemberCondition::Running;
         node.armed = None;
         node.backlog.clear();
@@ -249,7 +284,9 @@ impl GossipWorld {
             if next.at > until {
                 break;
             }
-            let Some(Reverse(queued)) = self.heap.pop() else { break };
+            let Some(Reverse(queued)) = self.heap.pop() else {
+                break;
+            };
             assert!(queued.at >= self.now, "time does not run back");
             self.now = queued.at;
             self.happen(queued.member, queued.what);
@@ -263,8 +300,16 @@ impl GossipWorld {
     fn push(&mut self, at: Instant, member: usize, what: PoolEvent) {
         self.order += 1;
         let is_traffic = matches!(what, PoolEvent::Datagram { .. } | PoolEvent::Stream { .. });
-        let at = self.slow.filter(|(slow, _)| *slow == member && is_traffic).map_or(at, |(_, delay)| at + delay);
-        self.heap.push(Reverse(Queued { at, order: self.order, member, what }));
+        let at = self
+            .slow
+            .filter(|(slow, _)| *slow == member && is_traffic)
+            .map_or(at, |(_, delay)| at + delay);
+        self.heap.push(Reverse(Queued {
+            at,
+            order: self.order,
+            member,
+            what,
+        }));
     }
 
     fn happen(&mut self, member: usize, what: PoolEvent) {
@@ -272,7 +317,8 @@ impl GossipWorld {
             MemberCondition::Dead => self.unheard(member, what),
             MemberCondition::Paused => match what {
                 PoolEvent::Resume => self.resume(member),
-                PoolEvent::Datagram { .. } if self.nodes[member].backlog.len() >= SOCKET_BUFFER => {}
+                PoolEvent::Datagram { .. } if self.nodes[member].backlog.len() >= SOCKET_BUFFER => {
+                }
                 what => self.nodes[member].backlog.push(what),
             },
             MemberCondition::Running => self.deliver(member, what),
@@ -288,7 +334,14 @@ impl GossipWorld {
 
     fn time_out(&mut self, dialer: usize, id: StreamId, to: usize) {
         let reason = format!("{}: timed out", addr_of(to));
-        self.push(self.now + self.tuning.tcp_timeout, dialer, PoolEvent::Stream { id, event: StreamEvent::Closed { reason } });
+        self.push(
+            self.now + self.tuning.tcp_timeout,
+            dialer,
+            PoolEvent::Stream {
+                id,
+                event: StreamEvent::Closed { reason },
+            },
+        );
     }
 
     fn resume(&mut self, member: usize) {
@@ -312,24 +365,38 @@ impl GossipWorld {
                 node.machine.handle_timeout(now);
             }
             PoolEvent::Datagram { from, bytes } => {
-                self.nodes[member].machine.handle(now, GossipInput::Datagram { from: addr_of(from), bytes });
+                self.nodes[member].machine.handle(
+                    now,
+                    GossipInput::Datagram {
+                        from: addr_of(from),
+                        bytes,
+                    },
+                );
             }
             PoolEvent::Syn { from, id } => return self.accept(member, from, id),
             PoolEvent::Stream { id, event } => {
                 let known = self.nodes[member].streams.contains_key(&id);
                 match &event {
-                    StreamEvent::Closed { .. } | StreamEvent::Refused { .. } => drop(self.nodes[member].streams.remove(&id)),
+                    StreamEvent::Closed { .. } | StreamEvent::Refused { .. } => {
+                        drop(self.nodes[member].streams.remove(&id))
+                    }
                     StreamEvent::Opened | StreamEvent::Frame(_) if !known => return,
                     StreamEvent::Opened | StreamEvent::Frame(_) => {}
                 }
-                self.nodes[member].machine.handle(now, GossipInput::Stream { id, event });
+                self.nodes[member]
+                    .machine
+                    .handle(now, GossipInput::Stream { id, event });
             }
             PoolEvent::Expire { id } => {
                 if self.nodes[member].streams.remove(&id).is_none() {
                     return;
                 }
-                let event = StreamEvent::Closed { reason: "timed out".to_owned() };
-                self.nodes[member].machine.handle(now, GossipInput::Stream { id, event });
+                let event = StreamEvent::Closed {
+                    reason: "timed out".to_owned(),
+                };
+                self.nodes[member]
+                    .machine
+                    .handle(now, GossipInput::Stream { id, event });
             }
         }
         self.drain(member);
@@ -345,10 +412,23 @@ impl GossipWorld {
         self.nodes[member].streams.insert(ours, (from, id, now));
         self.nodes[from].streams.insert(id, (member, ours, now));
         let back = self.link.segment(&mut self.rng, now);
-        self.push(back, from, PoolEvent::Stream { id, event: StreamEvent::Opened });
+        self.push(
+            back,
+            from,
+            PoolEvent::Stream {
+                id,
+                event: StreamEvent::Opened,
+            },
+        );
         self.push(now + timeout, member, PoolEvent::Expire { id: ours });
         self.push(now + timeout, from, PoolEvent::Expire { id });
-        self.nodes[member].machine.handle(now, GossipInput::Stream { id: ours, event: StreamEvent::Opened });
+        self.nodes[member].machine.handle(
+            now,
+            GossipInput::Stream {
+                id: ours,
+                event: StreamEvent::Opened,
+            },
+        );
         self.drain(member);
     }
 
@@ -356,11 +436,26 @@ impl GossipWorld {
         while let Some(output) = self.nodes[member].machine.poll_output() {
             match output {
                 GossipOutput::Send { to, bytes } => {
-                    self.overheard.iter_mut().for_each(|all| all.push((member, bytes.clone())));
-                    let Some(to) = index_of(to).filter(|to| self.link.connected(member, *to)) else { continue };
-                    let arrivals: Vec<Instant> = self.link.datagram(&mut self.rng, self.now, (member, to)).collect();
+                    self.overheard
+                        .iter_mut()
+                        .for_each(|all| all.push((member, bytes.clone())));
+                    let Some(to) = index_of(to).filter(|to| self.link.connected(member, *to))
+                    else {
+                        continue;
+                    };
+                    let arrivals: Vec<Instant> = self
+                        .link
+                        .datagram(&mut self.rng, self.now, (member, to))
+                        .collect();
                     for at in arrivals {
-                        self.push(at, to, PoolEvent::Datagram { from: member, bytes: bytes.clone() });
+                        self.push(
+                            at,
+                            to,
+                            PoolEvent::Datagram {
+                                from: member,
+                                bytes: bytes.clone(),
+                            },
+                        );
                     }
                 }
                 GossipOutput::Dial { id, to } => {
@@ -368,15 +463,35 @@ impl GossipWorld {
                     let at = self.link.segment(&mut self.rng, self.now);
                     self.push(at, to, PoolEvent::Syn { from: member, id });
                 }
-                GossipOutput::StreamSend { id, frame } => self.segment(member, id, StreamEvent::Frame(frame)),
+                GossipOutput::StreamSend { id, frame } => {
+                    self.segment(member, id, StreamEvent::Frame(frame))
+                }
                 GossipOutput::StreamClose { id } => {
-                    self.segment(member, id, StreamEvent::Closed { reason: "closed".to_owned() });
+                    self.segment(
+                        member,
+                        id,
+                        StreamEvent::Closed {
+                            reason: "closed".to_owned(),
+                        },
+                    );
                     self.nodes[member].streams.remove(&id);
                 }
-                GossipOutput::Event(event) => self.noticed.push(Noticed { at: self.now, by: member, event }),
-                GossipOutput::Fired(event) => self.fired.push(Fired { at: self.now, by: member, event }),
-                GossipOutput::Conflict(_) | GossipOutput::Joined { .. } | GossipOutput::Departed => {}
-                GossipOutput::Asked(_) | GossipOutput::Said { .. } | GossipOutput::Finished { .. } => self.replies.push(output),
+                GossipOutput::Event(event) => self.noticed.push(Noticed {
+                    at: self.now,
+                    by: member,
+                    event,
+                }),
+                GossipOutput::Fired(event) => self.fired.push(Fired {
+                    at: self.now,
+                    by: member,
+                    event,
+                }),
+                GossipOutput::Conflict(_)
+                | GossipOutput::Joined { .. }
+                | GossipOutput::Departed => {}
+                GossipOutput::Asked(_)
+                | GossipOutput::Said { .. }
+                | GossipOutput::Finished { .. } => self.replies.push(output),
             }
         }
         self.arm(member);
@@ -384,18 +499,25 @@ impl GossipWorld {
 
     /// Sends on a stream, in order. If it cannot get through, both ends time out.
     fn segment(&mut self, member: usize, id: StreamId, event: StreamEvent) {
-        let Some((peer, theirs, last)) = self.nodes[member].streams.get(&id).copied() else { return };
+        let Some((peer, theirs, last)) = self.nodes[member].streams.get(&id).copied() else {
+            return;
+        };
         if !self.link.connected(member, peer) {
             return;
         }
-        let at = self.link.segment(&mut self.rng, self.now).max(last + Duration::from_nanos(1));
+        let at = self
+            .link
+            .segment(&mut self.rng, self.now)
+            .max(last + Duration::from_nanos(1));
         self.nodes[member].streams.insert(id, (peer, theirs, at));
         self.push(at, peer, PoolEvent::Stream { id: theirs, event });
     }
 
     fn arm(&mut self, member: usize) {
         let node = &mut self.nodes[member];
-        let Some(due) = node.machine.poll_timeout() else { return };
+        let Some(due) = node.machine.poll_timeout() else {
+            return;
+        };
         let at = due.at.max(self.now);
         if node.armed.is_none_or(|armed| armed > at) {
             node.armed = Some(at);
@@ -411,19 +533,35 @@ pub fn name_of(n: usize) -> NodeName {
 
 /// The address of member `n`.
 pub fn addr_of(n: usize) -> SocketAddr {
-    SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, (n / 250) as u8, (n % 250) as u8 + 1)), PORT)
+    SocketAddr::new(
+        IpAddr::V4(Ipv4Addr::new(10, 0, (n / 250) as u8, (n % 250) as u8 + 1)),
+        PORT,
+    )
 }
 
 fn index_of(addr: SocketAddr) -> Option<usize> {
-    let IpAddr::V4(ip) = addr.ip() else { return None };
+    let IpAddr::V4(ip) = addr.ip() else {
+        return None;
+    };
     let [_, _, high, low] = ip.octets();
     Some(usize::from(high) * 250 + usize::from(low).checked_sub(1)?)
 }
 
 fn setup(n: usize, tuning: &GossipTuning, seed: u64) -> GossipSetup {
     let id = format!("{:08x}-0000-4000-8000-000000000000", n + 1);
-    let pairs = [("role", "node"), ("dc", "dc1"), ("id", &id), ("build", "0.1.0"), ("vsn", "2"), ("vsn_min", "2"), ("vsn_max", "3")];
-    let tags = pairs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+    let pairs = [
+        ("role", "node"),
+        ("dc", "dc1"),
+        ("id", &id),
+        ("build", "0.1.0"),
+        ("vsn", "2"),
+        ("vsn_min", "2"),
+        ("vsn_max", "3"),
+    ];
+    let tags = pairs
+        .iter()
+        .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+        .collect();
     GossipSetup {
         name: name_of(n),
         addr: addr_of(n),

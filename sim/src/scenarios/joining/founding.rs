@@ -30,17 +30,37 @@ pub async fn founding() -> Findings {
     let count = rng.within(EXPECTED..6) as u8;
     let servers: Vec<HostId> = (1..=count).map(HostId).collect();
     let first = rng.below(u64::from(count)) as usize;
-    let expecting: Vec<bool> = (0..servers.len()).map(|n| n == first || rng.chance(400_000)).collect();
+    let expecting: Vec<bool> = (0..servers.len())
+        .map(|n| n == first || rng.chance(400_000))
+        .collect();
     for (host, expects) in servers.iter().zip(&expecting) {
-        configure(*host, "bootstrap_expect", json!(if *expects { EXPECTED } else { 0 }));
+        configure(
+            *host,
+            "bootstrap_expect",
+            json!(if *expects { EXPECTED } else { 0 }),
+        );
     }
     let cluster = Cluster::<RealAgent>::start(&plan(&servers, &[], &[]));
     // Nothing has run yet: each host starts its agent at its own time.
-    servers.iter().for_each(|host| cluster.nodes.crash(*host, Crash::Process));
-    let apart: Vec<HostId> = servers.iter().copied().filter(|_| rng.chance(350_000)).take(2).collect();
-    let rest: Vec<HostId> = servers.iter().copied().filter(|other| !apart.contains(other)).collect();
+    servers
+        .iter()
+        .for_each(|host| cluster.nodes.crash(*host, Crash::Process));
+    let apart: Vec<HostId> = servers
+        .iter()
+        .copied()
+        .filter(|_| rng.chance(350_000))
+        .take(2)
+        .collect();
+    let rest: Vec<HostId> = servers
+        .iter()
+        .copied()
+        .filter(|other| !apart.contains(other))
+        .collect();
     apart.iter().for_each(|one| cut(*one, &rest));
-    let mut starts: Vec<(Duration, HostId)> = servers.iter().map(|host| (rng.duration(&(Duration::ZERO..STARTS)), *host)).collect();
+    let mut starts: Vec<(Duration, HostId)> = servers
+        .iter()
+        .map(|host| (rng.duration(&(Duration::ZERO..STARTS)), *host))
+        .collect();
     starts.sort();
     let began = now();
     let passed = || Duration::from_nanos(now() - began);
@@ -54,10 +74,23 @@ pub async fn founding() -> Findings {
     let record = world::with(|w| w.seen.take());
     let mut violations = check(&record, &Default::default()).violations;
     if !formed {
-        let message =
-            format!("{count} servers, of which {} expect {EXPECTED}, are not one cluster", expecting.iter().filter(|e| **e).count());
-        violations.push(Violation { id: "J1-one-cluster", message, at: now() });
+        let message = format!(
+            "{count} servers, of which {} expect {EXPECTED}, are not one cluster",
+            expecting.iter().filter(|e| **e).count()
+        );
+        violations.push(Violation {
+            id: "J1-one-cluster",
+            message,
+            at: now(),
+        });
     }
     let only_join = expecting.iter().filter(|expects| !**expects).count() as u64;
-    Findings { violations, counts: BTreeMap::from([("servers", count.into()), ("only-join", only_join), ("apart", apart.len() as u64)]) }
+    Findings {
+        violations,
+        counts: BTreeMap::from([
+            ("servers", count.into()),
+            ("only-join", only_join),
+            ("apart", apart.len() as u64),
+        ]),
+    }
 }

@@ -19,13 +19,19 @@ pub fn is_one_cluster(cluster: &Cluster<RealAgent>, servers: &[HostId]) -> bool 
     let agents = cluster.agents();
     let view = |host: &HostId| {
         let raft = agents.get(host)?.0.raft()?;
-        let voters: BTreeSet<HostId> = raft.configuration().servers.values().filter_map(voter).collect();
+        let voters: BTreeSet<HostId> = raft
+            .configuration()
+            .servers
+            .values()
+            .filter_map(voter)
+            .collect();
         let leadership = raft.leadership();
         Some((leadership.leader?.id, leadership.term, voters))
     };
     let views: Vec<_> = servers.iter().map(view).collect();
     let all: BTreeSet<HostId> = servers.iter().copied().collect();
-    views.windows(2).all(|pair| pair[0] == pair[1]) && views.iter().flatten().any(|(_, _, voters)| *voters == all)
+    views.windows(2).all(|pair| pair[0] == pair[1])
+        && views.iter().flatten().any(|(_, _, voters)| *voters == all)
 }
 
 fn voter(configured: &muster::raft::ConfiguredServer) -> Option<HostId> {

@@ -30,14 +30,24 @@ pub async fn moves() -> Findings {
 async fn simulate() -> Result<u64, String> {
     let mut rng = Prng::new(world::with(|w| w.seed), "moves", 0);
     let all = [&SERVERS[..], &[NEW_SERVER]].concat();
-    all.iter().for_each(|host| configure(*host, "bootstrap_expect", json!(SERVERS.len())));
+    all.iter()
+        .for_each(|host| configure(*host, "bootstrap_expect", json!(SERVERS.len())));
     configure(STRANGER, "datacenter", json!("dc2"));
-    let cluster = Cluster::<RealAgent>::start(&plan(&all, &[CLIENT, NEW_CLIENT, TWIN, STRANGER], &[]));
-    [NEW_SERVER, NEW_CLIENT, TWIN, STRANGER].into_iter().for_each(|host| cluster.nodes.crash(host, Crash::Process));
-    let mut places: BTreeMap<HostId, HostId> = SERVERS.into_iter().chain([CLIENT]).map(|host| (host, host)).collect();
+    let cluster =
+        Cluster::<RealAgent>::start(&plan(&all, &[CLIENT, NEW_CLIENT, TWIN, STRANGER], &[]));
+    [NEW_SERVER, NEW_CLIENT, TWIN, STRANGER]
+        .into_iter()
+        .for_each(|host| cluster.nodes.crash(host, Crash::Process));
+    let mut places: BTreeMap<HostId, HostId> = SERVERS
+        .into_iter()
+        .chain([CLIENT])
+        .map(|host| (host, host))
+        .collect();
     settle(&cluster, &places).await?;
     for (old, new) in [(CLIENT, NEW_CLIENT), (*rng.pick(&SERVERS), NEW_SERVER)] {
-        cluster.nodes.crash(old, *rng.pick(&[Crash::Process, Crash::Power]));
+        cluster
+            .nodes
+            .crash(old, *rng.pick(&[Crash::Process, Crash::Power]));
         KernelWait::after(rng.millis(20..8_000)).await;
         configure(new, "node_name", json!(old.to_string()));
         start_with_disk_of(&cluster, old, new);
@@ -45,15 +55,30 @@ async fn simulate() -> Result<u64, String> {
         settle(&cluster, &places).await?;
     }
     // A server that does not know the original cannot tell a copy from a node that was renamed.
-    if !until(TIMEOUT, || cluster.agents().values().all(|agent| places.values().all(|place| agent.view().contains_key(place)))).await {
+    if !until(TIMEOUT, || {
+        cluster.agents().values().all(|agent| {
+            places
+                .values()
+                .all(|place| agent.view().contains_key(place))
+        })
+    })
+    .await
+    {
         return Err("an agent has not heard of a move".to_owned());
     }
     start_with_disk_of(&cluster, NEW_CLIENT, TWIN);
     cluster.nodes.restart(STRANGER);
     // They log their rejection as an error, which is expected.
     world::with(|w| [TWIN, STRANGER].map(|host| w.host(host).has_met_failure = true));
-    if until(WATCHED, || listed(&cluster).is_some_and(|nodes| nodes != wanted(&places))).await {
-        return Err(format!("beside a copied disk and a stranger the catalog has {:?}", listed(&cluster)));
+    if until(WATCHED, || {
+        listed(&cluster).is_some_and(|nodes| nodes != wanted(&places))
+    })
+    .await
+    {
+        return Err(format!(
+            "beside a copied disk and a stranger the catalog has {:?}",
+            listed(&cluster)
+        ));
     }
     cluster.nodes.crash(TWIN, Crash::Process);
     rejoin(&cluster).await.map(|()| 5)
@@ -67,8 +92,17 @@ async fn rejoin(cluster: &Cluster<RealAgent>) -> Result<(), String> {
     // Until the others no longer gossip to it.
     KernelWait::after(TIMEOUT).await;
     cluster.nodes.restart(NEW_CLIENT);
-    let has_joined = until(WATCHED, || cluster.agent(NEW_CLIENT).is_some_and(|agent| agent.view().contains_key(&NEW_SERVER))).await;
-    if has_joined { Ok(()) } else { Err("a restarted agent does not find a server at its new address".to_owned()) }
+    let has_joined = until(WATCHED, || {
+        cluster
+            .agent(NEW_CLIENT)
+            .is_some_and(|agent| agent.view().contains_key(&NEW_SERVER))
+    })
+    .await;
+    if has_joined {
+        Ok(())
+    } else {
+        Err("a restarted agent does not find a server at its new address".to_owned())
+    }
 }
 
 fn start_with_disk_of(cluster: &Cluster<RealAgent>, from: HostId, to: HostId) {
@@ -81,17 +115,37 @@ fn start_with_disk_of(cluster: &Cluster<RealAgent>, from: HostId, to: HostId) {
 }
 
 fn wanted(places: &BTreeMap<HostId, HostId>) -> BTreeMap<String, String> {
-    places.iter().map(|(name, place)| (name.to_string(), place.ip().to_string())).collect()
+    places
+        .iter()
+        .map(|(name, place)| (name.to_string(), place.ip().to_string()))
+        .collect()
 }
 
 fn listed(cluster: &Cluster<RealAgent>) -> Option<BTreeMap<String, String>> {
-    Some(leader_state(cluster)?.nodes().iter().map(|node| (node.spec.name.to_string(), node.spec.address.clone())).collect())
+    Some(
+        leader_state(cluster)?
+            .nodes()
+            .iter()
+            .map(|node| (node.spec.name.to_string(), node.spec.address.clone()))
+            .collect(),
+    )
 }
 
-async fn settle(cluster: &Cluster<RealAgent>, places: &BTreeMap<HostId, HostId>) -> Result<(), String> {
+async fn settle(
+    cluster: &Cluster<RealAgent>,
+    places: &BTreeMap<HostId, HostId>,
+) -> Result<(), String> {
     let servers = SERVERS.map(|name| places[&name]);
-    match until(TIMEOUT, || is_one_cluster(cluster, &servers) && listed(cluster) == Some(wanted(places))).await {
+    match until(TIMEOUT, || {
+        is_one_cluster(cluster, &servers) && listed(cluster) == Some(wanted(places))
+    })
+    .await
+    {
         true => Ok(()),
-        false => Err(format!("a server has no vote, or the catalog has {:?} in place of {:?}", listed(cluster), wanted(places))),
+        false => Err(format!(
+            "a server has no vote, or the catalog has {:?} in place of {:?}",
+            listed(cluster),
+            wanted(places)
+        )),
     }
 }

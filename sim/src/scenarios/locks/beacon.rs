@@ -30,8 +30,19 @@ struct Beacon {
 
 /// Runs a beacon.
 pub async fn keep_alive(mut schedule: Schedule, ttl: Duration, recorder: LocksRecorder) {
-    let (key, plan) = (format!("beacon/{}", schedule.program().number), schedule.plan.clone());
-    let mut beacon = Beacon { key, ttl, rng: schedule.rng(), connection: Connection::new(plan.servers[0]), plan, recorder, written: 0 };
+    let (key, plan) = (
+        format!("beacon/{}", schedule.program().number),
+        schedule.plan.clone(),
+    );
+    let mut beacon = Beacon {
+        key,
+        ttl,
+        rng: schedule.rng(),
+        connection: Connection::new(plan.servers[0]),
+        plan,
+        recorder,
+        written: 0,
+    };
     while let Some((step, rng)) = schedule.next().await {
         beacon.rng = rng;
         beacon.connection.turn_to(step.agent);
@@ -81,32 +92,68 @@ impl Beacon {
     /// Makes the key permanent. Well after the TTL, tries a create-only write, which must fail. Then deletes it.
     async fn write_for_good(&mut self) {
         let path = format!("/v1/kv/{}", self.key);
-        let value = if self.rng.chance(500_000) { self.value() } else { "for good".to_owned() };
-        if self.connection.ask(Method::PUT, &path, value.into(), TIMEOUT).await.is_ok() {
+        let value = if self.rng.chance(500_000) {
+            self.value()
+        } else {
+            "for good".to_owned()
+        };
+        if self
+            .connection
+            .ask(Method::PUT, &path, value.into(), TIMEOUT)
+            .await
+            .is_ok()
+        {
             sleep::<Sim>(self.ttl + Duration::from_secs(2)).await;
             let fresh = Bytes::from_static(b"anew");
-            drop(self.connection.ask(Method::PUT, &format!("{path}?cas=0"), fresh, TIMEOUT).await);
+            drop(
+                self.connection
+                    .ask(Method::PUT, &format!("{path}?cas=0"), fresh, TIMEOUT)
+                    .await,
+            );
         }
-        drop(self.connection.ask(Method::DELETE, &path, Bytes::new(), TIMEOUT).await);
+        drop(
+            self.connection
+                .ask(Method::DELETE, &path, Bytes::new(), TIMEOUT)
+                .await,
+        );
     }
 
     async fn sign(&mut self, query: &str, value: Option<String>) -> Outcome {
         let invoked = now();
-        let (path, body) = (format!("/v1/kv/{}?{query}", self.key), value.clone().unwrap_or_default());
-        let answered = self.connection.ask(Method::PUT, &path, body.into(), TIMEOUT).await;
-        let outcome = match answered.as_ref().map(|reply| (reply.status, reply.body.trim_ascii())) {
+        let (path, body) = (
+            format!("/v1/kv/{}?{query}", self.key),
+            value.clone().unwrap_or_default(),
+        );
+        let answered = self
+            .connection
+            .ask(Method::PUT, &path, body.into(), TIMEOUT)
+            .await;
+        let outcome = match answered
+            .as_ref()
+            .map(|reply| (reply.status, reply.body.trim_ascii()))
+        {
             Ok((200, b"true")) => Outcome::Ok(()),
             Ok((200, b"false")) => Outcome::Failed,
             Ok((500, _)) | Err(_) => Outcome::Unknown,
             Ok((status, body)) => {
-                self.recorder.malformed(format!("a key with a TTL was answered {status} {}", body.escape_ascii()));
+                self.recorder.malformed(format!(
+                    "a key with a TTL was answered {status} {}",
+                    body.escape_ascii()
+                ));
                 Outcome::Unknown
             }
         };
         if outcome == Outcome::Unknown {
             self.connection = Connection::new(*self.rng.pick(&self.plan.agents()));
         }
-        self.recorder.sign(KeyRefresh { key: Key::from(self.key.as_str()), ttl: self.ttl, value, invoked, over: now(), outcome });
+        self.recorder.sign(KeyRefresh {
+            key: Key::from(self.key.as_str()),
+            ttl: self.ttl,
+            value,
+            invoked,
+            over: now(),
+            outcome,
+        });
         outcome
     }
 }

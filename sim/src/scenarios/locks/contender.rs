@@ -34,10 +34,23 @@ struct OwnSession {
 
 /// Runs a contender.
 pub async fn contend(mut schedule: Schedule, recorder: LocksRecorder) {
-    let (number, until, mut written) = (schedule.program().number, super::plan::until(&schedule.plan), 0);
+    let (number, until, mut written) = (
+        schedule.program().number,
+        super::plan::until(&schedule.plan),
+        0,
+    );
     while let Some((step, rng)) = schedule.next().await {
-        let Op::Lock(lock, ttl, delay, end) = step.op else { unreachable!("plans are checked for the operations of their programs") };
-        let mut contender = Contender { number, rng, connection: Connection::new(step.agent), until, recorder: recorder.clone(), written };
+        let Op::Lock(lock, ttl, delay, end) = step.op else {
+            unreachable!("plans are checked for the operations of their programs")
+        };
+        let mut contender = Contender {
+            number,
+            rng,
+            connection: Connection::new(step.agent),
+            until,
+            recorder: recorder.clone(),
+            written,
+        };
         if let Some(mine) = contender.create(ttl, delay, end).await {
             contender.live(lock.into(), mine).await;
         }
@@ -56,16 +69,26 @@ impl Contender {
     }
 
     async fn put(&mut self, path: &str, body: impl Into<Bytes>) -> Result<Reply, NoReply> {
-        self.connection.ask(Method::PUT, path, body.into(), TIMEOUT).await
+        self.connection
+            .ask(Method::PUT, path, body.into(), TIMEOUT)
+            .await
     }
 
-    async fn create(&mut self, ttl: Duration, delay: Duration, end: SessionEnd) -> Option<OwnSession> {
+    async fn create(
+        &mut self,
+        ttl: Duration,
+        delay: Duration,
+        end: SessionEnd,
+    ) -> Option<OwnSession> {
         let mut body = json!({"Name": format!("c{}", self.number), "TTL": ttl.words(), "LockDelay": delay.words(), "Behavior": end.word()});
         if self.rng.chance(500_000) {
             body["NodeChecks"] = json!([]);
         }
         let invoked = now();
-        let reply = self.put("/v1/session/create", body.to_string()).await.ok()?;
+        let reply = self
+            .put("/v1/session/create", body.to_string())
+            .await
+            .ok()?;
         let id = match (reply.status, serde_json::from_slice::<Value>(&reply.body)) {
             (200, Ok(made)) => made["ID"].as_str().and_then(|id| SessionId::parse(id).ok()),
             // Without a leader, or before the agent's node is in the catalog.
@@ -73,11 +96,23 @@ impl Contender {
             (_, _) => None,
         };
         if id.is_none() {
-            self.recorder.malformed(format!("session/create {body} was answered {} {}", reply.status, reply.body.escape_ascii()));
+            self.recorder.malformed(format!(
+                "session/create {body} was answered {} {}",
+                reply.status,
+                reply.body.escape_ascii()
+            ));
         }
         let id = id?;
-        self.recorder.created(Created { session: id, ttl, invoked });
-        Some(OwnSession { id, ttl, renewed: now() })
+        self.recorder.created(Created {
+            session: id,
+            ttl,
+            invoked,
+        });
+        Some(OwnSession {
+            id,
+            ttl,
+            renewed: now(),
+        })
     }
 
     /// Tries to acquire a lock until the session is lost or the client gives up.
@@ -104,18 +139,39 @@ impl Contender {
 
     /// The fencing token, if the key shows our session as its holder.
     async fn token(&mut self, lock: u64, mine: &OwnSession) -> Option<LockToken> {
-        let reply = self.connection.ask(Method::GET, &format!("/v1/kv/lock/{lock}"), Bytes::new(), TIMEOUT).await.ok()?;
+        let reply = self
+            .connection
+            .ask(
+                Method::GET,
+                &format!("/v1/kv/lock/{lock}"),
+                Bytes::new(),
+                TIMEOUT,
+            )
+            .await
+            .ok()?;
         if reply.status != 200 {
             return None;
         }
         let rows: Value = serde_json::from_slice(&reply.body).ok()?;
         let row = &rows[0];
-        if row["Session"].as_str().and_then(|session| SessionId::parse(session).ok()) != Some(mine.id) {
+        if row["Session"]
+            .as_str()
+            .and_then(|session| SessionId::parse(session).ok())
+            != Some(mine.id)
+        {
             return None;
         }
         let (create_index, lock_index) = (row["CreateIndex"].as_u64()?, row["LockIndex"].as_u64()?);
-        let token = LockToken { session: mine.id, key: Key::new(format!("lock/{lock}").as_bytes()), create_index, lock_index };
-        self.recorder.taken(Taken { token: token.clone(), returned: now() });
+        let token = LockToken {
+            session: mine.id,
+            key: Key::new(format!("lock/{lock}").as_bytes()),
+            create_index,
+            lock_index,
+        };
+        self.recorder.taken(Taken {
+            token: token.clone(),
+            returned: now(),
+        });
         Some(token)
     }
 
@@ -139,14 +195,26 @@ impl Contender {
     async fn write(&mut self, lock: u64, token: &LockToken) {
         self.written += 1;
         let value = format!("{}-{}", self.number, self.written);
-        let fenced = Fenced { token: token.clone(), value: value.clone(), invoked: now(), outcome: Outcome::Unknown };
+        let fenced = Fenced {
+            token: token.clone(),
+            value: value.clone(),
+            invoked: now(),
+            outcome: Outcome::Unknown,
+        };
         let number = self.recorder.fenced(fenced);
-        let outcome = match self.put(&format!("/v1/kv/guarded/{lock}?fence={token}"), value).await {
+        let outcome = match self
+            .put(&format!("/v1/kv/guarded/{lock}?fence={token}"), value)
+            .await
+        {
             Ok(reply) if reply.status == 200 => Outcome::Ok(()),
             Ok(reply) if reply.status == 409 => Outcome::Failed,
             Ok(reply) if reply.status == 500 => Outcome::Unknown,
             Ok(reply) => {
-                self.recorder.malformed(format!("a fenced write was answered {} {}", reply.status, reply.body.escape_ascii()));
+                self.recorder.malformed(format!(
+                    "a fenced write was answered {} {}",
+                    reply.status,
+                    reply.body.escape_ascii()
+                ));
                 Outcome::Unknown
             }
             Err(_) => Outcome::Unknown,
@@ -157,14 +225,31 @@ impl Contender {
     async fn verify(&mut self, token: &LockToken) {
         let invoked = now();
         let path = format!("/v1/lock/verify?token={token}");
-        let Ok(reply) = self.connection.ask(Method::GET, &path, Bytes::new(), TIMEOUT).await else { return };
+        let Ok(reply) = self
+            .connection
+            .ask(Method::GET, &path, Bytes::new(), TIMEOUT)
+            .await
+        else {
+            return;
+        };
         let holds = match reply.status {
             200 => true,
             409 => false,
             500 => return,
-            _ => return self.recorder.malformed(format!("lock/verify was answered {} {}", reply.status, reply.body.escape_ascii())),
+            _ => {
+                return self.recorder.malformed(format!(
+                    "lock/verify was answered {} {}",
+                    reply.status,
+                    reply.body.escape_ascii()
+                ));
+            }
         };
-        self.recorder.verified(Verified { token: token.clone(), invoked, returned: now(), holds });
+        self.recorder.verified(Verified {
+            token: token.clone(),
+            invoked,
+            returned: now(),
+            holds,
+        });
     }
 
     /// Returns whether the session may still exist.
@@ -174,17 +259,25 @@ impl Contender {
             return true;
         }
         let invoked = now();
-        let answered = self.put(&format!("/v1/session/renew/{}", mine.id), Bytes::new()).await;
+        let answered = self
+            .put(&format!("/v1/session/renew/{}", mine.id), Bytes::new())
+            .await;
         let outcome = match answered.as_ref().map(|reply| reply.status) {
             Ok(200) => Outcome::Ok(()),
             Ok(404) => Outcome::Failed,
             Ok(500) | Err(_) => Outcome::Unknown,
             Ok(status) => {
-                self.recorder.malformed(format!("session/renew was answered {status}"));
+                self.recorder
+                    .malformed(format!("session/renew was answered {status}"));
                 Outcome::Unknown
             }
         };
-        self.recorder.renewal(Renewal { session: mine.id, invoked, over: now(), outcome });
+        self.recorder.renewal(Renewal {
+            session: mine.id,
+            invoked,
+            over: now(),
+            outcome,
+        });
         if outcome == Outcome::Ok(()) {
             mine.renewed = invoked;
         }
@@ -195,8 +288,17 @@ impl Contender {
     async fn unlock(&mut self, lock: u64, mine: &OwnSession) {
         match self.rng.below(4) {
             0 => {}
-            1 => drop(self.put(&format!("/v1/session/destroy/{}", mine.id), Bytes::new()).await),
-            _ => drop(self.put(&format!("/v1/kv/lock/{lock}?release={}", mine.id), Bytes::new()).await),
+            1 => drop(
+                self.put(&format!("/v1/session/destroy/{}", mine.id), Bytes::new())
+                    .await,
+            ),
+            _ => drop(
+                self.put(
+                    &format!("/v1/kv/lock/{lock}?release={}", mine.id),
+                    Bytes::new(),
+                )
+                .await,
+            ),
         }
     }
 }

@@ -31,7 +31,10 @@ enum Ends {
 const ASKED: &[(&str, Ends)] = &[
     (r#"{"LockDelay":"1ms"}"#, Ends::WithItsNode),
     (r#"{"LockDelay":"1ms","Checks":["own"]}"#, Ends::WithItsNode),
-    (r#"{"LockDelay":"1ms","Checks":["own"],"NodeChecks":["serfHealth"]}"#, Ends::WithItsNode),
+    (
+        r#"{"LockDelay":"1ms","Checks":["own"],"NodeChecks":["serfHealth"]}"#,
+        Ends::WithItsNode,
+    ),
     (r#"{"LockDelay":"1ms","Checks":null}"#, Ends::Never),
     (r#"{"LockDelay":"1ms","NodeChecks":["own"]}"#, Ends::Never),
 ];
@@ -57,9 +60,19 @@ pub async fn dead_holder() -> Findings {
     let doomed = *rng.pick(&plan.clients);
     let mut holders = Vec::new();
     for (number, (asked, ends)) in ASKED.iter().enumerate() {
-        let machine = if rng.chance(750_000) { doomed } else { *rng.pick(&plan.clients) };
-        let due = if machine == doomed { *ends } else { Ends::Never };
-        let holding = cluster.nodes.spawn(plan.users[0], hold(machine, number, asked));
+        let machine = if rng.chance(750_000) {
+            doomed
+        } else {
+            *rng.pick(&plan.clients)
+        };
+        let due = if machine == doomed {
+            *ends
+        } else {
+            Ends::Never
+        };
+        let holding = cluster
+            .nodes
+            .spawn(plan.users[0], hold(machine, number, asked));
         holders.push((*asked, due, holding));
     }
     let (mut taken, mut violations) = (Vec::new(), Vec::new());
@@ -77,7 +90,11 @@ pub async fn dead_holder() -> Findings {
     let mut waiting = Vec::new();
     for (asked, due, held) in taken {
         let server = *rng.pick(&plan.servers);
-        waiting.push((asked, due, cluster.nodes.spawn(plan.users[1], wait(server, held))));
+        waiting.push((
+            asked,
+            due,
+            cluster.nodes.spawn(plan.users[1], wait(server, held)),
+        ));
     }
     KernelWait::after(Duration::from_secs(3)).await;
     cluster.nodes.crash(doomed, Crash::Power);
@@ -97,12 +114,27 @@ pub async fn dead_holder() -> Findings {
 
 fn check(asked: &str, due: Ends, waited: Waited, at: u64) -> Option<Violation> {
     let (id, message) = match (due, waited) {
-        (_, Waited::Unknown) | (Ends::WithItsNode, Waited::Got) | (Ends::Never, Waited::InVain) => return None,
-        (Ends::WithItsNode, Waited::InVain) => ("L8-dead-node-lets-go", "keeps its lock although its host is dead"),
-        (Ends::WithItsNode, Waited::Refused) => ("L9-first-try", "lost its lock, and who was woken by that was refused it"),
-        (Ends::Never, Waited::Got | Waited::Refused) => ("L8-dead-node-lets-go", "lost its lock although nothing it stands on failed"),
+        (_, Waited::Unknown) | (Ends::WithItsNode, Waited::Got) | (Ends::Never, Waited::InVain) => {
+            return None;
+        }
+        (Ends::WithItsNode, Waited::InVain) => (
+            "L8-dead-node-lets-go",
+            "keeps its lock although its host is dead",
+        ),
+        (Ends::WithItsNode, Waited::Refused) => (
+            "L9-first-try",
+            "lost its lock, and who was woken by that was refused it",
+        ),
+        (Ends::Never, Waited::Got | Waited::Refused) => (
+            "L8-dead-node-lets-go",
+            "lost its lock although nothing it stands on failed",
+        ),
     };
-    Some(Violation { id, message: format!("the session of {asked} {message}"), at })
+    Some(Violation {
+        id,
+        message: format!("the session of {asked} {message}"),
+        at,
+    })
 }
 
 struct Held {
@@ -117,10 +149,15 @@ async fn hold(machine: HostId, number: usize, asked: &'static str) -> Option<Hel
     let own = json!({"Name": "own", "TTL": "1h", "Status": "passing"}).to_string();
     for attempt in 0..ATTEMPTS {
         sleep::<Sim>(PAUSE).await;
-        if ask(&mut agent, Method::PUT, "/v1/agent/check/register", &own).await.is_none() {
+        if ask(&mut agent, Method::PUT, "/v1/agent/check/register", &own)
+            .await
+            .is_none()
+        {
             continue;
         }
-        let Some(session) = create(&mut agent, asked).await else { continue };
+        let Some(session) = create(&mut agent, asked).await else {
+            continue;
+        };
         // An attempt without a response may have locked its key for good.
         let key = format!("held/{number}-{attempt}");
         if take(&mut agent, &key, &session).await == Some(true) {
@@ -134,9 +171,18 @@ async fn hold(machine: HostId, number: usize, asked: &'static str) -> Option<Hel
 /// Waits until the lock is free, then tries to acquire it at once.
 async fn wait(server: HostId, held: Held) -> Waited {
     let mut agent = Connection::new(server);
-    let Some(session) = create(&mut agent, r#"{"Checks":null,"LockDelay":"1ms"}"#).await else { return Waited::Unknown };
-    let path = format!("/v1/kv/{}?index={}&wait={}s", held.key, held.index, WITHIN.as_secs());
-    let Ok(woken) = agent.ask(Method::GET, &path, "".into(), WITHIN * 2).await else { return Waited::Unknown };
+    let Some(session) = create(&mut agent, r#"{"Checks":null,"LockDelay":"1ms"}"#).await else {
+        return Waited::Unknown;
+    };
+    let path = format!(
+        "/v1/kv/{}?index={}&wait={}s",
+        held.key,
+        held.index,
+        WITHIN.as_secs()
+    );
+    let Ok(woken) = agent.ask(Method::GET, &path, "".into(), WITHIN * 2).await else {
+        return Waited::Unknown;
+    };
     if index(&woken).is_none_or(|index| index <= held.index) {
         return Waited::InVain;
     }
@@ -149,20 +195,38 @@ async fn wait(server: HostId, held: Held) -> Waited {
 
 async fn create(agent: &mut Connection, asked: &str) -> Option<String> {
     let made = ask(agent, Method::PUT, "/v1/session/create", asked).await?;
-    serde_json::from_slice::<Value>(&made.body).ok()?["ID"].as_str().map(str::to_owned)
+    serde_json::from_slice::<Value>(&made.body).ok()?["ID"]
+        .as_str()
+        .map(str::to_owned)
 }
 
 async fn take(agent: &mut Connection, key: &str, session: &str) -> Option<bool> {
-    let took = ask(agent, Method::PUT, &format!("/v1/kv/{key}?acquire={session}"), "x").await?;
+    let took = ask(
+        agent,
+        Method::PUT,
+        &format!("/v1/kv/{key}?acquire={session}"),
+        "x",
+    )
+    .await?;
     Some(took.body.trim_ascii() == b"true")
 }
 
 async fn ask(agent: &mut Connection, method: Method, path: &str, body: &str) -> Option<Reply> {
-    agent.ask(method, path, body.to_owned().into(), TIMEOUT).await.ok().filter(|reply| reply.status == 200)
+    agent
+        .ask(method, path, body.to_owned().into(), TIMEOUT)
+        .await
+        .ok()
+        .filter(|reply| reply.status == 200)
 }
 
 fn index(reply: &Reply) -> Option<u64> {
-    reply.headers.get("x-consul-index")?.to_str().ok()?.parse().ok()
+    reply
+        .headers
+        .get("x-consul-index")?
+        .to_str()
+        .ok()?
+        .parse()
+        .ok()
 }
 
 #[cfg(test)]
@@ -172,8 +236,18 @@ mod tests {
     #[test]
     fn a_dead_host_that_keeps_a_lock_is_blamed_and_so_is_a_refusal_after_waking() {
         let of = |due, waited| check("{}", due, waited, 0).map(|violation| violation.id);
-        assert_eq!([of(Ends::WithItsNode, Waited::Got), of(Ends::Never, Waited::InVain), of(Ends::Never, Waited::Unknown)], [None; 3]);
-        assert_eq!(of(Ends::WithItsNode, Waited::InVain), Some("L8-dead-node-lets-go"));
+        assert_eq!(
+            [
+                of(Ends::WithItsNode, Waited::Got),
+                of(Ends::Never, Waited::InVain),
+                of(Ends::Never, Waited::Unknown)
+            ],
+            [None; 3]
+        );
+        assert_eq!(
+            of(Ends::WithItsNode, Waited::InVain),
+            Some("L8-dead-node-lets-go")
+        );
         assert_eq!(of(Ends::Never, Waited::Got), Some("L8-dead-node-lets-go"));
         assert_eq!(of(Ends::WithItsNode, Waited::Refused), Some("L9-first-try"));
     }

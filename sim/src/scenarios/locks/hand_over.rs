@@ -40,10 +40,20 @@ impl AgentTransport for SimTransport {
 
     async fn send(&self, request: HttpRequest, timeout: Duration) -> io::Result<HttpResponse> {
         let method = request.method.parse().map_err(io::Error::other)?;
-        let reply = Connection::new(self.0).ask(method, &request.target, request.body.into(), timeout).await;
+        let reply = Connection::new(self.0)
+            .ask(method, &request.target, request.body.into(), timeout)
+            .await;
         let reply = reply.map_err(|silence| io::Error::other(format!("{silence:?}")))?;
-        let index = reply.headers.get("x-consul-index").and_then(|index| index.to_str().ok()?.parse().ok());
-        Ok(HttpResponse { status: reply.status, index, body: reply.body.to_vec(), ..HttpResponse::default() })
+        let index = reply
+            .headers
+            .get("x-consul-index")
+            .and_then(|index| index.to_str().ok()?.parse().ok());
+        Ok(HttpResponse {
+            status: reply.status,
+            index,
+            body: reply.body.to_vec(),
+            ..HttpResponse::default()
+        })
     }
 }
 
@@ -56,7 +66,11 @@ pub async fn hand_over() -> Findings {
     for (prefix, restarted) in [("calm", None), ("restart", Some(*rng.pick(&plan.servers)))] {
         match round(&cluster, &plan, &mut rng, prefix, restarted).await {
             Ok(()) => *counts.entry("hand-overs").or_default() += 1,
-            Err(why) => violations.push(Violation { id: "L10-quick-hand-over", message: format!("{prefix}: {why}"), at: now() }),
+            Err(why) => violations.push(Violation {
+                id: "L10-quick-hand-over",
+                message: format!("{prefix}: {why}"),
+                at: now(),
+            }),
         }
     }
     Findings { violations, counts }
@@ -74,11 +88,23 @@ async fn round(
     let (nodes, user, limit) = (&cluster.nodes, plan.users[0], *rng.pick(&[1, 1, 2, 3]));
     let mut holders = Vec::new();
     for _ in 0..limit {
-        let holder = nodes.spawn(user, contender(*rng.pick(&plan.clients), prefix, limit)).await.expect(SOUND)?;
-        let held = nodes.spawn(user, async move { holder.acquire(TIMEOUT).await.then_some(holder) });
-        holders.push(held.await.expect(SOUND).ok_or("a free lock was not to be had")?);
+        let holder = nodes
+            .spawn(user, contender(*rng.pick(&plan.clients), prefix, limit))
+            .await
+            .expect(SOUND)?;
+        let held = nodes.spawn(user, async move {
+            holder.acquire(TIMEOUT).await.then_some(holder)
+        });
+        holders.push(
+            held.await
+                .expect(SOUND)
+                .ok_or("a free lock was not to be had")?,
+        );
     }
-    let waiter = nodes.spawn(user, contender(*rng.pick(&plan.clients), prefix, limit)).await.expect(SOUND)?;
+    let waiter = nodes
+        .spawn(user, contender(*rng.pick(&plan.clients), prefix, limit))
+        .await
+        .expect(SOUND)?;
     let waiting = nodes.spawn(user, async move { waiter.acquire(TIMEOUT).await.then(now) });
     KernelWait::after(Duration::from_millis(*rng.pick(&[1, 20, 3000]))).await;
     let (killed, guard) = (now(), nodes.spawn(user, holders.remove(0).abandon()));
@@ -89,16 +115,38 @@ async fn round(
         KernelWait::after(Duration::from_secs(2)).await;
         nodes.restart(server);
     }
-    guard.await.expect(SOUND).map_err(|why| format!("the guard gave up: {why}"))?;
-    let taken = waiting.await.expect(SOUND).ok_or("the waiter never got the lock")?;
-    let took = Duration::from_nanos(taken.checked_sub(killed).ok_or("the waiter got the lock while it was held")?);
+    guard
+        .await
+        .expect(SOUND)
+        .map_err(|why| format!("the guard gave up: {why}"))?;
+    let taken = waiting
+        .await
+        .expect(SOUND)
+        .ok_or("the waiter never got the lock")?;
+    let took = Duration::from_nanos(
+        taken
+            .checked_sub(killed)
+            .ok_or("the waiter got the lock while it was held")?,
+    );
     let allowed = if restarted.is_some() { TROUBLED } else { CALM };
-    if took <= allowed { Ok(()) } else { Err(format!("the hand-over took {took:?}, more than {allowed:?}")) }
+    if took <= allowed {
+        Ok(())
+    } else {
+        Err(format!(
+            "the hand-over took {took:?}, more than {allowed:?}"
+        ))
+    }
 }
 
-async fn contender(agent: HostId, prefix: &'static str, limit: u64) -> Result<LockContender<SimTransport>, String> {
+async fn contender(
+    agent: HostId,
+    prefix: &'static str,
+    limit: u64,
+) -> Result<LockContender<SimTransport>, String> {
     for _ in 0..ATTEMPTS {
-        if let Ok(contender) = LockContender::create(SimTransport(agent), prefix, limit, TTL, LOCK_DELAY).await {
+        if let Ok(contender) =
+            LockContender::create(SimTransport(agent), prefix, limit, TTL, LOCK_DELAY).await
+        {
             return Ok(contender);
         }
         sleep::<Sim>(Duration::from_millis(500)).await;

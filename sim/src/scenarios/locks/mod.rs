@@ -35,9 +35,15 @@ pub async fn locks(plan: Arc<Plan>) -> Findings {
     let recorder = LocksRecorder::default();
     let cluster = Cluster::<RealAgent>::start(&plan);
     let start = |schedule: Schedule| match (schedule.client(), &schedule.program().job) {
-        (client, Job::Contender) => cluster.nodes.spawn_client(client, contender::contend(schedule, recorder.clone())),
-        (client, &Job::Beacon(ttl)) => cluster.nodes.spawn_client(client, beacon::keep_alive(schedule, ttl, recorder.clone())),
-        (client, _) => cluster.nodes.spawn_client(client, tuple::tuple(schedule, recorder.clone())),
+        (client, Job::Contender) => cluster
+            .nodes
+            .spawn_client(client, contender::contend(schedule, recorder.clone())),
+        (client, &Job::Beacon(ttl)) => cluster
+            .nodes
+            .spawn_client(client, beacon::keep_alive(schedule, ttl, recorder.clone())),
+        (client, _) => cluster
+            .nodes
+            .spawn_client(client, tuple::tuple(schedule, recorder.clone())),
     };
     let programs: Vec<_> = Schedule::all(&plan).map(start).collect();
     cluster.inject_faults(&plan).await;
@@ -59,33 +65,76 @@ pub async fn locks(plan: Arc<Plan>) -> Findings {
     crate::world::timeline::history(&history, &transactions);
     let undecided = u64::from(transactions.verdict() == Verdict::Unknown);
     if transactions.verdict() == Verdict::Illegal {
-        violations.extend(Violation::of_history(&transactions).map(|found| Violation { id: "L6-transactions-linearizable", ..found }));
+        violations.extend(Violation::of_history(&transactions).map(|found| Violation {
+            id: "L6-transactions-linearizable",
+            ..found
+        }));
     }
     let counts = counts(&seen, &history, record.roles.len(), undecided);
     Findings { violations, counts }
 }
 
-fn counts(seen: &LockObservations, history: &History, leaders: usize, undecided: u64) -> BTreeMap<&'static str, u64> {
-    let fenced = |outcome: Outcome| seen.fenced.iter().filter(|write| write.outcome == outcome).count() as u64;
-    let invariants::locks::Replay { ended, lives, .. } = invariants::locks::Replay::of(&seen.applied);
-    let lapsed = lives.iter().filter(|life| matches!(life.ended, Some((_, invariants::locks::LifeEnd::Expired)))).count();
-    let expired = ended.iter().filter(|ended| ended.cause == invariants::locks::Cause::Expired).count();
+fn counts(
+    seen: &LockObservations,
+    history: &History,
+    leaders: usize,
+    undecided: u64,
+) -> BTreeMap<&'static str, u64> {
+    let fenced = |outcome: Outcome| {
+        seen.fenced
+            .iter()
+            .filter(|write| write.outcome == outcome)
+            .count() as u64
+    };
+    let invariants::locks::Replay { ended, lives, .. } =
+        invariants::locks::Replay::of(&seen.applied);
+    let lapsed = lives
+        .iter()
+        .filter(|life| matches!(life.ended, Some((_, invariants::locks::LifeEnd::Expired))))
+        .count();
+    let expired = ended
+        .iter()
+        .filter(|ended| ended.cause == invariants::locks::Cause::Expired)
+        .count();
     BTreeMap::from([
         (
             "operations",
-            (history.operations.len() + seen.sessions.len() + seen.renewals.len() + seen.fenced.len() + seen.signs.len()) as u64,
+            (history.operations.len()
+                + seen.sessions.len()
+                + seen.renewals.len()
+                + seen.fenced.len()
+                + seen.signs.len()) as u64,
         ),
         ("sessions", seen.sessions.len() as u64),
-        ("renewals", seen.renewals.iter().filter(|renewal| renewal.outcome == Outcome::Ok(())).count() as u64),
+        (
+            "renewals",
+            seen.renewals
+                .iter()
+                .filter(|renewal| renewal.outcome == Outcome::Ok(()))
+                .count() as u64,
+        ),
         ("locks", seen.taken.len() as u64),
         ("fenced", fenced(Outcome::Ok(()))),
         ("fenced-off", fenced(Outcome::Failed)),
         ("verified", seen.verified.len() as u64),
         ("expired", expired as u64),
         ("ended-otherwise", (ended.len() - expired) as u64),
-        ("refreshed", seen.signs.iter().filter(|sign| sign.value.is_none() && sign.outcome == Outcome::Ok(())).count() as u64),
+        (
+            "refreshed",
+            seen.signs
+                .iter()
+                .filter(|sign| sign.value.is_none() && sign.outcome == Outcome::Ok(()))
+                .count() as u64,
+        ),
         ("lapsed", lapsed as u64),
-        ("transactions", history.operations.iter().filter(|operation| operation.returned().is_some()).count() as u64),
+        (
+            "transactions",
+            history
+                .operations
+                .iter()
+                .filter(|operation| operation.returned().is_some())
+                .count() as u64,
+        ),
         ("undecided", undecided),
         ("elections", leaders as u64),
         ("faults", seen.injected.len() as u64),

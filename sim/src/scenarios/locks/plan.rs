@@ -26,18 +26,53 @@ fn generate_programs(plan: &mut Plan, _: &ScenarioOverrides) {
     let (mut rng, until) = (Prng::new(plan.seed, "locks", 0), until(plan));
     let locks = rng.within(1..3);
     for _ in 0..rng.within(3..7) {
-        plan.generate_program(Job::Contender, &Pacing { think: 400..2_500, until }, |rng| {
-            let (ttl, delay) = (Duration::from_secs(rng.within(2..8)), Duration::from_millis(*rng.pick(&[0, 500, 3_000])));
-            Op::Lock(rng.below(locks) as u8, ttl, delay, rng.weighted([(2, SessionEnd::Release), (1, SessionEnd::Delete)]))
-        });
+        plan.generate_program(
+            Job::Contender,
+            &Pacing {
+                think: 400..2_500,
+                until,
+            },
+            |rng| {
+                let (ttl, delay) = (
+                    Duration::from_secs(rng.within(2..8)),
+                    Duration::from_millis(*rng.pick(&[0, 500, 3_000])),
+                );
+                Op::Lock(
+                    rng.below(locks) as u8,
+                    ttl,
+                    delay,
+                    rng.weighted([(2, SessionEnd::Release), (1, SessionEnd::Delete)]),
+                )
+            },
+        );
     }
     for _ in 0..rng.within(2..5) {
-        plan.generate_program(Job::Tuple, &Pacing { think: 20..600, until }, |rng| {
-            let key = || PREFIX.into();
-            rng.weighted([(5, Op::Put(key())), (5, Op::Cas(key())), (1, Op::Delete(key())), (1, Op::DeleteCas(key())), (8, Op::Get(key()))])
-        });
+        plan.generate_program(
+            Job::Tuple,
+            &Pacing {
+                think: 20..600,
+                until,
+            },
+            |rng| {
+                let key = || PREFIX.into();
+                rng.weighted([
+                    (5, Op::Put(key())),
+                    (5, Op::Cas(key())),
+                    (1, Op::Delete(key())),
+                    (1, Op::DeleteCas(key())),
+                    (8, Op::Get(key())),
+                ])
+            },
+        );
     }
     for _ in 0..rng.within(1..4) {
-        plan.generate_program(Job::Beacon(Duration::from_secs(rng.within(1..7))), &Pacing { think: 400..2_000, until }, |_| Op::KeepAlive);
+        plan.generate_program(
+            Job::Beacon(Duration::from_secs(rng.within(1..7))),
+            &Pacing {
+                think: 400..2_000,
+                until,
+            },
+            |_| Op::KeepAlive,
+        );
     }
 }

@@ -2,7 +2,9 @@
 
 use crate::checker::{History, Operation};
 use crate::harness::recorder;
-use crate::invariants::locks::observed::{Created, Fenced, KeyRefresh, LockObservations, Renewal, Taken, Tuple, Verified};
+use crate::invariants::locks::observed::{
+    Created, Fenced, KeyRefresh, LockObservations, Renewal, Taken, Tuple, Verified,
+};
 use crate::record::Outcome;
 use crate::record::observation::Malformed;
 use crate::world::trace_line;
@@ -24,7 +26,10 @@ impl LocksRecorder {
     /// Takes everything recorded so far.
     pub fn take(&self) -> (LockObservations, History) {
         let mut recording = self.lock();
-        (std::mem::take(&mut recording.seen), std::mem::take(&mut recording.history))
+        (
+            std::mem::take(&mut recording.seen),
+            std::mem::take(&mut recording.history),
+        )
     }
 
     /// Records a created session.
@@ -83,6 +88,9 @@ impl LocksRecorder {
 
     /// Records a malformed response.
     pub fn malformed(&self, message: String) {
-        self.lock().seen.malformed.push(Malformed { at: now(), message });
+        self.lock()
+            .seen
+            .malformed
+            .push(Malformed { at: now(), message });
     }
 }

@@ -19,7 +19,10 @@ const TIMEOUT: Duration = Duration::from_secs(9);
 
 /// Runs the client.
 pub async fn tuple(mut schedule: Schedule, recorder: LocksRecorder) {
-    let (number, mut connection) = (schedule.program().number, Connection::new(schedule.plan.servers[0]));
+    let (number, mut connection) = (
+        schedule.program().number,
+        Connection::new(schedule.plan.servers[0]),
+    );
     let (mut version, mut written) = (0, 0);
     while let Some((step, mut rng)) = schedule.next().await {
         connection.turn_to(step.agent);
@@ -28,38 +31,77 @@ pub async fn tuple(mut schedule: Schedule, recorder: LocksRecorder) {
         let invoked = now();
         let operations = operations(&action, &mut rng);
         // An operation that names no key reads all of them.
-        let asked = if operations.len() == 1 { KEYS.len() } else { operations.len() };
+        let asked = if operations.len() == 1 {
+            KEYS.len()
+        } else {
+            operations.len()
+        };
         let response = txn::ask(&mut connection, operations, TIMEOUT).await;
         let outcome = outcome(&action, response, asked, &recorder);
         if let Completion::Read { found, .. } = &outcome {
             version = found.as_ref().map_or(0, |found| found.modify);
         }
         let asked = connection.to().to_string().into();
-        recorder.operation(Operation { client: number, asked, key: PREFIX.into(), action, invoked, outcome });
+        recorder.operation(Operation {
+            client: number,
+            asked,
+            key: PREFIX.into(),
+            action,
+            invoked,
+            outcome,
+        });
     }
 }
 
 /// Builds the transaction, with its condition on a random key and in a random form.
 fn operations(action: &Action, rng: &mut Prng) -> Vec<Value> {
     let chosen = rng.below(KEYS.len() as u64) as usize;
-    let others = || KEYS.iter().enumerate().filter(move |(place, _)| *place != chosen).map(|(_, key)| *key);
-    let all = |first: Option<Value>, each: &dyn Fn(&str) -> Value| first.into_iter().chain(KEYS.iter().map(|key| each(key))).collect();
+    let others = || {
+        KEYS.iter()
+            .enumerate()
+            .filter(move |(place, _)| *place != chosen)
+            .map(|(_, key)| *key)
+    };
+    let all = |first: Option<Value>, each: &dyn Fn(&str) -> Value| {
+        first
+            .into_iter()
+            .chain(KEYS.iter().map(|key| each(key)))
+            .collect()
+    };
     match action {
         Action::Put { value } => all(None, &|key| txn::set(key, value)),
-        Action::Cas { value, expect } if rng.chance(500_000) => all(Some(txn::check(KEYS[chosen], *expect)), &|key| txn::set(key, value)),
-        Action::Cas { value, expect } => {
-            [txn::cas(KEYS[chosen], value, *expect)].into_iter().chain(others().map(|key| txn::set(key, value))).collect()
+        Action::Cas { value, expect } if rng.chance(500_000) => {
+            all(Some(txn::check(KEYS[chosen], *expect)), &|key| {
+                txn::set(key, value)
+            })
         }
+        Action::Cas { value, expect } => [txn::cas(KEYS[chosen], value, *expect)]
+            .into_iter()
+            .chain(others().map(|key| txn::set(key, value)))
+            .collect(),
         Action::Delete => all(None, &txn::delete),
-        Action::DeleteCas { expect } => [txn::delete_cas(KEYS[chosen], *expect)].into_iter().chain(others().map(txn::delete)).collect(),
-        Action::Transaction(_) => unreachable!("the keys of a tuple are checked as one register, by single requests"),
+        Action::DeleteCas { expect } => [txn::delete_cas(KEYS[chosen], *expect)]
+            .into_iter()
+            .chain(others().map(txn::delete))
+            .collect(),
+        Action::Transaction(_) => {
+            unreachable!("the keys of a tuple are checked as one register, by single requests")
+        }
         Action::Get { .. } if rng.chance(300_000) => vec![txn::show_tree(PREFIX)],
         // A subset is enough, since all keys have the same value.
-        Action::Get { .. } => KEYS[chosen.min(KEYS.len() - 2)..].iter().map(|key| txn::show(key)).collect(),
+        Action::Get { .. } => KEYS[chosen.min(KEYS.len() - 2)..]
+            .iter()
+            .map(|key| txn::show(key))
+            .collect(),
     }
 }
 
-fn outcome(action: &Action, response: TxnResponse, asked: usize, recorder: &LocksRecorder) -> Completion {
+fn outcome(
+    action: &Action,
+    response: TxnResponse,
+    asked: usize,
+    recorder: &LocksRecorder,
+) -> Completion {
     match (response, action.writes()) {
         (Ok(Outcome::Failed), _) => Completion::Failed,
         (Ok(Outcome::Unknown), _) => Completion::Unknown,
@@ -67,8 +109,14 @@ fn outcome(action: &Action, response: TxnResponse, asked: usize, recorder: &Lock
             recorder.malformed(message);
             Completion::Unknown
         }
-        (Ok(Outcome::Ok(Some(_))), true) => Completion::Wrote { at: now(), took: true },
-        (Ok(Outcome::Ok(None)), true) => Completion::Wrote { at: now(), took: false },
+        (Ok(Outcome::Ok(Some(_))), true) => Completion::Wrote {
+            at: now(),
+            took: true,
+        },
+        (Ok(Outcome::Ok(None)), true) => Completion::Wrote {
+            at: now(),
+            took: false,
+        },
         (Ok(Outcome::Ok(None)), false) => {
             recorder.malformed("a transaction that only reads was refused".to_owned());
             Completion::Unknown
@@ -79,7 +127,18 @@ fn outcome(action: &Action, response: TxnResponse, asked: usize, recorder: &Lock
 
 fn read(rows: Vec<(String, Option<Found>)>, asked: usize, recorder: &LocksRecorder) -> Completion {
     let found = rows.first().and_then(|(_, found)| found.clone());
-    let rows = rows.into_iter().map(|(_, found)| found.map(|found| (found.value.to_string(), found.modify))).collect();
-    recorder.tuple(Tuple { at: now(), asked, rows });
-    Completion::Read { at: now(), found, headers: Headers::default() }
+    let rows = rows
+        .into_iter()
+        .map(|(_, found)| found.map(|found| (found.value.to_string(), found.modify)))
+        .collect();
+    recorder.tuple(Tuple {
+        at: now(),
+        asked,
+        rows,
+    });
+    Completion::Read {
+        at: now(),
+        found,
+        headers: Headers::default(),
+    }
 }

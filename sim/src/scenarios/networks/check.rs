@@ -68,9 +68,23 @@ pub(super) struct RequestLogEntries {
 
 impl RequestLog {
     pub(super) fn new(plan: &Plan) -> RequestLog {
-        let bandwidth = plan.links.values().map(|link| link.bandwidth.into()).min().expect("the scenario generates links");
-        let round_trip = plan.links.values().map(|link| link.round_trip.as_nanos() as Nanos).max().unwrap_or_default();
-        RequestLog { bandwidth, round_trip, entries: Mutex::default() }
+        let bandwidth = plan
+            .links
+            .values()
+            .map(|link| link.bandwidth.into())
+            .min()
+            .expect("the scenario generates links");
+        let round_trip = plan
+            .links
+            .values()
+            .map(|link| link.round_trip.as_nanos() as Nanos)
+            .max()
+            .unwrap_or_default();
+        RequestLog {
+            bandwidth,
+            round_trip,
+            entries: Mutex::default(),
+        }
     }
 
     pub(super) fn entries(&self) -> MutexGuard<'_, RequestLogEntries> {
@@ -96,12 +110,18 @@ impl RequestLog {
     }
 
     fn transfer(&self, bytes: u64) -> Nanos {
-        if bytes == 0 { 0 } else { bytes * SECOND / self.bandwidth + SLOW_START * self.round_trip }
+        if bytes == 0 {
+            0
+        } else {
+            bytes * SECOND / self.bandwidth + SLOW_START * self.round_trip
+        }
     }
 
     pub(super) fn counts(&self) -> BTreeMap<&'static str, u64> {
         let entries = self.entries();
-        let count = |wanted: fn(&Served) -> bool| entries.served.iter().filter(|it| wanted(it)).count() as u64;
+        let count = |wanted: fn(&Served) -> bool| {
+            entries.served.iter().filter(|it| wanted(it)).count() as u64
+        };
         BTreeMap::from([
             ("requests", count(|_| true)),
             ("large", count(|it| it.bytes > 0)),
@@ -116,33 +136,79 @@ impl RequestLog {
         let overlap = |a: &Range<Nanos>, b: &Range<Nanos>| a.start <= b.end && b.start <= a.end;
         entries.served.iter().find_map(|it| {
             // The log is one queue, so a request also waits for the large values of others.
-            let beside = entries.served.iter().filter(|other| overlap(&other.time, &it.time));
-            let allowed = SERVED_WITHIN + beside.map(|other| HOPS * self.transfer(other.bytes)).sum::<Nanos>();
-            let was_in_flight = entries.disruptions.iter().any(|at| overlap(&(*at..*at + NOTICED_WITHIN), &it.time));
-            let (took, what) = (it.time.end - it.time.start, format!("{} through {}", it.what, it.agent));
+            let beside = entries
+                .served
+                .iter()
+                .filter(|other| overlap(&other.time, &it.time));
+            let allowed = SERVED_WITHIN
+                + beside
+                    .map(|other| HOPS * self.transfer(other.bytes))
+                    .sum::<Nanos>();
+            let was_in_flight = entries
+                .disruptions
+                .iter()
+                .any(|at| overlap(&(*at..*at + NOTICED_WITHIN), &it.time));
+            let (took, what) = (
+                it.time.end - it.time.start,
+                format!("{} through {}", it.what, it.agent),
+            );
             let message = match &it.error {
                 Some(_) if it.purpose == Purpose::Write && was_in_flight => return None,
                 Some(error) => format!("{what} failed after {} ms: {error}", took / 1_000_000),
-                None if took > allowed => format!("{what} took {} ms, and may take {} ms", took / 1_000_000, allowed / 1_000_000),
+                None if took > allowed => format!(
+                    "{what} took {} ms, and may take {} ms",
+                    took / 1_000_000,
+                    allowed / 1_000_000
+                ),
                 None => return None,
             };
-            Some(Violation { id: if it.purpose == Purpose::Watch { WATCH_SURVIVES } else { AVAILABLE }, message, at: it.time.end })
+            Some(Violation {
+                id: if it.purpose == Purpose::Watch {
+                    WATCH_SURVIVES
+                } else {
+                    AVAILABLE
+                },
+                message,
+                at: it.time.end,
+            })
         })
     }
 }
 
 /// Waits until every server reaches the highest index that was applied when the faults ended.
-pub(super) async fn catch_up(cluster: &Cluster<RealAgent>, plan: &Plan, ledger: &RequestLog) -> Result<(), String> {
-    let applied = |host: &HostId| cluster.agent(*host).and_then(|agent| agent.raft_status()).map_or(0, |status| status.applied);
+pub(super) async fn catch_up(
+    cluster: &Cluster<RealAgent>,
+    plan: &Plan,
+    ledger: &RequestLog,
+) -> Result<(), String> {
+    let applied = |host: &HostId| {
+        cluster
+            .agent(*host)
+            .and_then(|agent| agent.raft_status())
+            .map_or(0, |status| status.applied)
+    };
     let goal = plan.servers.iter().map(applied).max().unwrap_or_default();
     // A snapshot holds every large value, and the log behind it may hold them again.
-    let writes: u64 = ledger.entries().served.iter().filter(|it| it.purpose == Purpose::Write).map(|it| it.bytes).sum();
+    let writes: u64 = ledger
+        .entries()
+        .served
+        .iter()
+        .filter(|it| it.purpose == Purpose::Write)
+        .map(|it| it.bytes)
+        .sum();
     let within = Duration::from_nanos(3 * SERVED_WITHIN + HOPS * ledger.transfer(writes));
-    match until(within, || plan.servers.iter().all(|host| applied(host) >= goal) && is_one_cluster(cluster, &plan.servers)).await {
+    match until(within, || {
+        plan.servers.iter().all(|host| applied(host) >= goal)
+            && is_one_cluster(cluster, &plan.servers)
+    })
+    .await
+    {
         true => Ok(()),
         false => {
             let all: Vec<u64> = plan.servers.iter().map(applied).collect();
-            Err(format!("{within:?} after the faults the servers have applied {all:?} of {goal}, or follow different leaders"))
+            Err(format!(
+                "{within:?} after the faults the servers have applied {all:?} of {goal}, or follow different leaders"
+            ))
         }
     }
 }

@@ -13,12 +13,23 @@ use std::time::Duration;
 const MAX_HOLD: Duration = Duration::from_secs(2);
 
 /// Injects and heals one round's faults. A fault resets the disks that it touches, so `set_disks` follows each.
-pub(super) async fn round(cluster: &Cluster<RealAgent>, plan: &Plan, ledger: &RequestLog, mut rng: Prng, set_disks: &impl Fn()) {
+pub(super) async fn round(
+    cluster: &Cluster<RealAgent>,
+    plan: &Plan,
+    ledger: &RequestLog,
+    mut rng: Prng,
+    set_disks: &impl Fn(),
+) {
     let inject = async |faults: Vec<Fault>, lasts: Duration| {
-        let active: Vec<_> = faults.iter().map(|fault| cluster.faults.inject(fault, None)).collect();
+        let active: Vec<_> = faults
+            .iter()
+            .map(|fault| cluster.faults.inject(fault, None))
+            .collect();
         set_disks();
         KernelWait::after(lasts).await;
-        active.into_iter().for_each(|fault| cluster.faults.heal(fault));
+        active
+            .into_iter()
+            .for_each(|fault| cluster.faults.heal(fault));
         set_disks();
     };
     let mut servers = plan.servers.clone();
@@ -34,7 +45,10 @@ pub(super) async fn round(cluster: &Cluster<RealAgent>, plan: &Plan, ledger: &Re
             for _ in 0..4 {
                 let client = *rng.pick(&CLIENTS);
                 let links = |server: &HostId| {
-                    [Fault::ClogLink(*server, FaultTarget::At(client)), Fault::ClogLink(client, FaultTarget::At(*server))]
+                    [
+                        Fault::ClogLink(*server, FaultTarget::At(client)),
+                        Fault::ClogLink(client, FaultTarget::At(*server)),
+                    ]
                 };
                 inject(servers.iter().flat_map(links).collect(), MAX_HOLD).await;
                 KernelWait::after(rng.millis(3_000..6_000)).await;
@@ -53,7 +67,12 @@ fn generate_faults(outside: &[HostId], core: &[HostId], rng: &mut Prng) -> Vec<F
     let mut faults = Vec::new();
     for host in outside.iter().copied() {
         let target = FaultTarget::At(host);
-        let unlinked_from = |others: &[HostId]| others.iter().map(|other| Fault::Unlink(host, *other)).collect::<Vec<_>>();
+        let unlinked_from = |others: &[HostId]| {
+            others
+                .iter()
+                .map(|other| Fault::Unlink(host, *other))
+                .collect::<Vec<_>>()
+        };
         let choices = [
             vec![Fault::Crash(target, Crash::Process)],
             vec![Fault::Crash(target, Crash::Power)],
@@ -70,7 +89,12 @@ fn generate_faults(outside: &[HostId], core: &[HostId], rng: &mut Prng) -> Vec<F
     }
     // One client agent is left with a single server of the core, which may be the one that cannot reach the leader.
     if rng.chance(300_000) {
-        faults.extend(outside.iter().chain(&core[1..]).map(|server| Fault::Unlink(CLIENTS[0], *server)));
+        faults.extend(
+            outside
+                .iter()
+                .chain(&core[1..])
+                .map(|server| Fault::Unlink(CLIENTS[0], *server)),
+        );
     }
     faults
 }

@@ -36,16 +36,36 @@ const FORMS_WITHIN: Duration = Duration::from_secs(120);
 pub async fn networks() -> Findings {
     let (plan, fsync) = generate();
     let cluster = Cluster::<RealAgent>::start(&plan);
-    let set_disks = || plan.servers.iter().for_each(|host| world::with(|w| w.host(*host).disk_state.hardware.sync_time = fsync / 2..fsync));
+    let set_disks = || {
+        plan.servers.iter().for_each(|host| {
+            world::with(|w| w.host(*host).disk_state.hardware.sync_time = fsync / 2..fsync)
+        })
+    };
     set_disks();
     if !until(FORMS_WITHIN, || is_one_cluster(&cluster, &plan.servers)).await {
         let message = format!("the servers formed no cluster within {FORMS_WITHIN:?}");
-        return Findings { violations: vec![Violation { id: check::AVAILABLE, message, at: now() }], counts: BTreeMap::new() };
+        return Findings {
+            violations: vec![Violation {
+                id: check::AVAILABLE,
+                message,
+                at: now(),
+            }],
+            counts: BTreeMap::new(),
+        };
     }
     for (agent, user) in CLIENTS.into_iter().zip(USERS) {
-        let first = cluster.nodes.spawn(user, async move { insist(agent, Method::PUT, users::WATCHED, &json!(0)).await });
+        let first = cluster.nodes.spawn(user, async move {
+            insist(agent, Method::PUT, users::WATCHED, &json!(0)).await
+        });
         if let Err(message) = first.await.expect("users have no faults") {
-            return Findings { violations: vec![Violation { id: check::AVAILABLE, message, at: now() }], counts: BTreeMap::new() };
+            return Findings {
+                violations: vec![Violation {
+                    id: check::AVAILABLE,
+                    message,
+                    at: now(),
+                }],
+                counts: BTreeMap::new(),
+            };
         }
     }
 
@@ -53,7 +73,14 @@ pub async fn networks() -> Findings {
     let programs = users::start(&cluster.nodes, plan.seed, &ledger, &recorder);
     for round in 0..ROUNDS {
         KernelWait::after(Duration::from_secs(3)).await;
-        faults::round(&cluster, &plan, &ledger, Prng::new(plan.seed, "round", round), &set_disks).await;
+        faults::round(
+            &cluster,
+            &plan,
+            &ledger,
+            Prng::new(plan.seed, "round", round),
+            &set_disks,
+        )
+        .await;
         if let Err(message) = check::catch_up(&cluster, &plan, &ledger).await {
             world::with(|w| w.fail(check::CATCHES_UP, message));
             break;
@@ -68,7 +95,10 @@ pub async fn networks() -> Findings {
     let report = checker::check(&history, None, Budget::default());
     crate::world::timeline::history(&history, &report);
     let illegal = Violation::of_history(&report).filter(|_| report.verdict() == Verdict::Illegal);
-    Findings { violations: illegal.into_iter().chain(ledger.violations()).collect(), counts: ledger.counts() }
+    Findings {
+        violations: illegal.into_iter().chain(ledger.violations()).collect(),
+        counts: ledger.counts(),
+    }
 }
 
 /// Hosts, links and settings, and how long an `fsync` takes at most.
@@ -80,7 +110,14 @@ fn generate() -> (Plan, Duration) {
     let fsync = Duration::from_millis(fsync);
     plan.generate_links(Duration::from_millis(round_trip), rng.chance(500_000));
     plan.generate_agent_settings();
-    let slowest = plan.links.values().map(|link| link.bandwidth).min().unwrap_or_default();
-    note(format!("round trips up to {round_trip} ms, bandwidth down to {slowest} B/s, fsync up to {fsync:?}"));
+    let slowest = plan
+        .links
+        .values()
+        .map(|link| link.bandwidth)
+        .min()
+        .unwrap_or_default();
+    note(format!(
+        "round trips up to {round_trip} ms, bandwidth down to {slowest} B/s, fsync up to {fsync:?}"
+    ));
     (plan, fsync)
 }

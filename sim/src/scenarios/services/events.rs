@@ -19,28 +19,51 @@ pub async fn events() -> Findings {
 }
 
 async fn simulate() -> Result<u64, String> {
-    let (cluster, mut rng) = (Cluster::<RealAgent>::start(&plan(&[SERVER], &[CLIENTS[0], CLIENTS[1], NEWCOMER], &[])), rng());
+    let (cluster, mut rng) = (
+        Cluster::<RealAgent>::start(&plan(&[SERVER], &[CLIENTS[0], CLIENTS[1], NEWCOMER], &[])),
+        rng(),
+    );
     cluster.nodes.crash(NEWCOMER, Crash::Process);
     let (victim, mut latest) = (CLIENTS[0], 0);
     for round in 0..ROUNDS {
         wait(rng.within(3..6)).await;
         let mut fired = Vec::new();
-        for (number, agent) in [victim, SERVER, *rng.pick(&CLIENTS)].into_iter().enumerate() {
+        for (number, agent) in [victim, SERVER, *rng.pick(&CLIENTS)]
+            .into_iter()
+            .enumerate()
+        {
             fired.push(format!("deploy-{round}-{number}"));
-            insist(agent, Method::PUT, &format!("/v1/event/fire/{}", fired[number]), &Value::Null).await?;
+            insist(
+                agent,
+                Method::PUT,
+                &format!("/v1/event/fire/{}", fired[number]),
+                &Value::Null,
+            )
+            .await?;
         }
         wait(3).await;
         // The list is in memory, so it has only the events that this process received.
         let list = insist(victim, Method::GET, "/v1/event/list", &Value::Null).await?;
         let events = list.as_array().map_or(&[][..], Vec::as_slice);
-        let mut received: Vec<&str> = events.iter().filter_map(|event| event["Name"].as_str()).collect();
+        let mut received: Vec<&str> = events
+            .iter()
+            .filter_map(|event| event["Name"].as_str())
+            .collect();
         received.sort_unstable();
         if received != fired {
-            return Err(format!("since its start {victim} received {}, and new are {}", received.join(", "), fired.join(", ")));
+            return Err(format!(
+                "since its start {victim} received {}, and new are {}",
+                received.join(", "),
+                fired.join(", ")
+            ));
         }
-        let times = events.iter().map(|event| event["LTime"].as_u64().unwrap_or(0));
+        let times = events
+            .iter()
+            .map(|event| event["LTime"].as_u64().unwrap_or(0));
         if let Some(time) = times.clone().find(|time| *time <= latest) {
-            return Err(format!("an event has the logical time {time}, after {victim} had heard one of {latest}"));
+            return Err(format!(
+                "an event has the logical time {time}, after {victim} had heard one of {latest}"
+            ));
         }
         latest = times.max().unwrap_or(latest);
         cluster.nodes.crash(victim, Crash::Process);
@@ -53,5 +76,9 @@ async fn simulate() -> Result<u64, String> {
     // Until the next push/pull.
     wait(40).await;
     let list = insist(NEWCOMER, Method::GET, "/v1/event/list", &Value::Null).await?;
-    if list[0]["Name"] == "last" && list[1].is_null() { Ok(ROUNDS) } else { Err(format!("a new member has received {list}")) }
+    if list[0]["Name"] == "last" && list[1].is_null() {
+        Ok(ROUNDS)
+    } else {
+        Err(format!("a new member has received {list}"))
+    }
 }

@@ -31,7 +31,11 @@ pub struct Size {
 }
 
 /// 10,000 instances of 100 services on 50 agents.
-pub const FULL: Size = Size { agents: 50, services: 100, each: 200 };
+pub const FULL: Size = Size {
+    agents: 50,
+    services: 100,
+    each: 200,
+};
 
 const GONE: Duration = Duration::from_secs(60);
 /// One check in this many changes during the outage.
@@ -46,33 +50,61 @@ pub async fn mass_restart(size: Size) -> Result<RestartStats, String> {
     meter::switch_on();
     let plan = plan(size);
     let cluster = Cluster::<RealAgent>::start(&plan);
-    until("everyone knows everyone", || knows_everyone(&cluster, &plan)).await?;
+    until("everyone knows everyone", || {
+        knows_everyone(&cluster, &plan)
+    })
+    .await?;
     let mut phases = Vec::new();
     let meter = Meter::begin(&cluster, &plan);
-    all(plan.clients.iter().map(|host| cluster.nodes.spawn(USER, register(*host, size))).collect()).await?;
-    until("the catalog has what was registered", || agrees(&cluster, &plan)).await?;
+    all(plan
+        .clients
+        .iter()
+        .map(|host| cluster.nodes.spawn(USER, register(*host, size)))
+        .collect())
+    .await?;
+    until("the catalog has what was registered", || {
+        agrees(&cluster, &plan)
+    })
+    .await?;
     phases.push(meter.end("registering", &cluster, &plan));
     for host in &plan.servers {
         cluster.nodes.crash(*host, Crash::Process);
     }
     KernelWait::after(GONE / 2).await;
-    all(plan.clients.iter().map(|host| cluster.nodes.spawn(USER, change(*host, size))).collect()).await?;
+    all(plan
+        .clients
+        .iter()
+        .map(|host| cluster.nodes.spawn(USER, change(*host, size)))
+        .collect())
+    .await?;
     KernelWait::after(GONE / 2).await;
     let meter = Meter::begin(&cluster, &plan);
     for host in &plan.servers {
         cluster.nodes.restart(*host);
     }
-    until("a leader and every change in the catalog", || agrees(&cluster, &plan)).await?;
+    until("a leader and every change in the catalog", || {
+        agrees(&cluster, &plan)
+    })
+    .await?;
     phases.push(meter.end("restart", &cluster, &plan));
     let meter = Meter::begin(&cluster, &plan);
     KernelWait::after(Duration::from_secs(120)).await;
     phases.push(meter.end("two minutes after", &cluster, &plan));
     let instances = leader_state(&cluster).map_or(0, |state| state.services().len());
-    Ok(RestartStats { size, instances, changed: u64::from(size.agents) * u64::from(size.each / CHANGED), phases })
+    Ok(RestartStats {
+        size,
+        instances,
+        changed: u64::from(size.agents) * u64::from(size.each / CHANGED),
+        phases,
+    })
 }
 
 fn plan(size: Size) -> Plan {
-    crate::harness::script::plan(&[HostId(1), HostId(2), HostId(3)], &(0..size.agents).map(|n| HostId(11 + n)).collect::<Vec<_>>(), &[USER])
+    crate::harness::script::plan(
+        &[HostId(1), HostId(2), HostId(3)],
+        &(0..size.agents).map(|n| HostId(11 + n)).collect::<Vec<_>>(),
+        &[USER],
+    )
 }
 
 async fn until(what: &str, condition: impl Fn() -> bool) -> Result<(), String> {
@@ -88,11 +120,18 @@ async fn until(what: &str, condition: impl Fn() -> bool) -> Result<(), String> {
 
 fn knows_everyone(cluster: &Cluster<RealAgent>, plan: &Plan) -> bool {
     let all = plan.agents();
-    leader_state(cluster).is_some_and(|state| all.iter().all(|host| state.nodes().get(&host.to_string()).is_some()))
+    leader_state(cluster).is_some_and(|state| {
+        all.iter()
+            .all(|host| state.nodes().get(&host.to_string()).is_some())
+    })
 }
 
 fn agrees(cluster: &Cluster<RealAgent>, plan: &Plan) -> bool {
-    cluster.agents().values().any(|agent| agent.leads().is_some()) && differences(cluster, plan).is_empty()
+    cluster
+        .agents()
+        .values()
+        .any(|agent| agent.leads().is_some())
+        && differences(cluster, plan).is_empty()
 }
 
 async fn all(programs: Vec<JoinHandle<Result<(), String>>>) -> Result<(), String> {
@@ -114,7 +153,12 @@ async fn register(host: HostId, size: Size) -> Result<(), String> {
             "Port": 10_000 + n,
             "Check": {"TTL": "24h", "Status": "passing"},
         });
-        put(&mut connection, "/v1/agent/service/register", body.to_string().into()).await?;
+        put(
+            &mut connection,
+            "/v1/agent/service/register",
+            body.to_string().into(),
+        )
+        .await?;
     }
     Ok(())
 }
@@ -123,7 +167,10 @@ async fn register(host: HostId, size: Size) -> Result<(), String> {
 async fn change(host: HostId, size: Size) -> Result<(), String> {
     let mut connection = Connection::new(host);
     for n in (0..size.each).filter(|n| n % CHANGED == 0) {
-        let path = format!("/v1/agent/check/fail/service:service-{}-{n}", n % size.services);
+        let path = format!(
+            "/v1/agent/check/fail/service:service-{}-{n}",
+            n % size.services
+        );
         put(&mut connection, &path, Bytes::new()).await?;
     }
     Ok(())
@@ -132,7 +179,12 @@ async fn change(host: HostId, size: Size) -> Result<(), String> {
 async fn put(connection: &mut Connection, path: &str, body: Bytes) -> Result<(), String> {
     match connection.ask(Method::PUT, path, body, ANSWER_WITHIN).await {
         Ok(reply) if reply.status == 200 => Ok(()),
-        Ok(reply) => Err(format!("{} {path}: {} {}", connection.to(), reply.status, reply.body.escape_ascii())),
+        Ok(reply) => Err(format!(
+            "{} {path}: {} {}",
+            connection.to(),
+            reply.status,
+            reply.body.escape_ascii()
+        )),
         Err(silence) => Err(format!("{} {path}: {silence:?}", connection.to())),
     }
 }

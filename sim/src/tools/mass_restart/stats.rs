@@ -58,30 +58,63 @@ pub(super) struct Meter {
 }
 
 fn applied(cluster: &Cluster<RealAgent>) -> u64 {
-    cluster.agents().values().filter_map(|agent| Some(agent.0.raft()?.stats().applied_index)).max().unwrap_or(0)
+    cluster
+        .agents()
+        .values()
+        .filter_map(|agent| Some(agent.0.raft()?.stats().applied_index))
+        .max()
+        .unwrap_or(0)
 }
 
 impl Meter {
     pub(super) fn begin(cluster: &Cluster<RealAgent>, plan: &Plan) -> Meter {
-        let costs = plan.agents().into_iter().map(|host| (host, meter::cost(host))).collect();
+        let costs = plan
+            .agents()
+            .into_iter()
+            .map(|host| (host, meter::cost(host)))
+            .collect();
         // Restarted servers keep their log.
-        let applied =
-            applied(cluster).max(world::with(|w| w.seen.with(|seen| seen.applied.iter().map(|entry| entry.index).max().unwrap_or(0))));
-        Meter { began: world::with(|w| w.now()), applied, cpu: meter::cpu_seconds().unwrap_or_default(), costs }
+        let applied = applied(cluster).max(world::with(|w| {
+            w.seen.with(|seen| {
+                seen.applied
+                    .iter()
+                    .map(|entry| entry.index)
+                    .max()
+                    .unwrap_or(0)
+            })
+        }));
+        Meter {
+            began: world::with(|w| w.now()),
+            applied,
+            cpu: meter::cpu_seconds().unwrap_or_default(),
+            costs,
+        }
     }
 
-    pub(super) fn end(self, name: &'static str, cluster: &Cluster<RealAgent>, plan: &Plan) -> Phase {
+    pub(super) fn end(
+        self,
+        name: &'static str,
+        cluster: &Cluster<RealAgent>,
+        plan: &Plan,
+    ) -> Phase {
         let since = |host: &HostId| meter::cost(*host).since(self.costs[host]);
-        let clients = plan.clients.iter().map(since).fold(Cost::default(), |sum, cost| Cost {
-            polls: sum.polls + cost.polls,
-            sent: sum.sent + cost.sent,
-            received: sum.received + cost.received,
-        });
+        let clients = plan
+            .clients
+            .iter()
+            .map(since)
+            .fold(Cost::default(), |sum, cost| Cost {
+                polls: sum.polls + cost.polls,
+                sent: sum.sent + cost.sent,
+                received: sum.received + cost.received,
+            });
         Phase {
             name,
             took: Duration::from_nanos(world::with(|w| w.now()) - self.began),
             entries: applied(cluster).saturating_sub(self.applied),
-            leader: cluster.leader().map(|host| since(&host)).unwrap_or_default(),
+            leader: cluster
+                .leader()
+                .map(|host| since(&host))
+                .unwrap_or_default(),
             clients,
             cpu: meter::cpu_seconds().unwrap_or_default() - self.cpu,
             polls: plan.agents().iter().map(|host| since(host).polls).sum(),
@@ -103,33 +136,70 @@ impl RestartStats {
         let agents = u64::from(self.size.agents) + 3;
         let expected = u64::from(self.size.agents) * u64::from(self.size.each);
         if self.instances as u64 != expected + 3 {
-            found.push(format!("{} instances are listed, not {expected} and 3 servers", self.instances));
+            found.push(format!(
+                "{} instances are listed, not {expected} and 3 servers",
+                self.instances
+            ));
         }
-        for phase in self.phases.iter().filter(|phase| phase.name != "registering") {
-            let changed = if phase.name == "restart" { self.changed } else { 0 };
+        for phase in self
+            .phases
+            .iter()
+            .filter(|phase| phase.name != "registering")
+        {
+            let changed = if phase.name == "restart" {
+                self.changed
+            } else {
+                0
+            };
             if phase.entries > changed + ENTRIES_FOR_EACH * agents {
-                found.push(format!("{}: {} entries for {changed} changes", phase.name, phase.entries));
+                found.push(format!(
+                    "{}: {} entries for {changed} changes",
+                    phase.name, phase.entries
+                ));
             }
             let bytes = phase.leader.sent + phase.leader.received;
             if bytes > (expected + changed) * BYTES_FOR_EACH {
-                found.push(format!("{}: the leader exchanged {bytes} bytes for {expected} instances", phase.name));
+                found.push(format!(
+                    "{}: the leader exchanged {bytes} bytes for {expected} instances",
+                    phase.name
+                ));
             }
         }
-        let slow = self.phases.iter().filter(|phase| phase.name == "restart" && phase.took > AGREED_WITHIN);
-        found.extend(slow.map(|phase| format!("agreement took {:?}, more than {AGREED_WITHIN:?}", phase.took)));
+        let slow = self
+            .phases
+            .iter()
+            .filter(|phase| phase.name == "restart" && phase.took > AGREED_WITHIN);
+        found.extend(slow.map(|phase| {
+            format!(
+                "agreement took {:?}, more than {AGREED_WITHIN:?}",
+                phase.took
+            )
+        }));
         found
     }
 
     /// The statistics as a table.
     pub fn text(&self) -> String {
-        let Size { agents, services, each } = self.size;
+        let Size {
+            agents,
+            services,
+            each,
+        } = self.size;
         let mut text = format!(
             "{} instances of {services} services on {agents} agents ({each} each); {} checks changed while the servers were gone\n",
             u64::from(agents) * u64::from(each),
             self.changed
         );
         for phase in &self.phases {
-            let Phase { name, took, entries, leader, clients, cpu, .. } = phase;
+            let Phase {
+                name,
+                took,
+                entries,
+                leader,
+                clients,
+                cpu,
+                ..
+            } = phase;
             text.push_str(&format!(
                 "  {name:<18} {:>6.1} s, {entries} log entries; leader {} polls (about {:.2} of {cpu:.1} s CPU of all), {:.1} MB out, {:.1} MB in; clients {:.1} MB out\n",
                 took.as_secs_f64(),
@@ -177,13 +247,28 @@ mod tests {
             name,
             took: Duration::from_secs(seconds),
             entries,
-            leader: Cost { sent: bytes, ..Cost::default() },
+            leader: Cost {
+                sent: bytes,
+                ..Cost::default()
+            },
             clients: Cost::default(),
             cpu: 1.0,
             polls: 10,
         };
-        let size = Size { agents: 2, services: 5, each: 20 };
-        RestartStats { size, instances: 43, changed: 2, phases: vec![phase("registering", 99, 9), phase("restart", restart, seconds)] }
+        let size = Size {
+            agents: 2,
+            services: 5,
+            each: 20,
+        };
+        RestartStats {
+            size,
+            instances: 43,
+            changed: 2,
+            phases: vec![
+                phase("registering", 99, 9),
+                phase("restart", restart, seconds),
+            ],
+        }
     }
 
     #[test]
@@ -192,6 +277,13 @@ mod tests {
         assert!(figures(18, 30, 1_000).excesses()[0].contains("18 entries for 2 changes"));
         assert!(figures(10, 46, 1_000).excesses()[0].contains("agreement took"));
         assert!(figures(10, 30, 42_001).excesses()[0].contains("bytes"));
-        assert!(RestartStats { instances: 42, ..figures(10, 30, 0) }.excesses()[0].contains("42 instances"));
+        assert!(
+            RestartStats {
+                instances: 42,
+                ..figures(10, 30, 0)
+            }
+            .excesses()[0]
+                .contains("42 instances")
+        );
     }
 }

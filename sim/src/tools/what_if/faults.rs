@@ -12,7 +12,8 @@ use std::time::Duration;
 
 /// Target names that are not zones.
 pub const GROUPS: [&str; 4] = ["leader", "servers", "clients", "all"];
-const VERBS: &str = "cut, unlink, crash, power-loss, restart, freeze, slow-disk, slow-cpu, loss or delay";
+const VERBS: &str =
+    "cut, unlink, crash, power-loss, restart, freeze, slow-disk, slow-cpu, loss or delay";
 
 #[derive(Debug, Clone, PartialEq)]
 enum WhatIfTarget {
@@ -47,9 +48,15 @@ pub struct WhatIfEvent {
 
 impl WhatIfEvent {
     /// Reads words such as `cut b` or `slow-disk leader 500ms`.
-    pub fn parse(during: Range<Duration>, what: &str, story: &WhatIf) -> Result<WhatIfEvent, String> {
+    pub fn parse(
+        during: Range<Duration>,
+        what: &str,
+        story: &WhatIf,
+    ) -> Result<WhatIfEvent, String> {
         if during.is_empty() || during.end > story.duration {
-            return Err("a fault must last longer than 0s, and be over within the duration".to_owned());
+            return Err(
+                "a fault must last longer than 0s, and be over within the duration".to_owned(),
+            );
         }
         let mut line = Line::new(what);
         let (verb, target) = (line.word("a fault")?, read_target(&mut line, story));
@@ -61,25 +68,46 @@ impl WhatIfEvent {
             "restart" => WhatIfFault::Restart,
             "freeze" => WhatIfFault::Freeze,
             "slow-disk" => WhatIfFault::SlowDisk(line.read()?),
-            "slow-cpu" => {
-                WhatIfFault::SlowCpu(Some(line.read()?).filter(|it| (2..=100).contains(it)).ok_or("slow-cpu must be 2 to 100 times")?)
-            }
+            "slow-cpu" => WhatIfFault::SlowCpu(
+                Some(line.read()?)
+                    .filter(|it| (2..=100).contains(it))
+                    .ok_or("slow-cpu must be 2 to 100 times")?,
+            ),
             "loss" => {
                 let word = line.word("a share such as 5%")?;
-                let percent = word.strip_suffix('%').and_then(|it| it.parse::<f64>().ok()).filter(|it| (0.0..100.0).contains(it));
-                WhatIfFault::Loss((percent.ok_or_else(|| format!("{word:?} must be a share below 100%, such as 5%"))? * 1e4) as u32)
+                let percent = word
+                    .strip_suffix('%')
+                    .and_then(|it| it.parse::<f64>().ok())
+                    .filter(|it| (0.0..100.0).contains(it));
+                WhatIfFault::Loss(
+                    (percent.ok_or_else(|| {
+                        format!("{word:?} must be a share below 100%, such as 5%")
+                    })? * 1e4) as u32,
+                )
             }
             "delay" => WhatIfFault::Delay(line.read()?),
             other => return Err(format!("{other:?} must be {VERBS}")),
         };
         let target = target?;
-        line.end().map(|()| WhatIfEvent { during, kind, target })
+        line.end().map(|()| WhatIfEvent {
+            during,
+            kind,
+            target,
+        })
     }
 
     /// The simulator faults that apply this event to `hosts`.
     fn faults(&self, hosts: &[HostId], story: &WhatIf, leader: Option<HostId>) -> Vec<Fault> {
-        let agents = story.agents.iter().filter(|agent| hosts.contains(&agent.host));
-        let each = |fault: &dyn Fn(FaultTarget) -> Fault| agents.clone().map(|agent| fault(FaultTarget::At(agent.host))).collect();
+        let agents = story
+            .agents
+            .iter()
+            .filter(|agent| hosts.contains(&agent.host));
+        let each = |fault: &dyn Fn(FaultTarget) -> Fault| {
+            agents
+                .clone()
+                .map(|agent| fault(FaultTarget::At(agent.host)))
+                .collect()
+        };
         match &self.kind {
             _ if hosts.is_empty() => Vec::new(),
             WhatIfFault::Cut => vec![Fault::Split(hosts.to_vec())],
@@ -116,16 +144,35 @@ fn read_target(line: &mut Line<'_>, story: &WhatIf) -> Result<WhatIfTarget, Stri
         return Ok(WhatIfTarget::Leader);
     }
     let of_name = |name: &str| {
-        let is_meant =
-            |it: &&super::file::PlacedAgent| it.name == name || ["all", if it.is_server { "servers" } else { "clients" }].contains(&name);
-        let agents = || story.agents.iter().filter(is_meant).map(|agent| agent.host).collect();
-        let machines: Vec<HostId> = story.zone(name).map_or_else(|_| agents(), |zone| story.machines(zone).collect());
-        let (zones, agent, groups) = (story.zones.join(", "), &story.agents[0].name, GROUPS.join(", "));
-        Some(machines)
-            .filter(|it| !it.is_empty())
-            .ok_or(format!("{name:?} must be a zone ({zones}), an agent such as {agent}, or one of {groups}"))
+        let is_meant = |it: &&super::file::PlacedAgent| {
+            it.name == name
+                || ["all", if it.is_server { "servers" } else { "clients" }].contains(&name)
+        };
+        let agents = || {
+            story
+                .agents
+                .iter()
+                .filter(is_meant)
+                .map(|agent| agent.host)
+                .collect()
+        };
+        let machines: Vec<HostId> = story
+            .zone(name)
+            .map_or_else(|_| agents(), |zone| story.machines(zone).collect());
+        let (zones, agent, groups) = (
+            story.zones.join(", "),
+            &story.agents[0].name,
+            GROUPS.join(", "),
+        );
+        Some(machines).filter(|it| !it.is_empty()).ok_or(format!(
+            "{name:?} must be a zone ({zones}), an agent such as {agent}, or one of {groups}"
+        ))
     };
-    let mut machines = word.split(',').map(of_name).collect::<Result<Vec<_>, _>>()?.concat();
+    let mut machines = word
+        .split(',')
+        .map(of_name)
+        .collect::<Result<Vec<_>, _>>()?
+        .concat();
     machines.sort();
     machines.dedup();
     Ok(WhatIfTarget::Machines(machines))
@@ -136,46 +183,75 @@ pub struct ActiveEvent<'a>(&'a WhatIfEvent, Vec<HostId>, Vec<ActiveFault>);
 
 /// Sets the latency of every link, plus the loss and delay of the active events.
 pub fn lay_links(story: &WhatIf, running: &[ActiveEvent<'_>]) {
-    let machines = || (0..story.zones.len()).flat_map(|zone| story.machines(zone).map(move |host| (zone, host)));
+    let machines = || {
+        (0..story.zones.len()).flat_map(|zone| story.machines(zone).map(move |host| (zone, host)))
+    };
     let config = |(from_zone, from): (usize, HostId), (to_zone, to): (usize, HostId)| {
         let mut config = NetworkConfig {
-            latency: story.links.get(&(from_zone, to_zone)).unwrap_or(&story.within_zone).clone(),
+            latency: story
+                .links
+                .get(&(from_zone, to_zone))
+                .unwrap_or(&story.within_zone)
+                .clone(),
             ..NetworkConfig::default()
         };
-        for ActiveEvent(event, ..) in running.iter().filter(|ActiveEvent(_, hosts, _)| hosts.contains(&from) || hosts.contains(&to)) {
+        for ActiveEvent(event, ..) in running
+            .iter()
+            .filter(|ActiveEvent(_, hosts, _)| hosts.contains(&from) || hosts.contains(&to))
+        {
             match event.kind {
                 WhatIfFault::Loss(share) => config.loss = config.loss.max(share),
-                WhatIfFault::Delay(more) => config.latency = config.latency.start + more..config.latency.end + more,
+                WhatIfFault::Delay(more) => {
+                    config.latency = config.latency.start + more..config.latency.end + more
+                }
                 _ => {}
             }
         }
         ((from, to), config)
     };
-    let ways = machines().flat_map(|from| machines().map(move |to| config(from, to))).collect();
+    let ways = machines()
+        .flat_map(|from| machines().map(move |to| config(from, to)))
+        .collect();
     world::with(|w| w.network.wan_configs = ways);
 }
 
 /// Injects and heals the story's faults, starting now.
 pub async fn inject(story: &WhatIf, cluster: &Cluster<RealAgent>) {
     let (start, mut running, mut leader) = (now(), Vec::<ActiveEvent<'_>>::new(), None);
-    let mut moments: Vec<Duration> = story.events.iter().flat_map(|event| [event.during.start, event.during.end]).collect();
+    let mut moments: Vec<Duration> = story
+        .events
+        .iter()
+        .flat_map(|event| [event.during.start, event.during.end])
+        .collect();
     moments.sort();
     moments.dedup();
     for moment in moments {
         KernelWait::after(moment.saturating_sub(Duration::from_nanos(now() - start))).await;
         // While there is no leader, target the last one.
         leader = cluster.leader().or(leader);
-        for ActiveEvent(.., faults) in running.extract_if(.., |ActiveEvent(event, ..)| event.during.end == moment) {
-            faults.into_iter().for_each(|fault| cluster.faults.heal(fault));
+        for ActiveEvent(.., faults) in
+            running.extract_if(.., |ActiveEvent(event, ..)| event.during.end == moment)
+        {
+            faults
+                .into_iter()
+                .for_each(|fault| cluster.faults.heal(fault));
         }
-        for event in story.events.iter().filter(|event| event.during.start == moment) {
+        for event in story
+            .events
+            .iter()
+            .filter(|event| event.during.start == moment)
+        {
             let hosts = event.target.hosts(leader);
             let inject = |fault: &Fault| {
                 let active = cluster.faults.inject(fault, leader);
                 timeline::aim_last_fault(&hosts);
                 active
             };
-            let faults = event.faults(&hosts, story, leader).iter().map(inject).collect();
+            let faults = event
+                .faults(&hosts, story, leader)
+                .iter()
+                .map(inject)
+                .collect();
             running.push(ActiveEvent(event, hosts, faults));
         }
         lay_links(story, &running);

@@ -26,7 +26,9 @@ pub struct InWords<T>(pub T);
 
 impl<'de, T: PlanSyntax> Deserialize<'de> for InWords<T> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<InWords<T>, D::Error> {
-        T::from_words(&String::deserialize(from)?).map(InWords).map_err(serde::de::Error::custom)
+        T::from_words(&String::deserialize(from)?)
+            .map(InWords)
+            .map_err(serde::de::Error::custom)
     }
 }
 
@@ -171,10 +173,13 @@ pub struct WhatIf {
 /// Reads a small text file, in UTF-8 or as Windows saves it.
 pub fn read_text(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
-    let read = std::fs::File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
+    let read = std::fs::File::open(path)
+        .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
     let text = match read {
         Err(e) => Err(e.to_string()),
-        Ok(length) if length as u64 > MAX_FILE_BYTES => Err("must not be larger than 1 MiB".to_owned()),
+        Ok(length) if length as u64 > MAX_FILE_BYTES => {
+            Err("must not be larger than 1 MiB".to_owned())
+        }
         Ok(_) => muster::model::decode_text(bytes).map_err(|e| e.to_string()),
     };
     text.map_err(|reason| format!("{}: {reason}", path.display()))
@@ -183,11 +188,24 @@ pub fn read_text(path: &Path) -> Result<String, String> {
 impl WhatIf {
     /// Reads a scenario. The configuration files that it names are looked for in `directory`.
     pub fn parse(text: &str, directory: &Path) -> Result<WhatIf, String> {
-        let at = |span: Range<usize>, rule: &str| format!("line {}: {rule}", text[..span.start].matches('\n').count() + 1);
-        let raw: RawWhatIf = toml::from_str(text).map_err(|e| at(e.span().unwrap_or(0..0), e.message()))?;
-        let time = |given: &Option<InWords<Duration>>, usual| given.as_ref().map_or(Duration::from_millis(usual), |time| time.0);
+        let at = |span: Range<usize>, rule: &str| {
+            format!(
+                "line {}: {rule}",
+                text[..span.start].matches('\n').count() + 1
+            )
+        };
+        let raw: RawWhatIf =
+            toml::from_str(text).map_err(|e| at(e.span().unwrap_or(0..0), e.message()))?;
+        let time = |given: &Option<InWords<Duration>>, usual| {
+            given
+                .as_ref()
+                .map_or(Duration::from_millis(usual), |time| time.0)
+        };
         let latency = |given: &Option<InWords<Range<Duration>>>, from, to| {
-            given.as_ref().map_or(Duration::from_micros(from)..Duration::from_micros(to), |latency| latency.0.clone())
+            given.as_ref().map_or(
+                Duration::from_micros(from)..Duration::from_micros(to),
+                |latency| latency.0.clone(),
+            )
         };
         let mut story = WhatIf {
             about: raw.about.clone(),
@@ -197,28 +215,57 @@ impl WhatIf {
             agents: Vec::new(),
             within_zone: latency(&raw.network.within_zone, 100, 400),
             links: BTreeMap::new(),
-            requests: Request::ALL.into_iter().filter(|it| raw.workload.requests.as_ref().is_none_or(|asked| asked.contains(it))).collect(),
+            requests: Request::ALL
+                .into_iter()
+                .filter(|it| {
+                    raw.workload
+                        .requests
+                        .as_ref()
+                        .is_none_or(|asked| asked.contains(it))
+                })
+                .collect(),
             every: time(&raw.workload.every, 200),
             timeout: time(&raw.workload.timeout, 2_000),
             events: Vec::new(),
             expected: raw.expect,
         };
         for zone in &raw.zone {
-            story.check_zone(zone.get_ref()).map_err(|rule| at(zone.span(), &rule))?;
+            story
+                .check_zone(zone.get_ref())
+                .map_err(|rule| at(zone.span(), &rule))?;
             story
                 .add_zone(zone.get_ref(), &raw.config, directory)
                 .map_err(|rule| format!("config of zone {}: {rule}", zone.get_ref().name))?;
         }
-        let pairs = (0..story.zones.len()).flat_map(|a| (0..raw.zone.len()).filter(move |b| *b != a).map(move |b| (a, b)));
-        story.links = pairs.map(|pair| (pair, latency(&raw.network.between_zones, 500, 1_500))).collect();
+        let pairs = (0..story.zones.len()).flat_map(|a| {
+            (0..raw.zone.len())
+                .filter(move |b| *b != a)
+                .map(move |b| (a, b))
+        });
+        story.links = pairs
+            .map(|pair| (pair, latency(&raw.network.between_zones, 500, 1_500)))
+            .collect();
         for link in &raw.link {
-            let [a, b] = link.get_ref().zones.each_ref().map(|name| story.zone(name).map_err(|rule| at(link.span(), &rule)));
+            let [a, b] = link
+                .get_ref()
+                .zones
+                .each_ref()
+                .map(|name| story.zone(name).map_err(|rule| at(link.span(), &rule)));
             let (a, b) = (a?, b?);
-            story.links.extend([(a, b), (b, a)].map(|pair| (pair, link.get_ref().latency.0.clone())));
+            story
+                .links
+                .extend([(a, b), (b, a)].map(|pair| (pair, link.get_ref().latency.0.clone())));
         }
         for fault in &raw.fault {
-            let RawFault { at: begin, lasts, what } = fault.get_ref();
-            story.events.push(WhatIfEvent::parse(begin.0..begin.0 + lasts.0, what, &story).map_err(|rule| at(fault.span(), &rule))?);
+            let RawFault {
+                at: begin,
+                lasts,
+                what,
+            } = fault.get_ref();
+            story.events.push(
+                WhatIfEvent::parse(begin.0..begin.0 + lasts.0, what, &story)
+                    .map_err(|rule| at(fault.span(), &rule))?,
+            );
         }
         story.check().map(|()| story)
     }
@@ -230,36 +277,78 @@ impl WhatIf {
 
     /// The number of a zone.
     pub fn zone(&self, name: &str) -> Result<usize, String> {
-        self.zones.iter().position(|zone| zone == name).ok_or_else(|| format!("{name:?} must be a zone: {}", self.zones.join(", ")))
+        self.zones
+            .iter()
+            .position(|zone| zone == name)
+            .ok_or_else(|| format!("{name:?} must be a zone: {}", self.zones.join(", ")))
     }
 
     /// The hosts of a zone, including that of its clients.
     pub fn machines(&self, zone: usize) -> impl Iterator<Item = HostId> {
-        self.agents.iter().filter(move |agent| agent.zone == zone).map(|agent| agent.host).chain([WhatIf::programs_of(zone)])
+        self.agents
+            .iter()
+            .filter(move |agent| agent.zone == zone)
+            .map(|agent| agent.host)
+            .chain([WhatIf::programs_of(zone)])
     }
 
     fn check_zone(&self, raw: &RawZone) -> Result<(), String> {
-        let (name, count) = (&raw.name, usize::from(raw.servers) + usize::from(raw.clients));
-        let is_word = (1..=30).contains(&name.len()) && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+        let (name, count) = (
+            &raw.name,
+            usize::from(raw.servers) + usize::from(raw.clients),
+        );
+        let is_word = (1..=30).contains(&name.len())
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
         if !is_word || self.zones.contains(name) || super::faults::GROUPS.contains(&name.as_str()) {
-            return Err(format!("name {name:?} must be up to 30 letters, digits and dashes, and be no other zone's or group's"));
-        } else if count == 0 || self.agents.len() + count > MAX_AGENTS || self.zones.len() == MAX_ZONES {
-            return Err(format!("zone {name} must have a server or a client; there are at most {MAX_ZONES} zones and {MAX_AGENTS} agents"));
+            return Err(format!(
+                "name {name:?} must be up to 30 letters, digits and dashes, and be no other zone's or group's"
+            ));
+        } else if count == 0
+            || self.agents.len() + count > MAX_AGENTS
+            || self.zones.len() == MAX_ZONES
+        {
+            return Err(format!(
+                "zone {name} must have a server or a client; there are at most {MAX_ZONES} zones and {MAX_AGENTS} agents"
+            ));
         }
         Ok(())
     }
 
-    fn add_zone(&mut self, raw: &RawZone, config: &RawConfig, directory: &Path) -> Result<(), String> {
+    fn add_zone(
+        &mut self,
+        raw: &RawZone,
+        config: &RawConfig,
+        directory: &Path,
+    ) -> Result<(), String> {
         let name = &raw.name;
-        for (is_server, count, role, own) in
-            [(true, raw.servers, "server", &config.servers), (false, raw.clients, "client", &config.clients)]
-        {
-            let files = config.all.iter().chain(own).chain(&raw.config).map(|name| tuning::sources(&directory.join(name)));
-            let inline = ConfigSource { name: "config.hcl".to_owned(), format: SourceFormat::Hcl, text: config.hcl.clone() };
+        for (is_server, count, role, own) in [
+            (true, raw.servers, "server", &config.servers),
+            (false, raw.clients, "client", &config.clients),
+        ] {
+            let files = config
+                .all
+                .iter()
+                .chain(own)
+                .chain(&raw.config)
+                .map(|name| tuning::sources(&directory.join(name)));
+            let inline = ConfigSource {
+                name: "config.hcl".to_owned(),
+                format: SourceFormat::Hcl,
+                text: config.hcl.clone(),
+            };
             let files = [files.collect::<Result<Vec<_>, _>>()?.concat(), vec![inline]].concat();
             for number in 1..=count {
-                let (host, config) = (HostId(self.agents.len() as u8 + 1), Arc::new(tuning::load(files.clone(), is_server)?));
-                self.agents.push(PlacedAgent { host, name: format!("{name}-{role}-{number}"), zone: self.zones.len(), is_server, config });
+                let (host, config) = (
+                    HostId(self.agents.len() as u8 + 1),
+                    Arc::new(tuning::load(files.clone(), is_server)?),
+                );
+                self.agents.push(PlacedAgent {
+                    host,
+                    name: format!("{name}-{role}-{number}"),
+                    zone: self.zones.len(),
+                    is_server,
+                    config,
+                });
             }
         }
         self.zones.push(name.clone());
@@ -267,22 +356,55 @@ impl WhatIf {
     }
 
     fn check(&self) -> Result<(), String> {
-        let (servers, expected) = (self.agents.iter().filter(|agent| agent.is_server).count(), &self.expected);
+        let (servers, expected) = (
+            self.agents.iter().filter(|agent| agent.is_server).count(),
+            &self.expected,
+        );
         let asked = |request: &Request| self.requests.contains(request);
         let rules = [
-            ((1..=MAX_SERVERS).contains(&servers), format!("the zones have {servers} servers, and must have 1 to {MAX_SERVERS}")),
+            (
+                (1..=MAX_SERVERS).contains(&servers),
+                format!("the zones have {servers} servers, and must have 1 to {MAX_SERVERS}"),
+            ),
             (self.seeds > 0, "seeds must be above 0".to_owned()),
-            (!self.duration.is_zero() && self.duration <= MAX_RUN_TIME, "duration must be above 0s and at most 1h".to_owned()),
-            (self.every >= Duration::from_millis(10), "workload.every must be at least 10ms".to_owned()),
-            (!self.timeout.is_zero() && self.timeout <= MAX_RUN_TIME, "workload.timeout must be above 0s and at most 1h".to_owned()),
-            (expected.percent_of_seeds.is_none_or(|it| (1..=100).contains(&it)), "expect.percent_of_seeds must be 1 to 100".to_owned()),
-            (expected.unavailable.keys().chain(expected.stale.keys()).all(asked), "expect must name only workload.requests".to_owned()),
+            (
+                !self.duration.is_zero() && self.duration <= MAX_RUN_TIME,
+                "duration must be above 0s and at most 1h".to_owned(),
+            ),
+            (
+                self.every >= Duration::from_millis(10),
+                "workload.every must be at least 10ms".to_owned(),
+            ),
+            (
+                !self.timeout.is_zero() && self.timeout <= MAX_RUN_TIME,
+                "workload.timeout must be above 0s and at most 1h".to_owned(),
+            ),
+            (
+                expected
+                    .percent_of_seeds
+                    .is_none_or(|it| (1..=100).contains(&it)),
+                "expect.percent_of_seeds must be 1 to 100".to_owned(),
+            ),
+            (
+                expected
+                    .unavailable
+                    .keys()
+                    .chain(expected.stale.keys())
+                    .all(asked),
+                "expect must name only workload.requests".to_owned(),
+            ),
             (
                 expected.false_alarms.is_none() || asked(&Request::Health),
                 "expect.false_alarms needs health in workload.requests".to_owned(),
             ),
         ];
-        rules.into_iter().try_for_each(|(holds, rule)| if holds { Ok(()) } else { Err(rule) })?;
-        expected.zones.iter().try_for_each(|name| self.zone(name).map(drop).map_err(|rule| format!("expect.zones: {rule}")))
+        rules
+            .into_iter()
+            .try_for_each(|(holds, rule)| if holds { Ok(()) } else { Err(rule) })?;
+        expected.zones.iter().try_for_each(|name| {
+            self.zone(name)
+                .map(drop)
+                .map_err(|rule| format!("expect.zones: {rule}"))
+        })
     }
 }

@@ -36,35 +36,93 @@ use std::time::Duration;
 /// The built-in scenario files, by name.
 pub const SHIPPED: [(&str, &str); 7] = [
     ("zone-cut", include_str!("../../../scenarios/zone-cut.toml")),
-    ("leader-crash", include_str!("../../../scenarios/leader-crash.toml")),
-    ("rolling-restart", include_str!("../../../scenarios/rolling-restart.toml")),
-    ("lossy-network", include_str!("../../../scenarios/lossy-network.toml")),
-    ("slow-disk", include_str!("../../../scenarios/slow-disk.toml")),
-    ("two-zones", include_str!("../../../scenarios/two-zones.toml")),
-    ("three-regions", include_str!("../../../scenarios/three-regions.toml")),
+    (
+        "leader-crash",
+        include_str!("../../../scenarios/leader-crash.toml"),
+    ),
+    (
+        "rolling-restart",
+        include_str!("../../../scenarios/rolling-restart.toml"),
+    ),
+    (
+        "lossy-network",
+        include_str!("../../../scenarios/lossy-network.toml"),
+    ),
+    (
+        "slow-disk",
+        include_str!("../../../scenarios/slow-disk.toml"),
+    ),
+    (
+        "two-zones",
+        include_str!("../../../scenarios/two-zones.toml"),
+    ),
+    (
+        "three-regions",
+        include_str!("../../../scenarios/three-regions.toml"),
+    ),
 ];
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const FORMS_WITHIN: Duration = Duration::from_secs(120);
 
 /// Runs one seed. An error says why nothing could be measured.
-pub fn simulate(story: &Arc<WhatIf>, seed: u64, is_drawn: bool) -> (Result<Measured, String>, Option<Page>) {
+pub fn simulate(
+    story: &Arc<WhatIf>,
+    seed: u64,
+    is_drawn: bool,
+) -> (Result<Measured, String>, Option<Page>) {
     let shared = story.clone();
-    let simulated = simulate_with(seed, ViewOptions { timeline: is_drawn, ..ViewOptions::default() }, move || run(shared, seed));
+    let simulated = simulate_with(
+        seed,
+        ViewOptions {
+            timeline: is_drawn,
+            ..ViewOptions::default()
+        },
+        move || run(shared, seed),
+    );
     let mut measured = simulated.value.and_then(|measured| measured);
-    measured.iter_mut().for_each(|measured| measured.violations.extend(simulated.footprint.failures.iter().cloned()));
-    let violation = measured.as_ref().ok().and_then(|measured| measured.violations.first());
+    measured.iter_mut().for_each(|measured| {
+        measured
+            .violations
+            .extend(simulated.footprint.failures.iter().cloned())
+    });
+    let violation = measured
+        .as_ref()
+        .ok()
+        .and_then(|measured| measured.violations.first());
     let (footprint, title) = (&simulated.footprint, format!("Seed {seed}"));
-    let mut page = timeline::page(footprint.timeline.as_ref(), &footprint.injected, title, String::new(), violation);
-    page.iter_mut().for_each(|page| stats::annotate(page, story, seed, &measured));
+    let mut page = timeline::page(
+        footprint.timeline.as_ref(),
+        &footprint.injected,
+        title,
+        String::new(),
+        violation,
+    );
+    page.iter_mut()
+        .for_each(|page| stats::annotate(page, story, seed, &measured));
     (measured, page)
 }
 
 async fn run(story: Arc<WhatIf>, seed: u64) -> Result<Measured, String> {
-    let hosts = |is_server| story.agents.iter().filter(|agent| agent.is_server == is_server).map(|agent| agent.host).collect();
+    let hosts = |is_server| {
+        story
+            .agents
+            .iter()
+            .filter(|agent| agent.is_server == is_server)
+            .map(|agent| agent.host)
+            .collect()
+    };
     let users = (0..story.zones.len()).map(WhatIf::programs_of).collect();
-    let plan = Plan { servers: hosts(true), clients: hosts(false), users, latency: story.within_zone.clone(), ..Plan::empty("play", seed) };
-    story.zones.iter().enumerate().for_each(|(zone, name)| timeline::name(WhatIf::programs_of(zone), format!("{name}-programs")));
+    let plan = Plan {
+        servers: hosts(true),
+        clients: hosts(false),
+        users,
+        latency: story.within_zone.clone(),
+        ..Plan::empty("play", seed)
+    };
+    story.zones.iter().enumerate().for_each(|(zone, name)| {
+        timeline::name(WhatIf::programs_of(zone), format!("{name}-programs"))
+    });
     for agent in &story.agents {
         timeline::name(agent.host, agent.name.clone());
         configure(agent.host, "node_name", agent.name.as_str().into());
@@ -78,10 +136,15 @@ async fn run(story: Arc<WhatIf>, seed: u64) -> Result<Measured, String> {
     set_plan(Arc::new(plan.clone()));
     let cluster = Cluster::<RealAgent>::start(&plan);
     faults::lay_links(&story, &[]);
-    let is_formed = crate::harness::script::until(FORMS_WITHIN, || joining::is_one_cluster(&cluster, &plan.servers)).await;
+    let is_formed = crate::harness::script::until(FORMS_WITHIN, || {
+        joining::is_one_cluster(&cluster, &plan.servers)
+    })
+    .await;
     let registering = cluster.nodes.spawn(plan.users[0], register(story.clone()));
     if !is_formed {
-        return Err(format!("the servers formed no cluster within {FORMS_WITHIN:?}; are their links too slow for the timeouts of Raft?"));
+        return Err(format!(
+            "the servers formed no cluster within {FORMS_WITHIN:?}; are their links too slow for the timeouts of Raft?"
+        ));
     }
     registering.await.map_err(|e| e.to_string())??;
 
@@ -97,33 +160,67 @@ async fn run(story: Arc<WhatIf>, seed: u64) -> Result<Measured, String> {
     let report = checker::check(&history, None, Budget::default());
     timeline::history(&history, &report);
     let violation = Violation::of_history(&report).filter(|_| report.verdict() == Verdict::Illegal);
-    let violations = violation.map(|it| Violation { message: stats::with_client_names(&story, &it.message), ..it }).into_iter().collect();
-    Ok(Measured { violations, ..measure::measure(begin..end, &leaders, &samples, &cluster.faults.injected()) })
+    let violations = violation
+        .map(|it| Violation {
+            message: stats::with_client_names(&story, &it.message),
+            ..it
+        })
+        .into_iter()
+        .collect();
+    Ok(Measured {
+        violations,
+        ..measure::measure(begin..end, &leaders, &samples, &cluster.faults.injected())
+    })
 }
 
 /// Gives every agent an instance of `web`, and waits until all are healthy.
 async fn register(story: Arc<WhatIf>) -> Result<(), String> {
     for agent in &story.agents {
-        insist(agent.host, Method::PUT, "/v1/agent/service/register", &json!({"Name": "web", "Port": probes::port_of(agent.host)})).await?;
+        insist(
+            agent.host,
+            Method::PUT,
+            "/v1/agent/service/register",
+            &json!({"Name": "web", "Port": probes::port_of(agent.host)}),
+        )
+        .await?;
     }
     for _ in 0..FORMS_WITHIN.as_secs() {
-        let healthy = insist(story.agents[0].host, Method::GET, probes::HEALTH, &Value::Null).await?;
-        if healthy.as_array().is_some_and(|instances| instances.len() == story.agents.len()) {
+        let healthy = insist(
+            story.agents[0].host,
+            Method::GET,
+            probes::HEALTH,
+            &Value::Null,
+        )
+        .await?;
+        if healthy
+            .as_array()
+            .is_some_and(|instances| instances.len() == story.agents.len())
+        {
             return Ok(());
         }
         KernelWait::after(Duration::from_secs(1)).await;
     }
-    Err(format!("not every agent was healthy within {FORMS_WITHIN:?}, before any fault"))
+    Err(format!(
+        "not every agent was healthy within {FORMS_WITHIN:?}, before any fault"
+    ))
 }
 
 /// Every change of leader until `end`. A server that is frozen, or partitioned from the quorum, does not count.
-async fn follow_leaders(cluster: &Cluster<RealAgent>, servers: &[HostId], end: Nanos) -> Vec<(Nanos, Option<HostId>)> {
+async fn follow_leaders(
+    cluster: &Cluster<RealAgent>,
+    servers: &[HostId],
+    end: Nanos,
+) -> Vec<(Nanos, Option<HostId>)> {
     let mut changes: Vec<(Nanos, Option<HostId>)> = Vec::new();
     while now() < end {
         let works = |host: HostId| cluster.agent(host).is_some() && !is_under(host, &["freeze"]);
-        let hears = |leader: HostId, other: HostId| works(other) && world::with(|w| w.reaches(leader, other) && w.reaches(other, leader));
-        let leader =
-            cluster.leader().filter(|it| works(*it) && servers.iter().filter(|other| hears(*it, **other)).count() > servers.len() / 2);
+        let hears = |leader: HostId, other: HostId| {
+            works(other) && world::with(|w| w.reaches(leader, other) && w.reaches(other, leader))
+        };
+        let leader = cluster.leader().filter(|it| {
+            works(*it)
+                && servers.iter().filter(|other| hears(*it, **other)).count() > servers.len() / 2
+        });
         if changes.last().is_none_or(|(_, last)| *last != leader) {
             changes.push((now(), leader));
         }

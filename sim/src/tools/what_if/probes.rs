@@ -40,12 +40,21 @@ pub enum Request {
 
 impl Request {
     /// All kinds.
-    pub const ALL: [Request; 6] =
-        [Request::Write, Request::Read, Request::ConsistentRead, Request::StaleRead, Request::Health, Request::Dns];
+    pub const ALL: [Request; 6] = [
+        Request::Write,
+        Request::Read,
+        Request::ConsistentRead,
+        Request::StaleRead,
+        Request::Health,
+        Request::Dns,
+    ];
 
     /// The name in scenario files and tables.
     pub fn name(self) -> String {
-        serde_json::to_value(self).ok().and_then(|name| name.as_str().map(str::to_owned)).unwrap_or_default()
+        serde_json::to_value(self)
+            .ok()
+            .and_then(|name| name.as_str().map(str::to_owned))
+            .unwrap_or_default()
     }
 }
 
@@ -86,23 +95,55 @@ pub fn port_of(agent: HostId) -> u16 {
 }
 
 /// Starts all clients. They poll until `end`.
-pub fn start(story: &Arc<WhatIf>, nodes: &Nodes, recorder: &HistoryRecorder, end: Nanos) -> Vec<JoinHandle<ZoneClient>> {
+pub fn start(
+    story: &Arc<WhatIf>,
+    nodes: &Nodes,
+    recorder: &HistoryRecorder,
+    end: Nanos,
+) -> Vec<JoinHandle<ZoneClient>> {
     let start = |(client, (zone, request))| {
-        let probe = ZoneClient { zone, request, samples: Vec::new() };
-        nodes.spawn(WhatIf::programs_of(zone), ask_until(probe, client, story.clone(), recorder.clone(), end))
+        let probe = ZoneClient {
+            zone,
+            request,
+            samples: Vec::new(),
+        };
+        nodes.spawn(
+            WhatIf::programs_of(zone),
+            ask_until(probe, client, story.clone(), recorder.clone(), end),
+        )
     };
     clients(story).map(start).collect()
 }
 
 /// The number of each client, with its zone and its kind of request.
 pub fn clients(story: &WhatIf) -> impl Iterator<Item = (u32, (usize, Request))> {
-    (1..).zip((0..story.zones.len()).flat_map(|zone| story.requests.iter().map(move |request| (zone, *request))))
+    (1..).zip(
+        (0..story.zones.len())
+            .flat_map(|zone| story.requests.iter().map(move |request| (zone, *request))),
+    )
 }
 
-async fn ask_until(mut probe: ZoneClient, client: u32, story: Arc<WhatIf>, recorder: HistoryRecorder, end: Nanos) -> ZoneClient {
+async fn ask_until(
+    mut probe: ZoneClient,
+    client: u32,
+    story: Arc<WhatIf>,
+    recorder: HistoryRecorder,
+    end: Nanos,
+) -> ZoneClient {
     // Clients run beside a client agent, if their zone has one.
-    let agent = story.agents.iter().filter(|it| it.zone == probe.zone).min_by_key(|it| it.is_server).expect("a zone has an agent").host;
-    let mut kv_client = KvClient { client, connection: Connection::new(agent), recorder, timeout: story.timeout };
+    let agent = story
+        .agents
+        .iter()
+        .filter(|it| it.zone == probe.zone)
+        .min_by_key(|it| it.is_server)
+        .expect("a zone has an agent")
+        .host;
+    let mut kv_client = KvClient {
+        client,
+        connection: Connection::new(agent),
+        recorder,
+        timeout: story.timeout,
+    };
     kv_client.connection.of_client(client);
     let mut rng = Prng::new(world::with(|w| w.seed), "probe", client.into());
     KernelWait::after(rng.duration(&(Duration::ZERO..story.every))).await;
@@ -110,39 +151,100 @@ async fn ask_until(mut probe: ZoneClient, client: u32, story: Arc<WhatIf>, recor
         let (from, backoff) = (now(), KernelWait::after(story.every));
         let shown = ask(&probe, &story, &mut kv_client, &mut rng).await;
         if probe.request == Request::Dns {
-            let (status, text) = if shown.is_some() { (Some(200), "DNS query") } else { (None, "DNS query: no answer") };
-            world::with(|w| timeline::request_of(w, Some(client), (WhatIf::programs_of(probe.zone), agent), from, status, text.to_owned()));
+            let (status, text) = if shown.is_some() {
+                (Some(200), "DNS query")
+            } else {
+                (None, "DNS query: no answer")
+            };
+            world::with(|w| {
+                timeline::request_of(
+                    w,
+                    Some(client),
+                    (WhatIf::programs_of(probe.zone), agent),
+                    from,
+                    status,
+                    text.to_owned(),
+                )
+            });
         }
-        probe.samples.push(Sample { from, to: now(), shown });
+        probe.samples.push(Sample {
+            from,
+            to: now(),
+            shown,
+        });
         backoff.await;
     }
     probe
 }
 
-async fn ask(probe: &ZoneClient, story: &WhatIf, kv_client: &mut KvClient, rng: &mut Prng) -> Option<ProbeResult> {
+async fn ask(
+    probe: &ZoneClient,
+    story: &WhatIf,
+    kv_client: &mut KvClient,
+    rng: &mut Prng,
+) -> Option<ProbeResult> {
     let key = |zone: usize| Arc::from(format!("zone/{}", story.zones[zone]));
-    let instances =
-        |ports: Vec<u16>| ProbeResult::Instances(ports.into_iter().map(|port| HostId(port.wrapping_sub(FIRST_PORT) as u8)).collect());
+    let instances = |ports: Vec<u16>| {
+        ProbeResult::Instances(
+            ports
+                .into_iter()
+                .map(|port| HostId(port.wrapping_sub(FIRST_PORT) as u8))
+                .collect(),
+        )
+    };
     let mode = match probe.request {
         Request::Read => Mode::Default,
         Request::ConsistentRead => Mode::Consistent,
         Request::StaleRead => Mode::Stale,
         Request::Write => {
-            let went = kv_client.single(&key(probe.zone), Action::Put { value: probe.samples.len().to_string().into() }).await;
-            return (went != RequestResult::Failed).then_some(ProbeResult::Value(probe.zone, Some(probe.samples.len())));
+            let went = kv_client
+                .single(
+                    &key(probe.zone),
+                    Action::Put {
+                        value: probe.samples.len().to_string().into(),
+                    },
+                )
+                .await;
+            return (went != RequestResult::Failed)
+                .then_some(ProbeResult::Value(probe.zone, Some(probe.samples.len())));
         }
         Request::Health => {
-            let reply = kv_client.connection.ask(Method::GET, HEALTH, Default::default(), story.timeout).await.ok()?;
-            let rows: Vec<Value> = serde_json::from_slice(&reply.body).ok().filter(|_| reply.status == 200)?;
-            return Some(instances(rows.iter().filter_map(|row| row["Service"]["Port"].as_u64()?.try_into().ok()).collect()));
+            let reply = kv_client
+                .connection
+                .ask(Method::GET, HEALTH, Default::default(), story.timeout)
+                .await
+                .ok()?;
+            let rows: Vec<Value> = serde_json::from_slice(&reply.body)
+                .ok()
+                .filter(|_| reply.status == 200)?;
+            return Some(instances(
+                rows.iter()
+                    .filter_map(|row| row["Service"]["Port"].as_u64()?.try_into().ok())
+                    .collect(),
+            ));
         }
         Request::Dns => {
-            let named =
-                dns::ask(kv_client.connection.to().addr(DNS), "web.service.consul", DnsTransport::Udp, rng, story.timeout).await.ok()??;
-            return matches!(named.rcode, 0 | NXDOMAIN).then(|| instances(named.targets.into_iter().map(|(_, port)| port).collect()));
+            let named = dns::ask(
+                kv_client.connection.to().addr(DNS),
+                "web.service.consul",
+                DnsTransport::Udp,
+                rng,
+                story.timeout,
+            )
+            .await
+            .ok()??;
+            return matches!(named.rcode, 0 | NXDOMAIN)
+                .then(|| instances(named.targets.into_iter().map(|(_, port)| port).collect()));
         }
     };
     let zone = rng.below(story.zones.len() as u64) as usize;
-    let RequestResult::Answered(found, _) = kv_client.single(&key(zone), Action::Get { mode }).await else { return None };
-    Some(ProbeResult::Value(zone, found.and_then(|found| found.value.parse().ok())))
+    let RequestResult::Answered(found, _) =
+        kv_client.single(&key(zone), Action::Get { mode }).await
+    else {
+        return None;
+    };
+    Some(ProbeResult::Value(
+        zone,
+        found.and_then(|found| found.value.parse().ok()),
+    ))
 }

@@ -3,13 +3,20 @@
 
 use super::Sim;
 use muster::runtime::Runtime;
-use rustls::crypto::{ActiveKeyExchange, CryptoProvider, GetRandomFailed, SecureRandom, SharedSecret, SupportedKxGroup, ring};
+use rustls::crypto::{
+    ActiveKeyExchange, CryptoProvider, GetRandomFailed, SecureRandom, SharedSecret,
+    SupportedKxGroup, ring,
+};
 use rustls::{Error, NamedGroup, PeerMisbehaved};
 use x25519_dalek::{PublicKey, StaticSecret};
 
 /// ring's provider with the node's random stream as its entropy.
 pub fn provider() -> CryptoProvider {
-    CryptoProvider { secure_random: &NodeDraws, kx_groups: vec![&DrawnX25519], ..ring::default_provider() }
+    CryptoProvider {
+        secure_random: &NodeDraws,
+        kx_groups: vec![&DrawnX25519],
+        ..ring::default_provider()
+    }
 }
 
 fn fill(bytes: &mut [u8]) {
@@ -53,8 +60,15 @@ struct Exchange {
 
 impl ActiveKeyExchange for Exchange {
     fn complete(self: Box<Self>, peer: &[u8]) -> Result<SharedSecret, Error> {
-        let peer: [u8; 32] = peer.try_into().map_err(|_| PeerMisbehaved::InvalidKeyShare)?;
-        Ok(SharedSecret::from(&self.secret.diffie_hellman(&PublicKey::from(peer)).as_bytes()[..]))
+        let peer: [u8; 32] = peer
+            .try_into()
+            .map_err(|_| PeerMisbehaved::InvalidKeyShare)?;
+        Ok(SharedSecret::from(
+            &self
+                .secret
+                .diffie_hellman(&PublicKey::from(peer))
+                .as_bytes()[..],
+        ))
     }
 
     fn pub_key(&self) -> &[u8] {

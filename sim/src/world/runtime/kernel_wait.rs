@@ -16,7 +16,10 @@ pub struct KernelWait {
 impl KernelWait {
     /// A wait of `wait` from now.
     pub fn after(wait: Duration) -> KernelWait {
-        KernelWait { until: world::with(|w| w.now()) + wait.as_nanos() as u64, waiting: None }
+        KernelWait {
+            until: world::with(|w| w.now()) + wait.as_nanos() as u64,
+            waiting: None,
+        }
     }
 }
 
@@ -30,7 +33,13 @@ impl Future for KernelWait {
                 return Poll::Ready(());
             }
             if !self.waiting.is_some_and(|key| w.rewake(key, cx.waker())) {
-                self.waiting = Some(w.schedule(self.until, Event::Timer { host_id, waker: cx.waker().clone() }));
+                self.waiting = Some(w.schedule(
+                    self.until,
+                    Event::Timer {
+                        host_id,
+                        waker: cx.waker().clone(),
+                    },
+                ));
             }
             Poll::Pending
         })

@@ -24,7 +24,11 @@ pub struct Cost {
 impl Cost {
     /// The increase since `earlier`.
     pub fn since(self, earlier: Cost) -> Cost {
-        Cost { polls: self.polls - earlier.polls, sent: self.sent - earlier.sent, received: self.received - earlier.received }
+        Cost {
+            polls: self.polls - earlier.polls,
+            sent: self.sent - earlier.sent,
+            received: self.received - earlier.received,
+        }
     }
 }
 
@@ -75,8 +79,15 @@ pub(crate) fn note(host_id: HostId, entry: &Entry) {
 
 /// CPU time of this process in seconds, from `/proc/self/stat` (fields 14 and 15, in ticks of 10 ms).
 pub fn cpu_seconds() -> Result<f64, String> {
-    let stat = std::fs::read_to_string("/proc/self/stat").map_err(|e| format!("/proc/self/stat: {e}"))?;
-    let fields: Vec<&str> = stat.rsplit_once(')').map(|(_, rest)| rest.split_whitespace().collect()).unwrap_or_default();
+    let stat =
+        std::fs::read_to_string("/proc/self/stat").map_err(|e| format!("/proc/self/stat: {e}"))?;
+    let fields: Vec<&str> = stat
+        .rsplit_once(')')
+        .map(|(_, rest)| rest.split_whitespace().collect())
+        .unwrap_or_default();
     let ticks = |n: usize| fields.get(n).and_then(|field| field.parse::<f64>().ok());
-    ticks(11).zip(ticks(12)).map(|(user, system)| (user + system) / 100.0).ok_or_else(|| "/proc/self/stat is not understood".to_owned())
+    ticks(11)
+        .zip(ticks(12))
+        .map(|(user, system)| (user + system) / 100.0)
+        .ok_or_else(|| "/proc/self/stat is not understood".to_owned())
 }

@@ -54,7 +54,10 @@ fn watch_for_spinning(now: u64) {
     thread_local!(static LOOKS: Cell<(u64, u32)> = const { Cell::new((0, 0)) });
     let (then, looks) = LOOKS.get();
     LOOKS.set((now, if then == now { looks + 1 } else { 0 }));
-    assert!(looks != 1_000_000, "a task spins: it has read the clock a million times without yielding");
+    assert!(
+        looks != 1_000_000,
+        "a task spins: it has read the clock a million times without yielding"
+    );
 }
 
 impl Runtime for Sim {
@@ -83,7 +86,11 @@ impl Runtime for Sim {
             if is_planted("wall-clock-lease") {
                 return Instant::from_nanos(clock.wall(now));
             }
-            Instant::from_nanos(if is_planted("monotonic-lease") { clock.monotonic(now) } else { clock.boot_time(now) })
+            Instant::from_nanos(if is_planted("monotonic-lease") {
+                clock.monotonic(now)
+            } else {
+                clock.boot_time(now)
+            })
         })
     }
 
@@ -106,7 +113,10 @@ impl Runtime for Sim {
         JoinHandle::spawn(task)
     }
 
-    #[expect(clippy::manual_async_fn, reason = "the trait wants a future that outlives what it borrows")]
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "the trait wants a future that outlives what it borrows"
+    )]
     fn spawn_blocking<F, T>(work: F) -> impl Future<Output = io::Result<T>> + Send + 'static
     where
         F: FnOnce() -> T + Send + 'static,
@@ -150,7 +160,9 @@ impl Runtime for Sim {
 
     async fn unix_listen(path: &Path) -> io::Result<UnixConnections<UnixStream>> {
         let mut incoming = unix::listen(world::me(), path);
-        Ok(Box::pin(futures_util::stream::poll_fn(move |cx| incoming.poll_recv(cx).map(|stream| Some(Ok((stream?, 0)))))))
+        Ok(Box::pin(futures_util::stream::poll_fn(move |cx| {
+            incoming.poll_recv(cx).map(|stream| Some(Ok((stream?, 0))))
+        })))
     }
 
     async fn unix_connect(path: &Path) -> io::Result<UnixStream> {
@@ -162,7 +174,8 @@ impl Runtime for Sim {
     }
 
     async fn read_file(path: &std::path::Path, _: usize) -> std::io::Result<Vec<u8>> {
-        crate::world::with(|w| w.files.get(path).cloned()).ok_or_else(|| std::io::ErrorKind::NotFound.into())
+        crate::world::with(|w| w.files.get(path).cloned())
+            .ok_or_else(|| std::io::ErrorKind::NotFound.into())
     }
 
     async fn trusted_authorities() -> Vec<Vec<u8>> {

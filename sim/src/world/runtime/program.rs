@@ -21,17 +21,33 @@ pub struct FakeProgram {
 pub async fn run(command: ProgramSpec) -> io::Result<ProgramOutcome> {
     let host_id = world::me();
     let found = world::with(|w| w.host(host_id).programs.get(&command.args).cloned());
-    let FakeProgram { takes, exit, output } = found.ok_or(io::ErrorKind::NotFound)?;
+    let FakeProgram {
+        takes,
+        exit,
+        output,
+    } = found.ok_or(io::ErrorKind::NotFound)?;
     if !command.input.is_empty() {
         let input = String::from_utf8_lossy(&command.input).into_owned();
-        world::with(|w| w.host(host_id).program_inputs.entry(command.args[0].clone()).or_default().push(input));
+        world::with(|w| {
+            w.host(host_id)
+                .program_inputs
+                .entry(command.args[0].clone())
+                .or_default()
+                .push(input)
+        });
     }
     let mut tail = OutputTail::new(command.output_limit);
     tail.write(&output);
     if takes > command.timeout {
         KernelWait::after(command.timeout).await;
-        return Ok(ProgramOutcome { ended: ProgramEnd::TimedOut, output: tail });
+        return Ok(ProgramOutcome {
+            ended: ProgramEnd::TimedOut,
+            output: tail,
+        });
     }
     KernelWait::after(takes).await;
-    Ok(ProgramOutcome { ended: ProgramEnd::Exited(exit), output: tail })
+    Ok(ProgramOutcome {
+        ended: ProgramEnd::Exited(exit),
+        output: tail,
+    })
 }

@@ -18,7 +18,10 @@ pub struct Sleep {
 impl Sleep {
     /// A sleep until `deadline` on the clock of the host that polls it.
     pub fn until(deadline: Instant) -> Sleep {
-        Sleep { deadline, waiting: None }
+        Sleep {
+            deadline,
+            waiting: None,
+        }
     }
 }
 
@@ -37,7 +40,13 @@ impl Future for Sleep {
             }
             if !self.waiting.is_some_and(|key| w.rewake(key, cx.waker())) {
                 let at = w.host(host_id).clock.world_time_of(deadline, now);
-                self.waiting = Some(w.schedule(at, Event::Timer { host_id, waker: cx.waker().clone() }));
+                self.waiting = Some(w.schedule(
+                    at,
+                    Event::Timer {
+                        host_id,
+                        waker: cx.waker().clone(),
+                    },
+                ));
             }
             Poll::Pending
         })

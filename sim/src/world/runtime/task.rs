@@ -31,7 +31,10 @@ impl<T: Send + 'static> JoinHandle<T> {
     }
 
     /// Starts a task of another node.
-    pub fn spawn_on(node: &madsim::runtime::NodeHandle, task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+    pub fn spawn_on(
+        node: &madsim::runtime::NodeHandle,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T> {
         JoinHandle(node.spawn(metered(Box::pin(task))))
     }
 }
@@ -39,7 +42,9 @@ impl<T: Send + 'static> JoinHandle<T> {
 impl<T: 'static> JoinHandle<T> {
     /// Like [`spawn`](Self::spawn), for a task that is not `Send`. It is not metered.
     pub fn spawn_local(task: impl Future<Output = T> + 'static) -> JoinHandle<T> {
-        JoinHandle(madsim::task::spawn_local(Box::pin(task) as Pin<Box<dyn Future<Output = T>>>))
+        JoinHandle(madsim::task::spawn_local(
+            Box::pin(task) as Pin<Box<dyn Future<Output = T>>>
+        ))
     }
 
     /// Cancels the task at its next await.
@@ -52,6 +57,8 @@ impl<T> Future for JoinHandle<T> {
     type Output = Result<T, JoinError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        Pin::new(&mut self.0).poll(cx).map(|done| done.map_err(|_| JoinError))
+        Pin::new(&mut self.0)
+            .poll(cx)
+            .map(|done| done.map_err(|_| JoinError))
     }
 }

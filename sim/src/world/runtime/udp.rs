@@ -52,20 +52,46 @@ pub fn bind(addr: SocketAddr) -> io::Result<Socket> {
     world::with(|w| {
         let host = w.host(host_id);
         let process = host.process;
-        let addr = free_address(host, addr, |host, addr| host.mailboxes.keys().any(|bound| super::collide(*bound, addr)))?;
-        host.mailboxes.insert(addr, Mailbox { process, unread: VecDeque::new(), held: 0, peer: None, is_refused: false, reader: None });
+        let addr = free_address(host, addr, |host, addr| {
+            host.mailboxes
+                .keys()
+                .any(|bound| super::collide(*bound, addr))
+        })?;
+        host.mailboxes.insert(
+            addr,
+            Mailbox {
+                process,
+                unread: VecDeque::new(),
+                held: 0,
+                peer: None,
+                is_refused: false,
+                reader: None,
+            },
+        );
         w.record(host_id, Entry::plain("udp.bind", u64::from(addr.port()), 0));
-        Ok(Socket { host_id, process, addr })
+        Ok(Socket {
+            host_id,
+            process,
+            addr,
+        })
     })
 }
 
 /// `addr` with a port, if a socket of `host` can be bound there.
-pub(super) fn free_address(host: &mut Host, mut addr: SocketAddr, taken: impl Fn(&Host, SocketAddr) -> bool) -> io::Result<SocketAddr> {
+pub(super) fn free_address(
+    host: &mut Host,
+    mut addr: SocketAddr,
+    taken: impl Fn(&Host, SocketAddr) -> bool,
+) -> io::Result<SocketAddr> {
     if !host.owns(addr.ip()) {
         return Err(io::ErrorKind::AddrNotAvailable.into());
     }
     if addr.port() != 0 {
-        return if taken(host, addr) { Err(io::ErrorKind::AddrInUse.into()) } else { Ok(addr) };
+        return if taken(host, addr) {
+            Err(io::ErrorKind::AddrInUse.into())
+        } else {
+            Ok(addr)
+        };
     }
     for _ in 0..u16::MAX {
         addr.set_port(host.ephemeral_port());
@@ -83,7 +109,11 @@ impl UdpSocket for Socket {
 
     async fn connect(&self, peer: SocketAddr) -> io::Result<()> {
         world::with(|w| {
-            let mailbox = w.host(self.host_id).mailboxes.get_mut(&self.addr).ok_or(io::ErrorKind::NotConnected)?;
+            let mailbox = w
+                .host(self.host_id)
+                .mailboxes
+                .get_mut(&self.addr)
+                .ok_or(io::ErrorKind::NotConnected)?;
             mailbox.peer = Some(peer);
             Ok(())
         })
@@ -95,7 +125,10 @@ impl UdpSocket for Socket {
         }
         world::with(|w| {
             if w.encrypted && GOSSIP_PORTS.contains(&to.port()) && !is_sealed(bytes) {
-                w.fail("G9-never-in-clear", format!("{} sent plaintext to {to}", self.host_id));
+                w.fail(
+                    "G9-never-in-clear",
+                    format!("{} sent plaintext to {to}", self.host_id),
+                );
             }
             if GOSSIP_PORTS.contains(&to.port())
                 && let Some(message) = packet_size::violation(bytes.len())
@@ -134,17 +167,31 @@ impl UdpSocket for Socket {
 
 impl Socket {
     fn send(&self, w: &mut World, bytes: &[u8], addr: SocketAddr) {
-        let Some(to) = HostId::behind(addr.ip(), self.host_id) else { return };
-        w.record(self.host_id, Entry::with("udp.send", u64::from(to.0), u64::from(addr.port()), bytes));
+        let Some(to) = HostId::behind(addr.ip(), self.host_id) else {
+            return;
+        };
+        w.record(
+            self.host_id,
+            Entry::with("udp.send", u64::from(to.0), u64::from(addr.port()), bytes),
+        );
         let now = w.now();
         let flight = w
             .network
             .queue(now, self.host_id, to, bytes.len())
             .map(|leaves| w.network_now().fly(leaves, self.host_id, to))
             .unwrap_or_default();
-        crate::world::timeline::message(w, (self.host_id, to), addr.port(), bytes.len(), flight.arrivals.first().copied());
+        crate::world::timeline::message(
+            w,
+            (self.host_id, to),
+            addr.port(),
+            bytes.len(),
+            flight.arrivals.first().copied(),
+        );
         if flight.arrivals.is_empty() {
-            w.record(self.host_id, Entry::plain("udp.lost", u64::from(to.0), u64::from(addr.port())));
+            w.record(
+                self.host_id,
+                Entry::plain("udp.lost", u64::from(to.0), u64::from(addr.port())),
+            );
             return;
         }
         let mut content = bytes.to_vec();
@@ -153,10 +200,29 @@ impl Socket {
             w.network_now().corrupt(self.host_id, to, &mut content);
         }
         let content = Bytes::from(content);
-        let ip = if addr.ip().is_loopback() { addr.ip() } else { self.host_id.ip() };
-        let from = SocketAddr::new(if self.addr.ip().is_unspecified() { ip } else { self.addr.ip() }, self.addr.port());
+        let ip = if addr.ip().is_loopback() {
+            addr.ip()
+        } else {
+            self.host_id.ip()
+        };
+        let from = SocketAddr::new(
+            if self.addr.ip().is_unspecified() {
+                ip
+            } else {
+                self.addr.ip()
+            },
+            self.addr.port(),
+        );
         for at in flight.arrivals {
-            w.schedule(at, Event::Datagram { to, addr, from, content: content.clone() });
+            w.schedule(
+                at,
+                Event::Datagram {
+                    to,
+                    addr,
+                    from,
+                    content: content.clone(),
+                },
+            );
         }
     }
 }
@@ -165,7 +231,10 @@ impl Drop for Socket {
     fn drop(&mut self) {
         world::try_with(|w| {
             let mailboxes = &mut w.host(self.host_id).mailboxes;
-            if mailboxes.get(&self.addr).is_some_and(|mailbox| mailbox.process == self.process) {
+            if mailboxes
+                .get(&self.addr)
+                .is_some_and(|mailbox| mailbox.process == self.process)
+            {
                 let mailbox = mailboxes.remove(&self.addr);
                 w.discard(mailbox.and_then(|mailbox| mailbox.reader));
             }
@@ -174,13 +243,36 @@ impl Drop for Socket {
 }
 
 /// Delivers a datagram to the socket bound at `addr`, if there is one with space.
-pub(crate) fn arrive(w: &mut World, to: HostId, addr: SocketAddr, from: SocketAddr, content: Bytes) {
-    let entry = Entry { kind: "udp.arrive", numbers: [u64::from(addr.port()), 0], len: content.len(), digest: digest(&content) };
-    let refused = Entry { kind: "udp.refused", ..entry };
-    let Some(host) = w.hosts.get_mut(&to).filter(|host| host.power == crate::world::Power::On) else { return };
+pub(crate) fn arrive(
+    w: &mut World,
+    to: HostId,
+    addr: SocketAddr,
+    from: SocketAddr,
+    content: Bytes,
+) {
+    let entry = Entry {
+        kind: "udp.arrive",
+        numbers: [u64::from(addr.port()), 0],
+        len: content.len(),
+        digest: digest(&content),
+    };
+    let refused = Entry {
+        kind: "udp.refused",
+        ..entry
+    };
+    let Some(host) = w
+        .hosts
+        .get_mut(&to)
+        .filter(|host| host.power == crate::world::Power::On)
+    else {
+        return;
+    };
     let hears = |mailbox: &Mailbox| mailbox.peer.is_none_or(|peer| peer == from);
-    let found =
-        host.mailboxes.iter_mut().find(|(bound, mailbox)| super::takes(**bound, addr) && hears(mailbox)).map(|(_, mailbox)| mailbox);
+    let found = host
+        .mailboxes
+        .iter_mut()
+        .find(|(bound, mailbox)| super::takes(**bound, addr) && hears(mailbox))
+        .map(|(_, mailbox)| mailbox);
     let is_open = found.is_some();
     let Some(mailbox) = found.filter(|mailbox| mailbox.held < MAILBOX_BYTES) else {
         w.record(to, refused);
@@ -198,28 +290,56 @@ pub(crate) fn arrive(w: &mut World, to: HostId, addr: SocketAddr, from: SocketAd
 
 /// Sends a port-unreachable from host `by`. As on Linux, only a connected socket gets the error.
 fn refuse(w: &mut World, by: HostId, addr: SocketAddr, from: SocketAddr) {
-    let Some(to) = HostId::behind(from.ip(), by) else { return };
-    let is_heard = w.hosts.get_mut(&to).is_some_and(|host| connected(host, from, addr).is_some());
+    let Some(to) = HostId::behind(from.ip(), by) else {
+        return;
+    };
+    let is_heard = w
+        .hosts
+        .get_mut(&to)
+        .is_some_and(|host| connected(host, from, addr).is_some());
     if !is_heard {
         return;
     }
     let now = w.now();
     for at in w.network_now().fly(now, by, to).arrivals {
-        w.schedule(at, Event::Refusal { to, addr: from, peer: addr });
+        w.schedule(
+            at,
+            Event::Refusal {
+                to,
+                addr: from,
+                peer: addr,
+            },
+        );
     }
 }
 
 /// Delivers a port-unreachable for what `addr` sent to `peer`.
 pub(crate) fn refusal(w: &mut World, to: HostId, addr: SocketAddr, peer: SocketAddr) {
-    let Some(mailbox) = w.hosts.get_mut(&to).and_then(|host| connected(host, addr, peer)) else { return };
+    let Some(mailbox) = w
+        .hosts
+        .get_mut(&to)
+        .and_then(|host| connected(host, addr, peer))
+    else {
+        return;
+    };
     mailbox.is_refused = true;
     let reader = mailbox.reader.take();
-    w.record(to, Entry::plain("udp.unreachable", u64::from(addr.port()), u64::from(peer.port())));
+    w.record(
+        to,
+        Entry::plain(
+            "udp.unreachable",
+            u64::from(addr.port()),
+            u64::from(peer.port()),
+        ),
+    );
     w.wake_any(reader);
 }
 
 /// The socket at `addr` if it is connected to `peer`.
 fn connected(host: &mut Host, addr: SocketAddr, peer: SocketAddr) -> Option<&mut Mailbox> {
-    let mut mailboxes = host.mailboxes.iter_mut().filter(|(bound, mailbox)| super::takes(**bound, addr) && mailbox.peer == Some(peer));
+    let mut mailboxes = host
+        .mailboxes
+        .iter_mut()
+        .filter(|(bound, mailbox)| super::takes(**bound, addr) && mailbox.peer == Some(peer));
     mailboxes.next().map(|(_, mailbox)| mailbox)
 }

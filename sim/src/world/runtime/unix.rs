@@ -18,13 +18,20 @@ pub type Incoming = mpsc::UnboundedReceiver<UnixStream>;
 /// Listens at a path, replacing any earlier listener. Dropping the result closes the socket.
 pub fn listen(host_id: HostId, path: &Path) -> Incoming {
     let (accepted, incoming) = mpsc::unbounded_channel();
-    world::with(|w| w.host(host_id).unix_sockets.insert(PathBuf::from(path), accepted));
+    world::with(|w| {
+        w.host(host_id)
+            .unix_sockets
+            .insert(PathBuf::from(path), accepted)
+    });
     incoming
 }
 
 pub(super) fn connect(host_id: HostId, path: &Path) -> io::Result<UnixStream> {
-    let listener = world::with(|w| w.host(host_id).unix_sockets.get(path).cloned()).ok_or(io::ErrorKind::ConnectionRefused)?;
+    let listener = world::with(|w| w.host(host_id).unix_sockets.get(path).cloned())
+        .ok_or(io::ErrorKind::ConnectionRefused)?;
     let (near, far) = tokio::io::duplex(BUFFER);
-    listener.send(far).map_err(|_| io::ErrorKind::ConnectionRefused)?;
+    listener
+        .send(far)
+        .map_err(|_| io::ErrorKind::ConnectionRefused)?;
     Ok(near)
 }

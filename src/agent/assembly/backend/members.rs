@@ -26,23 +26,38 @@ impl<R: Runtime> Agent<R> {
     pub(super) async fn begin_leave(&self) {
         let agent = self.clone();
         // Not one of the agent's own tasks, because it aborts those.
-        drop(R::spawn(async move { agent.shutdown(ShutdownMode::Leave).await }));
+        drop(R::spawn(async move {
+            agent.shutdown(ShutdownMode::Leave).await
+        }));
         self.left().await;
     }
 
-    pub(super) async fn declare_left(&self, node: &str, pool: PoolKind, trace: LeaveTrace) -> Result<(), String> {
+    pub(super) async fn declare_left(
+        &self,
+        node: &str,
+        pool: PoolKind,
+        trace: LeaveTrace,
+    ) -> Result<(), String> {
         let name = NodeName::parse(node).map_err(|e| e.to_string())?;
         let prune = match trace {
             LeaveTrace::Kept => Prune::Keep,
             LeaveTrace::Pruned => Prune::Forget,
         };
         if pool == PoolKind::Wan {
-            return self.force_leave_wan(&name, prune).await.map_err(|e| format!("agent: {e}"));
+            return self
+                .force_leave_wan(&name, prune)
+                .await
+                .map_err(|e| format!("agent: {e}"));
         }
         let in_lan = self.lan().force_leave(&name, prune).await;
         // A server of this datacenter is in both pools, and a name missing from the LAN pool may be a WAN name.
-        let long_name = NodeName::parse(&format!("{name}.{}", self.config().datacenter)).ok().filter(|_| in_lan.is_ok());
-        let done = self.force_leave_wan(&long_name.unwrap_or(name), prune).await.or(in_lan);
+        let long_name = NodeName::parse(&format!("{name}.{}", self.config().datacenter))
+            .ok()
+            .filter(|_| in_lan.is_ok());
+        let done = self
+            .force_leave_wan(&long_name.unwrap_or(name), prune)
+            .await
+            .or(in_lan);
         done.map_err(|e| format!("agent: {e}"))
     }
 }

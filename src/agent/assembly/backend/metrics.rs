@@ -26,19 +26,41 @@ impl<R: Runtime> Agent<R> {
     /// Process metrics, under the names that Consul uses for the Go runtime.
     fn own_metrics(&self) -> Vec<Metric> {
         let process = (self.0.hooks.process)();
-        let version = Metric::gauge("version", 1.0).labelled("version", crate::CONSUL_VERSION).labelled("pre_release", "");
+        let version = Metric::gauge("version", 1.0)
+            .labelled("version", crate::CONSUL_VERSION)
+            .labelled("pre_release", "");
         let mut metrics = vec![
             version.labelled("muster", crate::VERSION),
             Metric::gauge("runtime.alloc_bytes", process.resident as f64),
             Metric::gauge("runtime.sys_bytes", process.mapped as f64),
             Metric::gauge("runtime.num_threads", process.threads as f64),
-            Metric { reading: Reading::Total(process.cpu.as_secs_f64()), ..Metric::total("runtime.cpu_seconds", 0) },
+            Metric {
+                reading: Reading::Total(process.cpu.as_secs_f64()),
+                ..Metric::total("runtime.cpu_seconds", 0)
+            },
         ];
-        let expires = self.0.tls.expires().into_iter().chain(self.0.tls.issued_expires()).min();
-        let left = expires.map(|expires| expires.as_unix_nanos().saturating_sub(R::wall().as_unix_nanos()));
-        metrics.extend(left.map(|nanos| Metric::gauge("agent.tls.cert.expiry", (nanos / 1_000_000_000) as f64)));
+        let expires = self
+            .0
+            .tls
+            .expires()
+            .into_iter()
+            .chain(self.0.tls.issued_expires())
+            .min();
+        let left = expires.map(|expires| {
+            expires
+                .as_unix_nanos()
+                .saturating_sub(R::wall().as_unix_nanos())
+        });
+        metrics.extend(
+            left.map(|nanos| {
+                Metric::gauge("agent.tls.cert.expiry", (nanos / 1_000_000_000) as f64)
+            }),
+        );
         let invalid = self.0.tls.outside_dates::<R>().len();
-        metrics.extend((left.is_some() || invalid > 0).then(|| Metric::gauge("agent.tls.cert.invalid", invalid as f64)));
+        metrics.extend(
+            (left.is_some() || invalid > 0)
+                .then(|| Metric::gauge("agent.tls.cert.invalid", invalid as f64)),
+        );
         metrics
     }
 
@@ -50,13 +72,23 @@ impl<R: Runtime> Agent<R> {
             Metric::total("rpc.server.malformed", served.malformed),
             Metric::total("rpc.server.refused", served.refused),
             Metric::gauge("cache.entries_count", self.subscriptions().held() as f64),
-            Metric::gauge("views.subscriptions", self.subscriptions().subscribers() as f64),
+            Metric::gauge(
+                "views.subscriptions",
+                self.subscriptions().subscribers() as f64,
+            ),
             Metric::total("work.rows_visited", self.subscriptions().rows_visited()),
         ];
-        let others = self.router().federation().links().routes().nearest_first().into_iter();
-        metrics.extend(
-            others.map(|other| Metric::gauge("federation.reachable", f64::from(other.is_reachable)).labelled("datacenter", other.name)),
-        );
+        let others = self
+            .router()
+            .federation()
+            .links()
+            .routes()
+            .nearest_first()
+            .into_iter();
+        metrics.extend(others.map(|other| {
+            Metric::gauge("federation.reachable", f64::from(other.is_reachable))
+                .labelled("datacenter", other.name)
+        }));
         metrics
     }
 
@@ -111,8 +143,19 @@ impl<R: Runtime> Agent<R> {
 
     /// The size of the replicated state and the number of live agents, as this server sees them.
     fn datacenter_metrics(&self, state: &State) -> [Metric; 8] {
-        let alive = self.lan().members().iter().filter(|member| member.status == MemberStatus::Alive).count();
-        let servers = self.router().directory().all().iter().filter(|server| server.status == MemberStatus::Alive).count();
+        let alive = self
+            .lan()
+            .members()
+            .iter()
+            .filter(|member| member.status == MemberStatus::Alive)
+            .count();
+        let servers = self
+            .router()
+            .directory()
+            .all()
+            .iter()
+            .filter(|server| server.status == MemberStatus::Alive)
+            .count();
         let held = [
             ("members.servers", servers),
             ("members.clients", alive.saturating_sub(servers)),
@@ -121,8 +164,18 @@ impl<R: Runtime> Agent<R> {
             ("state.services", state.services().names().count()),
             ("state.service_instances", state.services().len()),
             ("state.sessions", state.sessions().len()),
-            ("session_ttl.active", state.sessions().iter().filter(|session| session.spec.ttl.is_some()).count()),
+            (
+                "session_ttl.active",
+                state
+                    .sessions()
+                    .iter()
+                    .filter(|session| session.spec.ttl.is_some())
+                    .count(),
+            ),
         ];
-        held.map(|(name, value)| Metric::gauge(name, value as f64).labelled("datacenter", self.config().datacenter.as_str()))
+        held.map(|(name, value)| {
+            Metric::gauge(name, value as f64)
+                .labelled("datacenter", self.config().datacenter.as_str())
+        })
     }
 }

@@ -11,8 +11,8 @@ use crate::agent::http::{AnswerSource, Backend, LeaveTrace};
 use crate::agent::node::events::ask_for;
 use crate::agent::support::log_stream::LogLines;
 use crate::agent::wire::{
-    AgentRequest, AgentResponse, FailoverResult, FederationRequest, FederationResponse, Operation, PoolKind, QueryAnswer, RaftPeers,
-    Refusal, Relay, RequestError,
+    AgentRequest, AgentResponse, FailoverResult, FederationRequest, FederationResponse, Operation,
+    PoolKind, QueryAnswer, RaftPeers, Refusal, Relay, RequestError,
 };
 use crate::api::acl::ReplicationShape;
 use crate::api::agent::{AgentSelf, HostShape, MemberShape, Version};
@@ -24,7 +24,9 @@ use crate::api::keyring::{KeyringCall, RingReport};
 use crate::api::metrics::Metric;
 use crate::api::migration::{MigrationOperation, MigrationStatus};
 use crate::api::monitor::{Level, Monitor};
-use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, RaftServer, ServersHealth};
+use crate::api::operator::{
+    AutopilotState, PeerSelector, RaftConfiguration, RaftServer, ServersHealth,
+};
 use crate::api::proxy::ProxyStatus;
 use crate::api::read::{ReadMode, ReadOptions};
 use crate::config::{AclSettings, AgentTokenKind, ChangedKeys};
@@ -33,7 +35,9 @@ use crate::logic::events::EventRing;
 use crate::logic::expiry::RenewalResult;
 use crate::logic::local::{LocalChange, LocalError, LocalView};
 use crate::logic::query::{Execution, Query};
-use crate::model::{Datacenter, FormatLevel, Index, MemberTags, NodeName, Requester, Secret, TagEdit};
+use crate::model::{
+    Datacenter, FormatLevel, Index, MemberTags, NodeName, Requester, Secret, TagEdit,
+};
 use crate::runtime::{Runtime, watch};
 use crate::state::coordinates::Located;
 use crate::state::timers::Timer;
@@ -55,42 +59,90 @@ impl<R: Runtime> Backend for Agent<R> {
         Ok(self.subscriptions().rights(requester).await?)
     }
 
-    async fn set_agent_token(&self, kind: AgentTokenKind, secret: Option<Secret>) -> Result<(), RequestError> {
+    async fn set_agent_token(
+        &self,
+        kind: AgentTokenKind,
+        secret: Option<Secret>,
+    ) -> Result<(), RequestError> {
         let agent = self.clone();
         // Spawned, so that the file and the agent agree even if the client disconnects.
-        let set = R::spawn(async move { agent.router().access().set_token(kind, secret).await.map(|()| Agent::local(&agent).sync_soon()) });
+        let set = R::spawn(async move {
+            agent
+                .router()
+                .access()
+                .set_token(kind, secret)
+                .await
+                .map(|()| Agent::local(&agent).sync_soon())
+        });
         set.await
             .unwrap_or_else(|error| Err(std::io::Error::other(error.to_string())))
             .map_err(|error| RequestError::Refused(format!("failed to persist the token: {error}")))
     }
 
     async fn read(&self, query: Query, options: ReadOptions) -> Result<QueryAnswer, RequestError> {
-        let timed = self.router().meters().meter_of(&query).map(|meter| (meter, R::now()));
+        let timed = self
+            .router()
+            .meters()
+            .meter_of(&query)
+            .map(|meter| (meter, R::now()));
         let answered = self.subscriptions().read_for_client(&query, &options).await;
         if let Some((meter, began)) = timed {
             meter.since::<R>(began);
         }
-        self.router().meters().count_read(&query, options.cached.is_some(), answered.as_ref().ok());
+        self.router()
+            .meters()
+            .count_read(&query, options.cached.is_some(), answered.as_ref().ok());
         Ok(answered?)
     }
 
-    async fn write(&self, requester: &Requester, command: Command, dc: Option<String>) -> Result<(Index, Reply), RequestError> {
-        if self.router().federation().other_datacenter(dc.as_deref()).is_some() {
-            return Ok(Box::pin(self.router().within_rate()?.federation().write_in(dc.as_deref(), requester, command)).await?);
+    async fn write(
+        &self,
+        requester: &Requester,
+        command: Command,
+        dc: Option<String>,
+    ) -> Result<(Index, Reply), RequestError> {
+        if self
+            .router()
+            .federation()
+            .other_datacenter(dc.as_deref())
+            .is_some()
+        {
+            return Ok(Box::pin(self.router().within_rate()?.federation().write_in(
+                dc.as_deref(),
+                requester,
+                command,
+            ))
+            .await?);
         }
         let changes_acls = matches!(command, Command::Acl(_));
-        let (index, reply) = self.router().within_rate()?.write(requester, command, None).await?;
+        let (index, reply) = self
+            .router()
+            .within_rate()?
+            .write(requester, command, None)
+            .await?;
         if changes_acls {
-            self.router().access().confirmation.note_write(R::boot_time());
+            self.router()
+                .access()
+                .confirmation
+                .note_write(R::boot_time());
         }
         self.subscriptions().saw(index);
         Ok((index, reply))
     }
 
-    async fn renew(&self, requester: &Requester, timer: Timer, dc: Option<String>) -> Result<RenewalResult, RequestError> {
+    async fn renew(
+        &self,
+        requester: &Requester,
+        timer: Timer,
+        dc: Option<String>,
+    ) -> Result<RenewalResult, RequestError> {
         let Some(datacenter) = self.router().federation().other_datacenter(dc.as_deref()) else {
             let began = R::now();
-            let renewed = self.router().within_rate()?.renew(requester, &timer, None).await?;
+            let renewed = self
+                .router()
+                .within_rate()?
+                .renew(requester, &timer, None)
+                .await?;
             if let Timer::Session(_) = timer {
                 self.router().meters().renewals.since::<R>(began);
             }
@@ -100,7 +152,14 @@ impl<R: Runtime> Backend for Agent<R> {
             .router()
             .within_rate()?
             .federation()
-            .ask_datacenter(datacenter, requester, AgentRequest::Renew { timer, relay: Relay::Client })
+            .ask_datacenter(
+                datacenter,
+                requester,
+                AgentRequest::Renew {
+                    timer,
+                    relay: Relay::Client,
+                },
+            )
             .await?
         {
             AgentResponse::Renewed(renewed) => Ok(renewed),
@@ -109,7 +168,14 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn leader(&self, dc: Option<String>) -> Result<Option<SocketAddr>, RequestError> {
-        Ok(self.router().within_rate()?.federation().peers_in(dc.as_deref()).await?.leader.map(|leader| leader.addr))
+        Ok(self
+            .router()
+            .within_rate()?
+            .federation()
+            .peers_in(dc.as_deref())
+            .await?
+            .leader
+            .map(|leader| leader.addr))
     }
 
     async fn explain_no_leader(&self) -> Option<String> {
@@ -117,9 +183,20 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     async fn peers(&self, dc: Option<String>) -> Result<Vec<SocketAddr>, RequestError> {
-        let peers = self.router().within_rate()?.federation().peers_in(dc.as_deref()).await?;
+        let peers = self
+            .router()
+            .within_rate()?
+            .federation()
+            .peers_in(dc.as_deref())
+            .await?;
         let known = peers.leader.is_some();
-        Ok(peers.voters.into_iter().chain(peers.non_voters).filter(|_| known).map(|(_, server)| server.addr).collect())
+        Ok(peers
+            .voters
+            .into_iter()
+            .chain(peers.non_voters)
+            .filter(|_| known)
+            .map(|(_, server)| server.addr)
+            .collect())
     }
 
     async fn raft_configuration(
@@ -128,24 +205,62 @@ impl<R: Runtime> Backend for Agent<R> {
         source: AnswerSource,
         dc: Option<String>,
     ) -> Result<RaftConfiguration, RequestError> {
-        if let (AnswerSource::Any, Some(raft), None) = (source, self.raft(), self.router().federation().other_datacenter(dc.as_deref())) {
+        if let (AnswerSource::Any, Some(raft), None) = (
+            source,
+            self.raft(),
+            self.router().federation().other_datacenter(dc.as_deref()),
+        ) {
             return Ok(self.router().raft_configuration_here(raft));
         }
         if source == AnswerSource::Any {
-            return Ok(shown_configuration(self.router().within_rate()?.federation().peers_in(dc.as_deref()).await?));
+            return Ok(shown_configuration(
+                self.router()
+                    .within_rate()?
+                    .federation()
+                    .peers_in(dc.as_deref())
+                    .await?,
+            ));
         }
-        match self.router().within_rate()?.federation().operate_in(dc.as_deref(), requester, Operation::Configuration).await? {
+        match self
+            .router()
+            .within_rate()?
+            .federation()
+            .operate_in(dc.as_deref(), requester, Operation::Configuration)
+            .await?
+        {
             AgentResponse::Configuration(configuration) => Ok(configuration),
             other => Err(unlike(&other)),
         }
     }
 
-    async fn remove_peer(&self, requester: &Requester, peer: PeerSelector, dc: Option<String>) -> Result<(), RequestError> {
-        Ok(self.router().within_rate()?.federation().operate_in(dc.as_deref(), requester, Operation::RemoveServer(peer)).await.map(drop)?)
+    async fn remove_peer(
+        &self,
+        requester: &Requester,
+        peer: PeerSelector,
+        dc: Option<String>,
+    ) -> Result<(), RequestError> {
+        Ok(self
+            .router()
+            .within_rate()?
+            .federation()
+            .operate_in(dc.as_deref(), requester, Operation::RemoveServer(peer))
+            .await
+            .map(drop)?)
     }
 
-    async fn transfer_leader(&self, requester: &Requester, to: Option<String>, dc: Option<String>) -> Result<(), RequestError> {
-        Ok(self.router().within_rate()?.federation().operate_in(dc.as_deref(), requester, Operation::TransferLeader(to)).await.map(drop)?)
+    async fn transfer_leader(
+        &self,
+        requester: &Requester,
+        to: Option<String>,
+        dc: Option<String>,
+    ) -> Result<(), RequestError> {
+        Ok(self
+            .router()
+            .within_rate()?
+            .federation()
+            .operate_in(dc.as_deref(), requester, Operation::TransferLeader(to))
+            .await
+            .map(drop)?)
     }
 
     async fn manage_identity(
@@ -154,7 +269,13 @@ impl<R: Runtime> Backend for Agent<R> {
         operation: IdentityOperation,
         dc: Option<String>,
     ) -> Result<IdentityOutcome, RequestError> {
-        match self.router().within_rate()?.federation().operate_in(dc.as_deref(), requester, Operation::Identity(operation)).await? {
+        match self
+            .router()
+            .within_rate()?
+            .federation()
+            .operate_in(dc.as_deref(), requester, Operation::Identity(operation))
+            .await?
+        {
             AgentResponse::Identity(outcome) => Ok(outcome),
             other => Err(unlike(&other)),
         }
@@ -166,33 +287,72 @@ impl<R: Runtime> Backend for Agent<R> {
         operation: MigrationOperation,
         dc: Option<String>,
     ) -> Result<MigrationStatus, RequestError> {
-        match self.router().within_rate()?.federation().operate_in(dc.as_deref(), requester, Operation::Migration(operation)).await? {
+        match self
+            .router()
+            .within_rate()?
+            .federation()
+            .operate_in(dc.as_deref(), requester, Operation::Migration(operation))
+            .await?
+        {
             AgentResponse::Migration(status) => Ok(*status),
             other => Err(unlike(&other)),
         }
     }
 
-    async fn explain(&self, requester: &Requester, request: ExplainRequest) -> Result<Diagnosis, RequestError> {
+    async fn explain(
+        &self,
+        requester: &Requester,
+        request: ExplainRequest,
+    ) -> Result<Diagnosis, RequestError> {
         futures_util::FutureExt::boxed(self.diagnose(requester, request)).await
     }
 
-    async fn autopilot_health(&self, requester: &Requester, dc: Option<String>) -> Result<ServersHealth, RequestError> {
-        match self.router().within_rate()?.federation().operate_in(dc.as_deref(), requester, Operation::Health).await? {
+    async fn autopilot_health(
+        &self,
+        requester: &Requester,
+        dc: Option<String>,
+    ) -> Result<ServersHealth, RequestError> {
+        match self
+            .router()
+            .within_rate()?
+            .federation()
+            .operate_in(dc.as_deref(), requester, Operation::Health)
+            .await?
+        {
             AgentResponse::Health(health) => Ok(health),
             other => Err(unlike(&other)),
         }
     }
 
-    async fn autopilot_state(&self, requester: &Requester, dc: Option<String>) -> Result<AutopilotState, RequestError> {
-        match self.router().within_rate()?.federation().operate_in(dc.as_deref(), requester, Operation::State).await? {
+    async fn autopilot_state(
+        &self,
+        requester: &Requester,
+        dc: Option<String>,
+    ) -> Result<AutopilotState, RequestError> {
+        match self
+            .router()
+            .within_rate()?
+            .federation()
+            .operate_in(dc.as_deref(), requester, Operation::State)
+            .await?
+        {
             AgentResponse::State(state) => Ok(state),
             other => Err(unlike(&other)),
         }
     }
 
-    async fn save_snapshot(&self, requester: &Requester, mode: ReadMode, dc: Option<String>) -> Result<SavedSnapshot, RequestError> {
+    async fn save_snapshot(
+        &self,
+        requester: &Requester,
+        mode: ReadMode,
+        dc: Option<String>,
+    ) -> Result<SavedSnapshot, RequestError> {
         self.router().within_rate()?;
-        Ok(self.0.archives.save_snapshot(requester.clone(), mode, dc.as_deref()).await?)
+        Ok(self
+            .0
+            .archives
+            .save_snapshot(requester.clone(), mode, dc.as_deref())
+            .await?)
     }
 
     async fn restore_snapshot(
@@ -202,7 +362,11 @@ impl<R: Runtime> Backend for Agent<R> {
         dc: Option<String>,
     ) -> Result<(), RequestError> {
         self.router().within_rate()?;
-        Ok(self.0.archives.restore_snapshot(dc.as_deref(), requester, body).await?)
+        Ok(self
+            .0
+            .archives
+            .restore_snapshot(dc.as_deref(), requester, body)
+            .await?)
     }
 
     fn proxies(&self) -> Vec<ProxyStatus> {
@@ -223,15 +387,33 @@ impl<R: Runtime> Backend for Agent<R> {
             .into_iter()
             .filter(|other| other.is_listed)
             .map(|other| other.name);
-        Ok([self.config().datacenter.to_string()].into_iter().chain(others).collect())
+        Ok([self.config().datacenter.to_string()]
+            .into_iter()
+            .chain(others)
+            .collect())
     }
 
-    async fn fail_over(&self, name: String, execution: Execution, options: ReadOptions) -> Result<FailoverResult, RequestError> {
-        let mut found = self.router().federation().fail_over(name, execution, &options).await?;
+    async fn fail_over(
+        &self,
+        name: String,
+        execution: Execution,
+        options: ReadOptions,
+    ) -> Result<FailoverResult, RequestError> {
+        let mut found = self
+            .router()
+            .federation()
+            .fail_over(name, execution, &options)
+            .await?;
         if self.config().federation.translate_addresses
-            && self.router().federation().other_datacenter(found.datacenter.as_deref()).is_some()
+            && self
+                .router()
+                .federation()
+                .other_datacenter(found.datacenter.as_deref())
+                .is_some()
         {
-            found.instances.change(|rows| crate::logic::federation::translate_instances(rows));
+            found
+                .instances
+                .change(|rows| crate::logic::federation::translate_instances(rows));
         }
         Ok(found)
     }
@@ -243,10 +425,22 @@ impl<R: Runtime> Backend for Agent<R> {
         } else {
             self.router().format_in_force() >= FormatLevel::FEDERATION
         };
-        if !may_copy && self.router().federation().other_datacenter(dc.as_deref()).is_none() {
+        if !may_copy
+            && self
+                .router()
+                .federation()
+                .other_datacenter(dc.as_deref())
+                .is_none()
+        {
             return Ok(ReplicationShape::of_primary());
         }
-        match self.router().within_rate()?.federation().operate_in(dc.as_deref(), &Requester::Anonymous, Operation::Replication).await? {
+        match self
+            .router()
+            .within_rate()?
+            .federation()
+            .operate_in(dc.as_deref(), &Requester::Anonymous, Operation::Replication)
+            .await?
+        {
             AgentResponse::Federation(FederationResponse::Replication(status)) => Ok(status),
             other => Err(unlike(&other)),
         }
@@ -288,7 +482,12 @@ impl<R: Runtime> Backend for Agent<R> {
         self.apply_tag_edit(edit).await
     }
 
-    async fn fire(&self, requester: &Requester, event: UserEvent, dc: Option<String>) -> Result<(), RequestError> {
+    async fn fire(
+        &self,
+        requester: &Requester,
+        event: UserEvent,
+        dc: Option<String>,
+    ) -> Result<(), RequestError> {
         match self.router().federation().other_datacenter(dc.as_deref()) {
             Some(datacenter) => drop(
                 self.router()
@@ -306,16 +505,27 @@ impl<R: Runtime> Backend for Agent<R> {
         self.0.events.watch()
     }
 
-    async fn ask_everybody(&self, requester: &Requester, ask: QuestionSpec, dc: Option<String>) -> Result<GossipAnswers, RequestError> {
+    async fn ask_everybody(
+        &self,
+        requester: &Requester,
+        ask: QuestionSpec,
+        dc: Option<String>,
+    ) -> Result<GossipAnswers, RequestError> {
         let Some(datacenter) = self.router().federation().other_datacenter(dc.as_deref()) else {
             let rights = self.subscriptions().rights(requester).await?;
-            return Ok(ask_for(&rights, self.lan(), ask).await.map_err(Refusal::from)?);
+            return Ok(ask_for(&rights, self.lan(), ask)
+                .await
+                .map_err(Refusal::from)?);
         };
         match self
             .router()
             .within_rate()?
             .federation()
-            .ask_datacenter(datacenter, requester, FederationRequest::AskEverybody(ask).into())
+            .ask_datacenter(
+                datacenter,
+                requester,
+                FederationRequest::AskEverybody(ask).into(),
+            )
             .await?
         {
             AgentResponse::Federation(FederationResponse::Answers(answers)) => Ok(answers),
@@ -323,15 +533,32 @@ impl<R: Runtime> Backend for Agent<R> {
         }
     }
 
-    async fn keyring(&self, requester: &Requester, call: KeyringCall) -> Result<Vec<RingReport>, RequestError> {
+    async fn keyring(
+        &self,
+        requester: &Requester,
+        call: KeyringCall,
+    ) -> Result<Vec<RingReport>, RequestError> {
         if !self.config().server {
-            return Err(RequestError::Refused("keyring operations must run against a server node".to_owned()));
+            return Err(RequestError::Refused(
+                "keyring operations must run against a server node".to_owned(),
+            ));
         }
         Ok(self.ask_all_rings(requester, &call).await)
     }
 
-    async fn locate(&self, requester: &Requester, located: Located, dc: Option<String>) -> Result<(), RequestError> {
-        Ok(self.router().within_rate()?.federation().operate_in(dc.as_deref(), requester, Operation::Locate(located)).await.map(drop)?)
+    async fn locate(
+        &self,
+        requester: &Requester,
+        located: Located,
+        dc: Option<String>,
+    ) -> Result<(), RequestError> {
+        Ok(self
+            .router()
+            .within_rate()?
+            .federation()
+            .operate_in(dc.as_deref(), requester, Operation::Locate(located))
+            .await
+            .map(drop)?)
     }
 
     async fn servers_in_wan(&self) -> Result<Vec<DatacenterMap>, RequestError> {
@@ -351,7 +578,9 @@ impl<R: Runtime> Backend for Agent<R> {
             PoolKind::Lan => self.join_lan(&[address]).await,
             PoolKind::Wan => self.join_wan(&[address]).await,
         };
-        joined.map(drop).map_err(|e| RequestError::Refused(e.to_string()))
+        joined
+            .map(drop)
+            .map_err(|e| RequestError::Refused(e.to_string()))
     }
 
     async fn leave(&self) -> Result<(), RequestError> {
@@ -359,8 +588,15 @@ impl<R: Runtime> Backend for Agent<R> {
         Ok(())
     }
 
-    async fn force_leave(&self, node: String, pool: PoolKind, trace: LeaveTrace) -> Result<(), RequestError> {
-        self.declare_left(&node, pool, trace).await.map_err(RequestError::Refused)
+    async fn force_leave(
+        &self,
+        node: String,
+        pool: PoolKind,
+        trace: LeaveTrace,
+    ) -> Result<(), RequestError> {
+        self.declare_left(&node, pool, trace)
+            .await
+            .map_err(RequestError::Refused)
     }
 
     async fn host(&self) -> Result<HostShape, RequestError> {
@@ -368,7 +604,11 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     fn monitor(&self, wants: Monitor) -> Result<LogLines, RequestError> {
-        self.0.hooks.log.read(wants).map_err(|e| RequestError::Refused(e.to_string()))
+        self.0
+            .hooks
+            .log
+            .read(wants)
+            .map_err(|e| RequestError::Refused(e.to_string()))
     }
 
     fn log_level(&self) -> Level {
@@ -376,7 +616,12 @@ impl<R: Runtime> Backend for Agent<R> {
     }
 
     fn set_log_level(&self, level: Level) {
-        self.change_log_level(level, || tracing::info!(log_level = level.as_str(), "the log level was set, until the next reload"));
+        self.change_log_level(level, || {
+            tracing::info!(
+                log_level = level.as_str(),
+                "the log level was set, until the next reload"
+            )
+        });
     }
 
     fn version(&self) -> Version {
@@ -397,16 +642,21 @@ impl<R: Runtime> Backend for Agent<R> {
 fn shown_configuration(peers: RaftPeers) -> RaftConfiguration {
     let leader = peers.leader.map(|leader| leader.id);
     let voters = peers.voters.into_iter().map(|server| (server, true));
-    let servers = voters.chain(peers.non_voters.into_iter().map(|server| (server, false))).map(|((id, server), voter)| RaftServer {
-        id: id.to_string(),
-        node: server.name.to_string(),
-        address: server.addr.to_string(),
-        leader: leader == Some(id),
-        protocol_version: "3".to_owned(),
-        voter,
-        last_index: None,
-    });
-    RaftConfiguration { servers: servers.collect(), index: peers.index }
+    let servers = voters
+        .chain(peers.non_voters.into_iter().map(|server| (server, false)))
+        .map(|((id, server), voter)| RaftServer {
+            id: id.to_string(),
+            node: server.name.to_string(),
+            address: server.addr.to_string(),
+            leader: leader == Some(id),
+            protocol_version: "3".to_owned(),
+            voter,
+            last_index: None,
+        });
+    RaftConfiguration {
+        servers: servers.collect(),
+        index: peers.index,
+    }
 }
 
 fn unlike(response: &AgentResponse) -> RequestError {

@@ -18,94 +18,205 @@ fn access_token(body: &[u8]) -> Result<String, String> {
 }
 
 /// The API's base URL: `endpoint`, or the variable that the provider's own tools read, or `usual`.
-fn endpoint<R: Runtime>(query: &CloudQuery, variables: &[&str], usual: &str, version: &str) -> String {
-    base_url(setting::<R>(query.value("endpoint"), variables).as_deref().unwrap_or(usual), version)
+fn endpoint<R: Runtime>(
+    query: &CloudQuery,
+    variables: &[&str],
+    usual: &str,
+    version: &str,
+) -> String {
+    base_url(
+        setting::<R>(query.value("endpoint"), variables)
+            .as_deref()
+            .unwrap_or(usual),
+        version,
+    )
 }
 
 fn api_token<R: Runtime>(query: &CloudQuery, variables: &[&str]) -> Result<String, String> {
-    setting::<R>(query.value("api_token"), variables).ok_or_else(|| format!("no credentials: set api_token, or {}", variables[0]))
+    setting::<R>(query.value("api_token"), variables)
+        .ok_or_else(|| format!("no credentials: set api_token, or {}", variables[0]))
 }
 
 pub(super) async fn digitalocean<R: Runtime>(query: &CloudQuery) -> Result<Vec<String>, String> {
     let token = api_token::<R>(query, &["DIGITALOCEAN_TOKEN", "DIGITALOCEAN_ACCESS_TOKEN"])?;
-    let base = endpoint::<R>(query, &["DIGITALOCEAN_API_URL"], "https://api.digitalocean.com", "/v2");
-    CloudClient::<R>::new().list(hosting::droplets(&base, query, &token)).await
+    let base = endpoint::<R>(
+        query,
+        &["DIGITALOCEAN_API_URL"],
+        "https://api.digitalocean.com",
+        "/v2",
+    );
+    CloudClient::<R>::new()
+        .list(hosting::droplets(&base, query, &token))
+        .await
 }
 
 pub(super) async fn linode<R: Runtime>(query: &CloudQuery) -> Result<Vec<String>, String> {
-    let (token, base) = (api_token::<R>(query, &["LINODE_TOKEN"])?, endpoint::<R>(query, &["LINODE_URL"], "https://api.linode.com", "/v4"));
+    let (token, base) = (
+        api_token::<R>(query, &["LINODE_TOKEN"])?,
+        endpoint::<R>(query, &["LINODE_URL"], "https://api.linode.com", "/v4"),
+    );
     let (mut client, mut hosts) = (CloudClient::<R>::new(), Vec::new());
     for id in client.list(hosting::linodes(&base, query, &token)).await? {
-        hosts.extend(client.list(hosting::linode_address(&base, query, &token, &id)).await?);
+        hosts.extend(
+            client
+                .list(hosting::linode_address(&base, query, &token, &id))
+                .await?,
+        );
     }
     Ok(hosts)
 }
 
 pub(super) async fn hcloud<R: Runtime>(query: &CloudQuery) -> Result<Vec<String>, String> {
-    let (token, mut client) = (api_token::<R>(query, &["HCLOUD_TOKEN"])?, CloudClient::<R>::new());
-    let base = endpoint::<R>(query, &["HCLOUD_ENDPOINT"], "https://api.hetzner.cloud", "/v1");
+    let (token, mut client) = (
+        api_token::<R>(query, &["HCLOUD_TOKEN"])?,
+        CloudClient::<R>::new(),
+    );
+    let base = endpoint::<R>(
+        query,
+        &["HCLOUD_ENDPOINT"],
+        "https://api.hetzner.cloud",
+        "/v1",
+    );
     let mut location = setting::<R>(query.value("location"), &["HCLOUD_LOCATION"]);
     if location.is_none()
-        && let Some(name) = read_if_present::<R>(Path::new("/etc/hostname")).await?.filter(|name| !name.trim().is_empty())
+        && let Some(name) = read_if_present::<R>(Path::new("/etc/hostname"))
+            .await?
+            .filter(|name| !name.trim().is_empty())
     {
-        location = client.list(hosting::hetzner_location(&base, &token, name.trim())).await?.pop();
+        location = client
+            .list(hosting::hetzner_location(&base, &token, name.trim()))
+            .await?
+            .pop();
     }
-    client.list(hosting::hetzner_servers(&base, query, &token, location)).await
+    client
+        .list(hosting::hetzner_servers(&base, query, &token, location))
+        .await
 }
 
 pub(super) async fn gce<R: Runtime>(query: &CloudQuery) -> Result<Vec<String>, String> {
     let mut client = CloudClient::<R>::new();
-    let host = R::variable("GCE_METADATA_HOST").unwrap_or_else(|| "metadata.google.internal".to_owned());
-    let metadata = query.value("metadata_endpoint").map_or_else(|| format!("http://{host}"), |url| base_url(url, "/computeMetadata/v1"));
-    let file = match setting::<R>(query.value("credentials_file"), &["GOOGLE_APPLICATION_CREDENTIALS"]).map(PathBuf::from) {
+    let host =
+        R::variable("GCE_METADATA_HOST").unwrap_or_else(|| "metadata.google.internal".to_owned());
+    let metadata = query.value("metadata_endpoint").map_or_else(
+        || format!("http://{host}"),
+        |url| base_url(url, "/computeMetadata/v1"),
+    );
+    let file = match setting::<R>(
+        query.value("credentials_file"),
+        &["GOOGLE_APPLICATION_CREDENTIALS"],
+    )
+    .map(PathBuf::from)
+    {
         Some(path) => Some((path.clone(), read::<R>(&path).await?)),
         None => read_in_home::<R>(".config/gcloud/application_default_credentials.json").await?,
     };
     let (token, project_of_file) = match file {
         Some((path, text)) => {
             let in_file = |why| format!("{}: {why}", path.display());
-            let (file, url) = (json(text.as_bytes()).map_err(in_file)?, query.value("token_endpoint").map(|url| base_url(url, "")));
+            let (file, url) = (
+                json(text.as_bytes()).map_err(in_file)?,
+                query.value("token_endpoint").map(|url| base_url(url, "")),
+            );
             let request = google::token(&file, url.as_deref(), R::wall()).map_err(in_file)?;
-            (client.fetch(&request, access_token).await?, required(&file, "/project_id").ok())
+            (
+                client.fetch(&request, access_token).await?,
+                required(&file, "/project_id").ok(),
+            )
         }
         None => {
-            let token = client.fetch(&google::metadata(&metadata, "instance/service-accounts/default/token"), access_token).await;
-            (token.map_err(|why| format!("there is no credentials file, and the metadata server gave no token: {why}"))?, None)
+            let token = client
+                .fetch(
+                    &google::metadata(&metadata, "instance/service-accounts/default/token"),
+                    access_token,
+                )
+                .await;
+            (
+                token.map_err(|why| {
+                    format!(
+                        "there is no credentials file, and the metadata server gave no token: {why}"
+                    )
+                })?,
+                None,
+            )
         }
     };
     let project = match query.value("project_name") {
         Some(project) => project.to_owned(),
         // Consul looks in the instance's own project, whatever the credentials say.
         None => {
-            let own = client.probe(&google::metadata(&metadata, "project/project-id")).await;
-            own.or_else(|why| project_of_file.ok_or_else(|| format!("project_name is not set, and the metadata server gave none: {why}")))?
+            let own = client
+                .probe(&google::metadata(&metadata, "project/project-id"))
+                .await;
+            own.or_else(|why| {
+                project_of_file.ok_or_else(|| {
+                    format!("project_name is not set, and the metadata server gave none: {why}")
+                })
+            })?
         }
     };
     let base = endpoint::<R>(query, &[], "https://compute.googleapis.com", "/compute/v1");
-    client.list(google::instances(&base, query, &project, &token)).await
+    client
+        .list(google::instances(&base, query, &project, &token))
+        .await
 }
 
 pub(super) async fn azure<R: Runtime>(query: &CloudQuery) -> Result<Vec<String>, String> {
-    let value = |key, name: &str| setting::<R>(query.value(key), &[&format!("ARM_{name}"), &format!("AZURE_{name}")]);
+    let value = |key, name: &str| {
+        setting::<R>(
+            query.value(key),
+            &[&format!("ARM_{name}"), &format!("AZURE_{name}")],
+        )
+    };
     let (resource, login) = azure::cloud(&value("environment", "ENVIRONMENT").unwrap_or_default())?;
-    let login = base_url(setting::<R>(query.value("token_endpoint"), &["AZURE_AUTHORITY_HOST"]).as_deref().unwrap_or(login), "");
-    let metadata = base_url(query.value("metadata_endpoint").unwrap_or("http://169.254.169.254"), "");
-    let (tenant, id, secret) =
-        (value("tenant_id", "TENANT_ID"), value("client_id", "CLIENT_ID"), value("secret_access_key", "CLIENT_SECRET"));
+    let login = base_url(
+        setting::<R>(query.value("token_endpoint"), &["AZURE_AUTHORITY_HOST"])
+            .as_deref()
+            .unwrap_or(login),
+        "",
+    );
+    let metadata = base_url(
+        query
+            .value("metadata_endpoint")
+            .unwrap_or("http://169.254.169.254"),
+        "",
+    );
+    let (tenant, id, secret) = (
+        value("tenant_id", "TENANT_ID"),
+        value("client_id", "CLIENT_ID"),
+        value("secret_access_key", "CLIENT_SECRET"),
+    );
     let assertion = match R::variable("AZURE_FEDERATED_TOKEN_FILE").filter(|_| secret.is_none()) {
         Some(file) => Some(read::<R>(Path::new(&file)).await?),
         None => None,
     };
-    let proof = secret.as_deref().map(AzureProof::Secret).or(assertion.as_deref().map(str::trim).map(AzureProof::Assertion));
-    let mut unsupported = ["AZURE_CERTIFICATE_PATH", "AZURE_CLIENT_CERTIFICATE_PATH", "AZURE_USERNAME"].into_iter();
+    let proof = secret.as_deref().map(AzureProof::Secret).or(assertion
+        .as_deref()
+        .map(str::trim)
+        .map(AzureProof::Assertion));
+    let mut unsupported = [
+        "AZURE_CERTIFICATE_PATH",
+        "AZURE_CLIENT_CERTIFICATE_PATH",
+        "AZURE_USERNAME",
+    ]
+    .into_iter();
     let request = match (proof, &tenant, &id) {
-        (Some(proof), Some(tenant), Some(id)) => azure::application_token(&login, tenant, id, proof, resource),
-        (Some(_), _, _) => return Err("a client secret or federated token needs tenant_id and client_id".to_owned()),
+        (Some(proof), Some(tenant), Some(id)) => {
+            azure::application_token(&login, tenant, id, proof, resource)
+        }
+        (Some(_), _, _) => {
+            return Err(
+                "a client secret or federated token needs tenant_id and client_id".to_owned(),
+            );
+        }
         (None, _, _) => {
             if let Some(name) = unsupported.find(|name| R::variable(name).is_some()) {
-                return Err(format!("{name} is not supported: use a client secret, a federated token or a managed identity"));
+                return Err(format!(
+                    "{name} is not supported: use a client secret, a federated token or a managed identity"
+                ));
             }
-            let (url, header) = R::variable("IDENTITY_ENDPOINT").zip(R::variable("IDENTITY_HEADER")).unzip();
+            let (url, header) = R::variable("IDENTITY_ENDPOINT")
+                .zip(R::variable("IDENTITY_HEADER"))
+                .unzip();
             let url = url.unwrap_or_else(|| format!("{metadata}/metadata/identity/oauth2/token"));
             azure::identity_token(url, header.as_deref(), id.as_deref(), resource)
         }
@@ -115,22 +226,38 @@ pub(super) async fn azure<R: Runtime>(query: &CloudQuery) -> Result<Vec<String>,
     let subscription = match value("subscription_id", "SUBSCRIPTION_ID") {
         Some(subscription) => subscription,
         None => {
-            let own =
-                client.probe(&azure::own_machine(&metadata)).await.and_then(|text| required(&json(text.as_bytes())?, "/subscriptionId"));
-            own.map_err(|why| format!("subscription_id is not set, and the instance metadata gave none: {why}"))?
+            let own = client
+                .probe(&azure::own_machine(&metadata))
+                .await
+                .and_then(|text| required(&json(text.as_bytes())?, "/subscriptionId"));
+            own.map_err(|why| {
+                format!("subscription_id is not set, and the instance metadata gave none: {why}")
+            })?
         }
     };
-    client.list(azure::interfaces(&endpoint::<R>(query, &[], resource, ""), query, &subscription, &token)).await
+    client
+        .list(azure::interfaces(
+            &endpoint::<R>(query, &[], resource, ""),
+            query,
+            &subscription,
+            &token,
+        ))
+        .await
 }
 
 pub(super) async fn k8s<R: Runtime>(query: &CloudQuery) -> Result<Vec<String>, String> {
     let mut access = kube_access::<R>(query).await?;
     if let Some(plugin) = access.plugin.take().filter(|_| access.token.is_none()) {
         let output = run::<R>(plugin.args, plugin.env).await?;
-        access.add_plugin_output(output.as_bytes()).map_err(|why| format!("the output of the kubeconfig's exec: {why}"))?;
+        access
+            .add_plugin_output(output.as_bytes())
+            .map_err(|why| format!("the output of the kubeconfig's exec: {why}"))?;
     }
     let authorization = match access.token {
-        Some(token) => Some(format!("Bearer {}", String::from_utf8_lossy(&load::<R>(token).await?).trim())),
+        Some(token) => Some(format!(
+            "Bearer {}",
+            String::from_utf8_lossy(&load::<R>(token).await?).trim()
+        )),
         None => access.basic,
     };
     let (mut files, mut contents) = (TlsFiles::default(), Vec::new());
@@ -140,15 +267,24 @@ pub(super) async fn k8s<R: Runtime>(query: &CloudQuery) -> Result<Vec<String>, S
     }
     if let Some((certificate, key)) = access.identity {
         files.identity = Some(("client-certificate".into(), "client-key".into()));
-        contents.extend([("client-certificate", load::<R>(certificate).await?), ("client-key", load::<R>(key).await?)]);
+        contents.extend([
+            ("client-certificate", load::<R>(certificate).await?),
+            ("client-key", load::<R>(key).await?),
+        ]);
     }
     let base = endpoint::<R>(query, &[], &access.server, "");
-    let trust = if access.is_insecure { ServerTrust::Anybody } else { ServerTrust::Verified };
+    let trust = if access.is_insecure {
+        ServerTrust::Anybody
+    } else {
+        ServerTrust::Verified
+    };
     let mut client = match base.starts_with("http://") {
         true => CloudClient::<R>::new(),
         false => CloudClient::with_tls(&files, contents, trust, access.server_name).await?,
     };
-    client.list(kubernetes::pods(&base, query, authorization)).await
+    client
+        .list(kubernetes::pods(&base, query, authorization))
+        .await
 }
 
 async fn load<R: Runtime>(source: KubeSource) -> Result<Vec<u8>, String> {
@@ -165,7 +301,11 @@ async fn kube_access<R: Runtime>(query: &CloudQuery) -> Result<KubeAccess, Strin
         (Some(path), _) => files.push((PathBuf::from(path), read::<R>(Path::new(path)).await?)),
         (None, Some(paths)) => {
             for path in paths.split(':') {
-                files.extend(read_if_present::<R>(Path::new(path)).await?.map(|text| (PathBuf::from(path), text)));
+                files.extend(
+                    read_if_present::<R>(Path::new(path))
+                        .await?
+                        .map(|text| (PathBuf::from(path), text)),
+                );
             }
         }
         (None, None) => files.extend(read_in_home::<R>(".kube/config").await?),
@@ -176,11 +316,23 @@ async fn kube_access<R: Runtime>(query: &CloudQuery) -> Result<KubeAccess, Strin
     match R::variable("KUBERNETES_SERVICE_HOST").zip(R::variable("KUBERNETES_SERVICE_PORT")) {
         Some((host, port)) => {
             let file = |name| Some(KubeSource::File(Path::new(SERVICE_ACCOUNT).join(name)));
-            let server = if host.contains(':') { format!("https://[{host}]:{port}") } else { format!("https://{host}:{port}") };
-            Ok(KubeAccess { server, ca: file("ca.crt"), token: file("token"), ..KubeAccess::default() })
+            let server = if host.contains(':') {
+                format!("https://[{host}]:{port}")
+            } else {
+                format!("https://{host}:{port}")
+            };
+            Ok(KubeAccess {
+                server,
+                ca: file("ca.crt"),
+                token: file("token"),
+                ..KubeAccess::default()
+            })
         }
         // `kubectl proxy` needs no credentials.
         None if query.value("endpoint").is_some() => Ok(KubeAccess::default()),
-        None => Err("there is no kubeconfig, and this is not a pod: set kubeconfig or KUBECONFIG".to_owned()),
+        None => Err(
+            "there is no kubeconfig, and this is not a pod: set kubeconfig or KUBECONFIG"
+                .to_owned(),
+        ),
     }
 }

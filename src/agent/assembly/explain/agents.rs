@@ -32,26 +32,45 @@ pub(super) struct VitalsQuery {
 
 impl<R: Runtime> Agent<R> {
     /// Asks the live agents that the token may read.
-    pub(super) async fn survey_agents(&self, inquiry: &mut Inquiry, query: VitalsQuery) -> Vec<AgentEvidence> {
+    pub(super) async fn survey_agents(
+        &self,
+        inquiry: &mut Inquiry,
+        query: VitalsQuery,
+    ) -> Vec<AgentEvidence> {
         let only = query.node.as_deref().map(fold);
-        let asked = inquiry
-            .members
-            .iter()
-            .filter(|(name, one)| one.status == MemberStatus::Alive && only.as_ref().is_none_or(|only| only == *name));
+        let asked = inquiry.members.iter().filter(|(name, one)| {
+            one.status == MemberStatus::Alive && only.as_ref().is_none_or(|only| only == *name)
+        });
         let mut silent: BTreeSet<_> = asked.map(|(_, member)| member.name().to_string()).collect();
-        let (payload, mut agents, mut older) = (serde_json::to_vec(&query).unwrap_or_default(), Vec::new(), BTreeSet::new());
+        let (payload, mut agents, mut older) = (
+            serde_json::to_vec(&query).unwrap_or_default(),
+            Vec::new(),
+            BTreeSet::new(),
+        );
         if payload.len() > MAX_SAID {
-            inquiry.could_not_ask(format!("the agents: the name does not fit into a gossip query of {MAX_SAID} bytes"));
+            inquiry.could_not_ask(format!(
+                "the agents: the name does not fit into a gossip query of {MAX_SAID} bytes"
+            ));
             return agents;
         }
         let Ok(_permit) = timeout::<R, _>(QUEUE_TIMEOUT, self.0.surveys.acquire()).await else {
-            inquiry.could_not_ask(format!("the agents: {MAX_SURVEYS} other requests are asking them, the limit; try again"));
+            inquiry.could_not_ask(format!(
+                "the agents: {MAX_SURVEYS} other requests are asking them, the limit; try again"
+            ));
             return agents;
         };
         let digits = self.lan().members().len().max(1).ilog10() + 1;
-        let limit = self.config().gossip_lan.gossip_interval * TIMEOUT_INTERVALS * digits + self.config().raft.max_round_trip();
+        let limit = self.config().gossip_lan.gossip_interval * TIMEOUT_INTERVALS * digits
+            + self.config().raft.max_round_trip();
         let (name, scope) = (VITALS_QUERY.to_owned(), Scope::default());
-        let spec = QuestionSpec { name, payload: payload.into(), scope, patience: Some(limit), relays: 0, until: 100 };
+        let spec = QuestionSpec {
+            name,
+            payload: payload.into(),
+            scope,
+            patience: Some(limit),
+            relays: 0,
+            until: 100,
+        };
         for _ in 0..ATTEMPTS {
             if silent.is_empty() {
                 break;
@@ -63,18 +82,30 @@ impl<R: Runtime> Agent<R> {
                 let vitals = match word {
                     QuestionReply::Heard => continue,
                     QuestionReply::Nothing => None,
-                    QuestionReply::Answer(json) => serde_json::from_slice::<AgentVitals>(&json).ok(),
+                    QuestionReply::Answer(json) => {
+                        serde_json::from_slice::<AgentVitals>(&json).ok()
+                    }
                 };
                 match (silent.take(by.as_str()), vitals) {
                     (Some(node), Some(mut vitals)) => {
-                        vitals.unsynced.iter_mut().for_each(|row| row.node.clone_from(&node));
-                        agents.push(AgentEvidence { node, vitals, between: [sent, R::wall()] });
+                        vitals
+                            .unsynced
+                            .iter_mut()
+                            .for_each(|row| row.node.clone_from(&node));
+                        agents.push(AgentEvidence {
+                            node,
+                            vitals,
+                            between: [sent, R::wall()],
+                        });
                     }
                     (node, _) => older.extend(node),
                 }
             }
         }
-        for (nodes, why) in [(silent, "no response to a gossip query"), (older, "that release does not report its state")] {
+        for (nodes, why) in [
+            (silent, "no response to a gossip query"),
+            (older, "that release does not report its state"),
+        ] {
             if !nodes.is_empty() {
                 inquiry.could_not_ask(format!("the agent on {}: {why}", listed(nodes)));
             }
@@ -84,11 +115,23 @@ impl<R: Runtime> Agent<R> {
     }
 
     pub(in crate::agent::assembly) fn answer_vitals_query(&self, payload: &[u8]) -> QuestionReply {
-        let is_asked = |query: &VitalsQuery| query.node.as_deref().is_none_or(|node| fold(node) == fold(self.config().node_name.as_str()));
-        let Some(query) = serde_json::from_slice(payload).ok().filter(is_asked) else { return QuestionReply::Nothing };
-        let mut vitals = if query.service.is_some() { AgentVitals::default() } else { self.host_vitals() };
+        let is_asked = |query: &VitalsQuery| {
+            query
+                .node
+                .as_deref()
+                .is_none_or(|node| fold(node) == fold(self.config().node_name.as_str()))
+        };
+        let Some(query) = serde_json::from_slice(payload).ok().filter(is_asked) else {
+            return QuestionReply::Nothing;
+        };
+        let mut vitals = if query.service.is_some() {
+            AgentVitals::default()
+        } else {
+            self.host_vitals()
+        };
         vitals.unsynced = self.unsynced_rows(query.service.as_deref());
-        let registered = |rows: &[UnsyncedRow]| rows.iter().filter(|row| !row.service.is_empty()).count();
+        let registered =
+            |rows: &[UnsyncedRow]| rows.iter().filter(|row| !row.service.is_empty()).count();
         let all = registered(&vitals.unsynced);
         vitals.unsynced.truncate(MAX_ROWS);
         loop {
@@ -105,24 +148,55 @@ impl<R: Runtime> Agent<R> {
     /// no hidden row displaces them.
     pub(super) fn unsynced_rows(&self, service: Option<&str>) -> Vec<UnsyncedRow> {
         let (view, node) = (self.local().view(), self.config().node_name.as_str());
-        let rows = self.local().sync_obstacles().into_iter().map(|(id, obstacle)| {
-            let service = view.services.get(&id).map(|service| service.spec.name.clone()).unwrap_or_default();
-            UnsyncedRow { obstacle, node: node.to_owned(), id: id.to_string(), service }
+        let rows = self
+            .local()
+            .sync_obstacles()
+            .into_iter()
+            .map(|(id, obstacle)| {
+                let service = view
+                    .services
+                    .get(&id)
+                    .map(|service| service.spec.name.clone())
+                    .unwrap_or_default();
+                UnsyncedRow {
+                    obstacle,
+                    node: node.to_owned(),
+                    id: id.to_string(),
+                    service,
+                }
+            });
+        let may_belong = |row: &UnsyncedRow, name| {
+            !row.id.is_empty() && (row.service.is_empty() || fold(&row.service) == fold(name))
+        };
+        let mut rows: Vec<_> = rows
+            .filter(|row| service.is_none_or(|name| may_belong(row, name)))
+            .collect();
+        rows.sort_by_cached_key(|row| {
+            (
+                !row.id.is_empty(),
+                row.service.is_empty(),
+                row.obstacle.clone(),
+            )
         });
-        let may_belong = |row: &UnsyncedRow, name| !row.id.is_empty() && (row.service.is_empty() || fold(&row.service) == fold(name));
-        let mut rows: Vec<_> = rows.filter(|row| service.is_none_or(|name| may_belong(row, name))).collect();
-        rows.sort_by_cached_key(|row| (!row.id.is_empty(), row.service.is_empty(), row.obstacle.clone()));
         rows
     }
 
     fn host_vitals(&self) -> AgentVitals {
         let (mut config, tls) = (self.config().clone(), &self.0.tls);
         config.tls = self.0.reloaded.load().tls.clone();
-        let encrypts_gossip = self.lan().encryption().keyring().is_some() && config.encryption.verify_incoming;
-        let disk = config.data_dir.as_ref().and_then(|_| (self.0.hooks.host)().disk);
+        let encrypts_gossip =
+            self.lan().encryption().keyring().is_some() && config.encryption.verify_incoming;
+        let disk = config
+            .data_dir
+            .as_ref()
+            .and_then(|_| (self.0.hooks.host)().disk);
         AgentVitals {
             expiry: [tls.expires(), tls.ca_expires()],
-            overdue: self.0.identity.as_ref().and_then(|identity| identity.overdue_expiry()),
+            overdue: self
+                .0
+                .identity
+                .as_ref()
+                .and_then(|identity| identity.overdue_expiry()),
             disk: disk.map(|disk| (disk.free, disk.free + disk.used)),
             clock: R::wall(),
             ..AgentVitals::configured(&config, &self.router().access().settings(), encrypts_gossip)

@@ -16,34 +16,68 @@ impl<R: Runtime> Collector<'_, R> {
     pub(super) async fn lock(&mut self, given: String) -> Result<Conclusion, ApiError> {
         // `muster lock PREFIX` and Consul's client libraries lock this key.
         let below = format!("{}/.lock", given.trim_end_matches('/'));
-        self.require(Resource::Key, &below).or_else(|_| self.require(Resource::Key, &given))?;
+        self.require(Resource::Key, &below)
+            .or_else(|_| self.require(Resource::Key, &given))?;
         let mut found: Vec<LockEvidence> = Vec::new();
         for key in [below, given.clone()] {
             if self.require(Resource::Key, &key).is_ok() {
-                let Some(Rows::Entry(entry)) = self.read("the key", Query::KvGet { key: Key::from(key.as_str()) }).await else {
+                let Some(Rows::Entry(entry)) = self
+                    .read(
+                        "the key",
+                        Query::KvGet {
+                            key: Key::from(key.as_str()),
+                        },
+                    )
+                    .await
+                else {
                     return Ok(undecided(given));
                 };
-                let timers = self.server("the lock-delay", ServerTopic::Lock(key.clone())).await.lock;
-                found.push(LockEvidence { key, entry, timers, ..LockEvidence::default() });
+                let timers = self
+                    .server("the lock-delay", ServerTopic::Lock(key.clone()))
+                    .await
+                    .lock;
+                found.push(LockEvidence {
+                    key,
+                    entry,
+                    timers,
+                    ..LockEvidence::default()
+                });
             } else {
-                self.inquiry.could_not_ask(format!("{key}: the token lacks key:read on it"));
+                self.inquiry
+                    .could_not_ask(format!("{key}: the token lacks key:read on it"));
             }
         }
         let relevance = |one: &LockEvidence| {
-            let is_held = one.entry.as_ref().is_some_and(|entry| entry.session().is_some() || semaphore_of(entry).is_some());
-            (is_held || one.timers.is_some_and(|timers| timers.is_delayed), one.entry.is_some())
+            let is_held = one
+                .entry
+                .as_ref()
+                .is_some_and(|entry| entry.session().is_some() || semaphore_of(entry).is_some());
+            (
+                is_held || one.timers.is_some_and(|timers| timers.is_delayed),
+                one.entry.is_some(),
+            )
         };
         let mut evidence = found.into_iter().max_by_key(relevance).unwrap_or_default();
-        let holders = evidence
-            .entry
-            .as_ref()
-            .and_then(|entry| entry.session().map(|id| Query::Session { id }).or(semaphore_of(entry).map(|_| Query::Sessions)));
+        let holders = evidence.entry.as_ref().and_then(|entry| {
+            entry
+                .session()
+                .map(|id| Query::Session { id })
+                .or(semaphore_of(entry).map(|_| Query::Sessions))
+        });
         if let Some(holders) = holders {
-            let Some(Rows::Sessions(sessions)) = self.read("the sessions", holders).await else { return Ok(undecided(given)) };
+            let Some(Rows::Sessions(sessions)) = self.read("the sessions", holders).await else {
+                return Ok(undecided(given));
+            };
             evidence.sessions = sessions;
         }
-        if let Some(Rows::Changes { changes, .. }) =
-            self.read("the key's history", Query::KvHistory { key: Key::from(evidence.key.as_str()) }).await
+        if let Some(Rows::Changes { changes, .. }) = self
+            .read(
+                "the key's history",
+                Query::KvHistory {
+                    key: Key::from(evidence.key.as_str()),
+                },
+            )
+            .await
         {
             evidence.history = changes;
         }
@@ -55,14 +89,34 @@ impl<R: Runtime> Collector<'_, R> {
 
     /// `key` with its first unknown segment replaced by the nearest one that exists.
     async fn similar_keys(&mut self, key: &str) -> Vec<String> {
-        let starts: Vec<_> = key.rmatch_indices('/').map(|(at, _)| at + 1).chain([0]).take(MAX_PARENTS).collect();
+        let starts: Vec<_> = key
+            .rmatch_indices('/')
+            .map(|(at, _)| at + 1)
+            .chain([0])
+            .take(MAX_PARENTS)
+            .collect();
         for (parent, rest) in starts.into_iter().map(|start| key.split_at(start)) {
-            let query = Query::KvKeys { prefix: Key::from(parent), separator: Key::from("/") };
-            let Some(Rows::Keys(keys)) = self.read("similar keys", query).await else { break };
+            let query = Query::KvKeys {
+                prefix: Key::from(parent),
+                separator: Key::from("/"),
+            };
+            let Some(Rows::Keys(keys)) = self.read("similar keys", query).await else {
+                break;
+            };
             if !keys.is_empty() {
                 let (segment, tail) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-                let names = keys.iter().filter_map(|one| Some(str::from_utf8(one).ok()?.strip_prefix(parent)?.trim_end_matches('/')));
-                return crate::config::nearest(segment, names).map(|name| format!("{parent}{name}{tail}")).into_iter().collect();
+                let names = keys.iter().filter_map(|one| {
+                    Some(
+                        str::from_utf8(one)
+                            .ok()?
+                            .strip_prefix(parent)?
+                            .trim_end_matches('/'),
+                    )
+                });
+                return crate::config::nearest(segment, names)
+                    .map(|name| format!("{parent}{name}{tail}"))
+                    .into_iter()
+                    .collect();
             }
         }
         Vec::new()

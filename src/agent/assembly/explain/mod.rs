@@ -45,33 +45,79 @@ fn undecided(name: String) -> Conclusion {
 }
 
 impl<R: Runtime> Agent<R> {
-    pub(super) async fn diagnose(&self, requester: &Requester, request: ExplainRequest) -> Result<Diagnosis, RequestError> {
-        let ExplainRequest { subject, is_quick, dc } = request;
-        let dc = self.router().within_rate()?.federation().other_datacenter(dc.as_deref()).map(str::to_owned);
-        if let (Some(dc), ExplainSubject::Leader | ExplainSubject::Cluster | ExplainSubject::Dns(_)) = (&dc, &subject) {
-            return Err(ApiError::bad_request(format!("dc {dc:?} must be this agent's datacenter here: ask an agent there")).into());
+    pub(super) async fn diagnose(
+        &self,
+        requester: &Requester,
+        request: ExplainRequest,
+    ) -> Result<Diagnosis, RequestError> {
+        let ExplainRequest {
+            subject,
+            is_quick,
+            dc,
+        } = request;
+        let dc = self
+            .router()
+            .within_rate()?
+            .federation()
+            .other_datacenter(dc.as_deref())
+            .map(str::to_owned);
+        if let (
+            Some(dc),
+            ExplainSubject::Leader | ExplainSubject::Cluster | ExplainSubject::Dns(_),
+        ) = (&dc, &subject)
+        {
+            return Err(ApiError::bad_request(format!(
+                "dc {dc:?} must be this agent's datacenter here: ask an agent there"
+            ))
+            .into());
         }
         if let Some(dc) = &dc {
-            let known = crate::agent::http::Backend::datacenters(self).boxed().await?;
+            let known = crate::agent::http::Backend::datacenters(self)
+                .boxed()
+                .await?;
             if !known.contains(dc) {
                 let (hint, all) = (suggestion(dc, &known), listed(&known));
-                return Err(ApiError::bad_request(format!("dc {dc:?} must be a known datacenter: {all}.{hint}")).into());
+                return Err(ApiError::bad_request(format!(
+                    "dc {dc:?} must be a known datacenter: {all}.{hint}"
+                ))
+                .into());
             }
         }
         let rights = match self.subscriptions().rights(requester).await {
             // The missing leader may be the reason why the token cannot be resolved.
-            Err(error) if !error.is_denial() && matches!(subject, ExplainSubject::Leader | ExplainSubject::Cluster) => {
+            Err(error)
+                if !error.is_denial()
+                    && matches!(subject, ExplainSubject::Leader | ExplainSubject::Cluster) =>
+            {
                 let mut inquiry = Inquiry::new(R::wall(), Rights::UNRESTRICTED, &[]);
                 inquiry.could_not_ask(format!("the token's permissions: {error}"));
-                let servers = self.survey_servers(&mut inquiry, None, is_quick).boxed().await;
+                let servers = self
+                    .survey_servers(&mut inquiry, None, is_quick)
+                    .boxed()
+                    .await;
                 inquiry.explain_leader(&servers, false);
                 inquiry.diagnosis.status = inquiry.diagnosis.status.max(Severity::Unknown);
                 return Ok(inquiry.finish());
             }
             rights => rights?,
         };
-        let inquiry = Inquiry::new(R::wall(), rights, &if dc.is_none() { self.lan().members() } else { Default::default() });
-        let mut collector = Collector { agent: self, requester, dc, is_quick, mode: None, inquiry };
+        let inquiry = Inquiry::new(
+            R::wall(),
+            rights,
+            &if dc.is_none() {
+                self.lan().members()
+            } else {
+                Default::default()
+            },
+        );
+        let mut collector = Collector {
+            agent: self,
+            requester,
+            dc,
+            is_quick,
+            mode: None,
+            inquiry,
+        };
         collector.inquiry.only_passing = self.0.dns.settings().only_passing;
         let conclude = match subject {
             ExplainSubject::Service { name, tags } => collector.service(name, tags).boxed(),
@@ -87,7 +133,9 @@ impl<R: Runtime> Agent<R> {
             conclude(&mut inquiry);
             inquiry.finish()
         });
-        concluded.await.map_err(|error| RequestError::Refused(error.to_string()))
+        concluded
+            .await
+            .map_err(|error| RequestError::Refused(error.to_string()))
     }
 }
 
@@ -98,11 +146,29 @@ impl<R: Runtime> Collector<'_, R> {
 
     /// Finds out with a tiny read whether a leader answers, so that large reads need no deadline of their own.
     async fn probe(&self) -> Result<ReadMode, String> {
-        let limit = self.agent.config().raft.max_round_trip() * if self.is_quick { PROBE_ROUND_TRIPS / 2 } else { PROBE_ROUND_TRIPS };
+        let limit = self.agent.config().raft.max_round_trip()
+            * if self.is_quick {
+                PROBE_ROUND_TRIPS / 2
+            } else {
+                PROBE_ROUND_TRIPS
+            };
         let mut why = String::new();
         for mode in [ReadMode::Default, ReadMode::Stale { max_age: None }] {
-            let options = ReadOptions { mode, dc: self.dc.clone(), requester: self.requester.clone(), ..ReadOptions::default() };
-            why = match timeout::<R, _>(limit, self.agent.router().read(&Query::LastChange, &options, None).boxed()).await {
+            let options = ReadOptions {
+                mode,
+                dc: self.dc.clone(),
+                requester: self.requester.clone(),
+                ..ReadOptions::default()
+            };
+            why = match timeout::<R, _>(
+                limit,
+                self.agent
+                    .router()
+                    .read(&Query::LastChange, &options, None)
+                    .boxed(),
+            )
+            .await
+            {
                 Ok(Ok(_)) => return Ok(mode),
                 Ok(Err(refusal)) => refusal.to_string(),
                 Err(_) => format!("no server answered within {limit:?}"),
@@ -116,19 +182,36 @@ impl<R: Runtime> Collector<'_, R> {
         self.read_as(self.requester.clone(), source, query)
     }
 
-    fn read_as(&mut self, requester: Requester, source: &'static str, query: Query) -> BoxFuture<'_, Option<Rows>> {
+    fn read_as(
+        &mut self,
+        requester: Requester,
+        source: &'static str,
+        query: Query,
+    ) -> BoxFuture<'_, Option<Rows>> {
         Box::pin(async move {
             if self.mode.is_none() {
                 self.mode = Some(self.probe().await);
             }
             let read = match self.mode.clone()? {
                 Ok(mode) => {
-                    let options = ReadOptions { mode, dc: self.dc.clone(), requester, ..ReadOptions::default() };
-                    self.agent.router().read(&query, &options, None).boxed().await.map_err(|refusal| refusal.to_string())
+                    let options = ReadOptions {
+                        mode,
+                        dc: self.dc.clone(),
+                        requester,
+                        ..ReadOptions::default()
+                    };
+                    self.agent
+                        .router()
+                        .read(&query, &options, None)
+                        .boxed()
+                        .await
+                        .map_err(|refusal| refusal.to_string())
                 }
                 Err(why) => Err(why),
             };
-            let answered = read.map_err(|why| self.inquiry.could_not_ask(format!("{source}: {why}"))).ok()?;
+            let answered = read
+                .map_err(|why| self.inquiry.could_not_ask(format!("{source}: {why}")))
+                .ok()?;
             if answered.mode != ReadMode::Default {
                 self.inquiry.used_stale(answered.last_contact);
             }
@@ -139,8 +222,16 @@ impl<R: Runtime> Collector<'_, R> {
     async fn agents(&mut self, query: VitalsQuery) -> Vec<AgentEvidence> {
         match &self.dc {
             _ if self.is_quick => {}
-            Some(dc) => self.inquiry.could_not_ask(format!("the agents of {dc}: only an agent there can ask them")),
-            None => return self.agent.survey_agents(&mut self.inquiry, query).boxed().await,
+            Some(dc) => self.inquiry.could_not_ask(format!(
+                "the agents of {dc}: only an agent there can ask them"
+            )),
+            None => {
+                return self
+                    .agent
+                    .survey_agents(&mut self.inquiry, query)
+                    .boxed()
+                    .await;
+            }
         }
         Vec::new()
     }
@@ -148,7 +239,9 @@ impl<R: Runtime> Collector<'_, R> {
     async fn service(&mut self, name: String, tags: Vec<String>) -> Result<Conclusion, ApiError> {
         self.require(Resource::Service, &name)?;
         let dns = self.check_dns_token().await;
-        let Some(evidence) = self.service_evidence(&name, tags, dns).await else { return Ok(undecided(name)) };
+        let Some(evidence) = self.service_evidence(&name, tags, dns).await else {
+            return Ok(undecided(name));
+        };
         Ok(Box::new(move |inquiry| {
             let mut served = inquiry.explain_service(&evidence);
             // Not a warning: many clusters do not use DNS.
@@ -156,68 +249,170 @@ impl<R: Runtime> Collector<'_, R> {
         }))
     }
 
-    async fn service_evidence(&mut self, name: &str, tags: Vec<String>, dns: Rights) -> Option<ServiceEvidence> {
+    async fn service_evidence(
+        &mut self,
+        name: &str,
+        tags: Vec<String>,
+        dns: Rights,
+    ) -> Option<ServiceEvidence> {
         let name = name.to_owned();
         // Before the catalog is read, so that an instance which is being synced is in one of the two.
-        let agents = self.agents(VitalsQuery { node: None, service: Some(name.clone()) }).await;
-        agents.iter().for_each(|agent| self.inquiry.note_truncation(agent));
-        let mut unsynced: Vec<_> = agents.into_iter().flat_map(|agent| agent.vitals.unsynced).collect();
-        if self.is_quick && self.dc.is_none() && self.require(Resource::Node, self.agent.config().node_name.as_str()).is_ok() {
+        let agents = self
+            .agents(VitalsQuery {
+                node: None,
+                service: Some(name.clone()),
+            })
+            .await;
+        agents
+            .iter()
+            .for_each(|agent| self.inquiry.note_truncation(agent));
+        let mut unsynced: Vec<_> = agents
+            .into_iter()
+            .flat_map(|agent| agent.vitals.unsynced)
+            .collect();
+        if self.is_quick
+            && self.dc.is_none()
+            && self
+                .require(Resource::Node, self.agent.config().node_name.as_str())
+                .is_ok()
+        {
             unsynced = self.agent.unsynced_rows(Some(&name));
         }
-        let query = Query::HealthService { service: name.clone(), choice: RowFilter::default() };
-        let Rows::Instances(instances) = self.read("the catalog", query).await? else { return None };
+        let query = Query::HealthService {
+            service: name.clone(),
+            choice: RowFilter::default(),
+        };
+        let Rows::Instances(instances) = self.read("the catalog", query).await? else {
+            return None;
+        };
         let more = match instances.is_empty() {
-            true => self.read("the catalog", Query::CatalogServices { choice: RowFilter::default() }),
-            false => self.read("the history of checks", Query::HealthHistory { service: name.clone() }),
+            true => self.read(
+                "the catalog",
+                Query::CatalogServices {
+                    choice: RowFilter::default(),
+                },
+            ),
+            false => self.read(
+                "the history of checks",
+                Query::HealthHistory {
+                    service: name.clone(),
+                },
+            ),
         };
         let (histories, others) = match more.await {
             Some(Rows::CheckHistories(histories)) => (histories, Vec::new()),
-            Some(Rows::ServiceNames(names)) => (Vec::new(), names.into_iter().map(|(name, _)| name).collect()),
+            Some(Rows::ServiceNames(names)) => (
+                Vec::new(),
+                names.into_iter().map(|(name, _)| name).collect(),
+            ),
             _ => Default::default(),
         };
-        Some(ServiceEvidence { name, tags, instances: instances.into_vec(), histories, unsynced, others, dns })
+        Some(ServiceEvidence {
+            name,
+            tags,
+            instances: instances.into_vec(),
+            histories,
+            unsynced,
+            others,
+            dns,
+        })
     }
 
     async fn node(&mut self, name: String) -> Result<Conclusion, ApiError> {
         self.require(Resource::Node, &name)?;
-        let Some(Rows::WholeNode(rows)) = self.read("the catalog", Query::WholeNode { node: name.clone() }).await else {
+        let Some(Rows::WholeNode(rows)) = self
+            .read("the catalog", Query::WholeNode { node: name.clone() })
+            .await
+        else {
             return Ok(undecided(name));
         };
-        let agents = self.agents(VitalsQuery { node: Some(name.clone()), service: None }).await;
-        let others = if rows.is_none() { self.node_names().await } else { Vec::new() };
-        let changed = match rows.iter().flat_map(|rows| &rows.checks).all(|check| check.status().is_passing()) {
-            true => Default::default(),
-            false => self.server("the history of checks", ServerTopic::Node(name.clone())).await.changed,
+        let agents = self
+            .agents(VitalsQuery {
+                node: Some(name.clone()),
+                service: None,
+            })
+            .await;
+        let others = if rows.is_none() {
+            self.node_names().await
+        } else {
+            Vec::new()
         };
-        Ok(Box::new(move |inquiry| inquiry.explain_node(&name, rows.as_ref(), &changed, &agents, &others)))
+        let changed = match rows
+            .iter()
+            .flat_map(|rows| &rows.checks)
+            .all(|check| check.status().is_passing())
+        {
+            true => Default::default(),
+            false => {
+                self.server("the history of checks", ServerTopic::Node(name.clone()))
+                    .await
+                    .changed
+            }
+        };
+        Ok(Box::new(move |inquiry| {
+            inquiry.explain_node(&name, rows.as_ref(), &changed, &agents, &others)
+        }))
     }
 
     async fn node_names(&mut self) -> Vec<String> {
-        let Some(Rows::Nodes(nodes)) = self.read("the catalog", Query::CatalogNodes { choice: RowFilter::default() }).await else {
+        let Some(Rows::Nodes(nodes)) = self
+            .read(
+                "the catalog",
+                Query::CatalogNodes {
+                    choice: RowFilter::default(),
+                },
+            )
+            .await
+        else {
             return Vec::new();
         };
-        nodes.iter().map(|node| node.spec.name.to_string()).collect()
+        nodes
+            .iter()
+            .map(|node| node.spec.name.to_string())
+            .collect()
     }
 
-    async fn server(&mut self, source: &str, topic: ServerTopic) -> crate::logic::explain::ServerVitals {
+    async fn server(
+        &mut self,
+        source: &str,
+        topic: ServerTopic,
+    ) -> crate::logic::explain::ServerVitals {
         let asked = match &self.dc {
             Some(dc) => Err(format!("only an agent in {dc} can ask for it")),
-            None => self.agent.ask_best_server(self.requester, topic).boxed().await,
+            None => {
+                self.agent
+                    .ask_best_server(self.requester, topic)
+                    .boxed()
+                    .await
+            }
         };
-        asked.map_err(|why| self.inquiry.could_not_ask(format!("{source}: {why}"))).unwrap_or_default()
+        asked
+            .map_err(|why| self.inquiry.could_not_ask(format!("{source}: {why}")))
+            .unwrap_or_default()
     }
 
     async fn leader(&mut self) -> Result<Conclusion, ApiError> {
         let is_operator = self.require(Resource::Operator, "").is_ok();
-        let servers = self.agent.survey_servers(&mut self.inquiry, is_operator.then_some(self.requester), self.is_quick).boxed().await;
-        Ok(Box::new(move |inquiry| _ = inquiry.explain_leader(&servers, is_operator)))
+        let servers = self
+            .agent
+            .survey_servers(
+                &mut self.inquiry,
+                is_operator.then_some(self.requester),
+                self.is_quick,
+            )
+            .boxed()
+            .await;
+        Ok(Box::new(move |inquiry| {
+            _ = inquiry.explain_leader(&servers, is_operator)
+        }))
     }
 
     async fn cluster(&mut self) -> Result<Conclusion, ApiError> {
         self.require(Resource::Operator, "")?;
         if self.is_quick {
-            self.inquiry.could_not_ask("the agents and the links between servers: ?quick skips them".to_owned());
+            self.inquiry.could_not_ask(
+                "the agents and the links between servers: ?quick skips them".to_owned(),
+            );
         }
         let (agent, requester, is_quick) = (self.agent, self.requester, self.is_quick);
         // Concurrently, because a dead server makes each wait for its timeout.
@@ -228,9 +423,18 @@ impl<R: Runtime> Collector<'_, R> {
         if catalog.is_some() {
             self.check_dns_token().await;
         }
-        self.inquiry.diagnosis.not_asked.extend(of_servers.diagnosis.not_asked);
+        self.inquiry
+            .diagnosis
+            .not_asked
+            .extend(of_servers.diagnosis.not_asked);
         self.inquiry.diagnosis.agent_load = of_servers.diagnosis.agent_load;
-        let catalog = if let Some(Rows::WholeNodes(nodes)) = catalog { nodes } else { Vec::new() };
-        Ok(Box::new(move |inquiry| inquiry.explain_cluster(&servers, &agents, &catalog)))
+        let catalog = if let Some(Rows::WholeNodes(nodes)) = catalog {
+            nodes
+        } else {
+            Vec::new()
+        };
+        Ok(Box::new(move |inquiry| {
+            inquiry.explain_cluster(&servers, &agents, &catalog)
+        }))
     }
 }

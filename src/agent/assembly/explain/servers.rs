@@ -6,7 +6,9 @@ use crate::agent::wire::{self, AgentRequest, AgentResponse, RaftPeers};
 use crate::api::explain::LoadCounters;
 use crate::api::metrics::{Metric, Reading};
 use crate::gossip::MemberStatus;
-use crate::logic::explain::{Inquiry, LockTimers, RaftOpinion, SLOW_LINK, ServerEvidence, ServerVitals, release_of};
+use crate::logic::explain::{
+    Inquiry, LockTimers, RaftOpinion, SLOW_LINK, ServerEvidence, ServerVitals, release_of,
+};
 use crate::model::{NodeId, Requester, Secret};
 use crate::raft::Raft;
 use crate::rpc::{CallError, Method};
@@ -44,13 +46,29 @@ impl<R: Runtime> Agent<R> {
 
     /// A server cannot dial itself the way others do.
     fn is_own_address(&self, to: SocketAddr) -> bool {
-        self.router().directory().find(self.node_id()).is_some_and(|own| own.addr == to)
+        self.router()
+            .directory()
+            .find(self.node_id())
+            .is_some_and(|own| own.addr == to)
     }
 
-    async fn call_server(&self, to: SocketAddr, method: Method, body: Bytes, limit: Duration) -> Result<Bytes, String> {
-        match timeout::<R, _>(limit, self.router().rpc_pool().call(to, method, body, limit)).await {
+    async fn call_server(
+        &self,
+        to: SocketAddr,
+        method: Method,
+        body: Bytes,
+        limit: Duration,
+    ) -> Result<Bytes, String> {
+        match timeout::<R, _>(
+            limit,
+            self.router().rpc_pool().call(to, method, body, limit),
+        )
+        .await
+        {
             Ok(Ok(reply)) => Ok(reply),
-            Ok(Err(CallError::NotSent(cause) | CallError::Unknown(cause))) => Err(cause.to_string()),
+            Ok(Err(CallError::NotSent(cause) | CallError::Unknown(cause))) => {
+                Err(cause.to_string())
+            }
             Ok(Err(CallError::Refused(text))) => Err(text),
             Err(_) => Err(format!("no response within {limit:?}")),
         }
@@ -60,68 +78,150 @@ impl<R: Runtime> Agent<R> {
         if self.is_own_address(to) {
             return Ok(self.router().peers_here());
         }
-        match wire::decode_response(&self.call_server(to, wire::AGENT, wire::encode_request(&AgentRequest::Peers), limit).await?) {
+        match wire::decode_response(
+            &self
+                .call_server(
+                    to,
+                    wire::AGENT,
+                    wire::encode_request(&AgentRequest::Peers),
+                    limit,
+                )
+                .await?,
+        ) {
             Ok(AgentResponse::Peers(peers)) => Ok(peers),
             _ => Err("response of another kind".to_owned()),
         }
     }
 
-    async fn vitals_at(&self, to: SocketAddr, requester: &Requester, topic: &ServerTopic, limit: Duration) -> Result<ServerVitals, String> {
-        let token = if let Requester::Token(secret) = requester { secret.reveal() } else { "" };
-        let body = Bytes::from(serde_json::to_vec(&(token, topic)).map_err(|error| error.to_string())?);
+    async fn vitals_at(
+        &self,
+        to: SocketAddr,
+        requester: &Requester,
+        topic: &ServerTopic,
+        limit: Duration,
+    ) -> Result<ServerVitals, String> {
+        let token = if let Requester::Token(secret) = requester {
+            secret.reveal()
+        } else {
+            ""
+        };
+        let body =
+            Bytes::from(serde_json::to_vec(&(token, topic)).map_err(|error| error.to_string())?);
         let reply = match self.is_own_address(to) {
             true => self.answer_vitals_rpc(body).await?,
-            false => self.call_server(to, wire::SERVER_VITALS, body, limit).await?,
+            false => {
+                self.call_server(to, wire::SERVER_VITALS, body, limit)
+                    .await?
+            }
         };
         serde_json::from_slice(&reply).map_err(|error| error.to_string())
     }
 
     /// The leader's answer about `topic`, or else that of the most up-to-date server.
-    pub(super) async fn ask_best_server(&self, requester: &Requester, topic: ServerTopic) -> Result<ServerVitals, String> {
+    pub(super) async fn ask_best_server(
+        &self,
+        requester: &Requester,
+        topic: ServerTopic,
+    ) -> Result<ServerVitals, String> {
         let servers = self.router().directory().all();
         let alive = servers.iter().filter(|server| server.is_alive());
-        let mut calls: FuturesUnordered<_> =
-            alive.map(|one| self.vitals_at(one.addr, requester, &topic, self.round_trips(ROUND_TRIPS))).collect();
+        let mut calls: FuturesUnordered<_> = alive
+            .map(|one| self.vitals_at(one.addr, requester, &topic, self.round_trips(ROUND_TRIPS)))
+            .collect();
         let mut answers = Vec::new();
         while let Some(answer) = calls.next().await {
             match answer {
-                Ok(vitals) if vitals.leader_since.is_some() && vitals.behind == Some(Duration::ZERO) => return Ok(vitals),
+                Ok(vitals)
+                    if vitals.leader_since.is_some() && vitals.behind == Some(Duration::ZERO) =>
+                {
+                    return Ok(vitals);
+                }
                 other => answers.push(other),
             }
         }
-        let staleness =
-            |answer: &Result<ServerVitals, String>| answer.as_ref().ok().and_then(|vitals| vitals.behind).unwrap_or(Duration::MAX);
-        answers.into_iter().min_by_key(staleness).unwrap_or_else(|| Err("no server is alive".to_owned()))
+        let staleness = |answer: &Result<ServerVitals, String>| {
+            answer
+                .as_ref()
+                .ok()
+                .and_then(|vitals| vitals.behind)
+                .unwrap_or(Duration::MAX)
+        };
+        answers
+            .into_iter()
+            .min_by_key(staleness)
+            .unwrap_or_else(|| Err("no server is alive".to_owned()))
     }
 
     /// All servers of gossip and of the newest Raft configuration. Only an `operator` gets their vitals.
-    pub(super) async fn survey_servers(&self, inquiry: &mut Inquiry, operator: Option<&Requester>, is_quick: bool) -> Vec<ServerEvidence> {
+    pub(super) async fn survey_servers(
+        &self,
+        inquiry: &mut Inquiry,
+        operator: Option<&Requester>,
+        is_quick: bool,
+    ) -> Vec<ServerEvidence> {
         let (known, members) = (self.router().directory().all(), self.lan().members());
-        let (limit, topic) =
-            (self.round_trips(if is_quick { QUICK_ROUND_TRIPS } else { ROUND_TRIPS }), &ServerTopic::Raft { measures_links: !is_quick });
-        let calls = known.iter().filter(|server| server.status != MemberStatus::Left).map(|server| async move {
-            let peers = self.peers_at(server.addr, limit).await;
-            match operator.filter(|_| peers.is_ok()) {
-                Some(operator) => {
-                    (server, peers, Some(self.vitals_at(server.addr, operator, topic, limit * if is_quick { 1 } else { 2 }).await))
+        let (limit, topic) = (
+            self.round_trips(if is_quick {
+                QUICK_ROUND_TRIPS
+            } else {
+                ROUND_TRIPS
+            }),
+            &ServerTopic::Raft {
+                measures_links: !is_quick,
+            },
+        );
+        let calls = known
+            .iter()
+            .filter(|server| server.status != MemberStatus::Left)
+            .map(|server| async move {
+                let peers = self.peers_at(server.addr, limit).await;
+                match operator.filter(|_| peers.is_ok()) {
+                    Some(operator) => (
+                        server,
+                        peers,
+                        Some(
+                            self.vitals_at(
+                                server.addr,
+                                operator,
+                                topic,
+                                limit * if is_quick { 1 } else { 2 },
+                            )
+                            .await,
+                        ),
+                    ),
+                    None => (server, peers, None),
                 }
-                None => (server, peers, None),
-            }
-        });
+            });
         let (mut servers, mut newest) = (Vec::new(), RaftPeers::default());
         for (server, peers, vitals) in join_all(calls.collect::<Vec<_>>()).await {
             let vitals = vitals.and_then(|asked| {
-                asked.map_err(|why| inquiry.could_not_ask(format!("the lag, disk and links of {}: {why}", server.name))).ok()
+                asked
+                    .map_err(|why| {
+                        inquiry.could_not_ask(format!(
+                            "the lag, disk and links of {}: {why}",
+                            server.name
+                        ))
+                    })
+                    .ok()
             });
             let opinion = peers.map(|peers| {
                 let voters = peers.voters.iter().map(|(id, _)| *id).collect();
-                let opinion = RaftOpinion { leader: peers.leader.map(|leader| leader.id), voters, index: peers.index };
+                let opinion = RaftOpinion {
+                    leader: peers.leader.map(|leader| leader.id),
+                    voters,
+                    index: peers.index,
+                };
                 if !peers.voters.is_empty() && peers.index >= newest.index {
                     newest = peers;
                 }
                 opinion
             });
-            let version = members.iter().find(|member| *member.name() == server.name).map(release_of).unwrap_or_default().to_owned();
+            let version = members
+                .iter()
+                .find(|member| *member.name() == server.name)
+                .map(release_of)
+                .unwrap_or_default()
+                .to_owned();
             let (name, is_alive) = (server.name.to_string(), server.is_alive());
             servers.push(ServerEvidence {
                 id: server.id,
@@ -136,7 +236,10 @@ impl<R: Runtime> Agent<R> {
         }
         for (id, server) in newest.voters.into_iter().chain(newest.non_voters) {
             if servers.iter().all(|known| known.id != id) {
-                let (name, opinion) = (server.name.to_string(), Err("only the Raft configuration lists it".to_owned()));
+                let (name, opinion) = (
+                    server.name.to_string(),
+                    Err("only the Raft configuration lists it".to_owned()),
+                );
                 servers.push(ServerEvidence {
                     id,
                     name,
@@ -150,7 +253,8 @@ impl<R: Runtime> Agent<R> {
             }
         }
         if let Some(operator) = operator {
-            self.ask_leader_through_follower(&mut servers, operator, limit).await;
+            self.ask_leader_through_follower(&mut servers, operator, limit)
+                .await;
         }
         if operator.is_some() && self.raft().is_none() {
             inquiry.diagnosis.agent_load = Some(self.load_counters(Vec::new()));
@@ -160,21 +264,51 @@ impl<R: Runtime> Agent<R> {
     }
 
     /// Requests reach a leader through its followers too, so a broken link to it is no outage.
-    async fn ask_leader_through_follower(&self, servers: &mut [ServerEvidence], operator: &Requester, limit: Duration) {
-        let unreachable = |id| servers.iter().position(|server| server.id == id && server.opinion.is_err());
-        if let Some((follower, leader)) = servers.iter().find_map(|server| Some((server.address, unreachable(server.leader()?)?))) {
-            let vitals = self.vitals_at(follower, operator, &ServerTopic::Leader(servers[leader].id), limit).await;
+    async fn ask_leader_through_follower(
+        &self,
+        servers: &mut [ServerEvidence],
+        operator: &Requester,
+        limit: Duration,
+    ) {
+        let unreachable = |id| {
+            servers
+                .iter()
+                .position(|server| server.id == id && server.opinion.is_err())
+        };
+        if let Some((follower, leader)) = servers
+            .iter()
+            .find_map(|server| Some((server.address, unreachable(server.leader()?)?)))
+        {
+            let vitals = self
+                .vitals_at(
+                    follower,
+                    operator,
+                    &ServerTopic::Leader(servers[leader].id),
+                    limit,
+                )
+                .await;
             servers[leader].vitals = vitals.ok().filter(|vitals| vitals.leader_since.is_some());
         }
     }
 
-    pub(in crate::agent::assembly) fn answer_vitals_rpc(&self, body: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {
+    pub(in crate::agent::assembly) fn answer_vitals_rpc(
+        &self,
+        body: Bytes,
+    ) -> BoxFuture<'_, Result<Bytes, String>> {
         Box::pin(async move {
-            let (token, topic): (String, ServerTopic) =
-                serde_json::from_slice(&body).map_err(|_| "the request is unknown to this release")?;
+            let (token, topic): (String, ServerTopic) = serde_json::from_slice(&body)
+                .map_err(|_| "the request is unknown to this release")?;
             let raft = self.raft().ok_or("not a server")?;
-            let rights = self.subscriptions().rights(&Secret::given(&token).into()).await.map_err(|error| error.to_string())?;
-            let require = |resource: Resource, name: &str| rights.require(resource.read(), name).map_err(|denial| denial.to_string());
+            let rights = self
+                .subscriptions()
+                .rights(&Secret::given(&token).into())
+                .await
+                .map_err(|error| error.to_string())?;
+            let require = |resource: Resource, name: &str| {
+                rights
+                    .require(resource.read(), name)
+                    .map_err(|denial| denial.to_string())
+            };
             let mut vitals = ServerVitals::default();
             match topic {
                 ServerTopic::Raft { measures_links } => {
@@ -184,75 +318,162 @@ impl<R: Runtime> Agent<R> {
                 ServerTopic::Leader(id) => {
                     require(Resource::Operator, "")?;
                     // If the leader is silent here too, the caller need not wait for a second timeout.
-                    let (limit, topic) = (self.round_trips(QUICK_ROUND_TRIPS), ServerTopic::Raft { measures_links: false });
+                    let (limit, topic) = (
+                        self.round_trips(QUICK_ROUND_TRIPS),
+                        ServerTopic::Raft {
+                            measures_links: false,
+                        },
+                    );
                     let is_heard = raft.last_contact().is_some_and(|age| age < limit)
-                        && self.router().peers_here().leader.is_some_and(|leader| leader.id == id);
-                    let leader = self.router().directory().find(id).filter(|_| is_heard).ok_or("no contact with that leader")?.addr;
-                    let body = serde_json::to_vec(&(token, topic)).map_err(|error| error.to_string())?;
-                    return self.call_server(leader, wire::SERVER_VITALS, body.into(), limit).await;
+                        && self
+                            .router()
+                            .peers_here()
+                            .leader
+                            .is_some_and(|leader| leader.id == id);
+                    let leader = self
+                        .router()
+                        .directory()
+                        .find(id)
+                        .filter(|_| is_heard)
+                        .ok_or("no contact with that leader")?
+                        .addr;
+                    let body =
+                        serde_json::to_vec(&(token, topic)).map_err(|error| error.to_string())?;
+                    return self
+                        .call_server(leader, wire::SERVER_VITALS, body.into(), limit)
+                        .await;
                 }
                 ServerTopic::Lock(key) => {
                     require(Resource::Key, &key)?;
                     let view = raft.view();
                     let delay = view.state.sessions().delayed(key.as_bytes());
-                    let holder = view.state.kv().get(key.as_bytes()).and_then(|entry| view.state.sessions().get(entry.session()?));
-                    let holder = holder.filter(|session| require(Resource::Session, session.spec.node.as_str()).is_ok());
-                    let timer = delay.map(Timer::LockDelay).or(holder.map(|session| Timer::Session(session.id)));
-                    let left = timer.and_then(|timer| self.router().leader().time_left::<R>(raft.leadership().term, &view, &timer));
+                    let holder = view
+                        .state
+                        .kv()
+                        .get(key.as_bytes())
+                        .and_then(|entry| view.state.sessions().get(entry.session()?));
+                    let holder = holder.filter(|session| {
+                        require(Resource::Session, session.spec.node.as_str()).is_ok()
+                    });
+                    let timer = delay
+                        .map(Timer::LockDelay)
+                        .or(holder.map(|session| Timer::Session(session.id)));
+                    let left = timer.and_then(|timer| {
+                        self.router()
+                            .leader()
+                            .time_left::<R>(raft.leadership().term, &view, &timer)
+                    });
                     // During a migration the locks are in Consul.
-                    vitals.lock = Some(LockTimers { is_delayed: delay.is_some(), left }).filter(|_| !view.state.is_following());
+                    vitals.lock = Some(LockTimers {
+                        is_delayed: delay.is_some(),
+                        left,
+                    })
+                    .filter(|_| !view.state.is_following());
                 }
                 ServerTopic::Node(node) => {
                     require(Resource::Node, &node)?;
                     let (view, node) = (raft.view(), fold(&node));
-                    for check in view.state.checks().on(&node).filter(|check| !check.status().is_passing()) {
-                        if check.service_id().is_empty() || require(Resource::Service, check.service_name()).is_ok() {
-                            vitals
-                                .changed
-                                .extend(view.state.histories().of(check).first().map(|change| (check.id().to_owned(), change.at)));
+                    for check in view
+                        .state
+                        .checks()
+                        .on(&node)
+                        .filter(|check| !check.status().is_passing())
+                    {
+                        if check.service_id().is_empty()
+                            || require(Resource::Service, check.service_name()).is_ok()
+                        {
+                            vitals.changed.extend(
+                                view.state
+                                    .histories()
+                                    .of(check)
+                                    .first()
+                                    .map(|change| (check.id().to_owned(), change.at)),
+                            );
                         }
                     }
                 }
             }
             (vitals.leader_since, vitals.behind) = (raft.leader_since(), raft.last_contact());
-            serde_json::to_vec(&vitals).map(Bytes::from).map_err(|error| error.to_string())
+            serde_json::to_vec(&vitals)
+                .map(Bytes::from)
+                .map_err(|error| error.to_string())
         })
     }
 
     async fn raft_vitals(&self, raft: &Raft<R>, measures_links: bool) -> ServerVitals {
         let servers = self.router().directory().all();
-        let others = servers.iter().filter(|server| measures_links && server.id != self.node_id() && server.status != MemberStatus::Left);
-        let pings: Vec<_> = others.map(|server| async move { (server.name.to_string(), self.round_trip_to(server.addr).await) }).collect();
-        let mut vitals = ServerVitals { links: join_all(pings).await.into_iter().collect(), ..ServerVitals::default() };
-        vitals.link_advice = vitals.links.values().flatten().max().and_then(|longest| self.config().raft.advice_for(*longest));
+        let others = servers.iter().filter(|server| {
+            measures_links && server.id != self.node_id() && server.status != MemberStatus::Left
+        });
+        let pings: Vec<_> = others
+            .map(|server| async move {
+                (
+                    server.name.to_string(),
+                    self.round_trip_to(server.addr).await,
+                )
+            })
+            .collect();
+        let mut vitals = ServerVitals {
+            links: join_all(pings).await.into_iter().collect(),
+            ..ServerVitals::default()
+        };
+        vitals.link_advice = vitals
+            .links
+            .values()
+            .flatten()
+            .max()
+            .and_then(|longest| self.config().raft.advice_for(*longest));
         let metrics = raft.metrics();
         for metric in &metrics {
-            match (metric.name.as_str(), &metric.reading, metric.labels.get("peer")) {
+            match (
+                metric.name.as_str(),
+                &metric.reading,
+                metric.labels.get("peer"),
+            ) {
                 ("raft.wal.sync", Reading::Sample(times), _) => {
                     vitals.fsync = Duration::try_from_secs_f64(times.quantiles[0] / 1_000.0).ok()
                 }
-                ("raft.replication.lag", Reading::Gauge(lag), Some(peer)) => drop(vitals.lags.insert(peer.clone(), *lag as u64)),
+                ("raft.replication.lag", Reading::Gauge(lag), Some(peer)) => {
+                    drop(vitals.lags.insert(peer.clone(), *lag as u64))
+                }
                 _ => {}
             }
         }
         let (peers, format) = (raft.peers(), raft.view().state.format());
         for server in servers.iter() {
             let contact = peers.get(&server.id).and_then(|peer| peer.last_contact);
-            vitals.in_contact.extend(contact.filter(|age| *age < self.config().raft.max_round_trip()).map(|_| server.name.to_string()));
+            vitals.in_contact.extend(
+                contact
+                    .filter(|age| *age < self.config().raft.max_round_trip())
+                    .map(|_| server.name.to_string()),
+            );
             // A new leader knows nothing of the log of a server that has not answered it.
-            if peers.get(&server.id).is_none_or(|peer| peer.matched.is_none()) {
+            if peers
+                .get(&server.id)
+                .is_none_or(|peer| peer.matched.is_none())
+            {
                 vitals.lags.remove(server.name.as_str());
             }
-            vitals.too_old.extend((server.format < format).then(|| server.name.to_string()));
+            vitals
+                .too_old
+                .extend((server.format < format).then(|| server.name.to_string()));
         }
-        ServerVitals { load: self.load_counters(metrics), pending_fsync: raft.pending_fsync(), ..vitals }
+        ServerVitals {
+            load: self.load_counters(metrics),
+            pending_fsync: raft.pending_fsync(),
+            ..vitals
+        }
     }
 
     async fn round_trip_to(&self, to: SocketAddr) -> Result<Duration, String> {
         let (deadline, mut least) = (R::now() + self.round_trips(ROUND_TRIPS), None);
         for _ in 0..PINGS {
             let sent = R::now();
-            let limit = if least.is_none() { self.round_trips(ROUND_TRIPS) } else { deadline.since(sent) };
+            let limit = if least.is_none() {
+                self.round_trips(ROUND_TRIPS)
+            } else {
+                deadline.since(sent)
+            };
             if let Err(why) = self.peers_at(to, limit).await {
                 return least.ok_or(why);
             }
@@ -265,14 +486,28 @@ impl<R: Runtime> Agent<R> {
     }
 
     fn load_counters(&self, of_raft: Vec<Metric>) -> LoadCounters {
-        let mut load = LoadCounters { clock_millis: R::now().as_nanos() / 1_000_000, ..LoadCounters::default() };
-        for metric in [of_raft, self.router().meters().metrics(R::now()), self.0.dns.metrics()].into_iter().flatten() {
-            let (Reading::Total(value) | Reading::Gauge(value)) = metric.reading else { continue };
+        let mut load = LoadCounters {
+            clock_millis: R::now().as_nanos() / 1_000_000,
+            ..LoadCounters::default()
+        };
+        for metric in [
+            of_raft,
+            self.router().meters().metrics(R::now()),
+            self.0.dns.metrics(),
+        ]
+        .into_iter()
+        .flatten()
+        {
+            let (Reading::Total(value) | Reading::Gauge(value)) = metric.reading else {
+                continue;
+            };
             *match metric.name.as_str() {
                 "raft.apply" => &mut load.commits,
                 "rpc.query" => &mut load.reads,
                 "rpc.queries_blocking" => &mut load.blocking_queries,
-                "dns.domain_query" | "dns.ptr_query" | "dns.recursor_query" => &mut load.dns_queries,
+                "dns.domain_query" | "dns.ptr_query" | "dns.recursor_query" => {
+                    &mut load.dns_queries
+                }
                 _ => continue,
             } += value as u64;
         }

@@ -36,7 +36,15 @@ pub(super) struct AgentCredentials {
 
 impl AgentCredentials {
     pub fn new(key: PrivateScalar) -> AgentCredentials {
-        AgentCredentials { key, is_secure: false, certificate: None, trust: None, settings: None, ca_key: None, founding: None }
+        AgentCredentials {
+            key,
+            is_secure: false,
+            certificate: None,
+            trust: None,
+            settings: None,
+            ca_key: None,
+            founding: None,
+        }
     }
 
     pub async fn load<D: Disk>(disk: &D) -> Result<Option<AgentCredentials>, String> {
@@ -46,16 +54,27 @@ impl AgentCredentials {
         };
         // The previous process may have died between renaming the file and syncing its directory.
         disk.sync_dir(DIRECTORY).await.map_err(unusable)?;
-        let content = bytes.split_last_chunk().filter(|(content, sum)| crc32fast::hash(content).to_le_bytes() == **sum);
-        let damaged = || format!("data_dir: {FILE} is damaged: restore it, or start this node with an empty data directory");
-        codec::decode("agent credentials", VERSION, content.ok_or_else(damaged)?.0).map(Some).map_err(unusable)
+        let content = bytes
+            .split_last_chunk()
+            .filter(|(content, sum)| crc32fast::hash(content).to_le_bytes() == **sum);
+        let damaged = || {
+            format!(
+                "data_dir: {FILE} is damaged: restore it, or start this node with an empty data directory"
+            )
+        };
+        codec::decode("agent credentials", VERSION, content.ok_or_else(damaged)?.0)
+            .map(Some)
+            .map_err(unusable)
     }
 
     pub async fn save<D: Disk>(&self, disk: &D) -> Result<(), String> {
         let mut bytes = codec::encode(VERSION, self);
         bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
-        if let Some(roots) =
-            self.trust.as_deref().map(roots_pem).filter(|roots| disk.read(CA_FILE).ok().as_deref() != Some(roots.as_bytes()))
+        if let Some(roots) = self
+            .trust
+            .as_deref()
+            .map(roots_pem)
+            .filter(|roots| disk.read(CA_FILE).ok().as_deref() != Some(roots.as_bytes()))
         {
             write(disk, CA_FILE, roots.as_bytes()).await?;
         }
@@ -63,11 +82,19 @@ impl AgentCredentials {
     }
 
     pub fn ca(&self, config: &Config) -> Option<BuiltInCa> {
-        Some(BuiltInCa { datacenter: config.datacenter.clone(), trust: self.trust.clone()?, key: self.ca_key.clone()? })
+        Some(BuiltInCa {
+            datacenter: config.datacenter.clone(),
+            trust: self.trust.clone()?,
+            key: self.ca_key.clone()?,
+        })
     }
 
     pub fn root_in_use(&self) -> Option<String> {
-        self.certificate.as_ref().map(|leaf| &leaf.root).or(self.trust.as_ref().map(|trust| &trust.active.id)).cloned()
+        self.certificate
+            .as_ref()
+            .map(|leaf| &leaf.root)
+            .or(self.trust.as_ref().map(|trust| &trust.active.id))
+            .cloned()
     }
 
     /// Takes `trust` with the key of its active root, unless a newer bundle is known.
@@ -87,8 +114,12 @@ impl AgentCredentials {
         if let Some(founding) = &self.founding {
             config.acl.initial_management = Some(founding.management_token.clone());
         }
-        let (mode, Some(settings)) = (config.identity.mode, &self.settings) else { return };
-        let kinds = [AgentTokenKind::Agent].into_iter().chain((mode == IdentityMode::Secure).then_some(AgentTokenKind::Dns));
+        let (mode, Some(settings)) = (config.identity.mode, &self.settings) else {
+            return;
+        };
+        let kinds = [AgentTokenKind::Agent]
+            .into_iter()
+            .chain((mode == IdentityMode::Secure).then_some(AgentTokenKind::Dns));
         for (kind, token) in kinds.filter_map(|kind| Some((kind, settings.agent_token.clone()?))) {
             config.acl.tokens.entry(kind).or_insert(token);
         }
@@ -100,19 +131,34 @@ impl AgentCredentials {
 
 impl ClusterSettings {
     pub(super) fn keys(&self) -> Vec<GossipKey> {
-        self.gossip_keys.iter().filter_map(|text| GossipKey::parse(text.reveal()).ok()).collect()
+        self.gossip_keys
+            .iter()
+            .filter_map(|text| GossipKey::parse(text.reveal()).ok())
+            .collect()
     }
 
     /// Local settings win, except that none makes the agent more open than its servers.
     fn configure(&self, config: &mut Config) {
         config.tls.verify_server_hostname |= self.verify_server_hostname;
-        config.federation.primary = config.federation.primary.take().or(self.primary_datacenter.clone());
+        config.federation.primary = config
+            .federation
+            .primary
+            .take()
+            .or(self.primary_datacenter.clone());
         if config.encryption.key.is_none() {
-            (config.encryption.verify_incoming, config.encryption.verify_outgoing) = self.verifies_gossip;
+            (
+                config.encryption.verify_incoming,
+                config.encryption.verify_outgoing,
+            ) = self.verifies_gossip;
         }
         // The printed command names only one server, and a client agent that has left remembers no members.
         if config.retry_join.is_empty() || !config.server {
-            let others: Vec<String> = self.join.iter().map(ToString::to_string).filter(|one| !config.retry_join.contains(one)).collect();
+            let others: Vec<String> = self
+                .join
+                .iter()
+                .map(ToString::to_string)
+                .filter(|one| !config.retry_join.contains(one))
+                .collect();
             config.retry_join.extend(others);
         }
         if let Some((default_policy, down_policy, token_ttl)) = self.acl {
@@ -133,7 +179,9 @@ pub(super) async fn write<D: Disk>(disk: &D, name: &str, bytes: &[u8]) -> Result
         disk.sync_dir("").await?;
         replace_file(disk, name, bytes).await
     };
-    written.await.map_err(|error| format!("data_dir: cannot write {name}: {error}"))
+    written
+        .await
+        .map_err(|error| format!("data_dir: cannot write {name}: {error}"))
 }
 
 fn unusable(error: impl std::fmt::Display) -> String {
@@ -144,6 +192,8 @@ fn unusable(error: impl std::fmt::Display) -> String {
 mod tests {
     #[test]
     fn every_value_that_is_written_reads_back() {
-        crate::model::codec::samples::every_value_comes_back::<super::AgentCredentials>("agent credentials");
+        crate::model::codec::samples::every_value_comes_back::<super::AgentCredentials>(
+            "agent credentials",
+        );
     }
 }

@@ -4,7 +4,9 @@ use crate::agent::assembly::discover::hosts_of;
 use crate::agent::assembly::membership::addresses_of;
 use crate::agent::gossip::PoolEncryption;
 use crate::agent::wire::enrollment::EnrollmentError::{self, Refused, Unavailable};
-use crate::agent::wire::enrollment::{CertificateRequest, Enrollment, EnrollmentRequest, EnrollmentResponse};
+use crate::agent::wire::enrollment::{
+    CertificateRequest, Enrollment, EnrollmentRequest, EnrollmentResponse,
+};
 use crate::config::{Config, IdentityMode, JoinEntry};
 use crate::gossip::KeyringChange;
 use crate::logic::login::MAX_BEARER_BYTES;
@@ -40,25 +42,50 @@ impl EnrollmentBackoff {
 pub(super) fn subject_of(config: &Config) -> CertificateSubject {
     let mut ip_sans = config.identity.ip_sans.clone();
     if config.identity.mode == IdentityMode::Secure {
-        let listeners = config.listen.https.iter().map(SocketAddr::ip).filter(|ip| !ip.is_unspecified());
+        let listeners = config
+            .listen
+            .https
+            .iter()
+            .map(SocketAddr::ip)
+            .filter(|ip| !ip.is_unspecified());
         ip_sans.extend(listeners.chain([config.advertise_addr]));
         ip_sans.sort_unstable();
         ip_sans.dedup();
     }
-    let (role, server_name) = (if config.server { NodeRole::Server } else { NodeRole::Client }, config.tls.server_name.clone());
-    CertificateSubject { node: config.node_name.clone(), role, server_name, dns_sans: config.identity.dns_sans.clone(), ip_sans }
+    let (role, server_name) = (
+        if config.server {
+            NodeRole::Server
+        } else {
+            NodeRole::Client
+        },
+        config.tls.server_name.clone(),
+    );
+    CertificateSubject {
+        node: config.node_name.clone(),
+        role,
+        server_name,
+        dns_sans: config.identity.dns_sans.clone(),
+        ip_sans,
+    }
 }
 
 /// The JWT of `auto_config`. The file is read each time, because such tokens are short-lived.
 pub(super) async fn intro_token<R: Runtime>(config: &Config) -> Result<Secret, String> {
-    if let Some(token) = R::variable("CONSUL_INTRO_TOKEN").map(|text| Secret::new(text.trim())).or(config.identity.intro_token.clone()) {
+    if let Some(token) = R::variable("CONSUL_INTRO_TOKEN")
+        .map(|text| Secret::new(text.trim()))
+        .or(config.identity.intro_token.clone())
+    {
         return Ok(token);
     }
-    let missing = "auto_config needs intro_token, intro_token_file or the variable CONSUL_INTRO_TOKEN";
+    let missing =
+        "auto_config needs intro_token, intro_token_file or the variable CONSUL_INTRO_TOKEN";
     let path = config.identity.intro_token_file.as_ref().ok_or(missing)?;
-    let text = R::read_file(path, 2 * MAX_BEARER_BYTES).await.map_err(|error| error.to_string());
+    let text = R::read_file(path, 2 * MAX_BEARER_BYTES)
+        .await
+        .map_err(|error| error.to_string());
     let text = text.and_then(|bytes| decode_text(bytes).map_err(|error| error.to_string()));
-    text.map(|text| Secret::new(text.trim())).map_err(|why| format!("auto_config.intro_token_file {}: {why}", path.display()))
+    text.map(|text| Secret::new(text.trim()))
+        .map_err(|why| format!("auto_config.intro_token_file {}: {why}", path.display()))
 }
 
 /// One round of requests for a certificate.
@@ -74,13 +101,20 @@ pub(super) struct EnrollmentAttempt<'a> {
 
 impl EnrollmentAttempt<'_> {
     /// Tries `servers` in random order, or the configured ones if it is empty.
-    pub async fn run<R: Runtime>(&self, mut servers: Vec<SocketAddr>) -> Result<Enrollment, EnrollmentError> {
+    pub async fn run<R: Runtime>(
+        &self,
+        mut servers: Vec<SocketAddr>,
+    ) -> Result<Enrollment, EnrollmentError> {
         let identity = &self.config.identity;
         let request = EnrollmentRequest::Certificate(Box::new(CertificateRequest {
             subject: subject_of(self.config),
             join_token: identity.join_token.as_ref().map(JoinToken::text),
             // An enrolled node renews by its key, so its JWT may be gone.
-            intro_token: if identity.mode == IdentityMode::AutoConfig { intro_token::<R>(self.config).await.ok() } else { None },
+            intro_token: if identity.mode == IdentityMode::AutoConfig {
+                intro_token::<R>(self.config).await.ok()
+            } else {
+                None
+            },
             acl_token: self.acl_token.clone(),
         }));
         let mut failures = Vec::new();
@@ -94,34 +128,60 @@ impl EnrollmentAttempt<'_> {
                 decided => return decided,
             }
         }
-        Err(Unavailable(if failures.is_empty() { "no server is known".to_owned() } else { failures.join("; ") }))
+        Err(Unavailable(if failures.is_empty() {
+            "no server is known".to_owned()
+        } else {
+            failures.join("; ")
+        }))
     }
 
     async fn configured_servers<R: Runtime>(&self, failures: &mut Vec<String>) -> Vec<SocketAddr> {
         let (config, identity, mut servers) = (self.config, &self.config.identity, Vec::new());
         let names_rpc_ports = identity.mode == IdentityMode::AutoConfig;
-        let port = identity.join_token.as_ref().map_or(identity.server_port, |token| token.port);
-        for entry in if names_rpc_ports { identity.server_addresses.clone() } else { [&config.retry_join[..], &config.start_join].concat() }
-        {
+        let port = identity
+            .join_token
+            .as_ref()
+            .map_or(identity.server_port, |token| token.port);
+        for entry in if names_rpc_ports {
+            identity.server_addresses.clone()
+        } else {
+            [&config.retry_join[..], &config.start_join].concat()
+        } {
             let hosts = match JoinEntry::parse(&entry) {
                 Ok(JoinEntry::Host(host)) => Ok(vec![host]),
                 Ok(entry) => Box::pin(hosts_of::<R>(&entry, self.shell)).await,
                 Err(rule) => Err(format!("an entry {rule}")),
             };
             for host in hosts.map_err(|why| failures.push(why)).unwrap_or_default() {
-                let found = addresses_of::<R>(&host, port).await.map_err(|error| failures.push(format!("{host}: {error}")));
-                servers
-                    .extend(found.into_iter().flatten().map(|addr| if names_rpc_ports { addr } else { SocketAddr::new(addr.ip(), port) }));
+                let found = addresses_of::<R>(&host, port)
+                    .await
+                    .map_err(|error| failures.push(format!("{host}: {error}")));
+                servers.extend(found.into_iter().flatten().map(|addr| {
+                    if names_rpc_ports {
+                        addr
+                    } else {
+                        SocketAddr::new(addr.ip(), port)
+                    }
+                }));
             }
         }
         servers
     }
 
-    async fn ask<R: Runtime>(&self, server: SocketAddr, request: &EnrollmentRequest) -> Result<Enrollment, EnrollmentError> {
+    async fn ask<R: Runtime>(
+        &self,
+        server: SocketAddr,
+        request: &EnrollmentRequest,
+    ) -> Result<Enrollment, EnrollmentError> {
         let (mut root, unexpected) = (None, || Unavailable("response of another kind".to_owned()));
         if let Some(pin) = self.pin {
-            let EnrollmentResponse::Roots(roots) =
-                self.exchange::<R>(server, EnrollmentTrust::Unverified, &EnrollmentRequest::Roots).await?
+            let EnrollmentResponse::Roots(roots) = self
+                .exchange::<R>(
+                    server,
+                    EnrollmentTrust::Unverified,
+                    &EnrollmentRequest::Roots,
+                )
+                .await?
             else {
                 return Err(unexpected());
             };
@@ -130,9 +190,22 @@ impl EnrollmentAttempt<'_> {
                     "the join token is of another cluster: server {server} does not have the CA that it pins. Check -retry-join"
                 ))
             };
-            root = Some(roots.into_iter().find(|root| sha256(root) == pin).ok_or_else(foreign)?);
+            root = Some(
+                roots
+                    .into_iter()
+                    .find(|root| sha256(root) == pin)
+                    .ok_or_else(foreign)?,
+            );
         }
-        match self.exchange::<R>(server, root.as_deref().map_or(EnrollmentTrust::Configured, EnrollmentTrust::Pinned), request).await? {
+        match self
+            .exchange::<R>(
+                server,
+                root.as_deref()
+                    .map_or(EnrollmentTrust::Configured, EnrollmentTrust::Pinned),
+                request,
+            )
+            .await?
+        {
             EnrollmentResponse::Issued(enrollment) => Ok(*enrollment),
             EnrollmentResponse::Failed(error) => Err(error),
             EnrollmentResponse::Roots(_) => Err(unexpected()),
@@ -145,20 +218,44 @@ impl EnrollmentAttempt<'_> {
         trust: EnrollmentTrust<'_>,
         request: &EnrollmentRequest,
     ) -> Result<EnrollmentResponse, EnrollmentError> {
-        let body = Box::pin(rpc::enroll::<R>(self.tls, server, self.key, trust, request.encode())).await.map_err(Unavailable)?;
+        let body = Box::pin(rpc::enroll::<R>(
+            self.tls,
+            server,
+            self.key,
+            trust,
+            request.encode(),
+        ))
+        .await
+        .map_err(Unavailable)?;
         EnrollmentResponse::decode(&body).map_err(|error| Unavailable(error.to_string()))
     }
 }
 
 /// Replaces a pool's keys by `keys`, whose first is the primary.
-pub(super) async fn adopt_keys<R: Runtime>(pool: &PoolEncryption<R>, keys: &[GossipKey]) -> Result<(), String> {
-    let (Some(own), Some(primary)) = (pool.keyring(), keys.first()) else { return Ok(()) };
-    let mut changes: Vec<_> =
-        keys.iter().filter(|key| !own.keys().any(|known| known == *key)).cloned().map(KeyringChange::Install).collect();
+pub(super) async fn adopt_keys<R: Runtime>(
+    pool: &PoolEncryption<R>,
+    keys: &[GossipKey],
+) -> Result<(), String> {
+    let (Some(own), Some(primary)) = (pool.keyring(), keys.first()) else {
+        return Ok(());
+    };
+    let mut changes: Vec<_> = keys
+        .iter()
+        .filter(|key| !own.keys().any(|known| known == *key))
+        .cloned()
+        .map(KeyringChange::Install)
+        .collect();
     changes.extend((own.primary() != primary).then(|| KeyringChange::Use(primary.clone())));
-    changes.extend(own.keys().filter(|key| !keys.contains(key)).cloned().map(KeyringChange::Remove));
+    changes.extend(
+        own.keys()
+            .filter(|key| !keys.contains(key))
+            .cloned()
+            .map(KeyringChange::Remove),
+    );
     for change in changes {
-        pool.change(change).await.map_err(|error| error.to_string())?;
+        pool.change(change)
+            .await
+            .map_err(|error| error.to_string())?;
     }
     Ok(())
 }

@@ -26,37 +26,82 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 fn generate_ca<R: Runtime>(config: &Config) -> Result<BuiltInCa, String> {
-    let ((active, key), (previous, rotating_since, revoked)) = (generate_root::<R>(None)?, Default::default());
-    let trust = TrustBundle { trust_domain: format!("{}.consul", random_id::<R>()), version: 1, active, previous, rotating_since, revoked };
-    Ok(BuiltInCa { datacenter: config.datacenter.clone(), trust: Arc::new(trust), key })
+    let ((active, key), (previous, rotating_since, revoked)) =
+        (generate_root::<R>(None)?, Default::default());
+    let trust = TrustBundle {
+        trust_domain: format!("{}.consul", random_id::<R>()),
+        version: 1,
+        active,
+        previous,
+        rotating_since,
+        revoked,
+    };
+    Ok(BuiltInCa {
+        datacenter: config.datacenter.clone(),
+        trust: Arc::new(trust),
+        key,
+    })
 }
 
 impl<R: Runtime> AgentIdentity<R> {
     /// Generates the CA, the gossip key and the management token on the first server.
     pub(super) async fn found_cluster(&self, config: &Config) -> Result<(), String> {
-        let (ca, subject, key) = (generate_ca::<R>(config)?, subject_of(config), PublicPoint::of(&self.credentials.load().key)?);
+        let (ca, subject, key) = (
+            generate_ca::<R>(config)?,
+            subject_of(config),
+            PublicPoint::of(&self.credentials.load().key)?,
+        );
         let node = new_node::<R>(config, &config.acl, &subject, &key)?;
-        let gossip_key = GossipKey::of(&secret_bytes::<R, 32>()).map_err(|error| error.to_string())?;
+        let gossip_key =
+            GossipKey::of(&secret_bytes::<R, 32>()).map_err(|error| error.to_string())?;
         let settings = cluster_settings(config, &config.acl, &node, &[gossip_key], Vec::new());
-        let certificate = LeafCertificate::issue::<R>(&ca, subject, &key, config.identity.certificate_ttl)?;
-        let management_token = config.acl.initial_management.clone().unwrap_or_else(|| Secret::new(&random_id::<R>().to_string()));
-        write(&self.disk, MANAGEMENT_TOKEN_FILE, format!("{}\n", management_token.reveal()).as_bytes()).await?;
-        let rows = vec![IdentityRow::Ca(ca.clone()), IdentityRow::Node(node), IdentityRow::HandedOver];
+        let certificate =
+            LeafCertificate::issue::<R>(&ca, subject, &key, config.identity.certificate_ttl)?;
+        let management_token = config
+            .acl
+            .initial_management
+            .clone()
+            .unwrap_or_else(|| Secret::new(&random_id::<R>().to_string()));
+        write(
+            &self.disk,
+            MANAGEMENT_TOKEN_FILE,
+            format!("{}\n", management_token.reveal()).as_bytes(),
+        )
+        .await?;
+        let rows = vec![
+            IdentityRow::Ca(ca.clone()),
+            IdentityRow::Node(node),
+            IdentityRow::HandedOver,
+        ];
         self.commit(|credentials| {
-            (credentials.is_secure, credentials.certificate, credentials.settings) = (true, Some(certificate), Some(settings));
-            credentials.founding = Some(FoundingRecord { management_token, rows, is_authoritative: true });
+            (
+                credentials.is_secure,
+                credentials.certificate,
+                credentials.settings,
+            ) = (true, Some(certificate), Some(settings));
+            credentials.founding = Some(FoundingRecord {
+                management_token,
+                rows,
+                is_authoritative: true,
+            });
             credentials.follow(ca.trust, Some(ca.key));
         })
         .await
     }
 
     /// Changes the first server's own table durably. `None` on other servers, and once Raft decides.
-    pub(super) async fn change_founding<T>(&self, change: impl FnOnce(&mut IdentityTable) -> T) -> Result<Option<T>, String> {
+    pub(super) async fn change_founding<T>(
+        &self,
+        change: impl FnOnce(&mut IdentityTable) -> T,
+    ) -> Result<Option<T>, String> {
         if self.credentials.load().founding.is_none() {
             return Ok(None);
         }
         self.commit(|credentials| {
-            let founding = credentials.founding.as_mut().filter(|founding| founding.is_authoritative)?;
+            let founding = credentials
+                .founding
+                .as_mut()
+                .filter(|founding| founding.is_authoritative)?;
             let mut table = IdentityTable::of(&founding.rows);
             let result = change(&mut table);
             founding.rows = table.rows().collect();
@@ -68,12 +113,28 @@ impl<R: Runtime> AgentIdentity<R> {
     /// Creates a join token for each missing server and one for a client agent. Only hashes are stored, so each start
     /// before the first quorum creates new ones.
     pub(super) async fn invite(&self, config: &Config) -> Result<Vec<NewJoinToken>, String> {
-        let Some(trust) = self.credentials.load().trust.clone() else { return Ok(Vec::new()) };
+        let Some(trust) = self.credentials.load().trust.clone() else {
+            return Ok(Vec::new());
+        };
         let invited = self.change_founding(|table| {
-            let enrolled = table.nodes().filter(|node| node.role == NodeRole::Server).count();
-            let roles = std::iter::repeat_n(NodeRole::Server, (config.bootstrap_expect as usize).saturating_sub(enrolled));
-            let tokens = roles.chain([NodeRole::Client]).map(|role| generate_join_token::<R>(config, &trust, role, JOIN_TOKEN_TTL));
-            tokens.map(|(stored, shown)| table.change(R::wall(), &IdentityCommand::CreateJoinToken(stored)).map(|()| shown)).collect()
+            let enrolled = table
+                .nodes()
+                .filter(|node| node.role == NodeRole::Server)
+                .count();
+            let roles = std::iter::repeat_n(
+                NodeRole::Server,
+                (config.bootstrap_expect as usize).saturating_sub(enrolled),
+            );
+            let tokens = roles
+                .chain([NodeRole::Client])
+                .map(|role| generate_join_token::<R>(config, &trust, role, JOIN_TOKEN_TTL));
+            tokens
+                .map(|(stored, shown)| {
+                    table
+                        .change(R::wall(), &IdentityCommand::CreateJoinToken(stored))
+                        .map(|()| shown)
+                })
+                .collect()
         });
         invited.await?.unwrap_or(Ok(Vec::new()))
     }
@@ -82,25 +143,45 @@ impl<R: Runtime> AgentIdentity<R> {
 impl<R: Runtime> Agent<R> {
     /// The join tokens for the operator, on the first server of a `secure` cluster that has not formed yet.
     pub fn invitations(&self) -> &[NewJoinToken] {
-        self.0.identity.as_ref().map_or(&[], |identity| &identity.invitations)
+        self.0
+            .identity
+            .as_ref()
+            .map_or(&[], |identity| &identity.invitations)
     }
 
     /// Returns once the replicated state has the CA, and all rows that this server has recorded.
     pub(super) async fn establish_ca(&self, raft: &Raft<R>) {
         loop {
-            let founder = self.0.identity.as_ref().filter(|identity| identity.credentials.load().founding.is_some());
+            let founder = self
+                .0
+                .identity
+                .as_ref()
+                .filter(|identity| identity.credentials.load().founding.is_some());
             let (is_ready, has_management, has_ca) = {
                 let state = &raft.view().state;
-                (state.format() >= FormatLevel::IDENTITY, state.acl().is_bootstrapped(), state.identity().ca().is_some())
+                (
+                    state.format() >= FormatLevel::IDENTITY,
+                    state.acl().is_bootstrapped(),
+                    state.identity().ca().is_some(),
+                )
             };
             let step = match founder {
-                Some(identity) if is_ready && has_management => self.import_founding(identity).await,
+                Some(identity) if is_ready && has_management => {
+                    self.import_founding(identity).await
+                }
                 None if has_ca => return,
                 None if is_ready && raft.leadership().is_us() => self.create_ca(raft).await,
                 Some(_) | None => Ok(()),
             };
-            let failed = step.inspect_err(|why| tracing::warn!(why, "cannot store the built-in CA yet; retrying"));
-            sleep::<R>(if failed.is_ok() { POLL_INTERVAL } else { RETRY_INTERVAL }).await;
+            let failed = step.inspect_err(|why| {
+                tracing::warn!(why, "cannot store the built-in CA yet; retrying")
+            });
+            sleep::<R>(if failed.is_ok() {
+                POLL_INTERVAL
+            } else {
+                RETRY_INTERVAL
+            })
+            .await;
         }
     }
 
@@ -111,20 +192,43 @@ impl<R: Runtime> Agent<R> {
             Some(founding.rows.clone())
         });
         let import = IdentityCommand::Import(sealed.await?.unwrap_or_default());
-        self.router().change_identity(import).await.map_err(|why| why.to_string())??;
-        identity.commit(|credentials| credentials.founding = None).await?;
+        self.router()
+            .change_identity(import)
+            .await
+            .map_err(|why| why.to_string())??;
+        identity
+            .commit(|credentials| credentials.founding = None)
+            .await?;
         // Otherwise every new term would recreate the management token after an operator has deleted it.
-        self.reconfigure_acl(|acl: &mut AclSettings| acl.initial_management = None).await;
+        self.reconfigure_acl(|acl: &mut AclSettings| acl.initial_management = None)
+            .await;
         Ok(())
     }
 
     /// A server that has lost its Raft log but not its credentials continues with the same CA.
     async fn create_ca(&self, raft: &Raft<R>) -> Result<(), String> {
-        if self.router().current_identity(raft).await.map_err(|why| why.to_string())?.ca().is_some() {
+        if self
+            .router()
+            .current_identity(raft)
+            .await
+            .map_err(|why| why.to_string())?
+            .ca()
+            .is_some()
+        {
             return Ok(());
         }
-        let kept = self.0.identity.as_ref().and_then(|identity| identity.credentials.load().ca(self.config()));
-        let rows = vec![IdentityRow::Ca(kept.map_or_else(|| generate_ca::<R>(self.config()), Ok)?), IdentityRow::HandedOver];
-        self.router().change_identity(IdentityCommand::Import(rows)).await.map_err(|why| why.to_string())?
+        let kept = self
+            .0
+            .identity
+            .as_ref()
+            .and_then(|identity| identity.credentials.load().ca(self.config()));
+        let rows = vec![
+            IdentityRow::Ca(kept.map_or_else(|| generate_ca::<R>(self.config()), Ok)?),
+            IdentityRow::HandedOver,
+        ];
+        self.router()
+            .change_identity(IdentityCommand::Import(rows))
+            .await
+            .map_err(|why| why.to_string())?
     }
 }

@@ -53,11 +53,16 @@ impl<R: Runtime> AgentIdentity<R> {
     /// Makes `tls` use the current roots and certificate.
     pub fn install(&self, tls: &AgentTls) -> Result<(), String> {
         let credentials = self.credentials.load();
-        credentials.trust.clone().map_or(Ok(()), |trust| tls.set_issued(trust, credentials.certificate.as_ref(), &credentials.key))
+        credentials.trust.clone().map_or(Ok(()), |trust| {
+            tls.set_issued(trust, credentials.certificate.as_ref(), &credentials.key)
+        })
     }
 
     /// Changes the credentials. The change takes effect only once it is durable.
-    async fn commit<T>(&self, change: impl FnOnce(&mut AgentCredentials) -> T) -> Result<T, String> {
+    async fn commit<T>(
+        &self,
+        change: impl FnOnce(&mut AgentCredentials) -> T,
+    ) -> Result<T, String> {
         let _changing = self.changing.lock().await;
         let mut next = AgentCredentials::clone(&self.credentials.load());
         let result = change(&mut next);

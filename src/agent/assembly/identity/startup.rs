@@ -27,11 +27,17 @@ const NEEDS_TOKEN: &str = "this agent needs -join-token, from the first server's
 impl<R: Runtime> AgentIdentity<R> {
     /// Loads or obtains the credentials, and completes `config` with them. `None` if the agent neither gets nor issues
     /// certificates.
-    pub async fn open(config: &mut Config, disk: &R::Disk, hooks: &AgentHooks) -> Result<Option<AgentIdentity<R>>, String> {
+    pub async fn open(
+        config: &mut Config,
+        disk: &R::Disk,
+        hooks: &AgentHooks,
+    ) -> Result<Option<AgentIdentity<R>>, String> {
         let (mode, stored) = (config.identity.mode, AgentCredentials::load(disk).await?);
         let was_secure = stored.as_ref().is_some_and(|stored| stored.is_secure);
         match mode {
-            IdentityMode::Secure if !was_secure && has_run(disk)? => return Err(WAS_OPEN.to_owned()),
+            IdentityMode::Secure if !was_secure && has_run(disk)? => {
+                return Err(WAS_OPEN.to_owned());
+            }
             IdentityMode::Secure => {}
             _ if was_secure => return Err(WAS_SECURE.to_owned()),
             IdentityMode::Files if !config.tls.accepts_enrollment => return Ok(None),
@@ -43,47 +49,91 @@ impl<R: Runtime> AgentIdentity<R> {
             credentials.save(disk).await?;
         }
         let wanted = subject_of(config);
-        let is_own =
-            credentials.certificate.as_ref().is_some_and(|leaf| (&leaf.subject.node, leaf.subject.role) == (&wanted.node, wanted.role));
+        let is_own = credentials.certificate.as_ref().is_some_and(|leaf| {
+            (&leaf.subject.node, leaf.subject.role) == (&wanted.node, wanted.role)
+        });
         let is_enrolled = is_own && credentials.settings.is_some();
         let (changing, news, is_cut_off, invitations, revoked) = Default::default();
-        let (credentials, signing) = (ArcSwap::from_pointee(credentials), Semaphore::new(R::cores().div_ceil(2)));
-        let mut identity =
-            AgentIdentity { disk: disk.clone(), credentials, changing, news, is_cut_off, signing, intro, invitations, revoked };
+        let (credentials, signing) = (
+            ArcSwap::from_pointee(credentials),
+            Semaphore::new(R::cores().div_ceil(2)),
+        );
+        let mut identity = AgentIdentity {
+            disk: disk.clone(),
+            credentials,
+            changing,
+            news,
+            is_cut_off,
+            signing,
+            intro,
+            invitations,
+            revoked,
+        };
         let has_peers = !config.retry_join.is_empty() || !config.start_join.is_empty();
         match (mode, &config.identity.join_token) {
             // These have their gossip key, so they find the servers while they run.
             (IdentityMode::Files | IdentityMode::AutoEncrypt, _) => {}
             _ if is_enrolled => {}
             // A file that all servers share names peers, and must not give each server a CA of its own.
-            (IdentityMode::Secure, None) if was_secure || has_peers || !config.server || config.bootstrap_expect == 0 => {
+            (IdentityMode::Secure, None)
+                if was_secure || has_peers || !config.server || config.bootstrap_expect == 0 =>
+            {
                 return Err(NEEDS_TOKEN.to_owned());
             }
             (IdentityMode::Secure, None) => identity.found_cluster(config).await?,
-            (IdentityMode::Secure, Some(_)) if !has_peers => return Err("-join-token needs -retry-join with a server's address".to_owned()),
-            (IdentityMode::Secure | IdentityMode::AutoConfig, _) => identity.enroll_at_start(config, hooks).await?,
+            (IdentityMode::Secure, Some(_)) if !has_peers => {
+                return Err("-join-token needs -retry-join with a server's address".to_owned());
+            }
+            (IdentityMode::Secure | IdentityMode::AutoConfig, _) => {
+                identity.enroll_at_start(config, hooks).await?
+            }
         }
         identity.invitations = identity.invite(config).await?;
         identity.configure(config);
         if let Some(settings) = &identity.credentials.load_full().settings {
             // The keyring file has the newest key. The first one only keeps gossip encrypted if that file is lost.
-            let stored = identity.keyring(config, LAN_KEYRING, None).await?.keyring().map(|ring| ring.primary().clone());
-            config.encryption.key = config.encryption.key.take().or(stored).or(settings.keys().into_iter().next());
+            let stored = identity
+                .keyring(config, LAN_KEYRING, None)
+                .await?
+                .keyring()
+                .map(|ring| ring.primary().clone());
+            config.encryption.key = config
+                .encryption
+                .key
+                .take()
+                .or(stored)
+                .or(settings.keys().into_iter().next());
         }
         Ok(Some(identity))
     }
 
     async fn enroll_at_start(&self, config: &Config, hooks: &AgentHooks) -> Result<(), String> {
         let mut enrollment = self.wait_for_enrollment(config, hooks).await?;
-        let keys = enrollment.settings.as_ref().map(ClusterSettings::keys).unwrap_or_default();
+        let keys = enrollment
+            .settings
+            .as_ref()
+            .map(ClusterSettings::keys)
+            .unwrap_or_default();
         let is_secure = config.identity.mode == IdentityMode::Secure;
         if is_secure && keys.is_empty() {
-            return Err("-secure cannot join this cluster, because its gossip is not encrypted".to_owned());
+            return Err(
+                "-secure cannot join this cluster, because its gossip is not encrypted".to_owned(),
+            );
         }
-        for file in [LAN_KEYRING].into_iter().chain(config.server.then_some(WAN_KEYRING)) {
-            adopt_keys(&self.keyring(config, file, keys.first().cloned()).await?, &keys).await?;
+        for file in [LAN_KEYRING]
+            .into_iter()
+            .chain(config.server.then_some(WAN_KEYRING))
+        {
+            adopt_keys(
+                &self.keyring(config, file, keys.first().cloned()).await?,
+                &keys,
+            )
+            .await?;
         }
-        tracing::info!(root = enrollment.certificate.root, "enrolled: got a certificate, the gossip key and an agent token");
+        tracing::info!(
+            root = enrollment.certificate.root,
+            "enrolled: got a certificate, the gossip key and an agent token"
+        );
         self.commit(|credentials| {
             (credentials.is_secure, credentials.founding) = (is_secure, enrollment.founding.take());
             credentials.accept(enrollment);
@@ -91,14 +141,35 @@ impl<R: Runtime> AgentIdentity<R> {
         .await
     }
 
-    async fn wait_for_enrollment(&self, config: &Config, hooks: &AgentHooks) -> Result<Enrollment, String> {
-        let tls = AgentTls::new(load_certificates::<R>(config, hooks).await.map_err(|error| error.to_string())?.0);
-        let (token, key) = (config.identity.join_token.as_ref(), self.credentials.load().key.clone());
+    async fn wait_for_enrollment(
+        &self,
+        config: &Config,
+        hooks: &AgentHooks,
+    ) -> Result<Enrollment, String> {
+        let tls = AgentTls::new(
+            load_certificates::<R>(config, hooks)
+                .await
+                .map_err(|error| error.to_string())?
+                .0,
+        );
+        let (token, key) = (
+            config.identity.join_token.as_ref(),
+            self.credentials.load().key.clone(),
+        );
         if token.is_none() {
             intro_token::<R>(config).await?;
         }
-        let pin = token.filter(|_| config.identity.mode == IdentityMode::Secure).map(|token| token.pin);
-        let attempt = EnrollmentAttempt { config, shell: &hooks.shell, tls: &tls, key: &key, pin, acl_token: None };
+        let pin = token
+            .filter(|_| config.identity.mode == IdentityMode::Secure)
+            .map(|token| token.pin);
+        let attempt = EnrollmentAttempt {
+            config,
+            shell: &hooks.shell,
+            tls: &tls,
+            key: &key,
+            pin,
+            acl_token: None,
+        };
         let mut backoff = EnrollmentBackoff::default();
         loop {
             match attempt.run::<R>(Vec::new()).await {
@@ -112,15 +183,28 @@ impl<R: Runtime> AgentIdentity<R> {
         }
     }
 
-    async fn keyring(&self, config: &Config, file: &str, key: Option<GossipKey>) -> Result<PoolEncryption<R>, String> {
-        let setup = GossipEncryption { key, ..config.encryption.clone() };
-        PoolEncryption::open(&setup, Some((self.disk.clone(), file.to_owned()))).await.map_err(|error| error.to_string())
+    async fn keyring(
+        &self,
+        config: &Config,
+        file: &str,
+        key: Option<GossipKey>,
+    ) -> Result<PoolEncryption<R>, String> {
+        let setup = GossipEncryption {
+            key,
+            ..config.encryption.clone()
+        };
+        PoolEncryption::open(&setup, Some((self.disk.clone(), file.to_owned())))
+            .await
+            .map_err(|error| error.to_string())
     }
 }
 
 /// Whether an agent has got past enrollment on this data directory.
 fn has_run<D: Disk>(disk: &D) -> Result<bool, String> {
-    let list = |directory| disk.list(directory).map_err(|error| format!("data_dir: {error}"));
+    let list = |directory| {
+        disk.list(directory)
+            .map_err(|error| format!("data_dir: {error}"))
+    };
     Ok(!list("raft/wal")?.is_empty()
         || list("")?.iter().any(|name| name == "lives")
         || list("serf")?.iter().any(|name| name == "local.snapshot"))

@@ -31,7 +31,9 @@ impl<R: Runtime> Agent<R> {
             let (agent, raft) = (self.clone(), raft.clone());
             self.keep(async move { agent.establish_ca(&raft).await });
         }
-        let Some(identity) = self.0.identity.clone() else { return };
+        let Some(identity) = self.0.identity.clone() else {
+            return;
+        };
         if self.config().identity.mode != IdentityMode::Files {
             let (agent, identity) = (self.clone(), identity.clone());
             self.keep(async move { agent.keep_certificate(&identity).await });
@@ -52,16 +54,30 @@ impl<R: Runtime> Agent<R> {
                 let view = raft.view();
                 (view.index, view.state.identity().ca().cloned())
             };
-            if let Some(ca) = ca.filter(|ca| ca.trust.supersedes(identity.credentials.load().trust.as_deref())) {
-                identity.update(&self.0.tls, |credentials| credentials.follow(ca.trust, Some(ca.key))).await;
+            if let Some(ca) = ca.filter(|ca| {
+                ca.trust
+                    .supersedes(identity.credentials.load().trust.as_deref())
+            }) {
+                identity
+                    .update(&self.0.tls, |credentials| {
+                        credentials.follow(ca.trust, Some(ca.key))
+                    })
+                    .await;
                 identity.news.notify_one();
                 self.announce_root().await;
             }
-            if self.router().known_leader(raft).is_some() || identity.credentials.load().founding.is_some() {
+            if self.router().known_leader(raft).is_some()
+                || identity.credentials.load().founding.is_some()
+            {
                 had_leader = R::now();
             }
             identity.set_cut_off(R::now().since(had_leader) >= CUT_OFF_AFTER);
-            if let Ok(Err(_)) = timeout::<R, _>(CUT_OFF_AFTER, raft.changed(vec![Topic::Table(Table::Trust)], index)).await {
+            if let Ok(Err(_)) = timeout::<R, _>(
+                CUT_OFF_AFTER,
+                raft.changed(vec![Topic::Table(Table::Trust)], index),
+            )
+            .await
+            {
                 sleep::<R>(RETRY_INTERVAL).await;
             }
         }
@@ -71,17 +87,32 @@ impl<R: Runtime> Agent<R> {
     async fn follow_revocations(&self, identity: &AgentIdentity<R>) {
         let mut index = 0;
         while !self.0.lifecycle.is_draining() {
-            let read = self.router().read(&Query::Trust, &ReadOptions { min_index: index, ..ReadOptions::default() }, None).await;
-            let Ok((changed, Rows::Trust(Some(trust)))) =
-                read.map(|answered| (answered.answer.marks.index, answered.answer.rows.into_rows()))
-            else {
+            let read = self
+                .router()
+                .read(
+                    &Query::Trust,
+                    &ReadOptions {
+                        min_index: index,
+                        ..ReadOptions::default()
+                    },
+                    None,
+                )
+                .await;
+            let Ok((changed, Rows::Trust(Some(trust)))) = read.map(|answered| {
+                (
+                    answered.answer.marks.index,
+                    answered.answer.rows.into_rows(),
+                )
+            }) else {
                 sleep::<R>(RETRY_INTERVAL).await;
                 continue;
             };
             index = changed;
             // A new root comes only from the log, which also has its key.
             let follow = |credentials: &mut AgentCredentials| {
-                if credentials.trust.as_ref().is_some_and(|known| known.active == trust.active && known.revoked != trust.revoked) {
+                if credentials.trust.as_ref().is_some_and(|known| {
+                    known.active == trust.active && known.revoked != trust.revoked
+                }) {
                     credentials.follow(trust, credentials.ca_key.clone());
                 }
             };
@@ -97,12 +128,30 @@ impl<R: Runtime> Agent<R> {
                 sleep::<R>(RETRY_INTERVAL).await;
                 continue;
             }
-            let read = self.router().read(&Query::Trust, &ReadOptions { min_index: index, ..ReadOptions::default() }, None).await;
+            let read = self
+                .router()
+                .read(
+                    &Query::Trust,
+                    &ReadOptions {
+                        min_index: index,
+                        ..ReadOptions::default()
+                    },
+                    None,
+                )
+                .await;
             if !matches!(read, Err(Refusal::NoServers)) {
                 had_servers = R::now();
             }
-            identity.set_cut_off(matches!(read, Err(Refusal::Refused(_))) || R::now().since(had_servers) >= CUT_OFF_AFTER);
-            let found = read.ok().map(|answered| (answered.answer.marks.index, answered.answer.rows.into_rows()));
+            identity.set_cut_off(
+                matches!(read, Err(Refusal::Refused(_)))
+                    || R::now().since(had_servers) >= CUT_OFF_AFTER,
+            );
+            let found = read.ok().map(|answered| {
+                (
+                    answered.answer.marks.index,
+                    answered.answer.rows.into_rows(),
+                )
+            });
             let Some((changed, Rows::Trust(Some(trust)))) = found else {
                 index = 0;
                 sleep::<R>(RETRY_INTERVAL).await;
@@ -112,7 +161,9 @@ impl<R: Runtime> Agent<R> {
             if std::mem::replace(&mut index, changed) == 0 {
                 self.local().sync_soon();
             }
-            identity.update(&self.0.tls, |credentials| credentials.follow(trust, None)).await;
+            identity
+                .update(&self.0.tls, |credentials| credentials.follow(trust, None))
+                .await;
             identity.news.notify_one();
         }
     }
@@ -129,14 +180,20 @@ impl<R: Runtime> Agent<R> {
             match Box::pin(self.renew_certificate(identity, due_in.is_zero())).await {
                 Ok(()) => self.announce_root().await,
                 // With a gossip key in its files, it would rejoin at every restart.
-                Err(EnrollmentError::Revoked(why)) if self.config().identity.mode != IdentityMode::AutoEncrypt => {
+                Err(EnrollmentError::Revoked(why))
+                    if self.config().identity.mode != IdentityMode::AutoEncrypt =>
+                {
                     tracing::warn!(why, "leaving the cluster");
                     // Without a certificate, the next start has to enroll before it can gossip.
-                    identity.update(&self.0.tls, |credentials| credentials.certificate = None).await;
+                    identity
+                        .update(&self.0.tls, |credentials| credentials.certificate = None)
+                        .await;
                     let _ = identity.revoked.set(why);
                     return Box::pin(self.shutdown(ShutdownMode::Leave)).await;
                 }
-                Err(EnrollmentError::Unavailable(why)) if !due_in.is_zero() || !backoff.is_persistent() => {
+                Err(EnrollmentError::Unavailable(why))
+                    if !due_in.is_zero() || !backoff.is_persistent() =>
+                {
                     tracing::debug!(why, "cannot get a certificate; retrying");
                 }
                 Err(why) => tracing::warn!(%why, "cannot get a certificate; retrying"),
@@ -146,32 +203,83 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    async fn renew_certificate(&self, identity: &AgentIdentity<R>, is_due: bool) -> Result<(), EnrollmentError> {
+    async fn renew_certificate(
+        &self,
+        identity: &AgentIdentity<R>,
+        is_due: bool,
+    ) -> Result<(), EnrollmentError> {
         let (config, known) = (self.config(), identity.credentials.load_full());
-        if let Some(ca) = known.ca(config).filter(|_| is_due && !identity.is_revoked()) {
-            let issue = |key| LeafCertificate::issue::<R>(&ca, subject_of(config), &key, config.identity.certificate_ttl);
-            let certificate = PublicPoint::of(&known.key).and_then(issue).map_err(EnrollmentError::Refused)?;
-            identity.update(&self.0.tls, |credentials| credentials.certificate = Some(certificate)).await;
+        if let Some(ca) = known
+            .ca(config)
+            .filter(|_| is_due && !identity.is_revoked())
+        {
+            let issue = |key| {
+                LeafCertificate::issue::<R>(
+                    &ca,
+                    subject_of(config),
+                    &key,
+                    config.identity.certificate_ttl,
+                )
+            };
+            let certificate = PublicPoint::of(&known.key)
+                .and_then(issue)
+                .map_err(EnrollmentError::Refused)?;
+            identity
+                .update(&self.0.tls, |credentials| {
+                    credentials.certificate = Some(certificate)
+                })
+                .await;
             return Ok(());
         }
         let all = self.router().directory().all();
-        let servers: Vec<_> = all.iter().filter(|one| one.is_alive() && one.id != self.node_id()).map(|one| one.addr).collect();
+        let servers: Vec<_> = all
+            .iter()
+            .filter(|one| one.is_alive() && one.id != self.node_id())
+            .map(|one| one.addr)
+            .collect();
         let is_isolated = servers.is_empty() && !config.server;
-        let acl_token = self.router().access().itself().secret().filter(|_| config.identity.mode == IdentityMode::AutoEncrypt).cloned();
-        let attempt = EnrollmentAttempt { config, shell: &self.0.hooks.shell, tls: &self.0.tls, key: &known.key, pin: None, acl_token };
+        let acl_token = self
+            .router()
+            .access()
+            .itself()
+            .secret()
+            .filter(|_| config.identity.mode == IdentityMode::AutoEncrypt)
+            .cloned();
+        let attempt = EnrollmentAttempt {
+            config,
+            shell: &self.0.hooks.shell,
+            tls: &self.0.tls,
+            key: &known.key,
+            pin: None,
+            acl_token,
+        };
         let enrollment = attempt.run::<R>(servers).await?;
-        tracing::info!(root = enrollment.certificate.root, expires = enrollment.certificate.expires.rfc3339(), "got a certificate");
+        tracing::info!(
+            root = enrollment.certificate.root,
+            expires = enrollment.certificate.expires.rfc3339(),
+            "got a certificate"
+        );
         let settings = enrollment.settings.clone();
-        identity.update(&self.0.tls, |credentials| credentials.accept(enrollment)).await;
+        identity
+            .update(&self.0.tls, |credentials| credentials.accept(enrollment))
+            .await;
         if settings != known.settings {
-            let old = known.settings.as_ref().and_then(|old| old.agent_token.as_ref());
-            self.reconfigure_acl(|acl| acl.tokens.retain(|_, token| Some(&*token) != old)).await;
+            let old = known
+                .settings
+                .as_ref()
+                .and_then(|old| old.agent_token.as_ref());
+            self.reconfigure_acl(|acl| acl.tokens.retain(|_, token| Some(&*token) != old))
+                .await;
         }
         // It may have been down during a rotation of the gossip key, or while the servers moved.
         if let Some(settings) = settings.filter(|_| is_isolated) {
-            adopt_keys(self.lan().encryption(), &settings.keys()).await.map_err(EnrollmentError::Unavailable)?;
+            adopt_keys(self.lan().encryption(), &settings.keys())
+                .await
+                .map_err(EnrollmentError::Unavailable)?;
             let hosts: Vec<String> = settings.join.iter().map(ToString::to_string).collect();
-            self.join_lan(&hosts).await.map_err(|why| EnrollmentError::Unavailable(why.0))?;
+            self.join_lan(&hosts)
+                .await
+                .map_err(|why| EnrollmentError::Unavailable(why.0))?;
         }
         Ok(())
     }
@@ -181,7 +289,10 @@ impl<R: Runtime> Agent<R> {
         let _no_reload = self.0.reloads.lock().await;
         let mut config = Config::clone(&self.0.reloaded.load());
         forget(&mut config.acl);
-        self.0.identity.iter().for_each(|identity| identity.configure(&mut config));
+        self.0
+            .identity
+            .iter()
+            .for_each(|identity| identity.configure(&mut config));
         self.reload_access_control(&config.acl).await;
         self.0.reloaded.store(Arc::new(config));
     }
@@ -196,16 +307,28 @@ impl<R: Runtime> AgentIdentity<R> {
 
     fn is_revoked(&self) -> bool {
         let known = self.credentials.load();
-        known.certificate.as_ref().zip(known.trust.as_ref()).is_some_and(|(leaf, trust)| trust.revokes(&leaf.subject.node, leaf.version))
+        known
+            .certificate
+            .as_ref()
+            .zip(known.trust.as_ref())
+            .is_some_and(|(leaf, trust)| trust.revokes(&leaf.subject.node, leaf.version))
     }
 
     /// The time until the certificate must be replaced.
     fn renewal_in(&self, config: &Config) -> Duration {
         let known = self.credentials.load();
         match (&known.certificate, &known.trust) {
-            (Some(leaf), Some(trust)) if leaf.root == trust.active.id && leaf.subject == subject_of(config) && !self.is_revoked() => {
+            (Some(leaf), Some(trust))
+                if leaf.root == trust.active.id
+                    && leaf.subject == subject_of(config)
+                    && !self.is_revoked() =>
+            {
                 // A certificate that was signed while the clock was ahead is not valid yet.
-                if leaf.not_before > R::wall() { Duration::ZERO } else { leaf.renew_at.since(R::wall()) }
+                if leaf.not_before > R::wall() {
+                    Duration::ZERO
+                } else {
+                    leaf.renew_at.since(R::wall())
+                }
             }
             _ => Duration::ZERO,
         }
@@ -215,6 +338,7 @@ impl<R: Runtime> AgentIdentity<R> {
     pub(crate) fn overdue_expiry(&self) -> Option<crate::model::Timestamp> {
         let credentials = self.credentials.load();
         let leaf = credentials.certificate.as_ref()?;
-        (R::wall().since(leaf.renew_at) > leaf.expires.since(leaf.renew_at) / 10).then_some(leaf.expires)
+        (R::wall().since(leaf.renew_at) > leaf.expires.since(leaf.renew_at) / 10)
+            .then_some(leaf.expires)
     }
 }

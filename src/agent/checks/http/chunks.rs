@@ -35,14 +35,22 @@ impl Default for ChunkState {
 
 impl Chunks {
     /// Feeds `bytes`, passes chunk data to `sink`, and returns whether the body has ended.
-    pub fn take(&mut self, mut bytes: &[u8], sink: &mut impl FnMut(&[u8])) -> Result<bool, ResponseError> {
+    pub fn take(
+        &mut self,
+        mut bytes: &[u8],
+        sink: &mut impl FnMut(&[u8]),
+    ) -> Result<bool, ResponseError> {
         while let Some((&byte, rest)) = bytes.split_first() {
             if let ChunkState::Content { left } = self.state {
                 let n = bytes.len().min(usize::try_from(left).unwrap_or(usize::MAX));
                 sink(&bytes[..n]);
                 bytes = &bytes[n..];
                 let left = left - n as u64;
-                self.state = if left == 0 { ChunkState::ContentEnd } else { ChunkState::Content { left } };
+                self.state = if left == 0 {
+                    ChunkState::ContentEnd
+                } else {
+                    ChunkState::Content { left }
+                };
                 continue;
             }
             bytes = rest;
@@ -60,13 +68,22 @@ impl Chunks {
     /// Consumes one byte of framing.
     fn step(&mut self, byte: u8) -> Result<bool, ResponseError> {
         self.state = match (self.state, byte) {
-            (ChunkState::Size { digits: 0, .. }, b'\n' | b'\r' | b';' | b' ' | b'\t') => return Err(ResponseError::Chunk),
-            (ChunkState::Size { size, .. } | ChunkState::Extension { size }, b'\n') => self.begin_chunk(size),
-            (ChunkState::Size { size, .. }, b'\r' | b';' | b' ' | b'\t') => ChunkState::Extension { size },
+            (ChunkState::Size { digits: 0, .. }, b'\n' | b'\r' | b';' | b' ' | b'\t') => {
+                return Err(ResponseError::Chunk);
+            }
+            (ChunkState::Size { size, .. } | ChunkState::Extension { size }, b'\n') => {
+                self.begin_chunk(size)
+            }
+            (ChunkState::Size { size, .. }, b'\r' | b';' | b' ' | b'\t') => {
+                ChunkState::Extension { size }
+            }
             (ChunkState::Size { digits: 16.., .. }, _) => return Err(ResponseError::Chunk),
             (ChunkState::Size { size, digits }, byte) => {
                 let digit = char::from(byte).to_digit(16).ok_or(ResponseError::Chunk)?;
-                ChunkState::Size { size: size << 4 | u64::from(digit), digits: digits + 1 }
+                ChunkState::Size {
+                    size: size << 4 | u64::from(digit),
+                    digits: digits + 1,
+                }
             }
             (ChunkState::Extension { size }, _) => ChunkState::Extension { size },
             (ChunkState::ContentEnd, b'\r') => ChunkState::ContentEnd,
@@ -77,7 +94,9 @@ impl Chunks {
             (ChunkState::ContentEnd, _) => return Err(ResponseError::Chunk),
             (ChunkState::Trailer { is_fresh: true }, b'\n') => return Ok(true),
             (ChunkState::Trailer { is_fresh }, b'\r') => ChunkState::Trailer { is_fresh },
-            (ChunkState::Trailer { .. }, byte) => ChunkState::Trailer { is_fresh: byte == b'\n' },
+            (ChunkState::Trailer { .. }, byte) => ChunkState::Trailer {
+                is_fresh: byte == b'\n',
+            },
             (ChunkState::Content { .. }, _) => unreachable!("content is taken in pieces"),
         };
         Ok(false)
@@ -85,6 +104,10 @@ impl Chunks {
 
     fn begin_chunk(&mut self, size: u64) -> ChunkState {
         self.line = 0;
-        if size == 0 { ChunkState::Trailer { is_fresh: true } } else { ChunkState::Content { left: size } }
+        if size == 0 {
+            ChunkState::Trailer { is_fresh: true }
+        } else {
+            ChunkState::Content { left: size }
+        }
     }
 }

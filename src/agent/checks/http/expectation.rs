@@ -30,7 +30,12 @@ impl Patterns {
 }
 
 /// Why a response does not match `expect`; `None` if it does.
-pub fn fault(expect: &HttpExpectation, status: u16, body: &[u8], patterns: &Patterns) -> Option<String> {
+pub fn fault(
+    expect: &HttpExpectation,
+    status: u16,
+    body: &[u8],
+    patterns: &Patterns,
+) -> Option<String> {
     if let Some(wanted) = expect.status
         && wanted != status
     {
@@ -40,7 +45,10 @@ pub fn fault(expect: &HttpExpectation, status: u16, body: &[u8], patterns: &Patt
         return None;
     }
     match patterns.pattern(&expect.body) {
-        Err(cause) => Some(format!("{:?} is not a regular expression: {cause}", expect.body)),
+        Err(cause) => Some(format!(
+            "{:?} is not a regular expression: {cause}",
+            expect.body
+        )),
         Ok(pattern) if pattern.is_match(body) => None,
         Ok(_) => Some(format!("nothing in the body matches {:?}", expect.body)),
     }

@@ -32,24 +32,54 @@ const MAX_BODY_BYTES: u64 = 1 << 20;
 const PIECE: usize = 2048;
 
 /// Sends the request, follows redirects and evaluates the response.
-pub async fn run<R: Runtime>(probe: &HttpProbe, bounds: RunLimits, setting: &ProbeSetting) -> CheckResult {
-    let method = if probe.method.is_empty() { "GET" } else { &probe.method };
-    let mut answer = ResponseProgress { head: None, body: OutputTail::new(bounds.output), whole: None, broken: None, is_endless: false };
-    if probe.expect.as_ref().is_some_and(|expect| !expect.body.is_empty()) {
+pub async fn run<R: Runtime>(
+    probe: &HttpProbe,
+    bounds: RunLimits,
+    setting: &ProbeSetting,
+) -> CheckResult {
+    let method = if probe.method.is_empty() {
+        "GET"
+    } else {
+        &probe.method
+    };
+    let mut answer = ResponseProgress {
+        head: None,
+        body: OutputTail::new(bounds.output),
+        whole: None,
+        broken: None,
+        is_endless: false,
+    };
+    if probe
+        .expect
+        .as_ref()
+        .is_some_and(|expect| !expect.body.is_empty())
+    {
         answer.whole = Some(Vec::new());
     }
-    let failed = match timeout::<R, _>(bounds.timeout, follow::<R>(probe, method, &mut answer, setting)).await {
+    let failed = match timeout::<R, _>(
+        bounds.timeout,
+        follow::<R>(probe, method, &mut answer, setting),
+    )
+    .await
+    {
         Ok(done) => done.err().map(|failed| failed.to_string()),
         Err(_) if answer.head.is_some() => {
             answer.is_endless = true;
             Some("context deadline exceeded (Client.Timeout or context cancellation while reading body)".into())
         }
-        Err(_) => Some("context deadline exceeded (Client.Timeout exceeded while awaiting headers)".into()),
+        Err(_) => Some(
+            "context deadline exceeded (Client.Timeout exceeded while awaiting headers)".into(),
+        ),
     };
     // The status decides, unless the body never ends: a service that hangs mid-response is not healthy.
     match (&answer.head, failed) {
         (Some(head), failed) => evaluate(probe, method, head, &answer, failed, &setting.patterns),
-        (None, failed) => critical(format!("{} {}: {}", titled(method), quote(&redacted(&probe.url)), failed.unwrap_or_default())),
+        (None, failed) => critical(format!(
+            "{} {}: {}",
+            titled(method),
+            quote(&redacted(&probe.url)),
+            failed.unwrap_or_default()
+        )),
     }
 }
 
@@ -117,10 +147,25 @@ async fn follow<R: Runtime>(
     let origin = Url::parse(&probe.url).map_err(HttpError::Url)?;
     let (mut url, mut method, mut body) = (origin.clone(), method, probe.body.as_str());
     for _ in 0..=MAX_REDIRECTS {
-        let request = CheckRequest { method, url: &url, origin: &origin, probe, body }.encode().map_err(HttpError::Request)?;
-        let kind = if method == "HEAD" { Body::None } else { Body::Allowed };
+        let request = CheckRequest {
+            method,
+            url: &url,
+            origin: &origin,
+            probe,
+            body,
+        }
+        .encode()
+        .map_err(HttpError::Request)?;
+        let kind = if method == "HEAD" {
+            Body::None
+        } else {
+            Body::Allowed
+        };
         let stream = connect::<R>(&url, probe, setting).await?;
-        let Some(location) = exchange(stream, &request, kind, probe.redirects, answer).await? else { return Ok(()) };
+        let Some(location) = exchange(stream, &request, kind, probe.redirects, answer).await?
+        else {
+            return Ok(());
+        };
         // As every client does (RFC 9110, section 15.4): only 307 and 308 repeat the method and the body.
         if !matches!(location.status, 307 | 308) {
             (method, body) = (if method == "HEAD" { "HEAD" } else { "GET" }, "");
@@ -135,12 +180,23 @@ struct Redirect {
     to: String,
 }
 
-async fn connect<R: Runtime>(url: &Url, probe: &HttpProbe, setting: &ProbeSetting) -> Result<MaybeTls<R::TcpStream>, HttpError> {
+async fn connect<R: Runtime>(
+    url: &Url,
+    probe: &HttpProbe,
+    setting: &ProbeSetting,
+) -> Result<MaybeTls<R::TcpStream>, HttpError> {
     let tls = match url.scheme {
         Scheme::Http => None,
         Scheme::Https => Some(&probe.tls),
     };
-    tls::connect::<R>(&url.dial_address(), tls, ApplicationProtocol::Http1, &setting.tls).await.map_err(HttpError::Connect)
+    tls::connect::<R>(
+        &url.dial_address(),
+        tls,
+        ApplicationProtocol::Http1,
+        &setting.tls,
+    )
+    .await
+    .map_err(HttpError::Connect)
 }
 
 /// Sends one request. Returns the redirect, or `None` if `answer` holds the final response.
@@ -151,8 +207,14 @@ async fn exchange(
     redirects: Redirects,
     answer: &mut ResponseProgress,
 ) -> Result<Option<Redirect>, HttpError> {
-    stream.write_all(request).await.map_err(|cause| HttpError::Stream("write", cause))?;
-    stream.flush().await.map_err(|cause| HttpError::Stream("write", cause))?;
+    stream
+        .write_all(request)
+        .await
+        .map_err(|cause| HttpError::Stream("write", cause))?;
+    stream
+        .flush()
+        .await
+        .map_err(|cause| HttpError::Stream("write", cause))?;
     let mut reader = ResponseReader::new(kind);
     let mut piece = Vec::with_capacity(PIECE);
     loop {
@@ -185,7 +247,9 @@ async fn exchange(
             return Ok(None);
         }
         if answer.body.written() >= MAX_BODY_BYTES {
-            answer.broken = Some(format!("the body is longer than {MAX_BODY_BYTES} bytes and was not read further"));
+            answer.broken = Some(format!(
+                "the body is longer than {MAX_BODY_BYTES} bytes and was not read further"
+            ));
             return Ok(None);
         }
     }
@@ -194,9 +258,14 @@ async fn exchange(
 /// The redirect to follow, if any. A 3xx without `Location` is a final response.
 fn redirect_of(head: &ResponseHead, redirects: Redirects) -> Option<Redirect> {
     match redirects {
-        Redirects::Follow if matches!(head.status, 301 | 302 | 303 | 307 | 308) => {
-            head.location.as_ref().filter(|to| !to.is_empty()).map(|to| Redirect { status: head.status, to: to.clone() })
-        }
+        Redirects::Follow if matches!(head.status, 301 | 302 | 303 | 307 | 308) => head
+            .location
+            .as_ref()
+            .filter(|to| !to.is_empty())
+            .map(|to| Redirect {
+                status: head.status,
+                to: to.clone(),
+            }),
         Redirects::Follow | Redirects::Refuse => None,
     }
 }
@@ -216,16 +285,30 @@ fn evaluate(
         _ => CheckStatus::Critical,
     };
     let whole = answer.whole.as_deref().unwrap_or_default();
-    let fault = probe.expect.as_ref().and_then(|expect| expectation::fault(expect, head.status, whole, patterns));
+    let fault = probe
+        .expect
+        .as_ref()
+        .and_then(|expect| expectation::fault(expect, head.status, whole, patterns));
     let is_endless = answer.is_endless && !head.is_event_stream;
-    let fault = fault.or_else(|| is_endless.then(|| "the body did not end within the timeout".to_owned()));
+    let fault =
+        fault.or_else(|| is_endless.then(|| "the body did not end within the timeout".to_owned()));
     let status = match (&fault, &probe.expect) {
         (Some(_), _) => CheckStatus::Critical,
-        (None, Some(HttpExpectation { status: Some(_), .. })) => CheckStatus::Passing,
+        (
+            None,
+            Some(HttpExpectation {
+                status: Some(_), ..
+            }),
+        ) => CheckStatus::Passing,
         (None, Some(HttpExpectation { status: None, .. }) | None) => by_status,
     };
     let because = fault.map(|fault| format!(" ({fault})")).unwrap_or_default();
-    let mut output = format!("HTTP {method} {}: {}{because} Output: {}", redacted(&probe.url), head.status_line, captured(&answer.body));
+    let mut output = format!(
+        "HTTP {method} {}: {}{because} Output: {}",
+        redacted(&probe.url),
+        head.status_line,
+        captured(&answer.body)
+    );
     if let Some(broken) = answer.broken.as_ref().or(failed.as_ref()) {
         output.push_str(&format!("\n... ({broken})"));
     }

@@ -63,7 +63,14 @@ enum BodyState {
 impl ResponseReader {
     /// Creates a parser that expects a status line.
     pub fn new(body: Body) -> ResponseReader {
-        ResponseReader { body, state: BodyState::Head { text: Vec::new(), searched: 0 }, head: None }
+        ResponseReader {
+            body,
+            state: BodyState::Head {
+                text: Vec::new(),
+                searched: 0,
+            },
+            head: None,
+        }
     }
 
     /// The head, once it is complete.
@@ -77,7 +84,11 @@ impl ResponseReader {
     }
 
     /// Feeds `bytes` and passes body data to `sink`. Bytes after the response are ignored.
-    pub fn take(&mut self, mut bytes: &[u8], sink: &mut impl FnMut(&[u8])) -> Result<(), ResponseError> {
+    pub fn take(
+        &mut self,
+        mut bytes: &[u8],
+        sink: &mut impl FnMut(&[u8]),
+    ) -> Result<(), ResponseError> {
         while !bytes.is_empty() {
             match &mut self.state {
                 BodyState::Head { text, searched } => {
@@ -95,7 +106,9 @@ impl ResponseReader {
                     self.begin_body(head);
                 }
                 BodyState::Bytes(left) => {
-                    let n = bytes.len().min(usize::try_from(*left).unwrap_or(usize::MAX));
+                    let n = bytes
+                        .len()
+                        .min(usize::try_from(*left).unwrap_or(usize::MAX));
                     sink(&bytes[..n]);
                     *left -= n as u64;
                     if *left == 0 {
@@ -122,8 +135,12 @@ impl ResponseReader {
     /// Signals the end of the connection. Fails if that truncates the response.
     pub fn end(&mut self) -> Result<(), ResponseError> {
         match &self.state {
-            BodyState::Head { text, .. } => Err(ResponseError::Ended { empty: text.is_empty() }),
-            BodyState::Bytes(_) | BodyState::Chunks(_) => Err(ResponseError::Ended { empty: false }),
+            BodyState::Head { text, .. } => Err(ResponseError::Ended {
+                empty: text.is_empty(),
+            }),
+            BodyState::Bytes(_) | BodyState::Chunks(_) => {
+                Err(ResponseError::Ended { empty: false })
+            }
             BodyState::UntilEnd | BodyState::Done => {
                 self.state = BodyState::Done;
                 Ok(())
@@ -134,11 +151,16 @@ impl ResponseReader {
     fn begin_body(&mut self, head: ResponseHead) {
         // Interim responses (RFC 9110, section 15.2) precede the final one.
         if matches!(head.status, 100..=199) && head.status != 101 {
-            self.state = BodyState::Head { text: Vec::new(), searched: 0 };
+            self.state = BodyState::Head {
+                text: Vec::new(),
+                searched: 0,
+            };
             return;
         }
         self.state = match head.length {
-            _ if self.body == Body::None || matches!(head.status, 101 | 204 | 304) => BodyState::Done,
+            _ if self.body == Body::None || matches!(head.status, 101 | 204 | 304) => {
+                BodyState::Done
+            }
             BodyLength::Bytes(0) => BodyState::Done,
             BodyLength::Bytes(left) => BodyState::Bytes(left),
             BodyLength::Chunked => BodyState::Chunks(Chunks::default()),
@@ -153,9 +175,15 @@ impl ResponseReader {
 fn head_end(text: &[u8], searched: &mut usize) -> Result<Option<usize>, ResponseError> {
     const BEGINNING: &[u8] = b"HTTP/";
     if !text.iter().zip(BEGINNING).all(|(is, should)| is == should) {
-        return Err(ResponseError::NotHttp(quote(text.split(|byte| *byte == b'\n').next().unwrap_or_default())));
+        return Err(ResponseError::NotHttp(quote(
+            text.split(|byte| *byte == b'\n').next().unwrap_or_default(),
+        )));
     }
-    let newlines = text.iter().enumerate().skip(*searched).filter(|(_, byte)| **byte == b'\n');
+    let newlines = text
+        .iter()
+        .enumerate()
+        .skip(*searched)
+        .filter(|(_, byte)| **byte == b'\n');
     for (at, _) in newlines {
         match text.get(at + 1..) {
             Some([b'\n', ..]) => return Ok(Some(at + 2)),
@@ -168,19 +196,33 @@ fn head_end(text: &[u8], searched: &mut usize) -> Result<Option<usize>, Response
 }
 
 fn quote(line: &[u8]) -> String {
-    String::from_utf8_lossy(&line[..line.len().min(MAX_QUOTE_BYTES)]).trim_end().to_owned()
+    String::from_utf8_lossy(&line[..line.len().min(MAX_QUOTE_BYTES)])
+        .trim_end()
+        .to_owned()
 }
 
 /// A placeholder status line for `httparse`. The real one is parsed separately, so that errors match Go's.
 const ANY_STATUS: &[u8] = b"HTTP/1.1 200\r\n";
 
 fn parse_head(text: &[u8]) -> Result<ResponseHead, ResponseError> {
-    let (first, lines) = text.split_at(text.iter().position(|byte| *byte == b'\n').map_or(text.len(), |end| end + 1));
+    let (first, lines) = text.split_at(
+        text.iter()
+            .position(|byte| *byte == b'\n')
+            .map_or(text.len(), |end| end + 1),
+    );
     let (status, status_line) = parse_status_line(first.trim_ascii_end())?;
-    let mut head = ResponseHead { status, status_line, location: None, length: BodyLength::UntilEnd, is_event_stream: false };
+    let mut head = ResponseHead {
+        status,
+        status_line,
+        location: None,
+        length: BodyLength::UntilEnd,
+        is_event_stream: false,
+    };
     let text = [ANY_STATUS, lines].concat();
-    let mut headers = vec![httparse::EMPTY_HEADER; lines.iter().filter(|byte| **byte == b'\n').count()];
-    let count = parse_headers(&text, &mut headers).ok_or_else(|| ResponseError::Header(broken_line(lines)))?;
+    let mut headers =
+        vec![httparse::EMPTY_HEADER; lines.iter().filter(|byte| **byte == b'\n').count()];
+    let count = parse_headers(&text, &mut headers)
+        .ok_or_else(|| ResponseError::Header(broken_line(lines)))?;
     for header in &headers[..count] {
         take_header(&mut head, header.name.as_bytes(), header.value)?;
     }
@@ -203,38 +245,73 @@ fn parse_headers<'a>(text: &'a [u8], headers: &mut [httparse::Header<'a>]) -> Op
 fn broken_line(lines: &[u8]) -> String {
     let is_broken = |line: &&[u8]| {
         let text = [ANY_STATUS, line, b"\n\n"].concat();
-        !line.starts_with(b" ") && !line.starts_with(b"\t") && parse_headers(&text, &mut [httparse::EMPTY_HEADER]).is_none()
+        !line.starts_with(b" ")
+            && !line.starts_with(b"\t")
+            && parse_headers(&text, &mut [httparse::EMPTY_HEADER]).is_none()
     };
-    quote(lines.split(|byte| *byte == b'\n').find(is_broken).unwrap_or_default())
+    quote(
+        lines
+            .split(|byte| *byte == b'\n')
+            .find(is_broken)
+            .unwrap_or_default(),
+    )
 }
 
 /// Splits `HTTP/1.1 200 OK` into `200` and `200 OK`.
 fn parse_status_line(line: &[u8]) -> Result<(u16, String), ResponseError> {
     let refused = || ResponseError::NotHttp(quote(line));
-    let space = line.iter().position(|byte| *byte == b' ').ok_or_else(refused)?;
+    let space = line
+        .iter()
+        .position(|byte| *byte == b' ')
+        .ok_or_else(refused)?;
     let (version, rest) = line.split_at(space);
-    let [b'H', b'T', b'T', b'P', b'/', b'0'..=b'9', b'.', b'0'..=b'9'] = version else { return Err(refused()) };
+    let [b'H', b'T', b'T', b'P', b'/', b'0'..=b'9', b'.', b'0'..=b'9'] = version else {
+        return Err(refused());
+    };
     let rest = rest.trim_ascii();
     let code = rest.split(|byte| *byte == b' ').next().unwrap_or_default();
-    let status = std::str::from_utf8(code).ok().filter(|code| code.len() == 3 && code.bytes().all(|b| b.is_ascii_digit()));
-    let status = status.and_then(|code| code.parse().ok()).ok_or_else(|| ResponseError::Status(quote(code)))?;
+    let status = std::str::from_utf8(code)
+        .ok()
+        .filter(|code| code.len() == 3 && code.bytes().all(|b| b.is_ascii_digit()));
+    let status = status
+        .and_then(|code| code.parse().ok())
+        .ok_or_else(|| ResponseError::Status(quote(code)))?;
     Ok((status, String::from_utf8_lossy(rest).into_owned()))
 }
 
 /// Records the headers that set the redirect target and the body length (RFC 9112, section 6.3).
 fn take_header(head: &mut ResponseHead, name: &[u8], value: &[u8]) -> Result<(), ResponseError> {
     if name.eq_ignore_ascii_case(b"location") {
-        head.location = head.location.take().or_else(|| Some(String::from_utf8_lossy(value).into_owned()));
+        head.location = head
+            .location
+            .take()
+            .or_else(|| Some(String::from_utf8_lossy(value).into_owned()));
     } else if name.eq_ignore_ascii_case(b"content-type") {
-        let kind = value.split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
+        let kind = value
+            .split(|byte| *byte == b';')
+            .next()
+            .unwrap_or_default()
+            .trim_ascii();
         head.is_event_stream = kind.eq_ignore_ascii_case(b"text/event-stream");
     } else if name.eq_ignore_ascii_case(b"transfer-encoding") {
-        let last = value.rsplit(|byte| *byte == b',').next().unwrap_or_default().trim_ascii();
-        head.length = if last.eq_ignore_ascii_case(b"chunked") { BodyLength::Chunked } else { BodyLength::UntilEnd };
+        let last = value
+            .rsplit(|byte| *byte == b',')
+            .next()
+            .unwrap_or_default()
+            .trim_ascii();
+        head.length = if last.eq_ignore_ascii_case(b"chunked") {
+            BodyLength::Chunked
+        } else {
+            BodyLength::UntilEnd
+        };
     } else if name.eq_ignore_ascii_case(b"content-length") {
         let refused = || ResponseError::Length(quote(value));
-        let digits = std::str::from_utf8(value).ok().filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()));
-        let bytes = digits.and_then(|digits| digits.parse().ok()).ok_or_else(refused)?;
+        let digits = std::str::from_utf8(value)
+            .ok()
+            .filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()));
+        let bytes = digits
+            .and_then(|digits| digits.parse().ok())
+            .ok_or_else(refused)?;
         head.length = match head.length {
             BodyLength::Chunked => BodyLength::Chunked,
             BodyLength::Bytes(other) if other != bytes => return Err(refused()),

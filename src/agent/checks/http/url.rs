@@ -7,8 +7,17 @@ use std::fmt;
 use std::net::Ipv6Addr;
 
 /// Characters to percent-encode in a request line. Existing escapes are kept.
-const UNSENDABLE: &AsciiSet =
-    &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'\\').add(b'^').add(b'`').add(b'{').add(b'|').add(b'}');
+const UNSENDABLE: &AsciiSet = &CONTROLS
+    .add(b' ')
+    .add(b'"')
+    .add(b'<')
+    .add(b'>')
+    .add(b'\\')
+    .add(b'^')
+    .add(b'`')
+    .add(b'{')
+    .add(b'|')
+    .add(b'}');
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scheme {
@@ -57,7 +66,9 @@ impl std::error::Error for UrlError {}
 
 impl Url {
     pub fn parse(text: &str) -> Result<Url, UrlError> {
-        let (scheme, rest) = text.split_once("://").ok_or_else(|| UrlError::Scheme(scheme_of(text).to_owned()))?;
+        let (scheme, rest) = text
+            .split_once("://")
+            .ok_or_else(|| UrlError::Scheme(scheme_of(text).to_owned()))?;
         let scheme = match scheme.to_ascii_lowercase().as_str() {
             "http" => Scheme::Http,
             "https" => Scheme::Https,
@@ -69,10 +80,18 @@ impl Url {
             None => (None, authority),
         };
         let authority = with_brackets(authority);
-        if authority.is_empty() || authority.starts_with(':') || authority.contains(|c: char| c.is_whitespace() || c.is_control()) {
+        if authority.is_empty()
+            || authority.starts_with(':')
+            || authority.contains(|c: char| c.is_whitespace() || c.is_control())
+        {
             return Err(UrlError::NoHost);
         }
-        Ok(Url { scheme, user, authority, target: target_of(rest) })
+        Ok(Url {
+            scheme,
+            user,
+            authority,
+            target: target_of(rest),
+        })
     }
 
     /// Resolves a redirect's `location` against this URL (RFC 3986, section 5.2).
@@ -80,7 +99,11 @@ impl Url {
         if let Some(rest) = location.strip_prefix("//") {
             return Url::parse(&format!("{}://{rest}", self.scheme.as_str()));
         }
-        if location.split_once("://").is_some_and(|(scheme, _)| scheme.bytes().all(|b| b.is_ascii_alphanumeric() || b"+-.".contains(&b))) {
+        if location.split_once("://").is_some_and(|(scheme, _)| {
+            scheme
+                .bytes()
+                .all(|b| b.is_ascii_alphanumeric() || b"+-.".contains(&b))
+        }) {
             return Url::parse(location);
         }
         let path = self.target.split('?').next().unwrap_or("/");
@@ -92,9 +115,15 @@ impl Url {
         } else if location.starts_with('?') {
             format!("{path}{location}")
         } else {
-            without_dots(&format!("{}{location}", &path[..=path.rfind('/').unwrap_or(0)]))
+            without_dots(&format!(
+                "{}{location}",
+                &path[..=path.rfind('/').unwrap_or(0)]
+            ))
         };
-        Ok(Url { target: target_of(&target), ..self.clone() })
+        Ok(Url {
+            target: target_of(&target),
+            ..self.clone()
+        })
     }
 
     /// `host:port` to connect to.
@@ -112,7 +141,11 @@ impl Url {
 
     /// The host alone, without brackets.
     pub fn host(&self) -> &str {
-        let host = if has_port(&self.authority) { self.authority.rsplit_once(':').map_or("", |(host, _)| host) } else { &self.authority };
+        let host = if has_port(&self.authority) {
+            self.authority.rsplit_once(':').map_or("", |(host, _)| host)
+        } else {
+            &self.authority
+        };
         host.trim_start_matches('[').trim_end_matches(']')
     }
 
@@ -155,14 +188,20 @@ fn with_brackets(authority: &str) -> String {
 }
 
 fn has_port(authority: &str) -> bool {
-    authority.rsplit_once(':').is_some_and(|(host, port)| !port.contains(']') && (!host.contains(':') || host.ends_with(']')))
+    authority.rsplit_once(':').is_some_and(|(host, port)| {
+        !port.contains(']') && (!host.contains(':') || host.ends_with(']'))
+    })
 }
 
 /// The path and query in `rest`, which follows the authority.
 fn target_of(rest: &str) -> String {
     let rest = rest.split('#').next().unwrap_or("");
     let sendable = utf8_percent_encode(rest, UNSENDABLE).to_string();
-    if sendable.starts_with('/') { sendable } else { format!("/{sendable}") }
+    if sendable.starts_with('/') {
+        sendable
+    } else {
+        format!("/{sendable}")
+    }
 }
 
 /// Removes `.` and `..` from the path (RFC 3986, section 5.2.4).
@@ -210,7 +249,11 @@ mod tests {
         ] {
             let url = url(text);
             assert_eq!(
-                (url.dial_address().as_str(), url.host().trim_end_matches(':'), url.target.as_str()),
+                (
+                    url.dial_address().as_str(),
+                    url.host().trim_end_matches(':'),
+                    url.target.as_str()
+                ),
                 (dial, host.trim_end_matches(':'), target)
             );
         }
@@ -220,7 +263,10 @@ mod tests {
     #[test]
     fn what_is_no_http_address_is_refused() {
         assert_eq!(Url::parse("web:80/x"), Err(UrlError::Scheme("web".into())));
-        assert_eq!(Url::parse("ftp://web").map_err(|e| e.to_string()), Err("unsupported protocol scheme \"ftp\"".into()));
+        assert_eq!(
+            Url::parse("ftp://web").map_err(|e| e.to_string()),
+            Err("unsupported protocol scheme \"ftp\"".into())
+        );
         assert_eq!(Url::parse("http:///x"), Err(UrlError::NoHost));
         assert_eq!(Url::parse("http://:80/x"), Err(UrlError::NoHost));
         assert_eq!(Url::parse("http://a\r\nb/"), Err(UrlError::NoHost));
@@ -230,7 +276,10 @@ mod tests {
     fn a_user_is_sent_encoded_and_shown_without_password() {
         let url = url("http://me:p%40ss@web/");
         assert_eq!(url.authorization().as_deref(), Some("Basic bWU6cEBzcw=="));
-        assert_eq!(redacted("http://me:p%40ss@web/a@b"), "http://me:***@web/a@b");
+        assert_eq!(
+            redacted("http://me:p%40ss@web/a@b"),
+            "http://me:***@web/a@b"
+        );
         assert_eq!(redacted("http://web/a:b@c"), "http://web/a:b@c");
     }
 
@@ -249,10 +298,20 @@ mod tests {
             ("/to?u=http://other/", "/to?u=http://other/"),
         ] {
             let joined = from.join(location).expect("an address");
-            assert_eq!((joined.authority.as_str(), joined.target.as_str()), ("web:80", target), "{location}");
+            assert_eq!(
+                (joined.authority.as_str(), joined.target.as_str()),
+                ("web:80", target),
+                "{location}"
+            );
         }
-        assert_eq!(from.join("//other/x").map(|u| (u.authority, u.target)), Ok(("other".into(), "/x".into())));
-        assert_eq!(from.join("https://other/x").map(|u| u.scheme), Ok(Scheme::Https));
+        assert_eq!(
+            from.join("//other/x").map(|u| (u.authority, u.target)),
+            Ok(("other".into(), "/x".into()))
+        );
+        assert_eq!(
+            from.join("https://other/x").map(|u| u.scheme),
+            Ok(Scheme::Https)
+        );
         assert!(from.join("ftp://other/").is_err());
     }
 }

@@ -17,14 +17,22 @@ pub struct ServerConnection<S> {
 
 impl<S: AsyncRead + AsyncWrite + Unpin> ServerConnection<S> {
     pub fn new(stream: S) -> ServerConnection<S> {
-        ServerConnection { stream, unread: Vec::new(), begin: 0, total: 0 }
+        ServerConnection {
+            stream,
+            unread: Vec::new(),
+            begin: 0,
+            total: 0,
+        }
     }
 
     /// Returns the stream for a TLS upgrade. Fails if bytes are still buffered, because that plaintext would be taken
     /// for TLS data.
     pub fn into_stream(self) -> Result<S, NativeError> {
         if self.begin < self.unread.len() {
-            return Err(NativeError::Unexpected("nothing before TLS", quoted(&self.unread[self.begin..])));
+            return Err(NativeError::Unexpected(
+                "nothing before TLS",
+                quoted(&self.unread[self.begin..]),
+            ));
         }
         Ok(self.stream)
     }
@@ -52,8 +60,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ServerConnection<S> {
         let mut searched = 0;
         loop {
             let unread = &self.unread[self.begin..];
-            if let Some(end) = unread[searched..].iter().position(|byte| *byte == b'\n').map(|at| searched + at) {
-                let line = String::from_utf8_lossy(&unread[..end]).trim_end_matches('\r').to_owned();
+            if let Some(end) = unread[searched..]
+                .iter()
+                .position(|byte| *byte == b'\n')
+                .map(|at| searched + at)
+            {
+                let line = String::from_utf8_lossy(&unread[..end])
+                    .trim_end_matches('\r')
+                    .to_owned();
                 self.begin += end + 1;
                 return Ok(line);
             }
@@ -76,7 +90,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> ServerConnection<S> {
             return Err(NativeError::Ended);
         }
         self.total += n;
-        if self.total > MAX_READ_BYTES { Err(NativeError::TooLong(MAX_READ_BYTES)) } else { Ok(()) }
+        if self.total > MAX_READ_BYTES {
+            Err(NativeError::TooLong(MAX_READ_BYTES))
+        } else {
+            Ok(())
+        }
     }
 }
 

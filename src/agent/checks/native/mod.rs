@@ -55,11 +55,20 @@ impl fmt::Display for NativeError {
             NativeError::Stream(cause) => f.write_str(&dial::os_text(cause)),
             NativeError::Ended => f.write_str("the server closed the connection"),
             NativeError::TooLong(max) => write!(f, "the answer is longer than {max} bytes"),
-            NativeError::Unexpected(expected, came) => write!(f, "expected {expected}, got {came:?}"),
+            NativeError::Unexpected(expected, came) => {
+                write!(f, "expected {expected}, got {came:?}")
+            }
             NativeError::Refused(said) => f.write_str(said),
-            NativeError::Parameter(name, value, rule) => write!(f, "{name} is {value:?}: it must be {rule}"),
-            NativeError::Lacking(what) => write!(f, "the server asks for {what}, and the check has none"),
-            NativeError::Unspoken(what) => write!(f, "the server asks for authentication by {what}, which this check does not speak"),
+            NativeError::Parameter(name, value, rule) => {
+                write!(f, "{name} is {value:?}: it must be {rule}")
+            }
+            NativeError::Lacking(what) => {
+                write!(f, "the server asks for {what}, and the check has none")
+            }
+            NativeError::Unspoken(what) => write!(
+                f,
+                "the server asks for authentication by {what}, which this check does not speak"
+            ),
             NativeError::NotAsAsked(what) => f.write_str(what),
         }
     }
@@ -98,7 +107,11 @@ struct NativeRequest<'a> {
 impl<'a> NativeRequest<'a> {
     /// The value of a parameter, or `otherwise`.
     fn param(&self, name: &str, otherwise: &'a str) -> &'a str {
-        self.params.get(name).map(String::as_str).filter(|value| !value.is_empty()).unwrap_or(otherwise)
+        self.params
+            .get(name)
+            .map(String::as_str)
+            .filter(|value| !value.is_empty())
+            .unwrap_or(otherwise)
     }
 
     /// The TLS settings from the parameter `tls`: `verified`, `any` or absent.
@@ -107,14 +120,27 @@ impl<'a> NativeRequest<'a> {
             "" => return Ok(None),
             "verified" => CertificateTrust::Verified,
             "any" => CertificateTrust::Any,
-            other => return Err(NativeError::Parameter("tls", other.to_owned(), "\"verified\" or \"any\"")),
+            other => {
+                return Err(NativeError::Parameter(
+                    "tls",
+                    other.to_owned(),
+                    "\"verified\" or \"any\"",
+                ));
+            }
         };
-        Ok(Some(TlsProbe { trust, server_name: String::new() }))
+        Ok(Some(TlsProbe {
+            trust,
+            server_name: String::new(),
+        }))
     }
 }
 
 /// Runs the check. The output has the server's response or the error.
-pub async fn run<R: Runtime>(probe: &NativeProbe, bounds: RunLimits, setting: &ProbeSetting) -> CheckResult {
+pub async fn run<R: Runtime>(
+    probe: &NativeProbe,
+    bounds: RunLimits,
+    setting: &ProbeSetting,
+) -> CheckResult {
     let (name, port) = match probe.protocol {
         Protocol::Postgres => ("postgres", 5432),
         Protocol::Redis => ("redis", 6379),
@@ -122,7 +148,10 @@ pub async fn run<R: Runtime>(probe: &NativeProbe, bounds: RunLimits, setting: &P
         Protocol::Dns => ("dns", 53),
         Protocol::Smtp => ("smtp", 25),
     };
-    let asked = NativeRequest { addr: with_port(&probe.addr, port), params: &probe.params };
+    let asked = NativeRequest {
+        addr: with_port(&probe.addr, port),
+        params: &probe.params,
+    };
     let connection = async {
         match probe.protocol {
             Protocol::Postgres => postgres::ask::<R>(&asked, setting).await,
@@ -145,5 +174,9 @@ fn with_port(addr: &str, port: u16) -> String {
     if addr.parse::<Ipv6Addr>().is_ok() {
         return format!("[{addr}]:{port}");
     }
-    if dial::split(addr).is_some() { addr.to_owned() } else { format!("{addr}:{port}") }
+    if dial::split(addr).is_some() {
+        addr.to_owned()
+    } else {
+        format!("{addr}:{port}")
+    }
 }

@@ -10,20 +10,32 @@ pub async fn ask<R: Runtime>(asked: &NativeRequest<'_>) -> Result<String, Native
     let mut connection = ServerConnection::new(dial::tcp::<R>(&asked.addr).await?);
     let (user, password) = (asked.param("user", ""), asked.param("password", ""));
     if !password.is_empty() {
-        let auth: &[&str] = if user.is_empty() { &["AUTH", password] } else { &["AUTH", user, password] };
+        let auth: &[&str] = if user.is_empty() {
+            &["AUTH", password]
+        } else {
+            &["AUTH", user, password]
+        };
         connection.say(&command(auth)).await?;
         expect(&mut connection, "+OK").await?;
     }
     let wanted = asked.param("role", "");
     if wanted.is_empty() {
         connection.say(&command(&["PING"])).await?;
-        return expect(&mut connection, "+PONG").await.map(|()| "PONG".to_owned());
+        return expect(&mut connection, "+PONG")
+            .await
+            .map(|()| "PONG".to_owned());
     }
     connection.say(&command(&["ROLE"])).await?;
     let role = role(&mut connection).await?;
     // Replicas are still called by their old name on the wire.
     let is_wanted = role == wanted || (role == "slave" && wanted == "replica");
-    if is_wanted { Ok(format!("role {role}")) } else { Err(NativeError::NotAsAsked(format!("the server's role is {role}, not {wanted}"))) }
+    if is_wanted {
+        Ok(format!("role {role}"))
+    } else {
+        Err(NativeError::NotAsAsked(format!(
+            "the server's role is {role}, not {wanted}"
+        )))
+    }
 }
 
 /// Encodes a command as an array of bulk strings, so that arguments cannot inject commands.
@@ -36,7 +48,9 @@ fn command(words: &[&str]) -> Vec<u8> {
 }
 
 /// The next line. An error reply becomes an `Err`.
-async fn line<S: AsyncRead + AsyncWrite + Unpin>(connection: &mut ServerConnection<S>) -> Result<String, NativeError> {
+async fn line<S: AsyncRead + AsyncWrite + Unpin>(
+    connection: &mut ServerConnection<S>,
+) -> Result<String, NativeError> {
     let line = connection.line().await?;
     match line.strip_prefix('-') {
         Some(text) => Err(NativeError::Refused(text.to_owned())),
@@ -44,15 +58,28 @@ async fn line<S: AsyncRead + AsyncWrite + Unpin>(connection: &mut ServerConnecti
     }
 }
 
-async fn expect<S: AsyncRead + AsyncWrite + Unpin>(connection: &mut ServerConnection<S>, wanted: &'static str) -> Result<(), NativeError> {
+async fn expect<S: AsyncRead + AsyncWrite + Unpin>(
+    connection: &mut ServerConnection<S>,
+    wanted: &'static str,
+) -> Result<(), NativeError> {
     let came = line(connection).await?;
-    if came == wanted { Ok(()) } else { Err(NativeError::Unexpected(wanted, came)) }
+    if came == wanted {
+        Ok(())
+    } else {
+        Err(NativeError::Unexpected(wanted, came))
+    }
 }
 
 /// The first element of the reply to `ROLE`.
-async fn role<S: AsyncRead + AsyncWrite + Unpin>(connection: &mut ServerConnection<S>) -> Result<String, NativeError> {
+async fn role<S: AsyncRead + AsyncWrite + Unpin>(
+    connection: &mut ServerConnection<S>,
+) -> Result<String, NativeError> {
     let array = line(connection).await?;
-    let string = if array.starts_with('*') { line(connection).await? } else { array };
+    let string = if array.starts_with('*') {
+        line(connection).await?
+    } else {
+        array
+    };
     if !string.starts_with('$') {
         return Err(NativeError::Unexpected("a role", string));
     }

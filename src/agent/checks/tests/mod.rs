@@ -26,11 +26,17 @@ pub fn limit() -> usize {
 pub fn refusing(kind: SocketType) -> (OwnedFd, SocketAddr) {
     let socket = rustix::net::socket(AddressFamily::INET, kind, None).expect("a socket");
     rustix::net::bind(&socket, &SocketAddr::from(([127, 0, 0, 1], 0))).expect("binds");
-    let addr = SocketAddr::try_from(rustix::net::getsockname(&socket).expect("bound")).expect("an address");
+    let addr = SocketAddr::try_from(rustix::net::getsockname(&socket).expect("bound"))
+        .expect("an address");
     (socket, addr)
 }
 
 /// Runs `probe` once.
 pub fn on_tokio(probe: &Probe, timeout: Duration, output_limit: usize) -> CheckResult {
-    Tokio::block_on(run::<Tokio>(probe, timeout, output_limit, &ProbeSetting::default()))
+    Tokio::block_on(run::<Tokio>(
+        probe,
+        timeout,
+        output_limit,
+        &ProbeSetting::default(),
+    ))
 }

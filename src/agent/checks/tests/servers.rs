@@ -27,9 +27,14 @@ pub const SERVER_KEY: &[u8] = include_bytes!("../../../../tests/tls/server.key.d
 /// Accepts TLS connections with `certificate`.
 pub fn acceptor(certificate: &'static [u8], inside: &[&[u8]]) -> TlsAcceptor {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let builder = rustls::ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().expect("versions");
+    let builder = rustls::ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .expect("versions");
     let key = PrivatePkcs8KeyDer::from(SERVER_KEY).into();
-    let mut config = builder.with_no_client_auth().with_single_cert(vec![CertificateDer::from(certificate)], key).expect("a certificate");
+    let mut config = builder
+        .with_no_client_auth()
+        .with_single_cert(vec![CertificateDer::from(certificate)], key)
+        .expect("a certificate");
     config.alpn_protocols = inside.iter().map(|name| name.to_vec()).collect();
     Arc::new(config).into()
 }
@@ -37,21 +42,34 @@ pub fn acceptor(certificate: &'static [u8], inside: &[&[u8]]) -> TlsAcceptor {
 /// Accepts TLS connections and presents arbitrary bytes as its certificate.
 pub fn acceptor_with_any(certificate: &'static [u8]) -> TlsAcceptor {
     let provider = rustls::crypto::ring::default_provider();
-    let key = provider.key_provider.load_private_key(PrivatePkcs8KeyDer::from(SERVER_KEY).into()).expect("a key");
+    let key = provider
+        .key_provider
+        .load_private_key(PrivatePkcs8KeyDer::from(SERVER_KEY).into())
+        .expect("a key");
     let shown = rustls::sign::CertifiedKey::new(vec![CertificateDer::from(certificate)], key);
-    let builder = rustls::ServerConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions().expect("versions");
-    let config = builder.with_no_client_auth().with_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(shown)));
+    let builder = rustls::ServerConfig::builder_with_provider(Arc::new(provider))
+        .with_safe_default_protocol_versions()
+        .expect("versions");
+    let config = builder
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::new(rustls::sign::SingleCertAndKey::from(shown)));
     Arc::new(config).into()
 }
 
 /// TLS settings that verify the certificate for `server_name`.
 pub fn verified(server_name: &str) -> TlsProbe {
-    TlsProbe { trust: CertificateTrust::Verified, server_name: server_name.to_owned() }
+    TlsProbe {
+        trust: CertificateTrust::Verified,
+        server_name: server_name.to_owned(),
+    }
 }
 
 /// TLS settings that accept any certificate.
 pub fn unverified() -> TlsProbe {
-    TlsProbe { trust: CertificateTrust::Any, server_name: String::new() }
+    TlsProbe {
+        trust: CertificateTrust::Any,
+        server_name: String::new(),
+    }
 }
 
 /// Trusts only the test CA.
@@ -62,7 +80,10 @@ pub async fn trusting() -> ProbeSetting {
 }
 
 /// Serves every connection with `serve` until `client` returns.
-pub fn served<S, C, T>(serve: impl Fn(TcpStream) -> S + Send + 'static, client: impl FnOnce(SocketAddr) -> C) -> T
+pub fn served<S, C, T>(
+    serve: impl Fn(TcpStream) -> S + Send + 'static,
+    client: impl FnOnce(SocketAddr) -> C,
+) -> T
 where
     S: Future<Output = ()> + Send + 'static,
     C: Future<Output = T>,
@@ -82,12 +103,19 @@ where
 }
 
 /// Runs a check against a server. Its address is replaced by `SERVER` in the output.
-pub fn found<S>(serve: impl Fn(TcpStream) -> S + Send + 'static, probe: impl FnOnce(SocketAddr) -> Probe, timeout: Duration) -> CheckResult
+pub fn found<S>(
+    serve: impl Fn(TcpStream) -> S + Send + 'static,
+    probe: impl FnOnce(SocketAddr) -> Probe,
+    timeout: Duration,
+) -> CheckResult
 where
     S: Future<Output = ()> + Send + 'static,
 {
     served(serve, async |at| {
         let verdict = run::<Tokio>(&probe(at), timeout, limit(), &trusting().await).await;
-        CheckResult { output: verdict.output.replace(&at.to_string(), "SERVER"), ..verdict }
+        CheckResult {
+            output: verdict.output.replace(&at.to_string(), "SERVER"),
+            ..verdict
+        }
     })
 }

@@ -23,7 +23,10 @@ const PAUSE: Duration = Duration::from_millis(300);
 /// the connection dead.
 const AFTER_STALL: Duration = Duration::from_secs(3);
 
-const _: () = assert!(PAUSE.as_nanos() + LEADER_TIMEOUT.as_nanos() < CONFIRMED_FOR.as_nanos(), "no request waits to find the leader away");
+const _: () = assert!(
+    PAUSE.as_nanos() + LEADER_TIMEOUT.as_nanos() < CONFIRMED_FOR.as_nanos(),
+    "no request waits to find the leader away"
+);
 
 /// Times are those of [`Runtime::boot_time`] in nanoseconds; 0 is never.
 #[derive(Debug, Default)]
@@ -43,7 +46,9 @@ pub(crate) struct LeaderConfirmation {
 impl LeaderConfirmation {
     /// When this server's state was last known to be current.
     pub fn confirmed(&self) -> Option<Instant> {
-        Some(self.confirmed.load(Ordering::Acquire)).filter(|at| *at > 0).map(Instant::from_nanos)
+        Some(self.confirmed.load(Ordering::Acquire))
+            .filter(|at| *at > 0)
+            .map(Instant::from_nanos)
     }
 
     /// Whether a confirmation requested at `asked` is still valid.
@@ -62,14 +67,16 @@ impl LeaderConfirmation {
 
     fn note_awake(&self, now: Instant) {
         if self.has_stalled(now) {
-            self.lags_until.fetch_max((now + AFTER_STALL).as_nanos(), Ordering::Relaxed);
+            self.lags_until
+                .fetch_max((now + AFTER_STALL).as_nanos(), Ordering::Relaxed);
         }
         self.awake.store(now.as_nanos(), Ordering::Release);
     }
 
     pub fn note_write(&self, now: Instant) {
         self.written.fetch_max(now.as_nanos(), Ordering::Relaxed);
-        self.lags_until.fetch_max((now + CONFIRMED_FOR).as_nanos(), Ordering::Relaxed);
+        self.lags_until
+            .fetch_max((now + CONFIRMED_FOR).as_nanos(), Ordering::Relaxed);
     }
 
     pub fn is_away(&self) -> bool {
@@ -79,7 +86,14 @@ impl LeaderConfirmation {
 
 impl<R: Runtime> ClusterAcl<'_, R> {
     pub fn set_leader_away(&self, away: bool) {
-        if self.router.access().confirmation.away.swap(away, Ordering::Relaxed) != away {
+        if self
+            .router
+            .access()
+            .confirmation
+            .away
+            .swap(away, Ordering::Relaxed)
+            != away
+        {
             self.router.access().news.send(());
         }
     }
@@ -88,15 +102,28 @@ impl<R: Runtime> ClusterAcl<'_, R> {
     pub fn confirm(&self) -> BoxFuture<'_, Result<(), Refusal>> {
         async move {
             let asked = R::boot_time();
-            let newest = self.router.read(&Query::LastChange, &ReadOptions::default(), None).await?.answer.marks.index;
+            let newest = self
+                .router
+                .read(&Query::LastChange, &ReadOptions::default(), None)
+                .await?
+                .answer
+                .marks
+                .index;
             if let Some(raft) = self.router.raft() {
-                let caught_up = timeout::<R, _>(self.router.config().rpc_hold_timeout, raft.caught_up(newest)).await;
-                caught_up
-                    .ok()
-                    .and_then(Result::ok)
-                    .ok_or_else(|| Refusal::Refused("this server is too far behind the leader".to_owned()))?;
+                let caught_up = timeout::<R, _>(
+                    self.router.config().rpc_hold_timeout,
+                    raft.caught_up(newest),
+                )
+                .await;
+                caught_up.ok().and_then(Result::ok).ok_or_else(|| {
+                    Refusal::Refused("this server is too far behind the leader".to_owned())
+                })?;
             }
-            self.router.access().confirmation.confirmed.fetch_max(asked.as_nanos(), Ordering::Release);
+            self.router
+                .access()
+                .confirmation
+                .confirmed
+                .fetch_max(asked.as_nanos(), Ordering::Release);
             Ok(())
         }
         .boxed()
@@ -123,7 +150,11 @@ impl<R: Runtime> ClusterAcl<'_, R> {
 
     /// The age of the last confirmation, if it is too old to trust a token.
     pub fn unconfirmed_for(&self) -> Option<Duration> {
-        let confirmation = self.router.access().is_enabled().then_some(&self.router.access().confirmation)?;
+        let confirmation = self
+            .router
+            .access()
+            .is_enabled()
+            .then_some(&self.router.access().confirmation)?;
         let age = R::boot_time().since(confirmation.confirmed().unwrap_or_default());
         (confirmation.is_away() || age >= CONFIRMED_FOR).then_some(age.max(CONFIRMED_FOR))
     }

@@ -21,7 +21,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 impl<R: Runtime> ClusterAcl<'_, R> {
     /// Runs until the server stops.
     pub async fn manage_tokens(&self) {
-        let Some(raft) = self.router.raft() else { return };
+        let Some(raft) = self.router.raft() else {
+            return;
+        };
         let mut terms = LeaderTerms::of(raft);
         while let Some(mut term) = terms.next().await {
             if term.is_proven().await {
@@ -31,18 +33,30 @@ impl<R: Runtime> ClusterAcl<'_, R> {
     }
 
     async fn serve_term(&self, raft: &Raft<R>, term: &mut LeaderTerm<'_, R>) {
-        let (mut news, mut initialized_for, mut pause) = (self.router.access().news(), None, INITIAL_BACKOFF);
+        let (mut news, mut initialized_for, mut pause) =
+            (self.router.access().news(), None, INITIAL_BACKOFF);
         while !term.is_over() {
             let (view, settings) = (raft.view(), Arc::clone(&self.router.access().settings()));
             // Once per term, restore and configured token. In between, an operator may delete that token.
-            let occasion = Some((view.state.restored_at(), settings.initial_management.clone()));
+            let occasion = Some((
+                view.state.restored_at(),
+                settings.initial_management.clone(),
+            ));
             let next_expiry = view.state.acl().next_expiry().map(|at| at.since(R::wall()));
             let done = if settings.enabled && initialized_for != occasion {
-                let done = initialize(raft, &view.state, &settings, self.router.config().federation.primary.is_none()).await;
+                let done = initialize(
+                    raft,
+                    &view.state,
+                    &settings,
+                    self.router.config().federation.primary.is_none(),
+                )
+                .await;
                 initialized_for = occasion.filter(|_| done);
                 done
             } else if next_expiry == Some(Duration::ZERO) {
-                raft.propose(Command::Acl(AclCommand::DeleteExpired)).await.is_ok()
+                raft.propose(Command::Acl(AclCommand::DeleteExpired))
+                    .await
+                    .is_ok()
             } else {
                 let changed = raft.changed(vec![Topic::Table(Table::AclTokens)], view.index);
                 // Holding a view would keep every replaced row in memory.
@@ -56,27 +70,52 @@ impl<R: Runtime> ClusterAcl<'_, R> {
                 }
             };
             // Also after a success: under a stream of writes every wait above ends at once.
-            pause = if done { INITIAL_BACKOFF } else { (pause * 2).min(MAX_BACKOFF) };
+            pause = if done {
+                INITIAL_BACKOFF
+            } else {
+                (pause * 2).min(MAX_BACKOFF)
+            };
             sleep::<R>(pause).await;
         }
     }
 }
 
 /// Creates the missing built-in rows. Returns whether all exist now.
-async fn initialize<R: Runtime>(raft: &Raft<R>, state: &State, settings: &AclSettings, is_primary: bool) -> bool {
-    let missing = settings.initial_management.clone().filter(|secret| state.acl().token_of(secret).is_none());
+async fn initialize<R: Runtime>(
+    raft: &Raft<R>,
+    state: &State,
+    settings: &AclSettings,
+    is_primary: bool,
+) -> bool {
+    let missing = settings
+        .initial_management
+        .clone()
+        .filter(|secret| state.acl().token_of(secret).is_none());
     if missing.is_some() || !state.acl().is_initialized() {
-        let ids = missing.map(|secret| TokenIds { accessor: AclId::from_random(RuntimeRng::<R>::new().random()), secret });
+        let ids = missing.map(|secret| TokenIds {
+            accessor: AclId::from_random(RuntimeRng::<R>::new().random()),
+            secret,
+        });
         if state.format() < FormatLevel::ACL {
             return false;
         }
-        let Ok((_, reply)) = raft.propose(Command::Acl(AclCommand::Initialize(ids))).await else { return false };
+        let Ok((_, reply)) = raft
+            .propose(Command::Acl(AclCommand::Initialize(ids)))
+            .await
+        else {
+            return false;
+        };
         if let Err(why) = reply.settled() {
-            tracing::error!(why, "cannot create acl.tokens.initial_management: give it another secret");
+            tracing::error!(
+                why,
+                "cannot create acl.tokens.initial_management: give it another secret"
+            );
         }
     }
     if !raft.view().state.acl().is_bootstrapped() && is_primary {
-        tracing::warn!("ACLs have no management token yet, and the first to ask gets one: run `muster acl bootstrap` now");
+        tracing::warn!(
+            "ACLs have no management token yet, and the first to ask gets one: run `muster acl bootstrap` now"
+        );
     }
     if settings.default_policy == DefaultPolicy::Allow {
         tracing::warn!(
@@ -84,7 +123,9 @@ async fn initialize<R: Runtime>(raft: &Raft<R>, state: &State, settings: &AclSet
              client agent a token with `muster acl set-agent-token`; 3. give tokens to DNS and to programs; 4. set \
              acl.default_policy = \"deny\" and reload all agents (docs/security.md)"
         );
-    } else if !state.acl().is_initialized() && state.kv().below(&Default::default()).next().is_some() {
+    } else if !state.acl().is_initialized()
+        && state.kv().below(&Default::default()).next().is_some()
+    {
         tracing::warn!(
             "this cluster was open, and now refuses every agent and program without a token. To change over without failures: set \
              acl.default_policy = \"allow\", run `muster acl bootstrap`, hand out tokens, then go back to \"deny\" (docs/security.md)"

@@ -59,7 +59,10 @@ impl<R: Runtime> AccessControl<R> {
         AccessControl {
             settings: ArcSwap::from_pointee(sources.merged()),
             sources: tokio::sync::Mutex::new(sources),
-            cache: Mutex::new(RightsCache::new(config.datacenter.clone(), config.acl.default_policy)),
+            cache: Mutex::new(RightsCache::new(
+                config.datacenter.clone(),
+                config.acl.default_policy,
+            )),
             remote: Mutex::default(),
             validators: Mutex::default(),
             recovery: Rights::of_recovery_token(&config.node_name),
@@ -86,7 +89,11 @@ impl<R: Runtime> AccessControl<R> {
 
     /// The permissions of `requester` if they do not depend on the replicated state; otherwise the secret to resolve.
     pub fn fixed_rights<'a>(&self, requester: &'a Requester) -> Result<Rights, &'a Secret> {
-        requester.secret().map_or(Ok(Rights::UNRESTRICTED), |secret| self.fixed_rights_of(secret).ok_or(secret))
+        requester
+            .secret()
+            .map_or(Ok(Rights::UNRESTRICTED), |secret| {
+                self.fixed_rights_of(secret).ok_or(secret)
+            })
     }
 
     fn fixed_rights_of(&self, secret: &Secret) -> Option<Rights> {
@@ -94,29 +101,53 @@ impl<R: Runtime> AccessControl<R> {
         if !settings.enabled {
             return Some(Rights::UNRESTRICTED);
         }
-        (settings.tokens.get(&AgentTokenKind::Recovery) == Some(secret)).then(|| self.recovery.clone())
+        (settings.tokens.get(&AgentTokenKind::Recovery) == Some(secret))
+            .then(|| self.recovery.clone())
     }
 
     /// The permissions of `requester` according to `state`, which may be stale.
     pub fn rights_in(&self, state: &State, requester: &Requester) -> Result<Rights, Denial> {
-        requester.secret().map_or(Ok(Rights::UNRESTRICTED), |secret| self.rights_of(state, secret))
+        requester
+            .secret()
+            .map_or(Ok(Rights::UNRESTRICTED), |secret| {
+                self.rights_of(state, secret)
+            })
     }
 
     /// Like [`AccessControl::rights_in`], and tells a client that reads tokens too early to bootstrap first.
-    pub fn rights_for(&self, state: &State, requester: &Requester, query: &Query) -> Result<Rights, Refusal> {
-        self.rights_in(state, requester).map_err(|denial| match (denial, query) {
-            // Agents that send the older queries would not take this message for a denial.
-            (Denial::NotFound, Query::Acl(AclQuery::Auth(_))) if !state.acl().is_bootstrapped() => {
-                Refusal::Refused(Denial::NOT_BOOTSTRAPPED.to_owned())
-            }
-            (denial, _) => denial.into(),
-        })
+    pub fn rights_for(
+        &self,
+        state: &State,
+        requester: &Requester,
+        query: &Query,
+    ) -> Result<Rights, Refusal> {
+        self.rights_in(state, requester)
+            .map_err(|denial| match (denial, query) {
+                // Agents that send the older queries would not take this message for a denial.
+                (Denial::NotFound, Query::Acl(AclQuery::Auth(_)))
+                    if !state.acl().is_bootstrapped() =>
+                {
+                    Refusal::Refused(Denial::NOT_BOOTSTRAPPED.to_owned())
+                }
+                (denial, _) => denial.into(),
+            })
     }
 
     /// Applies the down policy. `None` if too little is known about the token.
-    pub fn in_outage(&self, secret: &Secret, known: Option<(Rights, Duration)>) -> Option<Result<Rights, Refusal>> {
-        let role = if self.config.server { ReaderRole::Server } else { ReaderRole::Client };
-        if let Some(Err(expired)) = known.as_ref().map(|(rights, _)| rights.clone().unexpired(R::wall)) {
+    pub fn in_outage(
+        &self,
+        secret: &Secret,
+        known: Option<(Rights, Duration)>,
+    ) -> Option<Result<Rights, Refusal>> {
+        let role = if self.config.server {
+            ReaderRole::Server
+        } else {
+            ReaderRole::Client
+        };
+        if let Some(Err(expired)) = known
+            .as_ref()
+            .map(|(rights, _)| rights.clone().unexpired(R::wall))
+        {
             return Some(Err(expired.into()));
         }
         Some(rights_in_outage(&self.settings(), role, secret, known)?.map_err(Refusal::from))
@@ -126,7 +157,8 @@ impl<R: Runtime> AccessControl<R> {
         if **self.settings() == settings {
             return;
         }
-        *self.cache.lock().expect("no panic while held") = RightsCache::new(self.config.datacenter.clone(), settings.default_policy);
+        *self.cache.lock().expect("no panic while held") =
+            RightsCache::new(self.config.datacenter.clone(), settings.default_policy);
         self.settings.store(Arc::new(settings));
         self.expire_remote();
         self.news.send(());
@@ -143,7 +175,11 @@ impl<R: Runtime> AccessContext for AccessControl<R> {
         {
             return rights.unexpired(R::wall);
         }
-        let rights = self.cache.lock().expect("no panic while held").resolve(state, secret)?;
+        let rights = self
+            .cache
+            .lock()
+            .expect("no panic while held")
+            .resolve(state, secret)?;
         rights.unexpired(R::wall)
     }
 
@@ -156,7 +192,10 @@ impl<R: Runtime> AccessContext for AccessControl<R> {
 pub(crate) fn unresolved(why: &Refusal) -> Refusal {
     const START: &str = "cannot check the ACL token: ";
     // A server may already have added the same prefix.
-    Refusal::Refused(format!("{START}{}", why.to_string().trim_start_matches(START)))
+    Refusal::Refused(format!(
+        "{START}{}",
+        why.to_string().trim_start_matches(START)
+    ))
 }
 
 /// The ACL decisions that need the cluster: resolving tokens against the leader's state, and the leader's ACL duties.

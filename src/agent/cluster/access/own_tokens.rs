@@ -18,26 +18,52 @@ pub(super) struct TokenSources {
 
 impl TokenSources {
     pub fn load<D: Disk>(configured: &AclSettings, disk: &D) -> TokenSources {
-        let stored = if configured.persist_tokens { read(disk) } else { Ok(BTreeMap::new()) };
+        let stored = if configured.persist_tokens {
+            read(disk)
+        } else {
+            Ok(BTreeMap::new())
+        };
         let set_over_http = stored.unwrap_or_else(|error| {
-            tracing::warn!(file = FILE, error, "unable to load persisted tokens: set them again with `muster acl set-agent-token`");
+            tracing::warn!(
+                file = FILE,
+                error,
+                "unable to load persisted tokens: set them again with `muster acl set-agent-token`"
+            );
             BTreeMap::new()
         });
-        for kind in set_over_http.keys().filter(|kind| configured.tokens.contains_key(kind)) {
-            tracing::warn!("the {:?} token is both in the configuration and in {FILE}, using the persisted token", kind.as_str());
+        for kind in set_over_http
+            .keys()
+            .filter(|kind| configured.tokens.contains_key(kind))
+        {
+            tracing::warn!(
+                "the {:?} token is both in the configuration and in {FILE}, using the persisted token",
+                kind.as_str()
+            );
         }
-        TokenSources { configured: configured.clone(), set_over_http }
+        TokenSources {
+            configured: configured.clone(),
+            set_over_http,
+        }
     }
 
     pub fn merged(&self) -> AclSettings {
         let mut settings = self.configured.clone();
-        settings.tokens.retain(|kind, _| !self.set_over_http.contains_key(kind));
-        settings.tokens.extend(self.set_over_http.iter().filter_map(|(kind, secret)| Some((*kind, secret.clone()?))));
+        settings
+            .tokens
+            .retain(|kind, _| !self.set_over_http.contains_key(kind));
+        settings.tokens.extend(
+            self.set_over_http
+                .iter()
+                .filter_map(|(kind, secret)| Some((*kind, secret.clone()?))),
+        );
         settings
     }
 
     fn file_content(&self) -> Vec<u8> {
-        let set = self.set_over_http.iter().filter_map(|(kind, secret)| Some((kind.as_str(), secret.as_ref()?.reveal())));
+        let set = self
+            .set_over_http
+            .iter()
+            .filter_map(|(kind, secret)| Some((kind.as_str(), secret.as_ref()?.reveal())));
         serde_json::to_vec(&set.collect::<BTreeMap<_, _>>()).expect("a map of texts is JSON")
     }
 }
@@ -49,9 +75,20 @@ fn read<D: Disk>(disk: &D) -> Result<BTreeMap<AgentTokenKind, Option<Secret>>, S
     };
     let text = decode_text(bytes).map_err(|error| error.to_string())?;
     // The parser's own message may quote a secret.
-    let malformed = |error: serde_json::Error| format!("line {}, column {}: expected an object of texts", error.line(), error.column());
+    let malformed = |error: serde_json::Error| {
+        format!(
+            "line {}, column {}: expected an object of texts",
+            error.line(),
+            error.column()
+        )
+    };
     let stored: BTreeMap<String, String> = serde_json::from_str(&text).map_err(malformed)?;
-    Ok(stored.iter().filter_map(|(name, secret)| Some((AgentTokenKind::parse(name)?, Some(Secret::given(secret)?)))).collect())
+    Ok(stored
+        .iter()
+        .filter_map(|(name, secret)| {
+            Some((AgentTokenKind::parse(name)?, Some(Secret::given(secret)?)))
+        })
+        .collect())
 }
 
 impl<R: Runtime> AccessControl<R> {
@@ -67,9 +104,15 @@ impl<R: Runtime> AccessControl<R> {
         *sources = changed;
         self.replace(sources.merged());
         match persisted {
-            true => tracing::info!(token = kind.as_str(), "one of the agent's ACL tokens was set"),
+            true => tracing::info!(
+                token = kind.as_str(),
+                "one of the agent's ACL tokens was set"
+            ),
             false => {
-                tracing::warn!(token = kind.as_str(), "this ACL token is set until the next start: acl.enable_token_persistence keeps it")
+                tracing::warn!(
+                    token = kind.as_str(),
+                    "this ACL token is set until the next start: acl.enable_token_persistence keeps it"
+                )
             }
         }
         Ok(())
@@ -80,7 +123,9 @@ impl<R: Runtime> AccessControl<R> {
         let old = std::mem::replace(&mut sources.configured, new.clone());
         // A token just edited in a configuration file wins, unless the persisted one would win again at the next start.
         let is_stored = |secret: &Option<Secret>| new.persist_tokens && secret.is_some();
-        sources.set_over_http.retain(|kind, secret| is_stored(secret) || old.tokens.get(kind) == new.tokens.get(kind));
+        sources.set_over_http.retain(|kind, secret| {
+            is_stored(secret) || old.tokens.get(kind) == new.tokens.get(kind)
+        });
         self.replace(sources.merged());
     }
 
@@ -91,11 +136,17 @@ impl<R: Runtime> AccessControl<R> {
 
     /// The requester for `secret`, or for the default token.
     pub fn or_default(&self, secret: Option<Secret>) -> Requester {
-        secret.or_else(|| self.token(AgentTokenKind::Default)).into()
+        secret
+            .or_else(|| self.token(AgentTokenKind::Default))
+            .into()
     }
 
     /// The identity with which this agent syncs its own node. A server needs no token for that.
     pub fn itself(&self) -> Requester {
-        if self.config.server && self.is_enabled() { Requester::Server } else { self.or_default(self.token(AgentTokenKind::Agent)) }
+        if self.config.server && self.is_enabled() {
+            Requester::Server
+        } else {
+            self.or_default(self.token(AgentTokenKind::Agent))
+        }
     }
 }

@@ -36,7 +36,11 @@ pub(crate) struct SnapshotArchives<R: Runtime> {
 
 impl<R: Runtime> SnapshotArchives<R> {
     pub fn new(router: Arc<Router<R>>, temp_files: TemporaryFiles<R::Disk>) -> SnapshotArchives<R> {
-        SnapshotArchives { router, temp_files, offers: Offers::default() }
+        SnapshotArchives {
+            router,
+            temp_files,
+            offers: Offers::default(),
+        }
     }
 }
 
@@ -68,7 +72,10 @@ impl<D: Disk> Default for Offers<D> {
 
 impl<D: Disk> Offers<D> {
     fn put(&self, id: u64, temp_file: Arc<TemporaryFile<D>>, now: Instant) {
-        self.0.lock().expect("no panic while held").insert(id, (temp_file, now));
+        self.0
+            .lock()
+            .expect("no panic while held")
+            .insert(id, (temp_file, now));
     }
 
     fn find(&self, id: u64, now: Instant) -> Option<Arc<TemporaryFile<D>>> {
@@ -84,6 +91,9 @@ impl<D: Disk> Offers<D> {
 
     /// Deletes idle archives.
     fn tidy(&self, now: Instant) {
-        self.0.lock().expect("no panic while held").retain(|_, (_, used)| now.since(*used) <= IDLE);
+        self.0
+            .lock()
+            .expect("no panic while held")
+            .retain(|_, (_, used)| now.since(*used) <= IDLE);
     }
 }

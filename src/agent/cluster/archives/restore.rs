@@ -38,15 +38,27 @@ impl<R: Runtime> SnapshotArchives<R> {
         requester: &Requester,
         body: impl Stream<Item = Result<Bytes, String>> + Send,
     ) -> Result<(), Refusal> {
-        let temp_file = self.temp_files.create::<R>().map_err(|e| Refusal::Full(format!("cannot restore a snapshot: {e}")))?;
+        let temp_file = self
+            .temp_files
+            .create::<R>()
+            .map_err(|e| Refusal::Full(format!("cannot restore a snapshot: {e}")))?;
         take_in(&temp_file, body).await?;
-        let datacenter = dc.unwrap_or(self.router.config().datacenter.as_str()).to_owned();
+        let datacenter = dc
+            .unwrap_or(self.router.config().datacenter.as_str())
+            .to_owned();
         let (meta, needed, source) = check::<R>(temp_file, datacenter).await?;
         let there = self
             .router
             .federation()
             .other_datacenter(dc)
-            .and_then(|name| self.router.federation().links().routes().choose(R::now(), name, |_| true).ok());
+            .and_then(|name| {
+                self.router
+                    .federation()
+                    .links()
+                    .routes()
+                    .choose(R::now(), name, |_| true)
+                    .ok()
+            });
         let in_force = there.map_or(self.router.format_in_force(), |server| server.format);
         if needed > in_force {
             let why = format!(
@@ -56,14 +68,25 @@ impl<R: Runtime> SnapshotArchives<R> {
         }
         let restore = u128::from(R::random()) << 64 | u128::from(R::random() | 1);
         tracing::info!(id = meta.id, bytes = meta.size, "restoring a snapshot");
-        match self.send_state(dc, requester, source, restore, meta.size).await {
+        match self
+            .send_state(dc, requester, source, restore, meta.size)
+            .await
+        {
             Ok(index) => {
                 tracing::info!(id = meta.id, index, "the snapshot is restored");
                 Ok(())
             }
             Err(refusal) => {
                 // If the abort is lost too, the leader discards the restore after a timeout.
-                let _ = self.router.federation().write_in(dc, requester, Command::Restore(RestoreCommand::Forget { restore })).await;
+                let _ = self
+                    .router
+                    .federation()
+                    .write_in(
+                        dc,
+                        requester,
+                        Command::Restore(RestoreCommand::Forget { restore }),
+                    )
+                    .await;
                 Err(refusal)
             }
         }
@@ -77,33 +100,62 @@ impl<R: Runtime> SnapshotArchives<R> {
         restore: u128,
         bytes: u64,
     ) -> Result<Index, Refusal> {
-        self.restore_step(dc, requester, RestoreCommand::Begin { restore, bytes }).await?;
+        self.restore_step(dc, requester, RestoreCommand::Begin { restore, bytes })
+            .await?;
         let mut offset = 0;
         loop {
             let piece;
             (piece, source) = match source {
-                RestoreSource::Archive(reader) => {
-                    turn::<R>(*reader).await.map(|(next, piece)| (piece, RestoreSource::Archive(next.into())))?
+                RestoreSource::Archive(reader) => turn::<R>(*reader)
+                    .await
+                    .map(|(next, piece)| (piece, RestoreSource::Archive(next.into())))?,
+                RestoreSource::Converted(mut pieces) => {
+                    (pieces.next(), RestoreSource::Converted(pieces))
                 }
-                RestoreSource::Converted(mut pieces) => (pieces.next(), RestoreSource::Converted(pieces)),
             };
             let Some(piece) = piece else { break };
             let length = piece.len() as u64;
-            self.restore_step(dc, requester, RestoreCommand::Piece { restore, offset, bytes: piece.into() }).await?;
+            self.restore_step(
+                dc,
+                requester,
+                RestoreCommand::Piece {
+                    restore,
+                    offset,
+                    bytes: piece.into(),
+                },
+            )
+            .await?;
             offset += length;
         }
-        self.restore_step(dc, requester, RestoreCommand::Commit { restore }).await
+        self.restore_step(dc, requester, RestoreCommand::Commit { restore })
+            .await
     }
 
-    async fn restore_step(&self, dc: Option<&str>, requester: &Requester, step: RestoreCommand) -> Result<Index, Refusal> {
+    async fn restore_step(
+        &self,
+        dc: Option<&str>,
+        requester: &Requester,
+        step: RestoreCommand,
+    ) -> Result<Index, Refusal> {
         let mut attempts = 1;
         loop {
-            match self.router.federation().write_in(dc, requester, Command::Restore(step.clone())).await {
+            match self
+                .router
+                .federation()
+                .write_in(dc, requester, Command::Restore(step.clone()))
+                .await
+            {
                 Ok((index, reply)) => {
-                    let settled = reply.settled().map_err(|why| Refusal::Refused(format!("failed to restore snapshot: {why}")));
+                    let settled = reply.settled().map_err(|why| {
+                        Refusal::Refused(format!("failed to restore snapshot: {why}"))
+                    });
                     return settled.map(|_| index);
                 }
-                Err(Refusal::Unknown(_) | Refusal::NoLeader | Refusal::NotLeader(_)) if attempts < ATTEMPTS => attempts += 1,
+                Err(Refusal::Unknown(_) | Refusal::NoLeader | Refusal::NotLeader(_))
+                    if attempts < ATTEMPTS =>
+                {
+                    attempts += 1
+                }
                 Err(refusal) => return Err(refusal),
             }
         }
@@ -118,11 +170,16 @@ async fn take_in<D: crate::runtime::Disk>(
     let mut body = std::pin::pin!(body);
     let mut length = 0;
     while let Some(bytes) = body.next().await {
-        let bytes = bytes.map_err(|why| Refusal::Refused(format!("failed to decompress snapshot: {why}")))?;
+        let bytes = bytes
+            .map_err(|why| Refusal::Refused(format!("failed to decompress snapshot: {why}")))?;
         if length + bytes.len() as u64 > MAX_ARCHIVE_BYTES {
-            return Err(Refusal::Refused(format!("the snapshot is longer than {MAX_ARCHIVE_BYTES} bytes, the most that is taken")));
+            return Err(Refusal::Refused(format!(
+                "the snapshot is longer than {MAX_ARCHIVE_BYTES} bytes, the most that is taken"
+            )));
         }
-        temp_file.write_at(length, &bytes).map_err(|e| Refusal::Full(format!("cannot keep the snapshot: {e}")))?;
+        temp_file
+            .write_at(length, &bytes)
+            .map_err(|e| Refusal::Full(format!("cannot keep the snapshot: {e}")))?;
         length += bytes.len() as u64;
     }
     Ok(())
@@ -139,20 +196,37 @@ async fn check<R: Runtime>(
         let converted = R::spawn_blocking(move || {
             let snapshot = import_archive(reader).map_err(|error| error.to_string())?;
             snapshot.check(&datacenter)?;
-            snapshot.report.texts(ImportAction::LeftOut).for_each(|rows| tracing::warn!(rows, "left out of Consul's snapshot"));
+            snapshot
+                .report
+                .texts(ImportAction::LeftOut)
+                .for_each(|rows| tracing::warn!(rows, "left out of Consul's snapshot"));
             snapshot.rows.encode()
         });
-        let sections =
-            converted.await.map_err(|e| lost(&e))?.map_err(|why| Refusal::Refused(format!("failed to restore snapshot: {why}")))?;
-        let needed = sections.iter().map(|section| section_needs(section)).max().unwrap_or_default();
+        let sections = converted
+            .await
+            .map_err(|e| lost(&e))?
+            .map_err(|why| Refusal::Refused(format!("failed to restore snapshot: {why}")))?;
+        let needed = sections
+            .iter()
+            .map(|section| section_needs(section))
+            .max()
+            .unwrap_or_default();
         let size = sections.iter().map(|section| section.len() as u64).sum();
-        return Ok((Meta { size, ..meta }, needed, RestoreSource::Converted(restore_pieces(sections).into_iter())));
+        return Ok((
+            Meta { size, ..meta },
+            needed,
+            RestoreSource::Converted(restore_pieces(sections).into_iter()),
+        ));
     }
     loop {
         let (next, piece) = turn::<R>(reader).await?;
         reader = next;
         if piece.is_none() {
-            return Ok((meta.clone(), meta.needs(), RestoreSource::Archive(begin::<R>(temp_file).await?.into())));
+            return Ok((
+                meta.clone(),
+                meta.needs(),
+                RestoreSource::Archive(begin::<R>(temp_file).await?.into()),
+            ));
         }
     }
 }
@@ -163,26 +237,42 @@ pub(crate) fn restore_pieces(sections: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
     for section in sections {
         let room = pieces.last().map_or(0, |last| max - last.len());
         let (head, rest) = section.split_at(room.min(section.len()));
-        pieces.last_mut().into_iter().for_each(|last| last.extend_from_slice(head));
+        pieces
+            .last_mut()
+            .into_iter()
+            .for_each(|last| last.extend_from_slice(head));
         pieces.extend(rest.chunks(max).map(<[u8]>::to_vec));
     }
     pieces
 }
 
-async fn begin<R: Runtime>(temp_file: Arc<TemporaryFile<R::Disk>>) -> Result<RestoreReader<R>, Refusal> {
-    let opened = R::spawn_blocking(move || ArchiveReader::open(BufReader::with_capacity(BUFFER, FileCursor::start(temp_file)))).await;
+async fn begin<R: Runtime>(
+    temp_file: Arc<TemporaryFile<R::Disk>>,
+) -> Result<RestoreReader<R>, Refusal> {
+    let opened = R::spawn_blocking(move || {
+        ArchiveReader::open(BufReader::with_capacity(
+            BUFFER,
+            FileCursor::start(temp_file),
+        ))
+    })
+    .await;
     opened.map_err(|e| lost(&e))?.map_err(refused)
 }
 
 /// Decompresses the next piece on a blocking thread.
-async fn turn<R: Runtime>(mut reader: RestoreReader<R>) -> Result<(RestoreReader<R>, Option<Vec<u8>>), Refusal> {
+async fn turn<R: Runtime>(
+    mut reader: RestoreReader<R>,
+) -> Result<(RestoreReader<R>, Option<Vec<u8>>), Refusal> {
     let max = bound("restore-piece", PIECE, 1_024);
     let turned = R::spawn_blocking(move || {
         let piece = reader.piece(max);
         (reader, piece)
     });
     let (reader, piece) = turned.await.map_err(|e| lost(&e))?;
-    reached("restore-piece", matches!(&piece, Ok(Some(piece)) if piece.len() == max));
+    reached(
+        "restore-piece",
+        matches!(&piece, Ok(Some(piece)) if piece.len() == max),
+    );
     Ok((reader, piece.map_err(refused)?))
 }
 

@@ -2,7 +2,9 @@
 
 use super::temporary_files::{FileCursor, TemporaryFile};
 use super::{PART, Parts, SavedSnapshot, SnapshotArchives};
-use crate::agent::cluster::requests::{AttemptEnd, Repeat, RouteTarget, Router, unexpected_response};
+use crate::agent::cluster::requests::{
+    AttemptEnd, Repeat, RouteTarget, Router, unexpected_response,
+};
 use crate::agent::wire::{AgentRequest, AgentResponse, ArchiveOffer, Refusal};
 use crate::api::read::{ReadMode, ReadOptions};
 use crate::logic::migration::writes::NO_SNAPSHOTS;
@@ -35,12 +37,27 @@ enum ArchiveHolder {
 
 impl<R: Runtime> SnapshotArchives<R> {
     /// An archive with every write acknowledged so far, or with [`ReadMode::Stale`] of any server's state.
-    pub(crate) async fn save_snapshot(&self, requester: Requester, mode: ReadMode, dc: Option<&str>) -> Result<SavedSnapshot, Refusal> {
+    pub(crate) async fn save_snapshot(
+        &self,
+        requester: Requester,
+        mode: ReadMode,
+        dc: Option<&str>,
+    ) -> Result<SavedSnapshot, Refusal> {
         if let Some(datacenter) = self.router.federation().other_datacenter(dc) {
-            return match self.router.federation().ask_datacenter(datacenter, &requester, AgentRequest::SaveSnapshot { mode }).await? {
+            return match self
+                .router
+                .federation()
+                .ask_datacenter(datacenter, &requester, AgentRequest::SaveSnapshot { mode })
+                .await?
+            {
                 AgentResponse::Snapshot(offer) => Ok(saved(
                     offer,
-                    Box::pin(parts_from(self.router.clone(), requester, ArchiveHolder::Datacenter(datacenter.to_owned()), offer)),
+                    Box::pin(parts_from(
+                        self.router.clone(),
+                        requester,
+                        ArchiveHolder::Datacenter(datacenter.to_owned()),
+                        offer,
+                    )),
                 )),
                 other => Err(other.unexpected()),
             };
@@ -51,12 +68,29 @@ impl<R: Runtime> SnapshotArchives<R> {
                 Ok(saved(offer, Box::pin(from_file(temp_file))))
             }
             RouteTarget::There { addr, .. } => {
-                let offer =
-                    match self.router.ask_as(&requester, addr, &AgentRequest::SaveSnapshot { mode }, Repeat::Always, SAVE_TIMEOUT).await {
-                        AttemptEnd::Done(Ok(AgentResponse::Snapshot(offer))) => offer,
-                        other => return unexpected(other),
-                    };
-                Ok(saved(offer, Box::pin(parts_from(self.router.clone(), requester, ArchiveHolder::Server(addr), offer))))
+                let offer = match self
+                    .router
+                    .ask_as(
+                        &requester,
+                        addr,
+                        &AgentRequest::SaveSnapshot { mode },
+                        Repeat::Always,
+                        SAVE_TIMEOUT,
+                    )
+                    .await
+                {
+                    AttemptEnd::Done(Ok(AgentResponse::Snapshot(offer))) => offer,
+                    other => return unexpected(other),
+                };
+                Ok(saved(
+                    offer,
+                    Box::pin(parts_from(
+                        self.router.clone(),
+                        requester,
+                        ArchiveHolder::Server(addr),
+                        offer,
+                    )),
+                ))
             }
             RouteTarget::Nobody => Err(Refusal::NoServers),
         }
@@ -72,9 +106,15 @@ impl<R: Runtime> SnapshotArchives<R> {
 
     /// One part of an offered archive. Fetching the empty part after its end deletes it.
     pub(crate) fn snapshot_part(&self, id: u64, offset: u64) -> Result<AgentResponse, Refusal> {
-        let gone = || Refusal::Refused("the snapshot is not there any more: it was not fetched in time".to_owned());
+        let gone = || {
+            Refusal::Refused(
+                "the snapshot is not there any more: it was not fetched in time".to_owned(),
+            )
+        };
         let temp_file = self.offers.find(id, R::now()).ok_or_else(gone)?;
-        let part = temp_file.part(offset, PART).map_err(|e| Refusal::Refused(format!("cannot read the snapshot: {e}")))?;
+        let part = temp_file
+            .part(offset, PART)
+            .map_err(|e| Refusal::Refused(format!("cannot read the snapshot: {e}")))?;
         if part.is_empty() {
             self.offers.remove(id);
         }
@@ -88,18 +128,33 @@ impl<R: Runtime> SnapshotArchives<R> {
         if view.state.is_following() {
             return Err(Refusal::Refused(NO_SNAPSHOTS.to_owned()));
         }
-        let (index, at) = (view.state.last_change(), FileCursor::start(temp_file.clone()));
+        let (index, at) = (
+            view.state.last_change(),
+            FileCursor::start(temp_file.clone()),
+        );
         let term = self.router.raft().map_or(0, |raft| raft.leadership().term);
         let meta = Meta::new(index, term, R::wall().as_unix_nanos() / 1_000_000);
         let written = R::spawn_blocking(move || archive::write(at, &view.state, meta)).await;
         let (_, bytes) = written.and_then(|written| written).map_err(no_file)?;
-        Ok(SavedArchive { temp_file, offer: ArchiveOffer { id: R::random(), bytes, index, known_leader, last_contact } })
+        Ok(SavedArchive {
+            temp_file,
+            offer: ArchiveOffer {
+                id: R::random(),
+                bytes,
+                index,
+                known_leader,
+                last_contact,
+            },
+        })
     }
 
     /// This server's view, once it has caught up with the leader's index.
     async fn view_to_save(&self, mode: ReadMode) -> Result<(Arc<View>, bool, Duration), Refusal> {
         let raft = self.router.raft().ok_or(Refusal::NoServers)?;
-        let options = ReadOptions { mode, ..ReadOptions::default() };
+        let options = ReadOptions {
+            mode,
+            ..ReadOptions::default()
+        };
         let answered = Box::pin(self.router.read(&Query::LastChange, &options, None)).await?;
         let caught_up = raft.caught_up(answered.answer.marks.index);
         let view = match timeout::<R, _>(self.router.config().rpc_hold_timeout, caught_up).await {
@@ -122,32 +177,61 @@ fn parts_from<R: Runtime>(
     holder: ArchiveHolder,
     offer: ArchiveOffer,
 ) -> impl futures_util::Stream<Item = Bytes> + Send {
-    stream::unfold((router, requester, holder, 0), move |(router, requester, holder, offset)| async move {
-        let request = AgentRequest::SnapshotPart { id: offer.id, offset };
-        let asked = match &holder {
-            ArchiveHolder::Server(addr) => router.ask_as(&requester, *addr, &request, Repeat::Always, PART_TIMEOUT).await,
-            ArchiveHolder::Datacenter(name) => AttemptEnd::Done(router.federation().ask_datacenter(name, &requester, request).await),
-        };
-        match asked {
-            AttemptEnd::Done(Ok(AgentResponse::SnapshotPart(part))) if !part.is_empty() => {
-                let next = offset + part.len() as u64;
-                Some((part, (router, requester, holder, next)))
+    stream::unfold(
+        (router, requester, holder, 0),
+        move |(router, requester, holder, offset)| async move {
+            let request = AgentRequest::SnapshotPart {
+                id: offer.id,
+                offset,
+            };
+            let asked = match &holder {
+                ArchiveHolder::Server(addr) => {
+                    router
+                        .ask_as(&requester, *addr, &request, Repeat::Always, PART_TIMEOUT)
+                        .await
+                }
+                ArchiveHolder::Datacenter(name) => AttemptEnd::Done(
+                    router
+                        .federation()
+                        .ask_datacenter(name, &requester, request)
+                        .await,
+                ),
+            };
+            match asked {
+                AttemptEnd::Done(Ok(AgentResponse::SnapshotPart(part))) if !part.is_empty() => {
+                    let next = offset + part.len() as u64;
+                    Some((part, (router, requester, holder, next)))
+                }
+                AttemptEnd::Done(Ok(AgentResponse::SnapshotPart(_))) => None,
+                AttemptEnd::Done(Ok(_) | Err(_)) | AttemptEnd::Again => {
+                    tracing::warn!(?holder, offset, "a server aborted a snapshot transfer");
+                    None
+                }
             }
-            AttemptEnd::Done(Ok(AgentResponse::SnapshotPart(_))) => None,
-            AttemptEnd::Done(Ok(_) | Err(_)) | AttemptEnd::Again => {
-                tracing::warn!(?holder, offset, "a server aborted a snapshot transfer");
-                None
-            }
-        }
-    })
+        },
+    )
 }
 
 fn saved(offer: ArchiveOffer, parts: Parts) -> SavedSnapshot {
-    let ArchiveOffer { id: _, bytes, index, known_leader, last_contact } = offer;
-    SavedSnapshot { bytes, index, known_leader, last_contact, parts }
+    let ArchiveOffer {
+        id: _,
+        bytes,
+        index,
+        known_leader,
+        last_contact,
+    } = offer;
+    SavedSnapshot {
+        bytes,
+        index,
+        known_leader,
+        last_contact,
+        parts,
+    }
 }
 
-fn from_file<D: crate::runtime::Disk>(temp_file: Arc<TemporaryFile<D>>) -> impl futures_util::Stream<Item = Bytes> + Send {
+fn from_file<D: crate::runtime::Disk>(
+    temp_file: Arc<TemporaryFile<D>>,
+) -> impl futures_util::Stream<Item = Bytes> + Send {
     stream::unfold((temp_file, 0), |(temp_file, offset)| async move {
         match temp_file.part(offset, PART) {
             Ok(part) if part.is_empty() => None,

@@ -29,7 +29,10 @@ impl<D: Disk> TemporaryFiles<D> {
         for name in disk.list(DIRECTORY)? {
             disk.remove(&format!("{DIRECTORY}/{name}"))?;
         }
-        Ok(TemporaryFiles { disk, places: Arc::new(Semaphore::new(MAX_FILES)) })
+        Ok(TemporaryFiles {
+            disk,
+            places: Arc::new(Semaphore::new(MAX_FILES)),
+        })
     }
 
     /// Creates a file. Fails with `ResourceBusy` at [`MAX_FILES`].
@@ -40,7 +43,12 @@ impl<D: Disk> TemporaryFiles<D> {
         })?;
         let name = format!("{DIRECTORY}/{:016x}.tmp", R::random());
         let file = self.disk.create(&name)?;
-        Ok(Arc::new(TemporaryFile { disk: self.disk.clone(), name, file, _place: place }))
+        Ok(Arc::new(TemporaryFile {
+            disk: self.disk.clone(),
+            name,
+            file,
+            _place: place,
+        }))
     }
 }
 
@@ -74,7 +82,10 @@ pub(super) struct FileCursor<D: Disk> {
 
 impl<D: Disk> FileCursor<D> {
     pub(super) fn start(temp_file: Arc<TemporaryFile<D>>) -> FileCursor<D> {
-        FileCursor { temp_file, offset: 0 }
+        FileCursor {
+            temp_file,
+            offset: 0,
+        }
     }
 }
 
@@ -82,7 +93,9 @@ impl<D: Disk> Read for FileCursor<D> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let left = self.temp_file.file.size()?.saturating_sub(self.offset);
         let length = usize::try_from(left).unwrap_or(into.len()).min(into.len());
-        self.temp_file.file.read_at(self.offset, &mut into[..length])?;
+        self.temp_file
+            .file
+            .read_at(self.offset, &mut into[..length])?;
         self.offset += length as u64;
         Ok(length)
     }
@@ -106,7 +119,12 @@ impl<D: Disk> Seek for FileCursor<D> {
         self.offset = match to {
             SeekFrom::Start(offset) => offset,
             SeekFrom::Current(by) => self.offset.checked_add_signed(by).ok_or_else(beyond)?,
-            SeekFrom::End(by) => self.temp_file.file.size()?.checked_add_signed(by).ok_or_else(beyond)?,
+            SeekFrom::End(by) => self
+                .temp_file
+                .file
+                .size()?
+                .checked_add_signed(by)
+                .ok_or_else(beyond)?,
         };
         Ok(self.offset)
     }
@@ -126,16 +144,36 @@ mod tests {
         disk.create_dir("archives").unwrap();
         disk.create("archives/left").unwrap();
         let temp_files = TemporaryFiles::open(disk.clone()).unwrap();
-        let held: Vec<_> = (0..MAX_FILES).map(|_| temp_files.create::<Tokio>().unwrap()).collect();
-        assert!(temp_files.create::<Tokio>().err().unwrap().to_string().contains("the most this agent does at once"));
+        let held: Vec<_> = (0..MAX_FILES)
+            .map(|_| temp_files.create::<Tokio>().unwrap())
+            .collect();
+        assert!(
+            temp_files
+                .create::<Tokio>()
+                .err()
+                .unwrap()
+                .to_string()
+                .contains("the most this agent does at once")
+        );
         let mut at = FileCursor::start(held[0].clone());
         at.write_all(b"hello").unwrap();
         at.seek(SeekFrom::Start(1)).unwrap();
         let mut text = String::new();
         at.read_to_string(&mut text).unwrap();
-        assert_eq!((text.as_str(), held[0].part(3, 9).unwrap(), held[0].part(9, 9).unwrap()), ("ello", b"lo".to_vec(), Vec::new()));
+        assert_eq!(
+            (
+                text.as_str(),
+                held[0].part(3, 9).unwrap(),
+                held[0].part(9, 9).unwrap()
+            ),
+            ("ello", b"lo".to_vec(), Vec::new())
+        );
         drop(held);
-        assert_eq!(disk.list("archives").unwrap().len(), 1, "one is held by its reader");
+        assert_eq!(
+            disk.list("archives").unwrap().len(),
+            1,
+            "one is held by its reader"
+        );
         drop(at);
         assert!(disk.list("archives").unwrap().is_empty());
         std::fs::remove_dir_all(dir).unwrap();

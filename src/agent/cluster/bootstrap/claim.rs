@@ -61,21 +61,30 @@ impl ClaimWrites {
     /// Corrects a `decision` that was based on the file. A write can fail or be cancelled after its rename. The file
     /// then shows a claim that a power loss would undo, so it is written again.
     fn checked(&self, decision: ClaimDecision) -> ClaimDecision {
-        if decision == ClaimDecision::Granted && self.is_unfinished { ClaimDecision::Grant } else { decision }
+        if decision == ClaimDecision::Granted && self.is_unfinished {
+            ClaimDecision::Grant
+        } else {
+            decision
+        }
     }
 
     /// Records the outcome of a write. The proposer retries four times a second, so a lasting failure is logged only
     /// once.
     fn note(&mut self, written: &io::Result<()>) {
         self.is_unfinished = written.is_err();
-        let before = std::mem::replace(&mut self.failure, written.as_ref().err().map(io::Error::kind));
+        let before = std::mem::replace(
+            &mut self.failure,
+            written.as_ref().err().map(io::Error::kind),
+        );
         match written {
             _ if before == self.failure => {}
             Ok(()) => tracing::info!("{CLAIM_FILE} can be written again"),
             Err(error) if is_no_room(error) => {
                 tracing::warn!(%error, "no space for {CLAIM_FILE}: free space in data_dir, and the cluster is formed");
             }
-            Err(error) => tracing::error!(%error, "cannot write {CLAIM_FILE}: repair data_dir or its disk, and the cluster is formed"),
+            Err(error) => {
+                tracing::error!(%error, "cannot write {CLAIM_FILE}: repair data_dir or its disk, and the cluster is formed")
+            }
         }
     }
 }
@@ -85,36 +94,64 @@ impl<R: Runtime> Bootstrap<R> {
     pub(crate) async fn grant_claim(&self, by: NodeId, servers: &[NodeId]) -> bool {
         // Serialized: two requests must not both find the claim free.
         let mut writes = self.claims.lock().await;
-        let Some(raft) = self.router.raft() else { return false };
+        let Some(raft) = self.router.raft() else {
+            return false;
+        };
         if !matches!(raft.is_bootstrapped().await, Ok(false)) {
             return false;
         }
-        let Some(held) = self.held_claim() else { return false };
+        let Some(held) = self.held_claim() else {
+            return false;
+        };
         match writes.checked(rule(self.node_id, &held, by, servers)) {
             ClaimDecision::Granted => true,
             ClaimDecision::Refuse => false,
             ClaimDecision::Grant => self.write_claim(&mut writes, servers).await,
-            ClaimDecision::AskFirst(proposer) => self.is_given_up(proposer, held).await && self.write_claim(&mut writes, servers).await,
+            ClaimDecision::AskFirst(proposer) => {
+                self.is_given_up(proposer, held).await
+                    && self.write_claim(&mut writes, servers).await
+            }
         }
     }
 
     /// Withdraws this server's proposal.
     pub(super) async fn give_claim_up(&self) {
         let mut writes = self.claims.lock().await;
-        if self.held_claim().is_some_and(|held| held.first() == Some(&self.node_id)) {
+        if self
+            .held_claim()
+            .is_some_and(|held| held.first() == Some(&self.node_id))
+        {
             self.write_claim(&mut writes, &[]).await;
         }
     }
 
     /// Whether this server is forming the cluster of `servers`, or may have formed one.
     pub(crate) async fn claim_stands(&self, servers: &[NodeId]) -> bool {
-        let Some(raft) = self.router.raft() else { return false };
-        !matches!(raft.is_bootstrapped().await, Ok(false)) || self.held_claim().is_none_or(|held| held == servers)
+        let Some(raft) = self.router.raft() else {
+            return false;
+        };
+        !matches!(raft.is_bootstrapped().await, Ok(false))
+            || self.held_claim().is_none_or(|held| held == servers)
     }
 
     async fn is_given_up(&self, proposer: NodeId, servers: Vec<NodeId>) -> bool {
-        let Some(addr) = self.router.directory().find(proposer).map(|server| server.addr) else { return false };
-        let asked = self.router.ask(addr, &AgentRequest::ClaimStands { servers }, Repeat::Always, RPC_TIMEOUT).await;
+        let Some(addr) = self
+            .router
+            .directory()
+            .find(proposer)
+            .map(|server| server.addr)
+        else {
+            return false;
+        };
+        let asked = self
+            .router
+            .ask(
+                addr,
+                &AgentRequest::ClaimStands { servers },
+                Repeat::Always,
+                RPC_TIMEOUT,
+            )
+            .await;
         matches!(asked, AttemptEnd::Done(Ok(AgentResponse::Claimed(false))))
     }
 
@@ -131,7 +168,12 @@ impl<R: Runtime> Bootstrap<R> {
 
     async fn write_claim(&self, writes: &mut ClaimWrites, servers: &[NodeId]) -> bool {
         writes.is_unfinished = true;
-        let written = replace_file(&self.disk, CLAIM_FILE, &codec::encode(CLAIM_VERSION, &servers)).await;
+        let written = replace_file(
+            &self.disk,
+            CLAIM_FILE,
+            &codec::encode(CLAIM_VERSION, &servers),
+        )
+        .await;
         writes.note(&written);
         written.is_ok()
     }
@@ -140,12 +182,16 @@ impl<R: Runtime> Bootstrap<R> {
 /// Refuses a data directory whose claim is unreadable: the server's earlier promise is unknown, so it must make no
 /// other.
 pub(crate) fn check_claim<D: Disk>(disk: &D) -> Result<(), StartError> {
-    read_claim(disk).map(drop).map_err(|source| StartError::Claim { source })
+    read_claim(disk)
+        .map(drop)
+        .map_err(|source| StartError::Claim { source })
 }
 
 fn read_claim<D: Disk>(disk: &D) -> io::Result<Vec<NodeId>> {
     match disk.read(CLAIM_FILE) {
-        Ok(bytes) => codec::decode("bootstrap claim", CLAIM_VERSION, &bytes).map_err(io::Error::other),
+        Ok(bytes) => {
+            codec::decode("bootstrap claim", CLAIM_VERSION, &bytes).map_err(io::Error::other)
+        }
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         Err(e) => Err(e),
     }

@@ -2,7 +2,9 @@
 //! nearest datacenters and the token stored with the query.
 
 use super::Federation;
-use crate::agent::wire::{AgentResponse, FailoverResult, FederationRequest, FederationResponse, Refusal};
+use crate::agent::wire::{
+    AgentResponse, FailoverResult, FederationRequest, FederationResponse, Refusal,
+};
 use crate::logic::federation::failover_order;
 use crate::logic::query::{Execution, Query, ReadMode, ReadOptions, Rows};
 use crate::model::simulation::if_planted;
@@ -12,13 +14,36 @@ use crate::state::queries::ServiceQuery;
 
 impl<R: Runtime> Federation<'_, R> {
     /// Runs the failover of the prepared query `name` in the datacenter of `options`.
-    pub async fn fail_over(&self, name: String, execution: Execution, options: &ReadOptions) -> Result<FailoverResult, Refusal> {
-        let home = options.dc.as_deref().unwrap_or(self.router.config().datacenter.as_str());
+    pub async fn fail_over(
+        &self,
+        name: String,
+        execution: Execution,
+        options: &ReadOptions,
+    ) -> Result<FailoverResult, Refusal> {
+        let home = options
+            .dc
+            .as_deref()
+            .unwrap_or(self.router.config().datacenter.as_str());
         if self.router.raft().is_some() && self.other_datacenter(Some(home)).is_none() {
-            return Box::pin(self.fail_over_here(name, execution, options.mode, &options.requester)).await;
+            return Box::pin(self.fail_over_here(
+                name,
+                execution,
+                options.mode,
+                &options.requester,
+            ))
+            .await;
         }
         match self
-            .ask_datacenter(home, &options.requester, FederationRequest::FailOver { name, execution, mode: options.mode }.into())
+            .ask_datacenter(
+                home,
+                &options.requester,
+                FederationRequest::FailOver {
+                    name,
+                    execution,
+                    mode: options.mode,
+                }
+                .into(),
+            )
             .await
         {
             Ok(AgentResponse::Federation(FederationResponse::FailedOver(found))) => Ok(found),
@@ -36,22 +61,56 @@ impl<R: Runtime> Federation<'_, R> {
         mode: ReadMode,
         requester: &Requester,
     ) -> Result<FailoverResult, Refusal> {
-        let own = ReadOptions { mode, requester: Requester::Server, ..ReadOptions::default() };
-        let explained = self.router.read(&Query::ExplainPrepared { name, segment: execution.segment.clone() }, &own, None).await?;
+        let own = ReadOptions {
+            mode,
+            requester: Requester::Server,
+            ..ReadOptions::default()
+        };
+        let explained = self
+            .router
+            .read(
+                &Query::ExplainPrepared {
+                    name,
+                    segment: execution.segment.clone(),
+                },
+                &own,
+                None,
+            )
+            .await?;
         let mut found = FailoverResult::default();
-        let Rows::Explained(Ok(resolved)) = &*explained.answer.rows else { return Ok(found) };
-        let options =
-            ReadOptions { requester: Secret::given(&resolved.spec.token).map_or_else(|| requester.clone(), Requester::Token), ..own };
+        let Rows::Explained(Ok(resolved)) = &*explained.answer.rows else {
+            return Ok(found);
+        };
+        let options = ReadOptions {
+            requester: Secret::given(&resolved.spec.token)
+                .map_or_else(|| requester.clone(), Requester::Token),
+            ..own
+        };
         // `near` has no meaning in another datacenter. The limit applies after ACL filtering.
-        let mut service = ServiceQuery { near: String::new(), ..resolved.spec.service.clone() };
+        let mut service = ServiceQuery {
+            near: String::new(),
+            ..resolved.spec.service.clone()
+        };
         if_planted!("failover-ignores-checks" => service.ignore_check_ids.push("alive".to_owned()));
-        let query =
-            Query::ExecuteForOther { query: Box::new(service), execution: Execution { seed: execution.seed, ..Execution::default() } };
+        let query = Query::ExecuteForOther {
+            query: Box::new(service),
+            execution: Execution {
+                seed: execution.seed,
+                ..Execution::default()
+            },
+        };
         let known = self.links().routes().nearest_first();
         for datacenter in failover_order(&resolved.spec.service, &known) {
             found.asked += 1;
-            match self.read_elsewhere(datacenter, &query, &options).await.map(|answered| answered.answer.rows.into_rows()) {
-                Ok(Rows::Executed(Ok(there))) => (found.instances, found.datacenter) = (there.instances, Some(datacenter.to_owned())),
+            match self
+                .read_elsewhere(datacenter, &query, &options)
+                .await
+                .map(|answered| answered.answer.rows.into_rows())
+            {
+                Ok(Rows::Executed(Ok(there))) => {
+                    (found.instances, found.datacenter) =
+                        (there.instances, Some(datacenter.to_owned()))
+                }
                 other => {
                     tracing::debug!(datacenter, error = ?other.err(), "Failed querying for service in datacenter");
                     found.silent += 1;
@@ -61,9 +120,14 @@ impl<R: Runtime> Federation<'_, R> {
                 break;
             }
         }
-        found
-            .instances
-            .change(|rows| rows.truncate(usize::try_from(execution.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)));
+        found.instances.change(|rows| {
+            rows.truncate(
+                usize::try_from(execution.limit)
+                    .ok()
+                    .filter(|limit| *limit > 0)
+                    .unwrap_or(usize::MAX),
+            )
+        });
         Ok(found)
     }
 }

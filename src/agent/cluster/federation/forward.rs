@@ -6,7 +6,8 @@ use crate::agent::cluster::requests::{AttemptEnd, Repeat};
 use crate::agent::support::leader_wait::LeaderWait;
 use crate::agent::support::meters::AgentCount;
 use crate::agent::wire::{
-    self, AgentRequest, AgentResponse, Answered, FederationRequest, FederationResponse, Operation, RaftPeers, Refusal, Relay,
+    self, AgentRequest, AgentResponse, Answered, FederationRequest, FederationResponse, Operation,
+    RaftPeers, Refusal, Relay,
 };
 use crate::config::AgentTokenKind;
 use crate::logic::federation::KnownDatacenter;
@@ -40,11 +41,21 @@ impl<R: Runtime> Federation<'_, R> {
             self.router.meters().count(AgentCount::CallToDatacenter);
             let (delivery, timeout) = self.delivery_of(&request);
             if self.router.raft().is_none() {
-                return self.ask_through_server(datacenter, requester, &request, delivery, timeout + SLACK).await;
+                return self
+                    .ask_through_server(datacenter, requester, &request, delivery, timeout + SLACK)
+                    .await;
             }
             let (requester, request) = (self.abroad(requester), &|_| request.clone());
-            let (server, response) =
-                self.links().call(&RemoteCall { datacenter, requester, request, delivery, until: R::now() + timeout }).await?;
+            let (server, response) = self
+                .links()
+                .call(&RemoteCall {
+                    datacenter,
+                    requester,
+                    request,
+                    delivery,
+                    until: R::now() + timeout,
+                })
+                .await?;
             if let AgentResponse::Snapshot(offer) = &response {
                 self.links().note_archive(offer.id, server);
             }
@@ -60,15 +71,26 @@ impl<R: Runtime> Federation<'_, R> {
         delivery: Delivery,
         timeout: Duration,
     ) -> Result<AgentResponse, Refusal> {
-        let repeat = if delivery == Delivery::Once { Repeat::OnlyIfNotSent } else { Repeat::Always };
+        let repeat = if delivery == Delivery::Once {
+            Repeat::OnlyIfNotSent
+        } else {
+            Repeat::Always
+        };
         let mut hold = LeaderWait::new::<R>(self.router.config().rpc_hold_timeout);
         loop {
             let server = self.router.directory().to_ask().ok_or(Refusal::NoServers)?;
             if server.format < FormatLevel::FEDERATION {
                 return Err(Refusal::NoPath);
             }
-            let call = (wire::AGENT_FOR_DATACENTER, wire::encode_for_datacenter(datacenter, requester, request));
-            match self.router.ask_encoded(server.addr, call, repeat, timeout).await {
+            let call = (
+                wire::AGENT_FOR_DATACENTER,
+                wire::encode_for_datacenter(datacenter, requester, request),
+            );
+            match self
+                .router
+                .ask_encoded(server.addr, call, repeat, timeout)
+                .await
+            {
                 AttemptEnd::Done(done) => return done,
                 AttemptEnd::Again => self.router.hold(&mut hold, None).await?,
             }
@@ -79,54 +101,122 @@ impl<R: Runtime> Federation<'_, R> {
         use FederationRequest::{AclChanges, AskEverybody, Datacenters, FailOver, Keyring};
         let usual = self.router.config().rpc_hold_timeout + SLACK;
         match request {
-            AgentRequest::Peers | AgentRequest::Renew { .. } | AgentRequest::Federation(Datacenters) => (Delivery::Hedged, usual),
-            AgentRequest::Operate { operation: Operation::RemoveServer(_) | Operation::TransferLeader(_), .. } => {
-                (Delivery::Once, usual * 2)
-            }
+            AgentRequest::Peers
+            | AgentRequest::Renew { .. }
+            | AgentRequest::Federation(Datacenters) => (Delivery::Hedged, usual),
+            AgentRequest::Operate {
+                operation: Operation::RemoveServer(_) | Operation::TransferLeader(_),
+                ..
+            } => (Delivery::Once, usual * 2),
             AgentRequest::Operate { .. } => (Delivery::Hedged, usual),
-            AgentRequest::SaveSnapshot { .. } | AgentRequest::Federation(FailOver { .. } | AclChanges(_)) => (Delivery::InTurn, LONG_WORK),
-            AgentRequest::SnapshotPart { id, .. } => {
-                (self.links().server_of_archive(*id).map_or(Delivery::InTurn, Delivery::Pinned), usual)
+            AgentRequest::SaveSnapshot { .. }
+            | AgentRequest::Federation(FailOver { .. } | AclChanges(_)) => {
+                (Delivery::InTurn, LONG_WORK)
             }
-            AgentRequest::Federation(AskEverybody(_) | Keyring { .. }) => (Delivery::Once, LONG_WORK),
+            AgentRequest::SnapshotPart { id, .. } => (
+                self.links()
+                    .server_of_archive(*id)
+                    .map_or(Delivery::InTurn, Delivery::Pinned),
+                usual,
+            ),
+            AgentRequest::Federation(AskEverybody(_) | Keyring { .. }) => {
+                (Delivery::Once, LONG_WORK)
+            }
             _ => (Delivery::Once, usual),
         }
     }
 
     /// The identity to send to another datacenter. Local and recovery tokens never leave this one.
     fn abroad<'a>(&self, requester: &'a Requester) -> &'a Requester {
-        let (Requester::Token(secret), Some(raft)) = (requester, self.router.raft()) else { return &Requester::Anonymous };
-        let is_local = raft.view().state.acl().token_of(secret).is_some_and(|token| token.spec.local);
-        let is_recovery = self.router.access().settings().tokens.get(&AgentTokenKind::Recovery) == Some(secret);
-        if is_local || is_recovery { &Requester::Anonymous } else { requester }
+        let (Requester::Token(secret), Some(raft)) = (requester, self.router.raft()) else {
+            return &Requester::Anonymous;
+        };
+        let is_local = raft
+            .view()
+            .state
+            .acl()
+            .token_of(secret)
+            .is_some_and(|token| token.spec.local);
+        let is_recovery = self
+            .router
+            .access()
+            .settings()
+            .tokens
+            .get(&AgentTokenKind::Recovery)
+            == Some(secret);
+        if is_local || is_recovery {
+            &Requester::Anonymous
+        } else {
+            requester
+        }
     }
 
     /// Forwards a read from this server to another datacenter.
-    pub async fn read_elsewhere(&self, datacenter: &str, query: &Query, options: &ReadOptions) -> Result<Answered, Refusal> {
+    pub async fn read_elsewhere(
+        &self,
+        datacenter: &str,
+        query: &Query,
+        options: &ReadOptions,
+    ) -> Result<Answered, Refusal> {
         self.router.meters().count(AgentCount::CallToDatacenter);
         let (config, requester) = (self.router.config(), self.abroad(&options.requester));
-        let (wait_ends, mut min_index) = (R::now() + self.router.plain_wait(options), options.min_index);
+        let (wait_ends, mut min_index) = (
+            R::now() + self.router.plain_wait(options),
+            options.min_index,
+        );
         loop {
             let request = &move |format| {
                 // A blocking query that moves to another server keeps its deadline.
                 let wait = Some(wait_ends.since(R::now()).max(Duration::from_millis(1)));
-                let (query, options) =
-                    (query.readable_at(|| format), ReadOptions { mode: options.mode, min_index, wait, ..ReadOptions::default() });
+                let (query, options) = (
+                    query.readable_at(|| format),
+                    ReadOptions {
+                        mode: options.mode,
+                        min_index,
+                        wait,
+                        ..ReadOptions::default()
+                    },
+                );
                 match min_index > 0 && format >= FormatLevel::SHARED_ANSWERS {
-                    true => AgentRequest::ReadOrOffer { query, options, relay: Relay::Client },
-                    false => AgentRequest::Read { query, options, relay: Relay::Client },
+                    true => AgentRequest::ReadOrOffer {
+                        query,
+                        options,
+                        relay: Relay::Client,
+                    },
+                    false => AgentRequest::Read {
+                        query,
+                        options,
+                        relay: Relay::Client,
+                    },
                 }
             };
-            let (delivery, wait) =
-                if min_index == 0 { (Delivery::Hedged, Duration::ZERO) } else { (Delivery::InTurn, self.router.max_wait(options)) };
-            let call = RemoteCall { datacenter, requester, request, delivery, until: R::now() + config.rpc_hold_timeout + SLACK + wait };
+            let (delivery, wait) = if min_index == 0 {
+                (Delivery::Hedged, Duration::ZERO)
+            } else {
+                (Delivery::InTurn, self.router.max_wait(options))
+            };
+            let call = RemoteCall {
+                datacenter,
+                requester,
+                request,
+                delivery,
+                until: R::now() + config.rpc_hold_timeout + SLACK + wait,
+            };
             let (server, offer) = match self.links().call(&call).await? {
                 (server, AgentResponse::Offered(offer)) if min_index > 0 => (server, offer),
                 (_, response) => return response.into_answered(),
             };
             let number = offer.number;
-            let fetch = RemoteCall { request: &move |_| AgentRequest::OfferedRows(number), delivery: Delivery::Pinned(server), ..call };
-            if let Some(whole) = Box::pin(self.router.fetch_offer(offer, async { Some(self.links().call(&fetch).await.ok()?.1) })).await {
+            let fetch = RemoteCall {
+                request: &move |_| AgentRequest::OfferedRows(number),
+                delivery: Delivery::Pinned(server),
+                ..call
+            };
+            if let Some(whole) = Box::pin(self.router.fetch_offer(offer, async {
+                Some(self.links().call(&fetch).await.ok()?.1)
+            }))
+            .await
+            {
                 return Ok(whole);
             }
             min_index = 0;
@@ -134,7 +224,12 @@ impl<R: Runtime> Federation<'_, R> {
     }
 
     /// Writes in the datacenter `dc`.
-    pub async fn write_in(&self, dc: Option<&str>, requester: &Requester, command: Command) -> Result<(Index, Reply), Refusal> {
+    pub async fn write_in(
+        &self,
+        dc: Option<&str>,
+        requester: &Requester,
+        command: Command,
+    ) -> Result<(Index, Reply), Refusal> {
         match self.other_datacenter(dc) {
             Some(datacenter) => self.write_elsewhere(datacenter, requester, command).await,
             None => self.router.write(requester, command, None).await,
@@ -147,24 +242,54 @@ impl<R: Runtime> Federation<'_, R> {
         requester: &Requester,
         command: Command,
     ) -> Result<(Index, Reply), Refusal> {
-        match self.ask_datacenter(datacenter, requester, AgentRequest::Write { command, relay: Relay::Client }).await? {
+        match self
+            .ask_datacenter(
+                datacenter,
+                requester,
+                AgentRequest::Write {
+                    command,
+                    relay: Relay::Client,
+                },
+            )
+            .await?
+        {
             AgentResponse::Written { index, reply } => Ok((index, reply)),
             other => Err(other.unexpected()),
         }
     }
 
     /// Sends an operator request to the leader of the datacenter `dc`.
-    pub async fn operate_in(&self, dc: Option<&str>, requester: &Requester, operation: Operation) -> Result<AgentResponse, Refusal> {
+    pub async fn operate_in(
+        &self,
+        dc: Option<&str>,
+        requester: &Requester,
+        operation: Operation,
+    ) -> Result<AgentResponse, Refusal> {
         match self.other_datacenter(dc) {
-            Some(datacenter) => self.ask_datacenter(datacenter, requester, AgentRequest::Operate { operation, relay: Relay::Client }).await,
+            Some(datacenter) => {
+                self.ask_datacenter(
+                    datacenter,
+                    requester,
+                    AgentRequest::Operate {
+                        operation,
+                        relay: Relay::Client,
+                    },
+                )
+                .await
+            }
             None => self.router.operate(requester, operation, None).await,
         }
     }
 
     /// The Raft peers of the datacenter `dc`, from any of its servers.
     pub async fn peers_in(&self, dc: Option<&str>) -> Result<RaftPeers, Refusal> {
-        let Some(datacenter) = self.other_datacenter(dc) else { return self.router.peers_anywhere().await };
-        match self.ask_datacenter(datacenter, &Requester::Anonymous, AgentRequest::Peers).await? {
+        let Some(datacenter) = self.other_datacenter(dc) else {
+            return self.router.peers_anywhere().await;
+        };
+        match self
+            .ask_datacenter(datacenter, &Requester::Anonymous, AgentRequest::Peers)
+            .await?
+        {
             AgentResponse::Peers(peers) => Ok(peers),
             other => Err(other.unexpected()),
         }
@@ -176,7 +301,11 @@ impl<R: Runtime> Federation<'_, R> {
             return Ok(self.links().routes().nearest_first());
         }
         match self
-            .ask_datacenter(self.router.config().datacenter.as_str(), &Requester::Anonymous, FederationRequest::Datacenters.into())
+            .ask_datacenter(
+                self.router.config().datacenter.as_str(),
+                &Requester::Anonymous,
+                FederationRequest::Datacenters.into(),
+            )
             .await
         {
             Ok(AgentResponse::Federation(FederationResponse::Datacenters(known))) => Ok(known),

@@ -76,7 +76,16 @@ pub(crate) struct DatacenterLinks<R: Runtime> {
 impl<R: Runtime> DatacenterLinks<R> {
     pub fn new(own_pool: RpcPool<R>, hold_timeout: Duration) -> DatacenterLinks<R> {
         let (routes, pools, pings_due, healed, archives) = Default::default();
-        DatacenterLinks { routes, own_pool, hold_timeout, pools, failures: watch::channel(()).0, pings_due, healed, archives }
+        DatacenterLinks {
+            routes,
+            own_pool,
+            hold_timeout,
+            pools,
+            failures: watch::channel(()).0,
+            pings_due,
+            healed,
+            archives,
+        }
     }
 
     pub fn routes(&self) -> MutexGuard<'_, DatacenterRoutes> {
@@ -85,23 +94,42 @@ impl<R: Runtime> DatacenterLinks<R> {
 
     pub fn learn(&self, members: &[WanServer], known: &BTreeMap<Datacenter, Option<Timestamp>>) {
         // A write is preceded by its own ping, and a probe would cost a read one more round trip.
-        let (before, limits) = (self.pools.load(), RpcLimits { unprobed: Duration::MAX, ..RpcLimits::default() });
+        let (before, limits) = (
+            self.pools.load(),
+            RpcLimits {
+                unprobed: Duration::MAX,
+                ..RpcLimits::default()
+            },
+        );
         let pool = |name: &Datacenter| {
-            before.get(name.as_str()).cloned().unwrap_or_else(|| self.own_pool.to_datacenter(name.clone(), limits.clone()))
+            before
+                .get(name.as_str())
+                .cloned()
+                .unwrap_or_else(|| self.own_pool.to_datacenter(name.clone(), limits.clone()))
         };
-        self.pools.store(Arc::new(known.keys().map(|name| (name.to_string(), pool(name))).collect()));
+        self.pools.store(Arc::new(
+            known
+                .keys()
+                .map(|name| (name.to_string(), pool(name)))
+                .collect(),
+        ));
         self.routes().learn(R::wall(), members, known);
         self.pings_due.notify_one();
     }
 
     /// Executes `call` and returns the server that answered. While the remote servers have no leader they reject it, so
     /// it is held and retried here.
-    pub(super) async fn call(&self, call: &RemoteCall<'_>) -> Result<(SocketAddr, AgentResponse), Refusal> {
+    pub(super) async fn call(
+        &self,
+        call: &RemoteCall<'_>,
+    ) -> Result<(SocketAddr, AgentResponse), Refusal> {
         let mut hold = LeaderWait::new::<R>(self.hold_timeout);
         loop {
             let sent = R::now();
             match self.try_servers(call).await {
-                Err(Refusal::NotLeader(_)) if call.delivery == Delivery::InTurn && R::now() < call.until => {
+                Err(Refusal::NotLeader(_))
+                    if call.delivery == Delivery::InTurn && R::now() < call.until =>
+                {
                     hold.restart_if_parked::<R>(sent, self.hold_timeout);
                 }
                 Err(Refusal::NotLeader(_)) => {}
@@ -113,19 +141,30 @@ impl<R: Runtime> DatacenterLinks<R> {
         }
     }
 
-    async fn try_servers(&self, call: &RemoteCall<'_>) -> Result<(SocketAddr, AgentResponse), Refusal> {
+    async fn try_servers(
+        &self,
+        call: &RemoteCall<'_>,
+    ) -> Result<(SocketAddr, AgentResponse), Refusal> {
         if_planted!("repeated-remote-writes" => return self.ask_until_answered(call, Vec::new()).await);
         if call.delivery != Delivery::Once {
             return self.ask_until_answered(call, Vec::new()).await;
         }
         let (mut tried, mut last) = (Vec::new(), Refusal::NoLeader);
         loop {
-            let mut server = self.choose(call, &tried).map_err(|why| no_route(call.datacenter, why, last.clone()))?;
+            let mut server = self
+                .choose(call, &tried)
+                .map_err(|why| no_route(call.datacenter, why, last.clone()))?;
             if !server.is_fresh {
-                let ping =
-                    RemoteCall { requester: &Requester::Anonymous, request: &|_| AgentRequest::Peers, delivery: Delivery::Hedged, ..*call };
+                let ping = RemoteCall {
+                    requester: &Requester::Anonymous,
+                    request: &|_| AgentRequest::Peers,
+                    delivery: Delivery::Hedged,
+                    ..*call
+                };
                 let (addr, _) = Box::pin(self.ask_until_answered(&ping, tried.clone())).await?;
-                let chosen = self.routes().choose(R::now(), call.datacenter, |other| other == addr);
+                let chosen = self
+                    .routes()
+                    .choose(R::now(), call.datacenter, |other| other == addr);
                 server = chosen.map_err(|why| no_route(call.datacenter, why, Refusal::NoLeader))?;
             }
             tried.push(server.addr);
@@ -134,24 +173,34 @@ impl<R: Runtime> DatacenterLinks<R> {
                 Ok(answered) => return Ok(answered),
                 Err(CallMiss::NotTaken(refusal)) => more_hopeful(last, refusal),
                 Err(CallMiss::Lost(why)) => {
-                    return Err(Refusal::Unknown(format!("{why}; the outcome is unknown, it may still take effect")));
+                    return Err(Refusal::Unknown(format!(
+                        "{why}; the outcome is unknown, it may still take effect"
+                    )));
                 }
             };
         }
     }
 
-    async fn ask_until_answered(&self, call: &RemoteCall<'_>, mut tried: Vec<SocketAddr>) -> Result<(SocketAddr, AgentResponse), Refusal> {
-        let (mut attempts, mut last, mut began) = (FuturesUnordered::new(), Refusal::NoLeader, R::now());
+    async fn ask_until_answered(
+        &self,
+        call: &RemoteCall<'_>,
+        mut tried: Vec<SocketAddr>,
+    ) -> Result<(SocketAddr, AgentResponse), Refusal> {
+        let (mut attempts, mut last, mut began) =
+            (FuturesUnordered::new(), Refusal::NoLeader, R::now());
         loop {
             let mut hedge_after = None;
             match self.choose(call, &tried) {
                 Ok(server) if attempts.is_empty() || self.routes().take_hedge(call.datacenter) => {
                     tried.push(server.addr);
                     attempts.push(self.attempt(call, server));
-                    hedge_after = Some(server.slow_after).filter(|_| call.delivery == Delivery::Hedged);
+                    hedge_after =
+                        Some(server.slow_after).filter(|_| call.delivery == Delivery::Hedged);
                     if_planted!("no-second-server" => hedge_after = None);
                 }
-                Err(why) if attempts.is_empty() => return Err(no_route(call.datacenter, why, last)),
+                Err(why) if attempts.is_empty() => {
+                    return Err(no_route(call.datacenter, why, last));
+                }
                 Ok(_) | Err(_) => {}
             }
             let ended = match hedge_after {
@@ -169,28 +218,43 @@ impl<R: Runtime> DatacenterLinks<R> {
                 return Err(last);
             }
             // One blocking query may see every server restart in turn.
-            if attempts.is_empty() && R::now().since(std::mem::replace(&mut began, R::now())) > RpcLimits::default().dial + PING_MARGIN {
+            if attempts.is_empty()
+                && R::now().since(std::mem::replace(&mut began, R::now()))
+                    > RpcLimits::default().dial + PING_MARGIN
+            {
                 tried.drain(..tried.len() - 1);
             }
         }
     }
 
     fn choose(&self, call: &RemoteCall<'_>, tried: &[SocketAddr]) -> Result<RouteChoice, NoRoute> {
-        let fits = |addr| !tried.contains(&addr) && !matches!(call.delivery, Delivery::Pinned(only) if only != addr);
+        let fits = |addr| {
+            !tried.contains(&addr)
+                && !matches!(call.delivery, Delivery::Pinned(only) if only != addr)
+        };
         self.routes().choose(R::now(), call.datacenter, fits)
     }
 
     /// Sends `call` to one server, and waits until it answers or has failed.
-    async fn attempt(&self, call: &RemoteCall<'_>, server: RouteChoice) -> Result<(SocketAddr, AgentResponse), CallMiss> {
+    async fn attempt(
+        &self,
+        call: &RemoteCall<'_>,
+        server: RouteChoice,
+    ) -> Result<(SocketAddr, AgentResponse), CallMiss> {
         let (datacenter, addr, sent) = (call.datacenter, server.addr, R::now());
         let (method, body) = encode(call, server.format).map_err(CallMiss::NotTaken)?;
         let found_failed = async {
             let mut failures = self.failures.subscribe();
             // The servers behind a partition fail together. An RPC that has just moved to the next one must learn of
             // that before it counts as slow.
-            let has_failed = || self.routes().has_failed(datacenter, addr) && !is_planted("late-failure-news");
+            let has_failed =
+                || self.routes().has_failed(datacenter, addr) && !is_planted("late-failure-news");
             let fails = async { while failures.changed().await.is_ok() && !has_failed() {} };
-            if timeout::<R, _>(server.slow_after.min(MAX_PING_DELAY), fails).await.is_ok() && call.delivery != Delivery::Once {
+            if timeout::<R, _>(server.slow_after.min(MAX_PING_DELAY), fails)
+                .await
+                .is_ok()
+                && call.delivery != Delivery::Once
+            {
                 return;
             }
             self.routes().ping_all(datacenter, Duration::ZERO);
@@ -210,15 +274,28 @@ impl<R: Runtime> DatacenterLinks<R> {
             () = found_failed => Err(CallError::Unknown(Cause::Silent)),
             () = self.left_behind(datacenter, addr, call.delivery == Delivery::InTurn) => return Err(CallMiss::NotTaken(Refusal::NotLeader(None))),
         };
-        let text = |why: &dyn std::fmt::Display| format!("rpc error making call: server {addr}{}{datacenter}: {why}", wire::OF_DATACENTER);
+        let text = |why: &dyn std::fmt::Display| {
+            format!(
+                "rpc error making call: server {addr}{}{datacenter}: {why}",
+                wire::OF_DATACENTER
+            )
+        };
         match reply.map(|body| wire::decode_response(&body)) {
-            Ok(Ok(AgentResponse::Refused(Refusal::NotLeader(_)))) => Err(CallMiss::NotTaken(Refusal::NotLeader(None))),
+            Ok(Ok(AgentResponse::Refused(Refusal::NotLeader(_)))) => {
+                Err(CallMiss::NotTaken(Refusal::NotLeader(None)))
+            }
             Ok(Ok(response)) => Ok((addr, response)),
             Ok(Err(why)) => Err(CallMiss::Lost(text(&why))),
-            Err(CallError::Refused(why)) => Ok((addr, AgentResponse::Refused(Refusal::Refused(text(&why))))),
-            Err(CallError::NotSent(Cause::Busy)) => Err(CallMiss::NotTaken(busy(&self.own_pool, addr))),
+            Err(CallError::Refused(why)) => {
+                Ok((addr, AgentResponse::Refused(Refusal::Refused(text(&why)))))
+            }
+            Err(CallError::NotSent(Cause::Busy)) => {
+                Err(CallMiss::NotTaken(busy(&self.own_pool, addr)))
+            }
             // Held like an RPC to a leaderless datacenter, until the server answers or the connection drops.
-            Err(CallError::NotSent(Cause::Silent)) if !self.routes().has_failed(datacenter, addr) => {
+            Err(CallError::NotSent(Cause::Silent))
+                if !self.routes().has_failed(datacenter, addr) =>
+            {
                 Err(CallMiss::NotTaken(Refusal::NotLeader(None)))
             }
             Err(CallError::NotSent(why)) => Err(CallMiss::NotTaken(Refusal::Refused(text(&why)))),
@@ -229,7 +306,9 @@ impl<R: Runtime> DatacenterLinks<R> {
     /// Marks the server at `addr` in the routes while it has no leader. Completes if `may_move` is set and another
     /// server has one.
     async fn left_behind(&self, datacenter: &str, addr: SocketAddr, may_move: bool) {
-        let Some(pool) = self.pools.load().get(datacenter).cloned() else { return std::future::pending().await };
+        let Some(pool) = self.pools.load().get(datacenter).cloned() else {
+            return std::future::pending().await;
+        };
         let mut statuses = pool.watch_statuses();
         loop {
             while !pool.is_cut_off(addr) {
@@ -245,8 +324,20 @@ impl<R: Runtime> DatacenterLinks<R> {
     }
 
     /// Sends one RPC and records the server's health in the routes.
-    async fn send(&self, datacenter: &str, addr: SocketAddr, method: Method, body: Bytes, limit: CallTimeout) -> Result<Bytes, CallError> {
-        let pool = self.pools.load().get(datacenter).cloned().ok_or(CallError::NotSent(Cause::Closed))?;
+    async fn send(
+        &self,
+        datacenter: &str,
+        addr: SocketAddr,
+        method: Method,
+        body: Bytes,
+        limit: CallTimeout,
+    ) -> Result<Bytes, CallError> {
+        let pool = self
+            .pools
+            .load()
+            .get(datacenter)
+            .cloned()
+            .ok_or(CallError::NotSent(Cause::Closed))?;
         let reply = pool.call_with(addr, method, body, limit).await;
         match &reply {
             Ok(_) | Err(CallError::Refused(_)) => {
@@ -256,10 +347,16 @@ impl<R: Runtime> DatacenterLinks<R> {
                 }
             }
             // The connection is alive. A ping, for example, may be queued behind a large response.
-            Err(CallError::Unknown(Cause::Patience) | CallError::NotSent(Cause::TooLong { .. } | Cause::QueueFull | Cause::Busy)) => {}
+            Err(
+                CallError::Unknown(Cause::Patience)
+                | CallError::NotSent(Cause::TooLong { .. } | Cause::QueueFull | Cause::Busy),
+            ) => {}
             Err(CallError::NotSent(Cause::Silent)) if pool.is_unresponsive(addr) => {}
             Err(CallError::NotSent(why) | CallError::Unknown(why)) => {
-                if self.routes().failed((R::now(), R::wall()), datacenter, addr, &why.to_string()) {
+                if self
+                    .routes()
+                    .failed((R::now(), R::wall()), datacenter, addr, &why.to_string())
+                {
                     tracing::warn!(datacenter, server = %addr, %why, "RPC failed to server in DC");
                     self.failures.send(());
                     self.pings_due.notify_one();
@@ -273,7 +370,12 @@ impl<R: Runtime> DatacenterLinks<R> {
     pub async fn keep_pinging(&self) {
         let mut pings = FuturesUnordered::new();
         loop {
-            pings.extend(self.routes().take_due_pings(R::now()).into_iter().map(|server| self.ping(server)));
+            pings.extend(
+                self.routes()
+                    .take_due_pings(R::now())
+                    .into_iter()
+                    .map(|server| self.ping(server)),
+            );
             let next = self.routes().next_ping();
             tokio::select! {
                 biased;
@@ -287,10 +389,23 @@ impl<R: Runtime> DatacenterLinks<R> {
     async fn ping(&self, server: WanServer) {
         let (sent, body) = (R::now(), wire::encode_request(&AgentRequest::Peers));
         let limit = CallTimeout::Fixed(RpcLimits::default().silence + PING_MARGIN);
-        let reply = self.send(server.datacenter.as_str(), server.addr, wire::AGENT, body, limit).await;
+        let reply = self
+            .send(
+                server.datacenter.as_str(),
+                server.addr,
+                wire::AGENT,
+                body,
+                limit,
+            )
+            .await;
         let standing = reply.ok().map(|body| match wire::decode_response(&body) {
-            Ok(AgentResponse::Peers(RaftPeers { leader: Some(leader), .. })) if leader.id == server.id => ServerStanding::Leads,
-            Ok(AgentResponse::Peers(RaftPeers { leader: Some(_), .. })) => ServerStanding::Follows,
+            Ok(AgentResponse::Peers(RaftPeers {
+                leader: Some(leader),
+                ..
+            })) if leader.id == server.id => ServerStanding::Leads,
+            Ok(AgentResponse::Peers(RaftPeers {
+                leader: Some(_), ..
+            })) => ServerStanding::Follows,
             _ => ServerStanding::Leaderless,
         });
         self.routes().pinged(R::now(), sent, &server, standing);
@@ -303,7 +418,12 @@ impl<R: Runtime> DatacenterLinks<R> {
     }
 
     pub(super) fn server_of_archive(&self, id: u64) -> Option<SocketAddr> {
-        self.archives.lock().expect("no panic while held").iter().find(|(known, _)| *known == id).map(|(_, server)| *server)
+        self.archives
+            .lock()
+            .expect("no panic while held")
+            .iter()
+            .find(|(known, _)| *known == id)
+            .map(|(_, server)| *server)
     }
 }
 
@@ -311,17 +431,28 @@ fn encode(call: &RemoteCall<'_>, format: FormatLevel) -> Result<(Method, Bytes),
     let request = (call.request)(format);
     if request.needs() > format {
         let (needed, datacenter) = (request.needs(), call.datacenter);
-        return Err(Refusal::Refused(format!("this takes format level {needed}: upgrade the servers of datacenter {datacenter} first")));
+        return Err(Refusal::Refused(format!(
+            "this takes format level {needed}: upgrade the servers of datacenter {datacenter} first"
+        )));
     }
     Ok(match call.requester {
-        Requester::Token(_) if format >= FormatLevel::ACL => (wire::AGENT_WITH_TOKEN, wire::encode_with_token(call.requester, &request)),
-        Requester::Token(_) | Requester::Anonymous | Requester::Server => (wire::AGENT, wire::encode_request(&request)),
+        Requester::Token(_) if format >= FormatLevel::ACL => (
+            wire::AGENT_WITH_TOKEN,
+            wire::encode_with_token(call.requester, &request),
+        ),
+        Requester::Token(_) | Requester::Anonymous | Requester::Server => {
+            (wire::AGENT, wire::encode_request(&request))
+        }
     })
 }
 
 /// Prefers "no leader" over other errors: an election may end soon, so the request is worth holding.
 fn more_hopeful(earlier: Refusal, later: Refusal) -> Refusal {
-    if matches!(earlier, Refusal::NotLeader(_)) { earlier } else { later }
+    if matches!(earlier, Refusal::NotLeader(_)) {
+        earlier
+    } else {
+        later
+    }
 }
 
 /// `last` is the error from the last server tried.
@@ -330,7 +461,10 @@ fn no_route(datacenter: &str, why: NoRoute, last: Refusal) -> Refusal {
         NoRoute::Unknown => return Refusal::NoPath,
         NoRoute::AllTried => return last,
         NoRoute::Down(since, why) => {
-            format!("Remote DC has no server currently reachable: {datacenter} has not answered since {} ({why})", since.rfc3339())
+            format!(
+                "Remote DC has no server currently reachable: {datacenter} has not answered since {} ({why})",
+                since.rfc3339()
+            )
         }
         NoRoute::TwoClusters => format!(
             "two clusters call themselves datacenter {datacenter}: stop one, and remove its servers with `muster force-leave -wan -prune`"

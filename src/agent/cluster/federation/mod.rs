@@ -28,11 +28,17 @@ pub(crate) struct FederationState<R: Runtime> {
 
 impl<R: Runtime> FederationState<R> {
     pub fn new(pool: RpcPool<R>, hold_timeout: Duration) -> FederationState<R> {
-        FederationState { links: DatacenterLinks::new(pool, hold_timeout), replication: Mutex::default() }
+        FederationState {
+            links: DatacenterLinks::new(pool, hold_timeout),
+            replication: Mutex::default(),
+        }
     }
 
     pub fn with<'a>(&'a self, router: &'a Router<R>) -> Federation<'a, R> {
-        Federation { state: self, router }
+        Federation {
+            state: self,
+            router,
+        }
     }
 }
 

@@ -33,17 +33,29 @@ pub(crate) fn primary_changed(old: &str, new: &Config) -> String {
 
 /// Refuses to start a server whose primary has changed.
 pub(crate) async fn check_primary<D: Disk>(config: &Config, disk: &D) -> Result<(), StartError> {
-    let (primary, unusable) = (config.primary_datacenter().as_str(), |error| StartError::Primary(format!("{FILE}: {error}")));
-    match disk.read(FILE).map(|bytes| decode_text(bytes).unwrap_or_default()) {
+    let (primary, unusable) = (config.primary_datacenter().as_str(), |error| {
+        StartError::Primary(format!("{FILE}: {error}"))
+    });
+    match disk
+        .read(FILE)
+        .map(|bytes| decode_text(bytes).unwrap_or_default())
+    {
         Ok(before) if before.trim() == primary => Ok(()),
-        Ok(before) => Err(StartError::Primary(primary_changed(&quote(before.trim()), config))),
+        Ok(before) => Err(StartError::Primary(primary_changed(
+            &quote(before.trim()),
+            config,
+        ))),
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(unusable(error)),
-        Err(_) if !config.server || !config.acl.enabled && config.federation.primary.is_none() => Ok(()),
+        Err(_) if !config.server || !config.acl.enabled && config.federation.primary.is_none() => {
+            Ok(())
+        }
         Err(_) => {
             // A full disk must not keep a server from starting. The next start tries again.
             let _ = replace_file(disk, FILE, format!("{primary}\n").as_bytes())
                 .await
-                .inspect_err(|error| tracing::warn!(FILE, %error, "cannot record the primary datacenter"));
+                .inspect_err(
+                    |error| tracing::warn!(FILE, %error, "cannot record the primary datacenter"),
+                );
             Ok(())
         }
     }
@@ -68,7 +80,9 @@ impl<R: Runtime> Federation<'_, R> {
                 return None;
             }
             AclCommand::UpdateToken { accessor, .. }
-            | AclCommand::CloneToken { original: accessor, .. }
+            | AclCommand::CloneToken {
+                original: accessor, ..
+            }
             | AclCommand::DeleteToken(accessor)
                 if is_local(accessor) =>
             {
@@ -76,7 +90,9 @@ impl<R: Runtime> Federation<'_, R> {
             }
             // Only the primary knows whether a global token came from a login.
             AclCommand::Auth(AuthCommand::Logout(ref secret))
-                if acl.token_of(secret).map_or(acl.replicated().is_none(), |token| !token.spec.local) =>
+                if acl
+                    .token_of(secret)
+                    .map_or(acl.replicated().is_none(), |token| !token.spec.local) =>
             {
                 None
             }
@@ -89,22 +105,32 @@ impl<R: Runtime> Federation<'_, R> {
         let refused = |why| Some(Err(Refusal::Refused(why)));
         if_planted!("global-write-in-secondary" => if self.router.config().federation.primary.is_some() { return None });
         let Some(primary) = &self.router.config().federation.primary else {
-            let was_secondary = acl.replicated().is_some() && self.router.config().federation.primary.is_none();
-            return if was_secondary { refused(primary_changed("another one", self.router.config())) } else { None };
+            let was_secondary =
+                acl.replicated().is_some() && self.router.config().federation.primary.is_none();
+            return if was_secondary {
+                refused(primary_changed("another one", self.router.config()))
+            } else {
+                None
+            };
         };
         if matches!(command, AclCommand::Bootstrap { .. }) {
-            return refused(format!("ACL support disabled for bootstrap in a secondary datacenter: run it in {primary}"));
+            return refused(format!(
+                "ACL support disabled for bootstrap in a secondary datacenter: run it in {primary}"
+            ));
         }
         // Two datacenters that name each other as primary would forward the write forever.
         if self.links().routes().is_secondary(primary.as_str()) {
             return refused(not_primary(primary));
         }
-        let written = self.write_elsewhere(primary.as_str(), requester, Command::Acl(command.clone())).await;
+        let written = self
+            .write_elsewhere(primary.as_str(), requester, Command::Acl(command.clone()))
+            .await;
         if let Ok((index, Reply::Acl(_) | Reply::Done)) = &written {
             self.router.access().expire_remote();
             let is_here = |view: &View| {
                 let acl = view.state.acl();
-                acl.replicated().is_none_or(|(position, _)| position.index >= *index)
+                acl.replicated()
+                    .is_none_or(|(position, _)| position.index >= *index)
                     || deleted.is_some_and(|id| acl.global_row(id).is_none())
             };
             let _ = timeout::<R, _>(COPY_TIMEOUT, raft.view_when(is_here)).await;
@@ -116,30 +142,52 @@ impl<R: Runtime> Federation<'_, R> {
     /// Resolves a global token in the primary, to the policies that it has in this datacenter.
     pub async fn grant_in_primary(&self, secret: &Secret) -> Result<Arc<Grant>, Refusal> {
         let requester = Requester::Token(secret.clone());
-        let [token, grant] =
-            [AclQuery::TokenOf(secret.clone()), AclQuery::GrantOf(secret.clone(), self.router.config().datacenter.clone())].map(Query::Acl);
-        let (token, grant) =
-            futures_util::future::try_join(self.read_in_primary(&requester, &token), self.read_in_primary(&requester, &grant)).await?;
+        let [token, grant] = [
+            AclQuery::TokenOf(secret.clone()),
+            AclQuery::GrantOf(secret.clone(), self.router.config().datacenter.clone()),
+        ]
+        .map(Query::Acl);
+        let (token, grant) = futures_util::future::try_join(
+            self.read_in_primary(&requester, &token),
+            self.read_in_primary(&requester, &grant),
+        )
+        .await?;
         let is_global = matches!(&*token.rows, Rows::Acl(rows) if matches!(&rows[..], [AclRow::Token(token)] if !token.spec.local));
         match &*grant.rows {
             Rows::Grant(Ok(grant)) if is_global || secret == Secret::anonymous() => {
-                Ok(Arc::new(Grant { changed: 0, ..Grant::clone(grant) }))
+                Ok(Arc::new(Grant {
+                    changed: 0,
+                    ..Grant::clone(grant)
+                }))
             }
             _ => Err(Denial::NotFound.into()),
         }
     }
 
     /// A default read in the primary.
-    pub async fn read_in_primary(&self, requester: &Requester, query: &Query) -> Result<Answer, Refusal> {
+    pub async fn read_in_primary(
+        &self,
+        requester: &Requester,
+        query: &Query,
+    ) -> Result<Answer, Refusal> {
         let primary = self.router.config().primary_datacenter();
         if self.links().routes().is_secondary(primary.as_str()) {
             return Err(Refusal::Refused(not_primary(primary)));
         }
-        let options = ReadOptions { requester: requester.clone(), ..ReadOptions::default() };
-        Ok(Box::pin(self.read_elsewhere(primary.as_str(), query, &options)).await?.answer)
+        let options = ReadOptions {
+            requester: requester.clone(),
+            ..ReadOptions::default()
+        };
+        Ok(
+            Box::pin(self.read_elsewhere(primary.as_str(), query, &options))
+                .await?
+                .answer,
+        )
     }
 }
 
 pub(super) fn not_primary(datacenter: &Datacenter) -> String {
-    format!("datacenter {datacenter} is itself a secondary: give all datacenters the same primary_datacenter")
+    format!(
+        "datacenter {datacenter} is itself a secondary: give all datacenters the same primary_datacenter"
+    )
 }

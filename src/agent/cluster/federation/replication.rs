@@ -33,17 +33,27 @@ pub(crate) struct ReplicationProgress {
 
 impl<R: Runtime> Federation<'_, R> {
     /// In the primary: the changes that a secondary at `from` lacks.
-    pub async fn await_acl_changes(&self, requester: &Requester, from: Option<ReplicationPosition>) -> Result<AclChanges, Refusal> {
+    pub async fn await_acl_changes(
+        &self,
+        requester: &Requester,
+        from: Option<ReplicationPosition>,
+    ) -> Result<AclChanges, Refusal> {
         let raft = self
             .router
             .raft()
             .filter(|_| self.router.access().is_enabled())
-            .ok_or(Refusal::Refused("the primary datacenter has ACLs off".to_owned()))?;
+            .ok_or(Refusal::Refused(
+                "the primary datacenter has ACLs off".to_owned(),
+            ))?;
         if self.router.config().federation.primary.is_some() {
-            return Err(Refusal::Refused(not_primary(&self.router.config().datacenter)));
+            return Err(Refusal::Refused(not_primary(
+                &self.router.config().datacenter,
+            )));
         }
         let topics = [Table::AclTokens, Table::AclPolicies, Table::AclRoles].map(Topic::Table);
-        let change = raft.next_change(topics.into()).map_err(|full| Refusal::Full(full.to_string()))?;
+        let change = raft
+            .next_change(topics.into())
+            .map_err(|full| Refusal::Full(full.to_string()))?;
         let newest = |state: &State| state.acl().index().max(state.restored_at());
         if from.is_some_and(|from| from.index == newest(&raft.view().state)) {
             let _ = timeout::<R, _>(CONFIRM_EVERY, change).await;
@@ -51,13 +61,20 @@ impl<R: Runtime> Federation<'_, R> {
         // A server that lags or has lost its leader must not report "no change".
         self.router.cluster_acl().confirm().await?;
         let view = raft.view();
-        self.router.access().rights_in(&view.state, requester)?.require(Resource::Acl.write(), "")?;
+        self.router
+            .access()
+            .rights_in(&view.state, requester)?
+            .require(Resource::Acl.write(), "")?;
         view.state.acl_changes(from).map_err(Refusal::Refused)
     }
 
     /// In a secondary: replicates ACLs whenever this server is the leader.
     pub async fn replicate_acls(&self) {
-        let (Some(raft), Some(primary)) = (self.router.raft(), &self.router.config().federation.primary) else { return };
+        let (Some(raft), Some(primary)) =
+            (self.router.raft(), &self.router.config().federation.primary)
+        else {
+            return;
+        };
         let mut terms = LeaderTerms::of(raft);
         while let Some(mut term) = terms.next().await {
             let is_proven = term.is_proven().await;
@@ -77,18 +94,40 @@ impl<R: Runtime> Federation<'_, R> {
     }
 
     async fn copy_changes(&self, raft: &Raft<R>, primary: &Datacenter) -> Result<(), String> {
-        let token = self.router.access().token(AgentTokenKind::Replication).map(Requester::Token);
+        let token = self
+            .router
+            .access()
+            .token(AgentTokenKind::Replication)
+            .map(Requester::Token);
         let token = token.ok_or("no replication token, so tokens are resolved in the primary: set acl.tokens.replication to copy them")?;
-        let from = raft.view().state.acl().replicated().map(|(position, _)| position);
-        let changes = match self.ask_datacenter(primary.as_str(), &token, FederationRequest::AclChanges(from).into()).await {
+        let from = raft
+            .view()
+            .state
+            .acl()
+            .replicated()
+            .map(|(position, _)| position);
+        let changes = match self
+            .ask_datacenter(
+                primary.as_str(),
+                &token,
+                FederationRequest::AclChanges(from).into(),
+            )
+            .await
+        {
             Ok(AgentResponse::Federation(FederationResponse::AclChanges(changes))) => changes,
             Ok(other) => return Err(other.unexpected().to_string()),
-            Err(denial) if denial.is_denial() => return Err(format!("{primary} refuses the replication token: {denial}")),
+            Err(denial) if denial.is_denial() => {
+                return Err(format!("{primary} refuses the replication token: {denial}"));
+            }
             Err(refusal) => return Err(format!("cannot ask {primary}: {refusal}")),
         };
         if Some(changes.to) != from {
             for command in changes.into_commands() {
-                raft.propose(Command::Acl(command)).await.map_err(|error| error.to_string())?.1.settled()?;
+                raft.propose(Command::Acl(command))
+                    .await
+                    .map_err(|error| error.to_string())?
+                    .1
+                    .settled()?;
             }
         }
         Ok(())
@@ -97,11 +136,25 @@ impl<R: Runtime> Federation<'_, R> {
     /// `/v1/acl/replication`, on the leader.
     pub fn replication_status(&self, raft: &Raft<R>) -> ReplicationShape {
         let idle = ReplicationShape::of_primary();
-        let Some(primary) = self.router.config().federation.primary.as_ref().filter(|_| self.router.access().is_enabled()) else {
+        let Some(primary) = self
+            .router
+            .config()
+            .federation
+            .primary
+            .as_ref()
+            .filter(|_| self.router.access().is_enabled())
+        else {
             return idle;
         };
-        let (progress, (position, reached_at)) = (self.replication(), raft.view().state.acl().replicated().unzip());
-        let [replicated_index, replicated_role_index, replicated_token_index] = position.map(|at| at.tables).unwrap_or_default();
+        let (progress, (position, reached_at)) = (
+            self.replication(),
+            raft.view().state.acl().replicated().unzip(),
+        );
+        let [
+            replicated_index,
+            replicated_role_index,
+            replicated_token_index,
+        ] = position.map(|at| at.tables).unwrap_or_default();
         let success = progress.success.max(reached_at);
         ReplicationShape {
             enabled: true,
@@ -113,7 +166,13 @@ impl<R: Runtime> Federation<'_, R> {
             replicated_token_index,
             last_success: success.map_or(idle.last_success, Timestamp::rfc3339),
             last_error: progress.failure.map_or(idle.last_error, Timestamp::rfc3339),
-            last_error_message: Some(progress.error.as_ref().map(|(why, _)| why.clone()).unwrap_or_default()),
+            last_error_message: Some(
+                progress
+                    .error
+                    .as_ref()
+                    .map(|(why, _)| why.clone())
+                    .unwrap_or_default(),
+            ),
             lag_seconds: success.map(|at| R::wall().since(at).as_secs()),
         }
     }

@@ -9,7 +9,8 @@ use crate::api::metrics::Metric;
 use crate::api::operator::{AutopilotState, ServersHealth};
 use crate::gossip::{Member, MemberEvent};
 use crate::logic::autopilot::{
-    Autopilot, AutopilotReport, ClusterSnapshot, ConfigurationStep, FailedVotes, LOOK_INTERVAL, PooledServer, RaftMember,
+    Autopilot, AutopilotReport, ClusterSnapshot, ConfigurationStep, FailedVotes, LOOK_INTERVAL,
+    PooledServer, RaftMember,
 };
 use crate::logic::reconcile::{DeathDoubt, LeaderNode, PoolView, Reconciler};
 use crate::model::simulation::if_planted;
@@ -53,20 +54,28 @@ impl<R: Runtime> LeaderDuties<R> {
         let mut terms = LeaderTerms::of(&self.raft);
         while let Some(mut term) = terms.next().await {
             tracing::info!(term = term.number, "cluster leadership acquired");
-            let mut duties = TermDuties { leader: self, reconciler: self.reconciler() };
+            let mut duties = TermDuties {
+                leader: self,
+                reconciler: self.reconciler(),
+            };
             let began = R::now();
             if term.is_proven().await {
                 self.state.meters.barrier.since::<R>(began);
                 duties.serve(&mut term).await;
             }
-            *self.state.autopilot.lock().expect("no panic while held") = AutopilotMonitor::default();
+            *self.state.autopilot.lock().expect("no panic while held") =
+                AutopilotMonitor::default();
             tracing::info!(term = term.number, "cluster leadership lost");
         }
     }
 
     fn reconciler(&self) -> Reconciler {
         let config = &self.config;
-        let own = LeaderNode { id: self.node_id, name: config.node_name.clone(), datacenter: config.datacenter.clone() };
+        let own = LeaderNode {
+            id: self.node_id,
+            name: config.node_name.clone(),
+            datacenter: config.datacenter.clone(),
+        };
         let mut death_doubt = DeathDoubt::Kept;
         if_planted!("hasty-deaths" => death_doubt = DeathDoubt::Dropped);
         if_planted!("no-deaths" => death_doubt = DeathDoubt::Endless);
@@ -92,25 +101,44 @@ impl LeaderState {
         let mut metrics = vec![
             self.meters.barrier.metric("leader.barrier", now),
             self.meters.reconcile.metric("leader.reconcile", now),
-            self.meters.reconcile_members.metric("leader.reconcileMember", now),
-            self.meters.last_contact.metric("raft.leader.lastContact", now),
+            self.meters
+                .reconcile_members
+                .metric("leader.reconcileMember", now),
+            self.meters
+                .last_contact
+                .metric("raft.leader.lastContact", now),
         ];
-        if let Some(health) = self.autopilot_report().map(|report| report.to_health(Timestamp::default())) {
-            metrics.push(Metric::gauge("autopilot.healthy", f64::from(health.healthy)));
-            metrics.push(Metric::gauge("autopilot.failure_tolerance", f64::from(health.failure_tolerance)));
+        if let Some(health) = self
+            .autopilot_report()
+            .map(|report| report.to_health(Timestamp::default()))
+        {
+            metrics.push(Metric::gauge(
+                "autopilot.healthy",
+                f64::from(health.healthy),
+            ));
+            metrics.push(Metric::gauge(
+                "autopilot.failure_tolerance",
+                f64::from(health.failure_tolerance),
+            ));
         }
         metrics
     }
 
     /// `/v1/operator/autopilot/health`. Unhealthy until the first run.
     pub fn servers_health<R: Runtime>(&self) -> ServersHealth {
-        let unknown = ServersHealth { healthy: false, failure_tolerance: 0, servers: Vec::new() };
-        self.autopilot_report().map_or(unknown, |report| report.to_health(R::wall()))
+        let unknown = ServersHealth {
+            healthy: false,
+            failure_tolerance: 0,
+            servers: Vec::new(),
+        };
+        self.autopilot_report()
+            .map_or(unknown, |report| report.to_health(R::wall()))
     }
 
     /// `/v1/operator/autopilot/state`. `None` until the first run.
     pub fn autopilot_state<R: Runtime>(&self) -> Option<AutopilotState> {
-        self.autopilot_report().map(|report| report.to_state(R::wall()))
+        self.autopilot_report()
+            .map(|report| report.to_state(R::wall()))
     }
 }
 
@@ -119,12 +147,19 @@ impl<R: Runtime> TermDuties<'_, R> {
     async fn serve(&mut self, term: &mut LeaderTerm<'_, R>) {
         let mut events = self.leader.lan.events();
         let autopilot = self.leader.autopilot();
-        *self.monitor() = AutopilotMonitor { autopilot, ..AutopilotMonitor::default() };
-        let (mut next_look, mut next_pass, mut next_gathering) = (R::now(), R::now(), R::now() + GATHER);
+        *self.monitor() = AutopilotMonitor {
+            autopilot,
+            ..AutopilotMonitor::default()
+        };
+        let (mut next_look, mut next_pass, mut next_gathering) =
+            (R::now(), R::now(), R::now() + GATHER);
         let mut restored_at = self.leader.raft.view().state.restored_at();
         loop {
             self.keep_settings().await;
-            let restored_before = std::mem::replace(&mut restored_at, self.leader.raft.view().state.restored_at());
+            let restored_before = std::mem::replace(
+                &mut restored_at,
+                self.leader.raft.view().state.restored_at(),
+            );
             if R::now() >= next_pass || restored_at != restored_before {
                 next_pass = match self.pass().await {
                     ProposalProgress::All => self.reconciler.next_pass(R::now()),
@@ -141,7 +176,9 @@ impl<R: Runtime> TermDuties<'_, R> {
             }
             if R::now() >= next_gathering {
                 // Agents resend the coordinates that are lost here.
-                let _ = self.propose_all(self.leader.state.coordinates.batches()).await;
+                let _ = self
+                    .propose_all(self.leader.state.coordinates.batches())
+                    .await;
                 next_gathering = R::now() + GATHER;
             }
             tokio::select! {
@@ -165,11 +202,21 @@ impl<R: Runtime> TermDuties<'_, R> {
     }
 
     pub(super) fn monitor(&self) -> MutexGuard<'_, AutopilotMonitor> {
-        self.leader.state.autopilot.lock().expect("no panic while held")
+        self.leader
+            .state
+            .autopilot
+            .lock()
+            .expect("no panic while held")
     }
 
     fn measure_contact(&self) {
-        for age in self.leader.raft.peers().values().filter_map(|peer| peer.last_contact) {
+        for age in self
+            .leader
+            .raft
+            .peers()
+            .values()
+            .filter_map(|peer| peer.last_contact)
+        {
             self.leader.state.meters.last_contact.record(age, R::now());
         }
     }
@@ -179,13 +226,19 @@ impl<R: Runtime> TermDuties<'_, R> {
         if self.leader.raft.view().state.autopilot().row().is_none() {
             let settings = self.configured();
             // On failure the configured settings stay in effect until the next attempt.
-            let _ = self.propose_all([Command::Autopilot { settings, condition: Condition::Absent }]).await;
+            let _ = self
+                .propose_all([Command::Autopilot {
+                    settings,
+                    condition: Condition::Absent,
+                }])
+                .await;
         }
     }
 
     /// Commits the cluster ID, which distinguishes this cluster from others in the WAN pool.
     async fn name_cluster(&self) {
-        let lacks_id = |state: &State| state.cluster().is_none() && state.format() >= FormatLevel::FEDERATION;
+        let lacks_id =
+            |state: &State| state.cluster().is_none() && state.format() >= FormatLevel::FEDERATION;
         if lacks_id(&self.leader.raft.view().state) {
             let _ = self.propose_all([Command::NameCluster(R::random())]).await;
         }
@@ -207,7 +260,12 @@ impl<R: Runtime> TermDuties<'_, R> {
     async fn pass(&mut self) -> ProposalProgress {
         let (members, began) = (self.leader.lan.members(), R::now());
         let pool_view = self.pool_view(&members);
-        let commands = self.reconciler.pass(R::now(), &members, pool_view, &self.leader.raft.view().state);
+        let commands = self.reconciler.pass(
+            R::now(),
+            &members,
+            pool_view,
+            &self.leader.raft.view().state,
+        );
         let progress = self.propose_all(commands).await;
         self.leader.state.meters.reconcile.since::<R>(began);
         progress
@@ -217,7 +275,12 @@ impl<R: Runtime> TermDuties<'_, R> {
     async fn act_on(&mut self, members: &BTreeMap<NodeName, MemberEvent>) -> ProposalProgress {
         let (pool, began) = (self.leader.lan.members(), R::now());
         let pool_view = self.pool_view(&pool);
-        let commands = self.reconciler.events(R::now(), members.values(), (&pool, pool_view), &self.leader.raft.view().state);
+        let commands = self.reconciler.events(
+            R::now(),
+            members.values(),
+            (&pool, pool_view),
+            &self.leader.raft.view().state,
+        );
         let progress = self.propose_all(commands).await;
         self.leader.state.meters.reconcile_members.since::<R>(began);
         progress
@@ -231,7 +294,11 @@ impl<R: Runtime> TermDuties<'_, R> {
     async fn look(&self) {
         for _ in 0..STEPS {
             let view = self.leader.raft.view();
-            let settings = view.state.autopilot().row().map_or_else(|| self.configured(), |row| row.settings.clone());
+            let settings = view
+                .state
+                .autopilot()
+                .row()
+                .map_or_else(|| self.configured(), |row| row.settings.clone());
             let snapshot = self.snapshot();
             let step = {
                 let mut monitor = self.monitor();
@@ -248,7 +315,9 @@ impl<R: Runtime> TermDuties<'_, R> {
                 Err(e @ ChangeError::InProgress { .. }) => {
                     return tracing::debug!(?step, error = %e, "autopilot: another configuration change is in progress");
                 }
-                Err(e) => return tracing::warn!(?step, error = %e, "autopilot: configuration change failed"),
+                Err(e) => {
+                    return tracing::warn!(?step, error = %e, "autopilot: configuration change failed");
+                }
             }
         }
     }
@@ -256,11 +325,23 @@ impl<R: Runtime> TermDuties<'_, R> {
     async fn take(&self, step: &ConfigurationStep) -> Result<(), ChangeError> {
         let done = match step {
             ConfigurationStep::Finish => self.leader.raft.finish_change().await,
-            ConfigurationStep::Add { id, name, addr } | ConfigurationStep::Correct { id, name, addr } => {
-                self.leader.raft.add_server(*id, Server { name: name.clone(), addr: *addr }).await
+            ConfigurationStep::Add { id, name, addr }
+            | ConfigurationStep::Correct { id, name, addr } => {
+                self.leader
+                    .raft
+                    .add_server(
+                        *id,
+                        Server {
+                            name: name.clone(),
+                            addr: *addr,
+                        },
+                    )
+                    .await
             }
             ConfigurationStep::Promote { id } => self.leader.raft.promote(*id).await,
-            ConfigurationStep::Replace { gone, id } => self.leader.raft.replace_voter(*gone, *id).await,
+            ConfigurationStep::Replace { gone, id } => {
+                self.leader.raft.replace_voter(*gone, *id).await
+            }
             ConfigurationStep::Demote { id } => self.leader.raft.demote(*id).await,
             ConfigurationStep::Remove { id, .. } => self.leader.raft.remove_server(*id).await,
         };
@@ -270,7 +351,10 @@ impl<R: Runtime> TermDuties<'_, R> {
     pub(super) fn snapshot(&self) -> ClusterSnapshot {
         let stats = self.leader.raft.stats();
         let datacenter = &self.leader.config.datacenter;
-        let (members, identity) = (self.leader.lan.members(), self.leader.raft.view().state.identity().clone());
+        let (members, identity) = (
+            self.leader.lan.members(),
+            self.leader.raft.view().state.identity().clone(),
+        );
         let pooled = members
             .iter()
             .filter(|member| !identity.is_revoked(member.name()))
@@ -284,8 +368,16 @@ impl<R: Runtime> TermDuties<'_, R> {
                 name: configured.server.name.clone(),
                 addr: configured.server.addr,
                 suffrage: configured.suffrage,
-                contact: if ours { Some(Duration::ZERO) } else { progress.and_then(|peer| peer.last_contact) },
-                matched: if ours { Some(stats.last_log_index) } else { progress.and_then(|peer| peer.matched) },
+                contact: if ours {
+                    Some(Duration::ZERO)
+                } else {
+                    progress.and_then(|peer| peer.last_contact)
+                },
+                matched: if ours {
+                    Some(stats.last_log_index)
+                } else {
+                    progress.and_then(|peer| peer.matched)
+                },
             }
         });
         let mut voter_sets = stats.configuration.voter_sets.clone();
@@ -297,7 +389,10 @@ impl<R: Runtime> TermDuties<'_, R> {
             raft_members.collect(),
             voter_sets,
         );
-        ClusterSnapshot { format: self.format(), ..snapshot }
+        ClusterSnapshot {
+            format: self.format(),
+            ..snapshot
+        }
     }
 
     /// Reaps expired tombstones and an abandoned restore.
@@ -305,18 +400,27 @@ impl<R: Runtime> TermDuties<'_, R> {
         for _ in 0..SLICES {
             let is_due = self.leader.raft.view().state.reaping_is_due(R::wall());
             // On failure it is still due in the next run.
-            if !is_due || self.propose_all([Command::Kv(KvCommand::ReapTombstones)]).await == ProposalProgress::Partly {
+            if !is_due
+                || self
+                    .propose_all([Command::Kv(KvCommand::ReapTombstones)])
+                    .await
+                    == ProposalProgress::Partly
+            {
                 break;
             }
         }
         if let Some(restore) = self.leader.raft.view().state.abandoned_restore(R::wall()) {
-            let _ = self.propose_all([Command::Restore(RestoreCommand::Forget { restore })]).await;
+            let _ = self
+                .propose_all([Command::Restore(RestoreCommand::Forget { restore })])
+                .await;
         }
     }
 
     /// Proposes in order, [`TOGETHER`] at a time.
     async fn propose_all(&self, commands: impl IntoIterator<Item = Command>) -> ProposalProgress {
-        let mut outcomes = stream::iter(commands).map(|command| self.leader.raft.propose(command)).buffered(TOGETHER);
+        let mut outcomes = stream::iter(commands)
+            .map(|command| self.leader.raft.propose(command))
+            .buffered(TOGETHER);
         let mut proposed = ProposalProgress::All;
         while let Some(outcome) = outcomes.next().await {
             match outcome {
@@ -362,7 +466,11 @@ async fn hear(events: &mut EventReader) -> Option<PoolNews> {
             PoolNotice::Reconcile => return Some(PoolNews::Missed),
             PoolNotice::Event(event) => drop(members.insert(event.member.name().clone(), event)),
         }
-        notice = if members.len() < TOGETHER { events.next().now_or_never().flatten() } else { None };
+        notice = if members.len() < TOGETHER {
+            events.next().now_or_never().flatten()
+        } else {
+            None
+        };
     }
     Some(PoolNews::Of(members))
 }

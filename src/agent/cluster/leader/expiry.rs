@@ -3,7 +3,10 @@
 
 use super::term::{LeaderTerm, LeaderTerms};
 use super::{LeaderDuties, LeaderState};
-use crate::logic::expiry::{ExpiryInput, ExpiryOutput, ExpiryTimers, LeaderProof, Lifetimes, ProposalResult, Renewal, TimerSnapshot};
+use crate::logic::expiry::{
+    ExpiryInput, ExpiryOutput, ExpiryTimers, LeaderProof, Lifetimes, ProposalResult, Renewal,
+    TimerSnapshot,
+};
 use crate::model::simulation::audit;
 use crate::model::{Instant, Machine, Table, Topic};
 use crate::raft::{Consistency, ProposeError, Raft, View};
@@ -39,8 +42,13 @@ impl<R: Runtime> LeaderDuties<R> {
 
     async fn expire_timers_of(&self, term: &mut LeaderTerm<'_, R>) {
         let raft = &self.raft;
-        let rules = Lifetimes { session_permille: self.config.sessions.ttl_permille };
-        *self.state.timers() = Some(TermTimers { term: term.number, timers: ExpiryTimers::new(rules, R::now()) });
+        let rules = Lifetimes {
+            session_permille: self.config.sessions.ttl_permille,
+        };
+        *self.state.timers() = Some(TermTimers {
+            term: term.number,
+            timers: ExpiryTimers::new(rules, R::now()),
+        });
         let mut running: Option<BoxFuture<'_, ExpiryInput>> = None;
         let mut news = None;
         loop {
@@ -66,9 +74,15 @@ impl LeaderState {
     }
 
     /// Feeds the timers the newest view and an optional input. Returns their next output and timeout.
-    fn step_timers<R: Runtime>(&self, view: &View, news: Option<ExpiryInput>) -> (Option<ExpiryOutput>, Option<Instant>) {
+    fn step_timers<R: Runtime>(
+        &self,
+        view: &View,
+        news: Option<ExpiryInput>,
+    ) -> (Option<ExpiryOutput>, Option<Instant>) {
         let mut current = self.timers();
-        let Some(TermTimers { timers, .. }) = current.as_mut() else { return (None, None) };
+        let Some(TermTimers { timers, .. }) = current.as_mut() else {
+            return (None, None);
+        };
         let now = R::now();
         timers.handle(now, ExpiryInput::Timers(snapshot(view)));
         let mut output = timers.poll_output();
@@ -87,7 +101,12 @@ impl LeaderState {
     }
 
     /// Renews a timer of `view`. `None` if this server's timers have not started or belong to another term.
-    pub fn renew_timer<R: Runtime>(&self, term: u64, view: &View, timer: &Timer) -> Option<Renewal> {
+    pub fn renew_timer<R: Runtime>(
+        &self,
+        term: u64,
+        view: &View,
+        timer: &Timer,
+    ) -> Option<Renewal> {
         let mut current = self.timers();
         let current = current.as_mut().filter(|current| current.term == term)?;
         Some(current.timers.renew(R::now(), snapshot(view), timer))
@@ -103,16 +122,22 @@ impl LeaderState {
 }
 
 fn snapshot(view: &View) -> TimerSnapshot {
-    TimerSnapshot { as_of: view.index, rows: view.state.timers().rows().clone(), restored_at: view.state.restored_at() }
+    TimerSnapshot {
+        as_of: view.index,
+        rows: view.state.timers().rows().clone(),
+        restored_at: view.state.restored_at(),
+    }
 }
 
 /// Executes an output of the timers.
 async fn run<R: Runtime>(raft: &Raft<R>, output: ExpiryOutput) -> ExpiryInput {
     match output {
-        ExpiryOutput::Prove => ExpiryInput::Proof(match raft.read_view(Consistency::Consistent).await {
-            Ok(_) => LeaderProof::Leads,
-            Err(_) => LeaderProof::Unknown,
-        }),
+        ExpiryOutput::Prove => {
+            ExpiryInput::Proof(match raft.read_view(Consistency::Consistent).await {
+                Ok(_) => LeaderProof::Leads,
+                Err(_) => LeaderProof::Unknown,
+            })
+        }
         ExpiryOutput::Expire(expired) => {
             say(&expired);
             ExpiryInput::Proposed(match raft.propose(Command::Expire(expired)).await {
@@ -134,7 +159,9 @@ async fn run<R: Runtime>(raft: &Raft<R>, output: ExpiryOutput) -> ExpiryInput {
 fn say(expired: &[Expiry]) {
     for Expiry { timer, .. } in expired {
         match timer {
-            Timer::Session(id) => tracing::info!(session = %id, "session TTL expired; invalidating the session"),
+            Timer::Session(id) => {
+                tracing::info!(session = %id, "session TTL expired; invalidating the session")
+            }
             Timer::Key(key) => tracing::debug!(?key, "key TTL expired; deleting the key"),
             Timer::LockDelay(id) => tracing::debug!(session = %id, "lock-delay ended"),
         }
@@ -155,7 +182,11 @@ async fn finished(running: &mut Option<BoxFuture<'_, ExpiryInput>>) -> ExpiryInp
 
 /// Completes when the timers may differ from those in `view`.
 async fn timers_changed<R: Runtime>(raft: &Raft<R>, view: &View) {
-    if raft.changed(vec![Topic::Table(Table::Timers)], view.index).await.is_err() {
+    if raft
+        .changed(vec![Topic::Table(Table::Timers)], view.index)
+        .await
+        .is_err()
+    {
         // The limit on waiters is reached, so poll instead.
         sleep::<R>(AGAIN).await;
     }

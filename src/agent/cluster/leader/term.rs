@@ -30,7 +30,11 @@ pub(crate) struct LeaderTerm<'a, R: Runtime> {
 
 impl<R: Runtime> LeaderTerms<R> {
     pub fn of(raft: &Raft<R>) -> LeaderTerms<R> {
-        LeaderTerms { raft: raft.clone(), leadership: raft.watch_leadership(), raft_stopped: false }
+        LeaderTerms {
+            raft: raft.clone(),
+            leadership: raft.watch_leadership(),
+            raft_stopped: false,
+        }
     }
 
     /// Waits until this server is the leader. `None` once Raft has stopped.
@@ -38,7 +42,10 @@ impl<R: Runtime> LeaderTerms<R> {
         while !self.raft_stopped {
             let current = *self.leadership.borrow_and_update();
             if current.is_us() {
-                return Some(LeaderTerm { number: current.term, terms: self });
+                return Some(LeaderTerm {
+                    number: current.term,
+                    terms: self,
+                });
             }
             self.news().await;
         }
@@ -54,7 +61,13 @@ impl<R: Runtime> LeaderTerm<'_, R> {
     /// Waits until this server has applied everything that earlier leaders committed. Returns `false` if the term ends
     /// first.
     pub async fn is_proven(&mut self) -> bool {
-        while self.terms.raft.read_view(Consistency::Default).await.is_err() {
+        while self
+            .terms
+            .raft
+            .read_view(Consistency::Default)
+            .await
+            .is_err()
+        {
             // A quorum can come back without a change of leader.
             let _ = timeout::<R, _>(AGAIN, self.news()).await;
             if self.is_over() {

@@ -68,48 +68,119 @@ pub(crate) struct ConsulClient<R> {
 impl<R: Runtime> ConsulClient<R> {
     pub async fn new(source: MigrationSource) -> Result<ConsulClient<R>, String> {
         if !(1..=MAX_ADDRESSES).contains(&source.addresses.len()) {
-            return Err(format!("{} addresses are given, and there must be 1 to {MAX_ADDRESSES}", source.addresses.len()));
+            return Err(format!(
+                "{} addresses are given, and there must be 1 to {MAX_ADDRESSES}",
+                source.addresses.len()
+            ));
         }
         let mut servers = Vec::new();
         for address in &source.addresses {
             let (scheme, rest) = address.split_once("://").unwrap_or(("http", address));
             let authority = rest.trim_end_matches('/').parse::<Authority>().ok();
-            let authority = authority.filter(|at| at.port().is_some() && !rest.contains('@') && matches!(scheme, "http" | "https"));
-            let authority =
-                authority.ok_or_else(|| format!("the address {} must be [http[s]://]HOST:PORT", quote(&without_credentials(address))))?;
-            if scheme == "http" && (source.ca_cert.is_some() || source.client_cert.is_some() || source.server_name.is_some()) {
-                return Err(format!("the address {} must begin with https://, because TLS settings are given", quote(address)));
+            let authority = authority.filter(|at| {
+                at.port().is_some() && !rest.contains('@') && matches!(scheme, "http" | "https")
+            });
+            let authority = authority.ok_or_else(|| {
+                format!(
+                    "the address {} must be [http[s]://]HOST:PORT",
+                    quote(&without_credentials(address))
+                )
+            })?;
+            if scheme == "http"
+                && (source.ca_cert.is_some()
+                    || source.client_cert.is_some()
+                    || source.server_name.is_some())
+            {
+                return Err(format!(
+                    "the address {} must begin with https://, because TLS settings are given",
+                    quote(address)
+                ));
             }
-            servers.push((authority, if scheme == "https" { Some(tls_config::<R>(&source).await?) } else { None }));
+            servers.push((
+                authority,
+                if scheme == "https" {
+                    Some(tls_config::<R>(&source).await?)
+                } else {
+                    None
+                },
+            ));
         }
-        Ok(ConsulClient { source, servers, pool: Mutex::default(), in_flight: Semaphore::new(MAX_IN_FLIGHT), runtime: PhantomData })
+        Ok(ConsulClient {
+            source,
+            servers,
+            pool: Mutex::default(),
+            in_flight: Semaphore::new(MAX_IN_FLIGHT),
+            runtime: PhantomData,
+        })
     }
 
     /// Sends `request` with the mover's token.
-    pub async fn send(&self, request: &ConsulRequest, wait: Duration) -> Result<ConsulResponse, ConsulError> {
-        self.send_as(self.source.token.as_ref(), request, wait).await
+    pub async fn send(
+        &self,
+        request: &ConsulRequest,
+        wait: Duration,
+    ) -> Result<ConsulResponse, ConsulError> {
+        self.send_as(self.source.token.as_ref(), request, wait)
+            .await
     }
 
     /// The body of the mover's request, which must succeed and be complete.
     pub async fn json(&self, request: ConsulRequest) -> Result<Value, String> {
         let response = self.send(&request, Duration::ZERO).await?;
-        let json = if response.is_filtered { Err("ACLs have filtered the response".to_owned()) } else { response.json() };
-        json.map_err(|why| format!("{} /v1/{}: {why}", request.method, request.target.split('?').next().unwrap_or_default()))
+        let json = if response.is_filtered {
+            Err("ACLs have filtered the response".to_owned())
+        } else {
+            response.json()
+        };
+        json.map_err(|why| {
+            format!(
+                "{} /v1/{}: {why}",
+                request.method,
+                request.target.split('?').next().unwrap_or_default()
+            )
+        })
     }
 
     /// `wait` is how long Consul may block.
-    pub async fn send_as(&self, token: Option<&Secret>, request: &ConsulRequest, wait: Duration) -> Result<ConsulResponse, ConsulError> {
-        let permit = timeout::<R, _>(CONNECT_TIMEOUT, self.in_flight.acquire_many(wait.is_zero().into())).await;
-        let _permit = permit.map_err(|_| ConsulError::NotSent(format!("present: {MAX_IN_FLIGHT} requests are in flight, the limit")))?;
+    pub async fn send_as(
+        &self,
+        token: Option<&Secret>,
+        request: &ConsulRequest,
+        wait: Duration,
+    ) -> Result<ConsulResponse, ConsulError> {
+        let permit = timeout::<R, _>(
+            CONNECT_TIMEOUT,
+            self.in_flight.acquire_many(wait.is_zero().into()),
+        )
+        .await;
+        let _permit = permit.map_err(|_| {
+            ConsulError::NotSent(format!(
+                "present: {MAX_IN_FLIGHT} requests are in flight, the limit"
+            ))
+        })?;
         let (server, mut connection) = self.connection().await.map_err(ConsulError::NotSent)?;
         let at = &self.servers[server].0;
-        let head = http::Request::builder().method(request.method).uri(format!("/v1/{}", request.target)).header("host", at.as_str());
+        let head = http::Request::builder()
+            .method(request.method)
+            .uri(format!("/v1/{}", request.target))
+            .header("host", at.as_str());
         // Without a token, the server's default token would apply.
-        let head = head.header("x-consul-token", token.unwrap_or(Secret::anonymous()).reveal());
+        let head = head.header(
+            "x-consul-token",
+            token.unwrap_or(Secret::anonymous()).reveal(),
+        );
         // The JSON of a catalog shrinks to a twentieth, and a snapshot is compressed already.
-        let head = if request.target == "snapshot" { head } else { head.header("accept-encoding", "gzip") };
+        let head = if request.target == "snapshot" {
+            head
+        } else {
+            head.header("accept-encoding", "gzip")
+        };
         let Ok(built) = head.body(Full::new(request.body.clone())) else {
-            return Ok(ConsulResponse { status: 400, body: "the token or path is not valid in HTTP".into(), ..ConsulResponse::default() });
+            return Ok(ConsulResponse {
+                status: 400,
+                body: "the token or path is not valid in HTTP".into(),
+                ..ConsulResponse::default()
+            });
         };
         let limit = SILENCE_TIMEOUT + wait + wait / 16 + BYTE_TIME * request.body.len() as u32;
         let response = match timeout::<R, _>(limit, connection.send_request(built)).await {
@@ -117,7 +188,10 @@ impl<R: Runtime> ConsulClient<R> {
             Ok(Err(error)) => Err(error.to_string()),
             Err(_) => Err("timeout".to_owned()),
         };
-        if !response.as_ref().is_ok_and(|response| response.status < 500) {
+        if !response
+            .as_ref()
+            .is_ok_and(|response| response.status < 500)
+        {
             self.leave(server);
         }
         let response = response.map_err(|why| ConsulError::Lost(format!("{at}: {why}")))?;
@@ -138,7 +212,8 @@ impl<R: Runtime> ConsulClient<R> {
     async fn connection(&self) -> Result<(usize, ConsulConnection), String> {
         let (first, idle) = {
             let mut pool = self.pool.lock().expect("no panic while held");
-            pool.1.retain(|(since, _)| R::now().since(*since) < IDLE_TIMEOUT);
+            pool.1
+                .retain(|(since, _)| R::now().since(*since) < IDLE_TIMEOUT);
             (pool.0, pool.1.pop())
         };
         if let Some((_, mut connection)) = idle
@@ -148,7 +223,10 @@ impl<R: Runtime> ConsulClient<R> {
         }
         let mut failures = Vec::new();
         for server in (first..self.servers.len()).chain(0..first) {
-            match timeout::<R, _>(CONNECT_TIMEOUT, Box::pin(self.connect(server))).await.unwrap_or_else(|_| Err("timeout".to_owned())) {
+            match timeout::<R, _>(CONNECT_TIMEOUT, Box::pin(self.connect(server)))
+                .await
+                .unwrap_or_else(|_| Err("timeout".to_owned()))
+            {
                 Ok(connection) => return Ok((server, connection)),
                 Err(why) => failures.push(format!("{}: {why}", self.servers[server].0)),
             }
@@ -159,18 +237,31 @@ impl<R: Runtime> ConsulClient<R> {
 
     async fn connect(&self, server: usize) -> Result<ConsulConnection, String> {
         let (at, tls) = &self.servers[server];
-        let stream = dial::tcp::<R>(at.as_str()).await.map_err(|error| error.to_string())?;
+        let stream = dial::tcp::<R>(at.as_str())
+            .await
+            .map_err(|error| error.to_string())?;
         let stream = match tls {
             None => MaybeTls::Plain(stream),
             Some(tls) => {
-                let name = self.source.server_name.as_deref().unwrap_or(at.host().trim_matches(['[', ']']));
-                let name = ServerName::try_from(name.to_owned()).map_err(|_| format!("{} is not a server's name", quote(name)))?;
+                let name = self
+                    .source
+                    .server_name
+                    .as_deref()
+                    .unwrap_or(at.host().trim_matches(['[', ']']));
+                let name = ServerName::try_from(name.to_owned())
+                    .map_err(|_| format!("{} is not a server's name", quote(name)))?;
                 MaybeTls::Tls(Box::new(
-                    TlsConnector::from(tls.clone()).connect(name, stream).await.map_err(|error| handshake_text(&error))?.into(),
+                    TlsConnector::from(tls.clone())
+                        .connect(name, stream)
+                        .await
+                        .map_err(|error| handshake_text(&error))?
+                        .into(),
                 ))
             }
         };
-        let (sender, connection) = handshake(TokioIo::new(stream)).await.map_err(|error| error.to_string())?;
+        let (sender, connection) = handshake(TokioIo::new(stream))
+            .await
+            .map_err(|error| error.to_string())?;
         // It ends when the sender and its request are dropped.
         drop(R::spawn(connection));
         Ok(sender)
@@ -179,15 +270,28 @@ impl<R: Runtime> ConsulClient<R> {
 
 async fn receive<R: Runtime>(response: http::Response<Incoming>) -> Result<ConsulResponse, String> {
     let ((head, mut incoming), mut body) = (response.into_parts(), Vec::new());
-    while let Some(frame) = timeout::<R, _>(SILENCE_TIMEOUT, incoming.frame()).await.map_err(|_| "timeout")? {
-        body.extend_from_slice(&frame.map_err(|error| error.to_string())?.into_data().unwrap_or_default());
+    while let Some(frame) = timeout::<R, _>(SILENCE_TIMEOUT, incoming.frame())
+        .await
+        .map_err(|_| "timeout")?
+    {
+        body.extend_from_slice(
+            &frame
+                .map_err(|error| error.to_string())?
+                .into_data()
+                .unwrap_or_default(),
+        );
         if body.len() > MAX_BODY_BYTES {
-            return Err(format!("the response is longer than {MAX_BODY_BYTES} bytes, the limit"));
+            return Err(format!(
+                "the response is longer than {MAX_BODY_BYTES} bytes, the limit"
+            ));
         }
     }
     let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
     if header("content-encoding") == Some("gzip") {
-        body = R::spawn_blocking(move || decompress(&body)).await.flatten().map_err(|error| error.to_string())?;
+        body = R::spawn_blocking(move || decompress(&body))
+            .await
+            .flatten()
+            .map_err(|error| error.to_string())?;
     }
     Ok(ConsulResponse {
         status: head.status.as_u16(),
@@ -200,20 +304,41 @@ async fn receive<R: Runtime>(response: http::Response<Incoming>) -> Result<Consu
 
 fn decompress(compressed: &[u8]) -> io::Result<Vec<u8>> {
     let mut body = Vec::new();
-    match flate2::read::GzDecoder::new(compressed).take(MAX_BODY_BYTES as u64 + 1).read_to_end(&mut body)? {
+    match flate2::read::GzDecoder::new(compressed)
+        .take(MAX_BODY_BYTES as u64 + 1)
+        .read_to_end(&mut body)?
+    {
         ..=MAX_BODY_BYTES => Ok(body),
-        _ => Err(io::Error::other(format!("the response is longer than {MAX_BODY_BYTES} bytes, the limit"))),
+        _ => Err(io::Error::other(format!(
+            "the response is longer than {MAX_BODY_BYTES} bytes, the limit"
+        ))),
     }
 }
 
 async fn tls_config<R: Runtime>(source: &MigrationSource) -> Result<Arc<ClientConfig>, String> {
-    let key = source.client_key.as_ref().map(|key| key.reveal().to_owned());
-    let contents = [("CACert", source.ca_cert.clone()), ("ClientCert", source.client_cert.clone()), ("ClientKey", key)];
-    let [ca_file, cert, key] = contents.each_ref().map(|(name, pem)| pem.as_ref().map(|_| PathBuf::from(name)));
+    let key = source
+        .client_key
+        .as_ref()
+        .map(|key| key.reveal().to_owned());
+    let contents = [
+        ("CACert", source.ca_cert.clone()),
+        ("ClientCert", source.client_cert.clone()),
+        ("ClientKey", key),
+    ];
+    let [ca_file, cert, key] = contents
+        .each_ref()
+        .map(|(name, pem)| pem.as_ref().map(|_| PathBuf::from(name)));
     if cert.is_some() != key.is_some() {
         return Err("a client certificate and its key must be given together".to_owned());
     }
-    let contents = contents.into_iter().filter_map(|(name, pem)| Some((name, pem?.into()))).collect();
-    let files = TlsFiles { ca_file, identity: cert.zip(key), ..TlsFiles::default() };
+    let contents = contents
+        .into_iter()
+        .filter_map(|(name, pem)| Some((name, pem?.into())))
+        .collect();
+    let files = TlsFiles {
+        ca_file,
+        identity: cert.zip(key),
+        ..TlsFiles::default()
+    };
     tls_from_memory::<R>(&files, contents, ServerTrust::Verified).await
 }

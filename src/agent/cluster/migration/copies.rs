@@ -72,10 +72,19 @@ impl CopyRounds {
 
     pub fn report(&self, now: Instant) -> MigrationStatus {
         let progress = self.progress();
-        let lag = progress.iter().filter_map(|one| one.behind_since).min().map_or(0, |since| now.since(since).as_millis() as u64);
+        let lag = progress
+            .iter()
+            .filter_map(|one| one.behind_since)
+            .min()
+            .map_or(0, |since| now.since(since).as_millis() as u64);
         MigrationStatus {
             lag_millis: progress.iter().all(|one| one.completed > 0).then_some(lag),
-            errors: progress.iter().filter_map(|one| one.error.clone()).collect::<BTreeSet<_>>().into_iter().collect(),
+            errors: progress
+                .iter()
+                .filter_map(|one| one.error.clone())
+                .collect::<BTreeSet<_>>()
+                .into_iter()
+                .collect(),
             hosts: self.hosts.lock().expect("no panic while held").clone(),
             ..MigrationStatus::default()
         }
@@ -84,12 +93,22 @@ impl CopyRounds {
 
 /// Splits `rows` into log entries.
 pub(super) fn in_batches<T: Serialize>(rows: Vec<T>) -> Vec<Vec<T>> {
-    batches(rows.into_iter(), |row| bincode::serialized_size(row).map_or(0, |bytes| bytes as usize)).collect()
+    batches(rows.into_iter(), |row| {
+        bincode::serialized_size(row).map_or(0, |bytes| bytes as usize)
+    })
+    .collect()
 }
 
 /// Runs all `tasks`, and returns the first error.
-pub(super) async fn in_parallel<T>(tasks: Vec<BoxFuture<'_, Result<T, String>>>) -> Result<Vec<T>, String> {
-    stream::iter(tasks).buffered(MAX_PARALLEL).collect::<Vec<_>>().await.into_iter().collect()
+pub(super) async fn in_parallel<T>(
+    tasks: Vec<BoxFuture<'_, Result<T, String>>>,
+) -> Result<Vec<T>, String> {
+    stream::iter(tasks)
+        .buffered(MAX_PARALLEL)
+        .collect::<Vec<_>>()
+        .await
+        .into_iter()
+        .collect()
 }
 
 impl<R: Runtime> Migrator<R> {
@@ -115,7 +134,11 @@ impl<R: Runtime> Migrator<R> {
             match &copied {
                 Ok(()) => (progress.completed, progress.behind_since) = (progress.begun, None),
                 Err(error) if progress.error.as_ref() != Some(error) => {
-                    tracing::warn!(?kind, error, "migration: cannot update the copies; retrying")
+                    tracing::warn!(
+                        ?kind,
+                        error,
+                        "migration: cannot update the copies; retrying"
+                    )
                 }
                 Err(_) => {}
             }
@@ -142,7 +165,10 @@ impl<R: Runtime> Migrator<R> {
             self.watch_own_catalog().boxed(),
         ];
         if has_acls {
-            tasks.extend(["acl/tokens", "acl/policies", "acl/roles"].map(|list| self.watch_consul(list, CopyKind::Acls).boxed()));
+            tasks.extend(
+                ["acl/tokens", "acl/policies", "acl/roles"]
+                    .map(|list| self.watch_consul(list, CopyKind::Acls).boxed()),
+            );
         }
         join_all(tasks).await;
     }
@@ -150,8 +176,9 @@ impl<R: Runtime> Migrator<R> {
     async fn watch_consul(&self, list: &str, kind: CopyKind) {
         let mut known = None;
         loop {
-            let request =
-                ConsulRequest::new("GET", list).with("index", known.unwrap_or(0)).with("wait", format_args!("{}s", WATCH_WAIT.as_secs()));
+            let request = ConsulRequest::new("GET", list)
+                .with("index", known.unwrap_or(0))
+                .with("wait", format_args!("{}s", WATCH_WAIT.as_secs()));
             let index = self
                 .consul
                 .send(&request, WATCH_WAIT)
@@ -171,31 +198,71 @@ impl<R: Runtime> Migrator<R> {
         loop {
             let index = self.raft.view().index;
             self.refresh_patiently(CopyKind::Catalog).await;
-            let is_moving = self.copies.report(R::now()).hosts.iter().any(|host| host.agent == HostPlace::Moving);
-            let topics = [Table::Nodes, Table::Services, Table::Checks].map(Topic::Table).into();
-            _ = timeout::<R, _>(if is_moving { RETRY_INTERVAL } else { WATCH_WAIT }, self.raft.changed(topics, index)).await;
+            let is_moving = self
+                .copies
+                .report(R::now())
+                .hosts
+                .iter()
+                .any(|host| host.agent == HostPlace::Moving);
+            let topics = [Table::Nodes, Table::Services, Table::Checks]
+                .map(Topic::Table)
+                .into();
+            _ = timeout::<R, _>(
+                if is_moving {
+                    RETRY_INTERVAL
+                } else {
+                    WATCH_WAIT
+                },
+                self.raft.changed(topics, index),
+            )
+            .await;
         }
     }
 
     /// Muster executes prepared queries itself. Their sessions are in Consul, which deletes a query with its session.
     async fn copy_queries(&self) -> Result<(), String> {
-        let listed = self.consul.unfiltered(self.consul.json(ConsulRequest::read("query"))).await?;
-        listed.as_array().ok_or("Consul's prepared queries are not a list")?;
+        let listed = self
+            .consul
+            .unfiltered(self.consul.json(ConsulRequest::read("query")))
+            .await?;
+        listed
+            .as_array()
+            .ok_or("Consul's prepared queries are not a list")?;
         let listed = ConsulRow(&listed).each(read_query)?.into_iter().flatten();
-        let mut wanted: BTreeMap<String, QuerySpec> =
-            listed.map(|row| (row.id, QuerySpec { session: String::new(), ..row.spec })).collect();
+        let mut wanted: BTreeMap<String, QuerySpec> = listed
+            .map(|row| {
+                (
+                    row.id,
+                    QuerySpec {
+                        session: String::new(),
+                        ..row.spec
+                    },
+                )
+            })
+            .collect();
         let ((view, migration), mut changes) = (self.current().await?, Vec::new());
         for copy in view.state.queries().iter() {
             match wanted.get(&copy.id) {
                 Some(spec) if *spec == copy.spec => drop(wanted.remove(&copy.id)),
                 Some(spec) if spec.name == copy.spec.name => {}
                 // Another query may have taken its name.
-                _ => changes.push(QueryCommand::Delete { id: copy.id.clone() }),
+                _ => changes.push(QueryCommand::Delete {
+                    id: copy.id.clone(),
+                }),
             }
         }
-        changes.extend(wanted.into_iter().map(|(id, query)| QueryCommand::Create { id, query }));
+        changes.extend(
+            wanted
+                .into_iter()
+                .map(|(id, query)| QueryCommand::Create { id, query }),
+        );
         for batch in in_batches(changes) {
-            commit_step(&self.raft, migration.epoch, MigrationStep::CopyQueries(batch)).await?;
+            commit_step(
+                &self.raft,
+                migration.epoch,
+                MigrationStep::CopyQueries(batch),
+            )
+            .await?;
         }
         Ok(())
     }
@@ -207,21 +274,49 @@ impl<R: Runtime> Migrator<R> {
         let mut hidden = BTreeSet::new();
         if migration.is_aborted {
             // Nobody would remove the copies of Muster's servers once those are stopped.
-            let sessions = self.consul.unfiltered(self.consul.json(ConsulRequest::read("session/list"))).await?;
+            let sessions = self
+                .consul
+                .unfiltered(self.consul.json(ConsulRequest::read("session/list")))
+                .await?;
             let in_use = ConsulRow(&sessions).each(|session| session.text("Node").map(fold))?;
-            let servers = view.state.services().named(SERVERS).map(|row| fold(row.folded_node()));
-            hidden.extend(servers.filter(|name| view.state.services().on(name).count() == 1 && !in_use.contains(name)));
+            let servers = view
+                .state
+                .services()
+                .named(SERVERS)
+                .map(|row| fold(row.folded_node()));
+            hidden.extend(servers.filter(|name| {
+                view.state.services().on(name).count() == 1 && !in_use.contains(name)
+            }));
         }
         let is_alive = |status| matches!(status, MemberStatus::Alive | MemberStatus::Leaving);
-        let members =
-            self.lan.members().iter().map(|one| (fold(one.name().as_str()), (one.name().clone(), is_alive(one.status)))).collect();
+        let members = self
+            .lan
+            .members()
+            .iter()
+            .map(|one| {
+                (
+                    fold(one.name().as_str()),
+                    (one.name().clone(), is_alive(one.status)),
+                )
+            })
+            .collect();
         let (mut planner, now) = (std::mem::take(mirror), (R::now(), R::wall()));
         let planned = R::spawn_blocking(move || {
-            let muster = MirrorSide { nodes: view.state.catalog_rows(), members };
-            (planner.plan(now, &muster, &consul, &hidden), hosts(&muster, &consul), planner)
+            let muster = MirrorSide {
+                nodes: view.state.catalog_rows(),
+                members,
+            };
+            (
+                planner.plan(now, &muster, &consul, &hidden),
+                hosts(&muster, &consul),
+                planner,
+            )
         });
         let ([here, there], hosts, planner) = planned.await.map_err(|error| error.to_string())?;
-        (*mirror, *self.copies.hosts.lock().expect("no panic while held")) = (planner, hosts);
+        (
+            *mirror,
+            *self.copies.hosts.lock().expect("no panic while held"),
+        ) = (planner, hosts);
         for name in &here.prunes {
             _ = self.lan.force_leave(name, Prune::Forget).await;
         }
@@ -235,11 +330,17 @@ impl<R: Runtime> Migrator<R> {
     async fn change_consul(&self, changes: SideChanges) -> Result<(), String> {
         let mut outcome = Ok(());
         for name in changes.prunes {
-            let request = ConsulRequest::new("PUT", format!("agent/force-leave/{}?prune=1", escaped(name.as_str())));
+            let request = ConsulRequest::new(
+                "PUT",
+                format!("agent/force-leave/{}?prune=1", escaped(name.as_str())),
+            );
             outcome = outcome.and(self.consul.json(request).await.map(drop));
         }
         for nodes in [changes.writes, changes.deletions] {
-            let tasks = nodes.into_iter().map(|commands| self.change_node(commands).boxed()).collect();
+            let tasks = nodes
+                .into_iter()
+                .map(|commands| self.change_node(commands).boxed())
+                .collect();
             outcome = outcome.and(in_parallel(tasks).await.map(drop));
         }
         outcome
@@ -248,10 +349,19 @@ impl<R: Runtime> Migrator<R> {
     async fn change_node(&self, commands: Vec<CatalogCommand>) -> Result<(), String> {
         let mut outcome = Ok(());
         for command in commands {
-            let response = self.consul.send(&catalog_request(&command), Duration::ZERO).await?;
-            outcome = outcome.and(response.json().map(drop).map_err(|why| format!("node {}: {why}", command.node())));
+            let response = self
+                .consul
+                .send(&catalog_request(&command), Duration::ZERO)
+                .await?;
+            outcome = outcome.and(
+                response
+                    .json()
+                    .map(drop)
+                    .map_err(|why| format!("node {}: {why}", command.node())),
+            );
             // Without its node's checks, an instance could pass wrongly.
-            if outcome.is_err() && matches!(command, CatalogCommand::Register { service: None, .. }) {
+            if outcome.is_err() && matches!(command, CatalogCommand::Register { service: None, .. })
+            {
                 break;
             }
         }

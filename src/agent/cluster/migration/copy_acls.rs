@@ -21,18 +21,36 @@ type RowVersions = BTreeMap<AclRowId, Index>;
 impl<R: Runtime> Migrator<R> {
     /// `None` if the row has been deleted or has expired.
     async fn fetch_row(&self, id: AclRowId) -> Result<Option<Value>, String> {
-        let response = self.consul.send(&ConsulRequest::read(fence::path(id)), Duration::ZERO).await?;
-        if response.status == 404 || response.error() == "ACL not found" { Ok(None) } else { response.json().map(Some) }
+        let response = self
+            .consul
+            .send(&ConsulRequest::read(fence::path(id)), Duration::ZERO)
+            .await?;
+        if response.status == 404 || response.error() == "ACL not found" {
+            Ok(None)
+        } else {
+            response.json().map(Some)
+        }
     }
 
     /// Replaces some fields of a row in Consul. The others are sent back as they are, since many must not change.
     pub(super) async fn patch_row(&self, id: AclRowId, fields: Value) -> Result<(), String> {
-        let Some(row) = self.fetch_row(id).await? else { return Ok(()) };
-        self.consul.json(ConsulRequest::put(fence::path(id), &compact(merged(row, fields)))).await.map(drop)
+        let Some(row) = self.fetch_row(id).await? else {
+            return Ok(());
+        };
+        self.consul
+            .json(ConsulRequest::put(
+                fence::path(id),
+                &compact(merged(row, fields)),
+            ))
+            .await
+            .map(drop)
     }
 
     /// The versions of all rows, and the rows whose version is not `known`, each after those that it links.
-    async fn read_acls(&self, known: &RowVersions) -> Result<(RowVersions, Vec<(AclRowId, Value)>), String> {
+    async fn read_acls(
+        &self,
+        known: &RowVersions,
+    ) -> Result<(RowVersions, Vec<(AclRowId, Value)>), String> {
         let (mut versions, mut changed) = (RowVersions::new(), Vec::new());
         // Tokens are read first, so that none is copied without a policy that denies it something.
         for (list, field, kind) in [
@@ -45,15 +63,25 @@ impl<R: Runtime> Migrator<R> {
             };
             let mut fetches = Vec::new();
             for row in listed {
-                let (id, version) = (kind(ConsulRow(&row).id(field, AclId::parse)?), ConsulRow(&row).field("ModifyIndex")?);
+                let (id, version) = (
+                    kind(ConsulRow(&row).id(field, AclId::parse)?),
+                    ConsulRow(&row).field("ModifyIndex")?,
+                );
                 versions.insert(id, version);
                 match known.get(&id) == Some(&version) {
                     true => {}
-                    false if row["SecretID"].as_str().is_some_and(|secret| !secret.is_empty()) && row["Legacy"] != true => {
+                    false
+                        if row["SecretID"]
+                            .as_str()
+                            .is_some_and(|secret| !secret.is_empty())
+                            && row["Legacy"] != true =>
+                    {
                         changed.push((id, row))
                     }
                     // Lists have no rules, and those of older releases no secrets.
-                    false => fetches.push(async move { Ok(self.fetch_row(id).await?.map(|row| (id, row))) }.boxed()),
+                    false => fetches.push(
+                        async move { Ok(self.fetch_row(id).await?.map(|row| (id, row))) }.boxed(),
+                    ),
                 }
             }
             changed.extend(in_parallel(fetches).await?.into_iter().flatten());
@@ -69,22 +97,40 @@ impl<R: Runtime> Migrator<R> {
             return Ok(());
         }
         let (versions, changed) = self.consul.unfiltered(self.read_acls(known)).await?;
-        let copy = |rows, deleted| commit_step(&self.raft, migration.epoch, MigrationStep::CopyAcls(rows, deleted));
+        let copy = |rows, deleted| {
+            commit_step(
+                &self.raft,
+                migration.epoch,
+                MigrationStep::CopyAcls(rows, deleted),
+            )
+        };
         let is_legacy = |id: &AclRowId| matches!(id, AclRowId::Policy(id) if versions.contains_key(&AclRowId::Token(legacy_twin(*id))));
-        let gone = migration.copied.iter().filter(|id| !versions.contains_key(id) && !is_legacy(id));
-        let (revoked, unlinked): (Vec<_>, Vec<_>) = gone.copied().partition(|id| matches!(id, AclRowId::Token(_)));
+        let gone = migration
+            .copied
+            .iter()
+            .filter(|id| !versions.contains_key(id) && !is_legacy(id));
+        let (revoked, unlinked): (Vec<_>, Vec<_>) = gone
+            .copied()
+            .partition(|id| matches!(id, AclRowId::Token(_)));
         // Before the other rows are parsed: an unreadable one must not keep a deleted token alive.
         for batch in in_batches(revoked) {
             copy(Vec::new(), batch).await?;
         }
-        let (own, mut rows, mut lifts, mut fence_policy) = (view.state.acl(), Vec::new(), Vec::new(), None);
+        let (own, mut rows, mut lifts, mut fence_policy) =
+            (view.state.acl(), Vec::new(), Vec::new(), None);
         for row in parse(changed)? {
             let is_copied = migration.copied.contains(&row.id())
-                && own.row(row.id()).is_some_and(|old| old.with_indexes(0, 0) == row.with_indexes(0, 0));
+                && own
+                    .row(row.id())
+                    .is_some_and(|old| old.with_indexes(0, 0) == row.with_indexes(0, 0));
             match fence::original(&row, own) {
-                Some(original) => lifts.push(self.patch_row(row.id(), fence::lifted_fields(&original, own)).boxed()),
+                Some(original) => lifts.push(
+                    self.patch_row(row.id(), fence::lifted_fields(&original, own))
+                        .boxed(),
+                ),
                 None if fence::is_fence_policy(&row) => fence_policy = Some(row.id()),
-                None if is_copied || matches!(&row, AclRow::Policy(policy) if policy.is_built_in()) => {}
+                None if is_copied
+                    || matches!(&row, AclRow::Policy(policy) if policy.is_built_in()) => {}
                 None => rows.push(row),
             }
         }
@@ -94,7 +140,9 @@ impl<R: Runtime> Migrator<R> {
         }
         in_parallel(lifts).await?;
         if let Some(id) = fence_policy {
-            self.consul.json(ConsulRequest::new("DELETE", fence::path(id))).await?;
+            self.consul
+                .json(ConsulRequest::new("DELETE", fence::path(id)))
+                .await?;
         }
         for batch in in_batches(rows) {
             copy(batch, Vec::new()).await?;
@@ -115,7 +163,13 @@ fn parse(changed: Vec<(AclRowId, Value)>) -> Result<Vec<AclRow>, String> {
             AclRowId::Policy(_) => read_policy(ConsulRow(&json))?,
             AclRowId::Role(_) => read_role(ConsulRow(&json))?,
         };
-        rows.extend(parsed.into_iter().rev().filter_map(|row| if let AuthRow::Acl(row, _) = row { Some(row) } else { None }));
+        rows.extend(parsed.into_iter().rev().filter_map(|row| {
+            if let AuthRow::Acl(row, _) = row {
+                Some(row)
+            } else {
+                None
+            }
+        }));
     }
     Ok(rows)
 }

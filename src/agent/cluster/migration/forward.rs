@@ -38,8 +38,12 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 /// `None` if the request had no effect and is to be retried.
 type ForwardedAttempt<T> = Option<Result<T, Refusal>>;
 
-fn attempt<'a, T>(forwarded: impl Future<Output = ForwardedAttempt<T>> + Send + 'a) -> BoxFuture<'a, AttemptEnd<T>> {
-    forwarded.map(|done| done.map_or(AttemptEnd::Again, AttemptEnd::Done)).boxed()
+fn attempt<'a, T>(
+    forwarded: impl Future<Output = ForwardedAttempt<T>> + Send + 'a,
+) -> BoxFuture<'a, AttemptEnd<T>> {
+    forwarded
+        .map(|done| done.map_or(AttemptEnd::Again, AttemptEnd::Done))
+        .boxed()
 }
 
 impl<R: Runtime> Router<R> {
@@ -52,25 +56,49 @@ impl<R: Runtime> Router<R> {
         let left = hold.left::<R>();
         attempt(async move {
             let migrator = self.migrator().load_full()?;
-            Some(migrator.write(requester, command, left).await?.map(|reply| (migrator.raft.view().index, reply)))
+            Some(
+                migrator
+                    .write(requester, command, left)
+                    .await?
+                    .map(|reply| (migrator.raft.view().index, reply)),
+            )
         })
     }
 
-    pub(crate) fn forward_read<'a>(&'a self, query: &'a Query, options: &'a ReadOptions) -> BoxFuture<'a, AttemptEnd<Answered>> {
+    pub(crate) fn forward_read<'a>(
+        &'a self,
+        query: &'a Query,
+        options: &'a ReadOptions,
+    ) -> BoxFuture<'a, AttemptEnd<Answered>> {
         attempt(async move {
             let (migrator, request) = (self.migrator().load_full()?, reads::request(query)?);
-            let read = migrator.read(&options.requester, request, options.min_index, self.plain_wait(options));
+            let read = migrator.read(
+                &options.requester,
+                request,
+                options.min_index,
+                self.plain_wait(options),
+            );
             let response = tokio::select! {
                 biased;
                 response = read => response?,
                 () = self.stopping() => return Some(Err(Refusal::NotLeader(None))),
             };
-            let answer = response.and_then(|response| reads::answer(query, &response).map_err(Refusal::Refused));
-            Some(answer.map(|answer| Answered { answer, known_leader: true, last_contact: Duration::ZERO, mode: options.mode }))
+            let answer = response
+                .and_then(|response| reads::answer(query, &response).map_err(Refusal::Refused));
+            Some(answer.map(|answer| Answered {
+                answer,
+                known_leader: true,
+                last_contact: Duration::ZERO,
+                mode: options.mode,
+            }))
         })
     }
 
-    pub(crate) fn forward_renewal<'a>(&'a self, requester: &'a Requester, timer: &'a Timer) -> BoxFuture<'a, AttemptEnd<RenewalResult>> {
+    pub(crate) fn forward_renewal<'a>(
+        &'a self,
+        requester: &'a Requester,
+        timer: &'a Timer,
+    ) -> BoxFuture<'a, AttemptEnd<RenewalResult>> {
         attempt(async move {
             let request = match timer {
                 Timer::Session(id) => Ok(ConsulRequest::new("PUT", format!("session/renew/{id}"))),
@@ -84,7 +112,11 @@ impl<R: Runtime> Router<R> {
                     .map(RenewalResult::Session)
                     .ok_or_else(|| response.error()),
             };
-            let response = self.migrator().load_full()?.read(requester, request, 0, Duration::ZERO).await?;
+            let response = self
+                .migrator()
+                .load_full()?
+                .read(requester, request, 0, Duration::ZERO)
+                .await?;
             Some(response.and_then(|response| renewed(response).map_err(Refusal::Refused)))
         })
     }
@@ -97,45 +129,84 @@ impl<R: Runtime> Migrator<R> {
         if migration.phase == MigrationPhase::Following || is_planted("forwarding-during-switch") {
             return Some(migration.epoch);
         }
-        _ = timeout::<R, _>(POLL_INTERVAL, until(&self.raft, |now| now.epoch != migration.epoch)).await;
+        _ = timeout::<R, _>(
+            POLL_INTERVAL,
+            until(&self.raft, |now| now.epoch != migration.epoch),
+        )
+        .await;
         None
     }
 
     async fn is_still(&self, epoch: u64) -> bool {
-        self.current().await.is_ok_and(|(_, migration)| migration.epoch == epoch)
+        self.current()
+            .await
+            .is_ok_and(|(_, migration)| migration.epoch == epoch)
     }
 
     /// A session on the node of the old agent would end when that is pruned, while its holder still counts on it.
     fn lacks_copy(&self, node: &NodeName) -> bool {
         let name = fold(node.as_str());
-        let is_ours = self.lan.members().iter().any(|one| one.status == MemberStatus::Alive && fold(one.name().as_str()) == name);
+        let is_ours = self
+            .lan
+            .members()
+            .iter()
+            .any(|one| one.status == MemberStatus::Alive && fold(one.name().as_str()) == name);
         is_ours && !self.copies.in_consul.load().contains(&name)
     }
 
-    async fn write(&self, requester: &Requester, command: &Command, left: Duration) -> ForwardedAttempt<Reply> {
-        let _pass = timeout::<R, _>(POLL_INTERVAL, self.gate.acquire()).await.ok()?;
+    async fn write(
+        &self,
+        requester: &Requester,
+        command: &Command,
+        left: Duration,
+    ) -> ForwardedAttempt<Reply> {
+        let _pass = timeout::<R, _>(POLL_INTERVAL, self.gate.acquire())
+            .await
+            .ok()?;
         let epoch = self.open_epoch().await?;
         if let Command::Session(SessionCommand::Create { spec, .. }) = command
             && self.lacks_copy(&spec.node)
         {
-            let why = format!("Consul has no copy of the node {} yet: see 'muster migrate status', and try again", spec.node);
+            let why = format!(
+                "Consul has no copy of the node {} yet: see 'muster migrate status', and try again",
+                spec.node
+            );
             return (left <= POLL_INTERVAL).then_some(Err(Refusal::Full(why)));
         }
         let request = match writes::request(command, &self.raft.view().state) {
             Ok(request) => request,
             Err(why) => return Some(Err(Refusal::Refused(why))),
         };
-        let response = match self.consul.send_as(requester.secret(), &request, Duration::ZERO).await {
+        let response = match self
+            .consul
+            .send_as(requester.secret(), &request, Duration::ZERO)
+            .await
+        {
             Ok(response) => response,
-            Err(error @ ConsulError::NotSent(_)) => return Some(Err(Refusal::Full(error.to_string()))),
-            Err(error @ ConsulError::Lost(_)) => return Some(Err(Refusal::Unknown(format!("{error}; the write may still take effect")))),
+            Err(error @ ConsulError::NotSent(_)) => {
+                return Some(Err(Refusal::Full(error.to_string())));
+            }
+            Err(error @ ConsulError::Lost(_)) => {
+                return Some(Err(Refusal::Unknown(format!(
+                    "{error}; the write may still take effect"
+                ))));
+            }
         };
         let changed = match command {
-            Command::Session(SessionCommand::Create { spec, .. }) if response.status == 500 && left > POLL_INTERVAL => {
+            Command::Session(SessionCommand::Create { spec, .. })
+                if response.status == 500 && left > POLL_INTERVAL =>
+            {
                 // The check is new or has just recovered, and Consul's copy is behind.
                 let state = &self.raft.view().state;
-                let is_sound = |id| state.checks().get(spec.node.as_str(), id).is_some_and(|check| !check.status().is_critical());
-                let is_behind = ["Missing node", "Missing check", "critical state"].iter().any(|words| response.error().contains(words));
+                let is_sound = |id| {
+                    state
+                        .checks()
+                        .get(spec.node.as_str(), id)
+                        .is_some_and(|check| !check.status().is_critical())
+                };
+                let is_behind = ["Missing node", "Missing check", "critical state"]
+                    .iter()
+                    .any(|words| response.error().contains(words));
                 if is_behind && is_sound(SERF_HEALTH) && spec.checks().into_iter().all(is_sound) {
                     return None;
                 }
@@ -176,10 +247,18 @@ impl<R: Runtime> Migrator<R> {
             loop {
                 let left = deadline.since(R::now());
                 if let Some(_permit) = self.watches.try_acquire().ok().filter(|_| index > 0) {
-                    let blocking = request.with("index", index).with("wait", format_args!("{}ms", left.as_millis().max(1)));
-                    return self.consul.send_as(requester.secret(), &blocking, left).await;
+                    let blocking = request
+                        .with("index", index)
+                        .with("wait", format_args!("{}ms", left.as_millis().max(1)));
+                    return self
+                        .consul
+                        .send_as(requester.secret(), &blocking, left)
+                        .await;
                 }
-                let response = self.consul.send_as(requester.secret(), &request, Duration::ZERO).await?;
+                let response = self
+                    .consul
+                    .send_as(requester.secret(), &request, Duration::ZERO)
+                    .await?;
                 if index == 0 || response.index != Some(index) || left.is_zero() {
                     return Ok(response);
                 }

@@ -57,7 +57,11 @@ async fn until<R: Runtime>(raft: &Raft<R>, wanted: impl Fn(&Migration) -> bool) 
         if let Some(migration) = migration.filter(|migration| wanted(migration)) {
             return migration;
         }
-        if raft.changed(vec![Topic::Table(Table::Migration)], index).await.is_err() {
+        if raft
+            .changed(vec![Topic::Table(Table::Migration)], index)
+            .await
+            .is_err()
+        {
             sleep::<R>(RETRY_INTERVAL).await;
         }
     }
@@ -65,13 +69,27 @@ async fn until<R: Runtime>(raft: &Raft<R>, wanted: impl Fn(&Migration) -> bool) 
 
 /// Commits `command` if this server is the leader. It is never forwarded, because another leader has plans of its own.
 async fn commit<R: Runtime>(raft: &Raft<R>, command: Command) -> Result<(), String> {
-    let proposed =
-        raft.commit_timeout(QUORUM_TIMEOUT, raft.propose(command)).await.map_err(|_| "no quorum acknowledged the step in time")?;
-    proposed.map_err(|error| error.to_string())?.1.settled().map(drop)
+    let proposed = raft
+        .commit_timeout(QUORUM_TIMEOUT, raft.propose(command))
+        .await
+        .map_err(|_| "no quorum acknowledged the step in time")?;
+    proposed
+        .map_err(|error| error.to_string())?
+        .1
+        .settled()
+        .map(drop)
 }
 
-async fn commit_step<R: Runtime>(raft: &Raft<R>, epoch: u64, step: MigrationStep) -> Result<(), String> {
-    commit(raft, Command::Migration(Box::new(MigrationCommand { epoch, step }))).await
+async fn commit_step<R: Runtime>(
+    raft: &Raft<R>,
+    epoch: u64,
+    step: MigrationStep,
+) -> Result<(), String> {
+    commit(
+        raft,
+        Command::Migration(Box::new(MigrationCommand { epoch, step })),
+    )
+    .await
 }
 
 impl<R: Runtime> Router<R> {
@@ -85,7 +103,10 @@ impl<R: Runtime> Router<R> {
                 }
             };
             let lead = async {
-                let migration = until(raft, |migration| migration.phase != MigrationPhase::Switched).await;
+                let migration = until(raft, |migration| {
+                    migration.phase != MigrationPhase::Switched
+                })
+                .await;
                 if let Err(error) = self.lead_migration(raft, lan, &migration).boxed().await {
                     tracing::warn!(error, "migration: cannot continue; retrying");
                     sleep::<R>(QUORUM_TIMEOUT).await;
@@ -101,7 +122,12 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Returns when the source is replaced, or Consul no longer decides.
-    async fn lead_migration(&self, raft: &Raft<R>, lan: &GossipPool<R>, migration: &Migration) -> Result<(), String> {
+    async fn lead_migration(
+        &self,
+        raft: &Raft<R>,
+        lan: &GossipPool<R>,
+        migration: &Migration,
+    ) -> Result<(), String> {
         if !migration.is_following() {
             return switch::finish(raft, migration.epoch).await;
         }
@@ -128,9 +154,19 @@ impl<R: Runtime> Router<R> {
 impl<R: Runtime> Migrator<R> {
     /// A linearizable view in which Consul decides. A deposed leader gets none, so it stops changing Consul.
     async fn current(&self) -> Result<(Arc<View>, Arc<Migration>), String> {
-        let view = self.raft.read_view_within(QUORUM_TIMEOUT, Consistency::Default).await.ok().and_then(Result::ok);
+        let view = self
+            .raft
+            .read_view_within(QUORUM_TIMEOUT, Consistency::Default)
+            .await
+            .ok()
+            .and_then(Result::ok);
         let view = view.ok_or("this server has lost its leadership")?;
-        let migration = view.state.migration().filter(|migration| migration.is_following()).cloned().ok_or("the switch is done")?;
+        let migration = view
+            .state
+            .migration()
+            .filter(|migration| migration.is_following())
+            .cloned()
+            .ok_or("the switch is done")?;
         Ok((view, migration))
     }
 }

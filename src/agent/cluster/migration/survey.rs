@@ -38,13 +38,25 @@ impl ConsulSurvey {
             Some("deny") => None,
             Some(_) => Some("Consul's default policy is allow"),
         };
-        let federation = self.federated.then_some("other datacenters share Consul's ACLs, and will keep querying it");
-        let legacy = rows.filter_map(|row| if let AuthRow::Acl(row, _) = row { legacy_writer(&row) } else { None });
+        let federation = self
+            .federated
+            .then_some("other datacenters share Consul's ACLs, and will keep querying it");
+        let legacy = rows.filter_map(|row| {
+            if let AuthRow::Acl(row, _) = row {
+                legacy_writer(&row)
+            } else {
+                None
+            }
+        });
         policy
             .into_iter()
             .chain(federation)
             .map(str::to_owned)
-            .chain(legacy.take(5).map(|id| format!("the legacy token {id} can write")))
+            .chain(
+                legacy
+                    .take(5)
+                    .map(|id| format!("the legacy token {id} can write")),
+            )
             .collect()
     }
 }
@@ -52,8 +64,11 @@ impl ConsulSurvey {
 impl<R: Runtime> ConsulClient<R> {
     /// Shows that the mover's token has management rights, and returns its accessor and version. `None` without ACLs.
     pub(super) async fn mover(&self) -> Result<Option<(AclId, Index)>, String> {
-        let response = self.send(&ConsulRequest::read("acl/token/self"), Duration::ZERO).await?;
-        let rule = "Consul's token must link the policy global-management, and no other policy or role";
+        let response = self
+            .send(&ConsulRequest::read("acl/token/self"), Duration::ZERO)
+            .await?;
+        let rule =
+            "Consul's token must link the policy global-management, and no other policy or role";
         let json = match response.status {
             401 => return Ok(None),
             403 => return Err(format!("{rule}: {}", response.error())),
@@ -61,56 +76,103 @@ impl<R: Runtime> ConsulClient<R> {
         };
         let token = ConsulRow(&json);
         // Another policy could deny something, and Consul would silently leave it out of lists.
-        let [policies, roles] = ["Policies", "Roles"].map(|name| token.child(name).each(|link| link.id("ID", AclId::parse)));
+        let [policies, roles] = ["Policies", "Roles"]
+            .map(|name| token.child(name).each(|link| link.id("ID", AclId::parse)));
         if policies? != [GLOBAL_MANAGEMENT] || !roles?.is_empty() {
             return Err(rule.to_owned());
         }
-        Ok(Some((token.id("AccessorID", AclId::parse)?, token.field("ModifyIndex")?)))
+        Ok(Some((
+            token.id("AccessorID", AclId::parse)?,
+            token.field("ModifyIndex")?,
+        )))
     }
 
     /// Runs `read`, and shows that the mover had management rights throughout. Older releases do not mark a response
     /// that ACLs have filtered, and a missing row would pass for a deleted one.
-    pub(super) async fn unfiltered<T>(&self, read: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    pub(super) async fn unfiltered<T>(
+        &self,
+        read: impl Future<Output = Result<T, String>>,
+    ) -> Result<T, String> {
         let (before, rows) = (self.mover().await?, read.await?);
-        if self.mover().await? == before { Ok(rows) } else { Err("Consul's token was changed during a read".to_owned()) }
+        if self.mover().await? == before {
+            Ok(rows)
+        } else {
+            Err("Consul's token was changed during a read".to_owned())
+        }
     }
 
     pub async fn survey(&self) -> Result<ConsulSurvey, String> {
         let has_acls = self.mover().await?.is_some();
-        let response = self.send(&ConsulRequest::new("GET", "agent/self"), Duration::ZERO).await?;
+        let response = self
+            .send(&ConsulRequest::new("GET", "agent/self"), Duration::ZERO)
+            .await?;
         let agent = response.json()?;
         let config = ConsulRow(&agent["Config"]);
         if !config.field::<bool>("Server")? {
-            return Err("the address must be that of a Consul server, because client agents are replaced".to_owned());
+            return Err(
+                "the address must be that of a Consul server, because client agents are replaced"
+                    .to_owned(),
+            );
         }
-        let policy = response.default_policy.or_else(|| agent["DebugConfig"]["ACLDefaultPolicy"].as_str().map(str::to_owned));
-        let datacenters = self.json(ConsulRequest::new("GET", "catalog/datacenters")).await?;
+        let policy = response.default_policy.or_else(|| {
+            agent["DebugConfig"]["ACLDefaultPolicy"]
+                .as_str()
+                .map(str::to_owned)
+        });
+        let datacenters = self
+            .json(ConsulRequest::new("GET", "catalog/datacenters"))
+            .await?;
         Ok(ConsulSurvey {
             datacenter: config.field("Datacenter")?,
             version: config.field("Version")?,
-            default_policy: has_acls.then(|| policy.ok_or("Consul does not report its default policy")).transpose()?,
+            default_policy: has_acls
+                .then(|| policy.ok_or("Consul does not report its default policy"))
+                .transpose()?,
             federated: datacenters.as_array().is_none_or(|all| all.len() > 1),
         })
     }
 
     /// The only read that has sessions, locks and indexes, and all at one index.
     pub async fn snapshot(&self) -> Result<ConsulSnapshot, String> {
-        let response = self.send(&ConsulRequest::new("GET", "snapshot"), SNAPSHOT_WAIT).await?;
+        let response = self
+            .send(&ConsulRequest::new("GET", "snapshot"), SNAPSHOT_WAIT)
+            .await?;
         if response.status != 200 {
             return Err(format!("GET /v1/snapshot: {}", response.error()));
         }
-        let read = R::spawn_blocking(move || ArchiveReader::open(&response.body[..]).and_then(import_archive)).await;
-        read.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+        let read = R::spawn_blocking(move || {
+            ArchiveReader::open(&response.body[..]).and_then(import_archive)
+        })
+        .await;
+        read.map_err(|error| error.to_string())?
+            .map_err(|error| error.to_string())
     }
 
     pub async fn catalog(&self) -> Result<MirrorSide, String> {
         // Members are read last: a node in the catalog that lacks its member would be taken for one that has left.
-        let read =
-            async { Ok((self.json(ConsulRequest::read(CATALOG)).await?, self.json(ConsulRequest::new("GET", "agent/members")).await?)) };
+        let read = async {
+            Ok((
+                self.json(ConsulRequest::read(CATALOG)).await?,
+                self.json(ConsulRequest::new("GET", "agent/members"))
+                    .await?,
+            ))
+        };
         let (nodes, members) = self.unfiltered(read).await?;
-        let members = ConsulRow(&members)
-            .each(|one| Ok((fold(one.text("Name")?), (one.id("Name", NodeName::parse)?, one.field::<u8>("Status")? <= 2))))?;
-        let nodes = R::spawn_blocking(move || read_catalog(ConsulRow(&nodes))).await.map_err(|error| error.to_string())??;
-        Ok(MirrorSide { nodes, members: members.into_iter().collect() })
+        let members = ConsulRow(&members).each(|one| {
+            Ok((
+                fold(one.text("Name")?),
+                (
+                    one.id("Name", NodeName::parse)?,
+                    one.field::<u8>("Status")? <= 2,
+                ),
+            ))
+        })?;
+        let nodes = R::spawn_blocking(move || read_catalog(ConsulRow(&nodes)))
+            .await
+            .map_err(|error| error.to_string())??;
+        Ok(MirrorSide {
+            nodes,
+            members: members.into_iter().collect(),
+        })
     }
 }

@@ -32,7 +32,11 @@ pub(super) struct Detours {
 
 impl Detours {
     pub(super) fn new() -> Detours {
-        Detours { abandoned: watch::channel(BTreeSet::new()).0, via: watch::channel(None).0, search_due: Notify::new() }
+        Detours {
+            abandoned: watch::channel(BTreeSet::new()).0,
+            via: watch::channel(None).0,
+            search_due: Notify::new(),
+        }
     }
 
     pub(super) fn via(&self) -> Option<SocketAddr> {
@@ -51,7 +55,11 @@ fn publish<T: PartialEq>(watched: &watch::Sender<T>, value: T) {
 
 impl<R: Runtime> Router<R> {
     /// Cancels `attempt` for a retry when the agent switches from `server` to one with a leader.
-    pub(crate) async fn unless_abandoned<T>(&self, server: SocketAddr, attempt: impl Future<Output = AttemptEnd<T>>) -> AttemptEnd<T> {
+    pub(crate) async fn unless_abandoned<T>(
+        &self,
+        server: SocketAddr,
+        attempt: impl Future<Output = AttemptEnd<T>>,
+    ) -> AttemptEnd<T> {
         let mut abandoned = self.detours.abandoned.subscribe();
         tokio::select! {
             biased;
@@ -74,21 +82,53 @@ impl<R: Runtime> Router<R> {
                 () = self.detours.search_due.notified() => {}
             }
             loop {
-                let servers: Vec<SocketAddr> =
-                    self.directory.all().iter().filter(|server| server.is_alive()).map(|server| server.addr).collect();
-                let found = self.find_server_with_leader(self.directory.to_ask().map(|server| server.addr), &servers).await;
-                let cut_off: BTreeSet<_> = servers.into_iter().filter(|server| self.rpc_pool.is_cut_off(*server)).collect();
+                let servers: Vec<SocketAddr> = self
+                    .directory
+                    .all()
+                    .iter()
+                    .filter(|server| server.is_alive())
+                    .map(|server| server.addr)
+                    .collect();
+                let found = self
+                    .find_server_with_leader(
+                        self.directory.to_ask().map(|server| server.addr),
+                        &servers,
+                    )
+                    .await;
+                let cut_off: BTreeSet<_> = servers
+                    .into_iter()
+                    .filter(|server| self.rpc_pool.is_cut_off(*server))
+                    .collect();
                 let in_use = self.directory.to_ask().map(|server| server.addr);
                 // A leaderless server at least answers, and may have a detour.
-                if let Some(best) = found.or(in_use.filter(|in_use| cut_off.contains(in_use))).or(cut_off.first().copied()) {
+                if let Some(best) = found
+                    .or(in_use.filter(|in_use| cut_off.contains(in_use)))
+                    .or(cut_off.first().copied())
+                {
                     self.directory.prefer(best);
-                    in_use.filter(|in_use| *in_use != best).inspect(|in_use| self.rpc_pool.abandon_dial(*in_use));
+                    in_use
+                        .filter(|in_use| *in_use != best)
+                        .inspect(|in_use| self.rpc_pool.abandon_dial(*in_use));
                 }
                 let is_stranded = found.is_none() && !cut_off.is_empty();
-                publish(&self.detours.abandoned, if found.is_some() { cut_off } else { BTreeSet::new() });
+                publish(
+                    &self.detours.abandoned,
+                    if found.is_some() {
+                        cut_off
+                    } else {
+                        BTreeSet::new()
+                    },
+                );
                 sleep::<R>(SEARCH_INTERVAL).await;
                 // A closed connection loses its status, which says nothing about the server.
-                if !is_stranded && self.detours.abandoned.borrow().iter().all(|server| self.rpc_pool.is_cut_off(*server)) {
+                if !is_stranded
+                    && self
+                        .detours
+                        .abandoned
+                        .borrow()
+                        .iter()
+                        .all(|server| self.rpc_pool.is_cut_off(*server))
+                {
                     break;
                 }
             }
@@ -100,8 +140,14 @@ impl<R: Runtime> Router<R> {
         let mut cut_off = raft.watch_cut_off();
         loop {
             let is_cut_off = *cut_off.borrow_and_update();
-            let new = if is_cut_off { ServerStatus::CutOff } else { ServerStatus::Serving };
-            status.send_if_modified(|reported| *reported != ServerStatus::Closing && std::mem::replace(reported, new) != new);
+            let new = if is_cut_off {
+                ServerStatus::CutOff
+            } else {
+                ServerStatus::Serving
+            };
+            status.send_if_modified(|reported| {
+                *reported != ServerStatus::Closing && std::mem::replace(reported, new) != new
+            });
             // A detour is found only after the leader was lost, so two servers cannot forward to each other.
             publish(&self.detours.via, None);
             tokio::select! {
@@ -115,9 +161,17 @@ impl<R: Runtime> Router<R> {
     async fn search_for_detours(&self, raft: &Raft<R>) {
         loop {
             let configuration = raft.configuration();
-            let others = configuration.servers.keys().filter(|id| **id != raft.id()).filter_map(|id| self.directory.find(*id));
+            let others = configuration
+                .servers
+                .keys()
+                .filter(|id| **id != raft.id())
+                .filter_map(|id| self.directory.find(*id));
             let others: Vec<SocketAddr> = others.map(|server| server.addr).collect();
-            publish(&self.detours.via, self.find_server_with_leader(self.detours.via(), &others).await);
+            publish(
+                &self.detours.via,
+                self.find_server_with_leader(self.detours.via(), &others)
+                    .await,
+            );
             let _ = timeout::<R, _>(SEARCH_INTERVAL * 2, async {
                 tokio::join!(biased; sleep::<R>(SEARCH_INTERVAL / 2), self.detours.search_due.notified())
             })
@@ -126,9 +180,18 @@ impl<R: Runtime> Router<R> {
     }
 
     /// The first of `servers` to report a leader.
-    async fn find_server_with_leader(&self, in_use: Option<SocketAddr>, servers: &[SocketAddr]) -> Option<SocketAddr> {
+    async fn find_server_with_leader(
+        &self,
+        in_use: Option<SocketAddr>,
+        servers: &[SocketAddr],
+    ) -> Option<SocketAddr> {
         let ask = async |server: SocketAddr| {
-            let call = self.rpc_pool.call(server, wire::AGENT, wire::encode_request(&AgentRequest::Peers), self.rpc_pool.limits().silence);
+            let call = self.rpc_pool.call(
+                server,
+                wire::AGENT,
+                wire::encode_request(&AgentRequest::Peers),
+                self.rpc_pool.limits().silence,
+            );
             let has_leader = matches!(wire::decode_response(&call.await.ok()?), Ok(AgentResponse::Peers(peers)) if peers.leader.is_some());
             (has_leader && !self.rpc_pool.is_cut_off(server)).then_some(server)
         };
@@ -136,7 +199,13 @@ impl<R: Runtime> Router<R> {
         if let Ok(Some(Some(found))) = timeout::<R, _>(HEAD_START, answers.next()).await {
             return Some(found);
         }
-        answers.extend(servers.iter().copied().filter(|server| Some(*server) != in_use).map(&ask));
+        answers.extend(
+            servers
+                .iter()
+                .copied()
+                .filter(|server| Some(*server) != in_use)
+                .map(&ask),
+        );
         while let Some(answer) = answers.next().await {
             if answer.is_some() {
                 return answer;

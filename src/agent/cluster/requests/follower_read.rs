@@ -4,7 +4,9 @@
 //! during one request share the next. Whenever that fails, they are forwarded to the leader.
 
 use super::{AttemptEnd, Repeat, RouteTarget, Router};
-use crate::agent::wire::{AclEnforcement, AgentRequest, AgentResponse, ReadIndexRequest, Refusal, Relay};
+use crate::agent::wire::{
+    AclEnforcement, AgentRequest, AgentResponse, ReadIndexRequest, Refusal, Relay,
+};
 use crate::model::simulation::{if_planted, reached};
 use crate::model::{FormatLevel, Index, Requester};
 use crate::raft::{Consistency, Raft};
@@ -27,7 +29,10 @@ impl ReadIndexQueue {
     /// Whether a round that began after this call has succeeded.
     async fn join(&self) -> bool {
         let (reader, released) = oneshot::channel();
-        self.0.get().is_some_and(|queue| queue.try_send(reader).is_ok()) && released.await.is_ok()
+        self.0
+            .get()
+            .is_some_and(|queue| queue.try_send(reader).is_ok())
+            && released.await.is_ok()
     }
 
     /// Opens the queue. Until then, and once the receiver is dropped, [`join`](Self::join) fails at once.
@@ -57,7 +62,11 @@ impl<R: Runtime> Router<R> {
 
     /// Requests read indexes for waiting reads, one at a time.
     pub(crate) async fn serve_follower_reads(&self, raft: &Raft<R>, consistency: Consistency) {
-        let (mut queue, mut readers, mut last_index) = (self.read_index_queues[consistency as usize].open(), Vec::new(), 0);
+        let (mut queue, mut readers, mut last_index) = (
+            self.read_index_queues[consistency as usize].open(),
+            Vec::new(),
+            0,
+        );
         while queue.recv_many(&mut readers, MAX_QUEUED).await > 0 {
             // A follower that has not even reached the last read index would only delay these reads.
             if raft.view().log >= last_index
@@ -66,7 +75,10 @@ impl<R: Runtime> Router<R> {
                 last_index = index;
                 if_planted!("early-follower-read" => last_index = 0);
                 if_planted!("shared-read-index" => readers.extend(std::iter::from_fn(|| queue.try_recv().ok())));
-                let is_applied = matches!(timeout::<R, _>(CATCH_UP, raft.applied(last_index)).await, Ok(Ok(())));
+                let is_applied = matches!(
+                    timeout::<R, _>(CATCH_UP, raft.applied(last_index)).await,
+                    Ok(Ok(()))
+                );
                 reached("lagging-follower-read", !is_applied);
                 if reached("follower-read", is_applied) {
                     readers.drain(..).for_each(|reader| _ = reader.send(()));
@@ -78,9 +90,25 @@ impl<R: Runtime> Router<R> {
 
     async fn request_read_index(&self, raft: &Raft<R>, consistency: Consistency) -> Option<Index> {
         let leader = raft.leadership().leader?.id;
-        let Ok(RouteTarget::There { addr, relay: Relay::Server }) = self.route_to_leader(None) else { return None };
-        let request = AgentRequest::ReadIndex(ReadIndexRequest { leader, consistency, enforcement: self.enforcement() });
-        let asking = self.ask_leader(&Requester::Anonymous, addr, &request, Repeat::Always, self.read_index_timeout());
+        let Ok(RouteTarget::There {
+            addr,
+            relay: Relay::Server,
+        }) = self.route_to_leader(None)
+        else {
+            return None;
+        };
+        let request = AgentRequest::ReadIndex(ReadIndexRequest {
+            leader,
+            consistency,
+            enforcement: self.enforcement(),
+        });
+        let asking = self.ask_leader(
+            &Requester::Anonymous,
+            addr,
+            &request,
+            Repeat::Always,
+            self.read_index_timeout(),
+        );
         // The RPC's own timeout stretches while other data moves on its connection.
         match timeout::<R, _>(self.read_index_timeout(), asking).await {
             Ok(AttemptEnd::Done(Ok(AgentResponse::ReadIndex(index)))) => Some(index),
@@ -89,12 +117,23 @@ impl<R: Runtime> Router<R> {
     }
 
     /// The leader's response to a follower.
-    pub(crate) async fn grant_read_index(&self, request: ReadIndexRequest) -> Result<AgentResponse, Refusal> {
-        let raft = self.raft().filter(|raft| raft.id() == request.leader).ok_or(Refusal::NotLeader(None))?;
+    pub(crate) async fn grant_read_index(
+        &self,
+        request: ReadIndexRequest,
+    ) -> Result<AgentResponse, Refusal> {
+        let raft = self
+            .raft()
+            .filter(|raft| raft.id() == request.leader)
+            .ok_or(Refusal::NotLeader(None))?;
         if !request.enforcement.agrees_with(self.enforcement()) {
-            return Err(Refusal::Refused("the follower's ACL settings or clock differ from the leader's".to_owned()));
+            return Err(Refusal::Refused(
+                "the follower's ACL settings or clock differ from the leader's".to_owned(),
+            ));
         }
-        match raft.read_view_within(self.read_index_timeout(), request.consistency).await {
+        match raft
+            .read_view_within(self.read_index_timeout(), request.consistency)
+            .await
+        {
             Ok(Ok(view)) => Ok(AgentResponse::ReadIndex(view.log)),
             Ok(Err(_)) | Err(_) => Err(Refusal::NotLeader(raft.leadership().leader)),
         }
@@ -125,6 +164,9 @@ mod tests {
         assert_eq!(queue.join().now_or_never(), Some(false));
         readers.try_recv().unwrap().send(()).unwrap();
         drop(readers);
-        assert_eq!([0, 1].map(|at| reads[at].as_mut().now_or_never()), [Some(true), Some(false)]);
+        assert_eq!(
+            [0, 1].map(|at| reads[at].as_mut().now_or_never()),
+            [Some(true), Some(false)]
+        );
     }
 }

@@ -70,22 +70,51 @@ pub(super) struct KeptLists {
 
 impl KeptLists {
     /// For a query that a server answers from a service's instance list.
-    pub fn of_service(&self, subject: ListSubject, query: &Query, rights: &Rights) -> (Arc<ListSlot>, ListHold) {
+    pub fn of_service(
+        &self,
+        subject: ListSubject,
+        query: &Query,
+        rights: &Rights,
+    ) -> (Arc<ListSlot>, ListHold) {
         let list = self.lists.hold(subject, Default::default);
-        (list.clone(), self.hold(SelectionSource::State(rights.identity()), query, rights, Some(list)))
+        (
+            list.clone(),
+            self.hold(
+                SelectionSource::State(rights.identity()),
+                query,
+                rights,
+                Some(list),
+            ),
+        )
     }
 
     /// For a query that a server answers node by node.
     pub fn of_catalog(&self, query: &Query, rights: &Rights) -> ListHold {
-        self.hold(SelectionSource::State(rights.identity()), query, rights, None)
+        self.hold(
+            SelectionSource::State(rights.identity()),
+            query,
+            rights,
+            None,
+        )
     }
 
     /// For a query that a client agent answers from its cached `view`.
     pub fn of_copy(&self, view: &Query, query: &Query) -> ListHold {
-        self.hold(SelectionSource::Copy(view.clone()), query, &Rights::UNRESTRICTED, None)
+        self.hold(
+            SelectionSource::Copy(view.clone()),
+            query,
+            &Rights::UNRESTRICTED,
+            None,
+        )
     }
 
-    fn hold(&self, source: SelectionSource, query: &Query, rights: &Rights, list: Option<Arc<ListSlot>>) -> ListHold {
+    fn hold(
+        &self,
+        source: SelectionSource,
+        query: &Query,
+        rights: &Rights,
+        list: Option<Arc<ListSlot>>,
+    ) -> ListHold {
         let empty = || KeptSelection {
             newest: Mutex::default(),
             all_bytes: self.bytes.clone(),
@@ -100,7 +129,11 @@ impl KeptLists {
 impl ListHold {
     /// The previous selection from the list.
     pub(super) fn selection(&self) -> Arc<Selection> {
-        if let TakenRows::OfList(selection) = self.0.value.taken() { selection } else { Arc::default() }
+        if let TakenRows::OfList(selection) = self.0.value.taken() {
+            selection
+        } else {
+            Arc::default()
+        }
     }
 
     /// The previous per-node answer. `None` if there is no room to keep one, where a plain scan is faster.
@@ -110,7 +143,8 @@ impl ListHold {
             TakenRows::TooLarge(bytes) => bytes.max(ROOM_TO_BEGIN),
             TakenRows::Nothing | TakenRows::OfList(_) => ROOM_TO_BEGIN,
         };
-        (self.0.value.all_bytes.load(Ordering::Relaxed) + needed <= MAX_BYTES).then(AnswerByNode::default)
+        (self.0.value.all_bytes.load(Ordering::Relaxed) + needed <= MAX_BYTES)
+            .then(AnswerByNode::default)
     }
 
     /// Keeps the selection for [`LINGER`] after the caller drops it.
@@ -129,12 +163,18 @@ impl ListHold {
 
     /// Stores `selection` for the next answer, if it fits.
     pub(super) fn keep_selection(&self, selection: Selection) {
-        self.0.value.replace(SLOT_BYTES + selection.bytes(), TakenRows::OfList(Arc::new(selection)));
+        self.0.value.replace(
+            SLOT_BYTES + selection.bytes(),
+            TakenRows::OfList(Arc::new(selection)),
+        );
     }
 
     /// Stores a per-node answer for the next one, if it fits.
     pub(super) fn keep_by_node(&self, answer: AnswerByNode) {
-        self.0.value.replace(SLOT_BYTES + answer.bytes(), TakenRows::ByNode(Box::new(answer)));
+        self.0.value.replace(
+            SLOT_BYTES + answer.bytes(),
+            TakenRows::ByNode(Box::new(answer)),
+        );
     }
 }
 
@@ -147,8 +187,15 @@ impl KeptSelection {
         let mut newest = self.newest.lock().expect("no panic while held");
         self.all_bytes.fetch_sub(newest.1, Ordering::Relaxed);
         let with_these = |all| (all + bytes <= MAX_BYTES).then_some(all + bytes);
-        let has_room = self.all_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, with_these).is_ok();
-        *newest = if has_room { (taken, bytes) } else { (TakenRows::TooLarge(bytes), 0) };
+        let has_room = self
+            .all_bytes
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, with_these)
+            .is_ok();
+        *newest = if has_room {
+            (taken, bytes)
+        } else {
+            (TakenRows::TooLarge(bytes), 0)
+        };
     }
 }
 
@@ -179,7 +226,11 @@ impl<K: Ord + Clone, V> HeldSlots<K, V> {
     fn hold(&self, key: K, first: impl FnOnce() -> V) -> Arc<HeldSlot<K, V>> {
         let mut table = self.0.lock().expect("no panic while held");
         table.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let slot = Arc::new(HeldSlot { value: first(), key: key.clone(), table: self.0.clone() });
+            let slot = Arc::new(HeldSlot {
+                value: first(),
+                key: key.clone(),
+                table: self.0.clone(),
+            });
             table.insert(key, Arc::downgrade(&slot));
             slot
         })
@@ -190,7 +241,10 @@ impl<K: Ord, V> Drop for HeldSlot<K, V> {
     fn drop(&mut self) {
         let mut table = self.table.lock().expect("no panic while held");
         // Another thread may have inserted a new slot since the last holder was dropped.
-        if table.get(&self.key).is_some_and(|slot| slot.strong_count() == 0) {
+        if table
+            .get(&self.key)
+            .is_some_and(|slot| slot.strong_count() == 0)
+        {
             table.remove(&self.key);
         }
     }
@@ -202,7 +256,9 @@ mod tests {
     use crate::runtime::{sleep, timeout, tokio::Tokio};
 
     fn query(node: &str) -> Query {
-        Query::WholeNode { node: node.to_owned() }
+        Query::WholeNode {
+            node: node.to_owned(),
+        }
     }
 
     #[tokio::test]
@@ -224,8 +280,14 @@ mod tests {
     #[test]
     fn selections_share_a_bound_and_go_with_their_last_holder() {
         let kept = KeptLists::default();
-        let [one, same, other] = ["a", "a", "b"].map(|node| kept.of_copy(&query("view"), &query(node)));
-        let used = || (kept.selections.0.lock().unwrap().len(), kept.bytes.load(Ordering::Relaxed));
+        let [one, same, other] =
+            ["a", "a", "b"].map(|node| kept.of_copy(&query("view"), &query(node)));
+        let used = || {
+            (
+                kept.selections.0.lock().unwrap().len(),
+                kept.bytes.load(Ordering::Relaxed),
+            )
+        };
         one.0.value.replace(MAX_BYTES, TakenRows::Nothing);
         same.0.value.replace(MAX_BYTES - 5, TakenRows::Nothing);
         other.0.value.replace(5, TakenRows::Nothing);
@@ -240,6 +302,9 @@ mod tests {
         let large = kept.of_copy(&query("view"), &query("c"));
         assert!(large.by_node().is_some());
         large.0.value.replace(MAX_BYTES + 1, TakenRows::Nothing);
-        assert!(large.by_node().is_none(), "it would not fit this time either");
+        assert!(
+            large.by_node().is_none(),
+            "it would not fit this time either"
+        );
     }
 }

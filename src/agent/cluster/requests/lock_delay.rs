@@ -34,22 +34,45 @@ impl Default for HeldForLocks {
 
 impl<R: Runtime> Router<R> {
     /// Waits until no lock in `command` has a lock-delay that is about to end. Cancel safe.
-    pub(super) async fn wait_for_lock_delays(&self, raft: &Raft<R>, command: &Command, hold: &LeaderWait) {
+    pub(super) async fn wait_for_lock_delays(
+        &self,
+        raft: &Raft<R>,
+        command: &Command,
+        hold: &LeaderWait,
+    ) {
         let term = raft.leadership().term;
         // A client woken by another server may know of entries that this one has not applied yet.
-        let Ok(Ok(view)) = timeout::<R, _>(SOON, raft.read_view(Consistency::Default)).await else { return };
+        let Ok(Ok(view)) = timeout::<R, _>(SOON, raft.read_view(Consistency::Default)).await else {
+            return;
+        };
         let delays = delays(&view, command);
-        let is_soon = |id: &SessionId| self.leader().time_left::<R>(term, &view, &Timer::LockDelay(*id)).is_some_and(|left| left <= SOON);
+        let is_soon = |id: &SessionId| {
+            self.leader()
+                .time_left::<R>(term, &view, &Timer::LockDelay(*id))
+                .is_some_and(|left| left <= SOON)
+        };
         if delays.is_empty() || !delays.iter().all(is_soon) {
             return;
         }
-        let Ok(_place) = self.leader().held_for_locks.0.try_acquire() else { return };
+        let Ok(_place) = self.leader().held_for_locks.0.try_acquire() else {
+            return;
+        };
         let over = async {
             loop {
                 let view = raft.view();
-                let runs = |id: &SessionId| view.state.timers().rows().contains_key(&Timer::LockDelay(*id));
+                let runs = |id: &SessionId| {
+                    view.state
+                        .timers()
+                        .rows()
+                        .contains_key(&Timer::LockDelay(*id))
+                };
                 // Fails at once if the limit on waiters is reached.
-                if !delays.iter().any(runs) || raft.changed(vec![Topic::Table(Table::Timers)], view.index).await.is_err() {
+                if !delays.iter().any(runs)
+                    || raft
+                        .changed(vec![Topic::Table(Table::Timers)], view.index)
+                        .await
+                        .is_err()
+                {
                     return;
                 }
             }
@@ -74,13 +97,27 @@ fn locks(command: &Command) -> impl Iterator<Item = &Key> {
         Command::Txn(operations) => (None, &operations[..]),
         _ => (None, &[][..]),
     };
-    let changes = together.iter().filter_map(|operation| if let TxnOp::Kv(change) = operation { Some(change) } else { None });
-    alone.into_iter().chain(changes).filter_map(|change| if let KvCommand::Lock { key, .. } = change { Some(key) } else { None })
+    let changes = together.iter().filter_map(|operation| {
+        if let TxnOp::Kv(change) = operation {
+            Some(change)
+        } else {
+            None
+        }
+    });
+    alone.into_iter().chain(changes).filter_map(|change| {
+        if let KvCommand::Lock { key, .. } = change {
+            Some(key)
+        } else {
+            None
+        }
+    })
 }
 
 /// The invalidated sessions whose lock-delays block `command`.
 fn delays(view: &View, command: &Command) -> Vec<SessionId> {
-    locks(command).filter_map(|key| view.state.sessions().delayed(key)).collect()
+    locks(command)
+        .filter_map(|key| view.state.sessions().delayed(key))
+        .collect()
 }
 
 #[cfg(test)]
@@ -92,19 +129,51 @@ mod tests {
     #[test]
     fn a_lock_is_asked_for_alone_under_a_fence_or_in_a_transaction() {
         let session = SessionId::from_u128(1);
-        let lock = |key: &str| KvCommand::Lock { key: Key::from(key), value: Vec::new().into(), flags: 0, session };
-        let put = || KvCommand::Put { key: Key::from("p"), value: Vec::new().into(), flags: 0, condition: Condition::Always };
-        let token = LockToken { session, key: Key::from("t"), create_index: 1, lock_index: 1 };
+        let lock = |key: &str| KvCommand::Lock {
+            key: Key::from(key),
+            value: Vec::new().into(),
+            flags: 0,
+            session,
+        };
+        let put = || KvCommand::Put {
+            key: Key::from("p"),
+            value: Vec::new().into(),
+            flags: 0,
+            condition: Condition::Always,
+        };
+        let token = LockToken {
+            session,
+            key: Key::from("t"),
+            create_index: 1,
+            lock_index: 1,
+        };
         for (command, want) in [
             (Command::Kv(lock("a")), &["a"][..]),
-            (Command::Fenced { token: token.clone(), then: lock("a") }, &["a"]),
-            (Command::Txn(vec![TxnOp::Kv(lock("a")), TxnOp::Kv(put()), TxnOp::Kv(lock("b"))]), &["a", "b"]),
+            (
+                Command::Fenced {
+                    token: token.clone(),
+                    then: lock("a"),
+                },
+                &["a"],
+            ),
+            (
+                Command::Txn(vec![
+                    TxnOp::Kv(lock("a")),
+                    TxnOp::Kv(put()),
+                    TxnOp::Kv(lock("b")),
+                ]),
+                &["a", "b"],
+            ),
             (Command::Kv(put()), &[]),
             (Command::Fenced { token, then: put() }, &[]),
             (Command::Nothing, &[]),
         ] {
             let want: Vec<Key> = want.iter().map(|key| Key::from(*key)).collect();
-            assert_eq!(locks(&command).cloned().collect::<Vec<_>>(), want, "{command:?}");
+            assert_eq!(
+                locks(&command).cloned().collect::<Vec<_>>(),
+                want,
+                "{command:?}"
+            );
         }
     }
 }

@@ -27,9 +27,20 @@ pub(crate) struct LostMajority {
 
 impl fmt::Display for LostMajority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (verb, needed) = (if self.answering == 1 { "answers" } else { "answer" }, majority(self.voters));
+        let (verb, needed) = (
+            if self.answering == 1 {
+                "answers"
+            } else {
+                "answer"
+            },
+            majority(self.voters),
+        );
         let are = if needed == 1 { "is" } else { "are" };
-        write!(f, "{} of {} servers {verb}, {needed} {are} needed", self.answering, self.voters)
+        write!(
+            f,
+            "{} of {} servers {verb}, {needed} {are} needed",
+            self.answering, self.voters
+        )
     }
 }
 
@@ -50,24 +61,43 @@ impl<R: Runtime> Router<R> {
         };
         // A server that has had no leader since it started cannot tell how stale its state is.
         if lost.answering == 0 {
-            return Some(format!("{lost}; reads with ?cached still work for what this agent has seen"));
+            return Some(format!(
+                "{lost}; reads with ?cached still work for what this agent has seen"
+            ));
         }
         let serves_stale = self.raft().is_none_or(|raft| raft.last_contact().is_some());
-        Some(format!("{lost}; {}", if serves_stale { "reads with ?stale still work" } else { "start the others" }))
+        Some(format!(
+            "{lost}; {}",
+            if serves_stale {
+                "reads with ?stale still work"
+            } else {
+                "start the others"
+            }
+        ))
     }
 
     /// A client agent asks its server, because the slow link may be between servers.
     async fn round_trip_advice(&self) -> Option<String> {
         let mut last = self.majority.last_advice.lock().await;
-        if last.as_ref().is_none_or(|(at, _)| R::now().since(*at) >= COUNT_LIFE) {
+        if last
+            .as_ref()
+            .is_none_or(|(at, _)| R::now().since(*at) >= COUNT_LIFE)
+        {
             let mut advice = self.distant_server();
-            if let Some(server) = self
-                .directory
-                .to_ask()
-                .filter(|server| advice.is_none() && self.raft().is_none() && self.rpc_pool.is_connected(server.addr))
-            {
-                let reply = timeout::<R, _>(TIMEOUT, self.rpc_pool.call(server.addr, wire::DISTANT_SERVER, Bytes::new(), TIMEOUT)).await;
-                advice = reply.ok().and_then(Result::ok).filter(|text| !text.is_empty()).map(|text| String::from_utf8_lossy(&text).into());
+            if let Some(server) = self.directory.to_ask().filter(|server| {
+                advice.is_none() && self.raft().is_none() && self.rpc_pool.is_connected(server.addr)
+            }) {
+                let reply = timeout::<R, _>(
+                    TIMEOUT,
+                    self.rpc_pool
+                        .call(server.addr, wire::DISTANT_SERVER, Bytes::new(), TIMEOUT),
+                )
+                .await;
+                advice = reply
+                    .ok()
+                    .and_then(Result::ok)
+                    .filter(|text| !text.is_empty())
+                    .map(|text| String::from_utf8_lossy(&text).into());
             }
             *last = Some((R::now(), advice));
         }
@@ -77,9 +107,14 @@ impl<R: Runtime> Router<R> {
     /// Advice about the farthest server, if its round trip exceeds the supported one.
     pub(crate) fn distant_server(&self) -> Option<String> {
         let servers = self.directory.all();
-        let (round_trip, name) =
-            servers.iter().filter_map(|server| Some((self.rpc_pool.long_round_trip(server.addr)?, &server.name))).max()?;
-        Some(format!("server {name} is too far away: {}", self.config().raft.advice_for(round_trip)?))
+        let (round_trip, name) = servers
+            .iter()
+            .filter_map(|server| Some((self.rpc_pool.long_round_trip(server.addr)?, &server.name)))
+            .max()?;
+        Some(format!(
+            "server {name} is too far away: {}",
+            self.config().raft.advice_for(round_trip)?
+        ))
     }
 
     pub(crate) fn notice_leader(&self, is_known: bool) {
@@ -97,15 +132,28 @@ impl<R: Runtime> Router<R> {
             // Most elections are over by then.
             sleep::<R>(COUNT_LIFE).await;
             // The first count may have ended before a distant server was connected.
-            let Some(_) = self.lost_majority().await else { continue };
-            let Some(lost) = self.count_voters().await else { continue };
-            tracing::warn!("the majority of servers is gone: {lost}. Writes and default reads fail until it is back");
+            let Some(_) = self.lost_majority().await else {
+                continue;
+            };
+            let Some(lost) = self.count_voters().await else {
+                continue;
+            };
+            tracing::warn!(
+                "the majority of servers is gone: {lost}. Writes and default reads fail until it is back"
+            );
             let mut has_advised = false;
             while self.known_leader(raft).is_none() {
-                has_advised = has_advised || self.distant_server().inspect(|advice| tracing::warn!("{advice}")).is_some();
+                has_advised = has_advised
+                    || self
+                        .distant_server()
+                        .inspect(|advice| tracing::warn!("{advice}"))
+                        .is_some();
                 sleep::<R>(POLL_INTERVAL).await;
             }
-            tracing::warn!(seconds = R::now().since(since).as_secs(), "the majority of servers is back, and has a leader");
+            tracing::warn!(
+                seconds = R::now().since(since).as_secs(),
+                "the majority of servers is back, and has a leader"
+            );
         }
     }
 
@@ -126,30 +174,58 @@ impl<R: Runtime> Router<R> {
             Ok(Err(_)) | Err(_) => return self.count_silent_servers().await,
         };
         let answers = peers.voters.iter().map(|(id, server)| async move {
-            let addr = self.directory.find(*id).map_or(server.addr, |known| known.addr);
+            let addr = self
+                .directory
+                .find(*id)
+                .map_or(server.addr, |known| known.addr);
             self.raft().is_some_and(|raft| raft.id() == *id) || self.is_answering(addr).await
         });
-        let (answering, voters) = (join_all(answers).await.into_iter().filter(|answered| *answered).count(), peers.voters.len());
+        let (answering, voters) = (
+            join_all(answers)
+                .await
+                .into_iter()
+                .filter(|answered| *answered)
+                .count(),
+            peers.voters.len(),
+        );
         (voters > 0 && answering < majority(voters)).then_some(LostMajority { answering, voters })
     }
 
     /// If no server responds, the voters are unknown, so the servers known to gossip are counted.
     async fn count_silent_servers(&self) -> Option<LostMajority> {
         let known = self.directory.all();
-        let present = known.iter().filter(|server| server.status != MemberStatus::Left);
-        let answers = join_all(present.map(|server| self.is_answering(server.addr)).collect::<Vec<_>>()).await;
-        (!answers.is_empty() && !answers.contains(&true)).then_some(LostMajority { answering: 0, voters: answers.len() })
+        let present = known
+            .iter()
+            .filter(|server| server.status != MemberStatus::Left);
+        let answers = join_all(
+            present
+                .map(|server| self.is_answering(server.addr))
+                .collect::<Vec<_>>(),
+        )
+        .await;
+        (!answers.is_empty() && !answers.contains(&true)).then_some(LostMajority {
+            answering: 0,
+            voters: answers.len(),
+        })
     }
 
     async fn is_answering(&self, addr: SocketAddr) -> bool {
-        let call = self.rpc_pool.call(addr, wire::AGENT, wire::encode_request(&AgentRequest::Peers), TIMEOUT);
+        let call = self.rpc_pool.call(
+            addr,
+            wire::AGENT,
+            wire::encode_request(&AgentRequest::Peers),
+            TIMEOUT,
+        );
         matches!(timeout::<R, _>(TIMEOUT, call).await, Ok(Ok(_)))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Bytes, Duration, MemberStatus, POLL_INTERVAL, Router, Runtime, SocketAddr, sleep, timeout, wire};
+    use super::{
+        Bytes, Duration, MemberStatus, POLL_INTERVAL, Router, Runtime, SocketAddr, sleep, timeout,
+        wire,
+    };
     use crate::agent::cluster::access::AccessControl;
     use crate::agent::support::directory::Directory;
     use crate::agent::support::lifecycle::Lifecycle;
@@ -169,36 +245,95 @@ mod tests {
     impl Handler for LeaderlessServer {
         async fn handle(&self, _: Caller, method: Method, _: Bytes) -> Result<Bytes, String> {
             match method {
-                wire::DISTANT_SERVER => self.0.map(Bytes::from).ok_or_else(|| "unknown method".to_owned()),
-                _ => Ok(wire::encode_response(&wire::AgentResponse::Peers(wire::RaftPeers::default()))),
+                wire::DISTANT_SERVER => self
+                    .0
+                    .map(Bytes::from)
+                    .ok_or_else(|| "unknown method".to_owned()),
+                _ => Ok(wire::encode_response(&wire::AgentResponse::Peers(
+                    wire::RaftPeers::default(),
+                ))),
             }
         }
     }
 
     fn member_at(addr: SocketAddr) -> Member {
         let (port, id) = (addr.port().to_string(), NodeId::from(1).to_string());
-        let tags = [("role", "consul"), ("dc", "dc1"), ("port", &port), ("id", &id)].map(|(key, value)| (key.to_owned(), value.to_owned()));
-        let (name, tags) = (NodeName::parse("s1").unwrap(), Tags::parse(tags.into()).unwrap());
-        let profile = Profile { name, addr, tags, versions: Versions::OURS };
-        Member { profile: profile.into(), status: MemberStatus::Alive, doubt: Doubt::Trusted, incarnation: 0 }
+        let tags = [
+            ("role", "consul"),
+            ("dc", "dc1"),
+            ("port", &port),
+            ("id", &id),
+        ]
+        .map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let (name, tags) = (
+            NodeName::parse("s1").unwrap(),
+            Tags::parse(tags.into()).unwrap(),
+        );
+        let profile = Profile {
+            name,
+            addr,
+            tags,
+            versions: Versions::OURS,
+        };
+        Member {
+            profile: profile.into(),
+            status: MemberStatus::Alive,
+            doubt: Doubt::Trusted,
+            incarnation: 0,
+        }
     }
 
     /// A client agent that is connected to `server`.
     async fn client_of(server: LeaderlessServer) -> Router<Tokio> {
-        let host = Host { name: "client".to_owned(), ..Host::default() };
-        let config = Arc::new(load(&Sources { profile: DefaultsProfile::Dev, ..Sources::default() }, &host).unwrap());
-        let hello = |role| Hello { role, datacenter: config.datacenter.clone(), node: config.node_name.clone() };
+        let host = Host {
+            name: "client".to_owned(),
+            ..Host::default()
+        };
+        let config = Arc::new(
+            load(
+                &Sources {
+                    profile: DefaultsProfile::Dev,
+                    ..Sources::default()
+                },
+                &host,
+            )
+            .unwrap(),
+        );
+        let hello = |role| Hello {
+            role,
+            datacenter: config.datacenter.clone(),
+            node: config.node_name.clone(),
+        };
         let listener = Tokio::tcp_listen(([127, 0, 0, 1], 0).into()).await.unwrap();
         let (addr, limits) = (listener.local_addr().unwrap(), RpcLimits::default);
-        drop(Tokio::spawn(serve::<Tokio, _>(listener, hello(PeerRole::Server), server, (limits(), Arc::default()), Arc::default())));
+        drop(Tokio::spawn(serve::<Tokio, _>(
+            listener,
+            hello(PeerRole::Server),
+            server,
+            (limits(), Arc::default()),
+            Arc::default(),
+        )));
         let pool = RpcPool::new(hello(PeerRole::Client), limits(), Arc::default());
-        pool.call(addr, wire::AGENT, Bytes::new(), Duration::from_secs(20)).await.unwrap();
+        pool.call(addr, wire::AGENT, Bytes::new(), Duration::from_secs(20))
+            .await
+            .unwrap();
         let directory = Arc::new(Directory::new(0));
         directory.learn(Arc::new(vec![member_at(addr)]), &config.datacenter);
-        let path = std::env::temp_dir().join(format!("muster-majority-{}-{}", std::process::id(), addr.port()));
+        let path = std::env::temp_dir().join(format!(
+            "muster-majority-{}-{}",
+            std::process::id(),
+            addr.port()
+        ));
         let access = AccessControl::open(config.clone(), Tokio::disk(&path).unwrap());
         std::fs::remove_dir_all(path).unwrap();
-        Router::new(config, None, (pool, directory), access, Arc::default(), Lifecycle::new())
+        Router::new(
+            config,
+            None,
+            (pool, directory),
+            access,
+            Arc::default(),
+            Lifecycle::new(),
+        )
     }
 
     /// Repeats the question, because on a stalled host a probe times out and that result is cached for a while.
@@ -216,7 +351,13 @@ mod tests {
 
     #[test]
     fn a_client_agent_passes_on_its_servers_advice_about_a_distant_server() {
-        Tokio::block_on(async { assert_explains(&client_of(LeaderlessServer(Some(ADVICE))).await, Some(ADVICE)).await });
+        Tokio::block_on(async {
+            assert_explains(
+                &client_of(LeaderlessServer(Some(ADVICE))).await,
+                Some(ADVICE),
+            )
+            .await
+        });
     }
 
     #[test]

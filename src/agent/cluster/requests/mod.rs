@@ -194,8 +194,15 @@ impl<R: Runtime> Router<R> {
     }
 
     /// [`Router::ask_as`] without a token.
-    pub(crate) async fn ask(&self, to: SocketAddr, request: &AgentRequest, repeat: Repeat, timeout: Duration) -> AttemptEnd<AgentResponse> {
-        self.ask_as(&Requester::Anonymous, to, request, repeat, timeout).await
+    pub(crate) async fn ask(
+        &self,
+        to: SocketAddr,
+        request: &AgentRequest,
+        repeat: Repeat,
+        timeout: Duration,
+    ) -> AttemptEnd<AgentResponse> {
+        self.ask_as(&Requester::Anonymous, to, request, repeat, timeout)
+            .await
     }
 
     /// Sends `request` to `to` and classifies the outcome.
@@ -221,8 +228,17 @@ impl<R: Runtime> Router<R> {
         timeout: Duration,
     ) -> AttemptEnd<AgentResponse> {
         self.meters.count(AgentCount::CallSent);
-        let limit = if repeat == Repeat::Always { CallTimeout::WhileResponsive(timeout) } else { CallTimeout::WhileAlive(timeout) };
-        match self.rpc_pool.call_with(to, method, body, limit).await.inspect_err(|_| self.meters.count(AgentCount::CallFailed)) {
+        let limit = if repeat == Repeat::Always {
+            CallTimeout::WhileResponsive(timeout)
+        } else {
+            CallTimeout::WhileAlive(timeout)
+        };
+        match self
+            .rpc_pool
+            .call_with(to, method, body, limit)
+            .await
+            .inspect_err(|_| self.meters.count(AgentCount::CallFailed))
+        {
             Ok(body) => match wire::decode_response(&body) {
                 Ok(AgentResponse::Refused(Refusal::NotLeader(None))) => {
                     // It is shutting down or has no leader. Another server may do better.
@@ -240,14 +256,19 @@ impl<R: Runtime> Router<R> {
                 }
                 Ok(AgentResponse::Refused(refusal)) => AttemptEnd::refused(refusal),
                 Ok(response) => AttemptEnd::Done(Ok(response)),
-                Err(e) => AttemptEnd::refused(Refusal::Unknown(format!("rpc error making call: {e}"))),
+                Err(e) => {
+                    AttemptEnd::refused(Refusal::Unknown(format!("rpc error making call: {e}")))
+                }
             },
             Err(CallError::NotSent(Cause::Busy)) => AttemptEnd::refused(busy(&self.rpc_pool, to)),
             Err(CallError::NotSent(why)) => {
                 tracing::debug!(%to, %why, "request not sent");
                 match &why {
                     Cause::Hello(why) | Cause::Tls(why) => self.refusing.note(R::now(), to, why),
-                    Cause::QueueFull => self.refusing.note(R::now(), to, &queue_full(&self.rpc_pool)),
+                    Cause::QueueFull => {
+                        self.refusing
+                            .note(R::now(), to, &queue_full(&self.rpc_pool))
+                    }
                     _ => {}
                 }
                 self.distrust(to);
@@ -257,10 +278,14 @@ impl<R: Runtime> Router<R> {
                 self.distrust(to);
                 match repeat {
                     Repeat::Always | Repeat::WhenLost => AttemptEnd::Again,
-                    Repeat::OnlyIfNotSent => AttemptEnd::refused(Refusal::Unknown(format!("rpc error making call: {why}"))),
+                    Repeat::OnlyIfNotSent => AttemptEnd::refused(Refusal::Unknown(format!(
+                        "rpc error making call: {why}"
+                    ))),
                 }
             }
-            Err(CallError::Refused(text)) => AttemptEnd::refused(Refusal::Refused(format!("rpc error making call: {text}"))),
+            Err(CallError::Refused(text)) => {
+                AttemptEnd::refused(Refusal::Refused(format!("rpc error making call: {text}")))
+            }
         }
     }
 
@@ -277,7 +302,12 @@ impl<R: Runtime> Router<R> {
         let replaced = async {
             self.leader_changed().await;
             // After a leadership transfer the old leader still answers the requests it has accepted.
-            sleep::<R>(if repeat == Repeat::OnlyIfNotSent { OLD_LEADER_WRITE_GRACE } else { OLD_LEADER_GRACE }).await;
+            sleep::<R>(if repeat == Repeat::OnlyIfNotSent {
+                OLD_LEADER_WRITE_GRACE
+            } else {
+                OLD_LEADER_GRACE
+            })
+            .await;
             while repeat == Repeat::OnlyIfNotSent && !self.rpc_pool.is_unresponsive(to) {
                 sleep::<R>(OLD_LEADER_GRACE).await;
             }
@@ -296,8 +326,17 @@ impl<R: Runtime> Router<R> {
 
     /// Backs off after a failed attempt. An error ends the request. A leaderless server returns a forwarded request at
     /// once, because the sender may reach a server that has a leader.
-    pub(crate) async fn hold(&self, hold: &mut LeaderWait, relay: Option<Relay>) -> Result<(), Refusal> {
-        if relay.is_some() && self.raft().is_some_and(|raft| *raft.watch_cut_off().borrow()) && self.detours.via().is_none() {
+    pub(crate) async fn hold(
+        &self,
+        hold: &mut LeaderWait,
+        relay: Option<Relay>,
+    ) -> Result<(), Refusal> {
+        if relay.is_some()
+            && self
+                .raft()
+                .is_some_and(|raft| *raft.watch_cut_off().borrow())
+            && self.detours.via().is_none()
+        {
             return Err(Refusal::NotLeader(None));
         }
         let mut stopped = false;
@@ -311,7 +350,9 @@ impl<R: Runtime> Router<R> {
             return Ok(());
         }
         Err(match self.refusing.within(R::now(), RECENT_REFUSAL) {
-            Some(why) => Refusal::Refused(format!("rpc error getting client: failed to get conn: {why}")),
+            Some(why) => Refusal::Refused(format!(
+                "rpc error getting client: failed to get conn: {why}"
+            )),
             None => Refusal::NoLeader,
         })
     }
@@ -319,7 +360,10 @@ impl<R: Runtime> Router<R> {
 
 /// The error for a blocking query beyond the limit of the server at `to`.
 pub(crate) fn busy<R: Runtime>(pool: &RpcPool<R>, to: SocketAddr) -> Refusal {
-    Refusal::Full(format!("busy: server {to} holds {} blocking queries of one agent, its limit", pool.max_waiting(to)))
+    Refusal::Full(format!(
+        "busy: server {to} holds {} blocking queries of one agent, its limit",
+        pool.max_waiting(to)
+    ))
 }
 
 fn queue_full<R: Runtime>(pool: &RpcPool<R>) -> String {

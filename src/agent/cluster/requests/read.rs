@@ -7,7 +7,9 @@ use crate::agent::support::leader_wait::LeaderWait;
 use crate::agent::support::meters::AgentCount;
 use crate::agent::wire::{AgentRequest, AgentResponse, Answered, Refusal, Relay};
 use crate::api::read::{ReadMode, ReadOptions};
-use crate::logic::query::{Answer, BlockingDecision, Query, ReadSource, ReaderRole, Wait, patience, topics_of_holder};
+use crate::logic::query::{
+    Answer, BlockingDecision, Query, ReadSource, ReaderRole, Wait, patience, topics_of_holder,
+};
 use crate::model::simulation::{if_planted, is_planted, takes_rare_turn};
 use crate::model::{FormatLevel, Instant, Requester, Topic};
 use crate::raft::{Consistency, Raft, ReadError, Retry, View};
@@ -38,48 +40,87 @@ impl<R: Runtime> Router<R> {
     /// Answers `query`. `relay` is `None` for a request from this agent's own clients.
     ///
     /// Every blocking query keeps this whole future in memory, so everything off the fast path is boxed.
-    pub(crate) async fn read(&self, query: &Query, options: &ReadOptions, relay: Option<Relay>) -> Result<Answered, Refusal> {
-        if let Some(datacenter) = self.federation().other_datacenter(options.dc.as_deref()).filter(|_| self.raft().is_some()) {
-            return match Box::pin(self.federation().read_elsewhere(datacenter, query, options)).await {
+    pub(crate) async fn read(
+        &self,
+        query: &Query,
+        options: &ReadOptions,
+        relay: Option<Relay>,
+    ) -> Result<Answered, Refusal> {
+        if let Some(datacenter) = self
+            .federation()
+            .other_datacenter(options.dc.as_deref())
+            .filter(|_| self.raft().is_some())
+        {
+            return match Box::pin(self.federation().read_elsewhere(datacenter, query, options))
+                .await
+            {
                 Err(_) if is_planted("own-answer-for-another") => {
-                    Box::pin(self.read(query, &ReadOptions { dc: None, ..options.clone() }, relay)).await
+                    Box::pin(self.read(
+                        query,
+                        &ReadOptions {
+                            dc: None,
+                            ..options.clone()
+                        },
+                        relay,
+                    ))
+                    .await
                 }
                 answered => answered,
             };
         }
-        if let Some(raft) = self.raft().filter(|raft| self.cluster_acl().awaits_first_token(raft, &options.requester)) {
+        if let Some(raft) = self.raft().filter(|raft| {
+            self.cluster_acl()
+                .awaits_first_token(raft, &options.requester)
+        }) {
             Box::pin(self.cluster_acl().acls_ready(raft)).await?;
         }
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
         let (first, began, mut resumed) = (options, R::now(), None::<Box<ReadOptions>>);
-        let (mut is_first_attempt, mut may_follow) = (true, relay != Some(Relay::Server) && !query.is_for_leader());
+        let (mut is_first_attempt, mut may_follow) =
+            (true, relay != Some(Relay::Server) && !query.is_for_leader());
         loop {
             let (options, sent) = (resumed.as_deref().unwrap_or(first), R::now());
             // Decided per attempt, because an election may have changed the leader.
             let step = match (self.read_source(query, options.mode), self.raft()) {
-                (ReadSource::OwnState { last_contact }, Some(raft)) => match self.detours.via().filter(|_| options.min_index > 0) {
-                    None => self.read_stale(raft, query, options, last_contact).await,
-                    Some(via) => Box::pin(self.wait_by_detour(via, query, options, &hold)).await,
-                },
+                (ReadSource::OwnState { last_contact }, Some(raft)) => {
+                    match self.detours.via().filter(|_| options.min_index > 0) {
+                        None => self.read_stale(raft, query, options, last_contact).await,
+                        Some(via) => {
+                            Box::pin(self.wait_by_detour(via, query, options, &hold)).await
+                        }
+                    }
+                }
                 (ReadSource::LeaderInstead, _) => {
                     // Sent as a default read: the leader would serve a stale one without confirming its leadership.
-                    let fresh = ReadOptions { mode: ReadMode::Default, ..options.clone() };
+                    let fresh = ReadOptions {
+                        mode: ReadMode::Default,
+                        ..options.clone()
+                    };
                     return Box::pin(self.read(query, &fresh, relay)).await;
                 }
                 (ReadSource::NobodyYet, _) => AttemptEnd::Again,
-                (ReadSource::Leader, Some(raft)) if may_follow && self.reads_as_follower(raft) && !is_consuls(query, &raft.view()) => {
+                (ReadSource::Leader, Some(raft))
+                    if may_follow
+                        && self.reads_as_follower(raft)
+                        && !is_consuls(query, &raft.view()) =>
+                {
                     may_follow = false;
                     if !self.has_caught_up(consistency_of(options.mode)).await {
                         continue;
                     }
                     self.meters().count(AgentCount::FollowerRead);
-                    self.read_current(raft, raft.view(), ViewProof::OfFollower, query, options).await
+                    self.read_current(raft, raft.view(), ViewProof::OfFollower, query, options)
+                        .await
                 }
-                (ReadSource::Leader | ReadSource::AnyServer | ReadSource::OwnState { .. }, _) => match self.route_to_leader(relay)? {
-                    RouteTarget::Here(raft) => self.read_proven(raft, query, options).await,
-                    RouteTarget::There { addr, relay } => Box::pin(self.read_there(addr, relay, query, options, &hold)).await,
-                    RouteTarget::Nobody => AttemptEnd::Again,
-                },
+                (ReadSource::Leader | ReadSource::AnyServer | ReadSource::OwnState { .. }, _) => {
+                    match self.route_to_leader(relay)? {
+                        RouteTarget::Here(raft) => self.read_proven(raft, query, options).await,
+                        RouteTarget::There { addr, relay } => {
+                            Box::pin(self.read_there(addr, relay, query, options, &hold)).await
+                        }
+                        RouteTarget::Nobody => AttemptEnd::Again,
+                    }
+                }
             };
             if let AttemptEnd::Done(done) = step {
                 return done;
@@ -89,7 +130,10 @@ impl<R: Runtime> Router<R> {
                 if options.wait != Some(MIN_WAIT) {
                     hold.restart_if_parked::<R>(sent, self.config().rpc_hold_timeout);
                 }
-                resumed = Some(Box::new(ReadOptions { wait: Some(wait.max(MIN_WAIT)), ..first.clone() }));
+                resumed = Some(Box::new(ReadOptions {
+                    wait: Some(wait.max(MIN_WAIT)),
+                    ..first.clone()
+                }));
             } else if self.raft().is_none() && std::mem::take(&mut is_first_attempt) {
                 // A large response may have been in transit for long when its server failed.
                 hold.restart_if_parked::<R>(sent, self.config().rpc_hold_timeout);
@@ -100,16 +144,30 @@ impl<R: Runtime> Router<R> {
 
     /// The wait of a blocking query, without jitter.
     pub(crate) fn plain_wait(&self, options: &ReadOptions) -> Duration {
-        options.wait.filter(|wait| !wait.is_zero()).unwrap_or(self.config().default_query_time).min(self.config().max_query_time)
+        options
+            .wait
+            .filter(|wait| !wait.is_zero())
+            .unwrap_or(self.config().default_query_time)
+            .min(self.config().max_query_time)
     }
 
     pub(crate) fn reader_role(&self) -> ReaderRole {
-        if self.raft().is_some() { ReaderRole::Server } else { ReaderRole::Client }
+        if self.raft().is_some() {
+            ReaderRole::Server
+        } else {
+            ReaderRole::Client
+        }
     }
 
     fn read_source(&self, query: &Query, mode: ReadMode) -> ReadSource {
         let last_contact = match mode {
-            ReadMode::Stale { .. } if self.raft().is_some_and(|raft| is_consuls(query, &raft.view())) => return ReadSource::LeaderInstead,
+            ReadMode::Stale { .. }
+                if self
+                    .raft()
+                    .is_some_and(|raft| is_consuls(query, &raft.view())) =>
+            {
+                return ReadSource::LeaderInstead;
+            }
             ReadMode::Stale { .. } => self.raft().and_then(Raft::last_contact),
             // On a leader this means computing the last quorum contact, which default reads do not need.
             ReadMode::Default | ReadMode::Consistent => None,
@@ -132,22 +190,59 @@ impl<R: Runtime> Router<R> {
         let mut min_index = options.min_index;
         loop {
             let query = query.readable_at(|| self.format_in_force().max(self.directory().format()));
-            let request = Box::new(match (query, ReadOptions { min_index, ..options.clone() }) {
-                (query, options) if takes_offer => AgentRequest::ReadOrOffer { query, options, relay },
-                (query, options) => AgentRequest::Read { query, options, relay },
-            });
+            let request = Box::new(
+                match (
+                    query,
+                    ReadOptions {
+                        min_index,
+                        ..options.clone()
+                    },
+                ) {
+                    (query, options) if takes_offer => AgentRequest::ReadOrOffer {
+                        query,
+                        options,
+                        relay,
+                    },
+                    (query, options) => AgentRequest::Read {
+                        query,
+                        options,
+                        relay,
+                    },
+                },
+            );
             let timeout = self.rpc_timeout(relay, hold) + self.max_wait(options);
-            let repeat = if min_index == 0 { Repeat::Always } else { Repeat::WhenLost };
+            let repeat = if min_index == 0 {
+                Repeat::Always
+            } else {
+                Repeat::WhenLost
+            };
             let asked = match (relay, min_index) {
-                (Relay::Server, 0) => Box::pin(self.ask_leader(&options.requester, addr, &request, repeat, timeout)).await,
+                (Relay::Server, 0) => {
+                    Box::pin(self.ask_leader(&options.requester, addr, &request, repeat, timeout))
+                        .await
+                }
                 // A blocking query stays at a deposed leader, which also receives changes or else returns the query.
-                _ => self.unless_abandoned(addr, self.ask_as(&options.requester, addr, &request, repeat, timeout)).await,
+                _ => {
+                    self.unless_abandoned(
+                        addr,
+                        self.ask_as(&options.requester, addr, &request, repeat, timeout),
+                    )
+                    .await
+                }
             };
             let fetching = match asked {
                 AttemptEnd::Done(Ok(AgentResponse::Offered(offer))) if takes_offer => {
                     let request = AgentRequest::OfferedRows(offer.number);
                     Box::pin(self.fetch_offer(offer, async move {
-                        let AttemptEnd::Done(done) = self.ask(addr, &request, Repeat::Always, self.config().rpc_hold_timeout).await else {
+                        let AttemptEnd::Done(done) = self
+                            .ask(
+                                addr,
+                                &request,
+                                Repeat::Always,
+                                self.config().rpc_hold_timeout,
+                            )
+                            .await
+                        else {
                             return None;
                         };
                         done.ok()
@@ -164,7 +259,13 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Forwards a stale blocking query from a leaderless server, whose own state would never change.
-    async fn wait_by_detour(&self, via: SocketAddr, query: &Query, options: &ReadOptions, hold: &LeaderWait) -> AttemptEnd<Answered> {
+    async fn wait_by_detour(
+        &self,
+        via: SocketAddr,
+        query: &Query,
+        options: &ReadOptions,
+        hold: &LeaderWait,
+    ) -> AttemptEnd<Answered> {
         tokio::select! {
             biased;
             end = self.read_there(via, Relay::Client, query, options, hold) => end,
@@ -176,7 +277,12 @@ impl<R: Runtime> Router<R> {
     async fn must_move(&self, raft: &Raft<R>, proof: ViewProof) {
         match proof {
             ViewProof::None => self.detours.other_than(None).await,
-            ViewProof::OfFollower => _ = raft.watch_lagging().wait_for(|is_lagging| *is_lagging).await,
+            ViewProof::OfFollower => {
+                _ = raft
+                    .watch_lagging()
+                    .wait_for(|is_lagging| *is_lagging)
+                    .await
+            }
             ViewProof::OfLeader => {
                 let mut cut_off = raft.watch_cut_off();
                 while cut_off.changed().await.is_ok() && !*cut_off.borrow() {}
@@ -184,14 +290,25 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    async fn read_proven(&self, raft: &Raft<R>, query: &Query, options: &ReadOptions) -> AttemptEnd<Answered> {
+    async fn read_proven(
+        &self,
+        raft: &Raft<R>,
+        query: &Query,
+        options: &ReadOptions,
+    ) -> AttemptEnd<Answered> {
         // A partitioned leader never gets its quorum. Once it notices, the retry finds the new leader.
-        match raft.read_view_within(self.config().rpc_hold_timeout, consistency_of(options.mode)).await {
+        match raft
+            .read_view_within(self.config().rpc_hold_timeout, consistency_of(options.mode))
+            .await
+        {
             Ok(Ok(view)) if is_consuls(query, &view) => {
                 drop(view);
                 self.forward_read(query, options).await
             }
-            Ok(Ok(view)) => self.read_current(raft, view, ViewProof::OfLeader, query, options).await,
+            Ok(Ok(view)) => {
+                self.read_current(raft, view, ViewProof::OfLeader, query, options)
+                    .await
+            }
             Ok(Err(e)) => match e.retry() {
                 Retry::At(_) | Retry::Soon => AttemptEnd::Again,
                 Retry::Never => AttemptEnd::Done(Err(refusal_of(&e))),
@@ -214,14 +331,25 @@ impl<R: Runtime> Router<R> {
             return AttemptEnd::Again;
         }
         match self.answer_or_wait(raft, view, proof, query, options).await {
-            Ok(answer) => AttemptEnd::Done(Ok(Answered { answer, known_leader: true, last_contact: Duration::ZERO, mode: options.mode })),
+            Ok(answer) => AttemptEnd::Done(Ok(Answered {
+                answer,
+                known_leader: true,
+                last_contact: Duration::ZERO,
+                mode: options.mode,
+            })),
             Err(Refusal::NotLeader(_)) => AttemptEnd::Again,
             Err(refusal) => AttemptEnd::refused(refusal),
         }
     }
 
     /// Answers from this server's own view, which was `last_contact` old before the wait.
-    async fn read_stale(&self, raft: &Raft<R>, query: &Query, options: &ReadOptions, last_contact: Duration) -> AttemptEnd<Answered> {
+    async fn read_stale(
+        &self,
+        raft: &Raft<R>,
+        query: &Query,
+        options: &ReadOptions,
+        last_contact: Duration,
+    ) -> AttemptEnd<Answered> {
         // The data may be stale, but the token may not. Later evaluations need no such check, because the log orders
         // new data after any earlier revocation.
         let rights = match self.cluster_acl().cached_rights(raft, &options.requester) {
@@ -231,7 +359,10 @@ impl<R: Runtime> Router<R> {
         if let Err(refusal) = rights {
             return AttemptEnd::refused(refusal);
         }
-        let answer = match self.answer_or_wait(raft, raft.view(), ViewProof::None, query, options).await {
+        let answer = match self
+            .answer_or_wait(raft, raft.view(), ViewProof::None, query, options)
+            .await
+        {
             Ok(answer) => answer,
             Err(Refusal::NotLeader(_)) => return AttemptEnd::Again,
             Err(refusal) => return AttemptEnd::refused(refusal),
@@ -239,7 +370,12 @@ impl<R: Runtime> Router<R> {
         // The age at the time of the response, not of the request.
         let last_contact = raft.last_contact().unwrap_or(last_contact);
         let known_leader = self.known_leader(raft).is_some();
-        AttemptEnd::Done(Ok(Answered { answer, known_leader, last_contact, mode: options.mode }))
+        AttemptEnd::Done(Ok(Answered {
+            answer,
+            known_leader,
+            last_contact,
+            mode: options.mode,
+        }))
     }
 
     /// The blocking query loop. A view that was linearizable when the wait began needs no new leadership check after a
@@ -254,16 +390,30 @@ impl<R: Runtime> Router<R> {
     ) -> Result<Answer, Refusal> {
         self.meters().count(AgentCount::QueryServed);
         if options.min_index == 0 {
-            return Ok(self.answer_as(&options.requester, query, &view, ReadPurpose::Once).await?.0);
+            return Ok(self
+                .answer_as(&options.requester, query, &view, ReadPurpose::Once)
+                .await?
+                .0);
         }
         if !is_beyond(options.min_index, &view) {
-            return Box::pin(self.answer_or_wait_until(raft, view, proof, query, options, R::now() + self.wait_of(options))).await;
+            return Box::pin(self.answer_or_wait_until(
+                raft,
+                view,
+                proof,
+                query,
+                options,
+                R::now() + self.wait_of(options),
+            ))
+            .await;
         }
         // A denied query does not block.
-        self.answer_as(&options.requester, query, &view, ReadPurpose::Once).await?;
+        self.answer_as(&options.requester, query, &view, ReadPurpose::Once)
+            .await?;
         drop(view);
         match proof {
-            ViewProof::OfLeader | ViewProof::OfFollower => Box::pin(self.answer_after_pause(raft, query, options)).await,
+            ViewProof::OfLeader | ViewProof::OfFollower => {
+                Box::pin(self.answer_after_pause(raft, query, options)).await
+            }
             ViewProof::None => Box::pin(self.look_for_index(raft, query, options)).await,
         }
     }
@@ -280,7 +430,8 @@ impl<R: Runtime> Router<R> {
         until: Instant,
     ) -> Result<Answer, Refusal> {
         let (requester, restored_before) = (&options.requester, view.state.restored_at());
-        let (mut wait, mut is_over, mut registered, mut planted_rows) = (Wait::new(options.min_index), false, None, None);
+        let (mut wait, mut is_over, mut registered, mut planted_rows) =
+            (Wait::new(options.min_index), false, None, None);
         let mut _held_list = None;
         loop {
             if is_consuls(query, &view) {
@@ -288,10 +439,15 @@ impl<R: Runtime> Router<R> {
             }
             {
                 let mut answer;
-                (answer, _held_list) = self.answer_as(requester, query, &view, ReadPurpose::Watching).await?;
+                (answer, _held_list) = self
+                    .answer_as(requester, query, &view, ReadPurpose::Watching)
+                    .await?;
                 if_planted!("index-newer-than-body" => answer.rows = planted_rows.replace(answer.rows.clone()).unwrap_or(answer.rows));
                 // After a restore, indexes say nothing about whether rows changed.
-                if is_over || view.state.restored_at() != restored_before || wait.look(view.index, &answer) == BlockingDecision::Send {
+                if is_over
+                    || view.state.restored_at() != restored_before
+                    || wait.look(view.index, &answer) == BlockingDecision::Send
+                {
                     return Ok(answer);
                 }
             }
@@ -304,7 +460,9 @@ impl<R: Runtime> Router<R> {
             let change = match registered.take() {
                 Some((before, change)) if before == topics => change,
                 Some(_) | None => {
-                    let change = raft.next_change(topics.clone()).map_err(|full| Refusal::Full(full.to_string()))?;
+                    let change = raft
+                        .next_change(topics.clone())
+                        .map_err(|full| Refusal::Full(full.to_string()))?;
                     // The watch stays registered during the second evaluation, so there is no third, however busy the
                     // log is.
                     if raft.view().index > looked_at && !is_planted("lost-wake-up") {
@@ -324,7 +482,9 @@ impl<R: Runtime> Router<R> {
             };
             is_over = woken_by.is_none();
             // All queries woken by one change use the same view, and so share their answer.
-            view = woken_by.filter(|view| view.index > looked_at && query.extent(&view.state).is_some()).unwrap_or_else(|| raft.view());
+            view = woken_by
+                .filter(|view| view.index > looked_at && query.extent(&view.state).is_some())
+                .unwrap_or_else(|| raft.view());
         }
     }
 
@@ -337,14 +497,24 @@ impl<R: Runtime> Router<R> {
     }
 
     pub(crate) fn wait_of(&self, options: &ReadOptions) -> Duration {
-        patience(options.wait, self.config().default_query_time, self.config().max_query_time, R::random())
+        patience(
+            options.wait,
+            self.config().default_query_time,
+            self.config().max_query_time,
+            R::random(),
+        )
     }
 
     /// The longest that a blocking query can wait on the server that answers it.
     pub(crate) fn max_wait(&self, options: &ReadOptions) -> Duration {
         match options.min_index {
             0 => Duration::ZERO,
-            _ => patience(options.wait, self.config().default_query_time, self.config().max_query_time, u64::MAX),
+            _ => patience(
+                options.wait,
+                self.config().default_query_time,
+                self.config().max_query_time,
+                u64::MAX,
+            ),
         }
     }
 

@@ -15,12 +15,19 @@ impl<R: Runtime> Router<R> {
     /// Restarts the TTL of a session or key. After an error the outcome is unknown.
     ///
     /// A new leader restarts every TTL, so a renewal survives a change of leader.
-    pub(crate) async fn renew(&self, requester: &Requester, timer: &Timer, relay: Option<Relay>) -> Result<RenewalResult, Refusal> {
+    pub(crate) async fn renew(
+        &self,
+        requester: &Requester,
+        timer: &Timer,
+        relay: Option<Relay>,
+    ) -> Result<RenewalResult, Refusal> {
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
         loop {
             let step = match self.route_to_leader(relay)? {
                 RouteTarget::Here(raft) => self.renew_here(requester, raft, timer).await,
-                RouteTarget::There { addr, relay } => Box::pin(self.renew_there(requester, addr, relay, timer, &hold)).await,
+                RouteTarget::There { addr, relay } => {
+                    Box::pin(self.renew_there(requester, addr, relay, timer, &hold)).await
+                }
                 RouteTarget::Nobody => AttemptEnd::Again,
             };
             match step {
@@ -38,11 +45,23 @@ impl<R: Runtime> Router<R> {
         timer: &Timer,
         hold: &LeaderWait,
     ) -> AttemptEnd<RenewalResult> {
-        let request = AgentRequest::Renew { timer: timer.clone(), relay };
+        let request = AgentRequest::Renew {
+            timer: timer.clone(),
+            relay,
+        };
         let timeout = self.rpc_timeout(relay, hold);
         let asked = match relay {
-            Relay::Client => self.unless_abandoned(addr, self.ask_as(requester, addr, &request, Repeat::Always, timeout)).await,
-            Relay::Server => self.ask_leader(requester, addr, &request, Repeat::Always, timeout).await,
+            Relay::Client => {
+                self.unless_abandoned(
+                    addr,
+                    self.ask_as(requester, addr, &request, Repeat::Always, timeout),
+                )
+                .await
+            }
+            Relay::Server => {
+                self.ask_leader(requester, addr, &request, Repeat::Always, timeout)
+                    .await
+            }
         };
         match asked {
             AttemptEnd::Done(Ok(AgentResponse::Renewed(renewed))) => AttemptEnd::Done(Ok(renewed)),
@@ -52,15 +71,29 @@ impl<R: Runtime> Router<R> {
         }
     }
 
-    async fn renew_here(&self, requester: &Requester, raft: &Raft<R>, timer: &Timer) -> AttemptEnd<RenewalResult> {
+    async fn renew_here(
+        &self,
+        requester: &Requester,
+        raft: &Raft<R>,
+        timer: &Timer,
+    ) -> AttemptEnd<RenewalResult> {
         let term = raft.leadership().term;
-        match raft.read_view_within(self.config().rpc_hold_timeout, Consistency::Default).await {
-            Ok(Ok(view)) if view.state.is_following() => self.forward_renewal(requester, timer).await,
+        match raft
+            .read_view_within(self.config().rpc_hold_timeout, Consistency::Default)
+            .await
+        {
+            Ok(Ok(view)) if view.state.is_following() => {
+                self.forward_renewal(requester, timer).await
+            }
             Ok(Ok(view)) => {
                 if let Err(refusal) = self.cluster_acl().look_up(requester).await {
                     return AttemptEnd::refused(refusal);
                 }
-                match self.access().rights_in(&view.state, requester).and_then(|rights| authorize_renewal(timer, &view.state, &rights)) {
+                match self
+                    .access()
+                    .rights_in(&view.state, requester)
+                    .and_then(|rights| authorize_renewal(timer, &view.state, &rights))
+                {
                     Ok(()) => self.renew_in(term, &view, timer),
                     Err(denial) => AttemptEnd::refused(denial.into()),
                 }
@@ -76,12 +109,24 @@ impl<R: Runtime> Router<R> {
     /// Renews a timer in a linearizable view.
     fn renew_in(&self, term: u64, view: &View, timer: &Timer) -> AttemptEnd<RenewalResult> {
         let renewed = match timer {
-            Timer::Session(id) => view.state.sessions().get(*id).cloned().map(RenewalResult::Session),
-            Timer::Key(key) => view.state.kv().get(key).filter(|entry| entry.ttl().is_some()).map(|_| RenewalResult::Key),
+            Timer::Session(id) => view
+                .state
+                .sessions()
+                .get(*id)
+                .cloned()
+                .map(RenewalResult::Session),
+            Timer::Key(key) => view
+                .state
+                .kv()
+                .get(key)
+                .filter(|entry| entry.ttl().is_some())
+                .map(|_| RenewalResult::Key),
             // A lock-delay cannot be renewed.
             Timer::LockDelay(_) => None,
         };
-        let Some(renewed) = renewed else { return AttemptEnd::Done(Ok(RenewalResult::Gone)) };
+        let Some(renewed) = renewed else {
+            return AttemptEnd::Done(Ok(RenewalResult::Gone));
+        };
         if !view.state.timers().rows().contains_key(timer) {
             // A session without a TTL.
             return AttemptEnd::Done(Ok(renewed));

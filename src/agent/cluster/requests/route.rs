@@ -25,8 +25,13 @@ pub(crate) enum RouteTarget<'a, R: Runtime> {
 
 impl<R: Runtime> Router<R> {
     /// The route for a request that only the leader can execute. `relay` is `None` for this agent's own clients.
-    pub(crate) fn route_to_leader(&self, relay: Option<Relay>) -> Result<RouteTarget<'_, R>, Refusal> {
-        let Some(raft) = self.raft() else { return self.route_to_any() };
+    pub(crate) fn route_to_leader(
+        &self,
+        relay: Option<Relay>,
+    ) -> Result<RouteTarget<'_, R>, Refusal> {
+        let Some(raft) = self.raft() else {
+            return self.route_to_any();
+        };
         let leadership = raft.leadership();
         if leadership.is_us() {
             return Ok(RouteTarget::Here(raft));
@@ -36,9 +41,18 @@ impl<R: Runtime> Router<R> {
             (Some(Relay::Server), _) => Err(Refusal::NotLeader(leadership.leader)),
             (_, Some(leader)) => {
                 let addr = self.address_of(leader.id).unwrap_or(leader.addr);
-                Ok(RouteTarget::There { addr, relay: Relay::Server })
+                Ok(RouteTarget::There {
+                    addr,
+                    relay: Relay::Server,
+                })
             }
-            _ => Ok(self.detours.via().map_or(RouteTarget::Nobody, |addr| RouteTarget::There { addr, relay: Relay::Client })),
+            _ => Ok(self
+                .detours
+                .via()
+                .map_or(RouteTarget::Nobody, |addr| RouteTarget::There {
+                    addr,
+                    relay: Relay::Client,
+                })),
         }
     }
 
@@ -49,7 +63,10 @@ impl<R: Runtime> Router<R> {
             Some(raft) => Ok(RouteTarget::Here(raft)),
             None => {
                 let server = self.directory().to_ask().ok_or(Refusal::NoServers)?;
-                Ok(RouteTarget::There { addr: server.addr, relay: Relay::Client })
+                Ok(RouteTarget::There {
+                    addr: server.addr,
+                    relay: Relay::Client,
+                })
             }
         }
     }
@@ -57,7 +74,9 @@ impl<R: Runtime> Router<R> {
     /// The leader, if this server has heard from it recently. Without a quorum no new leader is elected, and a
     /// partitioned one still believes that it leads, so a silent leader counts as unknown.
     pub(crate) fn known_leader(&self, raft: &Raft<R>) -> Option<LeaderHint> {
-        raft.leadership().leader.filter(|_| self.is_recent(raft.leader_silence()))
+        raft.leadership()
+            .leader
+            .filter(|_| self.is_recent(raft.leader_silence()))
     }
 
     /// Whether this server has a leader and is caught up, so that its state counts as current.
@@ -84,10 +103,20 @@ impl<R: Runtime> Router<R> {
     /// Switches away from `addr`, which responds, only to a server that is already connected. The others are dialed in
     /// the background: a request that waited for unreachable servers would time out before an election ends.
     pub(super) fn turn_to_connected(&self, addr: SocketAddr) {
-        let was_in_use = self.raft().is_none() && self.directory().to_ask().is_some_and(|server| server.addr == addr);
+        let was_in_use = self.raft().is_none()
+            && self
+                .directory()
+                .to_ask()
+                .is_some_and(|server| server.addr == addr);
         self.distrust(addr);
         for _ in self.directory().all().iter().filter(|_| was_in_use) {
-            let Some(next) = self.directory().to_ask().filter(|next| !self.rpc_pool.is_connected(next.addr)) else { break };
+            let Some(next) = self
+                .directory()
+                .to_ask()
+                .filter(|next| !self.rpc_pool.is_connected(next.addr))
+            else {
+                break;
+            };
             self.rpc_pool.connect(next.addr);
             self.directory().distrust(next.addr);
         }

@@ -21,13 +21,18 @@ pub(super) struct RpcBudget {
 
 impl RpcBudget {
     pub fn new(limits: &Limits) -> RpcBudget {
-        RpcBudget { requests: RateLimit::new(limits.rpc_interval, limits.rpc_burst), warnings: RateLimit::new(WARN_EVERY, 1) }
+        RpcBudget {
+            requests: RateLimit::new(limits.rpc_interval, limits.rpc_burst),
+            warnings: RateLimit::new(WARN_EVERY, 1),
+        }
     }
 
     fn admits(&mut self, now: Instant) -> bool {
         let is_admitted = self.requests.admits(now);
         if !is_admitted && self.warnings.admits(now) {
-            tracing::warn!("RPC rate limit exceeded: requests are refused; ask less often, or raise limits.rpc_rate and reload");
+            tracing::warn!(
+                "RPC rate limit exceeded: requests are refused; ask less often, or raise limits.rpc_rate and reload"
+            );
         }
         is_admitted
     }
@@ -39,7 +44,13 @@ impl<R: Runtime> Router<R> {
     /// The agent's own RPCs are exempt. Otherwise a busy client could keep a failed check out of the catalog, or fail a
     /// token lookup so that `down_policy` would decide.
     pub(crate) fn within_rate(&self) -> Result<&Self, Refusal> {
-        if self.raft().is_some() || self.budget.lock().expect("no panic while held").admits(R::now()) {
+        if self.raft().is_some()
+            || self
+                .budget
+                .lock()
+                .expect("no panic while held")
+                .admits(R::now())
+        {
             return Ok(self);
         }
         self.meters.count(AgentCount::CallOverRate);

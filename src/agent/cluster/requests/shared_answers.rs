@@ -11,7 +11,8 @@ use crate::agent::support::shared_work::{SharedWork, SideThreads};
 use crate::agent::wire::{self, AgentResponse, Answered, Refusal, RowsOffer};
 use crate::logic::access::{AccessContext, answer_for, answer_from};
 use crate::logic::query::{
-    Answer, LONG_FROM, ListExtent, ListPlan, ListSubject, Query, ROW_BYTES, RowFilter, Rows, RowsIdentity, ServiceList, SharedRows, is_long,
+    Answer, LONG_FROM, ListExtent, ListPlan, ListSubject, Query, ROW_BYTES, RowFilter, Rows,
+    RowsIdentity, ServiceList, SharedRows, is_long,
 };
 use crate::model::{Requester, Secret};
 use crate::raft::View;
@@ -75,7 +76,8 @@ impl AccessContext for ListReader {
 
 impl SharedAnswers {
     pub fn new<R: Runtime>() -> Arc<SharedAnswers> {
-        let (made, inline, kept, narrowed, translated, offered, fetched, rows_visited) = Default::default();
+        let (made, inline, kept, narrowed, translated, offered, fetched, rows_visited) =
+            Default::default();
         Arc::new(SharedAnswers {
             made,
             inline,
@@ -99,7 +101,10 @@ impl SharedAnswers {
     fn share(&self, query: &Query, (mut answer, hold): HeldAnswer) -> (HeldAnswer, usize) {
         let (rows, mut row_bytes) = (answer.rows.count(), ROW_BYTES);
         // Many tokens see the same rows. Sharing the pointer also shares the encoded document.
-        let other = self.made.find(|(_, _, asked, _), _| asked == query).map(|(other, _)| other);
+        let other = self
+            .made
+            .find(|(_, _, asked, _), _| asked == query)
+            .map(|(other, _)| other);
         match other.filter(|other| other.marks == answer.marks && other.rows == answer.rows) {
             Some(other) => (answer.rows, row_bytes) = (other.rows, ROW_BYTES / 16),
             None if is_long(rows) => answer.rows.prepare_for_waiting(),
@@ -119,7 +124,12 @@ impl<R: Runtime> Router<R> {
         purpose: ReadPurpose,
     ) -> Result<HeldAnswer, Refusal> {
         if self.access().lacks_replica(&view.state)
-            && let Some(answer) = Box::pin(self.cluster_acl().look_up_for(&view.state, requester, query)).await?
+            && let Some(answer) = Box::pin(self.cluster_acl().look_up_for(
+                &view.state,
+                requester,
+                query,
+            ))
+            .await?
         {
             return Ok((answer, None));
         }
@@ -133,11 +143,27 @@ impl<R: Runtime> Router<R> {
     }
 
     /// Answers `query` without waiting. A large list is reused until it changes.
-    pub(crate) fn answer_inline(&self, query: &Query, state: &State, rights: &Rights) -> Result<Arc<Answer>, Denial> {
+    pub(crate) fn answer_inline(
+        &self,
+        query: &Query,
+        state: &State,
+        rights: &Rights,
+    ) -> Result<Arc<Answer>, Denial> {
         let build = || answer_for(query, state, rights, self.access()).map(Arc::new);
-        let Some(extent) = query.extent(state) else { return build() };
-        let key = (extent, ListReader { rights: rights.clone(), key_list_policy: self.access().key_list_policy() }, query.clone());
-        let shared = self.shared.inline.once::<R, _>(key, async { build().map(|answer| (answer, extent.rows * ROW_BYTES)) });
+        let Some(extent) = query.extent(state) else {
+            return build();
+        };
+        let key = (
+            extent,
+            ListReader {
+                rights: rights.clone(),
+                key_list_policy: self.access().key_list_policy(),
+            },
+            query.clone(),
+        );
+        let shared = self.shared.inline.once::<R, _>(key, async {
+            build().map(|answer| (answer, extent.rows * ROW_BYTES))
+        });
         // Another thread may be building it.
         let answer = shared.now_or_never().unwrap_or_else(build);
         debug_assert_eq!(answer, build(), "a cached list equals a rebuilt one");
@@ -153,17 +179,31 @@ impl<R: Runtime> Router<R> {
         purpose: ReadPurpose,
     ) -> Result<HeldAnswer, Refusal> {
         // The first per-node answer is slower than a plain scan.
-        let by_node = purpose == ReadPurpose::Watching && query.node_scan(&view.state, !rights.reads_catalog()).is_some();
-        let reader = ListReader { rights, key_list_policy: self.access().key_list_policy() };
+        let by_node = purpose == ReadPurpose::Watching
+            && query
+                .node_scan(&view.state, !rights.reads_catalog())
+                .is_some();
+        let reader = ListReader {
+            rights,
+            key_list_policy: self.access().key_list_policy(),
+        };
         let key = (extent, reader.clone(), query.clone(), by_node);
         let work = async {
             if by_node {
                 return Box::pin(self.answer_by_node(extent, reader, query.clone(), view)).await;
             }
             if let Some((subject, choice)) = query.large_list(&view.state) {
-                return Box::pin(self.answer_from_list(subject, choice.clone(), reader, query.clone(), view)).await;
+                return Box::pin(self.answer_from_list(
+                    subject,
+                    choice.clone(),
+                    reader,
+                    query.clone(),
+                    view,
+                ))
+                .await;
             }
-            self.answer_by_scan(extent, reader, query.clone(), view, None).await
+            self.answer_by_scan(extent, reader, query.clone(), view, None)
+                .await
         };
         let (answer, hold) = self.shared.made.once::<R, _>(key, work).await?;
         Ok((answer, hold.inspect(ListHold::linger::<R>)))
@@ -193,13 +233,29 @@ impl<R: Runtime> Router<R> {
         query: Query,
         view: Arc<View>,
     ) -> Result<(HeldAnswer, usize), Refusal> {
-        let (shared, hold, is_slow) = (self.shared.clone(), self.shared.kept.of_catalog(&query, &reader.rights), query.may_be_slow());
-        let Some(mut kept) = hold.by_node() else { return self.answer_by_scan(extent, reader, query, view, Some(hold)).await };
-        let rows = query.node_scan(&view.state, true).map_or(0, |scan| kept.rows_to_visit(scan, &view.state, LONG_FROM));
+        let (shared, hold, is_slow) = (
+            self.shared.clone(),
+            self.shared.kept.of_catalog(&query, &reader.rights),
+            query.may_be_slow(),
+        );
+        let Some(mut kept) = hold.by_node() else {
+            return self
+                .answer_by_scan(extent, reader, query, view, Some(hold))
+                .await;
+        };
+        let rows = query
+            .node_scan(&view.state, true)
+            .map_or(0, |scan| kept.rows_to_visit(scan, &view.state, LONG_FROM));
         let update = move || {
-            let scan = query.node_scan(&view.state, true).expect("the caller has found it to be one");
+            let scan = query
+                .node_scan(&view.state, true)
+                .expect("the caller has found it to be one");
             let (answer, visited) = kept.update(scan, &view.state, &reader.rights);
-            debug_assert_eq!(Ok(&answer), answer_for(&query, &view.state, &reader.rights, &reader).as_ref(), "it is as if made anew");
+            debug_assert_eq!(
+                Ok(&answer),
+                answer_for(&query, &view.state, &reader.rights, &reader).as_ref(),
+                "it is as if made anew"
+            );
             shared.count(visited);
             hold.keep_by_node(kept);
             shared.share(&query, (answer, Some(hold)))
@@ -215,36 +271,61 @@ impl<R: Runtime> Router<R> {
         query: Query,
         view: Arc<View>,
     ) -> Result<(HeldAnswer, usize), Refusal> {
-        let (slot, hold) = self.shared.kept.of_service(subject.clone(), &query, &reader.rights);
+        let (slot, hold) = self
+            .shared
+            .kept
+            .of_service(subject.clone(), &query, &reader.rights);
         let list = self.list_in(&slot, subject, &view).await?;
-        let (shared, before, is_slow) = (self.shared.clone(), hold.selection(), choice.may_be_slow());
+        let (shared, before, is_slow) =
+            (self.shared.clone(), hold.selection(), choice.may_be_slow());
         let rows = before.rows_to_judge(&list.instances);
         shared.count(rows);
         let select = move || {
             let (answer, selection) = answer_from(&list, &choice, &reader.rights, &before);
-            debug_assert_eq!(Ok(&answer), answer_for(&query, &view.state, &reader.rights, &reader).as_ref(), "it is as if made anew");
+            debug_assert_eq!(
+                Ok(&answer),
+                answer_for(&query, &view.state, &reader.rights, &reader).as_ref(),
+                "it is as if made anew"
+            );
             hold.keep_selection(selection);
             shared.share(&query, (answer, Some(hold)))
         };
         self.filter_apart(is_slow, rows, select).await
     }
 
-    async fn list_in(&self, slot: &ListSlot, subject: ListSubject, view: &Arc<View>) -> Result<Arc<ServiceList>, Refusal> {
+    async fn list_in(
+        &self,
+        slot: &ListSlot,
+        subject: ListSubject,
+        view: &Arc<View>,
+    ) -> Result<Arc<ServiceList>, Refusal> {
         let mut newest = slot.value.lock().await;
         if let Some(list) = newest.as_ref().filter(|list| list.is_of(&view.state)) {
             return Ok(list.clone());
         }
-        let (plan, view) = (ListPlan::new(subject, newest.clone(), &view.state), view.clone());
-        let (list, copied) = self.apart(plan.rows, move || plan.carry_out(&view.state)).await?;
+        let (plan, view) = (
+            ListPlan::new(subject, newest.clone(), &view.state),
+            view.clone(),
+        );
+        let (list, copied) = self
+            .apart(plan.rows, move || plan.carry_out(&view.state))
+            .await?;
         self.shared.count(copied);
         let list = Arc::new(list);
-        if newest.as_ref().is_none_or(|newest| list.is_newer_than(newest)) {
+        if newest
+            .as_ref()
+            .is_none_or(|newest| list.is_newer_than(newest))
+        {
             *newest = Some(list.clone());
         }
         Ok(list)
     }
 
-    async fn apart<T: Send + 'static>(&self, rows: usize, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Refusal> {
+    async fn apart<T: Send + 'static>(
+        &self,
+        rows: usize,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Refusal> {
         self.filter_apart(false, rows, work).await
     }
 
@@ -254,17 +335,27 @@ impl<R: Runtime> Router<R> {
         rows: usize,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Refusal> {
-        self.shared.threads.filter::<R, T>(is_slow, is_long(rows), work).await.map_err(Refusal::Refused)
+        self.shared
+            .threads
+            .filter::<R, T>(is_slow, is_long(rows), work)
+            .await
+            .map_err(Refusal::Refused)
     }
 
     /// An incremental [`Query::narrow`], shared by all readers of a large cached `view`.
     pub(crate) async fn narrow(&self, query: &Query, view: &Query, wide: &Answer) -> HeldAnswer {
         let own = wide.rows.clone();
-        let (Some(identity), Rows::Instances(instances)) = (own.identity().filter(|_| query.narrows()), &*own) else {
+        let (Some(identity), Rows::Instances(instances)) =
+            (own.identity().filter(|_| query.narrows()), &*own)
+        else {
             return (self.with_filter(query, wide, Query::narrow).await, None);
         };
         let work = async {
-            let (hold, query, instances) = (self.shared.kept.of_copy(view, query), query.clone(), instances.clone());
+            let (hold, query, instances) = (
+                self.shared.kept.of_copy(view, query),
+                query.clone(),
+                instances.clone(),
+            );
             let (before, is_slow) = (hold.selection(), query.may_be_slow());
             let rows = before.rows_to_judge(&instances);
             self.shared.count(rows);
@@ -277,10 +368,18 @@ impl<R: Runtime> Router<R> {
             };
             self.filter_apart(is_slow, rows, select).await
         };
-        let narrowed = Box::pin(self.shared.narrowed.once::<R, _>((identity, query.clone()), work)).await;
+        let narrowed = Box::pin(
+            self.shared
+                .narrowed
+                .once::<R, _>((identity, query.clone()), work),
+        )
+        .await;
         narrowed
             .inspect(|(_, hold)| hold.linger::<R>())
-            .map_or_else(|_| (query.narrow(wide), None), |(rows, hold)| (Answer { rows, ..*wide }, Some(hold)))
+            .map_or_else(
+                |_| (query.narrow(wide), None),
+                |(rows, hold)| (Answer { rows, ..*wide }, Some(hold)),
+            )
     }
 
     /// Runs `filter` on `wide`, on a side thread if the filter of `query` may be slow.
@@ -292,7 +391,9 @@ impl<R: Runtime> Router<R> {
     ) -> T {
         if query.may_be_slow() {
             let (query, wide, filter) = (query.clone(), wide.clone(), filter.clone());
-            if let Ok(found) = Box::pin(self.filter_apart(true, 0, move || filter(&query, &wide))).await {
+            if let Ok(found) =
+                Box::pin(self.filter_apart(true, 0, move || filter(&query, &wide))).await
+            {
                 return found;
             }
         }
@@ -314,36 +415,72 @@ impl<R: Runtime> Router<R> {
 
     /// The response for an agent that fetches large answers separately.
     pub(crate) async fn offer(&self, mut answered: Answered) -> Result<AgentResponse, Refusal> {
-        let Some(identity) = answered.answer.rows.identity() else { return Ok(answered.into()) };
+        let Some(identity) = answered.answer.rows.identity() else {
+            return Ok(answered.into());
+        };
         let rows = std::mem::replace(&mut answered.answer.rows, Rows::Absent.into());
         let count = rows.count();
         let work = async {
             let encoded = self.apart(count, move || wire::encode_rows(&rows)).await?;
             // The ID grants access to the rows, so it must be unguessable.
-            let (number, bytes) = (u128::from(R::random()) << 64 | u128::from(R::random()), encoded.len());
+            let (number, bytes) = (
+                u128::from(R::random()) << 64 | u128::from(R::random()),
+                encoded.len(),
+            );
             Ok::<_, Refusal>(((number, encoded), bytes))
         };
         let (number, _) = self.shared.offered.once::<R, _>(identity, work).await?;
-        Ok(AgentResponse::Offered(RowsOffer { number, rows: count as u64, filtered: answered.answer.filtered, answered }))
+        Ok(AgentResponse::Offered(RowsOffer {
+            number,
+            rows: count as u64,
+            filtered: answered.answer.filtered,
+            answered,
+        }))
     }
 
     /// The encoded rows of an offer, unless it was evicted.
     pub(crate) fn offered_rows(&self, number: u128) -> Result<AgentResponse, Refusal> {
-        let found = self.shared.offered.find(|_, (offered, _)| *offered == number);
-        found.map(|(_, rows)| AgentResponse::OfferedRows(rows)).ok_or_else(|| Refusal::Refused("the offer has expired".to_owned()))
+        let found = self
+            .shared
+            .offered
+            .find(|_, (offered, _)| *offered == number);
+        found
+            .map(|(_, rows)| AgentResponse::OfferedRows(rows))
+            .ok_or_else(|| Refusal::Refused("the offer has expired".to_owned()))
     }
 
     /// Completes an offered answer. `None` if the rows are gone. `fetch` runs unless another reader is already fetching
     /// them.
-    pub(crate) async fn fetch_offer(&self, offer: RowsOffer, fetch: impl Future<Output = Option<AgentResponse>>) -> Option<Answered> {
+    pub(crate) async fn fetch_offer(
+        &self,
+        offer: RowsOffer,
+        fetch: impl Future<Output = Option<AgentResponse>>,
+    ) -> Option<Answered> {
         let work = async {
-            let Some(AgentResponse::OfferedRows(encoded)) = fetch.await else { return Err(()) };
+            let Some(AgentResponse::OfferedRows(encoded)) = fetch.await else {
+                return Err(());
+            };
             let bytes = encoded.len() * 3;
-            let rows = self.apart(offer.rows as usize, move || wire::decode_rows(&encoded)).await.map_err(drop)?;
+            let rows = self
+                .apart(offer.rows as usize, move || wire::decode_rows(&encoded))
+                .await
+                .map_err(drop)?;
             Ok((rows.map_err(drop)?, bytes))
         };
-        let rows = self.shared.fetched.once::<R, _>(offer.number, work).await.ok()?;
-        Some(Answered { answer: Answer { rows, filtered: offer.filtered, marks: offer.answered.answer.marks }, ..offer.answered })
+        let rows = self
+            .shared
+            .fetched
+            .once::<R, _>(offer.number, work)
+            .await
+            .ok()?;
+        Some(Answered {
+            answer: Answer {
+                rows,
+                filtered: offer.filtered,
+                marks: offer.answered.answer.marks,
+            },
+            ..offer.answered
+        })
     }
 
     /// How many rows this agent has scanned to build lists.

@@ -37,18 +37,31 @@ enum IndexLookup {
 
 impl<R: Runtime> Router<R> {
     /// Answers a read whose index is ahead of the leader, and so of every server.
-    pub(super) async fn answer_after_pause(&self, raft: &Raft<R>, query: &Query, options: &ReadOptions) -> Result<Answer, Refusal> {
+    pub(super) async fn answer_after_pause(
+        &self,
+        raft: &Raft<R>,
+        query: &Query,
+        options: &ReadOptions,
+    ) -> Result<Answer, Refusal> {
         let backoff = PAUSE.min(self.wait_of(options));
         tokio::select! {
             biased;
             () = sleep::<R>(backoff) => {}
             () = self.stopping() => {}
         }
-        Ok(self.answer_as(&options.requester, query, &raft.view(), ReadPurpose::Once).await?.0)
+        Ok(self
+            .answer_as(&options.requester, query, &raft.view(), ReadPurpose::Once)
+            .await?
+            .0)
     }
 
     /// Answers a stale read whose index is ahead of this server.
-    pub(super) async fn look_for_index(&self, raft: &Raft<R>, query: &Query, options: &ReadOptions) -> Result<Answer, Refusal> {
+    pub(super) async fn look_for_index(
+        &self,
+        raft: &Raft<R>,
+        query: &Query,
+        options: &ReadOptions,
+    ) -> Result<Answer, Refusal> {
         let until: Instant = R::now() + self.wait_of(options);
         let found = tokio::select! {
             biased;
@@ -56,8 +69,14 @@ impl<R: Runtime> Router<R> {
             () = self.stopping() => None,
         };
         match found {
-            Some(IndexLookup::Here(view)) => self.answer_or_wait_until(raft, view, ViewProof::None, query, options, until).await,
-            Some(IndexLookup::Nowhere) | None => Ok(self.answer_as(&options.requester, query, &raft.view(), ReadPurpose::Once).await?.0),
+            Some(IndexLookup::Here(view)) => {
+                self.answer_or_wait_until(raft, view, ViewProof::None, query, options, until)
+                    .await
+            }
+            Some(IndexLookup::Nowhere) | None => Ok(self
+                .answer_as(&options.requester, query, &raft.view(), ReadPurpose::Once)
+                .await?
+                .0),
         }
     }
 
@@ -78,8 +97,15 @@ impl<R: Runtime> Router<R> {
             sleep::<R>(backoff).await;
             backoff = AGAIN;
             // Whatever the client saw was committed before its request, so the leader has it if any server ever did.
-            let asked = Box::pin(self.read(&Query::LastChange, &ReadOptions::default(), Some(Relay::Client))).await;
-            let Ok(newest) = asked.map(|answered| answered.answer.marks.index) else { continue };
+            let asked = Box::pin(self.read(
+                &Query::LastChange,
+                &ReadOptions::default(),
+                Some(Relay::Client),
+            ))
+            .await;
+            let Ok(newest) = asked.map(|answered| answered.answer.marks.index) else {
+                continue;
+            };
             if newest >= index {
                 // This server only lags, and will reach the index.
                 return std::future::pending().await;

@@ -19,24 +19,39 @@ use std::net::SocketAddr;
 
 impl<R: Runtime> Router<R> {
     /// Commits `command` through the leader. Any error but [`Refusal::Unknown`] means that it had no effect.
-    pub(crate) async fn write(&self, requester: &Requester, command: Command, relay: Option<Relay>) -> Result<(Index, Reply), Refusal> {
+    pub(crate) async fn write(
+        &self,
+        requester: &Requester,
+        command: Command,
+        relay: Option<Relay>,
+    ) -> Result<(Index, Reply), Refusal> {
         let is_of_acls = matches!(command, Command::Acl(_)) && self.access().is_enabled();
-        if let Some(raft) = self.raft().filter(|raft| is_of_acls || self.cluster_acl().awaits_first_token(raft, requester)) {
+        if let Some(raft) = self
+            .raft()
+            .filter(|raft| is_of_acls || self.cluster_acl().awaits_first_token(raft, requester))
+        {
             Box::pin(self.cluster_acl().acls_ready(raft)).await?;
         }
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
         loop {
             let step = match self.route_to_leader(relay)? {
                 // All servers have announced the level, so a new cluster's leader is about to raise it.
-                RouteTarget::Here(_) if self.awaits_format(command.needs(), &hold) => AttemptEnd::Again,
+                RouteTarget::Here(_) if self.awaits_format(command.needs(), &hold) => {
+                    AttemptEnd::Again
+                }
                 RouteTarget::Here(raft) if is_forwarded(&command, &raft.view().state) => {
                     self.forward_write(requester, &command, &hold).await
                 }
                 RouteTarget::Here(raft) if self.access().is_enabled() => {
                     Box::pin(self.write_if_allowed(raft, requester, command.clone(), &hold)).await
                 }
-                RouteTarget::Here(raft) => Box::pin(self.write_here(raft, &Rights::UNRESTRICTED, command.clone(), &hold)).await,
-                RouteTarget::There { addr, relay } => Box::pin(self.write_there(requester, addr, relay, command.clone(), &hold)).await,
+                RouteTarget::Here(raft) => {
+                    Box::pin(self.write_here(raft, &Rights::UNRESTRICTED, command.clone(), &hold))
+                        .await
+                }
+                RouteTarget::There { addr, relay } => {
+                    Box::pin(self.write_there(requester, addr, relay, command.clone(), &hold)).await
+                }
                 RouteTarget::Nobody => AttemptEnd::Again,
             };
             match step {
@@ -63,11 +78,18 @@ impl<R: Runtime> Router<R> {
     ) -> AttemptEnd<(Index, Reply)> {
         // Without a linearizable view, a new leader that has not applied a revocation yet would accept the revoked
         // token.
-        let Ok(Ok(view)) = raft.read_view_within(self.config().rpc_hold_timeout, Consistency::Default).await else {
+        let Ok(Ok(view)) = raft
+            .read_view_within(self.config().rpc_hold_timeout, Consistency::Default)
+            .await
+        else {
             return AttemptEnd::Again;
         };
         if let Command::Acl(change) = &command
-            && let Some(done) = Box::pin(self.federation().write_in_primary(raft, &view, requester, change)).await
+            && let Some(done) = Box::pin(
+                self.federation()
+                    .write_in_primary(raft, &view, requester, change),
+            )
+            .await
         {
             return AttemptEnd::Done(done);
         }
@@ -76,30 +98,60 @@ impl<R: Runtime> Router<R> {
             let verified = Box::pin(verifying.verify_login(view.state.acl().clone(), request));
             drop(view);
             return match verified.await {
-                Ok(issue) => match Box::pin(self.propose(raft, Command::Acl(AclCommand::Auth(issue)), hold)).await {
-                    AttemptEnd::Done(Ok((_, Reply::Took(false)))) => AttemptEnd::Again,
-                    end => end,
-                },
+                Ok(issue) => {
+                    match Box::pin(self.propose(raft, Command::Acl(AclCommand::Auth(issue)), hold))
+                        .await
+                    {
+                        AttemptEnd::Done(Ok((_, Reply::Took(false)))) => AttemptEnd::Again,
+                        end => end,
+                    }
+                }
                 Err(refusal) => AttemptEnd::refused(refusal),
             };
         }
         if let Err(refusal) = self.cluster_acl().look_up(requester).await {
             return AttemptEnd::refused(refusal);
         }
-        let rights = self.access().rights_in(&view.state, requester).map_err(WriteDenial::Whole);
-        let (index, allowed) = (view.index, rights.and_then(|rights| authorize_write(&command, &view.state, &rights).map(|()| rights)));
+        let rights = self
+            .access()
+            .rights_in(&view.state, requester)
+            .map_err(WriteDenial::Whole);
+        let (index, allowed) = (
+            view.index,
+            rights.and_then(|rights| {
+                authorize_write(&command, &view.state, &rights).map(|()| rights)
+            }),
+        );
         if let (Ok(rights), Command::Txn(ops)) = (&allowed, &mut command) {
-            hide_txn_reads(ops.iter_mut().filter_map(|op| if let TxnOp::Read(read) = op { Some(read) } else { None }), &view.state, rights);
+            hide_txn_reads(
+                ops.iter_mut().filter_map(|op| {
+                    if let TxnOp::Read(read) = op {
+                        Some(read)
+                    } else {
+                        None
+                    }
+                }),
+                &view.state,
+                rights,
+            );
         }
         drop(view);
         match allowed {
             Ok(rights) => self.write_here(raft, &rights, command, hold).await,
             Err(WriteDenial::Whole(denial)) => AttemptEnd::refused(denial.into()),
-            Err(WriteDenial::Operations(errors)) => AttemptEnd::Done(Ok((index, Reply::Txn(TxnReply::Failed(errors))))),
+            Err(WriteDenial::Operations(errors)) => {
+                AttemptEnd::Done(Ok((index, Reply::Txn(TxnReply::Failed(errors)))))
+            }
         }
     }
 
-    async fn write_here(&self, raft: &Raft<R>, rights: &Rights, mut command: Command, hold: &LeaderWait) -> AttemptEnd<(Index, Reply)> {
+    async fn write_here(
+        &self,
+        raft: &Raft<R>,
+        rights: &Rights,
+        mut command: Command,
+        hold: &LeaderWait,
+    ) -> AttemptEnd<(Index, Reply)> {
         if let Err(why) = self.admit(&mut command, rights) {
             return AttemptEnd::refused(Refusal::Refused(why));
         }
@@ -116,11 +168,16 @@ impl<R: Runtime> Router<R> {
         if asks_for_lock(&command) {
             Box::pin(self.wait_for_lock_delays(raft, &command, hold)).await;
         }
-        let uses_reset_file = matches!(command, Command::Acl(AclCommand::Bootstrap { reset: Some(_), .. }));
+        let uses_reset_file = matches!(
+            command,
+            Command::Acl(AclCommand::Bootstrap { reset: Some(_), .. })
+        );
         let mut end = self.propose(raft, command, hold).await;
         match &mut end {
             AttemptEnd::Done(Ok((_, Reply::Txn(reply)))) => _ = filter_txn(reply, rights),
-            AttemptEnd::Done(Ok((_, Reply::Acl(_)))) if uses_reset_file => self.cluster_acl().remove_reset_file(),
+            AttemptEnd::Done(Ok((_, Reply::Acl(_)))) if uses_reset_file => {
+                self.cluster_acl().remove_reset_file()
+            }
             AttemptEnd::Done(_) | AttemptEnd::Again => {}
         }
         end
@@ -157,18 +214,31 @@ impl<R: Runtime> Router<R> {
         let mut repeat = Repeat::OnlyIfNotSent;
         if_planted!("repeated-writes" => repeat = Repeat::Always);
         let asked = match relay {
-            Relay::Client => self.ask_as(requester, addr, &request, repeat, timeout).await,
-            Relay::Server => self.ask_leader(requester, addr, &request, repeat, timeout).await,
+            Relay::Client => {
+                self.ask_as(requester, addr, &request, repeat, timeout)
+                    .await
+            }
+            Relay::Server => {
+                self.ask_leader(requester, addr, &request, repeat, timeout)
+                    .await
+            }
         };
         match asked {
-            AttemptEnd::Done(Ok(AgentResponse::Written { index, reply })) => AttemptEnd::Done(Ok((index, reply))),
+            AttemptEnd::Done(Ok(AgentResponse::Written { index, reply })) => {
+                AttemptEnd::Done(Ok((index, reply)))
+            }
             AttemptEnd::Done(Ok(other)) => unexpected_response(&other),
             AttemptEnd::Done(Err(refusal)) => AttemptEnd::Done(Err(refusal)),
             AttemptEnd::Again => AttemptEnd::Again,
         }
     }
 
-    async fn propose(&self, raft: &Raft<R>, command: Command, hold: &LeaderWait) -> AttemptEnd<(Index, Reply)> {
+    async fn propose(
+        &self,
+        raft: &Raft<R>,
+        command: Command,
+        hold: &LeaderWait,
+    ) -> AttemptEnd<(Index, Reply)> {
         // A leader without a quorum never commits, so the wait ends with an unknown outcome.
         match raft.commit_timeout(hold.left::<R>().max(self.config().raft.election_timeout().1), raft.propose(command)).await {
             Ok(Ok((index, reply))) => AttemptEnd::Done(Ok((index, reply))),
@@ -189,7 +259,9 @@ fn refusal_of(e: &ProposeError) -> Refusal {
         ProposeError::Unsettled => Refusal::NoLeader,
         ProposeError::NoSpace | ProposeError::Busy { .. } => Refusal::Full(e.to_string()),
         ProposeError::TooNew { .. } => Refusal::Refused(e.to_string()),
-        ProposeError::Unknown => Refusal::Unknown(format!("leadership lost while committing log: {e}")),
+        ProposeError::Unknown => {
+            Refusal::Unknown(format!("leadership lost while committing log: {e}"))
+        }
         ProposeError::Stopped(_) => Refusal::Unknown(e.to_string()),
     }
 }

@@ -49,16 +49,24 @@ impl Recursors {
     ) -> Option<Vec<u8>> {
         counters.count(CountedEvent::RecursiveQuery);
         for recursor in self.order::<R>() {
-            let mut reply = self.ask_one::<R>(recursor, query, transport, counters).await;
+            let mut reply = self
+                .ask_one::<R>(recursor, query, transport, counters)
+                .await;
             if let Err(RecursorFailure::Declined(code)) = reply
                 && KNOWS_NO_EDNS.contains(&code)
                 && let Some(bare) = without_opt(query)
             {
-                reply = self.ask_one::<R>(recursor, &bare, transport, counters).await;
+                reply = self
+                    .ask_one::<R>(recursor, &bare, transport, counters)
+                    .await;
             }
             match reply {
-                Ok((_, RecursorReply::Truncated)) if transport == Transport::Udp && long == LongAnswer::Fetch => {
-                    let whole = self.ask_one::<R>(recursor, query, Transport::Tcp, counters).await;
+                Ok((_, RecursorReply::Truncated))
+                    if transport == Transport::Udp && long == LongAnswer::Fetch =>
+                {
+                    let whole = self
+                        .ask_one::<R>(recursor, query, Transport::Tcp, counters)
+                        .await;
                     return whole.or(reply).ok().map(|(reply, _)| reply);
                 }
                 Ok((reply, _)) => return Some(reply),
@@ -85,7 +93,9 @@ impl Recursors {
                 Transport::Tcp => over_tcp::<R>(recursor, &asked).await,
             }
         };
-        let reply = timeout::<R, _>(self.timeout, exchange).await.map_err(|_| RecursorFailure::Silent)??;
+        let reply = timeout::<R, _>(self.timeout, exchange)
+            .await
+            .map_err(|_| RecursorFailure::Silent)??;
         match judge(&asked, &reply) {
             evaluate @ (RecursorReply::Answers | RecursorReply::Truncated) => Ok((reply, evaluate)),
             RecursorReply::Fails => Err(RecursorFailure::Declined(reply[3] & 0x0f)),
@@ -124,11 +134,22 @@ enum RecursorFailure {
     Unreachable(#[from] io::Error),
 }
 
-async fn over_udp<R: Runtime>(recursor: SocketAddr, query: &[u8], counters: &DnsCounters) -> io::Result<Vec<u8>> {
-    let any: IpAddr = if recursor.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+async fn over_udp<R: Runtime>(
+    recursor: SocketAddr,
+    query: &[u8],
+    counters: &DnsCounters,
+) -> io::Result<Vec<u8>> {
+    let any: IpAddr = if recursor.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    };
     let socket = R::udp_bind(SocketAddr::new(any, 0)).await?;
     if !R::open_files().has_room_for_client(socket.descriptor()) {
-        return Err(io::Error::new(io::ErrorKind::ResourceBusy, "too many files are open to ask for a client"));
+        return Err(io::Error::new(
+            io::ErrorKind::ResourceBusy,
+            "too many files are open to ask for a client",
+        ));
     }
     socket.connect(recursor).await?;
     socket.send_to(query, recursor).await?;
@@ -142,14 +163,19 @@ async fn over_udp<R: Runtime>(recursor: SocketAddr, query: &[u8], counters: &Dns
         }
         counters.count(CountedEvent::RecursorMismatch);
     }
-    Err(io::Error::new(io::ErrorKind::InvalidData, "too many answers to other queries"))
+    Err(io::Error::new(
+        io::ErrorKind::InvalidData,
+        "too many answers to other queries",
+    ))
 }
 
 async fn over_tcp<R: Runtime>(recursor: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = R::tcp_connect(recursor).await?;
     let length = u16::try_from(query.len()).map_err(io::Error::other)?;
     // One write: some servers mistake a lone length prefix for a whole message (RFC 7766, section 8).
-    stream.write_all(&[&length.to_be_bytes()[..], query].concat()).await?;
+    stream
+        .write_all(&[&length.to_be_bytes()[..], query].concat())
+        .await?;
     let mut reply = vec![0; usize::from(stream.read_u16().await?)];
     stream.read_exact(&mut reply).await?;
     Ok(reply)

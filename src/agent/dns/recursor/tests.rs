@@ -98,18 +98,30 @@ impl Recursor {
 
 fn recursors<const N: usize>(of: &[Recursor; N], timeout: u64) -> Recursors {
     let addresses = of.iter().map(|recursor| recursor.addr).collect();
-    Recursors { addresses, strategy: RecursorStrategy::Sequential, timeout: Duration::from_millis(timeout) }
+    Recursors {
+        addresses,
+        strategy: RecursorStrategy::Sequential,
+        timeout: Duration::from_millis(timeout),
+    }
 }
 
 #[test]
 fn the_first_that_has_an_answer_gives_it_and_those_behind_are_not_asked() {
     Tokio::block_on(async {
         for transport in [Transport::Udp, Transport::Tcp] {
-            let all = [Habit::Answer { rcode: 2 }, Habit::Answer { rcode: 5 }, Habit::Answer { rcode: 3 }, Habit::Answer { rcode: 0 }];
+            let all = [
+                Habit::Answer { rcode: 2 },
+                Habit::Answer { rcode: 5 },
+                Habit::Answer { rcode: 3 },
+                Habit::Answer { rcode: 0 },
+            ];
             let [fails, refuses, knows, last] = all.map(Recursor::start);
             let all = [fails.await, refuses.await, knows.await, last.await];
             let counters = DnsCounters::default();
-            let reply = recursors(&all, 20_000).ask::<Tokio>(QUERY, transport, LongAnswer::Fetch, &counters).await.unwrap();
+            let reply = recursors(&all, 20_000)
+                .ask::<Tokio>(QUERY, transport, LongAnswer::Fetch, &counters)
+                .await
+                .unwrap();
             assert_eq!(reply[3], 3, "NXDOMAIN");
             assert_eq!(all.map(|recursor| recursor.asked()), [1, 1, 1, 0]);
             assert_eq!(counters.of(CountedEvent::RecursiveQuery), 1);
@@ -121,19 +133,40 @@ fn the_first_that_has_an_answer_gives_it_and_those_behind_are_not_asked() {
 fn who_is_silent_or_gone_is_followed_by_the_next() {
     Tokio::block_on(async {
         let counters = DnsCounters::default();
-        let all = [Recursor::start(Habit::Silence).await, Recursor::start(Habit::Answer { rcode: 0 }).await];
+        let all = [
+            Recursor::start(Habit::Silence).await,
+            Recursor::start(Habit::Answer { rcode: 0 }).await,
+        ];
         let mut asked = recursors(&all, 5_000);
-        assert!(asked.ask::<Tokio>(QUERY, Transport::Udp, LongAnswer::Fetch, &counters).await.is_some());
+        assert!(
+            asked
+                .ask::<Tokio>(QUERY, Transport::Udp, LongAnswer::Fetch, &counters)
+                .await
+                .is_some()
+        );
         asked.addresses[0] = "127.0.0.1:1".parse().unwrap();
         asked.timeout = Duration::from_secs(60);
         assert!(
-            asked.ask::<Tokio>(QUERY, Transport::Udp, LongAnswer::Fetch, &counters).await.is_some(),
+            asked
+                .ask::<Tokio>(QUERY, Transport::Udp, LongAnswer::Fetch, &counters)
+                .await
+                .is_some(),
             "told at once that nobody listens"
         );
-        assert!(asked.ask::<Tokio>(QUERY, Transport::Tcp, LongAnswer::Fetch, &counters).await.is_some());
+        assert!(
+            asked
+                .ask::<Tokio>(QUERY, Transport::Tcp, LongAnswer::Fetch, &counters)
+                .await
+                .is_some()
+        );
         assert_eq!(counters.of(CountedEvent::RecursionFailed), 0);
         let silent = recursors(&[Recursor::start(Habit::Silence).await], 50);
-        assert_eq!(silent.ask::<Tokio>(QUERY, Transport::Udp, LongAnswer::Fetch, &counters).await, None);
+        assert_eq!(
+            silent
+                .ask::<Tokio>(QUERY, Transport::Udp, LongAnswer::Fetch, &counters)
+                .await,
+            None
+        );
         assert_eq!(counters.of(CountedEvent::RecursionFailed), 1);
     });
 }
@@ -143,10 +176,17 @@ fn an_answer_to_another_question_is_passed_over() {
     Tokio::block_on(async {
         let counters = DnsCounters::default();
         let one = recursors(&[Recursor::start(Habit::LieThenAnswer).await], 20_000);
-        let reply = one.ask::<Tokio>(QUERY, Transport::Udp, LongAnswer::Fetch, &counters).await.unwrap();
-        assert_eq!((reply[3] & 0xf, counters.of(CountedEvent::RecursorMismatch)), (3, 1));
+        let reply = one
+            .ask::<Tokio>(QUERY, Transport::Udp, LongAnswer::Fetch, &counters)
+            .await
+            .unwrap();
         assert_eq!(
-            one.ask::<Tokio>(QUERY, Transport::Tcp, LongAnswer::Fetch, &counters).await,
+            (reply[3] & 0xf, counters.of(CountedEvent::RecursorMismatch)),
+            (3, 1)
+        );
+        assert_eq!(
+            one.ask::<Tokio>(QUERY, Transport::Tcp, LongAnswer::Fetch, &counters)
+                .await,
             None,
             "over TCP the other side is known, and lies"
         );
@@ -156,8 +196,14 @@ fn an_answer_to_another_question_is_passed_over() {
 
 #[test]
 fn in_random_order_every_recursor_comes_first_at_some_time() {
-    let addresses: Vec<SocketAddr> = (1..=3).map(|port| SocketAddr::from(([127, 0, 0, 1], port))).collect();
-    let random = Recursors { addresses: addresses.clone(), strategy: RecursorStrategy::Random, timeout: Duration::ZERO };
+    let addresses: Vec<SocketAddr> = (1..=3)
+        .map(|port| SocketAddr::from(([127, 0, 0, 1], port)))
+        .collect();
+    let random = Recursors {
+        addresses: addresses.clone(),
+        strategy: RecursorStrategy::Random,
+        timeout: Duration::ZERO,
+    };
     let mut seen = std::collections::BTreeSet::new();
     // There are six orders. The chance of missing one in 400 tries is 1 in 10^31.
     for _ in 0..400 {
@@ -175,9 +221,15 @@ fn what_found_no_room_in_a_datagram_is_fetched_over_tcp_for_who_takes_it() {
         let counters = DnsCounters::default();
         let all = [Recursor::start(Habit::CutShort).await];
         let one = recursors(&all, 20_000);
-        let whole = one.ask::<Tokio>(QUERY, Transport::Udp, LongAnswer::Fetch, &counters).await.unwrap();
+        let whole = one
+            .ask::<Tokio>(QUERY, Transport::Udp, LongAnswer::Fetch, &counters)
+            .await
+            .unwrap();
         assert_eq!((whole[2] & 2, all[0].asked()), (0, 2));
-        let cut = one.ask::<Tokio>(QUERY, Transport::Udp, LongAnswer::Leave, &counters).await.unwrap();
+        let cut = one
+            .ask::<Tokio>(QUERY, Transport::Udp, LongAnswer::Leave, &counters)
+            .await
+            .unwrap();
         assert_eq!((cut[2] & 2, all[0].asked()), (2, 3));
     });
 }
@@ -189,7 +241,10 @@ fn a_recursor_that_knows_no_edns_is_asked_without() {
         let all = [Recursor::start(Habit::KnowsNoEdns).await];
         let mut query = [QUERY, b"\0\0\x29\x04\xd0\0\0\0\0\0\0"].concat();
         query[11] = 1;
-        let reply = recursors(&all, 20_000).ask::<Tokio>(&query, Transport::Udp, LongAnswer::Leave, &counters).await.unwrap();
+        let reply = recursors(&all, 20_000)
+            .ask::<Tokio>(&query, Transport::Udp, LongAnswer::Leave, &counters)
+            .await
+            .unwrap();
         assert_eq!((reply.len(), reply[3], all[0].asked()), (QUERY.len(), 0, 2));
     });
 }

@@ -22,20 +22,38 @@ const KINDS: [&str; 9] = [
 ];
 
 pub(super) fn mesh() -> Result<HttpReply, ApiError> {
-    Err(ApiError::internal("Connect must be enabled in order to use this endpoint"))
+    Err(ApiError::internal(
+        "Connect must be enabled in order to use this endpoint",
+    ))
 }
 
 /// `/v1/config/:kind[/:name]`: there are no entries, and none can be created.
-pub(super) fn config_entries<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+pub(super) fn config_entries<B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
     let name = call.name();
     let (kind, name) = name.split_once('/').unwrap_or((&name, ""));
     match (call.verb, name) {
-        (Verb::Put | Verb::Post, _) => Err(ApiError::internal("Config entries belong to a service mesh, which this agent does not have")),
+        (Verb::Put | Verb::Post, _) => Err(ApiError::internal(
+            "Config entries belong to a service mesh, which this agent does not have",
+        )),
         _ if kind.is_empty() => Err(ApiError::new(404, "Must provide a kind")),
-        _ if !KINDS.contains(&kind) => Err(ApiError::internal(format!("invalid config entry kind: {kind}"))),
-        (Verb::Delete, "") => Err(ApiError::new(404, "Must provide both a kind and name to delete")),
+        _ if !KINDS.contains(&kind) => Err(ApiError::internal(format!(
+            "invalid config entry kind: {kind}"
+        ))),
+        (Verb::Delete, "") => Err(ApiError::new(
+            404,
+            "Must provide both a kind and name to delete",
+        )),
         (Verb::Delete, _) => Ok(reply::json(call.layout, &BTreeMap::<&str, ()>::new())),
         (Verb::Get, "") => Ok(reply::json(call.layout, &[(); 0])),
-        (Verb::Get, name) => Err(ApiError::new(404, format!("Config entry not found for {} / {}", quote(kind), quote(name)))),
+        (Verb::Get, name) => Err(ApiError::new(
+            404,
+            format!(
+                "Config entry not found for {} / {}",
+                quote(kind),
+                quote(name)
+            ),
+        )),
     }
 }

@@ -18,7 +18,9 @@ use futures_util::StreamExt;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
 
-pub(super) async fn itself<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+pub(super) async fn itself<B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
     Ok(reply::json(call.layout, &call.backend.agent_self().await?))
 }
 
@@ -26,54 +28,103 @@ pub(super) async fn host<B: Backend>(call: &RequestContext<'_, B>) -> Result<Htt
     Ok(reply::json(call.layout, &call.backend.host().await?))
 }
 
-pub(super) async fn members<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+pub(super) async fn members<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let pool = pool_by_value(call);
-    match (pool, call.params.value("segment").filter(|segment| *segment != "_all")) {
-        (PoolKind::Wan, Some(_)) => return Err(ApiError::bad_request("Cannot provide a segment with wan=true")),
-        (PoolKind::Lan, Some(_)) => return Err(ApiError::internal("Network segments are not supported in this version of Consul")),
+    match (
+        pool,
+        call.params
+            .value("segment")
+            .filter(|segment| *segment != "_all"),
+    ) {
+        (PoolKind::Wan, Some(_)) => {
+            return Err(ApiError::bad_request(
+                "Cannot provide a segment with wan=true",
+            ));
+        }
+        (PoolKind::Lan, Some(_)) => {
+            return Err(ApiError::internal(
+                "Network segments are not supported in this version of Consul",
+            ));
+        }
         (_, None) => {}
     }
     let expression = call.params.value("filter");
-    let filter = expression.map(|text| Filter::parse(text, MEMBER_FIELDS)).transpose();
+    let filter = expression
+        .map(|text| Filter::parse(text, MEMBER_FIELDS))
+        .transpose();
     let filter = filter.map_err(|error| ApiError::internal(error.to_string()))?;
     let (rights, members) = (call.rights().await?, call.backend.members(pool).await?);
-    let Some(mut members) = members else { return Ok(reply::json(call.layout, &())) };
+    let Some(mut members) = members else {
+        return Ok(reply::json(call.layout, &()));
+    };
     let all = members.len();
     members.retain(|member| rights.allows(Resource::Node.read(), &member.name));
     let visible = members.len();
     if let Some(filter) = filter {
         let is_slow = expression.is_some_and(|text| text.contains("matches"));
-        let matching = call.documents.threads.filter::<R, _>(is_slow, is_long(visible), move || {
-            members.retain(|member| filter.takes(member));
-            members
-        });
+        let matching =
+            call.documents
+                .threads
+                .filter::<R, _>(is_slow, is_long(visible), move || {
+                    members.retain(|member| filter.takes(member));
+                    members
+                });
         members = matching.await.map_err(ApiError::internal)?;
     }
-    Ok(partly(reply::json(call.layout, &members), &rights, visible, all))
+    Ok(partly(
+        reply::json(call.layout, &members),
+        &rights,
+        visible,
+        all,
+    ))
 }
 
 /// Streams the log until the client disconnects or its token loses the permission.
-pub(super) fn monitor<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    let mut lines = call.backend.monitor(crate::api::monitor::monitor(call.params)?)?;
+pub(super) fn monitor<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
+    let mut lines = call
+        .backend
+        .monitor(crate::api::monitor::monitor(call.params)?)?;
     let (backend, requester) = (call.backend.clone(), call.requester.clone());
-    let revoked = async move {
-        while backend.rights(&requester).await.is_ok_and(|rights| rights.allows(Resource::Agent.read(), backend.node_name().as_str())) {
-            sleep::<R>(RECHECK).await;
-        }
-    };
-    Ok(reply::stream(Stream::new(futures_util::stream::poll_fn(move |cx| lines.poll_next(cx)).take_until(revoked), call.activity, R::now)))
+    let revoked =
+        async move {
+            while backend.rights(&requester).await.is_ok_and(|rights| {
+                rights.allows(Resource::Agent.read(), backend.node_name().as_str())
+            }) {
+                sleep::<R>(RECHECK).await;
+            }
+        };
+    Ok(reply::stream(Stream::new(
+        futures_util::stream::poll_fn(move |cx| lines.poll_next(cx)).take_until(revoked),
+        call.activity,
+        R::now,
+    )))
 }
 
-pub(super) async fn log_level<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
+pub(super) async fn log_level<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    body: ApiBody,
+) -> Result<HttpReply, ApiError> {
     if call.verb == Verb::Put {
-        call.backend.set_log_level(wanted_level(&call.body::<R>(body, MAX_JSON_BODY).await?)?);
+        call.backend
+            .set_log_level(wanted_level(&call.body::<R>(body, MAX_JSON_BODY).await?)?);
     }
-    Ok(reply::json(call.layout, &LogLevelShape { level: call.backend.log_level().as_str().to_owned() }))
+    Ok(reply::json(
+        call.layout,
+        &LogLevelShape {
+            level: call.backend.log_level().as_str().to_owned(),
+        },
+    ))
 }
 
 pub(super) async fn join<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    call.backend.join(call.name().into_owned(), pool_by_value(call)).await?;
+    call.backend
+        .join(call.name().into_owned(), pool_by_value(call))
+        .await?;
     Ok(reply::empty(StatusCode::OK))
 }
 
@@ -82,24 +133,50 @@ pub(super) async fn leave<B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
     Ok(reply::empty(StatusCode::OK))
 }
 
-pub(super) async fn reload<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
+pub(super) async fn reload<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    body: ApiBody,
+) -> Result<HttpReply, ApiError> {
     let is_asked = ReloadReport::is_asked_by(&call.body::<R>(body, MAX_JSON_BODY).await?);
     let report = ReloadReport::from(call.backend.reload().await?);
-    let mut reply = if is_asked { reply::json(call.layout, &report) } else { reply::empty(StatusCode::OK) };
+    let mut reply = if is_asked {
+        reply::json(call.layout, &report)
+    } else {
+        reply::empty(StatusCode::OK)
+    };
     for (name, keys) in report.headers() {
-        reply.headers_mut().insert(name, HeaderValue::from_str(&keys).expect("they are printable ASCII"));
+        reply.headers_mut().insert(
+            name,
+            HeaderValue::from_str(&keys).expect("they are printable ASCII"),
+        );
     }
     Ok(reply)
 }
 
-pub(super) async fn force_leave<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    let trace = if call.params.has("prune") { LeaveTrace::Pruned } else { LeaveTrace::Kept };
-    let pool = if call.params.has("wan") { PoolKind::Wan } else { PoolKind::Lan };
-    call.backend.force_leave(call.name().into_owned(), pool, trace).await?;
+pub(super) async fn force_leave<B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
+    let trace = if call.params.has("prune") {
+        LeaveTrace::Pruned
+    } else {
+        LeaveTrace::Kept
+    };
+    let pool = if call.params.has("wan") {
+        PoolKind::Wan
+    } else {
+        PoolKind::Lan
+    };
+    call.backend
+        .force_leave(call.name().into_owned(), pool, trace)
+        .await?;
     Ok(reply::empty(StatusCode::OK))
 }
 
 /// Any value of `wan` selects the WAN pool, even `false`.
 fn pool_by_value<B: Backend>(call: &RequestContext<'_, B>) -> PoolKind {
-    if call.params.value("wan").is_some() { PoolKind::Wan } else { PoolKind::Lan }
+    if call.params.value("wan").is_some() {
+        PoolKind::Wan
+    } else {
+        PoolKind::Lan
+    }
 }

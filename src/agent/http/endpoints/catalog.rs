@@ -30,29 +30,45 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
         Catalog::Nodes => nodes::<R, B>(call).await,
         Catalog::Services => services::<R, B>(call).await,
         Catalog::Service => service::<R, B>(call).await,
-        Catalog::Connect => no_proxies(call, RowShape::CatalogServices, "Missing service name").await,
+        Catalog::Connect => {
+            no_proxies(call, RowShape::CatalogServices, "Missing service name").await
+        }
         Catalog::Node => node::<R, B>(call).await,
         Catalog::NodeServices => node_services::<R, B>(call).await,
-        Catalog::GatewayServices => no_proxies(call, RowShape::CatalogServices, "Missing gateway name").await,
+        Catalog::GatewayServices => {
+            no_proxies(call, RowShape::CatalogServices, "Missing gateway name").await
+        }
     }
 }
 
-async fn register<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
+async fn register<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    body: ApiBody,
+) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let body = call.body::<R>(body, registration::MAX_BODY).await?;
     change(call, registration::parse_registration(&body)?).await
 }
 
-async fn deregister<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
+async fn deregister<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    body: ApiBody,
+) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let body = call.body::<R>(body, registration::MAX_BODY).await?;
     change(call, registration::parse_deregistration(&body)?).await
 }
 
 /// The datacenter in the body overrides the parameter.
-async fn change<B: Backend>(call: &RequestContext<'_, B>, asked: CatalogWrite) -> Result<HttpReply, ApiError> {
+async fn change<B: Backend>(
+    call: &RequestContext<'_, B>,
+    asked: CatalogWrite,
+) -> Result<HttpReply, ApiError> {
     let datacenter = asked.datacenter.or_else(|| call.dc());
-    let (_, outcome) = call.backend.write(call.requester, Command::Catalog(asked.command), datacenter).await?;
+    let (_, outcome) = call
+        .backend
+        .write(call.requester, Command::Catalog(asked.command), datacenter)
+        .await?;
     outcome.settled().map_err(ApiError::internal)?;
     Ok(reply::json(call.layout, &true))
 }
@@ -61,47 +77,82 @@ async fn datacenters<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpRep
     let mut reply = reply::json(call.layout, &call.backend.datacenters().await?);
     if call.params.has("cached") {
         // Every agent has this list locally.
-        reply::mark_origin(reply.headers_mut(), CacheStatus::Held { age: Duration::ZERO });
+        reply::mark_origin(
+            reply.headers_mut(),
+            CacheStatus::Held {
+                age: Duration::ZERO,
+            },
+        );
     }
     Ok(reply)
 }
 
-async fn nodes<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+async fn nodes<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
     let options = call.catalog_options()?;
     let choice = call.choice(RowShape::Nodes)?;
-    let (rows, reported) = call.ask_list::<R>(Query::CatalogNodes { choice }, options).await?;
+    let (rows, reported) = call
+        .ask_list::<R>(Query::CatalogNodes { choice }, options)
+        .await?;
     let reply = call.write_list::<R>(rows, |rows, context| {
-        let Rows::Nodes(nodes) = rows else { return None };
-        Some(context.list(nodes, NODE, |to, node, datacenter| write_node(to, node, datacenter)))
-    });
-    Ok(reported.mark(reply.await?))
-}
-
-async fn services<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    let options = call.catalog_options()?;
-    let choice = call.choice(RowShape::CatalogServices)?;
-    if call.params.has("stream") {
-        return Box::pin(super::list_stream::follow::<R, B>(call, Query::CatalogServices { choice }, options)).await;
-    }
-    let (rows, reported) = call.ask_list::<R>(Query::CatalogServices { choice }, options).await?;
-    let reply = call.write_list::<R>(rows, |rows, context| {
-        let Rows::ServiceNames(services) = rows else { return None };
-        Some(context.document(services.len() * 32, |to| {
-            to.object(services.iter().map(|(name, tags)| (&**name, tags)), |to, tags| to.texts(tags.iter().map(|tag| &**tag)));
+        let Rows::Nodes(nodes) = rows else {
+            return None;
+        };
+        Some(context.list(nodes, NODE, |to, node, datacenter| {
+            write_node(to, node, datacenter)
         }))
     });
     Ok(reported.mark(reply.await?))
 }
 
-async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+async fn services<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
+    let options = call.catalog_options()?;
+    let choice = call.choice(RowShape::CatalogServices)?;
+    if call.params.has("stream") {
+        return Box::pin(super::list_stream::follow::<R, B>(
+            call,
+            Query::CatalogServices { choice },
+            options,
+        ))
+        .await;
+    }
+    let (rows, reported) = call
+        .ask_list::<R>(Query::CatalogServices { choice }, options)
+        .await?;
+    let reply = call.write_list::<R>(rows, |rows, context| {
+        let Rows::ServiceNames(services) = rows else {
+            return None;
+        };
+        Some(context.document(services.len() * 32, |to| {
+            to.object(
+                services.iter().map(|(name, tags)| (&**name, tags)),
+                |to, tags| to.texts(tags.iter().map(|tag| &**tag)),
+            );
+        }))
+    });
+    Ok(reported.mark(reply.await?))
+}
+
+async fn service<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
     let options = call.catalog_options()?;
     let choice = call.tagged_choice(RowShape::CatalogServices)?;
     let service = call.needed("Missing service name")?;
-    let (rows, reported) = call.ask_list::<R>(Query::CatalogService { service, choice }, options).await?;
+    let (rows, reported) = call
+        .ask_list::<R>(Query::CatalogService { service, choice }, options)
+        .await?;
     let reply = call.write_list::<R>(rows, |rows, context| {
-        let Rows::Instances(instances) = rows else { return None };
+        let Rows::Instances(instances) = rows else {
+            return None;
+        };
         Some(context.document(instances.len() * INSTANCE, |to| {
-            to.list(instances.iter(), |to, one| write_catalog_service(to, &one.node, &one.service, &context.datacenter));
+            to.list(instances.iter(), |to, one| {
+                write_catalog_service(to, &one.node, &one.service, &context.datacenter)
+            });
         }))
     });
     Ok(reported.mark(reply.await?))
@@ -118,7 +169,15 @@ pub(super) async fn no_proxies<B: Backend>(
     call.choice(subject)?;
     crate::api::health::passing(call.params)?;
     let service = call.needed(missing)?;
-    let (_, reported) = call.ask(Query::CatalogService { service, choice: RowFilter::default() }, options).await?;
+    let (_, reported) = call
+        .ask(
+            Query::CatalogService {
+                service,
+                choice: RowFilter::default(),
+            },
+            options,
+        )
+        .await?;
     Ok(reported.mark(reply::json(call.layout, &[(); 0])))
 }
 
@@ -126,36 +185,53 @@ async fn node<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
     let options = call.catalog_options()?;
     let choice = call.choice(RowShape::Services)?;
     let node = call.needed("Missing node name")?;
-    let (rows, reported) = call.ask_list::<R>(Query::CatalogNode { node, choice }, options).await?;
+    let (rows, reported) = call
+        .ask_list::<R>(Query::CatalogNode { node, choice }, options)
+        .await?;
     let reply = call.write_list::<R>(rows, |rows, context| {
-        let Rows::NodeServices(found) = rows else { return None };
+        let Rows::NodeServices(found) = rows else {
+            return None;
+        };
         Some(context.document(NODE + rows.count() * INSTANCE, |to| {
-            let Some(found) = found else { return to.raw("null") };
+            let Some(found) = found else {
+                return to.raw("null");
+            };
             to.raw("{\"Node\":");
             write_node(to, &found.node, &context.datacenter);
             to.raw(",\"Services\":");
-            to.object(found.services.iter().map(|service| (service.id(), service)), |to, service| {
-                write_service(to, service, EmptyList::List)
-            });
+            to.object(
+                found.services.iter().map(|service| (service.id(), service)),
+                |to, service| write_service(to, service, EmptyList::List),
+            );
             to.raw("}");
         }))
     });
     Ok(reported.mark(reply.await?))
 }
 
-async fn node_services<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+async fn node_services<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
     let options = call.catalog_options()?;
     let choice = call.choice(RowShape::Services)?;
     let node = call.needed("Missing node name")?;
-    let (rows, reported) = call.ask_list::<R>(Query::CatalogNode { node, choice }, options).await?;
+    let (rows, reported) = call
+        .ask_list::<R>(Query::CatalogNode { node, choice }, options)
+        .await?;
     let reply = call.write_list::<R>(rows, |rows, context| {
-        let Rows::NodeServices(found) = rows else { return None };
+        let Rows::NodeServices(found) = rows else {
+            return None;
+        };
         Some(context.document(NODE + rows.count() * INSTANCE, |to| {
-            let Some(found) = &found else { return to.raw("{\"Node\":null,\"Services\":null}") };
+            let Some(found) = &found else {
+                return to.raw("{\"Node\":null,\"Services\":null}");
+            };
             to.raw("{\"Node\":");
             write_node(to, &found.node, &context.datacenter);
             to.raw(",\"Services\":");
-            to.list(&found.services, |to, service| write_service(to, service, EmptyList::List));
+            to.list(&found.services, |to, service| {
+                write_service(to, service, EmptyList::List)
+            });
             to.raw("}");
         }))
     });

@@ -10,18 +10,33 @@ use crate::api::json::to_vec;
 use crate::logic::query::{Query, Rows};
 use crate::runtime::Runtime;
 
-pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+pub(super) async fn answer<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
     let (options, layout) = (call.catalog_options()?, call.layout);
     let service = call.needed("Missing service name")?;
     // Sibling endpoints support these filters, so a client would mistake the full result for a filtered one.
-    if let Some(name) = ["filter", "node-meta", "passing", "tag"].into_iter().find(|name| call.params.has(name)) {
-        return Err(ApiError::bad_request(format!("?{name} is not supported here: a history has all checks of the service")));
+    if let Some(name) = ["filter", "node-meta", "passing", "tag"]
+        .into_iter()
+        .find(|name| call.params.has(name))
+    {
+        return Err(ApiError::bad_request(format!(
+            "?{name} is not supported here: a history has all checks of the service"
+        )));
     }
-    let (Rows::CheckHistories(rows), reported) = call.ask(Query::HealthHistory { service }, options).await? else {
+    let (Rows::CheckHistories(rows), reported) =
+        call.ask(Query::HealthHistory { service }, options).await?
+    else {
         return Err(unexpected_response());
     };
     let reply = write::<R>(rows.len(), move || {
-        to_vec(layout, &rows.iter().map(|row| CheckHistoryShape::of(&row.check, &row.changes)).collect::<Vec<_>>())
+        to_vec(
+            layout,
+            &rows
+                .iter()
+                .map(|row| CheckHistoryShape::of(&row.check, &row.changes))
+                .collect::<Vec<_>>(),
+        )
     });
     Ok(reported.mark(reply.await?))
 }

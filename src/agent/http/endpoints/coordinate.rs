@@ -23,26 +23,48 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
         return Err(ApiError::new(401, coordinate::DISABLED));
     }
     match endpoint {
-        CoordinateRoute::Datacenters => Ok(reply::json(call.layout, &call.backend.servers_in_wan().await?)),
+        CoordinateRoute::Datacenters => Ok(reply::json(
+            call.layout,
+            &call.backend.servers_in_wan().await?,
+        )),
         CoordinateRoute::Nodes => located(call, None).await,
         CoordinateRoute::Node => located(call, Some(vec![call.needed("Missing node name")?])).await,
         CoordinateRoute::Update => {
             let body = call.body::<R>(body, coordinate::MAX_BODY).await?;
             let located = coordinate::parse_update(&body)?;
-            call.rights().await?.require(Resource::Node.write(), located.node.as_str())?;
-            call.backend.locate(call.requester, located, call.dc()).await?;
+            call.rights()
+                .await?
+                .require(Resource::Node.write(), located.node.as_str())?;
+            call.backend
+                .locate(call.requester, located, call.dc())
+                .await?;
             Ok(reply::empty(StatusCode::OK))
         }
     }
 }
 
-async fn located<B: Backend>(call: &RequestContext<'_, B>, nodes: Option<Vec<String>>) -> Result<HttpReply, ApiError> {
+async fn located<B: Backend>(
+    call: &RequestContext<'_, B>,
+    nodes: Option<Vec<String>>,
+) -> Result<HttpReply, ApiError> {
     let one = nodes.is_some();
-    let answered = call.read(Query::Coordinates { nodes }, call.read_options()?).await?;
-    let Rows::Located(rows) = &*answered.answer.rows else { return Err(unexpected_response()) };
+    let answered = call
+        .read(Query::Coordinates { nodes }, call.read_options()?)
+        .await?;
+    let Rows::Located(rows) = &*answered.answer.rows else {
+        return Err(unexpected_response());
+    };
     // There are no network segments: every node is in the default one.
-    let rows = if call.params.value("segment").is_some() { &[] } else { rows.as_slice() };
+    let rows = if call.params.value("segment").is_some() {
+        &[]
+    } else {
+        rows.as_slice()
+    };
     let shapes: Vec<LocatedShape> = rows.iter().map(|row| LocatedShape::from(&**row)).collect();
-    let reply = if one && shapes.is_empty() { reply::empty(StatusCode::NOT_FOUND) } else { reply::json(call.layout, &shapes) };
+    let reply = if one && shapes.is_empty() {
+        reply::empty(StatusCode::NOT_FOUND)
+    } else {
+        reply::json(call.layout, &shapes)
+    };
     Ok(reply::mark(reply, &answered))
 }

@@ -7,7 +7,9 @@ use crate::agent::http::reply::{self, HttpReply};
 use crate::api::ApiError;
 use crate::api::explain::{ExplainRequest, ExplainSubject};
 
-pub(super) async fn answer<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+pub(super) async fn answer<B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let subject = match call.route.trim_start_matches("/v1/explain/") {
         "service/" => ExplainSubject::Service {
@@ -21,9 +23,21 @@ pub(super) async fn answer<B: Backend>(call: &RequestContext<'_, B>) -> Result<H
         _ => ExplainSubject::Cluster,
     };
     // A client would mistake the answer for a filtered or a changed one.
-    if let Some(name) = ["filter", "index", "node-meta", "passing", "peer"].into_iter().find(|name| call.params.has(name)) {
-        return Err(ApiError::bad_request(format!("?{name} is not supported here: an explanation takes dc, quick, and tag for a service")));
+    if let Some(name) = ["filter", "index", "node-meta", "passing", "peer"]
+        .into_iter()
+        .find(|name| call.params.has(name))
+    {
+        return Err(ApiError::bad_request(format!(
+            "?{name} is not supported here: an explanation takes dc, quick, and tag for a service"
+        )));
     }
-    let request = ExplainRequest { subject, is_quick: is_on(call, "quick"), dc: call.dc() };
-    Ok(reply::json(call.layout, &call.backend.explain(call.requester, request).await?))
+    let request = ExplainRequest {
+        subject,
+        is_quick: is_on(call, "quick"),
+        dc: call.dc(),
+    };
+    Ok(reply::json(
+        call.layout,
+        &call.backend.explain(call.requester, request).await?,
+    ))
 }

@@ -17,13 +17,18 @@ pub(super) const CHECK: usize = 352;
 const INSTANCE: usize = 720;
 
 /// Answers a request below `/v1/health/`.
-pub(super) async fn answer<R: Runtime, B: Backend>(endpoint: HealthRoute, call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+pub(super) async fn answer<R: Runtime, B: Backend>(
+    endpoint: HealthRoute,
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
     match endpoint {
         HealthRoute::Node => node::<R, B>(call).await,
         HealthRoute::Checks => of_service::<R, B>(call).await,
         HealthRoute::State => in_state::<R, B>(call).await,
         HealthRoute::Service => service::<R, B>(call).await,
-        HealthRoute::Connect | HealthRoute::Ingress => no_proxies(call, RowShape::Instances, "Missing service name").await,
+        HealthRoute::Connect | HealthRoute::Ingress => {
+            no_proxies(call, RowShape::Instances, "Missing service name").await
+        }
     }
 }
 
@@ -34,45 +39,82 @@ async fn node<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
     checks::<R, B>(call, Query::HealthNode { node, choice }, options).await
 }
 
-async fn of_service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+async fn of_service<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
     let options = call.catalog_options()?;
     let choice = call.choice(RowShape::Checks)?;
     let service = call.needed("Missing service name")?;
     checks::<R, B>(call, Query::HealthChecks { service, choice }, options).await
 }
 
-async fn in_state<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+async fn in_state<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
     let options = call.catalog_options()?;
     let choice = call.choice(RowShape::Checks)?;
     let state = call.needed("Missing check state")?;
     checks::<R, B>(call, Query::HealthState { state, choice }, options).await
 }
 
-async fn checks<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, query: Query, options: ReadOptions) -> Result<HttpReply, ApiError> {
+async fn checks<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    query: Query,
+    options: ReadOptions,
+) -> Result<HttpReply, ApiError> {
     let (rows, reported) = call.ask_list::<R>(query, options).await?;
     let reply = call.write_list::<R>(rows, |rows, context| {
-        let Rows::Checks(checks) = rows else { return None };
-        Some(context.list(checks, CHECK, |to, check, _| write_check(to, check, EmptyList::List)))
+        let Rows::Checks(checks) = rows else {
+            return None;
+        };
+        Some(context.list(checks, CHECK, |to, check, _| {
+            write_check(to, check, EmptyList::List)
+        }))
     });
     Ok(reported.mark(reply.await?))
 }
 
-async fn service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+async fn service<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
     let options = call.catalog_options()?;
     let choice = call.healthy_choice()?;
     let service = call.needed("Missing service name")?;
     if call.params.has("stream") {
-        return Box::pin(super::list_stream::follow::<R, B>(call, Query::HealthService { service, choice }, options)).await;
+        return Box::pin(super::list_stream::follow::<R, B>(
+            call,
+            Query::HealthService { service, choice },
+            options,
+        ))
+        .await;
     }
-    let (rows, reported) = call.ask_list::<R>(Query::HealthService { service, choice }, options).await?;
-    let reported = if call.params.value("near").is_some() { reported.via_blocking_query() } else { reported };
+    let (rows, reported) = call
+        .ask_list::<R>(Query::HealthService { service, choice }, options)
+        .await?;
+    let reported = if call.params.value("near").is_some() {
+        reported.via_blocking_query()
+    } else {
+        reported
+    };
     let reply = call.write_list::<R>(rows, |rows, context| {
-        let Rows::Instances(instances) = rows else { return None };
+        let Rows::Instances(instances) = rows else {
+            return None;
+        };
         // Assumes that all instances have about as many checks as the first.
-        let size = INSTANCE + instances.first().map_or(0, |first| first.checks.len() * CHECK);
+        let size = INSTANCE
+            + instances
+                .first()
+                .map_or(0, |first| first.checks.len() * CHECK);
         Some(context.document(instances.len() * size, |to| {
             to.list(instances.iter(), |to, one| {
-                write_instance(to, &one.node, &one.service, &one.checks, &context.datacenter, EmptyList::List)
+                write_instance(
+                    to,
+                    &one.node,
+                    &one.service,
+                    &one.checks,
+                    &context.datacenter,
+                    EmptyList::List,
+                )
             });
         }))
     });

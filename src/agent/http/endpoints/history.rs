@@ -25,9 +25,15 @@ pub(super) const ALIVE: Duration = Duration::from_secs(15);
 /// Retry delay after a failed read.
 pub(super) const AGAIN: Duration = Duration::from_secs(1);
 
-pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, asked: HistoryRequest) -> Result<HttpReply, ApiError> {
+pub(super) async fn answer<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    asked: HistoryRequest,
+) -> Result<HttpReply, ApiError> {
     // History is immutable, so this never blocks.
-    let options = ReadOptions { min_index: 0, ..call.read_options()? };
+    let options = ReadOptions {
+        min_index: 0,
+        ..call.read_options()?
+    };
     match asked {
         HistoryRequest::At(at) => entries::<R, B>(call, at, options).await,
         HistoryRequest::Changes => changes(call, options).await,
@@ -35,13 +41,21 @@ pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>,
     }
 }
 
-async fn entries<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, at: Index, options: ReadOptions) -> Result<HttpReply, ApiError> {
+async fn entries<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    at: Index,
+    options: ReadOptions,
+) -> Result<HttpReply, ApiError> {
     let key = Key::new(call.segment);
     let lookup = kv::lookup(call.segment, call.params)?;
     let query = match &lookup {
         KvRead::Entry { .. } => Query::KvAt { key, at },
         KvRead::Entries => Query::KvListAt { prefix: key, at },
-        KvRead::Keys { .. } => return Err(ApiError::bad_request("at= tells what keys held: give recurse instead of keys")),
+        KvRead::Keys { .. } => {
+            return Err(ApiError::bad_request(
+                "at= tells what keys held: give recurse instead of keys",
+            ));
+        }
     };
     let answered = call.read(query, options).await?;
     if let Rows::OutsideWindow(window) = &*answered.answer.rows {
@@ -54,20 +68,51 @@ async fn entries<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, at: Index
     Ok(reply::mark(reply, &answered))
 }
 
-async fn changes<B: Backend>(call: &RequestContext<'_, B>, options: ReadOptions) -> Result<HttpReply, ApiError> {
+async fn changes<B: Backend>(
+    call: &RequestContext<'_, B>,
+    options: ReadOptions,
+) -> Result<HttpReply, ApiError> {
     if call.segment.is_empty() {
         return Err(ApiError::bad_request("Missing key name"));
     }
-    let answered = call.read(Query::KvHistory { key: Key::new(call.segment) }, options).await?;
-    let Rows::Changes { window, changes, .. } = &*answered.answer.rows else { return Err(unexpected_response()) };
+    let answered = call
+        .read(
+            Query::KvHistory {
+                key: Key::new(call.segment),
+            },
+            options,
+        )
+        .await?;
+    let Rows::Changes {
+        window, changes, ..
+    } = &*answered.answer.rows
+    else {
+        return Err(unexpected_response());
+    };
     let document = history::document(call.layout, window, changes);
-    Ok(reply::mark(reply::document(StatusCode::OK, document), &answered))
+    Ok(reply::mark(
+        reply::document(StatusCode::OK, document),
+        &answered,
+    ))
 }
 
 /// The cluster's newest index, if it is below `index`. `None` if it is not, or is unknown. It asks the leader, because
 /// a lagging server may be behind the client.
-pub(super) async fn never_reached<B: Backend>(backend: &B, dc: Option<String>, index: Index) -> Option<Index> {
-    let answered = backend.read(Query::LastChange, ReadOptions { dc, ..ReadOptions::default() }).await.ok()?;
+pub(super) async fn never_reached<B: Backend>(
+    backend: &B,
+    dc: Option<String>,
+    index: Index,
+) -> Option<Index> {
+    let answered = backend
+        .read(
+            Query::LastChange,
+            ReadOptions {
+                dc,
+                ..ReadOptions::default()
+            },
+        )
+        .await
+        .ok()?;
     Some(answered.answer.marks.index).filter(|newest| *newest < index)
 }
 
@@ -90,19 +135,46 @@ async fn follow<R: Runtime, B: Backend>(
     let mut answered = call.read(Query::LastChange, options.clone()).await?;
     if call.backend.acl().key_list_policy {
         // The same for a token that may not list the prefix.
-        call.read(Query::KvChanges { prefix: Key::new(call.segment), after: Index::MAX }, options.clone()).await?;
+        call.read(
+            Query::KvChanges {
+                prefix: Key::new(call.segment),
+                after: Index::MAX,
+            },
+            options.clone(),
+        )
+        .await?;
     }
     let newest = answered.answer.marks.index;
     if let Some(after) = after.filter(|after| *after > newest)
         && let Some(newest) = never_reached(call.backend, call.dc(), after).await
     {
-        return Err(history::outside(after, &HistoryWindow { oldest: newest, newest }));
+        return Err(history::outside(
+            after,
+            &HistoryWindow {
+                oldest: newest,
+                newest,
+            },
+        ));
     }
     let cursor = after.unwrap_or(newest);
     answered.answer.marks.index = cursor;
-    let options = ReadOptions { wait: Some(ALIVE), cached: None, requester: call.requester.clone(), ..options };
-    let follower = ChangeFollower { backend: call.backend.clone(), prefix: Key::new(call.segment), cursor, options, ended: false };
-    let parts = stream::unfold(follower, |follower| async move { follower.next::<R>().await });
+    let options = ReadOptions {
+        wait: Some(ALIVE),
+        cached: None,
+        requester: call.requester.clone(),
+        ..options
+    };
+    let follower = ChangeFollower {
+        backend: call.backend.clone(),
+        prefix: Key::new(call.segment),
+        cursor,
+        options,
+        ended: false,
+    };
+    let parts = stream::unfold(
+        follower,
+        |follower| async move { follower.next::<R>().await },
+    );
     Ok(reply::mark(event_stream::<R, B>(call, parts), &answered))
 }
 
@@ -112,8 +184,12 @@ pub(super) fn event_stream<R: Runtime, B>(
     parts: impl stream::Stream<Item = Bytes> + Send + 'static,
 ) -> HttpReply {
     let mut reply = reply::stream(Stream::new(parts, call.activity, R::now));
-    reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
-    reply.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+    reply
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream"));
+    reply
+        .headers_mut()
+        .insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
     reply
 }
 
@@ -124,13 +200,30 @@ impl<B: Backend> ChangeFollower<B> {
         if self.ended {
             return None;
         }
-        let query = Query::KvChanges { prefix: self.prefix.clone(), after: self.cursor };
-        let options = ReadOptions { min_index: self.cursor.max(1), ..self.options.clone() };
-        let part = match self.backend.read(query, options).await.map(|answered| answered.answer.rows.into_rows()) {
+        let query = Query::KvChanges {
+            prefix: self.prefix.clone(),
+            after: self.cursor,
+        };
+        let options = ReadOptions {
+            min_index: self.cursor.max(1),
+            ..self.options.clone()
+        };
+        let part = match self
+            .backend
+            .read(query, options)
+            .await
+            .map(|answered| answered.answer.rows.into_rows())
+        {
             Ok(Rows::Changes { window, .. }) if window.newest < self.cursor => self.behind().await,
-            Ok(Rows::Changes { changes, through, .. }) => {
+            Ok(Rows::Changes {
+                changes, through, ..
+            }) => {
                 self.cursor = self.cursor.max(through);
-                if changes.is_empty() { history::alive(self.cursor) } else { history::events(&changes) }
+                if changes.is_empty() {
+                    history::alive(self.cursor)
+                } else {
+                    history::events(&changes)
+                }
             }
             Ok(Rows::OutsideWindow(window)) if window.oldest > self.cursor => {
                 self.ended = true;
@@ -157,7 +250,13 @@ impl<B: Backend> ChangeFollower<B> {
         match never_reached(&self.backend, self.options.dc.clone(), self.cursor).await {
             Some(newest) => {
                 self.ended = true;
-                history::gap(self.cursor, &HistoryWindow { oldest: newest, newest })
+                history::gap(
+                    self.cursor,
+                    &HistoryWindow {
+                        oldest: newest,
+                        newest,
+                    },
+                )
             }
             None => history::alive(self.cursor),
         }

@@ -21,29 +21,47 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
         (IdentityRoute::Rotate, _) => IdentityOperation::StartRotation,
         (IdentityRoute::FinishRotation, _) => IdentityOperation::FinishRotation,
         (IdentityRoute::JoinTokens, Verb::Get) => IdentityOperation::ListJoinTokens,
-        (IdentityRoute::JoinTokens, Verb::Delete) => IdentityOperation::RevokeJoinToken(call.needed("Missing join token ID")?),
-        (IdentityRoute::JoinTokens, _) => IdentityOperation::create_join_token(&call.body::<R>(body, MAX_JSON_BODY).await?)?,
+        (IdentityRoute::JoinTokens, Verb::Delete) => {
+            IdentityOperation::RevokeJoinToken(call.needed("Missing join token ID")?)
+        }
+        (IdentityRoute::JoinTokens, _) => {
+            IdentityOperation::create_join_token(&call.body::<R>(body, MAX_JSON_BODY).await?)?
+        }
         (IdentityRoute::RevokeNode, _) => {
-            let node = NodeName::parse(&call.needed("Missing node name")?).map_err(|error| ApiError::bad_request(error.to_string()))?;
-            IdentityOperation::RevokeNode { node, force: is_on(call, "force") }
+            let node = NodeName::parse(&call.needed("Missing node name")?)
+                .map_err(|error| ApiError::bad_request(error.to_string()))?;
+            IdentityOperation::RevokeNode {
+                node,
+                force: is_on(call, "force"),
+            }
         }
     };
-    Ok(match call.backend.manage_identity(call.requester, operation, call.dc()).await? {
-        IdentityOutcome::Created(token) => reply::json(call.layout, &token),
-        IdentityOutcome::Listed(tokens) => reply::json(call.layout, &tokens),
-        IdentityOutcome::Done => reply::json(call.layout, &true),
-        IdentityOutcome::Rotation(rotation) => reply::json(call.layout, &rotation),
-        IdentityOutcome::Revoked(revocation) => reply::json(call.layout, &revocation),
-    })
+    Ok(
+        match call
+            .backend
+            .manage_identity(call.requester, operation, call.dc())
+            .await?
+        {
+            IdentityOutcome::Created(token) => reply::json(call.layout, &token),
+            IdentityOutcome::Listed(tokens) => reply::json(call.layout, &tokens),
+            IdentityOutcome::Done => reply::json(call.layout, &true),
+            IdentityOutcome::Rotation(rotation) => reply::json(call.layout, &rotation),
+            IdentityOutcome::Revoked(revocation) => reply::json(call.layout, &revocation),
+        },
+    )
 }
 
 pub(super) fn is_on<B>(call: &RequestContext<'_, B>, name: &str) -> bool {
-    call.params.given(name).is_some_and(|value| !["false", "0"].contains(&value))
+    call.params
+        .given(name)
+        .is_some_and(|value| !["false", "0"].contains(&value))
 }
 
 async fn roots<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let answered = call.read(Query::Trust, call.read_options()?).await?;
-    let Rows::Trust(Some(trust)) = &*answered.answer.rows else { return absent::mesh() };
+    let Rows::Trust(Some(trust)) = &*answered.answer.rows else {
+        return absent::mesh();
+    };
     let reply = match is_on(call, "pem") {
         true => reply::of_type("application/pem-certificate-chain", roots_pem(trust).into()),
         false => reply::json(call.layout, &roots_json(trust, answered.answer.marks.index)),

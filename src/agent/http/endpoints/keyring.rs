@@ -24,13 +24,20 @@ pub(super) async fn keyring<R: Runtime, B: Backend>(
         Verb::Delete => Some(KeyringChange::Remove),
     };
     let body = call.body::<R>(body, MAX_JSON_BODY).await?;
-    let asked = keyring::parse(call.params, change.map(|change| (change, &body[..])), call.backend.datacenter().as_str())?;
+    let asked = keyring::parse(
+        call.params,
+        change.map(|change| (change, &body[..])),
+        call.backend.datacenter().as_str(),
+    )?;
     let rings = call.backend.keyring(call.requester, asked.clone()).await?;
     if let Some(complaint) = keyring::complaint(&rings) {
         return Err(ApiError::internal(complaint));
     }
     match asked.request {
-        KeyringRequest::List => Ok(reply::json(call.layout, &rings.iter().map(RingShape::from).collect::<Vec<_>>())),
+        KeyringRequest::List => Ok(reply::json(
+            call.layout,
+            &rings.iter().map(RingShape::from).collect::<Vec<_>>(),
+        )),
         KeyringRequest::Change(_) => Ok(reply::empty(StatusCode::OK)),
     }
 }

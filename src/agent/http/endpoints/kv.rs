@@ -23,7 +23,10 @@ use hyper::StatusCode;
 use hyper::header::{CONTENT_SECURITY_POLICY, HeaderName, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use std::sync::Arc;
 
-pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
+pub(super) async fn answer<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    body: ApiBody,
+) -> Result<HttpReply, ApiError> {
     match call.verb {
         Verb::Get => lookup::<R, B>(call).await,
         Verb::Put => Box::pin(put::<R, B>(call, body)).await,
@@ -31,36 +34,69 @@ pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>,
     }
 }
 
-async fn lookup<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    let last_event = call.headers.get(const { HeaderName::from_static("last-event-id") }).and_then(|value| value.to_str().ok());
+async fn lookup<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
+    let last_event = call
+        .headers
+        .get(const { HeaderName::from_static("last-event-id") })
+        .and_then(|value| value.to_str().ok());
     if let Some(asked) = HistoryRequest::parse(call.params, last_event)? {
         return Box::pin(history::answer::<R, B>(call, asked)).await;
     }
     let options = call.read_options()?;
     match kv::lookup(call.segment, call.params)? {
         KvRead::Entry { form } => {
-            let answered = read(call, Query::KvGet { key: Key::new(call.segment) }, options).await?;
+            let answered = read(
+                call,
+                Query::KvGet {
+                    key: Key::new(call.segment),
+                },
+                options,
+            )
+            .await?;
             Ok(reply::mark(one(call.layout, form, &answered), &answered))
         }
         KvRead::Entries => {
-            let answered = read(call, Query::KvList { prefix: Key::new(call.segment) }, options).await?;
+            let answered = read(
+                call,
+                Query::KvList {
+                    prefix: Key::new(call.segment),
+                },
+                options,
+            )
+            .await?;
             let reply = list::<R, B>(call, &answered).await?;
             Ok(reply::mark(reply, &answered))
         }
         KvRead::Keys { separator } => {
-            let answered = read(call, Query::KvKeys { prefix: Key::new(call.segment), separator }, options).await?;
+            let answered = read(
+                call,
+                Query::KvKeys {
+                    prefix: Key::new(call.segment),
+                    separator,
+                },
+                options,
+            )
+            .await?;
             let reply = list::<R, B>(call, &answered).await?;
             Ok(reply::mark(reply, &answered))
         }
     }
 }
 
-async fn read<B: Backend>(call: &RequestContext<'_, B>, query: Query, options: ReadOptions) -> Result<QueryAnswer, ApiError> {
+async fn read<B: Backend>(
+    call: &RequestContext<'_, B>,
+    query: Query,
+    options: ReadOptions,
+) -> Result<QueryAnswer, ApiError> {
     call.read(query, options).await.map_err(ApiError::from)
 }
 
 pub(super) fn one(layout: Layout, form: EntryForm, answered: &QueryAnswer) -> HttpReply {
-    let Rows::Entry(Some(entry)) = &*answered.answer.rows else { return reply::empty(StatusCode::NOT_FOUND) };
+    let Rows::Entry(Some(entry)) = &*answered.answer.rows else {
+        return reply::empty(StatusCode::NOT_FOUND);
+    };
     match form {
         EntryForm::Json => reply::json(layout, &[EntryShape::from(&**entry)]),
         EntryForm::Raw => raw(entry.clone()),
@@ -76,46 +112,126 @@ fn raw(entry: Arc<Entry>) -> HttpReply {
         }
     }
     let mut reply = reply::of_type("text/plain", Bytes::from_owner(RawValue(entry)));
-    reply.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    reply.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
+    reply
+        .headers_mut()
+        .insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    reply
+        .headers_mut()
+        .insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
     reply
 }
 
-pub(super) async fn list<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, answered: &QueryAnswer) -> Result<HttpReply, ApiError> {
+pub(super) async fn list<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    answered: &QueryAnswer,
+) -> Result<HttpReply, ApiError> {
     let rows = &answered.answer.rows;
     // At the root, no keys is an empty list and not a 404.
     if rows.count() == 0 && !(matches!(**rows, Rows::Keys(_)) && call.segment.is_empty()) {
         return Ok(reply::empty(StatusCode::NOT_FOUND));
     }
     let reply = call.write_list::<R>(rows.clone(), |rows, context| match rows {
-        Rows::Entries(entries) => Some(to_vec(context.layout, &entries.iter().map(|entry| EntryShape::from(&**entry)).collect::<Vec<_>>())),
-        Rows::Keys(keys) => Some(to_vec(context.layout, &keys.iter().map(|key| KeyShape(key)).collect::<Vec<_>>())),
+        Rows::Entries(entries) => Some(to_vec(
+            context.layout,
+            &entries
+                .iter()
+                .map(|entry| EntryShape::from(&**entry))
+                .collect::<Vec<_>>(),
+        )),
+        Rows::Keys(keys) => Some(to_vec(
+            context.layout,
+            &keys.iter().map(|key| KeyShape(key)).collect::<Vec<_>>(),
+        )),
         _ => None,
     });
     reply.await
 }
 
-async fn put<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
+async fn put<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    body: ApiBody,
+) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let put = kv::put(call.segment, call.params)?;
-    let value = call.body::<R>(body, BodyLimit::of_value(call.settings.kv_max_value_size)).await?;
+    let value = call
+        .body::<R>(body, BodyLimit::of_value(call.settings.kv_max_value_size))
+        .await?;
     let key = Key::new(call.segment);
     match put {
-        Put::Write { flags, condition, ttl: None } => write_back(call, KvCommand::Put { key, value: value.into(), flags, condition }).await,
-        Put::Write { flags, condition, ttl: Some(ttl) } => {
-            write_back(call, KvCommand::PutFor { key, value: value.into(), flags, condition, ttl }).await
+        Put::Write {
+            flags,
+            condition,
+            ttl: None,
+        } => {
+            write_back(
+                call,
+                KvCommand::Put {
+                    key,
+                    value: value.into(),
+                    flags,
+                    condition,
+                },
+            )
+            .await
         }
-        Put::Acquire { session, flags } => write_back(call, KvCommand::Lock { key, value: value.into(), flags, session }).await,
+        Put::Write {
+            flags,
+            condition,
+            ttl: Some(ttl),
+        } => {
+            write_back(
+                call,
+                KvCommand::PutFor {
+                    key,
+                    value: value.into(),
+                    flags,
+                    condition,
+                    ttl,
+                },
+            )
+            .await
+        }
+        Put::Acquire { session, flags } => {
+            write_back(
+                call,
+                KvCommand::Lock {
+                    key,
+                    value: value.into(),
+                    flags,
+                    session,
+                },
+            )
+            .await
+        }
         Put::Release { session: None, .. } => Ok(reply::json(call.layout, &false)),
-        Put::Release { session: Some(session), flags } => {
-            write_back(call, KvCommand::Unlock { key, value: value.into(), flags, session }).await
+        Put::Release {
+            session: Some(session),
+            flags,
+        } => {
+            write_back(
+                call,
+                KvCommand::Unlock {
+                    key,
+                    value: value.into(),
+                    flags,
+                    session,
+                },
+            )
+            .await
         }
         Put::Refresh => Box::pin(refresh(call, key)).await,
     }
 }
 
-async fn refresh<B: Backend>(call: &RequestContext<'_, B>, key: Key) -> Result<HttpReply, ApiError> {
-    match call.backend.renew(call.requester, Timer::Key(key), call.dc()).await? {
+async fn refresh<B: Backend>(
+    call: &RequestContext<'_, B>,
+    key: Key,
+) -> Result<HttpReply, ApiError> {
+    match call
+        .backend
+        .renew(call.requester, Timer::Key(key), call.dc())
+        .await?
+    {
         RenewalResult::Gone => Ok(reply::json(call.layout, &false)),
         RenewalResult::Key | RenewalResult::Session(_) => Ok(reply::json(call.layout, &true)),
     }
@@ -131,21 +247,42 @@ async fn delete<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, A
     write_back(call, command).await
 }
 
-async fn write_back<B: Backend>(call: &RequestContext<'_, B>, command: KvCommand) -> Result<HttpReply, ApiError> {
+async fn write_back<B: Backend>(
+    call: &RequestContext<'_, B>,
+    command: KvCommand,
+) -> Result<HttpReply, ApiError> {
     let in_sequence = call.verb == Verb::Put && call.params.has("sequence");
     let command = match kv::fence(call.params)? {
-        fence if in_sequence => Command::Sequence { fence, write: command },
+        fence if in_sequence => Command::Sequence {
+            fence,
+            write: command,
+        },
         None => Command::Kv(command),
-        Some(token) => Command::Fenced { token, then: command },
+        Some(token) => Command::Fenced {
+            token,
+            then: command,
+        },
     };
-    match call.backend.write(call.requester, command, call.dc()).await? {
+    match call
+        .backend
+        .write(call.requester, command, call.dc())
+        .await?
+    {
         (_, Outcome::LockLost(text)) => Err(ApiError::new(409, text)),
         (_, Outcome::Created(key)) => Ok(reply::json(call.layout, &KeyShape(&key))),
-        (_, Outcome::Locked(token)) if in_sequence => Ok(with_token(reply::json(call.layout, &KeyShape(&token.key)), &token)),
+        (_, Outcome::Locked(token)) if in_sequence => Ok(with_token(
+            reply::json(call.layout, &KeyShape(&token.key)),
+            &token,
+        )),
         (_, Outcome::Locked(token)) => Ok(with_token(reply::json(call.layout, &true), &token)),
         // Consul prefixes the error of a refused session operation.
-        (_, Outcome::Refused(text)) => Err(ApiError::internal(format!("raft apply failed: {text}"))),
-        (_, outcome) => Ok(reply::json(call.layout, &outcome.settled().map_err(ApiError::internal)?)),
+        (_, Outcome::Refused(text)) => {
+            Err(ApiError::internal(format!("raft apply failed: {text}")))
+        }
+        (_, outcome) => Ok(reply::json(
+            call.layout,
+            &outcome.settled().map_err(ApiError::internal)?,
+        )),
     }
 }
 

@@ -43,14 +43,24 @@ pub(super) async fn follow<R: Runtime, B: Backend>(
     options: ReadOptions,
 ) -> Result<HttpReply, ApiError> {
     if call.params.has("near") {
-        return Err(ApiError::bad_request("Conflicting parameters: stream and near"));
+        return Err(ApiError::bad_request(
+            "Conflicting parameters: stream and near",
+        ));
     }
-    let last_event = call.headers.get("last-event-id").and_then(|value| value.to_str().ok());
+    let last_event = call
+        .headers
+        .get("last-event-id")
+        .and_then(|value| value.to_str().ok());
     let cursor = match HistoryRequest::parse(call.params, last_event)? {
         Some(HistoryRequest::Stream(Some(after))) => after,
         Some(_) | None => 0,
     };
-    let options = ReadOptions { min_index: 0, wait: Some(ALIVE), requester: call.requester.clone(), ..options };
+    let options = ReadOptions {
+        min_index: 0,
+        wait: Some(ALIVE),
+        requester: call.requester.clone(),
+        ..options
+    };
     // Read first, so that a failure becomes an HTTP error and not a broken stream.
     let first = call.read(query.clone(), options.clone()).await?;
     let follower = ListFollower {
@@ -63,7 +73,9 @@ pub(super) async fn follow<R: Runtime, B: Backend>(
         sent: None,
         first: Some(first.clone()),
     };
-    let parts = stream::unfold(follower, |mut follower| async move { Some((follower.next::<R>().await?, follower)) });
+    let parts = stream::unfold(follower, |mut follower| async move {
+        Some((follower.next::<R>().await?, follower))
+    });
     Ok(reply::mark(event_stream::<R, B>(call, parts), &first))
 }
 
@@ -72,7 +84,17 @@ impl<B: Backend> ListFollower<B> {
     async fn next<R: Runtime>(&mut self) -> Option<Bytes> {
         let read = match self.first.take() {
             Some(first) => Ok(first),
-            None => self.backend.read(self.query.clone(), ReadOptions { min_index: self.cursor, ..self.options.clone() }).await,
+            None => {
+                self.backend
+                    .read(
+                        self.query.clone(),
+                        ReadOptions {
+                            min_index: self.cursor,
+                            ..self.options.clone()
+                        },
+                    )
+                    .await
+            }
         };
         let QueryAnswer { answer, .. } = match read.map_err(|error| error.to_string()) {
             Ok(answered) => answered,
@@ -85,15 +107,24 @@ impl<B: Backend> ListFollower<B> {
         let (index, mut part) = (answer.marks.index.max(1), Vec::new());
         if index < self.cursor {
             // Either this answer is from a server that lags, or the client's index is from another cluster.
-            let Some(newest) = never_reached(&self.backend, self.options.dc.clone(), self.cursor).await else {
+            let Some(newest) =
+                never_reached(&self.backend, self.options.dc.clone(), self.cursor).await
+            else {
                 return Some(history::alive(self.cursor).into());
             };
-            part = history::gap(self.cursor, &HistoryWindow { oldest: newest, newest });
+            part = history::gap(
+                self.cursor,
+                &HistoryWindow {
+                    oldest: newest,
+                    newest,
+                },
+            );
             (self.cursor, self.sent) = (0, None);
         }
         let rows = answer.rows;
         // The client's list may have included this agent's local check results, which its index does not reflect.
-        let may_be_old = self.options.cached.is_some() || matches!(self.options.mode, ReadMode::Stale { .. });
+        let may_be_old =
+            self.options.cached.is_some() || matches!(self.options.mode, ReadMode::Stale { .. });
         let is_news = match self.sent.replace(rows.clone()) {
             Some(sent) => sent.fingerprint_differs(&rows) || sent != rows,
             None => self.cursor == 0 || answer.marks.changed > self.cursor || may_be_old,
@@ -103,14 +134,28 @@ impl<B: Backend> ListFollower<B> {
             return Some(history::alive(index).into());
         }
 
-        let context = RowContext { layout: Layout::Compact, datacenter: self.datacenter.clone() };
-        let written = self.documents.write::<R>(rows, DocumentForm::Event(index), move |rows| {
-            let mut event = Vec::new();
-            history::event(&mut event, "change", index, &document(&context, index, rows));
-            Some(event)
-        });
+        let context = RowContext {
+            layout: Layout::Compact,
+            datacenter: self.datacenter.clone(),
+        };
+        let written = self
+            .documents
+            .write::<R>(rows, DocumentForm::Event(index), move |rows| {
+                let mut event = Vec::new();
+                history::event(
+                    &mut event,
+                    "change",
+                    index,
+                    &document(&context, index, rows),
+                );
+                Some(event)
+            });
         let event = written.await.ok()?;
-        Some(if part.is_empty() { event } else { [&part[..], &event].concat().into() })
+        Some(if part.is_empty() {
+            event
+        } else {
+            [&part[..], &event].concat().into()
+        })
     }
 }
 
@@ -121,11 +166,21 @@ fn document(context: &RowContext, index: Index, rows: &Rows) -> Vec<u8> {
         if let Rows::Instances(instances) = rows {
             to.raw(",\"Instances\":");
             to.list(instances.iter(), |to, one| {
-                write_instance(to, &one.node, &one.service, &one.checks, &context.datacenter, EmptyList::List)
+                write_instance(
+                    to,
+                    &one.node,
+                    &one.service,
+                    &one.checks,
+                    &context.datacenter,
+                    EmptyList::List,
+                )
             });
         } else if let Rows::ServiceNames(names) = rows {
             to.raw(",\"Services\":");
-            to.object(names.iter().map(|(name, tags)| (&**name, tags)), |to, tags| to.texts(tags.iter().map(|tag| &**tag)));
+            to.object(
+                names.iter().map(|(name, tags)| (&**name, tags)),
+                |to, tags| to.texts(tags.iter().map(|tag| &**tag)),
+            );
         }
         to.raw("}");
     })

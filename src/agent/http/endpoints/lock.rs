@@ -13,17 +13,40 @@ use hyper::StatusCode;
 
 /// Whether a fencing token's lock is still held. Always linearizable. With `index` it blocks until the locked key
 /// changes, so a holder learns of a lost lock at once.
-pub(super) async fn verify<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+pub(super) async fn verify<B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
     let options = call.read_options()?;
     let mode = match options.mode {
         ReadMode::Consistent => ReadMode::Consistent,
         ReadMode::Default | ReadMode::Stale { .. } => ReadMode::Default,
     };
-    let token = parse_token(call.params.value("token").ok_or_else(|| ApiError::bad_request("Missing token"))?)?;
-    let answered = call.read(Query::KvGet { key: token.key.clone() }, ReadOptions { mode, cached: None, ..options }).await?;
-    let Rows::Entry(entry) = &*answered.answer.rows else { return Err(unexpected_response()) };
+    let token = parse_token(
+        call.params
+            .value("token")
+            .ok_or_else(|| ApiError::bad_request("Missing token"))?,
+    )?;
+    let answered = call
+        .read(
+            Query::KvGet {
+                key: token.key.clone(),
+            },
+            ReadOptions {
+                mode,
+                cached: None,
+                ..options
+            },
+        )
+        .await?;
+    let Rows::Entry(entry) = &*answered.answer.rows else {
+        return Err(unexpected_response());
+    };
     let held = token_holds(entry.as_deref(), &token);
-    let status = if held.is_ok() { StatusCode::OK } else { StatusCode::CONFLICT };
+    let status = if held.is_ok() {
+        StatusCode::OK
+    } else {
+        StatusCode::CONFLICT
+    };
     let verified = Verified {
         valid: held.is_ok(),
         reason: held.err().map_or_else(String::new, |lost| lost.to_string()),
@@ -31,5 +54,8 @@ pub(super) async fn verify<B: Backend>(call: &RequestContext<'_, B>) -> Result<H
         session: token.session.to_string(),
         lock_index: token.lock_index,
     };
-    Ok(reply::mark(reply::document(status, to_vec(call.layout, &verified)), &answered))
+    Ok(reply::mark(
+        reply::document(status, to_vec(call.layout, &verified)),
+        &answered,
+    ))
 }

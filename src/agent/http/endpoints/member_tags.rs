@@ -8,11 +8,22 @@ use crate::agent::http::routes::Verb;
 use crate::api::ApiError;
 use crate::runtime::Runtime;
 
-pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
+pub(super) async fn answer<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    body: ApiBody,
+) -> Result<HttpReply, ApiError> {
     if call.verb == Verb::Get {
         return Ok(reply::json(call.layout, &call.backend.member_tags().await));
     }
     let body = call.body::<R>(body, MAX_JSON_BODY).await?;
-    let edit = serde_json::from_slice(&body).map_err(|error| ApiError::bad_request(format!("Request decode failed: {error}")))?;
-    Ok(reply::json(call.layout, &call.backend.edit_member_tags(edit).await.map_err(ApiError::bad_request)?))
+    let edit = serde_json::from_slice(&body)
+        .map_err(|error| ApiError::bad_request(format!("Request decode failed: {error}")))?;
+    Ok(reply::json(
+        call.layout,
+        &call
+            .backend
+            .edit_member_tags(edit)
+            .await
+            .map_err(ApiError::bad_request)?,
+    ))
 }

@@ -16,22 +16,41 @@ use crate::state::Reply;
 /// A system's bundle of root CAs fits.
 const MAX_BODY: BodyLimit = BodyLimit::fixed(512 * 1_024);
 
-pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
+pub(super) async fn answer<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    body: ApiBody,
+) -> Result<HttpReply, ApiError> {
     let (body, step) = (call.body::<R>(body, MAX_BODY).await?, call.name());
     let operation = match (&*step, step.strip_prefix("host/")) {
         _ if call.verb == Verb::Get => MigrationOperation::Status,
-        ("start", _) => MigrationOperation::Start(
-            serde_json::from_slice(&body).map_err(|error| ApiError::bad_request(format!("Request decode failed: {error}")))?,
-        ),
-        ("switch", _) => MigrationOperation::Switch { force: is_on(call, "force") },
+        ("start", _) => {
+            MigrationOperation::Start(serde_json::from_slice(&body).map_err(|error| {
+                ApiError::bad_request(format!("Request decode failed: {error}"))
+            })?)
+        }
+        ("switch", _) => MigrationOperation::Switch {
+            force: is_on(call, "force"),
+        },
         ("abort", _) => MigrationOperation::Abort,
         (_, Some(name)) => MigrationOperation::Host {
-            node: NodeName::parse(name).map_err(|error| ApiError::bad_request(error.to_string()))?,
+            node: NodeName::parse(name)
+                .map_err(|error| ApiError::bad_request(error.to_string()))?,
             back: is_on(call, "back"),
         },
-        (other, None) => return Err(ApiError::bad_request(format!("the step {} must be start, host/NAME, switch or abort", quote(other)))),
+        (other, None) => {
+            return Err(ApiError::bad_request(format!(
+                "the step {} must be start, host/NAME, switch or abort",
+                quote(other)
+            )));
+        }
     };
-    Ok(reply::json(call.layout, &call.backend.manage_migration(call.requester, operation, call.dc()).await?))
+    Ok(reply::json(
+        call.layout,
+        &call
+            .backend
+            .manage_migration(call.requester, operation, call.dc())
+            .await?,
+    ))
 }
 
 /// The ID of a new session or prepared query: the `proposed` one, unless Consul has chosen it.

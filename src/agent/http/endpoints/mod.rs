@@ -67,7 +67,11 @@ const RECHECK: Duration = Duration::from_millis(500);
 
 /// Completes when `rights` must be rechecked. Never completes while ACLs are disabled.
 async fn time_to_recheck<R: Runtime>(rights: &Rights) {
-    if rights.is_unrestricted() { std::future::pending().await } else { sleep::<R>(RECHECK).await }
+    if rights.is_unrestricted() {
+        std::future::pending().await
+    } else {
+        sleep::<R>(RECHECK).await
+    }
 }
 
 /// One request, with everything needed to answer it.
@@ -169,7 +173,9 @@ async fn answer_other<R: Runtime, B: Backend>(
         Endpoint::RaftConfiguration => operator::raft_configuration(call).await,
         Endpoint::RaftPeer => operator::remove_peer(call).await,
         Endpoint::RaftTransferLeader => operator::transfer_leader(call).await,
-        Endpoint::AutopilotConfiguration if call.verb == Verb::Get => operator::autopilot_configuration(call).await,
+        Endpoint::AutopilotConfiguration if call.verb == Verb::Get => {
+            operator::autopilot_configuration(call).await
+        }
         Endpoint::AutopilotConfiguration => operator::set_autopilot::<R, B>(call, body).await,
         Endpoint::Usage => operator::usage(call).await,
         Endpoint::AutopilotHealth => operator::autopilot_health(call).await,
@@ -193,7 +199,11 @@ impl<B: Backend> RequestContext<'_, B> {
     fn read_options(&self) -> Result<ReadOptions, ApiError> {
         self.check_namespace()?;
         let mut options = ReadOptions::parse(self.params)?;
-        if let Some(header) = self.headers.get(CACHE_CONTROL).and_then(|value| value.to_str().ok()) {
+        if let Some(header) = self
+            .headers
+            .get(CACHE_CONTROL)
+            .and_then(|value| value.to_str().ok())
+        {
             let control = CacheControl::parse(header)?;
             options.cached = options.cached.map(|_| control);
         }
@@ -202,14 +212,25 @@ impl<B: Backend> RequestContext<'_, B> {
 
     fn check_namespace(&self) -> Result<(), ApiError> {
         let header = |name| self.headers.get(name).and_then(|value| value.to_str().ok());
-        check_namespace(self.params, header(const { HeaderName::from_static("x-consul-namespace") }))?;
-        check_partition(self.params, header(const { HeaderName::from_static("x-consul-partition") }))
+        check_namespace(
+            self.params,
+            header(const { HeaderName::from_static("x-consul-namespace") }),
+        )?;
+        check_partition(
+            self.params,
+            header(const { HeaderName::from_static("x-consul-partition") }),
+        )
     }
 
     /// The client's address: from the first forwarding proxy, or else the connection's.
     fn client(&self) -> IpAddr {
-        let forwarded = self.headers.get("x-forwarded-for").and_then(|value| value.to_str().ok());
-        let first = forwarded.and_then(|list| list.split(',').next()).and_then(|first| first.trim().parse().ok());
+        let forwarded = self
+            .headers
+            .get("x-forwarded-for")
+            .and_then(|value| value.to_str().ok());
+        let first = forwarded
+            .and_then(|list| list.split(',').next())
+            .and_then(|first| first.trim().parse().ok());
         first.unwrap_or(self.peer)
     }
 
@@ -220,7 +241,9 @@ impl<B: Backend> RequestContext<'_, B> {
 
     /// The request's datacenter, or else the agent's own.
     pub(super) fn asked_datacenter(&self) -> Datacenter {
-        self.dc().and_then(|name| Datacenter::parse(&name).ok()).unwrap_or_else(|| self.backend.datacenter().clone())
+        self.dc()
+            .and_then(|name| Datacenter::parse(&name).ok())
+            .unwrap_or_else(|| self.backend.datacenter().clone())
     }
 
     /// The segment as text.
@@ -229,7 +252,11 @@ impl<B: Backend> RequestContext<'_, B> {
     }
 
     /// Reads from the backend. A blocking query returns its current result when the server drains.
-    async fn read(&self, query: Query, mut options: ReadOptions) -> Result<QueryAnswer, RequestError> {
+    async fn read(
+        &self,
+        query: Query,
+        mut options: ReadOptions,
+    ) -> Result<QueryAnswer, RequestError> {
         options.requester = self.requester.clone();
         if options.min_index == 0 {
             // Boxed, or every blocking query would reserve space for it.
@@ -243,12 +270,25 @@ impl<B: Backend> RequestContext<'_, B> {
         };
         match answered {
             Some(answered) => answered,
-            None => Box::pin(self.backend.read(query, ReadOptions { min_index: 0, ..options })).await,
+            None => {
+                Box::pin(self.backend.read(
+                    query,
+                    ReadOptions {
+                        min_index: 0,
+                        ..options
+                    },
+                ))
+                .await
+            }
         }
     }
 
     /// Reads the request body within `limit`. The response's latency is measured from its end.
-    async fn body<R: Runtime>(&self, incoming: ApiBody, limit: BodyLimit) -> Result<Vec<u8>, ApiError> {
+    async fn body<R: Runtime>(
+        &self,
+        incoming: ApiBody,
+        limit: BodyLimit,
+    ) -> Result<Vec<u8>, ApiError> {
         let collected = body::collect::<R>(incoming, self.headers, limit).await;
         self.activity.enter(ConnectionPhase::Answering, R::now());
         collected

@@ -6,7 +6,9 @@ use crate::agent::http::backend::{AnswerSource, Backend};
 use crate::agent::http::body::ApiBody;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::api::json::to_vec;
-use crate::api::operator::{AutopilotShape, PeerSelector, RaftConfigurationShape, TransferLeader, parse_autopilot};
+use crate::api::operator::{
+    AutopilotShape, PeerSelector, RaftConfigurationShape, TransferLeader, parse_autopilot,
+};
 use crate::api::usage::UsageReport;
 use crate::api::{ApiError, number};
 use crate::logic::query::{Query, ReadMode, ReadOptions, Rows};
@@ -14,65 +16,155 @@ use crate::runtime::Runtime;
 use crate::state::{Command, Condition};
 use hyper::StatusCode;
 
-pub(super) async fn raft_configuration<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    let source = if call.params.has("stale") { AnswerSource::Any } else { AnswerSource::Leader };
-    let configuration = call.backend.raft_configuration(call.requester, source, call.dc()).await?;
-    Ok(reply::json(call.layout, &RaftConfigurationShape::from(&configuration)))
+pub(super) async fn raft_configuration<B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
+    let source = if call.params.has("stale") {
+        AnswerSource::Any
+    } else {
+        AnswerSource::Leader
+    };
+    let configuration = call
+        .backend
+        .raft_configuration(call.requester, source, call.dc())
+        .await?;
+    Ok(reply::json(
+        call.layout,
+        &RaftConfigurationShape::from(&configuration),
+    ))
 }
 
-pub(super) async fn remove_peer<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    call.backend.remove_peer(call.requester, PeerSelector::parse(call.params)?, call.dc()).await?;
+pub(super) async fn remove_peer<B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
+    call.backend
+        .remove_peer(call.requester, PeerSelector::parse(call.params)?, call.dc())
+        .await?;
     Ok(reply::empty(StatusCode::OK))
 }
 
-pub(super) async fn transfer_leader<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    call.backend.transfer_leader(call.requester, call.params.value("id").map(str::to_owned), call.dc()).await?;
+pub(super) async fn transfer_leader<B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
+    call.backend
+        .transfer_leader(
+            call.requester,
+            call.params.value("id").map(str::to_owned),
+            call.dc(),
+        )
+        .await?;
     Ok(reply::json(call.layout, &TransferLeader { success: true }))
 }
 
-pub(super) async fn autopilot_configuration<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    let mode = if call.params.has("stale") { ReadMode::Stale { max_age: None } } else { ReadMode::Default };
-    let options = ReadOptions { mode, dc: call.dc(), ..ReadOptions::default() };
+pub(super) async fn autopilot_configuration<B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
+    let mode = if call.params.has("stale") {
+        ReadMode::Stale { max_age: None }
+    } else {
+        ReadMode::Default
+    };
+    let options = ReadOptions {
+        mode,
+        dc: call.dc(),
+        ..ReadOptions::default()
+    };
     let answered = call.read(Query::AutopilotConfiguration, options).await?;
     match &*answered.answer.rows {
         Rows::Autopilot(Some(row)) => Ok(reply::json(call.layout, &AutopilotShape::from(row))),
         // The first leader has yet to commit it.
-        Rows::Autopilot(None) => Err(ApiError::internal("autopilot config has not been initialized")),
+        Rows::Autopilot(None) => Err(ApiError::internal(
+            "autopilot config has not been initialized",
+        )),
         _ => Err(unexpected_response()),
     }
 }
 
-pub(super) async fn set_autopilot<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
+pub(super) async fn set_autopilot<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    body: ApiBody,
+) -> Result<HttpReply, ApiError> {
     let condition = match call.params.given("cas").map(number::parse_u64) {
         None => Condition::Always,
         Some(Ok(index)) => Condition::At(index),
-        Some(Err(why)) => return Err(ApiError::bad_request(format!("Bad request: Error parsing cas value: {why}"))),
+        Some(Err(why)) => {
+            return Err(ApiError::bad_request(format!(
+                "Bad request: Error parsing cas value: {why}"
+            )));
+        }
     };
     let settings = parse_autopilot(&call.body::<R>(body, MAX_JSON_BODY).await?)?;
-    let (_, outcome) = call.backend.write(call.requester, Command::Autopilot { settings, condition }, call.dc()).await?;
-    Ok(reply::json(call.layout, &outcome.settled().map_err(ApiError::internal)?))
+    let (_, outcome) = call
+        .backend
+        .write(
+            call.requester,
+            Command::Autopilot {
+                settings,
+                condition,
+            },
+            call.dc(),
+        )
+        .await?;
+    Ok(reply::json(
+        call.layout,
+        &outcome.settled().map_err(ApiError::internal)?,
+    ))
 }
 
-pub(super) async fn autopilot_health<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    let health = call.backend.autopilot_health(call.requester, call.dc()).await?;
-    let status = if health.healthy { StatusCode::OK } else { StatusCode::TOO_MANY_REQUESTS };
+pub(super) async fn autopilot_health<B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
+    let health = call
+        .backend
+        .autopilot_health(call.requester, call.dc())
+        .await?;
+    let status = if health.healthy {
+        StatusCode::OK
+    } else {
+        StatusCode::TOO_MANY_REQUESTS
+    };
     Ok(reply::document(status, to_vec(call.layout, &health)))
 }
 
-pub(super) async fn autopilot_state<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    Ok(reply::json(call.layout, &call.backend.autopilot_state(call.requester, call.dc()).await?))
+pub(super) async fn autopilot_state<B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
+    Ok(reply::json(
+        call.layout,
+        &call
+            .backend
+            .autopilot_state(call.requester, call.dc())
+            .await?,
+    ))
 }
 
 /// With `global`, a datacenter that does not respond fails the request: a partial total would look complete.
 pub(super) async fn usage<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let (options, asked) = (call.read_options()?, call.asked_datacenter().to_string());
-    let (Rows::Usage(own), reported) = call.ask(Query::Usage, options.clone()).await? else { return Err(unexpected_response()) };
-    let is_global = call.params.given("global").is_some_and(|value| value != "false");
-    let others = if is_global { call.backend.datacenters().await? } else { Vec::new() };
-    let mut report = UsageReport { usage: [(asked.clone(), *own)].into() };
+    let (Rows::Usage(own), reported) = call.ask(Query::Usage, options.clone()).await? else {
+        return Err(unexpected_response());
+    };
+    let is_global = call
+        .params
+        .given("global")
+        .is_some_and(|value| value != "false");
+    let others = if is_global {
+        call.backend.datacenters().await?
+    } else {
+        Vec::new()
+    };
+    let mut report = UsageReport {
+        usage: [(asked.clone(), *own)].into(),
+    };
     for dc in others.into_iter().filter(|dc| *dc != asked) {
-        let options = ReadOptions { dc: Some(dc.clone()), min_index: 0, ..options.clone() };
-        let (Rows::Usage(usage), _) = call.ask(Query::Usage, options).await? else { return Err(unexpected_response()) };
+        let options = ReadOptions {
+            dc: Some(dc.clone()),
+            min_index: 0,
+            ..options.clone()
+        };
+        let (Rows::Usage(usage), _) = call.ask(Query::Usage, options).await? else {
+            return Err(unexpected_response());
+        };
         report.usage.insert(dc, *usage);
     }
     Ok(reported.mark(reply::json(call.layout, &report)))

@@ -34,7 +34,10 @@ struct CreatedQuery {
 }
 
 /// `/v1/query`.
-pub(super) async fn all<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
+pub(super) async fn all<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    body: ApiBody,
+) -> Result<HttpReply, ApiError> {
     match call.verb {
         Verb::Get => list(call, None).await,
         Verb::Post | Verb::Put | Verb::Delete => create::<R, B>(call, body).await,
@@ -42,30 +45,45 @@ pub(super) async fn all<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, bo
 }
 
 /// `/v1/query/`.
-pub(super) async fn one<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
+pub(super) async fn one<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    body: ApiBody,
+) -> Result<HttpReply, ApiError> {
     let name = call.name();
     match (QueryPath::of(&name), call.verb) {
         (QueryPath::Itself(id), Verb::Get) => list(call, Some(query::id(id)?)).await,
         (QueryPath::Itself(id), Verb::Put) => update::<R, B>(call, id, body).await,
         (QueryPath::Itself(id), Verb::Delete | Verb::Post) => {
             let command = QueryCommand::Delete { id: query::id(id)? };
-            change(call, command).await.map(|()| reply::empty(StatusCode::OK))
+            change(call, command)
+                .await
+                .map(|()| reply::empty(StatusCode::OK))
         }
         (QueryPath::Execute(name), Verb::Get) => execute::<R, B>(call, name).await,
         (QueryPath::Explain(name), Verb::Get) => explain(call, name).await,
         (QueryPath::Execute(_) | QueryPath::Explain(_), verb) => {
-            let mut refused = reply::text(StatusCode::METHOD_NOT_ALLOWED, format!("method {} not allowed", verb.as_str()));
-            refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
+            let mut refused = reply::text(
+                StatusCode::METHOD_NOT_ALLOWED,
+                format!("method {} not allowed", verb.as_str()),
+            );
+            refused
+                .headers_mut()
+                .insert(ALLOW, HeaderValue::from_static("GET"));
             Ok(refused)
         }
     }
 }
 
-async fn list<B: Backend>(call: &RequestContext<'_, B>, id: Option<String>) -> Result<HttpReply, ApiError> {
+async fn list<B: Backend>(
+    call: &RequestContext<'_, B>,
+    id: Option<String>,
+) -> Result<HttpReply, ApiError> {
     let options = call.read_options()?;
     let single = id.is_some();
     let answered = call.read(Query::PreparedQueries { id }, options).await?;
-    let Rows::PreparedQueries(found) = &*answered.answer.rows else { return Err(unexpected_response()) };
+    let Rows::PreparedQueries(found) = &*answered.answer.rows else {
+        return Err(unexpected_response());
+    };
     if single && found.is_empty() {
         return Err(ApiError::new(404, "Query not found"));
     }
@@ -73,47 +91,97 @@ async fn list<B: Backend>(call: &RequestContext<'_, B>, id: Option<String>) -> R
         write_query(to, &row.id, &row.spec, (row.create_index, row.modify_index));
     };
     let document = RowContext::of(call).list(found, QUERY, write);
-    Ok(reply::mark(reply::document(StatusCode::OK, document), &answered))
+    Ok(reply::mark(
+        reply::document(StatusCode::OK, document),
+        &answered,
+    ))
 }
 
-async fn create<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
+async fn create<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    body: ApiBody,
+) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let sent = query::parse(&call.body::<R>(body, MAX_JSON_BODY).await?)?;
     if !sent.id.is_empty() {
-        return Err(ApiError::internal("ID must be empty when creating a new prepared query"));
+        return Err(ApiError::internal(
+            "ID must be empty when creating a new prepared query",
+        ));
     }
     query::check(&sent)?;
     let mut drawn = [0; 16];
     drawn[..8].copy_from_slice(&R::random().to_le_bytes());
     drawn[8..].copy_from_slice(&R::random().to_le_bytes());
     let id = NodeId::from_random(drawn).to_string();
-    let command = Command::Query(QueryCommand::Create { id: id.clone(), query: sent.spec });
-    let id = created_id(call.backend.write(call.requester, command, call.dc()).await?.1, id).map_err(ApiError::internal)?;
+    let command = Command::Query(QueryCommand::Create {
+        id: id.clone(),
+        query: sent.spec,
+    });
+    let id = created_id(
+        call.backend
+            .write(call.requester, command, call.dc())
+            .await?
+            .1,
+        id,
+    )
+    .map_err(ApiError::internal)?;
     Ok(reply::json(call.layout, &CreatedQuery { id }))
 }
 
-async fn update<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, id: &str, body: ApiBody) -> Result<HttpReply, ApiError> {
+async fn update<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    id: &str,
+    body: ApiBody,
+) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let sent = query::parse(&call.body::<R>(body, MAX_JSON_BODY).await?)?;
     let id = query::id(id)?;
     query::check(&sent)?;
-    change(call, QueryCommand::Update { id, query: sent.spec }).await?;
+    change(
+        call,
+        QueryCommand::Update {
+            id,
+            query: sent.spec,
+        },
+    )
+    .await?;
     Ok(reply::empty(StatusCode::OK))
 }
 
-async fn change<B: Backend>(call: &RequestContext<'_, B>, command: QueryCommand) -> Result<(), ApiError> {
-    let (_, outcome) = call.backend.write(call.requester, Command::Query(command), call.dc()).await?;
+async fn change<B: Backend>(
+    call: &RequestContext<'_, B>,
+    command: QueryCommand,
+) -> Result<(), ApiError> {
+    let (_, outcome) = call
+        .backend
+        .write(call.requester, Command::Query(command), call.dc())
+        .await?;
     outcome.settled().map(drop).map_err(ApiError::internal)
 }
 
 /// Executing a query never blocks, because the result depends on more than the replicated state.
 fn options_of<B: Backend>(call: &RequestContext<'_, B>) -> Result<ReadOptions, ApiError> {
-    Ok(ReadOptions { min_index: 0, cached: None, ..call.read_options()? })
+    Ok(ReadOptions {
+        min_index: 0,
+        cached: None,
+        ..call.read_options()?
+    })
 }
 
-async fn explain<B: Backend>(call: &RequestContext<'_, B>, name: &str) -> Result<HttpReply, ApiError> {
+async fn explain<B: Backend>(
+    call: &RequestContext<'_, B>,
+    name: &str,
+) -> Result<HttpReply, ApiError> {
     let options = options_of(call)?;
-    let answered = call.read(Query::ExplainPrepared { name: name.to_owned(), segment: String::new() }, options).await?;
+    let answered = call
+        .read(
+            Query::ExplainPrepared {
+                name: name.to_owned(),
+                segment: String::new(),
+            },
+            options,
+        )
+        .await?;
     let explained = match &*answered.answer.rows {
         Rows::Explained(explained) => explained.as_deref().map_err(refused)?,
         _ => return Err(unexpected_response()),
@@ -123,10 +191,16 @@ async fn explain<B: Backend>(call: &RequestContext<'_, B>, name: &str) -> Result
         write_query(to, &explained.id, &explained.spec, explained.indexes);
         write_meta(to, &answered);
     });
-    Ok(reply::mark(reply::document(StatusCode::OK, document), &answered))
+    Ok(reply::mark(
+        reply::document(StatusCode::OK, document),
+        &answered,
+    ))
 }
 
-async fn execute<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, name: &str) -> Result<HttpReply, ApiError> {
+async fn execute<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    name: &str,
+) -> Result<HttpReply, ApiError> {
     let options = options_of(call)?;
     let execution = Execution {
         limit: limit(call)?,
@@ -136,19 +210,38 @@ async fn execute<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, name: &st
         segment: String::new(),
         seed: R::random(),
     };
-    let asked = Query::ExecutePrepared { name: name.to_owned(), execution: execution.clone() };
+    let asked = Query::ExecutePrepared {
+        name: name.to_owned(),
+        execution: execution.clone(),
+    };
     let mut answered = call.read(asked, options.clone()).await?;
     let mut found = executed(&mut answered)?;
-    let mut datacenter = options.dc.clone().unwrap_or_else(|| call.backend.datacenter().as_str().to_owned());
+    let mut datacenter = options
+        .dc
+        .clone()
+        .unwrap_or_else(|| call.backend.datacenter().as_str().to_owned());
     let mut failovers = 0;
     if found.wants_failover() {
-        let elsewhere =
-            call.backend.fail_over(name.to_owned(), execution, ReadOptions { requester: call.requester.clone(), ..options }).await?;
-        (found.instances, datacenter, failovers) =
-            (elsewhere.instances, elsewhere.datacenter.unwrap_or(datacenter), elsewhere.asked.into());
+        let elsewhere = call
+            .backend
+            .fail_over(
+                name.to_owned(),
+                execution,
+                ReadOptions {
+                    requester: call.requester.clone(),
+                    ..options
+                },
+            )
+            .await?;
+        (found.instances, datacenter, failovers) = (
+            elsewhere.instances,
+            elsewhere.datacenter.unwrap_or(datacenter),
+            elsewhere.asked.into(),
+        );
     }
     let context = RowContext {
-        datacenter: Datacenter::parse(&datacenter).unwrap_or_else(|_| call.backend.datacenter().clone()),
+        datacenter: Datacenter::parse(&datacenter)
+            .unwrap_or_else(|_| call.backend.datacenter().clone()),
         ..RowContext::of(call)
     };
     let document = context.document(256 + found.instances.len() * INSTANCE, |to| {
@@ -156,7 +249,14 @@ async fn execute<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, name: &st
         to.text(&found.query.service);
         to.raw(",\"Nodes\":");
         to.list(found.instances.iter(), |to, one| {
-            write_instance(to, &one.node, &one.service, &one.checks, &context.datacenter, EmptyList::Null)
+            write_instance(
+                to,
+                &one.node,
+                &one.service,
+                &one.checks,
+                &context.datacenter,
+                EmptyList::Null,
+            )
         });
         to.raw(",\"DNS\":{\"TTL\":");
         to.text(&found.dns_ttl);
@@ -166,7 +266,10 @@ async fn execute<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, name: &st
         to.number(failovers);
         write_meta(to, &answered);
     });
-    Ok(reply::mark(reply::document(StatusCode::OK, document), &answered))
+    Ok(reply::mark(
+        reply::document(StatusCode::OK, document),
+        &answered,
+    ))
 }
 
 fn executed(answered: &mut QueryAnswer) -> Result<PreparedResult, ApiError> {
@@ -179,7 +282,9 @@ fn executed(answered: &mut QueryAnswer) -> Result<PreparedResult, ApiError> {
 fn refused(error: &NotExecuted) -> ApiError {
     match error {
         NotExecuted::NotFound => ApiError::new(404, error.to_string()),
-        NotExecuted::TemplateById | NotExecuted::Unreadable(_) => ApiError::internal(error.to_string()),
+        NotExecuted::TemplateById | NotExecuted::Unreadable(_) => {
+            ApiError::internal(error.to_string())
+        }
     }
 }
 
@@ -187,10 +292,15 @@ fn limit<B: Backend>(call: &RequestContext<'_, B>) -> Result<u64, ApiError> {
     match call.params.value("limit") {
         None => Ok(0),
         // Go accepts a sign, and a negative limit means none.
-        Some(text) if text.strip_prefix('-').is_some_and(|digits| number::parse_u64(digits).is_ok()) => Ok(0),
-        Some(text) => {
-            number::parse_u64(text.strip_prefix('+').unwrap_or(text)).map_err(|why| ApiError::internal(format!("Bad limit: {why}")))
+        Some(text)
+            if text
+                .strip_prefix('-')
+                .is_some_and(|digits| number::parse_u64(digits).is_ok()) =>
+        {
+            Ok(0)
         }
+        Some(text) => number::parse_u64(text.strip_prefix('+').unwrap_or(text))
+            .map_err(|why| ApiError::internal(format!("Bad limit: {why}"))),
     }
 }
 

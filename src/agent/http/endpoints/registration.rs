@@ -18,7 +18,10 @@ use hyper::StatusCode;
 /// Consul has no limit here.
 const MAX_BODY: BodyLimit = BodyLimit::fixed(512 * 1_024);
 
-pub(super) async fn register_service<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
+pub(super) async fn register_service<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    body: ApiBody,
+) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let body = call.body::<R>(body, MAX_BODY).await?;
     let mut definition = service_from_json(&body)?;
@@ -30,52 +33,95 @@ pub(super) async fn register_service<R: Runtime, B: Backend>(call: &RequestConte
         Some("" | "1" | "true") => OtherChecks::Drop,
         Some(_) | None => OtherChecks::Keep,
     };
-    change(call, LocalChange::RegisterService { definition: Box::new(definition), others }).await
+    change(
+        call,
+        LocalChange::RegisterService {
+            definition: Box::new(definition),
+            others,
+        },
+    )
+    .await
 }
 
-pub(super) async fn register_check<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
+pub(super) async fn register_check<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    body: ApiBody,
+) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let mut definition = check_from_json(&call.body::<R>(body, MAX_BODY).await?)?;
     definition.token = own_token(call);
-    change(call, LocalChange::RegisterCheck { definition: Box::new(definition) }).await
+    change(
+        call,
+        LocalChange::RegisterCheck {
+            definition: Box::new(definition),
+        },
+    )
+    .await
 }
 
 fn own_token<B: Backend>(call: &RequestContext<'_, B>) -> String {
-    token(call.params, call.headers).unwrap_or_default().to_owned()
+    token(call.params, call.headers)
+        .unwrap_or_default()
+        .to_owned()
 }
 
-pub(super) async fn deregister_service<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+pub(super) async fn deregister_service<B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
     if call.segment.is_empty() {
         return Err(ApiError::internal("ServiceID missing"));
     }
-    unless_gone(call, LocalChange::DeregisterService { id: call.name().into_owned() }).await
+    unless_gone(
+        call,
+        LocalChange::DeregisterService {
+            id: call.name().into_owned(),
+        },
+    )
+    .await
 }
 
-pub(super) async fn deregister_check<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+pub(super) async fn deregister_check<B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
     if call.segment.is_empty() {
         return Err(ApiError::internal("CheckID missing"));
     }
-    unless_gone(call, LocalChange::DeregisterCheck { id: call.name().into_owned() }).await
+    unless_gone(
+        call,
+        LocalChange::DeregisterCheck {
+            id: call.name().into_owned(),
+        },
+    )
+    .await
 }
 
-pub(super) async fn service_maintenance<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+pub(super) async fn service_maintenance<B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
     if call.segment.is_empty() {
         return Err(ApiError::bad_request("Missing service ID"));
     }
     let maintenance = maintenance(call)?;
     let id = call.name().into_owned();
     match if_allowed(call, LocalChange::ServiceMaintenance { id, maintenance }).await? {
-        Err(LocalError::UnknownService(id)) => Err(ApiError::new(404, format!("No service registered with ID {}", quote(&id)))),
+        Err(LocalError::UnknownService(id)) => Err(ApiError::new(
+            404,
+            format!("No service registered with ID {}", quote(&id)),
+        )),
         done => finish(done),
     }
 }
 
-pub(super) async fn node_maintenance<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+pub(super) async fn node_maintenance<B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
     change(call, LocalChange::NodeMaintenance(maintenance(call)?)).await
 }
 
 fn maintenance<B: Backend>(call: &RequestContext<'_, B>) -> Result<Maintenance, ApiError> {
-    let Some(enable) = call.params.given("enable") else { return Err(ApiError::bad_request("Missing value for enable")) };
+    let Some(enable) = call.params.given("enable") else {
+        return Err(ApiError::bad_request("Missing value for enable"));
+    };
     match enable {
         // The spellings that Go's `ParseBool` accepts.
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(Maintenance::On {
@@ -83,24 +129,52 @@ fn maintenance<B: Backend>(call: &RequestContext<'_, B>) -> Result<Maintenance, 
             token: Secret::given(&own_token(call)),
         }),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(Maintenance::Off),
-        other => Err(ApiError::bad_request(format!("Invalid value for enable: {}", quote(other)))),
+        other => Err(ApiError::bad_request(format!(
+            "Invalid value for enable: {}",
+            quote(other)
+        ))),
     }
 }
 
 /// `/v1/agent/check/{pass,warn,fail}/:id`.
-pub(super) async fn told<B: Backend>(call: &RequestContext<'_, B>, status: CheckStatus) -> Result<HttpReply, ApiError> {
+pub(super) async fn told<B: Backend>(
+    call: &RequestContext<'_, B>,
+    status: CheckStatus,
+) -> Result<HttpReply, ApiError> {
     let output = call.params.value("note").unwrap_or_default().to_owned();
-    change(call, LocalChange::Heartbeat { id: call.name().into_owned(), status, output }).await
+    change(
+        call,
+        LocalChange::Heartbeat {
+            id: call.name().into_owned(),
+            status,
+            output,
+        },
+    )
+    .await
 }
 
 /// `/v1/agent/check/update/:id`.
-pub(super) async fn update<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
+pub(super) async fn update<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    body: ApiBody,
+) -> Result<HttpReply, ApiError> {
     let HeartbeatBody { status, output } = parse_heartbeat(&call.body::<R>(body, MAX_BODY).await?)?;
-    change(call, LocalChange::Heartbeat { id: call.name().into_owned(), status, output }).await
+    change(
+        call,
+        LocalChange::Heartbeat {
+            id: call.name().into_owned(),
+            status,
+            output,
+        },
+    )
+    .await
 }
 
 /// Applies `change` if the token allows it. The outer error is the ACL denial.
-async fn if_allowed<B: Backend>(call: &RequestContext<'_, B>, change: LocalChange) -> Result<Result<(), LocalError>, ApiError> {
+async fn if_allowed<B: Backend>(
+    call: &RequestContext<'_, B>,
+    change: LocalChange,
+) -> Result<Result<(), LocalError>, ApiError> {
     let rights = call.rights().await?;
     let view = call.backend.local();
     authorize_local(&change, &view, call.backend.node_name(), &rights)?;
@@ -111,12 +185,18 @@ async fn if_allowed<B: Backend>(call: &RequestContext<'_, B>, change: LocalChang
     Ok(call.backend.change_local(change).await)
 }
 
-async fn change<B: Backend>(call: &RequestContext<'_, B>, change: LocalChange) -> Result<HttpReply, ApiError> {
+async fn change<B: Backend>(
+    call: &RequestContext<'_, B>,
+    change: LocalChange,
+) -> Result<HttpReply, ApiError> {
     finish(if_allowed(call, change).await?)
 }
 
 /// Deregistering something that does not exist succeeds.
-async fn unless_gone<B: Backend>(call: &RequestContext<'_, B>, change: LocalChange) -> Result<HttpReply, ApiError> {
+async fn unless_gone<B: Backend>(
+    call: &RequestContext<'_, B>,
+    change: LocalChange,
+) -> Result<HttpReply, ApiError> {
     match if_allowed(call, change).await? {
         Err(LocalError::UnknownService(_) | LocalError::UnknownCheck(_)) => finish(Ok(())),
         done => finish(done),
@@ -127,8 +207,12 @@ fn finish(done: Result<(), LocalError>) -> Result<HttpReply, ApiError> {
     match done {
         Ok(()) => Ok(reply::empty(StatusCode::OK)),
         // Consul looks up the TTL timer, not the check.
-        Err(LocalError::UnknownCheck(id)) => Err(ApiError::internal(LocalError::NoTtl(id).to_string())),
-        Err(error @ LocalError::CheckIdTaken { .. }) => Err(ApiError::bad_request(error.to_string())),
+        Err(LocalError::UnknownCheck(id)) => {
+            Err(ApiError::internal(LocalError::NoTtl(id).to_string()))
+        }
+        Err(error @ LocalError::CheckIdTaken { .. }) => {
+            Err(ApiError::bad_request(error.to_string()))
+        }
         Err(error) => Err(ApiError::internal(error.to_string())),
     }
 }

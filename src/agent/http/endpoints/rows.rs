@@ -9,7 +9,8 @@ use crate::api::ApiError;
 use crate::api::document::Document;
 use crate::api::json::Layout;
 use crate::logic::query::{
-    HealthFilter, Query, ROW_BYTES, ReadMode, ReadOptions, RowFilter, RowShape, Rows, SharedRows, is_long, sort_by_distance,
+    HealthFilter, Query, ROW_BYTES, ReadMode, ReadOptions, RowFilter, RowShape, Rows, SharedRows,
+    is_long, sort_by_distance,
 };
 use crate::model::{Datacenter, NodeName};
 use crate::runtime::Runtime;
@@ -18,11 +19,16 @@ use hyper::StatusCode;
 use std::collections::BTreeSet;
 
 /// Encodes a document of `rows` rows, on a side thread if there are many.
-pub(super) async fn write<R: Runtime>(rows: usize, document: impl FnOnce() -> Vec<u8> + Send + 'static) -> Result<HttpReply, ApiError> {
+pub(super) async fn write<R: Runtime>(
+    rows: usize,
+    document: impl FnOnce() -> Vec<u8> + Send + 'static,
+) -> Result<HttpReply, ApiError> {
     let document = if !is_long(rows) {
         document()
     } else {
-        R::spawn_blocking(document).await.map_err(|error| ApiError::internal(error.to_string()))?
+        R::spawn_blocking(document)
+            .await
+            .map_err(|error| ApiError::internal(error.to_string()))?
     };
     Ok(reply::document(StatusCode::OK, document))
 }
@@ -35,12 +41,22 @@ pub(super) struct RowContext {
 
 impl RowContext {
     pub(super) fn of<B: Backend>(call: &RequestContext<'_, B>) -> RowContext {
-        RowContext { layout: call.layout, datacenter: call.asked_datacenter() }
+        RowContext {
+            layout: call.layout,
+            datacenter: call.asked_datacenter(),
+        }
     }
 
     /// Encodes a list of rows of about `size` bytes each.
-    pub(super) fn list<T>(&self, rows: &[T], size: usize, mut row: impl FnMut(&mut Document, &T, &Datacenter)) -> Vec<u8> {
-        self.document(rows.len() * size, |to| to.list(rows, |to, one| row(to, one, &self.datacenter)))
+    pub(super) fn list<T>(
+        &self,
+        rows: &[T],
+        size: usize,
+        mut row: impl FnMut(&mut Document, &T, &Datacenter),
+    ) -> Vec<u8> {
+        self.document(rows.len() * size, |to| {
+            to.list(rows, |to, one| row(to, one, &self.datacenter))
+        })
     }
 
     /// Encodes a document of about `size` bytes.
@@ -58,12 +74,20 @@ pub(super) struct PreparedAnswer {
 
 impl PreparedAnswer {
     fn split(mut answered: QueryAnswer) -> (SharedRows, PreparedAnswer) {
-        (std::mem::replace(&mut answered.answer.rows, Rows::Absent.into()), PreparedAnswer { answered })
+        (
+            std::mem::replace(&mut answered.answer.rows, Rows::Absent.into()),
+            PreparedAnswer { answered },
+        )
     }
 
     /// Marks the answer as a blocking query, where Consul would not use streaming either.
     pub(super) fn via_blocking_query(self) -> PreparedAnswer {
-        PreparedAnswer { answered: QueryAnswer { query_backend: QueryBackend::BlockingQuery, ..self.answered } }
+        PreparedAnswer {
+            answered: QueryAnswer {
+                query_backend: QueryBackend::BlockingQuery,
+                ..self.answered
+            },
+        }
     }
 
     pub(super) fn mark(&self, reply: HttpReply) -> HttpReply {
@@ -76,7 +100,9 @@ impl<B: Backend> RequestContext<'_, B> {
     pub(super) fn catalog_options(&self) -> Result<ReadOptions, ApiError> {
         let options = self.read_options()?;
         let mode = match (options.mode, self.settings.discovery_max_stale) {
-            (ReadMode::Default, Some(age)) if !self.params.has("leader") => ReadMode::Stale { max_age: Some(age) },
+            (ReadMode::Default, Some(age)) if !self.params.has("leader") => {
+                ReadMode::Stale { max_age: Some(age) }
+            }
             (mode, _) => mode,
         };
         Ok(ReadOptions { mode, ..options })
@@ -84,13 +110,21 @@ impl<B: Backend> RequestContext<'_, B> {
 
     /// The path segment after the route, or the error `missing`.
     pub(super) fn needed(&self, missing: &'static str) -> Result<String, ApiError> {
-        if self.segment.is_empty() { Err(ApiError::bad_request(missing)) } else { Ok(self.name().into_owned()) }
+        if self.segment.is_empty() {
+            Err(ApiError::bad_request(missing))
+        } else {
+            Ok(self.name().into_owned())
+        }
     }
 
     /// The row filter from `node-meta` and `filter`.
     pub(super) fn choice(&self, subject: RowShape) -> Result<RowFilter, ApiError> {
         let filter = self.params.value("filter").unwrap_or_default();
-        subject.check(filter).map_err(|error| ApiError::internal(format!("Failed to create boolean expression evaluator: {error}")))?;
+        subject.check(filter).map_err(|error| {
+            ApiError::internal(format!(
+                "Failed to create boolean expression evaluator: {error}"
+            ))
+        })?;
         let mut node_meta: Vec<(String, String)> = Vec::new();
         for pair in self.params.all("node-meta") {
             let (key, value) = pair.split_once(':').unwrap_or((pair, ""));
@@ -99,56 +133,110 @@ impl<B: Backend> RequestContext<'_, B> {
             node_meta.push((key.to_owned(), value.to_owned()));
         }
         let datacenter = self.asked_datacenter().to_string();
-        Ok(RowFilter { node_meta, filter: filter.to_owned(), datacenter, ..RowFilter::default() })
+        Ok(RowFilter {
+            node_meta,
+            filter: filter.to_owned(),
+            datacenter,
+            ..RowFilter::default()
+        })
     }
 
     /// The same, with `tag`.
     pub(super) fn tagged_choice(&self, subject: RowShape) -> Result<RowFilter, ApiError> {
-        Ok(RowFilter { tags: self.params.all("tag").map(str::to_owned).collect(), ..self.choice(subject)? })
+        Ok(RowFilter {
+            tags: self.params.all("tag").map(str::to_owned).collect(),
+            ..self.choice(subject)?
+        })
     }
 
     /// The same, with `passing`.
     pub(super) fn healthy_choice(&self) -> Result<RowFilter, ApiError> {
-        let health = if crate::api::health::passing(self.params)? { HealthFilter::Passing } else { HealthFilter::Any };
-        Ok(RowFilter { health, ..self.tagged_choice(RowShape::Instances)? })
+        let health = if crate::api::health::passing(self.params)? {
+            HealthFilter::Passing
+        } else {
+            HealthFilter::Any
+        };
+        Ok(RowFilter {
+            health,
+            ..self.tagged_choice(RowShape::Instances)?
+        })
     }
 
     /// Sorts rows by distance if `near` names a node (`_agent` is this one), using any server's coordinates.
-    pub(super) async fn nearest_first<T>(&self, rows: &mut [T], node: impl Fn(&T) -> &NodeName + Sync) -> Result<(), ApiError>
+    pub(super) async fn nearest_first<T>(
+        &self,
+        rows: &mut [T],
+        node: impl Fn(&T) -> &NodeName + Sync,
+    ) -> Result<(), ApiError>
     where
         T: Sync + Send,
     {
-        let Some(near) = self.params.value("near").filter(|_| rows.len() > 1 && self.settings.coordinates) else { return Ok(()) };
+        let Some(near) = self
+            .params
+            .value("near")
+            .filter(|_| rows.len() > 1 && self.settings.coordinates)
+        else {
+            return Ok(());
+        };
         if near == "_agent" && self.asked_datacenter() != *self.backend.datacenter() {
             return Ok(());
         }
-        let from = if near == "_agent" { self.backend.node_name().as_str() } else { near };
-        let names: BTreeSet<&str> = rows.iter().map(|row| node(row).as_str()).chain([from]).collect();
+        let from = if near == "_agent" {
+            self.backend.node_name().as_str()
+        } else {
+            near
+        };
+        let names: BTreeSet<&str> = rows
+            .iter()
+            .map(|row| node(row).as_str())
+            .chain([from])
+            .collect();
         let nodes = Some(names.into_iter().map(str::to_owned).collect());
-        let options = ReadOptions { mode: ReadMode::Stale { max_age: None }, dc: self.dc(), ..ReadOptions::default() };
+        let options = ReadOptions {
+            mode: ReadMode::Stale { max_age: None },
+            dc: self.dc(),
+            ..ReadOptions::default()
+        };
         let answered = Box::pin(self.read(Query::Coordinates { nodes }, options)).await?;
-        let Rows::Located(located) = &*answered.answer.rows else { return Err(unexpected_response()) };
+        let Rows::Located(located) = &*answered.answer.rows else {
+            return Err(unexpected_response());
+        };
         sort_by_distance(rows, from, located, |row| node(row).as_str());
         Ok(())
     }
 
     /// Reads, and splits the answer into rows and metadata.
-    pub(super) async fn ask(&self, query: Query, options: ReadOptions) -> Result<(Rows, PreparedAnswer), ApiError> {
+    pub(super) async fn ask(
+        &self,
+        query: Query,
+        options: ReadOptions,
+    ) -> Result<(Rows, PreparedAnswer), ApiError> {
         let (rows, reported) = PreparedAnswer::split(self.read(query, options).await?);
         Ok((rows.into_rows(), reported))
     }
 
     /// Reads a list of nodes, instances or checks, sorted by `near`.
-    pub(super) async fn ask_list<R: Runtime>(&self, query: Query, options: ReadOptions) -> Result<(SharedRows, PreparedAnswer), ApiError> {
+    pub(super) async fn ask_list<R: Runtime>(
+        &self,
+        query: Query,
+        options: ReadOptions,
+    ) -> Result<(SharedRows, PreparedAnswer), ApiError> {
         let waits = options.min_index > 0;
         let (rows, reported) = PreparedAnswer::split(self.read(query, options).await?);
-        let Some(near) = self.params.value("near") else { return Ok((rows, reported)) };
+        let Some(near) = self.params.value("near") else {
+            return Ok((rows, reported));
+        };
         let identity = rows.identity().filter(|_| waits);
         let sorting = Box::pin(self.sorted(rows));
         let rows = match identity {
             // Watchers woken by the same change share one sort.
             Some(identity) => {
-                Box::pin(self.documents.sorted.once::<R, _>((identity, near.to_owned(), self.requester.clone()), sorting)).await?
+                Box::pin(
+                    self.documents
+                        .sorted
+                        .once::<R, _>((identity, near.to_owned(), self.requester.clone()), sorting),
+                )
+                .await?
             }
             None => sorting.await?.0,
         };
@@ -161,7 +249,8 @@ impl<B: Backend> RequestContext<'_, B> {
             Rows::Nodes(nodes) => self.nearest_first(nodes, |node| &node.spec.name).await?,
             Rows::Instances(instances) => {
                 let mut sorted = std::mem::take(instances).into_vec();
-                self.nearest_first(&mut sorted, |one| &one.node.spec.name).await?;
+                self.nearest_first(&mut sorted, |one| &one.node.spec.name)
+                    .await?;
                 *instances = sorted.into();
             }
             Rows::Checks(checks) => self.nearest_first(checks, |check| check.node()).await?,
@@ -177,12 +266,25 @@ impl<B: Backend> RequestContext<'_, B> {
         rows: SharedRows,
         document: impl FnOnce(&Rows, &RowContext) -> Option<Vec<u8>> + Send + 'static,
     ) -> Result<HttpReply, ApiError> {
-        let (context, is_compressed) = (RowContext::of(self), rows.identity().is_some() && takes_gzip(self.headers));
-        let form = DocumentForm::Body { route: self.route, layout: self.layout, is_compressed };
-        let body = Box::pin(self.documents.write::<R>(rows, form, move |rows| document(rows, &context))).await?;
+        let (context, is_compressed) = (
+            RowContext::of(self),
+            rows.identity().is_some() && takes_gzip(self.headers),
+        );
+        let form = DocumentForm::Body {
+            route: self.route,
+            layout: self.layout,
+            is_compressed,
+        };
+        let body = Box::pin(
+            self.documents
+                .write::<R>(rows, form, move |rows| document(rows, &context)),
+        )
+        .await?;
         let mut reply = reply::document(StatusCode::OK, body);
         if is_compressed {
-            reply.headers_mut().insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
+            reply
+                .headers_mut()
+                .insert(CONTENT_ENCODING, HeaderValue::from_static("gzip"));
         }
         Ok(reply)
     }

@@ -29,7 +29,15 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
         Route::Renew => renew(call).await,
         Route::Info => list::<R, B>(call, Query::Session { id: id(call)? }).await,
         Route::List => list::<R, B>(call, Query::Sessions).await,
-        Route::Node => list::<R, B>(call, Query::SessionsOfNode { node: call.needed("Missing node name")? }).await,
+        Route::Node => {
+            list::<R, B>(
+                call,
+                Query::SessionsOfNode {
+                    node: call.needed("Missing node name")?,
+                },
+            )
+            .await
+        }
     }
 }
 
@@ -37,40 +45,83 @@ fn id<B: Backend>(call: &RequestContext<'_, B>) -> Result<SessionId, ApiError> {
     session::parse_id(&call.needed("Missing session")?)
 }
 
-async fn create<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
+async fn create<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    body: ApiBody,
+) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let body = call.body::<R>(body, MAX_JSON_BODY).await?;
     let spec = session::parse_create(&body, call.backend.node_name())?;
     let mut bytes = [0; 16];
-    bytes.chunks_mut(8).for_each(|half| half.copy_from_slice(&R::random().to_le_bytes()));
+    bytes
+        .chunks_mut(8)
+        .for_each(|half| half.copy_from_slice(&R::random().to_le_bytes()));
     let id = SessionId::from_random(bytes);
-    let (_, outcome) = call.backend.write(call.requester, Command::Session(SessionCommand::Create { id, spec }), call.dc()).await?;
-    let id = created_id(outcome, id.to_string()).map_err(|why| ApiError::internal(format!("apply failed: {why}")))?;
+    let (_, outcome) = call
+        .backend
+        .write(
+            call.requester,
+            Command::Session(SessionCommand::Create { id, spec }),
+            call.dc(),
+        )
+        .await?;
+    let id = created_id(outcome, id.to_string())
+        .map_err(|why| ApiError::internal(format!("apply failed: {why}")))?;
     Ok(reply::json(call.layout, &CreatedSession { id }))
 }
 
 async fn destroy<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let id = id(call)?;
-    let (_, outcome) = call.backend.write(call.requester, Command::Session(SessionCommand::Destroy { id }), call.dc()).await?;
-    Ok(reply::json(call.layout, &outcome.settled().map_err(ApiError::internal)?))
+    let (_, outcome) = call
+        .backend
+        .write(
+            call.requester,
+            Command::Session(SessionCommand::Destroy { id }),
+            call.dc(),
+        )
+        .await?;
+    Ok(reply::json(
+        call.layout,
+        &outcome.settled().map_err(ApiError::internal)?,
+    ))
 }
 
 async fn renew<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
     let id = id(call)?;
-    match call.backend.renew(call.requester, Timer::Session(id), call.dc()).await? {
-        RenewalResult::Session(session) => Ok(reply::json(call.layout, &[SessionShape::from(&*session)])),
-        RenewalResult::Gone => Err(ApiError::new(404, format!("Session id '{}' not found", call.needed("Missing session")?))),
+    match call
+        .backend
+        .renew(call.requester, Timer::Session(id), call.dc())
+        .await?
+    {
+        RenewalResult::Session(session) => {
+            Ok(reply::json(call.layout, &[SessionShape::from(&*session)]))
+        }
+        RenewalResult::Gone => Err(ApiError::new(
+            404,
+            format!("Session id '{}' not found", call.needed("Missing session")?),
+        )),
         RenewalResult::Key => Err(unexpected_response()),
     }
 }
 
-async fn list<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, query: Query) -> Result<HttpReply, ApiError> {
+async fn list<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    query: Query,
+) -> Result<HttpReply, ApiError> {
     let answered = call.read(query, call.read_options()?).await?;
     let document = call.write_list::<R>(answered.answer.rows.clone(), |rows, context| {
-        let Rows::Sessions(sessions) = rows else { return None };
-        Some(to_vec(context.layout, &sessions.iter().map(|session| SessionShape::from(&**session)).collect::<Vec<_>>()))
+        let Rows::Sessions(sessions) = rows else {
+            return None;
+        };
+        Some(to_vec(
+            context.layout,
+            &sessions
+                .iter()
+                .map(|session| SessionShape::from(&**session))
+                .collect::<Vec<_>>(),
+        ))
     });
     Ok(reply::mark(document.await?, &answered))
 }

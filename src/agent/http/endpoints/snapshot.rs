@@ -16,7 +16,10 @@ use http_body_util::BodyExt;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
 
-pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
+pub(super) async fn answer<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    body: ApiBody,
+) -> Result<HttpReply, ApiError> {
     match call.verb {
         Verb::Get => save::<R, B>(call).await,
         Verb::Put | Verb::Post | Verb::Delete => restore::<R, B>(call, body).await,
@@ -26,8 +29,14 @@ pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>,
 async fn save<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let options = call.read_options()?;
     let mode = options.mode;
-    let saved = call.backend.save_snapshot(call.requester, mode, options.dc).await?;
-    let (answer, bytes) = (Answer::new(IndexMarks::at(saved.index), Rows::Absent), saved.bytes);
+    let saved = call
+        .backend
+        .save_snapshot(call.requester, mode, options.dc)
+        .await?;
+    let (answer, bytes) = (
+        Answer::new(IndexMarks::at(saved.index), Rows::Absent),
+        saved.bytes,
+    );
     let (known_leader, last_contact) = (saved.known_leader, saved.last_contact);
     let answered = QueryAnswer {
         has_own_verdicts: false,
@@ -39,13 +48,20 @@ async fn save<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<Ht
         query_backend: QueryBackend::BlockingQuery,
     };
     let mut reply = reply::stream(Stream::new(saved.parts, call.activity, R::now));
-    reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/x-gzip"));
+    reply
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static("application/x-gzip"));
     // Lets the client detect a truncated archive.
-    reply.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(bytes));
+    reply
+        .headers_mut()
+        .insert(CONTENT_LENGTH, HeaderValue::from(bytes));
     Ok(reply::mark(reply, &answered))
 }
 
-async fn restore<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
+async fn restore<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    body: ApiBody,
+) -> Result<HttpReply, ApiError> {
     let activity = call.activity.clone();
     let parts = body.into_data_stream().map(move |part| {
         // The upload may take any time in total, but must not stall.
@@ -57,7 +73,10 @@ async fn restore<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: Api
         activity.enter(ConnectionPhase::Answering, R::now());
         std::task::Poll::Ready(None)
     });
-    let restored = call.backend.restore_snapshot(call.requester, parts.chain(arrived), call.dc()).await;
+    let restored = call
+        .backend
+        .restore_snapshot(call.requester, parts.chain(arrived), call.dc())
+        .await;
     call.activity.enter(ConnectionPhase::Answering, R::now());
     restored?;
     Ok(reply::empty(StatusCode::OK))

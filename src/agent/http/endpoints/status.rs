@@ -5,9 +5,14 @@ use crate::agent::http::backend::Backend;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::api::ApiError;
 
-pub(super) async fn leader<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+pub(super) async fn leader<B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
     let leader = call.backend.leader(call.dc()).await?;
-    Ok(reply::json(call.layout, &leader.map_or_else(String::new, |leader| leader.to_string())))
+    Ok(reply::json(
+        call.layout,
+        &leader.map_or_else(String::new, |leader| leader.to_string()),
+    ))
 }
 
 pub(super) async fn peers<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {

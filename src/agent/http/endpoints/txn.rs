@@ -17,11 +17,20 @@ use hyper::StatusCode;
 const ROW: usize = 256;
 
 /// Executes a transaction atomically. A read-only one is answered from a single view.
-pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, body: ApiBody) -> Result<HttpReply, ApiError> {
+pub(super) async fn answer<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    body: ApiBody,
+) -> Result<HttpReply, ApiError> {
     call.check_namespace()?;
-    let limit = BodyLimit::of_txn(call.settings.txn_max_req_len, call.settings.kv_max_value_size);
+    let limit = BodyLimit::of_txn(
+        call.settings.txn_max_req_len,
+        call.settings.kv_max_value_size,
+    );
     let body = call.body::<R>(body, limit).await?;
-    let bounds = TxnLimits { ops: call.settings.txn_max_ops as usize, value: call.settings.kv_max_value_size };
+    let bounds = TxnLimits {
+        ops: call.settings.txn_max_ops as usize,
+        value: call.settings.kv_max_value_size,
+    };
     match txn::parse(&body, bounds)? {
         Txn::Reads(reads) => read::<R, B>(call, reads).await,
         Txn::Changes(ops) => change::<R, B>(call, Command::Txn(ops)).await,
@@ -29,8 +38,15 @@ pub(super) async fn answer<R: Runtime, B: Backend>(call: &RequestContext<'_, B>,
     }
 }
 
-async fn change<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, command: Command) -> Result<HttpReply, ApiError> {
-    match call.backend.write(call.requester, command, call.dc()).await? {
+async fn change<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    command: Command,
+) -> Result<HttpReply, ApiError> {
+    match call
+        .backend
+        .write(call.requester, command, call.dc())
+        .await?
+    {
         (_, Outcome::Txn(reply)) => document::<R, B>(call, reply, None).await,
         (_, Outcome::Refused(text) | Outcome::LockLost(text)) => Err(ApiError::internal(text)),
         (
@@ -46,12 +62,24 @@ async fn change<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, command: C
     }
 }
 
-async fn read<R: Runtime, B: Backend>(call: &RequestContext<'_, B>, reads: Vec<TxnRead>) -> Result<HttpReply, ApiError> {
-    let options = ReadOptions { min_index: 0, cached: None, ..call.read_options()? };
+async fn read<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+    reads: Vec<TxnRead>,
+) -> Result<HttpReply, ApiError> {
+    let options = ReadOptions {
+        min_index: 0,
+        cached: None,
+        ..call.read_options()?
+    };
     let mut answered = call.read(Query::Txn { reads }, options).await?;
-    let Rows::Txn(done) = std::mem::replace(&mut *answered.answer.rows, Rows::Absent) else { return Err(unexpected_response()) };
-    let freshness =
-        TxnFreshness { index: answered.answer.marks.index, last_contact: answered.last_contact, known_leader: answered.known_leader };
+    let Rows::Txn(done) = std::mem::replace(&mut *answered.answer.rows, Rows::Absent) else {
+        return Err(unexpected_response());
+    };
+    let freshness = TxnFreshness {
+        index: answered.answer.marks.index,
+        last_contact: answered.last_contact,
+        known_leader: answered.known_leader,
+    };
     let reply = document::<R, B>(call, done, Some(freshness)).await?;
     Ok(reply::mark_contact(reply, &answered))
 }
@@ -66,7 +94,11 @@ async fn document<R: Runtime, B: Backend>(
         TxnReply::Failed(errors) => (errors.len(), StatusCode::CONFLICT),
     };
     let context = RowContext::of(call);
-    let written = write::<R>(rows, move || context.document(rows * ROW, |to| write_reply(to, &done, freshness, &context.datacenter)));
+    let written = write::<R>(rows, move || {
+        context.document(rows * ROW, |to| {
+            write_reply(to, &done, freshness, &context.datacenter)
+        })
+    });
     let mut reply = written.await?;
     *reply.status_mut() = status;
     Ok(reply)

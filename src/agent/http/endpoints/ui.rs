@@ -15,7 +15,10 @@ use hyper::StatusCode;
 const NODE: usize = 4_096;
 
 /// Answers a request below `/v1/internal/ui/`.
-pub(super) async fn answer<R: Runtime, B: Backend>(endpoint: Ui, call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
+pub(super) async fn answer<R: Runtime, B: Backend>(
+    endpoint: Ui,
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
     match endpoint {
         Ui::Services => services::<R, B>(call).await,
         Ui::Nodes => nodes::<R, B>(call).await,
@@ -23,38 +26,59 @@ pub(super) async fn answer<R: Runtime, B: Backend>(endpoint: Ui, call: &RequestC
     }
 }
 
-async fn services<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    let (Rows::WholeNodes(nodes), reported) = call.ask(Query::WholeCatalog, call.catalog_options()?).await? else {
+async fn services<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
+    let (Rows::WholeNodes(nodes), reported) = call
+        .ask(Query::WholeCatalog, call.catalog_options()?)
+        .await?
+    else {
         return Err(unexpected_response());
     };
     let context = RowContext::of(call);
     let reply = write::<R>(nodes.len(), move || {
         let mut overview = Overview::default();
-        nodes.iter().for_each(|whole| overview.add(&whole.node, &whole.services, &whole.checks));
-        context.document(nodes.len() * 64, |to| overview.write(to, &context.datacenter))
+        nodes
+            .iter()
+            .for_each(|whole| overview.add(&whole.node, &whole.services, &whole.checks));
+        context.document(nodes.len() * 64, |to| {
+            overview.write(to, &context.datacenter)
+        })
     });
     Ok(reported.mark(reply.await?))
 }
 
-async fn nodes<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
-    let (Rows::WholeNodes(nodes), reported) = call.ask(Query::WholeCatalog, call.catalog_options()?).await? else {
+async fn nodes<R: Runtime, B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
+    let (Rows::WholeNodes(nodes), reported) = call
+        .ask(Query::WholeCatalog, call.catalog_options()?)
+        .await?
+    else {
         return Err(unexpected_response());
     };
     let context = RowContext::of(call);
     let reply = write::<R>(nodes.len(), move || {
-        context.list(&nodes, NODE, |to, whole, _| write_whole_node(to, &whole.node, &whole.services, &whole.checks))
+        context.list(&nodes, NODE, |to, whole, _| {
+            write_whole_node(to, &whole.node, &whole.services, &whole.checks)
+        })
     });
     Ok(reported.mark(reply.await?))
 }
 
 async fn node<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, ApiError> {
     let node = call.needed("Missing node name")?;
-    let (Rows::WholeNode(found), reported) = call.ask(Query::WholeNode { node }, call.catalog_options()?).await? else {
+    let (Rows::WholeNode(found), reported) = call
+        .ask(Query::WholeNode { node }, call.catalog_options()?)
+        .await?
+    else {
         return Err(unexpected_response());
     };
     let reply = match found {
         Some(whole) => {
-            let document = RowContext::of(call).document(NODE, |to| write_whole_node(to, &whole.node, &whole.services, &whole.checks));
+            let document = RowContext::of(call).document(NODE, |to| {
+                write_whole_node(to, &whole.node, &whole.services, &whole.checks)
+            });
             reply::document(StatusCode::OK, document)
         }
         None => reply::empty(StatusCode::NOT_FOUND),

@@ -11,13 +11,20 @@ fn place(node: &str, x: f64) -> Value {
 }
 
 async fn update(served: &Served, body: &Value) -> Reply {
-    served.put("/v1/coordinate/update", &serde_json::to_vec(body).unwrap()).await
+    served
+        .put("/v1/coordinate/update", &serde_json::to_vec(body).unwrap())
+        .await
 }
 
 /// Registers nodes in the catalog.
 async fn register(served: &Served, nodes: &[&str]) {
     for node in nodes {
-        served.put("/v1/catalog/register", &serde_json::to_vec(&json!({"Node": node, "Address": "10.0.0.1"})).unwrap()).await;
+        served
+            .put(
+                "/v1/catalog/register",
+                &serde_json::to_vec(&json!({"Node": node, "Address": "10.0.0.1"})).unwrap(),
+            )
+            .await;
     }
 }
 
@@ -32,9 +39,22 @@ fn what_was_said_of_a_node_is_shown_by_name_and_in_the_list() {
             assert_eq!((message.status, message.text()), (200, ""));
         }
         let all = served.get("/v1/coordinate/nodes").await;
-        assert_eq!(document(&all), json!([place("a", 0.125), place("b", 0.75)]), "by name, which has no case");
-        assert_eq!((all.header("X-Consul-Knownleader"), all.header("X-Consul-Effective-Consistency")), (Some("true"), Some("leader")));
-        assert_eq!(document(&served.get("/v1/coordinate/node/A").await), json!([place("a", 0.125)]));
+        assert_eq!(
+            document(&all),
+            json!([place("a", 0.125), place("b", 0.75)]),
+            "by name, which has no case"
+        );
+        assert_eq!(
+            (
+                all.header("X-Consul-Knownleader"),
+                all.header("X-Consul-Effective-Consistency")
+            ),
+            (Some("true"), Some("leader"))
+        );
+        assert_eq!(
+            document(&served.get("/v1/coordinate/node/A").await),
+            json!([place("a", 0.125)])
+        );
         assert_eq!(served.get("/v1/coordinate/nodes?stale").await.status, 200);
     });
 }
@@ -42,7 +62,11 @@ fn what_was_said_of_a_node_is_shown_by_name_and_in_the_list() {
 #[test]
 fn a_node_that_is_unknown_lies_nowhere() {
     serve(settings(), async |served| {
-        assert_eq!(update(&served, &place("stranger", 0.5)).await.status, 200, "nobody waits for what is gathered");
+        assert_eq!(
+            update(&served, &place("stranger", 0.5)).await.status,
+            200,
+            "nobody waits for what is gathered"
+        );
         let unknown = served.get("/v1/coordinate/node/stranger").await;
         assert_eq!((unknown.status, unknown.text()), (404, ""));
         register(&served, &["silent"]).await;
@@ -59,7 +83,14 @@ fn a_list_of_places_waits_for_a_move() {
         update(&served, &place("a", 0.25)).await;
         let before = served.get("/v1/coordinate/nodes").await.index();
         let mut client = served.connect().await;
-        client.send(format!("GET /v1/coordinate/nodes?index={before}&wait=5m HTTP/1.1\r\nHost: l\r\n\r\n").as_bytes()).await;
+        client
+            .send(
+                format!(
+                    "GET /v1/coordinate/nodes?index={before}&wait=5m HTTP/1.1\r\nHost: l\r\n\r\n"
+                )
+                .as_bytes(),
+            )
+            .await;
         served.backend.until_waiting(1).await;
         update(&served, &place("a", 0.25)).await;
         served.backend.until_waiting(1).await;
@@ -82,45 +113,99 @@ fn what_is_no_place_is_refused_and_changes_nothing() {
         ("{bad".to_owned(), 400, "Request decode failed: "),
         ("[]".to_owned(), 400, "Request decode failed: "),
         (with("Vec", json!("far")), 400, "Request decode failed: "),
-        (r#"{"Node":"a","Coord":{"Vec":[0,0,0,0,0,0,0,1e999]}}"#.to_owned(), 400, "Request decode failed: "),
+        (
+            r#"{"Node":"a","Coord":{"Vec":[0,0,0,0,0,0,0,1e999]}}"#.to_owned(),
+            400,
+            "Request decode failed: ",
+        ),
         (with("Vec", json!([0.1])), 500, "incompatible coordinate"),
-        (with("Vec", json!([0, 0, 0, 0, 0, 0, 0, 0, 0])), 500, "incompatible coordinate"),
-        (with("Vec", json!([0, 0, 0, 0, 0, 0, 0, 1_000_001])), 500, "invalid coordinate: Vec is 1000001"),
+        (
+            with("Vec", json!([0, 0, 0, 0, 0, 0, 0, 0, 0])),
+            500,
+            "incompatible coordinate",
+        ),
+        (
+            with("Vec", json!([0, 0, 0, 0, 0, 0, 0, 1_000_001])),
+            500,
+            "invalid coordinate: Vec is 1000001",
+        ),
         (with("Error", json!(1e7)), 500, "invalid coordinate: Error"),
-        (with("Adjustment", json!(-1e7)), 500, "invalid coordinate: Adjustment"),
-        (with("Height", json!(1e300)), 500, "invalid coordinate: Height"),
+        (
+            with("Adjustment", json!(-1e7)),
+            500,
+            "invalid coordinate: Adjustment",
+        ),
+        (
+            with("Height", json!(1e300)),
+            500,
+            "invalid coordinate: Height",
+        ),
     ];
     serve(settings(), async |served| {
         register(&served, &["a"]).await;
         for (body, status, text) in bodies {
             let reply = served.put("/v1/coordinate/update", body.as_bytes()).await;
-            assert!(reply.status == status && reply.text().starts_with(text), "{body}: {} {}", reply.status, reply.text());
+            assert!(
+                reply.status == status && reply.text().starts_with(text),
+                "{body}: {} {}",
+                reply.status,
+                reply.text()
+            );
         }
-        assert_eq!(served.put("/v1/coordinate/update", &vec![b' '; 65 * 1024]).await.status, 413);
         assert_eq!(
-            served.put("/v1/coordinate/update?dc=nowhere", place("a", 1.0).to_string().as_bytes()).await.text(),
+            served
+                .put("/v1/coordinate/update", &vec![b' '; 65 * 1024])
+                .await
+                .status,
+            413
+        );
+        assert_eq!(
+            served
+                .put(
+                    "/v1/coordinate/update?dc=nowhere",
+                    place("a", 1.0).to_string().as_bytes()
+                )
+                .await
+                .text(),
             "No path to datacenter"
         );
         assert_eq!(served.get("/v1/coordinate/nodes").await.text(), "[]");
         let largest = with("Vec", json!([0, 0, 0, 0, 0, 0, 0, -1_000_000]));
-        assert_eq!(served.put("/v1/coordinate/update", largest.as_bytes()).await.status, 200, "the bound itself is a place");
+        assert_eq!(
+            served
+                .put("/v1/coordinate/update", largest.as_bytes())
+                .await
+                .status,
+            200,
+            "the bound itself is a place"
+        );
         assert_eq!(served.get("/v1/coordinate/node/a").await.status, 200);
     });
 }
 
 #[test]
 fn coordinates_that_are_turned_off_are_refused_everywhere() {
-    serve(HttpSettings { coordinates: false, ..settings() }, async |served| {
-        for (method, target) in [
-            ("GET", "/v1/coordinate/nodes"),
-            ("GET", "/v1/coordinate/node/a"),
-            ("GET", "/v1/coordinate/datacenters"),
-            ("PUT", "/v1/coordinate/update"),
-        ] {
-            let reply = served.ask(method, target, b"{bad").await;
-            assert_eq!((reply.status, reply.text()), (401, "Coordinate support disabled"), "{method} {target}");
-        }
-    });
+    serve(
+        HttpSettings {
+            coordinates: false,
+            ..settings()
+        },
+        async |served| {
+            for (method, target) in [
+                ("GET", "/v1/coordinate/nodes"),
+                ("GET", "/v1/coordinate/node/a"),
+                ("GET", "/v1/coordinate/datacenters"),
+                ("PUT", "/v1/coordinate/update"),
+            ] {
+                let reply = served.ask(method, target, b"{bad").await;
+                assert_eq!(
+                    (reply.status, reply.text()),
+                    (401, "Coordinate support disabled"),
+                    "{method} {target}"
+                );
+            }
+        },
+    );
 }
 
 #[test]
@@ -133,7 +218,11 @@ fn only_their_verbs_are_taken() {
             ("DELETE", "/v1/coordinate/datacenters", "GET"),
         ] {
             let reply = served.ask(method, target, b"").await;
-            assert_eq!((reply.status, reply.header("Allow")), (405, Some(format!("OPTIONS,{allow}").as_str())), "{method} {target}");
+            assert_eq!(
+                (reply.status, reply.header("Allow")),
+                (405, Some(format!("OPTIONS,{allow}").as_str())),
+                "{method} {target}"
+            );
         }
         assert_eq!(served.get("/v1/coordinate/datacenters").await.text(), "[]");
     });

@@ -2,11 +2,16 @@
 
 use crate::acl::Rights;
 use crate::agent::cluster::archives::SavedSnapshot;
-use crate::agent::http::{AnswerSource, Backend, CacheStatus, LeaveTrace, PoolKind, QueryAnswer, QueryBackend, RequestError};
+use crate::agent::http::{
+    AnswerSource, Backend, CacheStatus, LeaveTrace, PoolKind, QueryAnswer, QueryBackend,
+    RequestError,
+};
 use crate::agent::support::log_stream::{LogLines, LogStream};
 use crate::agent::wire::FailoverResult;
 use crate::api::acl::ReplicationShape;
-use crate::api::agent::{AgentSelf, HostShape, MemberShape, MemberStatusCode, MemoryShape, SelfConfig, Version};
+use crate::api::agent::{
+    AgentSelf, HostShape, MemberShape, MemberStatusCode, MemoryShape, SelfConfig, Version,
+};
 use crate::api::coordinate::DatacenterMap;
 use crate::api::event::GossipAnswers;
 use crate::api::keyring::{KeyringCall, RingReport};
@@ -19,8 +24,12 @@ use crate::gossip::{QuestionSpec, UserEvent};
 use crate::logic::events::EventRing;
 use crate::logic::expiry::RenewalResult;
 use crate::logic::local::{LocalChange, LocalError, LocalView};
-use crate::logic::query::{Answer, BlockingDecision, Execution, Query, ReadMode, ReadOptions, judge, patience};
-use crate::model::{Datacenter, Index, MemberTags, NodeName, Requester, Secret, TagEdit, Timestamp};
+use crate::logic::query::{
+    Answer, BlockingDecision, Execution, Query, ReadMode, ReadOptions, judge, patience,
+};
+use crate::model::{
+    Datacenter, Index, MemberTags, NodeName, Requester, Secret, TagEdit, Timestamp,
+};
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{timeout, watch};
 use crate::state::coordinates::Located;
@@ -75,7 +84,15 @@ impl Drop for Waiting<'_> {
 impl Local {
     pub(super) fn new() -> Local {
         let watches = Watches::new(1_000);
-        let store = Store { state: State::default(), index: 9, watches, leader: true, healthy: true, calls: vec![], change_refused: None };
+        let store = Store {
+            state: State::default(),
+            index: 9,
+            watches,
+            leader: true,
+            healthy: true,
+            calls: vec![],
+            change_refused: None,
+        };
         let datacenter = Datacenter::parse("dc1").unwrap();
         let node = NodeName::parse("n1").unwrap();
         let (registrations, _) = watch::channel(Arc::default());
@@ -115,7 +132,8 @@ impl Local {
 
     /// Waits until `count` requests watch the registrations.
     pub(super) async fn until_watched(&self, count: usize) {
-        self.until(|inner| inner.registrations.receivers() == count).await;
+        self.until(|inner| inner.registrations.receivers() == count)
+            .await;
     }
 
     /// Waits until `count` requests watch the events.
@@ -152,7 +170,13 @@ impl Local {
         let mut store = self.store();
         store.index += 1;
         let index = store.index;
-        let (reply, touched) = store.state.apply(index, &Stamped { at: Timestamp::default(), command });
+        let (reply, touched) = store.state.apply(
+            index,
+            &Stamped {
+                at: Timestamp::default(),
+                command,
+            },
+        );
         let woken = store.watches.wake(&touched);
         drop(store);
         for waiter in woken {
@@ -163,18 +187,27 @@ impl Local {
 
     /// Waits until `count` blocking queries are waiting.
     pub(super) async fn until_waiting(&self, count: usize) {
-        self.until(|inner| inner.store.lock().unwrap().watches.len() == count).await;
+        self.until(|inner| inner.store.lock().unwrap().watches.len() == count)
+            .await;
     }
 
     fn check(&self, dc: Option<&str>) -> Result<(), RequestError> {
         if dc.is_some_and(|dc| dc != self.0.datacenter.as_str()) {
             return Err(RequestError::NoPathToDatacenter);
         }
-        if self.store().leader { Ok(()) } else { Err(RequestError::NoLeader) }
+        if self.store().leader {
+            Ok(())
+        } else {
+            Err(RequestError::NoLeader)
+        }
     }
 
     /// Atomically returns the answer or registers for the next change.
-    fn look(&self, query: &Query, min_index: Index) -> Result<Answer, (oneshot::Receiver<()>, WaiterId)> {
+    fn look(
+        &self,
+        query: &Query,
+        min_index: Index,
+    ) -> Result<Answer, (oneshot::Receiver<()>, WaiterId)> {
         let mut store = self.store();
         let answer = query.answer(&store.state);
         match judge(min_index, &answer) {
@@ -198,7 +231,11 @@ impl Backend for Local {
         Ok(Rights::UNRESTRICTED)
     }
 
-    async fn set_agent_token(&self, _: AgentTokenKind, _: Option<Secret>) -> Result<(), RequestError> {
+    async fn set_agent_token(
+        &self,
+        _: AgentTokenKind,
+        _: Option<Secret>,
+    ) -> Result<(), RequestError> {
         unreachable!("ACLs are off")
     }
 
@@ -216,7 +253,12 @@ impl Backend for Local {
                 }
             }
         };
-        let time_limit = patience(options.wait, Duration::from_secs(300), Duration::from_secs(600), 0);
+        let time_limit = patience(
+            options.wait,
+            Duration::from_secs(300),
+            Duration::from_secs(600),
+            0,
+        );
         let answer = match timeout::<Tokio, _>(time_limit, waiting).await {
             Ok(answer) => answer,
             Err(_) => query.answer(&self.store().state),
@@ -231,21 +273,39 @@ impl Backend for Local {
                 mode => mode,
             },
             origin: CacheStatus::Servers,
-            query_backend: if options.cached.is_some() { QueryBackend::Streaming } else { QueryBackend::BlockingQuery },
+            query_backend: if options.cached.is_some() {
+                QueryBackend::Streaming
+            } else {
+                QueryBackend::BlockingQuery
+            },
         })
     }
 
-    async fn write(&self, _: &Requester, command: Command, dc: Option<String>) -> Result<(Index, Reply), RequestError> {
+    async fn write(
+        &self,
+        _: &Requester,
+        command: Command,
+        dc: Option<String>,
+    ) -> Result<(Index, Reply), RequestError> {
         self.check(dc.as_deref())?;
         Ok(self.apply(command))
     }
 
     /// There is no clock, so renewing anything that exists succeeds.
-    async fn renew(&self, _: &Requester, timer: Timer, dc: Option<String>) -> Result<RenewalResult, RequestError> {
+    async fn renew(
+        &self,
+        _: &Requester,
+        timer: Timer,
+        dc: Option<String>,
+    ) -> Result<RenewalResult, RequestError> {
         self.check(dc.as_deref())?;
         let state = &self.store().state;
         Ok(match &timer {
-            Timer::Session(id) => state.sessions().get(*id).cloned().map_or(RenewalResult::Gone, RenewalResult::Session),
+            Timer::Session(id) => state
+                .sessions()
+                .get(*id)
+                .cloned()
+                .map_or(RenewalResult::Gone, RenewalResult::Session),
             Timer::Key(_) if state.timers().rows().contains_key(&timer) => RenewalResult::Key,
             Timer::Key(_) | Timer::LockDelay(_) => RenewalResult::Gone,
         })
@@ -267,26 +327,56 @@ impl Backend for Local {
         Ok(self.leader(dc).await?.into_iter().collect())
     }
 
-    async fn raft_configuration(&self, _: &Requester, source: AnswerSource, dc: Option<String>) -> Result<RaftConfiguration, RequestError> {
+    async fn raft_configuration(
+        &self,
+        _: &Requester,
+        source: AnswerSource,
+        dc: Option<String>,
+    ) -> Result<RaftConfiguration, RequestError> {
         self.note(format!("configuration from {source:?}"));
         self.check(dc.as_deref())?;
-        Ok(RaftConfiguration { servers: vec![], index: 3 })
+        Ok(RaftConfiguration {
+            servers: vec![],
+            index: 3,
+        })
     }
 
-    async fn remove_peer(&self, _: &Requester, peer: PeerSelector, _dc: Option<String>) -> Result<(), RequestError> {
+    async fn remove_peer(
+        &self,
+        _: &Requester,
+        peer: PeerSelector,
+        _dc: Option<String>,
+    ) -> Result<(), RequestError> {
         Err(RequestError::Refused(peer.not_found()))
     }
 
-    async fn transfer_leader(&self, _: &Requester, to: Option<String>, _dc: Option<String>) -> Result<(), RequestError> {
+    async fn transfer_leader(
+        &self,
+        _: &Requester,
+        to: Option<String>,
+        _dc: Option<String>,
+    ) -> Result<(), RequestError> {
         self.note(format!("transfer to {to:?}"));
         Ok(())
     }
 
-    async fn autopilot_health(&self, _: &Requester, _dc: Option<String>) -> Result<ServersHealth, RequestError> {
-        Ok(ServersHealth { healthy: self.store().healthy, failure_tolerance: 0, servers: vec![] })
+    async fn autopilot_health(
+        &self,
+        _: &Requester,
+        _dc: Option<String>,
+    ) -> Result<ServersHealth, RequestError> {
+        Ok(ServersHealth {
+            healthy: self.store().healthy,
+            failure_tolerance: 0,
+            servers: vec![],
+        })
     }
 
-    async fn autopilot_state(&self, _: &Requester, _dc: Option<String>) -> Result<AutopilotState, RequestError> {
+    async fn autopilot_state(
+        &self,
+        _: &Requester,
+        _dc: Option<String>,
+    ) -> Result<AutopilotState, RequestError> {
         Ok(AutopilotState {
             healthy: true,
             failure_tolerance: 0,
@@ -297,10 +387,24 @@ impl Backend for Local {
         })
     }
 
-    async fn save_snapshot(&self, _: &Requester, mode: ReadMode, _dc: Option<String>) -> Result<SavedSnapshot, RequestError> {
+    async fn save_snapshot(
+        &self,
+        _: &Requester,
+        mode: ReadMode,
+        _dc: Option<String>,
+    ) -> Result<SavedSnapshot, RequestError> {
         self.note(format!("save {mode:?}"));
-        let parts = Box::pin(futures_util::stream::iter([Bytes::from_static(b"arch"), Bytes::from_static(b"ive")]));
-        Ok(SavedSnapshot { bytes: 7, index: 5, known_leader: true, last_contact: Duration::ZERO, parts })
+        let parts = Box::pin(futures_util::stream::iter([
+            Bytes::from_static(b"arch"),
+            Bytes::from_static(b"ive"),
+        ]));
+        Ok(SavedSnapshot {
+            bytes: 7,
+            index: 5,
+            known_leader: true,
+            last_contact: Duration::ZERO,
+            parts,
+        })
     }
 
     async fn restore_snapshot(
@@ -310,12 +414,21 @@ impl Backend for Local {
         _dc: Option<String>,
     ) -> Result<(), RequestError> {
         let parts: Vec<Result<Bytes, String>> = body.collect().await;
-        let bytes = parts.into_iter().collect::<Result<Vec<Bytes>, String>>().map_err(RequestError::Refused)?.concat();
+        let bytes = parts
+            .into_iter()
+            .collect::<Result<Vec<Bytes>, String>>()
+            .map_err(RequestError::Refused)?
+            .concat();
         self.note(format!("restore {}", String::from_utf8_lossy(&bytes)));
         Ok(())
     }
 
-    async fn fail_over(&self, _: String, _: Execution, _: ReadOptions) -> Result<FailoverResult, RequestError> {
+    async fn fail_over(
+        &self,
+        _: String,
+        _: Execution,
+        _: ReadOptions,
+    ) -> Result<FailoverResult, RequestError> {
         Ok(FailoverResult::default())
     }
 
@@ -355,7 +468,10 @@ impl Backend for Local {
     }
 
     fn monitor(&self, wants: Monitor) -> Result<LogLines, RequestError> {
-        self.0.journal.read(wants).map_err(|e| RequestError::Refused(e.to_string()))
+        self.0
+            .journal
+            .read(wants)
+            .map_err(|e| RequestError::Refused(e.to_string()))
     }
 
     async fn reload(&self) -> Result<ChangedKeys, RequestError> {
@@ -371,7 +487,12 @@ impl Backend for Local {
         MemberTags::default().edited(edit)
     }
 
-    async fn fire(&self, _: &Requester, event: UserEvent, dc: Option<String>) -> Result<(), RequestError> {
+    async fn fire(
+        &self,
+        _: &Requester,
+        event: UserEvent,
+        dc: Option<String>,
+    ) -> Result<(), RequestError> {
         self.check(dc.as_deref())?;
         self.0.rings.send_if_modified(|ring| {
             Arc::make_mut(ring).push(UserEvent { at: 7, ..event }.into());
@@ -386,13 +507,27 @@ impl Backend for Local {
         watching
     }
 
-    async fn ask_everybody(&self, _: &Requester, ask: QuestionSpec, dc: Option<String>) -> Result<GossipAnswers, RequestError> {
+    async fn ask_everybody(
+        &self,
+        _: &Requester,
+        ask: QuestionSpec,
+        dc: Option<String>,
+    ) -> Result<GossipAnswers, RequestError> {
         self.check(dc.as_deref())?;
         self.note(format!("ask {} until {}", ask.name, ask.until));
-        Ok(GossipAnswers { members: 1, silent: vec![self.0.node.clone()], ..GossipAnswers::default() })
+        Ok(GossipAnswers {
+            members: 1,
+            silent: vec![self.0.node.clone()],
+            ..GossipAnswers::default()
+        })
     }
 
-    async fn locate(&self, _: &Requester, located: Located, dc: Option<String>) -> Result<(), RequestError> {
+    async fn locate(
+        &self,
+        _: &Requester,
+        located: Located,
+        dc: Option<String>,
+    ) -> Result<(), RequestError> {
         self.check(dc.as_deref())?;
         self.apply(Command::Locate(vec![located]));
         Ok(())
@@ -402,7 +537,11 @@ impl Backend for Local {
         Ok(vec![])
     }
 
-    async fn keyring(&self, _: &Requester, _: KeyringCall) -> Result<Vec<RingReport>, RequestError> {
+    async fn keyring(
+        &self,
+        _: &Requester,
+        _: KeyringCall,
+    ) -> Result<Vec<RingReport>, RequestError> {
         Ok(vec![])
     }
 
@@ -418,7 +557,14 @@ impl Backend for Local {
             session_ttl_min: 10_000_000_000,
         };
         let (debug_config, stats, meta) = Default::default();
-        Ok(AgentSelf { config, debug_config, coord: None, member: member(), stats, meta })
+        Ok(AgentSelf {
+            config,
+            debug_config,
+            coord: None,
+            member: member(),
+            stats,
+            meta,
+        })
     }
 
     async fn members(&self, pool: PoolKind) -> Result<Option<Vec<MemberShape>>, RequestError> {
@@ -438,14 +584,26 @@ impl Backend for Local {
         Ok(())
     }
 
-    async fn force_leave(&self, node: String, pool: PoolKind, trace: LeaveTrace) -> Result<(), RequestError> {
+    async fn force_leave(
+        &self,
+        node: String,
+        pool: PoolKind,
+        trace: LeaveTrace,
+    ) -> Result<(), RequestError> {
         self.note(format!("force-leave {node} {pool:?} {trace:?}"));
         Ok(())
     }
 
     async fn host(&self) -> Result<HostShape, RequestError> {
         let memory = MemoryShape::default();
-        Ok(HostShape { memory, cpu: vec![], host: Default::default(), disk: None, collection_time: 1, errors: None })
+        Ok(HostShape {
+            memory,
+            cpu: vec![],
+            host: Default::default(),
+            disk: None,
+            collection_time: 1,
+            errors: None,
+        })
     }
 
     fn log_level(&self) -> Level {
@@ -457,11 +615,20 @@ impl Backend for Local {
     }
 
     fn version(&self) -> Version {
-        Version { sha: "abc".to_owned(), build_date: String::new(), human_version: "1".to_owned(), fips: String::new() }
+        Version {
+            sha: "abc".to_owned(),
+            build_date: String::new(),
+            human_version: "1".to_owned(),
+            fips: String::new(),
+        }
     }
 
     fn metrics(&self) -> Vec<Metric> {
-        vec![Metric { name: "raft.peers".to_owned(), labels: BTreeMap::new(), reading: Reading::Gauge(1.0) }]
+        vec![Metric {
+            name: "raft.peers".to_owned(),
+            labels: BTreeMap::new(),
+            reading: Reading::Gauge(1.0),
+        }]
     }
 }
 

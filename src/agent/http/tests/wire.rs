@@ -60,12 +60,21 @@ pub(super) fn live(change: impl FnOnce(&mut LiveHttpSettings)) -> Arc<ArcSwap<Li
 }
 
 /// Runs `test` against a server.
-pub(super) fn serve<F: Future<Output = ()>>(settings: HttpSettings, test: impl FnOnce(Served) -> F) {
+pub(super) fn serve<F: Future<Output = ()>>(
+    settings: HttpSettings,
+    test: impl FnOnce(Served) -> F,
+) {
     Tokio::block_on(async {
-        let listener = Tokio::tcp_listen(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
+        let listener = Tokio::tcp_listen(SocketAddr::from(([127, 0, 0, 1], 0)))
+            .await
+            .unwrap();
         let backend = Local::new();
         let http = Http::new(settings, backend.clone());
-        let served = Served { addr: TcpListener::local_addr(&listener).unwrap(), backend, http: http.clone() };
+        let served = Served {
+            addr: TcpListener::local_addr(&listener).unwrap(),
+            backend,
+            http: http.clone(),
+        };
         let accepting = Tokio::spawn(async move { http.serve(listener, None).await });
         test(served).await;
         drop(accepting);
@@ -74,12 +83,21 @@ pub(super) fn serve<F: Future<Output = ()>>(settings: HttpSettings, test: impl F
 
 impl Served {
     pub(super) async fn connect(&self) -> Client {
-        Client { stream: TcpStream::connect(self.addr).await.unwrap(), read: vec![] }
+        Client {
+            stream: TcpStream::connect(self.addr).await.unwrap(),
+            read: vec![],
+        }
     }
 
     /// Waits until `count` requests are parked.
     pub(super) async fn until_parked(&self, count: usize) {
-        while self.http.shared.connections.count_in(ConnectionPhase::Parked) != count {
+        while self
+            .http
+            .shared
+            .connections
+            .count_in(ConnectionPhase::Parked)
+            != count
+        {
             tokio::task::yield_now().await;
         }
     }
@@ -114,7 +132,9 @@ pub(super) struct Reply {
 impl Reply {
     /// The value of a header. The name is case-sensitive.
     pub(super) fn header(&self, name: &str) -> Option<&str> {
-        self.head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
+        self.head
+            .lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
     }
 
     pub(super) fn text(&self) -> &str {
@@ -141,9 +161,20 @@ impl Client {
     }
 
     /// Each of `headers` ends in CRLF.
-    pub(super) async fn ask_with(&mut self, method: &str, target: &str, headers: &str, body: &[u8]) -> Reply {
-        let length = if body.is_empty() && method == "GET" { String::new() } else { format!("Content-Length: {}\r\n", body.len()) };
-        let head = format!("{method} {target} HTTP/1.1\r\nHost: localhost\r\n{headers}{length}\r\n");
+    pub(super) async fn ask_with(
+        &mut self,
+        method: &str,
+        target: &str,
+        headers: &str,
+        body: &[u8],
+    ) -> Reply {
+        let length = if body.is_empty() && method == "GET" {
+            String::new()
+        } else {
+            format!("Content-Length: {}\r\n", body.len())
+        };
+        let head =
+            format!("{method} {target} HTTP/1.1\r\nHost: localhost\r\n{headers}{length}\r\n");
         self.send(&[head.as_bytes(), body].concat()).await;
         self.reply(method).await
     }
@@ -151,16 +182,34 @@ impl Client {
     /// Reads the next response to a request with this method.
     pub(super) async fn reply(&mut self, method: &str) -> Reply {
         let end = loop {
-            if let Some(at) = self.read.windows(4).position(|window| window == b"\r\n\r\n") {
+            if let Some(at) = self
+                .read
+                .windows(4)
+                .position(|window| window == b"\r\n\r\n")
+            {
                 break at;
             }
-            assert!(self.more().await, "connection closed before an answer: {:?}", String::from_utf8_lossy(&self.read));
+            assert!(
+                self.more().await,
+                "connection closed before an answer: {:?}",
+                String::from_utf8_lossy(&self.read)
+            );
         };
         let head = String::from_utf8(self.read[..end].to_vec()).unwrap();
         self.read.drain(..end + 4);
         let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-        let mut reply = Reply { status, head, body: vec![] };
-        let length = if method == "HEAD" { 0 } else { reply.header("Content-Length").map_or(0, |length| length.parse().unwrap()) };
+        let mut reply = Reply {
+            status,
+            head,
+            body: vec![],
+        };
+        let length = if method == "HEAD" {
+            0
+        } else {
+            reply
+                .header("Content-Length")
+                .map_or(0, |length| length.parse().unwrap())
+        };
         while self.read.len() < length {
             assert!(self.more().await, "connection closed within a body");
         }
@@ -180,12 +229,20 @@ impl Client {
         while self.read.len() < start + length + 2 {
             assert!(self.more().await, "connection closed within a chunk");
         }
-        let chunk: Vec<u8> = self.read.drain(..start + length + 2).skip(start).take(length).collect();
+        let chunk: Vec<u8> = self
+            .read
+            .drain(..start + length + 2)
+            .skip(start)
+            .take(length)
+            .collect();
         (length > 0).then(|| String::from_utf8(chunk).unwrap())
     }
 
     async fn more(&mut self) -> bool {
-        self.stream.read_buf(&mut self.read).await.is_ok_and(|count| count > 0)
+        self.stream
+            .read_buf(&mut self.read)
+            .await
+            .is_ok_and(|count| count > 0)
     }
 
     /// Whether the server closes without another byte.

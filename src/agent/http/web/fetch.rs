@@ -40,10 +40,20 @@ pub(super) fn blocked() -> ApiError {
 
 impl WebVisitor {
     fn requester(&self) -> Requester {
-        Requester::from(self.token.clone().or_else(|| self.host.acl().tokens.get(&AgentTokenKind::Default).cloned()))
+        Requester::from(self.token.clone().or_else(|| {
+            self.host
+                .acl()
+                .tokens
+                .get(&AgentTokenKind::Default)
+                .cloned()
+        }))
     }
 
-    pub(super) async fn within<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+    pub(super) async fn within<T>(
+        &self,
+        limit: Duration,
+        work: impl Future<Output = T>,
+    ) -> Option<T> {
         tokio::select! {
             biased;
             done = work => Some(done),
@@ -52,14 +62,27 @@ impl WebVisitor {
     }
 
     /// Runs `work` off the tasks that serve requests.
-    pub(super) async fn compute<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
+    pub(super) async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, ApiError> {
         let (sender, result) = tokio::sync::oneshot::channel();
-        self.host.compute(&self.ui, Box::new(move || drop(sender.send(work())))).await.map_err(ApiError::internal)?;
-        result.await.map_err(|error| ApiError::internal(error.to_string()))
+        self.host
+            .compute(&self.ui, Box::new(move || drop(sender.send(work()))))
+            .await
+            .map_err(ApiError::internal)?;
+        result
+            .await
+            .map_err(|error| ApiError::internal(error.to_string()))
     }
 
     /// The value of `need` once it is newer than `index`, and its index; 0 if it cannot be waited for.
-    pub(super) async fn fetch(&self, need: &UiNeed, is_stale: bool, index: Index) -> (Arc<UiValue>, Index) {
+    pub(super) async fn fetch(
+        &self,
+        need: &UiNeed,
+        is_stale: bool,
+        index: Index,
+    ) -> (Arc<UiValue>, Index) {
         let options = ReadOptions {
             mode: if is_stale { STALE } else { ReadMode::Default },
             min_index: index,
@@ -68,28 +91,56 @@ impl WebVisitor {
             cached: None,
             requester: self.requester(),
         };
-        let limit = if is_stale { self.ui.site.leader_timeout * 2 } else { TIMEOUT } + if index > 0 { WAIT } else { Duration::ZERO };
-        let silence =
-            if need.source.is_write() { "No answer came in time; it may still take effect" } else { "No server answered in time" };
-        let fetched = self.within(limit, self.read(need, options)).await.unwrap_or_else(|| Err(ApiError::new(504, silence)));
+        let limit = if is_stale {
+            self.ui.site.leader_timeout * 2
+        } else {
+            TIMEOUT
+        } + if index > 0 { WAIT } else { Duration::ZERO };
+        let silence = if need.source.is_write() {
+            "No answer came in time; it may still take effect"
+        } else {
+            "No server answered in time"
+        };
+        let fetched = self
+            .within(limit, self.read(need, options))
+            .await
+            .unwrap_or_else(|| Err(ApiError::new(504, silence)));
         let (value, index) = fetched.unwrap_or_else(|error| (UiValue::Failed(error), 0));
         let value = Arc::new(value);
         (self.remember(need, &value).await.unwrap_or(value), index)
     }
 
-    async fn read(&self, need: &UiNeed, options: ReadOptions) -> Result<(UiValue, Index), ApiError> {
-        if need.source.api_paths().iter().any(|path| self.host.settings().is_blocked(path)) {
+    async fn read(
+        &self,
+        need: &UiNeed,
+        options: ReadOptions,
+    ) -> Result<(UiValue, Index), ApiError> {
+        if need
+            .source
+            .api_paths()
+            .iter()
+            .any(|path| self.host.settings().is_blocked(path))
+        {
             return Err(blocked());
         }
         match &need.source {
             UiSource::Leader => Ok((UiValue::Leader(self.outage(&need.dc).await?), 0)),
-            UiSource::Rights(token) => {
-                Ok((UiValue::Rights(self.host.rights(&token.clone().map_or(options.requester, Requester::Token)).await?), 0))
-            }
+            UiSource::Rights(token) => Ok((
+                UiValue::Rights(
+                    self.host
+                        .rights(&token.clone().map_or(options.requester, Requester::Token))
+                        .await?,
+                ),
+                0,
+            )),
             UiSource::Releases => {
                 let members = self.host.members().await?.unwrap_or_default();
-                let releases =
-                    members.iter().filter_map(|member| Some((member.name.as_str(), member.tags.get("build")?.split_once(':')?.1)));
+                let releases = members.iter().filter_map(|member| {
+                    Some((
+                        member.name.as_str(),
+                        member.tags.get("build")?.split_once(':')?.1,
+                    ))
+                });
                 Ok((UiValue::Json(releases.collect()), 0))
             }
             UiSource::Query(query) => {
@@ -100,51 +151,113 @@ impl WebVisitor {
         }
     }
 
-    async fn call(&self, mut call: UiCall, options: &ReadOptions) -> Result<(UiValue, Index), ApiError> {
+    async fn call(
+        &self,
+        mut call: UiCall,
+        options: &ReadOptions,
+    ) -> Result<(UiValue, Index), ApiError> {
         if options.mode == STALE {
             call = call.with("stale", "");
         }
         if options.min_index > 0 {
-            call = call.with("index", &options.min_index.to_string()).with("wait", &crate::model::duration::format(WAIT));
+            call = call
+                .with("index", &options.min_index.to_string())
+                .with("wait", &crate::model::duration::format(WAIT));
         }
-        let RoutePattern::Route(route) = find(&call.path) else { return Err(ApiError::internal("The API has no such route")) };
-        let request = hyper::Request::builder().method(call.method).uri(format!("/?{}", call.query));
-        let request = request.header("x-consul-token", self.token.as_ref().map_or("", Secret::reveal)).body(());
-        let (head, ()) = request.map_err(|error| ApiError::bad_request(error.to_string()))?.into_parts();
-        let (reply, body) = self.host.serve(route, &call.path, &head, ApiBody::Right(call.body.into())).await.into_parts();
+        let RoutePattern::Route(route) = find(&call.path) else {
+            return Err(ApiError::internal("The API has no such route"));
+        };
+        let request = hyper::Request::builder()
+            .method(call.method)
+            .uri(format!("/?{}", call.query));
+        let request = request
+            .header(
+                "x-consul-token",
+                self.token.as_ref().map_or("", Secret::reveal),
+            )
+            .body(());
+        let (head, ()) = request
+            .map_err(|error| ApiError::bad_request(error.to_string()))?
+            .into_parts();
+        let (reply, body) = self
+            .host
+            .serve(route, &call.path, &head, ApiBody::Right(call.body.into()))
+            .await
+            .into_parts();
         let Ok(body) = body.collect().await;
-        let index = browser::header(&reply.headers, "x-consul-index").and_then(|index| index.parse().ok()).unwrap_or(0);
-        Ok((self.compute(move || UiValue::of_response(reply.status.as_u16(), &body.to_bytes())).await?, index))
+        let index = browser::header(&reply.headers, "x-consul-index")
+            .and_then(|index| index.parse().ok())
+            .unwrap_or(0);
+        Ok((
+            self.compute(move || UiValue::of_response(reply.status.as_u16(), &body.to_bytes()))
+                .await?,
+            index,
+        ))
     }
 
     /// Asks the leader for a sign of life. Meanwhile a stale read finds out when a server last heard from it.
     async fn outage(&self, dc: &str) -> Result<Option<LeaderOutage>, ApiError> {
-        let read = |mode| self.host.read(Query::LastChange, ReadOptions { mode, dc: Some(dc.to_owned()), ..ReadOptions::default() });
-        let (began, limit) = (self.host.wall(), self.ui.site.leader_timeout * if dc == self.ui.site.datacenter { 1 } else { 2 });
+        let read = |mode| {
+            self.host.read(
+                Query::LastChange,
+                ReadOptions {
+                    mode,
+                    dc: Some(dc.to_owned()),
+                    ..ReadOptions::default()
+                },
+            )
+        };
+        let (began, limit) = (
+            self.host.wall(),
+            self.ui.site.leader_timeout * if dc == self.ui.site.datacenter { 1 } else { 2 },
+        );
         let mut of_leader = read(ReadMode::Default);
         let (answer, stale) = match self.within(limit / 2, &mut of_leader).await {
             Some(answer) => (Some(answer), None),
-            None => tokio::join!(biased; self.within(limit / 2, of_leader), self.within(limit / 2, read(STALE))),
+            None => {
+                tokio::join!(biased; self.within(limit / 2, of_leader), self.within(limit / 2, read(STALE)))
+            }
         };
-        let (now, outages) = (self.host.wall(), &mut self.ui.memory.lock().expect("no panic while held").outages);
-        let known = outages.iter().position(|(name, ..)| name == dc).map(|at| outages.remove(at));
+        let (now, outages) = (
+            self.host.wall(),
+            &mut self.ui.memory.lock().expect("no panic while held").outages,
+        );
+        let known = outages
+            .iter()
+            .position(|(name, ..)| name == dc)
+            .map(|at| outages.remove(at));
         let known = known.filter(|(.., observed)| now.since(*observed) < UNOBSERVED);
         match answer {
             Some(Ok(_)) => return Ok(None),
-            Some(Err(error @ RequestError::NoPathToDatacenter)) => return Err(ApiError::new(404, error.to_string())),
-            Some(Err(RequestError::Refused(text))) if text == crate::api::RPC_RATE_EXCEEDED || Denial::is_text_of(&text) => {
+            Some(Err(error @ RequestError::NoPathToDatacenter)) => {
+                return Err(ApiError::new(404, error.to_string()));
+            }
+            Some(Err(RequestError::Refused(text)))
+                if text == crate::api::RPC_RATE_EXCEEDED || Denial::is_text_of(&text) =>
+            {
                 return Ok(None);
             }
             Some(Err(_)) | None => {}
         }
-        let silence = stale.and_then(Result::ok).map(|answered| answered.last_contact);
-        let before = silence.unwrap_or_default().saturating_sub(limit / 2).as_nanos() as u64;
-        let since = known.map_or(Timestamp::from_unix_nanos(began.as_unix_nanos().saturating_sub(before)), |(_, since, _)| since);
+        let silence = stale
+            .and_then(Result::ok)
+            .map(|answered| answered.last_contact);
+        let before = silence
+            .unwrap_or_default()
+            .saturating_sub(limit / 2)
+            .as_nanos() as u64;
+        let since = known.map_or(
+            Timestamp::from_unix_nanos(began.as_unix_nanos().saturating_sub(before)),
+            |(_, since, _)| since,
+        );
         if outages.len() >= MAX_REMEMBERED {
             outages.remove(0);
         }
         outages.push((dc.to_owned(), since, now));
-        Ok(Some(LeaderOutage { since, has_server: silence.is_some() }))
+        Ok(Some(LeaderOutage {
+            since,
+            has_server: silence.is_some(),
+        }))
     }
 
     /// Stores a page of rows or a key. Returns the stored one if `value` is a failure, and the down policy still
@@ -152,18 +265,33 @@ impl WebVisitor {
     async fn remember(&self, need: &UiNeed, value: &Arc<UiValue>) -> Option<Arc<UiValue>> {
         let has_failed = matches!(&**value, UiValue::Failed(error) if error.status >= 500);
         let is_small = matches!(&**value, UiValue::Rows(rows) if matches!(**rows, Rows::Page(_) | Rows::Entry(_)));
-        if !(has_failed || is_small) || need.round > 0 || !matches!(need.source, UiSource::Query(_)) {
+        if !(has_failed || is_small) || need.round > 0 || !matches!(need.source, UiSource::Query(_))
+        {
             return None;
         }
         let requester = self.requester();
-        let rights: Rights = self.within(self.ui.site.leader_timeout, self.host.rights(&requester)).await?.ok()?;
+        let rights: Rights = self
+            .within(self.ui.site.leader_timeout, self.host.rights(&requester))
+            .await?
+            .ok()?;
         if need.dc != self.ui.site.datacenter && !rights.is_unrestricted() {
             return None;
         }
-        let key = (requester, if rights.is_unrestricted() { Index::MAX } else { rights.changed_at() }, need.clone());
+        let key = (
+            requester,
+            if rights.is_unrestricted() {
+                Index::MAX
+            } else {
+                rights.changed_at()
+            },
+            need.clone(),
+        );
         let values = &mut self.ui.memory.lock().expect("no panic while held").values;
         if has_failed {
-            return values.iter().find(|(known, ..)| *known == key).map(|(_, at, value)| Arc::new(UiValue::Remembered(*at, value.clone())));
+            return values
+                .iter()
+                .find(|(known, ..)| *known == key)
+                .map(|(_, at, value)| Arc::new(UiValue::Remembered(*at, value.clone())));
         }
         values.retain(|(known, ..)| *known != key);
         values.push_front((key, self.host.wall(), value.clone()));

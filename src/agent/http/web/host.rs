@@ -5,7 +5,9 @@ use crate::acl::Rights;
 use crate::agent::http::answer::Stream;
 use crate::agent::http::body::{self, ApiBody};
 use crate::agent::http::reply::{self, HttpReply};
-use crate::agent::http::{Backend, HttpSettings, PoolKind, QueryAnswer, RequestError, SharedHttp, request};
+use crate::agent::http::{
+    Backend, HttpSettings, PoolKind, QueryAnswer, RequestError, SharedHttp, request,
+};
 use crate::agent::support::connections::{ConnectionActivity, ConnectionPhase};
 use crate::api::agent::MemberShape;
 use crate::api::limit::BodyLimit;
@@ -37,12 +39,29 @@ pub(super) trait WebHost: Send + Sync {
     fn sleep(&self, duration: Duration) -> BoxFuture<'static, ()>;
     fn spawn(&self, task: BoxFuture<'static, ()>);
     /// Runs `work` on a side thread.
-    fn compute<'a>(&self, ui: &'a WebUi, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'a, Result<(), String>>;
-    fn rights<'a>(&'a self, requester: &'a Requester) -> BoxFuture<'a, Result<Rights, RequestError>>;
-    fn read(&self, query: Query, options: ReadOptions) -> BoxFuture<'_, Result<QueryAnswer, RequestError>>;
+    fn compute<'a>(
+        &self,
+        ui: &'a WebUi,
+        work: Box<dyn FnOnce() + Send>,
+    ) -> BoxFuture<'a, Result<(), String>>;
+    fn rights<'a>(
+        &'a self,
+        requester: &'a Requester,
+    ) -> BoxFuture<'a, Result<Rights, RequestError>>;
+    fn read(
+        &self,
+        query: Query,
+        options: ReadOptions,
+    ) -> BoxFuture<'_, Result<QueryAnswer, RequestError>>;
     fn members(&self) -> BoxFuture<'_, Result<Option<Vec<MemberShape>>, RequestError>>;
     /// Serves a request to the API as if the browser's address had sent it.
-    fn serve<'a>(&'a self, route: usize, path: &'a [u8], head: &'a Parts, body: ApiBody) -> BoxFuture<'a, HttpReply>;
+    fn serve<'a>(
+        &'a self,
+        route: usize,
+        path: &'a [u8],
+        head: &'a Parts,
+        body: ApiBody,
+    ) -> BoxFuture<'a, HttpReply>;
     fn stream(&self, parts: BoxStream<'static, Bytes>) -> HttpReply;
 }
 
@@ -62,10 +81,19 @@ pub(in crate::agent::http) async fn answer<R: Runtime, B: Backend>(
     head: &Parts,
     body: ApiBody,
 ) -> HttpReply {
-    let host = Box::new(AgentHost::<R, B> { shared: shared.clone(), activity: activity.clone(), client, runtime: PhantomData });
-    let limit = BodyLimit::fixed(FORM_BYTES_PER_BYTE * shared.settings.kv_max_value_size.max(512 << 10) + (64 << 10));
+    let host = Box::new(AgentHost::<R, B> {
+        shared: shared.clone(),
+        activity: activity.clone(),
+        client,
+        runtime: PhantomData,
+    });
+    let limit = BodyLimit::fixed(
+        FORM_BYTES_PER_BYTE * shared.settings.kv_max_value_size.max(512 << 10) + (64 << 10),
+    );
     let form = match super::admit(&*host, head) {
-        Ok(()) if head.method == Method::POST => body::collect::<R>(body, &head.headers, limit).await.map(Some),
+        Ok(()) if head.method == Method::POST => body::collect::<R>(body, &head.headers, limit)
+            .await
+            .map(Some),
         admitted => admitted.map(|()| None),
     };
     activity.enter(ConnectionPhase::Answering, R::now());
@@ -105,15 +133,26 @@ impl<R: Runtime, B: Backend> WebHost for AgentHost<R, B> {
         drop(R::spawn(task));
     }
 
-    fn compute<'a>(&self, ui: &'a WebUi, work: Box<dyn FnOnce() + Send>) -> BoxFuture<'a, Result<(), String>> {
+    fn compute<'a>(
+        &self,
+        ui: &'a WebUi,
+        work: Box<dyn FnOnce() + Send>,
+    ) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(ui.threads.run::<R, ()>(true, work))
     }
 
-    fn rights<'a>(&'a self, requester: &'a Requester) -> BoxFuture<'a, Result<Rights, RequestError>> {
+    fn rights<'a>(
+        &'a self,
+        requester: &'a Requester,
+    ) -> BoxFuture<'a, Result<Rights, RequestError>> {
         Box::pin(self.shared.backend.rights(requester))
     }
 
-    fn read(&self, query: Query, options: ReadOptions) -> BoxFuture<'_, Result<QueryAnswer, RequestError>> {
+    fn read(
+        &self,
+        query: Query,
+        options: ReadOptions,
+    ) -> BoxFuture<'_, Result<QueryAnswer, RequestError>> {
         Box::pin(self.shared.backend.read(query, options))
     }
 
@@ -121,10 +160,27 @@ impl<R: Runtime, B: Backend> WebHost for AgentHost<R, B> {
         Box::pin(self.shared.backend.members(PoolKind::Lan))
     }
 
-    fn serve<'a>(&'a self, route: usize, path: &'a [u8], head: &'a Parts, body: ApiBody) -> BoxFuture<'a, HttpReply> {
+    fn serve<'a>(
+        &'a self,
+        route: usize,
+        path: &'a [u8],
+        head: &'a Parts,
+        body: ApiBody,
+    ) -> BoxFuture<'a, HttpReply> {
         // The request may outlive the browser's, so it must not change the phase of that connection.
         let activity = Arc::new(ConnectionActivity::new(R::now()));
-        Box::pin(async move { request::serve::<R, B>(&self.shared, &activity, self.client, route, path, head, body).await })
+        Box::pin(async move {
+            request::serve::<R, B>(
+                &self.shared,
+                &activity,
+                self.client,
+                route,
+                path,
+                head,
+                body,
+            )
+            .await
+        })
     }
 
     fn stream(&self, parts: BoxStream<'static, Bytes>) -> HttpReply {

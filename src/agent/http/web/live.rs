@@ -37,16 +37,51 @@ struct LiveStream {
     _permit: OwnedSemaphorePermit,
 }
 
-pub(super) fn stream(visitor: &Arc<WebVisitor>, pages: Vec<UiRequest>) -> Result<HttpReply, ApiError> {
+pub(super) fn stream(
+    visitor: &Arc<WebVisitor>,
+    pages: Vec<UiRequest>,
+) -> Result<HttpReply, ApiError> {
     if !(1..=MAX_PAGES).contains(&pages.len()) {
-        return Err(ApiError::bad_request(format!("A live stream takes 1 to {MAX_PAGES} parameters page=")));
+        return Err(ApiError::bad_request(format!(
+            "A live stream takes 1 to {MAX_PAGES} parameters page="
+        )));
     }
-    let full = |_| ApiError::new(429, format!("This agent already keeps {MAX_STREAMS} browsers up to date, which is the limit"));
-    let _permit = visitor.ui.streams.clone().try_acquire_owned().map_err(full)?;
-    let open = |request| OpenPage { request: Arc::new(request), needs: BTreeMap::new(), is_due: true, held: None, sent: None };
-    let live = LiveStream { fetcher: Fetcher::new(visitor.clone(), true), pages: pages.into_iter().map(open).collect(), _permit };
-    let events = futures_util::stream::unfold(live, |mut live| async move { Some((live.next().await?, live)) });
-    Ok(with_header(visitor.host.stream(Box::pin(events)), "content-type", "text/event-stream"))
+    let full = |_| {
+        ApiError::new(
+            429,
+            format!(
+                "This agent already keeps {MAX_STREAMS} browsers up to date, which is the limit"
+            ),
+        )
+    };
+    let _permit = visitor
+        .ui
+        .streams
+        .clone()
+        .try_acquire_owned()
+        .map_err(full)?;
+    let open = |request| OpenPage {
+        request: Arc::new(request),
+        needs: BTreeMap::new(),
+        is_due: true,
+        held: None,
+        sent: None,
+    };
+    let live = LiveStream {
+        fetcher: Fetcher::new(visitor.clone(), true),
+        pages: pages.into_iter().map(open).collect(),
+        _permit,
+    };
+    let events =
+        futures_util::stream::unfold(
+            live,
+            |mut live| async move { Some((live.next().await?, live)) },
+        );
+    Ok(with_header(
+        visitor.host.stream(Box::pin(events)),
+        "content-type",
+        "text/event-stream",
+    ))
 }
 
 impl LiveStream {
@@ -57,16 +92,31 @@ impl LiveStream {
         while visitor.keep_login() {
             let mut events = String::new();
             for page in self.pages.iter_mut().filter(|page| page.is_due) {
-                events += &page.update(&mut self.fetcher).await.ok()?.unwrap_or_default();
+                events += &page
+                    .update(&mut self.fetcher)
+                    .await
+                    .ok()?
+                    .unwrap_or_default();
             }
-            self.fetcher.retain(|need| self.pages.iter().any(|page| page.needs.contains_key(need)));
+            self.fetcher
+                .retain(|need| self.pages.iter().any(|page| page.needs.contains_key(need)));
             let left = heartbeat.since(visitor.host.now());
             if !events.is_empty() || left.is_zero() {
-                return Some(if events.is_empty() { "data: []\n\n".into() } else { events.into() });
+                return Some(if events.is_empty() {
+                    "data: []\n\n".into()
+                } else {
+                    events.into()
+                });
             }
             let is_holding = self.pages.iter().any(|page| page.is_due);
-            for need in self.fetcher.receive(if is_holding { EXTRAS_TIMEOUT / 4 } else { left }).await {
-                self.pages.iter_mut().for_each(|page| page.is_due |= page.needs.contains_key(&need));
+            for need in self
+                .fetcher
+                .receive(if is_holding { EXTRAS_TIMEOUT / 4 } else { left })
+                .await
+            {
+                self.pages
+                    .iter_mut()
+                    .for_each(|page| page.is_due |= page.needs.contains_key(&need));
             }
         }
         None
@@ -78,12 +128,23 @@ impl OpenPage {
     async fn update(&mut self, fetcher: &mut Fetcher) -> Result<Option<String>, ApiError> {
         let rendering = fetcher.render(&self.request).await?;
         (self.needs, self.is_due) = (rendering.needs, false);
-        let Some(UiResponse::Page(_, document)) = rendering.response else { return Ok(None) };
+        let Some(UiResponse::Page(_, document)) = rendering.response else {
+            return Ok(None);
+        };
         let now = fetcher.visitor.host.now();
-        self.held = fetcher.lacks(&self.needs, true).then(|| self.held.unwrap_or(now));
-        self.is_due = self.held.is_some_and(|since| now.since(since) < EXTRAS_TIMEOUT / 4);
+        self.held = fetcher
+            .lacks(&self.needs, true)
+            .then(|| self.held.unwrap_or(now));
+        self.is_due = self
+            .held
+            .is_some_and(|since| now.since(since) < EXTRAS_TIMEOUT / 4);
         let digest = sha256(document.as_bytes());
         let is_new = !self.is_due && self.sent.replace(digest) != Some(digest);
-        Ok(is_new.then(|| format!("data: {}\n\n", serde_json::json!([self.request.target, document]))))
+        Ok(is_new.then(|| {
+            format!(
+                "data: {}\n\n",
+                serde_json::json!([self.request.target, document])
+            )
+        }))
     }
 }

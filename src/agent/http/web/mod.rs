@@ -28,7 +28,10 @@ use tokio::sync::Semaphore;
 
 /// The default of each header.
 const HEADERS: [(&str, &str); 7] = [
-    ("content-security-policy", "default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'"),
+    (
+        "content-security-policy",
+        "default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
+    ),
     ("x-frame-options", "DENY"),
     ("x-content-type-options", "nosniff"),
     ("cross-origin-resource-policy", "same-origin"),
@@ -61,29 +64,62 @@ struct WebVisitor {
 impl WebUi {
     pub fn new<R: Runtime>(site: UiSite) -> Arc<WebUi> {
         let (logins, memory) = Default::default();
-        Arc::new(WebUi { site, logins, memory, streams: Arc::new(Semaphore::new(live::MAX_STREAMS)), threads: SideThreads::new::<R>() })
+        Arc::new(WebUi {
+            site,
+            logins,
+            memory,
+            streams: Arc::new(Semaphore::new(live::MAX_STREAMS)),
+            threads: SideThreads::new::<R>(),
+        })
     }
 
     /// Whether a request is for the UI. Load balancers probe `/`, so only browsers are led on from there.
     pub fn serves(&self, head: &Parts) -> bool {
-        match head.uri.path().strip_prefix(self.site.settings.content_path.trim_end_matches('/')) {
+        match head
+            .uri
+            .path()
+            .strip_prefix(self.site.settings.content_path.trim_end_matches('/'))
+        {
             Some(rest) => rest.is_empty() || rest.starts_with('/'),
-            None => head.uri.path() == "/" && header(&head.headers, "accept").is_some_and(|types| types.contains("text/html")),
+            None => {
+                head.uri.path() == "/"
+                    && header(&head.headers, "accept")
+                        .is_some_and(|types| types.contains("text/html"))
+            }
         }
     }
 
     /// Browsers send a cookie to every port of a host, so each agent has its own name.
     fn cookie_name(&self) -> String {
-        format!("muster-{:08x}", crc32fast::hash(format!("{}.{}", self.site.node, self.site.datacenter).as_bytes()))
+        format!(
+            "muster-{:08x}",
+            crc32fast::hash(format!("{}.{}", self.site.node, self.site.datacenter).as_bytes())
+        )
     }
 
     fn visitor(self: &Arc<WebUi>, host: Box<dyn WebHost>, head: &Parts) -> Arc<WebVisitor> {
-        let (name, mut logins) = (self.cookie_name() + "=", self.logins.lock().expect("no panic while held"));
-        let cookies = head.headers.get_all("cookie").iter().flat_map(|all| all.as_bytes().split(|byte| *byte == b';'));
-        let mut handles = cookies.filter_map(|cookie| str::from_utf8(cookie).ok()?.trim().strip_prefix(&name)).map(Secret::new);
-        let (token, handle) = handles.find_map(|handle| Some((logins.token(&handle, host.now())?, handle))).unzip();
+        let (name, mut logins) = (
+            self.cookie_name() + "=",
+            self.logins.lock().expect("no panic while held"),
+        );
+        let cookies = head
+            .headers
+            .get_all("cookie")
+            .iter()
+            .flat_map(|all| all.as_bytes().split(|byte| *byte == b';'));
+        let mut handles = cookies
+            .filter_map(|cookie| str::from_utf8(cookie).ok()?.trim().strip_prefix(&name))
+            .map(Secret::new);
+        let (token, handle) = handles
+            .find_map(|handle| Some((logins.token(&handle, host.now())?, handle)))
+            .unzip();
         let token = token.or_else(|| Secret::given(header_token(&head.headers)?));
-        Arc::new(WebVisitor { ui: self.clone(), host, handle, token })
+        Arc::new(WebVisitor {
+            ui: self.clone(),
+            host,
+            handle,
+            token,
+        })
     }
 }
 
@@ -94,64 +130,131 @@ fn admit(host: &dyn WebHost, head: &Parts) -> Result<(), ApiError> {
         _ if host.settings().is_blocked(head.uri.path().as_bytes()) => Err(fetch::blocked()),
         Method::GET | Method::HEAD => Ok(()),
         // Unlike in the API, `Access-Control-Allow-Origin` makes no exception, because a cookie may stand for a token.
-        Method::POST if browser::is_same_origin(&head.headers, host.is_tls()) == Some(true) => Ok(()),
+        Method::POST if browser::is_same_origin(&head.headers, host.is_tls()) == Some(true) => {
+            Ok(())
+        }
         Method::POST => Err(ApiError::new(
             403,
             "Cross-origin request refused: only the web UI's own pages may send its forms. A reverse proxy has to pass on Host, or \
              set X-Forwarded-Host",
         )),
-        _ => Err(ApiError::new(405, format!("method {} not allowed", head.method))),
+        _ => Err(ApiError::new(
+            405,
+            format!("method {} not allowed", head.method),
+        )),
     }
 }
 
-async fn respond(ui: &Arc<WebUi>, host: Box<dyn WebHost>, head: &Parts, form: Result<Option<Vec<u8>>, ApiError>) -> HttpReply {
-    let mut reply = async { route(ui.visitor(host, head), head, form?).await }.await.unwrap_or_else(reply::refusal);
+async fn respond(
+    ui: &Arc<WebUi>,
+    host: Box<dyn WebHost>,
+    head: &Parts,
+    form: Result<Option<Vec<u8>>, ApiError>,
+) -> HttpReply {
+    let mut reply = async { route(ui.visitor(host, head), head, form?).await }
+        .await
+        .unwrap_or_else(reply::refusal);
     for (name, value) in HEADERS {
-        reply.headers_mut().entry(name).or_insert(HeaderValue::from_static(value));
+        reply
+            .headers_mut()
+            .entry(name)
+            .or_insert(HeaderValue::from_static(value));
     }
-    if reply.status() == StatusCode::METHOD_NOT_ALLOWED { with_header(reply, "allow", "GET,HEAD,POST") } else { reply }
+    if reply.status() == StatusCode::METHOD_NOT_ALLOWED {
+        with_header(reply, "allow", "GET,HEAD,POST")
+    } else {
+        reply
+    }
 }
 
-async fn route(visitor: Arc<WebVisitor>, head: &Parts, form: Option<Vec<u8>>) -> Result<HttpReply, ApiError> {
-    let (root, query) = (&visitor.ui.site.settings.content_path, head.uri.query().unwrap_or_default());
+async fn route(
+    visitor: Arc<WebVisitor>,
+    head: &Parts,
+    form: Option<Vec<u8>>,
+) -> Result<HttpReply, ApiError> {
+    let (root, query) = (
+        &visitor.ui.site.settings.content_path,
+        head.uri.query().unwrap_or_default(),
+    );
     let Some(path) = head.uri.path().strip_prefix(root) else {
-        return Ok(see_other(&root[head.uri.path().rfind('/').map_or(0, |slash| slash + 1)..]));
+        return Ok(see_other(
+            &root[head.uri.path().rfind('/').map_or(0, |slash| slash + 1)..],
+        ));
     };
     if let Some((_, content_type, content)) = ASSETS.iter().find(|(name, ..)| *name == path) {
-        let caching = if query == assets_version() { "max-age=31536000, immutable" } else { "no-cache" };
-        return Ok(with_header(reply::of_type(content_type, (*content).into()), "cache-control", caching));
+        let caching = if query == assets_version() {
+            "max-age=31536000, immutable"
+        } else {
+            "no-cache"
+        };
+        return Ok(with_header(
+            reply::of_type(content_type, (*content).into()),
+            "cache-control",
+            caching,
+        ));
     }
     let first = |name| header(&head.headers, name).and_then(|list| list.split(',').next());
-    let is_secure =
-        visitor.host.is_tls() || ["x-forwarded-proto", "origin"].map(first).iter().flatten().any(|text| text.starts_with("https"));
+    let is_secure = visitor.host.is_tls()
+        || ["x-forwarded-proto", "origin"]
+            .map(first)
+            .iter()
+            .flatten()
+            .any(|text| text.starts_with("https"));
     let request = UiRequest {
         target: format!("{path}?{query}"),
         form: form.map(|body| String::from_utf8_lossy(&body).into_owned()),
         origin: format!(
             "http{}://{}{}",
             if is_secure { "s" } else { "" },
-            first("x-forwarded-host").or(first("host")).unwrap_or_default(),
-            first("x-forwarded-prefix").unwrap_or_default().trim_end_matches('/')
+            first("x-forwarded-host")
+                .or(first("host"))
+                .unwrap_or_default(),
+            first("x-forwarded-prefix")
+                .unwrap_or_default()
+                .trim_end_matches('/')
         ),
         has_acls: visitor.host.acl().enabled,
         is_logged_in: visitor.handle.is_some(),
     };
     if path == "@live" {
-        let page = |target: &str| UiRequest { target: target.to_owned(), form: None, origin: request.origin.clone(), ..request };
-        return live::stream(&visitor, Params::parse(query).all("page").take(live::MAX_PAGES + 1).map(page).collect());
+        let page = |target: &str| UiRequest {
+            target: target.to_owned(),
+            form: None,
+            origin: request.origin.clone(),
+            ..request
+        };
+        return live::stream(
+            &visitor,
+            Params::parse(query)
+                .all("page")
+                .take(live::MAX_PAGES + 1)
+                .map(page)
+                .collect(),
+        );
     }
-    Ok(match needs::Fetcher::new(visitor.clone(), false).respond(Arc::new(request)).await? {
-        UiResponse::Page(status, html) => {
-            let mut reply = reply::of_type("text/html; charset=utf-8", html.into());
-            *reply.status_mut() = StatusCode::from_u16(status).unwrap_or_default();
-            reply
-        }
-        UiResponse::Redirect(to) => see_other(&to),
-        UiResponse::Download(value) => {
-            with_header(reply::of_type("application/octet-stream", value.into()), "content-disposition", "attachment")
-        }
-        UiResponse::Login(token, to) => with_header(see_other(&to), "set-cookie", &visitor.log_in(token, is_secure)),
-    })
+    Ok(
+        match needs::Fetcher::new(visitor.clone(), false)
+            .respond(Arc::new(request))
+            .await?
+        {
+            UiResponse::Page(status, html) => {
+                let mut reply = reply::of_type("text/html; charset=utf-8", html.into());
+                *reply.status_mut() = StatusCode::from_u16(status).unwrap_or_default();
+                reply
+            }
+            UiResponse::Redirect(to) => see_other(&to),
+            UiResponse::Download(value) => with_header(
+                reply::of_type("application/octet-stream", value.into()),
+                "content-disposition",
+                "attachment",
+            ),
+            UiResponse::Login(token, to) => with_header(
+                see_other(&to),
+                "set-cookie",
+                &visitor.log_in(token, is_secure),
+            ),
+        },
+    )
 }
 
 impl WebVisitor {
@@ -160,19 +263,30 @@ impl WebVisitor {
         let mut logins = self.ui.logins.lock().expect("no panic while held");
         self.handle.iter().for_each(|handle| logins.end(handle));
         let value = token.map(|token| {
-            let handle: String = (0..4).map(|_| format!("{:016x}", self.host.random())).collect();
+            let handle: String = (0..4)
+                .map(|_| format!("{:016x}", self.host.random()))
+                .collect();
             logins.begin(Secret::new(&handle), token, self.host.now());
             handle
         });
         let secure = if is_secure { "; Secure" } else { "" };
-        format!("{}={}; HttpOnly; SameSite=Strict{secure}", self.ui.cookie_name(), value.as_deref().unwrap_or("; Max-Age=0"))
+        format!(
+            "{}={}; HttpOnly; SameSite=Strict{secure}",
+            self.ui.cookie_name(),
+            value.as_deref().unwrap_or("; Max-Age=0")
+        )
     }
 
     /// Counts as a use of its login, if it has one. Returns `false` once that has ended.
     fn keep_login(&self) -> bool {
-        self.handle
-            .as_ref()
-            .is_none_or(|handle| self.ui.logins.lock().expect("no panic while held").token(handle, self.host.now()).is_some())
+        self.handle.as_ref().is_none_or(|handle| {
+            self.ui
+                .logins
+                .lock()
+                .expect("no panic while held")
+                .token(handle, self.host.now())
+                .is_some()
+        })
     }
 }
 

@@ -49,28 +49,53 @@ fn reads_state(source: &UiSource) -> bool {
 
 impl Fetcher {
     pub fn new(visitor: Arc<WebVisitor>, is_live: bool) -> Fetcher {
-        Fetcher { visitor, values: UiValues::new(), tasks: Vec::new(), arrivals: mpsc::channel(16), is_live }
+        Fetcher {
+            visitor,
+            values: UiValues::new(),
+            tasks: Vec::new(),
+            arrivals: mpsc::channel(16),
+            is_live,
+        }
     }
 
     /// Renders a page with the values so far, and starts to fetch its other needs.
     pub async fn render(&mut self, request: &Arc<UiRequest>) -> Result<Rendering, ApiError> {
-        let (web, page, values) = (self.visitor.ui.clone(), request.clone(), self.values.clone());
-        let mut rendering = self.visitor.compute(move || ui::render(&web.site, &page, &values)).await?;
+        let (web, page, values) = (
+            self.visitor.ui.clone(),
+            request.clone(),
+            self.values.clone(),
+        );
+        let mut rendering = self
+            .visitor
+            .compute(move || ui::render(&web.site, &page, &values))
+            .await?;
         for need in rendering.needs.keys() {
             if self.fetches(need) {
                 continue;
             }
-            let may_write = || request.form.is_some() && !self.tasks.iter().any(|(need, _)| need.source.is_write());
-            assert!(!need.source.is_write() || may_write(), "only a posted form writes, and only once");
+            let may_write = || {
+                request.form.is_some() && !self.tasks.iter().any(|(need, _)| need.source.is_write())
+            };
+            assert!(
+                !need.source.is_write() || may_write(),
+                "only a posted form writes, and only once"
+            );
             // A write must not build on a stale read.
-            self.start(need.clone(), request.form.is_none() && reads_state(&need.source) && self.has_outage(&need.dc));
+            self.start(
+                need.clone(),
+                request.form.is_none() && reads_state(&need.source) && self.has_outage(&need.dc),
+            );
         }
-        rendering.response.take_if(|_| self.lacks(&rendering.needs, false));
+        rendering
+            .response
+            .take_if(|_| self.lacks(&rendering.needs, false));
         Ok(rendering)
     }
 
     pub fn lacks(&self, needs: &BTreeMap<UiNeed, bool>, with_extras: bool) -> bool {
-        needs.iter().any(|(need, is_required)| (*is_required || with_extras) && !self.values.contains_key(need))
+        needs.iter().any(|(need, is_required)| {
+            (*is_required || with_extras) && !self.values.contains_key(need)
+        })
     }
 
     fn fetches(&self, need: &UiNeed) -> bool {
@@ -78,26 +103,41 @@ impl Fetcher {
     }
 
     fn has_outage(&self, dc: &str) -> bool {
-        let leader = self.values.get(&UiNeed { dc: dc.to_owned(), source: UiSource::Leader, round: 0 });
+        let leader = self.values.get(&UiNeed {
+            dc: dc.to_owned(),
+            source: UiSource::Leader,
+            round: 0,
+        });
         leader.is_some_and(|value| matches!(**value, UiValue::Leader(Some(_))))
     }
 
     fn start(&mut self, need: UiNeed, is_stale: bool) {
-        let ((stop, stopped), visitor, arrivals, is_live) =
-            (oneshot::channel(), self.visitor.clone(), self.arrivals.0.clone(), self.is_live);
+        let ((stop, stopped), visitor, arrivals, is_live) = (
+            oneshot::channel(),
+            self.visitor.clone(),
+            self.arrivals.0.clone(),
+            self.is_live,
+        );
         self.tasks.push((need.clone(), stop));
         let follow = async move {
             let (mut index, mut last) = (0, None::<Arc<UiValue>>);
             loop {
                 let began = visitor.host.now();
                 let (value, newest) = visitor.fetch(&need, is_stale, index).await;
-                let is_new = last.replace(value.clone()).is_none_or(|last| !last.is_like(&value));
+                let is_new = last
+                    .replace(value.clone())
+                    .is_none_or(|last| !last.is_like(&value));
                 if is_new && arrivals.send((need.clone(), value)).await.is_err() || !is_live {
                     return;
                 }
                 let pause;
                 (index, pause) = match interval(&need.source) {
-                    Some(interval) => (0, interval.saturating_sub(visitor.host.now().since(began)).max(interval / 8)),
+                    Some(interval) => (
+                        0,
+                        interval
+                            .saturating_sub(visitor.host.now().since(began))
+                            .max(interval / 8),
+                    ),
                     None if is_stale || newest == 0 => (0, RETRY),
                     None => (newest, PACE),
                 };
@@ -115,7 +155,13 @@ impl Fetcher {
 
     /// Waits up to `limit` for values, and returns the needs of all that have arrived.
     pub async fn receive(&mut self, limit: Duration) -> Vec<UiNeed> {
-        let (mut next, mut arrived) = (self.visitor.within(limit, self.arrivals.1.recv()).await.flatten(), Vec::new());
+        let (mut next, mut arrived) = (
+            self.visitor
+                .within(limit, self.arrivals.1.recv())
+                .await
+                .flatten(),
+            Vec::new(),
+        );
         while let Some((need, value)) = next {
             let had_outage = self.has_outage(&need.dc);
             if self.fetches(&need) {
@@ -149,7 +195,10 @@ impl Fetcher {
             };
             let now = self.visitor.host.now();
             let left = deadline.get_or_insert(now + EXTRAS_TIMEOUT).since(now);
-            if !matches!(response, UiResponse::Page(..)) || !self.lacks(&needs, true) || self.receive(left).await.is_empty() {
+            if !matches!(response, UiResponse::Page(..))
+                || !self.lacks(&needs, true)
+                || self.receive(left).await.is_empty()
+            {
                 return Ok(response);
             }
         }

@@ -47,7 +47,14 @@ impl UserEventStore {
     pub fn new() -> (mpsc::Sender<PublicPool>, UserEventStore) {
         let (sender, incoming) = mpsc::channel(WAITING);
         let (ring, _) = watch::channel(Arc::default());
-        (sender, UserEventStore { ring, incoming: Mutex::new(incoming), answering: Arc::new(Semaphore::new(HANDLERS)) })
+        (
+            sender,
+            UserEventStore {
+                ring,
+                incoming: Mutex::new(incoming),
+                answering: Arc::new(Semaphore::new(HANDLERS)),
+            },
+        )
     }
 
     /// Watches the recent user events that matched this agent.
@@ -90,22 +97,32 @@ impl<R: Runtime> EventReceiver<R> {
     }
 
     fn concerns(&self, concern: &Concern) -> bool {
-        concern.takes(self.config.node_name.as_str(), self.lan.local().tags(), &self.local.view())
+        concern.takes(
+            self.config.node_name.as_str(),
+            self.lan.local().tags(),
+            &self.local.view(),
+        )
     }
 
     fn receive_event(&self, event: Arc<UserEvent>) {
         match Concern::of(&event.scope) {
             // As in Consul this is not a user event, so watches and lists do not show it.
-            Ok(concern) if event.name == EXEC_EVENT && self.concerns(&concern) => match &self.jobs {
-                Some(jobs) => jobs.begin(&event.payload),
-                None => tracing::info!("exec: a job is not run here, because disable_remote_exec is true"),
-            },
+            Ok(concern) if event.name == EXEC_EVENT && self.concerns(&concern) => {
+                match &self.jobs {
+                    Some(jobs) => jobs.begin(&event.payload),
+                    None => tracing::info!(
+                        "exec: a job is not run here, because disable_remote_exec is true"
+                    ),
+                }
+            }
             Ok(concern) if self.concerns(&concern) => {
                 tracing::debug!(name = event.name, at = event.at, "user event");
                 self.store.remember(event);
             }
             Ok(_for_others) => {}
-            Err(error) => tracing::debug!(name = event.name, %error, "ignoring a user event with an invalid filter"),
+            Err(error) => {
+                tracing::debug!(name = event.name, %error, "ignoring a user event with an invalid filter")
+            }
         }
     }
 
@@ -124,44 +141,73 @@ impl<R: Runtime> EventReceiver<R> {
         }
         if question.name == PING {
             let version = format!("muster {}", crate::VERSION);
-            return self.lan.say(question, QuestionReply::Answer(version.into_bytes().into())).await;
+            return self
+                .lan
+                .say(question, QuestionReply::Answer(version.into_bytes().into()))
+                .await;
         }
         self.lan.say(question.clone(), QuestionReply::Heard).await;
-        let handler = self.watches.answerer(&question.name).zip(self.store.answering.clone().try_acquire_owned().ok());
-        let Some((watch, permit)) = handler else { return self.lan.say(question, QuestionReply::Nothing).await };
+        let handler = self
+            .watches
+            .answerer(&question.name)
+            .zip(self.store.answering.clone().try_acquire_owned().ok());
+        let Some((watch, permit)) = handler else {
+            return self.lan.say(question, QuestionReply::Nothing).await;
+        };
         // Spawned, so that other messages are handled meanwhile.
         let (watches, lan) = (self.watches.clone(), self.lan.clone());
         drop(R::spawn(async move {
             let answer = watches.answer_by_handler(&watch, &question).await;
-            lan.say(question, answer.map_or(QuestionReply::Nothing, QuestionReply::Answer)).await;
+            lan.say(
+                question,
+                answer.map_or(QuestionReply::Nothing, QuestionReply::Answer),
+            )
+            .await;
             drop(permit);
         }));
     }
 }
 
 /// Sends a query, and waits until enough members have responded or it times out.
-pub(crate) async fn ask_everybody<R: Runtime>(lan: &GossipPool<R>, ask: QuestionSpec) -> GossipAnswers {
+pub(crate) async fn ask_everybody<R: Runtime>(
+    lan: &GossipPool<R>,
+    ask: QuestionSpec,
+) -> GossipAnswers {
     let mut replies = lan.question(ask).await;
     let mut answers = GossipAnswers::default();
     while let Some(reply) = replies.next().await {
         match reply {
             QueryReply::Word { by, word } => answers.hear(by, word),
-            QueryReply::End(tally) => (answers.members, answers.silent) = (tally.members, tally.silent),
+            QueryReply::End(tally) => {
+                (answers.members, answers.silent) = (tally.members, tally.silent)
+            }
         }
     }
     answers
 }
 
 /// The same on behalf of a token. Only nodes that it may read are reported and counted.
-pub(crate) async fn ask_for<R: Runtime>(rights: &Rights, lan: &GossipPool<R>, mut ask: QuestionSpec) -> Result<GossipAnswers, Denial> {
+pub(crate) async fn ask_for<R: Runtime>(
+    rights: &Rights,
+    lan: &GossipPool<R>,
+    mut ask: QuestionSpec,
+) -> Result<GossipAnswers, Denial> {
     authorize_scope(&mut ask.scope, rights)?;
     if ask.name == VITALS_QUERY {
         return Err(Denial::Forbidden("a query needs a name".to_owned()));
     }
     let is_visible = |node: &NodeName| rights.allows(Resource::Node.read(), node.as_str());
-    let living = lan.members().iter().filter(|member| member.status == MemberStatus::Alive && is_visible(member.name())).count();
+    let living = lan
+        .members()
+        .iter()
+        .filter(|member| member.status == MemberStatus::Alive && is_visible(member.name()))
+        .count();
     let mut answers = ask_everybody(lan, ask).await;
-    answers.members = if rights.reads_all(Resource::Node) { answers.members } else { living };
+    answers.members = if rights.reads_all(Resource::Node) {
+        answers.members
+    } else {
+        living
+    };
     answers.concerned.retain(is_visible);
     answers.silent.retain(is_visible);
     answers.answers.retain(|node, _| is_visible(node));

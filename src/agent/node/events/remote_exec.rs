@@ -47,7 +47,11 @@ pub(crate) struct RemoteJobs<R: Runtime> {
 
 impl<R: Runtime> RemoteJobs<R> {
     /// `None` unless the configuration allows jobs.
-    pub fn if_allowed(router: &Arc<Router<R>>, disk: &R::Disk, shell: &str) -> Option<Arc<RemoteJobs<R>>> {
+    pub fn if_allowed(
+        router: &Arc<Router<R>>,
+        disk: &R::Disk,
+        shell: &str,
+    ) -> Option<Arc<RemoteJobs<R>>> {
         if router.config().disable_remote_exec {
             return None;
         }
@@ -56,7 +60,12 @@ impl<R: Runtime> RemoteJobs<R> {
             let _ = disk.remove(&format!("{DIRECTORY}/{name}"));
         }
         let places = Arc::new(Semaphore::new(MAX_JOBS));
-        Some(Arc::new(RemoteJobs { router: router.clone(), disk: disk.clone(), shell: shell.to_owned(), places }))
+        Some(Arc::new(RemoteJobs {
+            router: router.clone(),
+            disk: disk.clone(),
+            shell: shell.to_owned(),
+            places,
+        }))
     }
 
     /// Starts the job that an event with this payload announces. It is killed when the agent stops.
@@ -98,7 +107,11 @@ impl<R: Runtime> RemoteJobs<R> {
             match ran {
                 Ok(code) => Ok(code),
                 // The caller gets the error in place of the command's output.
-                Err(why) => output.send(format!("muster: {why}\n").into()).await.map(|()| FAILED).map_err(|_| why),
+                Err(why) => output
+                    .send(format!("muster: {why}\n").into())
+                    .await
+                    .map(|()| FAILED)
+                    .map_err(|_| why),
             }
         };
         let (code, ()) = tokio::try_join!(running, self.report_output(place, pieces, silence))?;
@@ -107,13 +120,25 @@ impl<R: Runtime> RemoteJobs<R> {
     }
 
     fn requester(&self) -> Requester {
-        self.router.access().or_default(self.router.access().token(AgentTokenKind::Agent))
+        self.router
+            .access()
+            .or_default(self.router.access().token(AgentTokenKind::Agent))
     }
 
     /// The inner error means that the job exists but is invalid.
     async fn fetch(&self, place: &JobPlace) -> Result<Result<RemoteJob, String>, String> {
-        let (query, options) = (Query::KvGet { key: place.job() }, ReadOptions { requester: self.requester(), ..ReadOptions::default() });
-        let answered = self.router.read(&query, &options, None).await.map_err(|refusal| format!("the job cannot be read: {refusal}"))?;
+        let (query, options) = (
+            Query::KvGet { key: place.job() },
+            ReadOptions {
+                requester: self.requester(),
+                ..ReadOptions::default()
+            },
+        );
+        let answered = self
+            .router
+            .read(&query, &options, None)
+            .await
+            .map_err(|refusal| format!("the job cannot be read: {refusal}"))?;
         match &*answered.answer.rows {
             Rows::Entry(Some(entry)) => Ok(RemoteJob::parse(&entry.value)),
             _ => Err("there is no such job, or the agent token may not read it".to_owned()),
@@ -125,16 +150,31 @@ impl<R: Runtime> RemoteJobs<R> {
             JobProgram::Args(args) => (args, None),
             JobProgram::Line(line) => (vec![self.shell.clone(), "-c".to_owned(), line], None),
             JobProgram::Script(text) => {
-                let script =
-                    ScriptFile::write(&self.disk, R::random(), &text).map_err(|error| format!("the script cannot be stored: {error}"))?;
+                let script = ScriptFile::write(&self.disk, R::random(), &text)
+                    .map_err(|error| format!("the script cannot be stored: {error}"))?;
                 // Run the interpreter, not the file, which may be on a `noexec` mount.
                 let mut args = interpreter(&text).unwrap_or_else(|| vec![self.shell.clone()]);
-                args.push(self.router.config().data_dir.clone().unwrap_or_default().join(&script.name).display().to_string());
+                args.push(
+                    self.router
+                        .config()
+                        .data_dir
+                        .clone()
+                        .unwrap_or_default()
+                        .join(&script.name)
+                        .display()
+                        .to_string(),
+                );
                 (args, Some(script))
             }
         };
         let name = args[0].clone();
-        let command = ProgramSpec { args, env: Vec::new(), input: Bytes::new(), timeout: MAX_RUN_TIME, output_limit: REPORT_BYTES };
+        let command = ProgramSpec {
+            args,
+            env: Vec::new(),
+            input: Bytes::new(),
+            timeout: MAX_RUN_TIME,
+            output_limit: REPORT_BYTES,
+        };
         match R::stream_command(command, output).await {
             Ok(ProgramEnd::Exited(code)) => Ok(code),
             Ok(ProgramEnd::Signalled(signal)) => Ok(128 + signal),
@@ -144,7 +184,12 @@ impl<R: Runtime> RemoteJobs<R> {
     }
 
     /// Reports output until it ends, and an empty heartbeat after each `silence` without any.
-    async fn report_output(&self, place: &JobPlace, mut pieces: mpsc::Receiver<Vec<u8>>, silence: Duration) -> Result<(), String> {
+    async fn report_output(
+        &self,
+        place: &JobPlace,
+        mut pieces: mpsc::Receiver<Vec<u8>>,
+        silence: Duration,
+    ) -> Result<(), String> {
         let (mut number, mut room, mut is_over) = (0u32, Some(MAX_OUTPUT_BYTES), false);
         while !is_over {
             let (mut value, mut due) = (Vec::new(), R::now() + silence);
@@ -161,7 +206,8 @@ impl<R: Runtime> RemoteJobs<R> {
                 }
             }
             if !(is_over && value.is_empty()) {
-                self.report(place, &format!("out/{number:05x}"), value).await?;
+                self.report(place, &format!("out/{number:05x}"), value)
+                    .await?;
                 number += 1;
             }
         }
@@ -171,15 +217,31 @@ impl<R: Runtime> RemoteJobs<R> {
     /// Acquiring a lock twice with one session has no effect, so a write with an unknown outcome can be retried.
     async fn report(&self, place: &JobPlace, name: &str, value: Vec<u8>) -> Result<(), String> {
         let key = place.report(&self.router.config().node_name, name);
-        let command = Command::Kv(KvCommand::Lock { key, value: value.into(), flags: 0, session: place.session });
+        let command = Command::Kv(KvCommand::Lock {
+            key,
+            value: value.into(),
+            flags: 0,
+            session: place.session,
+        });
         let mut attempts = 1;
         loop {
-            match self.router.write(&self.requester(), command.clone(), None).await {
+            match self
+                .router
+                .write(&self.requester(), command.clone(), None)
+                .await
+            {
                 Ok((_, Reply::Locked(_))) => return Ok(()),
-                Ok(_) => return Err(format!("{name} cannot be written: the job's session has ended")),
-                Err(Refusal::NoLeader | Refusal::NotLeader(_) | Refusal::Unknown(_) | Refusal::Full(_)) if attempts < ATTEMPTS => {
-                    attempts += 1
+                Ok(_) => {
+                    return Err(format!(
+                        "{name} cannot be written: the job's session has ended"
+                    ));
                 }
+                Err(
+                    Refusal::NoLeader
+                    | Refusal::NotLeader(_)
+                    | Refusal::Unknown(_)
+                    | Refusal::Full(_),
+                ) if attempts < ATTEMPTS => attempts += 1,
                 Err(refusal) => return Err(format!("{name} cannot be written: {refusal}")),
             }
             sleep::<R>(AGAIN).await;
@@ -196,7 +258,10 @@ struct ScriptFile<'a, D: Disk> {
 impl<'a, D: Disk> ScriptFile<'a, D> {
     fn write(disk: &'a D, number: u64, text: &[u8]) -> io::Result<ScriptFile<'a, D>> {
         disk.create_dir(DIRECTORY)?;
-        let script = ScriptFile { disk, name: format!("{DIRECTORY}/{number:016x}") };
+        let script = ScriptFile {
+            disk,
+            name: format!("{DIRECTORY}/{number:016x}"),
+        };
         disk.create(&script.name)?.write_at(0, text)?;
         Ok(script)
     }

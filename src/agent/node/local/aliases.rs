@@ -34,10 +34,22 @@ type Followers = BTreeSet<(CheckId, String)>;
 fn followed(view: &LocalView, own: &NodeName) -> BTreeMap<(String, Option<Secret>), Followers> {
     let mut nodes: BTreeMap<(String, Option<Secret>), Followers> = BTreeMap::new();
     for (id, check) in &view.checks {
-        if let Some(AliasTarget::Elsewhere { node, service }) = alias_target(&check.definition.probe, own) {
-            let of_service = || Secret::given(&view.services.get(check.definition.service_id.as_str())?.token);
+        if let Some(AliasTarget::Elsewhere { node, service }) =
+            alias_target(&check.definition.probe, own)
+        {
+            let of_service = || {
+                Secret::given(
+                    &view
+                        .services
+                        .get(check.definition.service_id.as_str())?
+                        .token,
+                )
+            };
             let token = Secret::given(&check.definition.token).or_else(of_service);
-            nodes.entry((node.to_lowercase(), token)).or_default().insert((id.clone(), service));
+            nodes
+                .entry((node.to_lowercase(), token))
+                .or_default()
+                .insert((id.clone(), service));
         }
     }
     nodes
@@ -48,9 +60,15 @@ fn may_follow_others(before: &LocalView, now: &LocalView, own: &NodeName) -> boo
     let is_alias = |probe| alias_target(probe, own).is_some();
     let checks = before.checks.diff(&now.checks).any(|item| match item {
         DiffItem::Add(_, check) | DiffItem::Remove(_, check) => is_alias(&check.definition.probe),
-        DiffItem::Update { old, new } => is_alias(&old.1.definition.probe) || is_alias(&new.1.definition.probe),
+        DiffItem::Update { old, new } => {
+            is_alias(&old.1.definition.probe) || is_alias(&new.1.definition.probe)
+        }
     });
-    checks || before.services.diff(&now.services).any(|item| matches!(item, DiffItem::Update { old, new } if old.1.token != new.1.token))
+    checks
+        || before
+            .services
+            .diff(&now.services)
+            .any(|item| matches!(item, DiffItem::Update { old, new } if old.1.token != new.1.token))
 }
 
 impl<R: Runtime> RegistrationDriver<R> {
@@ -59,7 +77,9 @@ impl<R: Runtime> RegistrationDriver<R> {
         loop {
             let mut view = self.local.view();
             let nodes = followed(&view, &self.router.config().node_name);
-            let following = nodes.iter().map(|((node, token), followers)| self.follow(node, token.as_ref(), followers).boxed());
+            let following = nodes.iter().map(|((node, token), followers)| {
+                self.follow(node, token.as_ref(), followers).boxed()
+            });
             let mut following: FuturesUnordered<BoxFuture<'_, ()>> = following.collect();
             // Most changes do not affect alias checks.
             let changed = async {
@@ -86,11 +106,31 @@ impl<R: Runtime> RegistrationDriver<R> {
         loop {
             let mode = ReadMode::Stale { max_age: None };
             let requester = self.router.access().or_default(token.cloned());
-            let options = ReadOptions { mode, requester, min_index: seen, wait: Some(TIMEOUT), ..ReadOptions::default() };
-            match self.router.read(&Query::WholeNode { node: node.to_owned() }, &options, None).await {
+            let options = ReadOptions {
+                mode,
+                requester,
+                min_index: seen,
+                wait: Some(TIMEOUT),
+                ..ReadOptions::default()
+            };
+            match self
+                .router
+                .read(
+                    &Query::WholeNode {
+                        node: node.to_owned(),
+                    },
+                    &options,
+                    None,
+                )
+                .await
+            {
                 Ok(answered) => {
                     // An index that goes back is from a rebuilt cluster, or from a server that lost its log.
-                    seen = if answered.answer.marks.index < seen { 0 } else { answered.answer.marks.index.max(1) };
+                    seen = if answered.answer.marks.index < seen {
+                        0
+                    } else {
+                        answered.answer.marks.index.max(1)
+                    };
                     pause = INITIAL_BACKOFF;
                     self.local.settle_aliases(node, followers, &answered.answer);
                 }
@@ -99,15 +139,21 @@ impl<R: Runtime> RegistrationDriver<R> {
                         // Unlike an outage this does not go away by itself, so the last status must not stand.
                         seen = 0;
                         for (check, _) in followers {
-                            let verdict = CheckResult { status: CheckStatus::Critical, output: refusal.to_string() };
-                            self.local.step(|core, now| core.targeted(now, check.clone(), verdict, &self.local));
+                            let verdict = CheckResult {
+                                status: CheckStatus::Critical,
+                                output: refusal.to_string(),
+                            };
+                            self.local.step(|core, now| {
+                                core.targeted(now, check.clone(), verdict, &self.local)
+                            });
                         }
                     }
                     tracing::debug!(node, %refusal, "cannot query the target of an alias check");
                     if !refusal.is_denial() && !is_planted("slow-alias-retry") {
                         pause = pause.min(MAX_OUTAGE_BACKOFF);
                     }
-                    let chance = R::random() % u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX).max(1);
+                    let chance =
+                        R::random() % u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX).max(1);
                     sleep::<R>(pause + Duration::from_nanos(chance)).await;
                     pause = (pause * 2).min(MAX_BACKOFF);
                 }
@@ -118,13 +164,23 @@ impl<R: Runtime> RegistrationDriver<R> {
 
 impl<R: Runtime> LocalAgent<R> {
     /// Refreshes the permissions for alias checks of this agent's own services.
-    pub(crate) async fn resolve_alias_tokens(&self, router: &Router<R>, subscriptions: &Subscriptions<R>) {
+    pub(crate) async fn resolve_alias_tokens(
+        &self,
+        router: &Router<R>,
+        subscriptions: &Subscriptions<R>,
+    ) {
         let (access, mut news) = (router.access(), router.access().news());
         loop {
             let (has_acls, mut rights) = (access.is_enabled(), imbl::OrdMap::new());
-            let tokens = if has_acls { self.step(|core, _| core.alias_tokens()) } else { BTreeSet::new() };
+            let tokens = if has_acls {
+                self.step(|core, _| core.alias_tokens())
+            } else {
+                BTreeSet::new()
+            };
             for token in &tokens {
-                let found = subscriptions.rights(&access.or_default(token.clone())).await;
+                let found = subscriptions
+                    .rights(&access.or_default(token.clone()))
+                    .await;
                 rights.extend(found.ok().map(|found| (token.clone(), found)));
             }
             self.step(|core, now| {
@@ -151,7 +207,15 @@ impl<R: Runtime> LocalAgent<R> {
 /// A target's status, from the catalog's checks of its node.
 fn verdict(node: &str, service: &str, answer: &Answer) -> CheckResult {
     match &*answer.rows {
-        Rows::WholeNode(Some(whole)) => verdict_of_rows(node, service, whole.services.iter().map(|row| row.id()), &whole.checks),
-        _ => CheckResult { status: CheckStatus::Critical, output: format!("Node {node} is not registered") },
+        Rows::WholeNode(Some(whole)) => verdict_of_rows(
+            node,
+            service,
+            whole.services.iter().map(|row| row.id()),
+            &whole.checks,
+        ),
+        _ => CheckResult {
+            status: CheckStatus::Critical,
+            output: format!("Node {node} is not registered"),
+        },
     }
 }

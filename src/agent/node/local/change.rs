@@ -18,7 +18,9 @@ impl<R: Runtime> LocalAgent<R> {
         let agent = self.clone();
         // Spawned, so that files and registrations stay consistent even if the client disconnects.
         let made = R::spawn(async move { agent.register(change).await });
-        made.await.unwrap_or_else(|error| Err(LocalError::Disk(format!("the agent is stopping: {error}"))))
+        made.await.unwrap_or_else(|error| {
+            Err(LocalError::Disk(format!("the agent is stopping: {error}")))
+        })
     }
 
     async fn heartbeat(&self, change: LocalChange) -> Result<(), LocalError> {
@@ -35,17 +37,25 @@ impl<R: Runtime> LocalAgent<R> {
         let change = completed(change);
         let turn = self.0.changing.lock().await;
         // Validated on a copy first: nothing may take effect before it is on disk.
-        let files = self.step(|core, now| core.local.clone().apply(now.wall, change.clone()))?.files;
+        let files = self
+            .step(|core, now| core.local.clone().apply(now.wall, change.clone()))?
+            .files;
         self.write(files).await?;
         let weakly_checked = match &change {
-            LocalChange::RegisterService { definition, .. } => {
-                lint(&definition.checks).map(|_| (definition.spec.id.clone(), definition.spec.name.clone()))
-            }
+            LocalChange::RegisterService { definition, .. } => lint(&definition.checks)
+                .map(|_| (definition.spec.id.clone(), definition.spec.name.clone())),
             _ => None,
         };
-        let attempted = self.step(|core, now| core.change(now, change, self).map(|touched| core.attempted(touched)))?;
+        let attempted = self.step(|core, now| {
+            core.change(now, change, self)
+                .map(|touched| core.attempted(touched))
+        })?;
         if let Some((id, name)) = weakly_checked {
-            self.0.lint_log.lock().expect("no panic while held").warn(&id, name, &self.view());
+            self.0
+                .lint_log
+                .lock()
+                .expect("no panic while held")
+                .warn(&id, name, &self.view());
         }
         drop(turn);
         self.0.aliases.notify_one();
@@ -56,13 +66,23 @@ impl<R: Runtime> LocalAgent<R> {
     }
 
     /// Replaces the definitions from files. Nothing changes if one of them is invalid.
-    pub async fn apply_definitions(&self, services: Vec<ServiceDefinition>, checks: Vec<CheckDefinition>) -> Result<(), LocalError> {
+    pub async fn apply_definitions(
+        &self,
+        services: Vec<ServiceDefinition>,
+        checks: Vec<CheckDefinition>,
+    ) -> Result<(), LocalError> {
         let services: Vec<ServiceDefinition> = services.into_iter().map(complete).collect();
         let _turn = self.0.changing.lock().await;
-        let evaluate = self.step(|core, now| core.local.clone().replace_file_definitions(now.wall, services.clone(), checks.clone()))?;
+        let evaluate = self.step(|core, now| {
+            core.local
+                .clone()
+                .replace_file_definitions(now.wall, services.clone(), checks.clone())
+        })?;
         self.write(evaluate.files).await?;
         self.step(|core, now| {
-            let effects = core.local.replace_file_definitions(now.wall, services, checks)?;
+            let effects = core
+                .local
+                .replace_file_definitions(now.wall, services, checks)?;
             core.carry_out(now, effects, self);
             Ok(())
         })?;
@@ -78,7 +98,9 @@ impl<R: Runtime> LocalAgent<R> {
 
     async fn write(&self, mut files: Vec<FileChange>) -> Result<(), LocalError> {
         files.retain(|change| records::file_of(change).folder != RecordFolder::States);
-        records::write(&self.0.disk, &files).await.map_err(|error| LocalError::Disk(error.to_string()))
+        records::write(&self.0.disk, &files)
+            .await
+            .map_err(|error| LocalError::Disk(error.to_string()))
     }
 
     /// Script checks over HTTP let any writer run commands, so they need `enable_script_checks`.
@@ -94,7 +116,9 @@ impl<R: Runtime> LocalAgent<R> {
         };
         match self.0.scripts {
             ScriptChecks::All => Ok(()),
-            ScriptChecks::Off | ScriptChecks::Files if checks.iter().any(|check| runs_programs(&check.probe)) => {
+            ScriptChecks::Off | ScriptChecks::Files
+                if checks.iter().any(|check| runs_programs(&check.probe)) =>
+            {
                 Err(LocalError::ScriptsDisabled)
             }
             ScriptChecks::Off | ScriptChecks::Files => Ok(()),
@@ -104,24 +128,33 @@ impl<R: Runtime> LocalAgent<R> {
 
 pub(super) fn completed(change: LocalChange) -> LocalChange {
     match change {
-        LocalChange::RegisterService { definition, others } => {
-            LocalChange::RegisterService { definition: Box::new(complete(*definition)), others }
-        }
+        LocalChange::RegisterService { definition, others } => LocalChange::RegisterService {
+            definition: Box::new(complete(*definition)),
+            others,
+        },
         change => change,
     }
 }
 
 /// Adds the tagged addresses that Consul derives from a service's address, by IP family.
 pub(super) fn complete(definition: ServiceDefinition) -> ServiceDefinition {
-    ServiceDefinition { spec: with_families(definition.spec), ..definition }
+    ServiceDefinition {
+        spec: with_families(definition.spec),
+        ..definition
+    }
 }
 
 fn with_families(mut spec: ServiceSpec) -> ServiceSpec {
     if let Ok(ip) = spec.address.parse::<IpAddr>() {
         let family = if ip.is_ipv4() { "ipv4" } else { "ipv6" };
         for way in ["lan", "wan"] {
-            let own = || ServiceAddress { address: spec.address.clone(), port: spec.port };
-            spec.tagged_addresses.entry(format!("{way}_{family}")).or_insert_with(own);
+            let own = || ServiceAddress {
+                address: spec.address.clone(),
+                port: spec.port,
+            };
+            spec.tagged_addresses
+                .entry(format!("{way}_{family}"))
+                .or_insert_with(own);
         }
     }
     spec
@@ -134,21 +167,44 @@ mod tests {
 
     #[test]
     fn a_service_with_an_address_has_it_by_family_unless_another_was_given() {
-        let mut spec = ServiceSpec { address: "10.0.0.1".to_owned(), port: 80, ..ServiceSpec::new("web", "web") };
-        let other = ServiceAddress { address: "198.51.100.1".to_owned(), port: 8 };
-        spec.tagged_addresses.insert("wan_ipv4".to_owned(), other.clone());
+        let mut spec = ServiceSpec {
+            address: "10.0.0.1".to_owned(),
+            port: 80,
+            ..ServiceSpec::new("web", "web")
+        };
+        let other = ServiceAddress {
+            address: "198.51.100.1".to_owned(),
+            port: 8,
+        };
+        spec.tagged_addresses
+            .insert("wan_ipv4".to_owned(), other.clone());
         let spec = with_families(spec);
-        let own = ServiceAddress { address: "10.0.0.1".to_owned(), port: 80 };
-        assert_eq!(spec.tagged_addresses.into_iter().collect::<Vec<_>>(), [("lan_ipv4".to_owned(), own), ("wan_ipv4".to_owned(), other)]);
+        let own = ServiceAddress {
+            address: "10.0.0.1".to_owned(),
+            port: 80,
+        };
+        assert_eq!(
+            spec.tagged_addresses.into_iter().collect::<Vec<_>>(),
+            [("lan_ipv4".to_owned(), own), ("wan_ipv4".to_owned(), other)]
+        );
     }
 
     #[test]
     fn a_host_name_and_no_address_have_no_family() {
         for address in ["", "db.example"] {
-            let spec = with_families(ServiceSpec { address: address.to_owned(), ..ServiceSpec::new("web", "web") });
+            let spec = with_families(ServiceSpec {
+                address: address.to_owned(),
+                ..ServiceSpec::new("web", "web")
+            });
             assert!(spec.tagged_addresses.is_empty(), "{address}");
         }
-        let six = with_families(ServiceSpec { address: "::1".to_owned(), ..ServiceSpec::new("web", "web") });
-        assert_eq!(six.tagged_addresses.keys().collect::<Vec<_>>(), ["lan_ipv6", "wan_ipv6"]);
+        let six = with_families(ServiceSpec {
+            address: "::1".to_owned(),
+            ..ServiceSpec::new("web", "web")
+        });
+        assert_eq!(
+            six.tagged_addresses.keys().collect::<Vec<_>>(),
+            ["lan_ipv6", "wan_ipv6"]
+        );
     }
 }

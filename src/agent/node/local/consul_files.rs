@@ -21,36 +21,64 @@ pub(super) fn is_consuls(name: &str, bytes: &[u8]) -> bool {
 
 /// Copies what is new among `files`, and removes the copies of files that Consul has deleted. Returns whether any
 /// record changed.
-pub(super) async fn take_up<R: Runtime>(disk: &R::Disk, files: Vec<(RecordFile, Vec<u8>)>, scripts: ScriptChecks) -> io::Result<bool> {
-    let invalid = |error| io::Error::other(format!("{TAKEN_FILE}: {error}: delete it to take up all of Consul's files again"));
-    let known = records::existing(disk, TAKEN_FILE)?.map(|bytes| serde_json::from_slice(&bytes).map_err(invalid)).transpose()?;
+pub(super) async fn take_up<R: Runtime>(
+    disk: &R::Disk,
+    files: Vec<(RecordFile, Vec<u8>)>,
+    scripts: ScriptChecks,
+) -> io::Result<bool> {
+    let invalid = |error| {
+        io::Error::other(format!(
+            "{TAKEN_FILE}: {error}: delete it to take up all of Consul's files again"
+        ))
+    };
+    let known = records::existing(disk, TAKEN_FILE)?
+        .map(|bytes| serde_json::from_slice(&bytes).map_err(invalid))
+        .transpose()?;
     let mut gone: BTreeMap<String, (u32, String)> = known.unwrap_or_default();
     let (mut taken, mut changes) = (BTreeMap::new(), Vec::new());
     // Every run of Consul changes this file.
-    let members = records::existing(disk, "serf/local.snapshot")?.filter(|bytes| is_member_file(bytes));
+    let members =
+        records::existing(disk, "serf/local.snapshot")?.filter(|bytes| is_member_file(bytes));
     let last_run = crc32fast::hash(&members.unwrap_or_default());
     for (RecordFile { folder, name }, bytes) in files {
-        let (path, sum) = (format!("{}/{name}", folder.path()), crc32fast::hash(&bytes) ^ last_run);
+        let (path, sum) = (
+            format!("{}/{name}", folder.path()),
+            crc32fast::hash(&bytes) ^ last_run,
+        );
         taken.extend(gone.remove_entry(&path));
         if taken.get(&path).is_some_and(|(known, _)| *known == sum) {
             continue;
         }
-        match read_agent_file(folder, &bytes, R::wall()).and_then(|file| file.map(|file| permitted(file, scripts)).transpose()) {
+        match read_agent_file(folder, &bytes, R::wall())
+            .and_then(|file| file.map(|file| permitted(file, scripts)).transpose())
+        {
             Ok(Some(record)) => {
                 taken.insert(path, (sum, record.file().name));
-                changes.push(FileChange::Write { file: record.file(), bytes: record.encode() });
+                changes.push(FileChange::Write {
+                    file: record.file(),
+                    bytes: record.encode(),
+                });
             }
             Ok(None) => {}
-            Err(error) => tracing::warn!(file = path, error, "skipping one of Consul's registrations"),
+            Err(error) => {
+                tracing::warn!(file = path, error, "skipping one of Consul's registrations")
+            }
         }
     }
     if changes.is_empty() && gone.is_empty() {
         return Ok(false);
     }
-    tracing::info!(files = changes.len(), "taking up Consul's services, checks and heartbeats");
+    tracing::info!(
+        files = changes.len(),
+        "taking up Consul's services, checks and heartbeats"
+    );
     let removals = gone.into_iter().filter_map(|(path, (_, name))| {
-        let folder = RecordFolder::ALL.into_iter().find(|folder| path.starts_with(folder.path()))?;
-        name.bytes().all(|byte| byte.is_ascii_hexdigit()).then_some(FileChange::Remove(RecordFile { folder, name }))
+        let folder = RecordFolder::ALL
+            .into_iter()
+            .find(|folder| path.starts_with(folder.path()))?;
+        name.bytes()
+            .all(|byte| byte.is_ascii_hexdigit())
+            .then_some(FileChange::Remove(RecordFile { folder, name }))
     });
     records::write(disk, &removals.chain(changes).collect::<Vec<_>>()).await?;
     replace_file(disk, TAKEN_FILE, &serde_json::to_vec(&taken)?).await?;
@@ -58,10 +86,16 @@ pub(super) async fn take_up<R: Runtime>(disk: &R::Disk, files: Vec<(RecordFile, 
 }
 
 fn permitted(file: ConsulFile, scripts: ScriptChecks) -> Result<StoredRecord, String> {
-    let allows_script = scripts == ScriptChecks::All || scripts == ScriptChecks::Files && !file.is_remote;
+    let allows_script =
+        scripts == ScriptChecks::All || scripts == ScriptChecks::Files && !file.is_remote;
     match &file.record {
-        StoredRecord::Check { definition, .. } if runs_programs(&definition.probe) && !allows_script => {
-            Err(format!("check {:?} runs a script: set enable_script_checks, and restart", definition.id))
+        StoredRecord::Check { definition, .. }
+            if runs_programs(&definition.probe) && !allows_script =>
+        {
+            Err(format!(
+                "check {:?} runs a script: set enable_script_checks, and restart",
+                definition.id
+            ))
         }
         _ => Ok(file.record),
     }

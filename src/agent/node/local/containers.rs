@@ -11,33 +11,44 @@ impl<R: Runtime> LocalAgent<R> {
     ///
     /// After a power loss the files may be older. That also stops the containers, and those that come back are
     /// registered again. The catalog is synced in the background.
-    pub async fn change_containers(&self, changes: Vec<RegistrationChange>) -> Result<Vec<(String, String)>, String> {
+    pub async fn change_containers(
+        &self,
+        changes: Vec<RegistrationChange>,
+    ) -> Result<Vec<(String, String)>, String> {
         let agent = self.clone();
         // Spawned, so that files and registrations stay consistent.
         let made = R::spawn(async move { agent.register_containers(changes).await });
-        made.await.unwrap_or_else(|error| Err(format!("the agent is stopping: {error}")))
+        made.await
+            .unwrap_or_else(|error| Err(format!("the agent is stopping: {error}")))
     }
 
-    async fn register_containers(&self, changes: Vec<RegistrationChange>) -> Result<Vec<(String, String)>, String> {
-        let mut changes: Vec<(String, LocalChange)> =
-            changes.into_iter().map(|change| (change.service().to_owned(), completed(local_change(change)))).collect();
+    async fn register_containers(
+        &self,
+        changes: Vec<RegistrationChange>,
+    ) -> Result<Vec<(String, String)>, String> {
+        let mut changes: Vec<(String, LocalChange)> = changes
+            .into_iter()
+            .map(|change| (change.service().to_owned(), completed(local_change(change))))
+            .collect();
         let _turn = self.0.changing.lock().await;
         let (mut files, mut refused) = (Vec::new(), Vec::new());
         // Validated on a copy first: nothing may take effect before it is in its file.
         self.step(|core, now| {
             let mut copy = core.local.clone();
-            changes.retain(|(service, change)| match copy.apply(now.wall, change.clone()) {
-                Ok(effects) => {
-                    files.extend(effects.files);
-                    true
-                }
-                // A concurrent change came first. The next reconcile handles it.
-                Err(LocalError::UnknownService(_) | LocalError::UnknownCheck(_)) => false,
-                Err(why) => {
-                    refused.push((service.clone(), why.to_string()));
-                    false
-                }
-            });
+            changes.retain(
+                |(service, change)| match copy.apply(now.wall, change.clone()) {
+                    Ok(effects) => {
+                        files.extend(effects.files);
+                        true
+                    }
+                    // A concurrent change came first. The next reconcile handles it.
+                    Err(LocalError::UnknownService(_) | LocalError::UnknownCheck(_)) => false,
+                    Err(why) => {
+                        refused.push((service.clone(), why.to_string()));
+                        false
+                    }
+                },
+            );
         });
         self.write_containers(files).await?;
         self.step(|core, now| {
@@ -61,10 +72,15 @@ impl<R: Runtime> LocalAgent<R> {
 
 fn local_change(change: RegistrationChange) -> LocalChange {
     match change {
-        RegistrationChange::Register(definition) => LocalChange::RegisterService { definition, others: OtherChecks::Drop },
+        RegistrationChange::Register(definition) => LocalChange::RegisterService {
+            definition,
+            others: OtherChecks::Drop,
+        },
         RegistrationChange::Deregister(id) => LocalChange::DeregisterService { id },
-        RegistrationChange::Report { service, says } => {
-            LocalChange::Heartbeat { id: docker_check_id(&service), status: says.status, output: says.output }
-        }
+        RegistrationChange::Report { service, says } => LocalChange::Heartbeat {
+            id: docker_check_id(&service),
+            status: says.status,
+            output: says.output,
+        },
     }
 }

@@ -7,7 +7,10 @@ use crate::acl::Rights;
 use crate::config::CheckTuning;
 use crate::health::{self, CheckId, CheckResult, Checks, RunNumber};
 use crate::logic::antientropy::{self, AntiEntropy};
-use crate::logic::local::{Effects, FileChange, Local, LocalChange, LocalError, LocalView, RecordFile, RecordFolder, TouchedRegistration};
+use crate::logic::local::{
+    Effects, FileChange, Local, LocalChange, LocalError, LocalView, RecordFile, RecordFolder,
+    TouchedRegistration,
+};
 use crate::model::simulation::audit;
 use crate::model::{CheckStatus, Instant, Machine, Secret, Timestamp};
 use crate::runtime::OpenFiles;
@@ -50,7 +53,12 @@ pub(super) enum CatalogRequest {
     /// Read everything about this node.
     Fetch(antientropy::FetchId),
     /// Write this, with its registration's token if that has one.
-    Write(antientropy::WriteId, WriteOrder, Box<CatalogCommand>, Option<Secret>),
+    Write(
+        antientropy::WriteId,
+        WriteOrder,
+        Box<CatalogCommand>,
+        Option<Secret>,
+    ),
 }
 
 /// Starts and cancels check runs for the state machines.
@@ -75,7 +83,10 @@ impl<T> LocalCore<T> {
             local,
             checks: Checks::new(checks),
             sync: AntiEntropy::new(now.at, sync),
-            runs: RunningChecks::new(files.at_most(MAX_PROGRAMS, 32), files.at_most(MAX_CONNECTIONS, 8)),
+            runs: RunningChecks::new(
+                files.at_most(MAX_PROGRAMS, 32),
+                files.at_most(MAX_CONNECTIONS, 8),
+            ),
             states: BTreeMap::new(),
             unkept: Some(Vec::new()),
             requests: Vec::new(),
@@ -94,7 +105,9 @@ impl<T> LocalCore<T> {
         self.sync.status()
     }
 
-    pub fn sync_obstacles(&self) -> std::collections::BTreeMap<Arc<str>, antientropy::SyncObstacle> {
+    pub fn sync_obstacles(
+        &self,
+    ) -> std::collections::BTreeMap<Arc<str>, antientropy::SyncObstacle> {
         self.sync.obstacles()
     }
 
@@ -114,7 +127,12 @@ impl<T> LocalCore<T> {
     }
 
     /// Executes the effects of a change of the registry.
-    pub fn carry_out(&mut self, now: StepTime, effects: Effects, executor: &impl RunExecutor<Held = T>) {
+    pub fn carry_out(
+        &mut self,
+        now: StepTime,
+        effects: Effects,
+        executor: &impl RunExecutor<Held = T>,
+    ) {
         let mut touched = Vec::new();
         let mut inputs = VecDeque::new();
         self.take(effects, &mut inputs, &mut touched);
@@ -126,16 +144,37 @@ impl<T> LocalCore<T> {
             self.drain_checks(now, executor, &mut inputs, &mut touched);
         }
         if !touched.is_empty() {
-            self.tell(now, antientropy::SyncInput::Local { view: self.local.view().clone(), touched });
+            self.tell(
+                now,
+                antientropy::SyncInput::Local {
+                    view: self.local.view().clone(),
+                    touched,
+                },
+            );
         }
     }
 
     /// Records the result of a run.
-    pub fn done(&mut self, now: StepTime, check: CheckId, run: RunNumber, found: CheckResult, executor: &impl RunExecutor<Held = T>) {
+    pub fn done(
+        &mut self,
+        now: StepTime,
+        check: CheckId,
+        run: RunNumber,
+        found: CheckResult,
+        executor: &impl RunExecutor<Held = T>,
+    ) {
         // Both machines ignore a run that was cancelled meanwhile.
         self.runs.done(now.at, run, |start| executor.begin(start));
         let verdict = self.kept(found);
-        self.feed(now, health::HealthInput::Done { check, run, verdict }, executor);
+        self.feed(
+            now,
+            health::HealthInput::Done {
+                check,
+                run,
+                verdict,
+            },
+            executor,
+        );
     }
 
     /// See [`Local::alias_tokens`].
@@ -144,18 +183,40 @@ impl<T> LocalCore<T> {
     }
 
     /// See [`Local::authorize_aliases`].
-    pub fn authorize_aliases(&mut self, has_acls: bool, rights: imbl::OrdMap<Option<Secret>, Rights>) -> Effects {
+    pub fn authorize_aliases(
+        &mut self,
+        has_acls: bool,
+        rights: imbl::OrdMap<Option<Secret>, Rights>,
+    ) -> Effects {
         self.local.authorize_aliases(has_acls, rights)
     }
 
     /// Records the status of an alias check's target.
-    pub fn targeted(&mut self, now: StepTime, check: CheckId, found: CheckResult, executor: &impl RunExecutor<Held = T>) {
+    pub fn targeted(
+        &mut self,
+        now: StepTime,
+        check: CheckId,
+        found: CheckResult,
+        executor: &impl RunExecutor<Held = T>,
+    ) {
         let verdict = self.kept(found);
-        self.feed(now, health::HealthInput::Target { check, verdict }, executor);
+        self.feed(
+            now,
+            health::HealthInput::Target { check, verdict },
+            executor,
+        );
     }
 
-    fn feed(&mut self, now: StepTime, input: health::HealthInput, executor: &impl RunExecutor<Held = T>) {
-        let effects = Effects { health: vec![input], ..Effects::default() };
+    fn feed(
+        &mut self,
+        now: StepTime,
+        input: health::HealthInput,
+        executor: &impl RunExecutor<Held = T>,
+    ) {
+        let effects = Effects {
+            health: vec![input],
+            ..Effects::default()
+        };
         self.carry_out(now, effects, executor);
     }
 
@@ -164,7 +225,11 @@ impl<T> LocalCore<T> {
         let (mut inputs, mut touched) = (VecDeque::new(), Vec::new());
         self.checks.handle_timeout(now.at);
         self.drain_checks(now, executor, &mut inputs, &mut touched);
-        let effects = Effects { health: inputs.into(), touched, ..Effects::default() };
+        let effects = Effects {
+            health: inputs.into(),
+            touched,
+            ..Effects::default()
+        };
         self.carry_out(now, effects, executor);
         self.sync.handle_timeout(now.at);
         self.drain_sync(now);
@@ -187,7 +252,9 @@ impl<T> LocalCore<T> {
     fn release_waiting(&mut self) {
         let sync = &self.sync;
         // Dropping the sender wakes its waiter. Senders without a waiter are dropped too.
-        self.awaited.retain(|(touched, over)| !over.is_closed() && !touched.iter().all(|touched| sync.is_attempted(touched)));
+        self.awaited.retain(|(touched, over)| {
+            !over.is_closed() && !touched.iter().all(|touched| sync.is_attempted(touched))
+        });
     }
 
     fn drain_checks(
@@ -199,11 +266,28 @@ impl<T> LocalCore<T> {
     ) {
         while let Some(output) = self.checks.poll_output() {
             match output {
-                health::HealthOutput::Start { check, run, probe, timeout, output_limit } => {
-                    self.runs.start(now.at, RunStart { check, run, probe, timeout, output_limit }, |start| executor.begin(start));
+                health::HealthOutput::Start {
+                    check,
+                    run,
+                    probe,
+                    timeout,
+                    output_limit,
+                } => {
+                    self.runs.start(
+                        now.at,
+                        RunStart {
+                            check,
+                            run,
+                            probe,
+                            timeout,
+                            output_limit,
+                        },
+                        |start| executor.begin(start),
+                    );
                 }
                 health::HealthOutput::Cancel(run) => {
-                    if let Some(held) = self.runs.cancel(now.at, run, |start| executor.begin(start)) {
+                    if let Some(held) = self.runs.cancel(now.at, run, |start| executor.begin(start))
+                    {
                         executor.cancel(held);
                     }
                 }
@@ -220,15 +304,29 @@ impl<T> LocalCore<T> {
         let mut retagged = false;
         while let Some(output) = self.sync.poll_output() {
             match output {
-                antientropy::SyncOutput::Fetch(fetch) => self.requests.push(CatalogRequest::Fetch(fetch)),
-                antientropy::SyncOutput::Write { write, order, command, token } => {
-                    self.requests.push(CatalogRequest::Write(write, order, Box::new(command), Secret::given(&token)));
+                antientropy::SyncOutput::Fetch(fetch) => {
+                    self.requests.push(CatalogRequest::Fetch(fetch))
+                }
+                antientropy::SyncOutput::Write {
+                    write,
+                    order,
+                    command,
+                    token,
+                } => {
+                    self.requests.push(CatalogRequest::Write(
+                        write,
+                        order,
+                        Box::new(command),
+                        Secret::given(&token),
+                    ));
                 }
                 antientropy::SyncOutput::TakeTags { service, tags } => {
                     self.local.take_tags(&service, tags);
                     retagged = true;
                 }
-                antientropy::SyncOutput::Refused { subject, reason } if Denial::is_text_of(&reason) => {
+                antientropy::SyncOutput::Refused { subject, reason }
+                    if Denial::is_text_of(&reason) =>
+                {
                     tracing::warn!(%subject, reason, "registration blocked by ACLs: it needs a token that may write it (docs/acl.md)");
                 }
                 antientropy::SyncOutput::Refused { subject, reason } => {
@@ -238,13 +336,28 @@ impl<T> LocalCore<T> {
         }
         self.release_waiting();
         if retagged {
-            self.tell(now, antientropy::SyncInput::Local { view: self.local.view().clone(), touched: Vec::new() });
+            self.tell(
+                now,
+                antientropy::SyncInput::Local {
+                    view: self.local.view().clone(),
+                    touched: Vec::new(),
+                },
+            );
         }
     }
 
-    fn take(&mut self, effects: Effects, inputs: &mut VecDeque<health::HealthInput>, touched: &mut Vec<TouchedRegistration>) {
-        let states = effects.files.into_iter().filter(|change| file_of(change).folder == RecordFolder::States);
-        self.states.extend(states.map(|change| (file_of(&change).clone(), change)));
+    fn take(
+        &mut self,
+        effects: Effects,
+        inputs: &mut VecDeque<health::HealthInput>,
+        touched: &mut Vec<TouchedRegistration>,
+    ) {
+        let states = effects
+            .files
+            .into_iter()
+            .filter(|change| file_of(change).folder == RecordFolder::States);
+        self.states
+            .extend(states.map(|change| (file_of(&change).clone(), change)));
         inputs.extend(effects.health);
         touched.extend(effects.touched);
     }
@@ -252,14 +365,25 @@ impl<T> LocalCore<T> {
     fn without_output(&self, change: LocalChange) -> LocalChange {
         match change {
             LocalChange::Heartbeat { id, status, .. } if self.discard_output => {
-                LocalChange::Heartbeat { id, status, output: String::new() }
+                LocalChange::Heartbeat {
+                    id,
+                    status,
+                    output: String::new(),
+                }
             }
             change => change,
         }
     }
 
     fn kept(&self, verdict: CheckResult) -> CheckResult {
-        if self.discard_output { CheckResult { output: String::new(), ..verdict } } else { verdict }
+        if self.discard_output {
+            CheckResult {
+                output: String::new(),
+                ..verdict
+            }
+        } else {
+            verdict
+        }
     }
 
     /// Records a TTL update. If it changes the status, returns a receiver that completes after the attempt to persist
@@ -270,7 +394,9 @@ impl<T> LocalCore<T> {
         heartbeat: LocalChange,
         executor: &impl RunExecutor<Held = T>,
     ) -> Result<Option<oneshot::Receiver<()>>, LocalError> {
-        let LocalChange::Heartbeat { id, .. } = &heartbeat else { return self.change(now, heartbeat, executor).map(|_| None) };
+        let LocalChange::Heartbeat { id, .. } = &heartbeat else {
+            return self.change(now, heartbeat, executor).map(|_| None);
+        };
         let id = id.clone();
         let before = self.status(&id);
         self.change(now, heartbeat, executor)?;
@@ -313,7 +439,9 @@ impl<T> LocalCore<T> {
     /// Requeues failed writes that have not been superseded, ahead of the next liveness record.
     pub fn put_back_states(&mut self, changes: Vec<FileChange>) {
         for change in changes {
-            self.states.entry(file_of(&change).clone()).or_insert(change);
+            self.states
+                .entry(file_of(&change).clone())
+                .or_insert(change);
         }
     }
 
@@ -322,9 +450,18 @@ impl<T> LocalCore<T> {
     }
 
     /// Sets the output limit, effective from each check's next run or TTL update.
-    pub fn keep_output(&mut self, now: StepTime, tuning: &CheckTuning, executor: &impl RunExecutor<Held = T>) {
+    pub fn keep_output(
+        &mut self,
+        now: StepTime,
+        tuning: &CheckTuning,
+        executor: &impl RunExecutor<Held = T>,
+    ) {
         self.discard_output = tuning.discard_output;
-        self.feed(now, health::HealthInput::OutputLimit(tuning.output_max_size), executor);
+        self.feed(
+            now,
+            health::HealthInput::OutputLimit(tuning.output_max_size),
+            executor,
+        );
     }
 
     pub fn take_requests(&mut self) -> Vec<CatalogRequest> {
@@ -338,7 +475,9 @@ impl<T> LocalCore<T> {
 
     /// All check states to persist at shutdown.
     pub fn rest(&mut self, now: StepTime) -> Vec<FileChange> {
-        let effects = self.local.rest(now.wall, |check| self.checks.left(now.at, check));
+        let effects = self
+            .local
+            .rest(now.wall, |check| self.checks.left(now.at, check));
         self.states.clear();
         effects.files
     }
@@ -346,7 +485,10 @@ impl<T> LocalCore<T> {
     /// Whether the driver has work, or a timer that expires before its next wake-up.
     pub fn needs_driver(&self) -> bool {
         let idle = self.requests.is_empty() && self.given_up.is_empty();
-        !idle || self.next_due().is_some_and(|due| self.wake_at.is_none_or(|wake_at| due < wake_at))
+        !idle
+            || self
+                .next_due()
+                .is_some_and(|due| self.wake_at.is_none_or(|wake_at| due < wake_at))
     }
 
     /// Records and returns the driver's next wake-up.

@@ -54,7 +54,11 @@ impl<R: Runtime> LocalAgent<R> {
     pub(super) fn look(&self) -> DueWork {
         self.step(|core, now| {
             core.turn(now, self);
-            DueWork { requests: core.take_requests(), given_up: core.take_given_up(), deadline: core.set_alarm() }
+            DueWork {
+                requests: core.take_requests(),
+                given_up: core.take_given_up(),
+                deadline: core.set_alarm(),
+            }
         })
     }
 
@@ -73,7 +77,8 @@ impl<R: Runtime> LocalAgent<R> {
                 () = self.0.states.notified() => {}
                 () = sleep::<R>(LIFE_PAUSE) => {}
             }
-            let (states, unkept) = self.step(|core, now| (core.take_states(now), core.take_unkept()));
+            let (states, unkept) =
+                self.step(|core, now| (core.take_states(now), core.take_unkept()));
             let states = Arc::new(states);
             let backoff = (STATE_PAUSE * states.len() as u32).min(STATES_PAUSE);
             let written = self.write_states(states.clone()).await;
@@ -82,7 +87,11 @@ impl<R: Runtime> LocalAgent<R> {
                     tracing::warn!(%error, "{UNWRITTEN}");
                 }
                 // They wait for the next round, so nobody is woken.
-                self.0.core.lock().expect("no panic while held").put_back_states(Arc::unwrap_or_clone(states));
+                self.0
+                    .core
+                    .lock()
+                    .expect("no panic while held")
+                    .put_back_states(Arc::unwrap_or_clone(states));
             }
             works = written.is_ok();
             drop(unkept);
@@ -110,7 +119,9 @@ impl<R: Runtime> LocalAgent<R> {
         let (disk, writing) = (self.0.disk.clone(), self.0.writing.clone());
         let written = R::spawn_blocking(move || {
             let _turn = writing.lock().expect("no panic while held");
-            states.iter().try_for_each(|change| records::write_lazily(&disk, change))
+            states
+                .iter()
+                .try_for_each(|change| records::write_lazily(&disk, change))
         });
         written.await.and_then(|written| written)
     }
@@ -131,7 +142,12 @@ impl<R: Runtime> RegistrationDriver<R> {
     /// Runs until the agent begins to leave.
     pub(crate) async fn sync_registrations(&self) {
         let working = async {
-            tokio::join!(self.drive(), self.local.write_states_as_they_change(), self.follow_aliases(), self.notify_members());
+            tokio::join!(
+                self.drive(),
+                self.local.write_states_as_they_change(),
+                self.follow_aliases(),
+                self.notify_members()
+            );
         };
         tokio::select! {
             biased;
@@ -144,10 +160,22 @@ impl<R: Runtime> RegistrationDriver<R> {
         let local = &self.local;
         let mut under_way: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
         loop {
-            let DueWork { requests, given_up, deadline } = local.look();
+            let DueWork {
+                requests,
+                given_up,
+                deadline,
+            } = local.look();
             // No limit is needed here: anti-entropy limits its requests, and each service is given up once.
-            under_way.extend(requests.into_iter().map(|request| self.run(request).boxed()));
-            under_way.extend(given_up.into_iter().map(|service| self.give_up(service).boxed()));
+            under_way.extend(
+                requests
+                    .into_iter()
+                    .map(|request| self.run(request).boxed()),
+            );
+            under_way.extend(
+                given_up
+                    .into_iter()
+                    .map(|service| self.give_up(service).boxed()),
+            );
             tokio::select! {
                 biased;
                 () = local.0.driver.notified() => {}
@@ -159,8 +187,12 @@ impl<R: Runtime> RegistrationDriver<R> {
 
     fn count_denial(&self, command: &CatalogCommand) {
         self.router.meters().count(match command {
-            CatalogCommand::Register { service: Some(_), .. } => AgentCount::ServiceDenied,
-            CatalogCommand::Register { checks, .. } if !checks.is_empty() => AgentCount::CheckDenied,
+            CatalogCommand::Register {
+                service: Some(_), ..
+            } => AgentCount::ServiceDenied,
+            CatalogCommand::Register { checks, .. } if !checks.is_empty() => {
+                AgentCount::CheckDenied
+            }
             CatalogCommand::Register { .. } => AgentCount::NodeDenied,
             _ => return,
         });
@@ -183,7 +215,9 @@ impl<R: Runtime> RegistrationDriver<R> {
                     Ok((_, Reply::Superseded { life })) => WriteOutcome::Superseded { life },
                     Ok((_, reply)) => {
                         self.local.write_failures().succeeded(&row);
-                        reply.settled().map_or_else(WriteOutcome::Refused, |_| WriteOutcome::Done)
+                        reply
+                            .settled()
+                            .map_or_else(WriteOutcome::Refused, |_| WriteOutcome::Done)
                     }
                     Err(refusal) => {
                         if self.local.write_failures().failed(&row, &refusal) {
@@ -201,10 +235,26 @@ impl<R: Runtime> RegistrationDriver<R> {
     }
 
     /// A denied write had no effect, so the next token may retry it with the same sequence number.
-    async fn write(&self, order: &WriteOrder, command: &CatalogCommand, token: Option<Secret>) -> Result<(Index, Reply), Refusal> {
+    async fn write(
+        &self,
+        order: &WriteOrder,
+        command: &CatalogCommand,
+        token: Option<Secret>,
+    ) -> Result<(Index, Reply), Refusal> {
         let mut denials = Vec::new();
         for writer in self.writers(command, token) {
-            match self.router.write(&writer, Command::Ordered { order: order.clone(), command: command.clone() }, None).await {
+            match self
+                .router
+                .write(
+                    &writer,
+                    Command::Ordered {
+                        order: order.clone(),
+                        command: command.clone(),
+                    },
+                    None,
+                )
+                .await
+            {
                 Err(denial) if denial.is_denial() => denials.push(denial.to_string()),
                 done => return done,
             }
@@ -212,9 +262,21 @@ impl<R: Runtime> RegistrationDriver<R> {
         // An instance whose token was deleted would stay passing in the catalog forever. The agent may not update it,
         // but may deregister it from its node.
         if let Some(removal) = removal_if_critical(command) {
-            match self.router.write(&self.router.access().itself(), Command::Ordered { order: order.clone(), command: removal }, None).await
+            match self
+                .router
+                .write(
+                    &self.router.access().itself(),
+                    Command::Ordered {
+                        order: order.clone(),
+                        command: removal,
+                    },
+                    None,
+                )
+                .await
             {
-                Ok((_, Reply::Done)) => denials.push("it is critical, so it was taken out of the catalog".to_owned()),
+                Ok((_, Reply::Done)) => {
+                    denials.push("it is critical, so it was taken out of the catalog".to_owned())
+                }
                 Err(denial) if denial.is_denial() => {}
                 other => return other,
             }
@@ -224,14 +286,25 @@ impl<R: Runtime> RegistrationDriver<R> {
 
     /// This node's rows in the catalog. `None` if the read fails.
     async fn fetch_own_node(&self) -> Option<Option<WholeNode>> {
-        let query = Query::WholeNode { node: self.router.config().node_name.to_string() };
-        let options = ReadOptions { requester: self.router.access().itself(), ..ReadOptions::default() };
+        let query = Query::WholeNode {
+            node: self.router.config().node_name.to_string(),
+        };
+        let options = ReadOptions {
+            requester: self.router.access().itself(),
+            ..ReadOptions::default()
+        };
         let answered = self.router.read(&query, &options, None).await;
         if answered.as_ref().err().is_none_or(Refusal::is_denial) {
-            self.tokens.lock().expect("no panic while held").begin_round(&self.local.view());
+            self.tokens
+                .lock()
+                .expect("no panic while held")
+                .begin_round(&self.local.view());
         }
         if let Ok(answered) = &answered {
-            self.tokens.lock().expect("no panic while held").note_filtered(answered.answer.filtered);
+            self.tokens
+                .lock()
+                .expect("no panic while held")
+                .note_filtered(answered.answer.filtered);
         }
         match answered.map(|answered| answered.answer.rows.into_rows()) {
             Ok(Rows::WholeNode(found)) => Some(found),
@@ -247,7 +320,13 @@ impl<R: Runtime> RegistrationDriver<R> {
 
     async fn give_up(&self, service: Arc<str>) {
         tracing::warn!(%service, "deregistered: a check of it was critical for longer than deregister_critical_service_after");
-        if let Err(error) = self.local.register(LocalChange::DeregisterService { id: service.as_ref().to_owned() }).await {
+        if let Err(error) = self
+            .local
+            .register(LocalChange::DeregisterService {
+                id: service.as_ref().to_owned(),
+            })
+            .await
+        {
             tracing::warn!(%service, %error, "a service that stays critical is not deregistered yet");
         }
     }
@@ -257,7 +336,12 @@ impl<R: Runtime> RegistrationDriver<R> {
         let mut events = self.lan.events();
         let mut leadership = self.router.raft().map(crate::raft::Raft::watch_leadership);
         loop {
-            let alive = self.lan.members().iter().filter(|member| member.status == MemberStatus::Alive).count();
+            let alive = self
+                .lan
+                .members()
+                .iter()
+                .filter(|member| member.status == MemberStatus::Alive)
+                .count();
             self.local.tell(antientropy::SyncInput::Members(alive));
             let led = async {
                 match &mut leadership {
@@ -286,9 +370,16 @@ impl<R: Runtime> RegistrationDriver<R> {
 
 /// A deregistration of the instance that `command` turns critical, if any.
 fn removal_if_critical(command: &CatalogCommand) -> Option<CatalogCommand> {
-    let CatalogCommand::Register { node, checks, .. } = command else { return None };
-    let failed = checks.iter().find(|check| check.status == CheckStatus::Critical && !check.service_id.is_empty())?;
-    Some(CatalogCommand::DeregisterService { node: node.name.clone(), service: failed.service_id.clone() })
+    let CatalogCommand::Register { node, checks, .. } = command else {
+        return None;
+    };
+    let failed = checks
+        .iter()
+        .find(|check| check.status == CheckStatus::Critical && !check.service_id.is_empty())?;
+    Some(CatalogCommand::DeregisterService {
+        node: node.name.clone(),
+        service: failed.service_id.clone(),
+    })
 }
 
 async fn until<R: Runtime>(deadline: Option<Instant>) {

@@ -28,7 +28,11 @@ fn last<D: Disk>(disk: &D) -> u64 {
         }
     };
     found.parse().unwrap_or_else(|_| {
-        tracing::warn!(file = FILE, found, "invalid restart counter in data_dir/lives; recovering it from the catalog");
+        tracing::warn!(
+            file = FILE,
+            found,
+            "invalid restart counter in data_dir/lives; recovering it from the catalog"
+        );
         0
     })
 }

@@ -18,12 +18,19 @@ impl LintLog {
             return;
         }
         // Checks that were registered separately count too.
-        let checks = view.checks.values().filter(|check| check.definition.service_id == id);
-        let Some(finding) = lint(checks.map(|check| &*check.definition)) else { return };
+        let checks = view
+            .checks
+            .values()
+            .filter(|check| check.definition.service_id == id);
+        let Some(finding) = lint(checks.map(|check| &*check.definition)) else {
+            return;
+        };
         tracing::warn!(service = id, "{finding}");
         self.0.insert(name);
         if self.0.len() == MAX_ENTRIES {
-            tracing::warn!("{MAX_ENTRIES} services had weak checks; no more are logged, `muster services lint` lists them all");
+            tracing::warn!(
+                "{MAX_ENTRIES} services had weak checks; no more are logged, `muster services lint` lists them all"
+            );
         }
     }
 }

@@ -75,8 +75,15 @@ struct SharedLocal<R: Runtime> {
 /// Warns about a TTL check from a file that is registered under another ID, which its updates must use.
 fn warn_of_other_ids(config: &Config, view: &LocalView) {
     for service in &config.services {
-        for check in service.checks.iter().filter(|check| matches!(check.probe, Probe::Ttl { .. })) {
-            let holder = view.checks.get(check.id.as_str()).map(|known| known.definition.service_id.as_str());
+        for check in service
+            .checks
+            .iter()
+            .filter(|check| matches!(check.probe, Probe::Ttl { .. }))
+        {
+            let holder = view
+                .checks
+                .get(check.id.as_str())
+                .map(|known| known.definition.service_id.as_str());
             if let Some(holder) = holder.filter(|holder| *holder != service.spec.id) {
                 let (service, check) = (&service.spec.id, &check.id);
                 tracing::warn!(
@@ -91,9 +98,16 @@ fn warn_of_other_ids(config: &Config, view: &LocalView) {
 }
 
 fn own_node(config: &Config, node_id: NodeId, meta: &BTreeMap<String, String>) -> NodeSpec {
-    let mut node = node_spec(node_id, config.node_name.clone(), config.advertise_addr, config.advertise_addr_wan, meta.clone());
+    let mut node = node_spec(
+        node_id,
+        config.node_name.clone(),
+        config.advertise_addr,
+        config.advertise_addr_wan,
+        meta.clone(),
+    );
     node.meta.extend(config.locality.clone());
-    node.tagged_addresses.extend(config.tagged_addresses.clone());
+    node.tagged_addresses
+        .extend(config.tagged_addresses.clone());
     node
 }
 
@@ -105,27 +119,64 @@ impl<R: Runtime> Clone for LocalAgent<R> {
 
 impl<R: Runtime> LocalAgent<R> {
     /// Loads the persisted registrations and the configured definitions. Nothing runs until the driver starts.
-    pub async fn open(config: &Config, node_id: NodeId, disk: R::Disk, setting: ProbeSetting) -> Result<LocalAgent<R>, StartError> {
+    pub async fn open(
+        config: &Config,
+        node_id: NodeId,
+        disk: R::Disk,
+        setting: ProbeSetting,
+    ) -> Result<LocalAgent<R>, StartError> {
         records::create_directories(&disk).map_err(StartError::Registrations)?;
-        let known = records::read_all::<R>(&disk, config.check_tuning.scripts).await.map_err(StartError::Registrations)?;
+        let known = records::read_all::<R>(&disk, config.check_tuning.scripts)
+            .await
+            .map_err(StartError::Registrations)?;
         let now = now::<R>();
-        let settings = LocalSettings { has_acls: config.acl.enabled, ..LocalSettings::of(config.node_name.clone()) };
-        let services = config.services.iter().cloned().map(change::complete).collect();
+        let settings = LocalSettings {
+            has_acls: config.acl.enabled,
+            ..LocalSettings::of(config.node_name.clone())
+        };
+        let services = config
+            .services
+            .iter()
+            .cloned()
+            .map(change::complete)
+            .collect();
         let checks = config.checks.clone();
         let resumed = Local::resume(settings, now.wall, known, services, checks);
         let (local, effects) = resumed.map_err(|why| DefinitionRefused::of(config, why))?;
         warn_of_other_ids(config, local.view());
-        let durable: Vec<_> =
-            effects.files.iter().filter(|change| records::file_of(change).folder != RecordFolder::States).cloned().collect();
-        records::write(&disk, &durable).await.map_err(StartError::Registrations)?;
+        let durable: Vec<_> = effects
+            .files
+            .iter()
+            .filter(|change| records::file_of(change).folder != RecordFolder::States)
+            .cloned()
+            .collect();
+        records::write(&disk, &durable)
+            .await
+            .map_err(StartError::Registrations)?;
         let tuning = &config.check_tuning;
-        let health = health::HealthSetup { output_limit: tuning.output_max_size, ..health::HealthSetup::consul(R::random()) };
+        let health = health::HealthSetup {
+            output_limit: tuning.output_max_size,
+            ..health::HealthSetup::consul(R::random())
+        };
         let node = own_node(config, node_id, &config.node_meta);
         let life = life::begin(&disk).await;
-        let sync = antientropy::SyncSetup { id: node_id, life, node, check_update_interval: tuning.update_interval, seed: R::random() };
+        let sync = antientropy::SyncSetup {
+            id: node_id,
+            life,
+            node,
+            check_update_interval: tuning.update_interval,
+            seed: R::random(),
+        };
         let view = Arc::new(local.view().clone());
         let agent = LocalAgent(Arc::new(SharedLocal {
-            core: Mutex::new(LocalCore::new(local, health, sync, now, tuning.discard_output, R::open_files())),
+            core: Mutex::new(LocalCore::new(
+                local,
+                health,
+                sync,
+                now,
+                tuning.discard_output,
+                R::open_files(),
+            )),
             view: ArcSwap::new(view.clone()),
             services: watch::channel(view).0,
             changing: tokio::sync::Mutex::default(),
@@ -159,7 +210,12 @@ impl<R: Runtime> LocalAgent<R> {
 
     /// Whether something is still to be written to the catalog.
     pub fn has_unwritten_changes(&self) -> bool {
-        let status = self.0.core.lock().expect("no panic while held").sync_status();
+        let status = self
+            .0
+            .core
+            .lock()
+            .expect("no panic while held")
+            .sync_status();
         status.waiting + status.under_way > 0
     }
 
@@ -169,13 +225,25 @@ impl<R: Runtime> LocalAgent<R> {
     }
 
     /// Sets the node's metadata in the catalog. The rest of the node comes from `started`.
-    pub fn set_node_meta(&self, started: &Config, node_id: NodeId, meta: &BTreeMap<String, String>) {
-        self.tell(antientropy::SyncInput::Node(own_node(started, node_id, meta)));
+    pub fn set_node_meta(
+        &self,
+        started: &Config,
+        node_id: NodeId,
+        meta: &BTreeMap<String, String>,
+    ) {
+        self.tell(antientropy::SyncInput::Node(own_node(
+            started, node_id, meta,
+        )));
     }
 
     /// The numbers of running and queued check runs.
     pub fn run_counts(&self) -> (usize, usize) {
-        self.0.core.lock().expect("no panic while held").runs.counts()
+        self.0
+            .core
+            .lock()
+            .expect("no panic while held")
+            .runs
+            .counts()
     }
 
     fn write_failures(&self) -> MutexGuard<'_, WriteFailures> {
@@ -183,12 +251,20 @@ impl<R: Runtime> LocalAgent<R> {
     }
 
     pub fn sync_status(&self) -> antientropy::SyncStatus {
-        self.0.core.lock().expect("no panic while held").sync_status()
+        self.0
+            .core
+            .lock()
+            .expect("no panic while held")
+            .sync_status()
     }
 
     /// Why registrations have not reached the catalog, by the instance's ID.
     pub fn sync_obstacles(&self) -> BTreeMap<Arc<str>, antientropy::SyncObstacle> {
-        self.0.core.lock().expect("no panic while held").sync_obstacles()
+        self.0
+            .core
+            .lock()
+            .expect("no panic while held")
+            .sync_obstacles()
     }
 
     /// Cancels all runs and persists the check states.
@@ -237,7 +313,13 @@ impl<R: Runtime> RunExecutor for LocalAgent<R> {
     fn begin(&self, start: RunStart) -> R::JoinHandle<()> {
         let agent = self.clone();
         R::spawn(async move {
-            let found = checks::run::<R>(&start.probe, start.timeout, start.output_limit, &agent.0.setting).await;
+            let found = checks::run::<R>(
+                &start.probe,
+                start.timeout,
+                start.output_limit,
+                &agent.0.setting,
+            )
+            .await;
             agent.done(start.check, start.run, found);
         })
     }
@@ -248,7 +330,10 @@ impl<R: Runtime> RunExecutor for LocalAgent<R> {
 }
 
 fn now<R: Runtime>() -> StepTime {
-    StepTime { at: R::now(), wall: R::wall() }
+    StepTime {
+        at: R::now(),
+        wall: R::wall(),
+    }
 }
 
 #[cfg(test)]

@@ -17,20 +17,32 @@ const UNFINISHED: &str = ".tmp";
 
 /// Reads all records. An unreadable file is logged and left in place: one missing service is visible and can be fixed,
 /// but an agent that does not start takes down all services on its node.
-pub(super) async fn read_all<R: Runtime>(disk: &R::Disk, scripts: ScriptChecks) -> io::Result<Vec<StoredRecord>> {
+pub(super) async fn read_all<R: Runtime>(
+    disk: &R::Disk,
+    scripts: ScriptChecks,
+) -> io::Result<Vec<StoredRecord>> {
     let mut consuls = Vec::new();
     let records = read_own(disk, &mut consuls)?;
-    if take_up::<R>(disk, consuls, scripts).await? { read_own(disk, &mut Vec::new()) } else { Ok(records) }
+    if take_up::<R>(disk, consuls, scripts).await? {
+        read_own(disk, &mut Vec::new())
+    } else {
+        Ok(records)
+    }
 }
 
-fn read_own<D: Disk>(disk: &D, consuls: &mut Vec<(RecordFile, Vec<u8>)>) -> io::Result<Vec<StoredRecord>> {
+fn read_own<D: Disk>(
+    disk: &D,
+    consuls: &mut Vec<(RecordFile, Vec<u8>)>,
+) -> io::Result<Vec<StoredRecord>> {
     let mut records = Vec::new();
     for folder in RecordFolder::ALL {
         for name in disk.list(folder.path())? {
             let path = format!("{}/{name}", folder.path());
             let bytes = disk.read(&path)?;
             if is_consuls(&name, &bytes) {
-                consuls.extend((!name.ends_with("tmp")).then_some((RecordFile { folder, name }, bytes)));
+                consuls.extend(
+                    (!name.ends_with("tmp")).then_some((RecordFile { folder, name }, bytes)),
+                );
                 continue;
             }
             if name.ends_with(UNFINISHED) {
@@ -53,7 +65,9 @@ fn read_own<D: Disk>(disk: &D, consuls: &mut Vec<(RecordFile, Vec<u8>)>) -> io::
 }
 
 pub(super) fn create_directories<D: Disk>(disk: &D) -> io::Result<()> {
-    RecordFolder::ALL.iter().try_for_each(|folder| disk.create_dir(folder.path()))
+    RecordFolder::ALL
+        .iter()
+        .try_for_each(|folder| disk.create_dir(folder.path()))
 }
 
 /// Makes all changes durable. If one fails, all are rolled back as far as the disk allows.
@@ -67,10 +81,17 @@ pub(super) async fn write<D: Disk>(disk: &D, changes: &[FileChange]) -> io::Resu
         }
         Ok(())
     };
-    let Err(error) = written.await else { return Ok(()) };
+    let Err(error) = written.await else {
+        return Ok(());
+    };
     for (file, before) in undo.into_iter().rev() {
-        let change =
-            before.clone().map_or_else(|| FileChange::Remove(file.clone()), |bytes| FileChange::Write { file: file.clone(), bytes });
+        let change = before.clone().map_or_else(
+            || FileChange::Remove(file.clone()),
+            |bytes| FileChange::Write {
+                file: file.clone(),
+                bytes,
+            },
+        );
         let is_untouched = existing(disk, &path_of(&change)).is_ok_and(|now| now == before);
         if !is_untouched && let Err(error) = make(disk, &change).await {
             tracing::error!(file = path_of(&change), %error, "a registration that failed stays on disk");
@@ -110,8 +131,13 @@ pub(super) fn write_lazily<D: Disk>(disk: &D, change: &FileChange) -> io::Result
 /// intact but may be old.
 pub(super) async fn write_together<D: Disk>(disk: &D, changes: Vec<FileChange>) -> io::Result<()> {
     // The last change of each file wins.
-    let last: BTreeMap<String, FileChange> = changes.into_iter().map(|change| (path_of(&change), change)).collect();
-    let mut made = stream::iter(last).map(|(path, change)| write_whole(disk, path, change)).buffer_unordered(MAX_BATCH_SIZE);
+    let last: BTreeMap<String, FileChange> = changes
+        .into_iter()
+        .map(|change| (path_of(&change), change))
+        .collect();
+    let mut made = stream::iter(last)
+        .map(|(path, change)| write_whole(disk, path, change))
+        .buffer_unordered(MAX_BATCH_SIZE);
     while let Some(made) = made.next().await {
         made?;
     }

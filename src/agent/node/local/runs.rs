@@ -88,13 +88,25 @@ struct RunInProgress<T> {
 
 impl<T> RunningChecks<T> {
     pub fn new(programs: usize, connections: usize) -> RunningChecks<T> {
-        RunningChecks { programs: RunLane::new(programs), connections: RunLane::new(connections), paces: BTreeMap::new() }
+        RunningChecks {
+            programs: RunLane::new(programs),
+            connections: RunLane::new(connections),
+            paces: BTreeMap::new(),
+        }
     }
 
     /// Starts the run with `begin`, now or when a slot is free.
     pub fn start(&mut self, now: Instant, start: RunStart, begin: impl FnMut(RunStart) -> T) {
-        let pace = self.paces.get(&start.check).copied().unwrap_or(LastRun::New);
-        let lane = if runs_programs(&start.probe) { &mut self.programs } else { &mut self.connections };
+        let pace = self
+            .paces
+            .get(&start.check)
+            .copied()
+            .unwrap_or(LastRun::New);
+        let lane = if runs_programs(&start.probe) {
+            &mut self.programs
+        } else {
+            &mut self.connections
+        };
         lane.wait(pace, start);
         lane.begin_next(now, begin);
     }
@@ -102,19 +114,37 @@ impl<T> RunningChecks<T> {
     /// Records a finished run's duration, and starts queued runs.
     pub fn done(&mut self, now: Instant, run: RunNumber, begin: impl FnMut(RunStart) -> T) {
         if let Some(ended) = self.end(now, run, begin) {
-            let pace = if now.since(ended.begun) > SLOW { LastRun::Slow } else { LastRun::Quick };
+            let pace = if now.since(ended.begun) > SLOW {
+                LastRun::Slow
+            } else {
+                LastRun::Quick
+            };
             self.paces.insert(ended.check, pace);
         }
     }
 
     /// Cancels a run and starts queued ones. Returns its handle if it was running.
-    pub fn cancel(&mut self, now: Instant, run: RunNumber, begin: impl FnMut(RunStart) -> T) -> Option<T> {
+    pub fn cancel(
+        &mut self,
+        now: Instant,
+        run: RunNumber,
+        begin: impl FnMut(RunStart) -> T,
+    ) -> Option<T> {
         self.end(now, run, begin).map(|ended| ended.held)
     }
 
-    fn end(&mut self, now: Instant, run: RunNumber, mut begin: impl FnMut(RunStart) -> T) -> Option<RunInProgress<T>> {
+    fn end(
+        &mut self,
+        now: Instant,
+        run: RunNumber,
+        mut begin: impl FnMut(RunStart) -> T,
+    ) -> Option<RunInProgress<T>> {
         let ended = self.programs.end(now, run, &mut begin);
-        if ended.is_some() { ended } else { self.connections.end(now, run, begin) }
+        if ended.is_some() {
+            ended
+        } else {
+            self.connections.end(now, run, begin)
+        }
     }
 
     /// Forgets a deregistered check.
@@ -125,7 +155,11 @@ impl<T> RunningChecks<T> {
     /// The numbers of running and queued runs.
     pub fn counts(&self) -> (usize, usize) {
         let lanes = [&self.programs, &self.connections];
-        let waiting = lanes.iter().flat_map(|lane| lane.waiting.values()).map(BTreeMap::len).sum();
+        let waiting = lanes
+            .iter()
+            .flat_map(|lane| lane.waiting.values())
+            .map(BTreeMap::len)
+            .sum();
         (lanes.iter().map(|lane| lane.under_way.len()).sum(), waiting)
     }
 
@@ -133,7 +167,12 @@ impl<T> RunningChecks<T> {
     pub fn take_all(&mut self) -> Vec<T> {
         let mut all = Vec::new();
         for lane in [&mut self.programs, &mut self.connections] {
-            all.extend(std::mem::replace(lane, RunLane::new(0)).under_way.into_values().map(|under_way| under_way.held));
+            all.extend(
+                std::mem::replace(lane, RunLane::new(0))
+                    .under_way
+                    .into_values()
+                    .map(|under_way| under_way.held),
+            );
         }
         all
     }
@@ -141,19 +180,37 @@ impl<T> RunningChecks<T> {
 
 impl<T> RunLane<T> {
     fn new(most: usize) -> RunLane<T> {
-        RunLane { most, under_way: BTreeMap::new(), counts: BTreeMap::new(), waiting: BTreeMap::new() }
+        RunLane {
+            most,
+            under_way: BTreeMap::new(),
+            counts: BTreeMap::new(),
+            waiting: BTreeMap::new(),
+        }
     }
 
     fn wait(&mut self, pace: LastRun, start: RunStart) {
         if self.most > 0 {
-            self.waiting.entry(pace).or_default().insert(start.run, start);
+            self.waiting
+                .entry(pace)
+                .or_default()
+                .insert(start.run, start);
         }
     }
 
-    fn end(&mut self, now: Instant, run: RunNumber, begin: impl FnMut(RunStart) -> T) -> Option<RunInProgress<T>> {
-        self.waiting.values_mut().for_each(|waiting| drop(waiting.remove(&run)));
+    fn end(
+        &mut self,
+        now: Instant,
+        run: RunNumber,
+        begin: impl FnMut(RunStart) -> T,
+    ) -> Option<RunInProgress<T>> {
+        self.waiting
+            .values_mut()
+            .for_each(|waiting| drop(waiting.remove(&run)));
         let ended = self.under_way.remove(&run)?;
-        *self.counts.get_mut(&ended.pace).expect("what is under way is counted") -= 1;
+        *self
+            .counts
+            .get_mut(&ended.pace)
+            .expect("what is under way is counted") -= 1;
         self.begin_next(now, begin);
         Some(ended)
     }
@@ -161,18 +218,39 @@ impl<T> RunLane<T> {
     /// Whether another run of this class may start. It must fit within the share of its class and of every better one.
     fn has_room(&self, pace: LastRun) -> bool {
         let better = LastRun::ALL.into_iter().filter(|better| *better <= pace);
-        better.into_iter().all(|better| self.counts.range(better..).map(|(_, count)| count).sum::<usize>() < better.room(self.most))
+        better.into_iter().all(|better| {
+            self.counts
+                .range(better..)
+                .map(|(_, count)| count)
+                .sum::<usize>()
+                < better.room(self.most)
+        })
     }
 
     fn begin_next(&mut self, now: Instant, mut begin: impl FnMut(RunStart) -> T) {
         loop {
             let heads = LastRun::ALL.into_iter().filter(|pace| self.has_room(*pace));
-            let heads = heads.filter_map(|pace| Some((*self.waiting.get(&pace)?.first_key_value()?.0, pace)));
-            let Some((run, pace)) = heads.min() else { return };
-            let start = self.waiting.get_mut(&pace).and_then(|waiting| waiting.remove(&run)).expect("it waits");
+            let heads = heads
+                .filter_map(|pace| Some((*self.waiting.get(&pace)?.first_key_value()?.0, pace)));
+            let Some((run, pace)) = heads.min() else {
+                return;
+            };
+            let start = self
+                .waiting
+                .get_mut(&pace)
+                .and_then(|waiting| waiting.remove(&run))
+                .expect("it waits");
             *self.counts.entry(pace).or_default() += 1;
             let check = start.check.clone();
-            self.under_way.insert(run, RunInProgress { check, pace, begun: now, held: begin(start) });
+            self.under_way.insert(
+                run,
+                RunInProgress {
+                    check,
+                    pace,
+                    begun: now,
+                    held: begin(start),
+                },
+            );
         }
     }
 }
@@ -188,7 +266,13 @@ mod tests {
     const AT: Instant = Instant::ZERO;
 
     fn start(check: &str, run: u64, probe: Probe) -> RunStart {
-        RunStart { check: check.into(), run: RunNumber(run), probe: Arc::new(probe), timeout: Duration::from_secs(1), output_limit: 10 }
+        RunStart {
+            check: check.into(),
+            run: RunNumber(run),
+            probe: Arc::new(probe),
+            timeout: Duration::from_secs(1),
+            output_limit: 10,
+        }
     }
 
     fn tcp(run: u64) -> RunStart {
@@ -196,7 +280,14 @@ mod tests {
     }
 
     fn of_check(check: &str, run: u64) -> RunStart {
-        start(check, run, Probe::Tcp { addr: String::new(), tls: None })
+        start(
+            check,
+            run,
+            Probe::Tcp {
+                addr: String::new(),
+                tls: None,
+            },
+        )
     }
 
     fn script(run: u64) -> RunStart {
@@ -217,10 +308,16 @@ mod tests {
         for run in 1..=5 {
             runs.start(AT, tcp(run), |start| begun.push(start.run.0));
         }
-        assert_eq!((begun.as_slice(), runs.counts()), ([1, 2].as_slice(), (2, 3)));
+        assert_eq!(
+            (begun.as_slice(), runs.counts()),
+            ([1, 2].as_slice(), (2, 3))
+        );
         runs.done(AT, RunNumber(2), |start| begun.push(start.run.0));
         runs.done(AT, RunNumber(1), |start| begun.push(start.run.0));
-        assert_eq!((begun.as_slice(), runs.counts()), ([1, 2, 3, 4].as_slice(), (2, 1)));
+        assert_eq!(
+            (begun.as_slice(), runs.counts()),
+            ([1, 2, 3, 4].as_slice(), (2, 1))
+        );
     }
 
     #[test]
@@ -239,11 +336,20 @@ mod tests {
         for run in 1..=3 {
             runs.start(AT, tcp(run), |start| begun.push(start.run.0));
         }
-        assert_eq!(runs.cancel(AT, RunNumber(2), |start| begun.push(start.run.0)), None);
+        assert_eq!(
+            runs.cancel(AT, RunNumber(2), |start| begun.push(start.run.0)),
+            None
+        );
         assert_eq!(runs.counts(), (1, 1));
-        assert_eq!(runs.cancel(AT, RunNumber(1), |start| begun.push(start.run.0)), Some(()));
+        assert_eq!(
+            runs.cancel(AT, RunNumber(1), |start| begun.push(start.run.0)),
+            Some(())
+        );
         runs.done(AT, RunNumber(7), |start| begun.push(start.run.0));
-        assert_eq!((begun.as_slice(), runs.counts()), ([1, 3].as_slice(), (1, 0)));
+        assert_eq!(
+            (begun.as_slice(), runs.counts()),
+            ([1, 3].as_slice(), (1, 0))
+        );
     }
 
     #[test]
@@ -267,11 +373,18 @@ mod tests {
         for (check, run) in slow.iter().zip(11..) {
             runs.start(AT, of_check(check, run), |start| begun.push(start.run.0));
         }
-        assert_eq!((begun.as_slice(), runs.counts()), ([11, 12, 13, 14].as_slice(), (4, 2)));
+        assert_eq!(
+            (begun.as_slice(), runs.counts()),
+            ([11, 12, 13, 14].as_slice(), (4, 2))
+        );
         for (check, run) in ["q", "r", "s", "t", "q"].iter().zip(21..) {
             runs.start(AT, of_check(check, run), |start| begun.push(start.run.0));
         }
-        assert_eq!((&begun[4..], runs.counts()), ([21, 22, 23, 24].as_slice(), (8, 3)), "quick ones go past those that wait");
+        assert_eq!(
+            (&begun[4..], runs.counts()),
+            ([21, 22, 23, 24].as_slice(), (8, 3)),
+            "quick ones go past those that wait"
+        );
         runs.done(AT, RunNumber(21), |start| begun.push(start.run.0));
         runs.done(AT, RunNumber(13), |start| begun.push(start.run.0));
         assert_eq!(&begun[8..], [25, 15]);
@@ -317,7 +430,11 @@ mod tests {
         assert_eq!(begun, [11, 12]);
         runs.done(AT, RunNumber(12), |start| begun.push(start.run.0));
         runs.start(AT, of_check("b", 13), |start| begun.push(start.run.0));
-        assert_eq!(begun, [11, 12], "there is room, but not for two that are slow");
+        assert_eq!(
+            begun,
+            [11, 12],
+            "there is room, but not for two that are slow"
+        );
         runs.forget("b");
         runs.start(AT, of_check("b", 14), |start| begun.push(start.run.0));
         assert_eq!(begun, [11, 12, 14]);
@@ -333,7 +450,13 @@ mod tests {
         runs.done(late, RunNumber(1), |_| ());
         runs.done(late + SLOW, RunNumber(2), |_| ());
         known(&mut runs, &["third"], SLOW * 2);
-        assert_eq!(runs.paces.values().map(|pace| format!("{pace:?}")).collect::<Vec<_>>(), ["Slow", "Slow", "Quick"]);
+        assert_eq!(
+            runs.paces
+                .values()
+                .map(|pace| format!("{pace:?}"))
+                .collect::<Vec<_>>(),
+            ["Slow", "Slow", "Quick"]
+        );
         runs.start(late, of_check("waits", 9), |start| begun.push(start.run.0));
         assert_eq!(begun, [9]);
     }

@@ -44,14 +44,13 @@ impl RegisteredTokens {
 
     /// Called when a full sync has reached the servers.
     pub(super) fn begin_round(&mut self, view: &LocalView) {
-        let services = view
-            .services
-            .iter()
-            .filter_map(|(id, one)| Secret::given(&one.token).map(|token| (RegisteredRow::Service(id.to_string()), token)));
-        let checks = view
-            .checks
-            .iter()
-            .filter_map(|(id, one)| Secret::given(&one.definition.token).map(|token| (RegisteredRow::Check(id.to_string()), token)));
+        let services = view.services.iter().filter_map(|(id, one)| {
+            Secret::given(&one.token).map(|token| (RegisteredRow::Service(id.to_string()), token))
+        });
+        let checks = view.checks.iter().filter_map(|(id, one)| {
+            Secret::given(&one.definition.token)
+                .map(|token| (RegisteredRow::Check(id.to_string()), token))
+        });
         self.previous = std::mem::replace(&mut self.current, services.chain(checks).collect());
     }
 }
@@ -63,32 +62,78 @@ impl<R: Runtime> RegistrationDriver<R> {
         let mut known = self.tokens.lock().expect("no panic while held");
         let of_kind = |kind| access.token(kind).map(Requester::Token);
         let removers = |row| {
-            let own = known.current.get(&row).or(known.previous.get(&row)).cloned().map(Requester::Token);
-            vec![Some(access.itself()), own, of_kind(AgentTokenKind::FileRegistration), Some(access.or_default(None))]
+            let own = known
+                .current
+                .get(&row)
+                .or(known.previous.get(&row))
+                .cloned()
+                .map(Requester::Token);
+            vec![
+                Some(access.itself()),
+                own,
+                of_kind(AgentTokenKind::FileRegistration),
+                Some(access.or_default(None)),
+            ]
         };
-        let writers = match command {
-            CatalogCommand::DeregisterNode { .. } => vec![Some(access.itself())],
-            CatalogCommand::DeregisterService { service, .. } => removers(RegisteredRow::Service(service.clone())),
-            CatalogCommand::DeregisterCheck { check, .. } => removers(RegisteredRow::Check(check.clone())),
-            CatalogCommand::Register { service: None, checks, .. } if checks.is_empty() => vec![Some(access.itself())],
-            CatalogCommand::Register { service, checks, .. } => match own {
-                Some(own) => {
-                    known.current.extend(service.iter().map(|service| (RegisteredRow::Service(service.id.clone()), own.clone())));
-                    known.current.extend(checks.iter().map(|check| (RegisteredRow::Check(check.id.clone()), own.clone())));
-                    // Maintenance mode outlasts the token of the operator who enabled it.
-                    let is_maintenance = service.is_none() && checks.iter().all(|check| check.id == NODE_MAINTENANCE);
-                    vec![Some(Requester::Token(own)), is_maintenance.then(|| access.itself())]
+        let writers =
+            match command {
+                CatalogCommand::DeregisterNode { .. } => vec![Some(access.itself())],
+                CatalogCommand::DeregisterService { service, .. } => {
+                    removers(RegisteredRow::Service(service.clone()))
                 }
-                None => {
-                    let service_id = service.as_ref().map_or_else(|| &checks[0].service_id, |service| &service.id);
-                    let of_check = || view.checks.get(checks.first()?.id.as_str()).map(|check| check.origin);
-                    let origin = view.services.get(service_id.as_str()).map(|service| service.origin).or_else(of_check);
-                    let for_files = of_kind(AgentTokenKind::FileRegistration).filter(|_| origin == Some(RegistrationOrigin::File));
-                    let agent = if service_id.is_empty() { Some(access.itself()) } else { of_kind(AgentTokenKind::Agent) };
-                    vec![for_files, Some(access.or_default(None)), agent]
+                CatalogCommand::DeregisterCheck { check, .. } => {
+                    removers(RegisteredRow::Check(check.clone()))
                 }
-            },
-        };
+                CatalogCommand::Register {
+                    service: None,
+                    checks,
+                    ..
+                } if checks.is_empty() => vec![Some(access.itself())],
+                CatalogCommand::Register {
+                    service, checks, ..
+                } => {
+                    match own {
+                        Some(own) => {
+                            known.current.extend(service.iter().map(|service| {
+                                (RegisteredRow::Service(service.id.clone()), own.clone())
+                            }));
+                            known.current.extend(checks.iter().map(|check| {
+                                (RegisteredRow::Check(check.id.clone()), own.clone())
+                            }));
+                            // Maintenance mode outlasts the token of the operator who enabled it.
+                            let is_maintenance = service.is_none()
+                                && checks.iter().all(|check| check.id == NODE_MAINTENANCE);
+                            vec![
+                                Some(Requester::Token(own)),
+                                is_maintenance.then(|| access.itself()),
+                            ]
+                        }
+                        None => {
+                            let service_id = service
+                                .as_ref()
+                                .map_or_else(|| &checks[0].service_id, |service| &service.id);
+                            let of_check = || {
+                                view.checks
+                                    .get(checks.first()?.id.as_str())
+                                    .map(|check| check.origin)
+                            };
+                            let origin = view
+                                .services
+                                .get(service_id.as_str())
+                                .map(|service| service.origin)
+                                .or_else(of_check);
+                            let for_files = of_kind(AgentTokenKind::FileRegistration)
+                                .filter(|_| origin == Some(RegistrationOrigin::File));
+                            let agent = if service_id.is_empty() {
+                                Some(access.itself())
+                            } else {
+                                of_kind(AgentTokenKind::Agent)
+                            };
+                            vec![for_files, Some(access.or_default(None)), agent]
+                        }
+                    }
+                }
+            };
         let mut writers: Vec<Requester> = writers.into_iter().flatten().collect();
         writers.dedup();
         writers

@@ -27,15 +27,26 @@ impl WriteFailures {
     pub fn failed(&mut self, row: &str, refusal: &Refusal) -> bool {
         let reason = match refusal {
             // A missing leader or server is logged elsewhere.
-            Refusal::NotLeader(_) | Refusal::NoLeader | Refusal::NoServers | Refusal::NoPath => return false,
+            Refusal::NotLeader(_) | Refusal::NoLeader | Refusal::NoServers | Refusal::NoPath => {
+                return false;
+            }
             Refusal::Full(reason) | Refusal::Unknown(reason) | Refusal::Refused(reason) => reason,
         };
         if self.rows.len() >= MAX_ROWS && !self.rows.contains_key(row) {
             return false;
         }
-        let failure = self.rows.entry(row.to_owned()).or_insert_with(|| WriteFailure { reason: String::new(), times: 0 });
+        let failure = self
+            .rows
+            .entry(row.to_owned())
+            .or_insert_with(|| WriteFailure {
+                reason: String::new(),
+                times: 0,
+            });
         if failure.reason != *reason {
-            *failure = WriteFailure { reason: reason.clone(), times: 0 };
+            *failure = WriteFailure {
+                reason: reason.clone(),
+                times: 0,
+            };
         }
         failure.times = failure.times.saturating_add(1);
         failure.times == TELL_AT
@@ -49,8 +60,15 @@ impl WriteFailures {
 /// Names a write's row in the log: the service, its first check, or the node.
 pub(super) fn row_of(command: &CatalogCommand) -> String {
     match command {
-        CatalogCommand::Register { service: Some(service), .. } => format!("service {:?}", service.id),
-        CatalogCommand::Register { service: None, checks, .. } => match checks.first() {
+        CatalogCommand::Register {
+            service: Some(service),
+            ..
+        } => format!("service {:?}", service.id),
+        CatalogCommand::Register {
+            service: None,
+            checks,
+            ..
+        } => match checks.first() {
             Some(check) => format!("check {:?}", check.id),
             None => "the node".to_owned(),
         },
@@ -72,10 +90,15 @@ mod tests {
     #[test]
     fn what_fails_again_is_told_once_for_each_reason() {
         let mut write_failures = WriteFailures::default();
-        let reported: Vec<bool> =
-            ["disk", "disk", "disk", "size", "size", "disk"].iter().map(|why| write_failures.failed("a", &full(why))).collect();
+        let reported: Vec<bool> = ["disk", "disk", "disk", "size", "size", "disk"]
+            .iter()
+            .map(|why| write_failures.failed("a", &full(why)))
+            .collect();
         assert_eq!(reported, [false, true, false, false, true, false]);
-        assert!(!write_failures.failed("b", &full("size")), "another row counts for itself");
+        assert!(
+            !write_failures.failed("b", &full("size")),
+            "another row counts for itself"
+        );
     }
 
     #[test]
@@ -91,7 +114,12 @@ mod tests {
     #[test]
     fn nobody_to_tell_is_no_refusal() {
         let mut write_failures = WriteFailures::default();
-        for refusal in [Refusal::NoLeader, Refusal::NoServers, Refusal::NoPath, Refusal::NotLeader(None)] {
+        for refusal in [
+            Refusal::NoLeader,
+            Refusal::NoServers,
+            Refusal::NoPath,
+            Refusal::NotLeader(None),
+        ] {
             assert!((0..5).all(|_| !write_failures.failed("a", &refusal)));
         }
     }
@@ -103,6 +131,9 @@ mod tests {
             write_failures.failed(&n.to_string(), &full("disk"));
         }
         assert_eq!(write_failures.rows.len(), MAX_ROWS);
-        assert!(write_failures.failed("0", &full("disk")), "those that are known are still told");
+        assert!(
+            write_failures.failed("0", &full("disk")),
+            "those that are known are still told"
+        );
     }
 }

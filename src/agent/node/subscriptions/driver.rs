@@ -5,7 +5,9 @@ use super::publish::CATCH_UP;
 use super::subscription_cache::{CacheCommand, CopyTime};
 use crate::agent::cluster::requests::{AttemptEnd, Repeat, Router};
 use crate::agent::wire::{AgentRequest, AgentResponse};
-use crate::logic::subscriptions::{HEARTBEAT, HistoryMatch, SubscriberInput, SubscriptionReply, SubscriptionRequest, UpdateBatch};
+use crate::logic::subscriptions::{
+    HEARTBEAT, HistoryMatch, SubscriberInput, SubscriptionReply, SubscriptionRequest, UpdateBatch,
+};
 use crate::model::Instant;
 use crate::runtime::{Runtime, sleep};
 use futures_util::FutureExt;
@@ -22,8 +24,14 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 /// itself.
 const CUT_OFF: Duration = Duration::from_secs(10);
 
-const _: () = assert!(CATCH_UP.as_nanos() < CHANGE_TIMEOUT.as_nanos(), "a server that catches up first can still take a change");
-const _: () = assert!((CATCH_UP.as_nanos() + HEARTBEAT.as_nanos()) < TIMEOUT.as_nanos(), "a server without news is heard in time");
+const _: () = assert!(
+    CATCH_UP.as_nanos() < CHANGE_TIMEOUT.as_nanos(),
+    "a server that catches up first can still take a change"
+);
+const _: () = assert!(
+    (CATCH_UP.as_nanos() + HEARTBEAT.as_nanos()) < TIMEOUT.as_nanos(),
+    "a server without news is heard in time"
+);
 
 /// The RPCs in flight.
 #[derive(Default)]
@@ -45,7 +53,10 @@ impl<R: Runtime> Subscriptions<R> {
             while let Some(command) = self.cache.next_command() {
                 self.carry_out(command, &mut calls);
             }
-            let due = self.cache.deadline().map(|deadline| sleep::<R>(deadline.at.since(R::boot_time())));
+            let due = self
+                .cache
+                .deadline()
+                .map(|deadline| sleep::<R>(deadline.at.since(R::boot_time())));
             tokio::select! {
                 biased;
                 Some(reply) = OptionFuture::from(calls.question.as_mut()) => {
@@ -68,8 +79,15 @@ impl<R: Runtime> Subscriptions<R> {
             CacheCommand::Ask(ask) => {
                 // Only the first poll picks a server. The others go to the server that holds the subscription.
                 if ask.subscription.is_none() {
-                    let server = self.router.directory().preferred().map(|server| (server.addr, R::boot_time()));
-                    *calls = SubscriptionCalls { server, ..SubscriptionCalls::default() };
+                    let server = self
+                        .router
+                        .directory()
+                        .preferred()
+                        .map(|server| (server.addr, R::boot_time()));
+                    *calls = SubscriptionCalls {
+                        server,
+                        ..SubscriptionCalls::default()
+                    };
                 }
                 calls.question = Some(match calls.server {
                     Some((server, _)) => send_query(self.router.clone(), server, ask).boxed(),
@@ -97,27 +115,55 @@ impl<R: Runtime> Subscriptions<R> {
         let mut cut_off = false;
         if let SubscriberInput::Reply(SubscriptionReply::Batch(batch)) = &reply {
             if batch.history == HistoryMatch::Anew {
-                tracing::warn!(index = batch.index, "cluster was rebuilt; resetting the cache");
+                tracing::warn!(
+                    index = batch.index,
+                    "cluster was rebuilt; resetting the cache"
+                );
                 self.cache.forget_seen(batch.index);
             }
             cut_off = is_cut_off(batch);
         }
         self.cache.feed(now, reply);
-        let Some((server, since)) = calls.server.filter(|(_, since)| now.since(*since) >= HEARTBEAT) else { return };
+        let Some((server, since)) = calls
+            .server
+            .filter(|(_, since)| now.since(*since) >= HEARTBEAT)
+        else {
+            return;
+        };
         if cut_off {
             self.router.distrust(server);
         }
         // The preferred server changes as servers come and go. Without this rebalancing, all agents would stay on the
         // server that survived the last outage.
-        if self.router.directory().preferred().is_some_and(|preferred| preferred.addr != server) {
+        if self
+            .router
+            .directory()
+            .preferred()
+            .is_some_and(|preferred| preferred.addr != server)
+        {
             tracing::debug!(%server, since = since.as_nanos(), "the subscription moves to another server");
             self.cache.feed(now, SubscriberInput::Move);
         }
     }
 }
 
-async fn send_query<R: Runtime>(router: Arc<Router<R>>, server: SocketAddr, ask: SubscriptionRequest) -> SubscriberInput {
-    match router.unless_abandoned(server, router.ask(server, &AgentRequest::Subscribe(ask), Repeat::Always, TIMEOUT)).await {
+async fn send_query<R: Runtime>(
+    router: Arc<Router<R>>,
+    server: SocketAddr,
+    ask: SubscriptionRequest,
+) -> SubscriberInput {
+    match router
+        .unless_abandoned(
+            server,
+            router.ask(
+                server,
+                &AgentRequest::Subscribe(ask),
+                Repeat::Always,
+                TIMEOUT,
+            ),
+        )
+        .await
+    {
         AttemptEnd::Done(Ok(AgentResponse::Subscription(reply))) => {
             match reply {
                 // A retry would get the same response, so the next poll goes to another server.
@@ -135,8 +181,20 @@ async fn send_query<R: Runtime>(router: Arc<Router<R>>, server: SocketAddr, ask:
     }
 }
 
-async fn put_change<R: Runtime>(router: Arc<Router<R>>, server: SocketAddr, ask: SubscriptionRequest) -> SubscriberInput {
-    match router.ask(server, &AgentRequest::ChangeSubscription(ask), Repeat::Always, CHANGE_TIMEOUT).await {
+async fn put_change<R: Runtime>(
+    router: Arc<Router<R>>,
+    server: SocketAddr,
+    ask: SubscriptionRequest,
+) -> SubscriberInput {
+    match router
+        .ask(
+            server,
+            &AgentRequest::ChangeSubscription(ask),
+            Repeat::Always,
+            CHANGE_TIMEOUT,
+        )
+        .await
+    {
         AttemptEnd::Done(Ok(AgentResponse::Operated)) => SubscriberInput::Changed,
         AttemptEnd::Done(Ok(_) | Err(_)) | AttemptEnd::Again => SubscriberInput::NotChanged,
     }

@@ -34,7 +34,11 @@ impl<R: Runtime> Subscriptions<R> {
                 let view = raft.view();
                 // Without a leader nothing newer will be applied, so waiting is pointless.
                 let shown = view.index >= self.cache.seen() || !self.router.keeps_up(raft);
-                if shown { self.viewed(raft, query, rights) } else { None }
+                if shown {
+                    self.viewed(raft, query, rights)
+                } else {
+                    None
+                }
             }
             None => self.copied(query, requester),
         }
@@ -51,8 +55,19 @@ impl<R: Runtime> Subscriptions<R> {
     /// Answers from a server's state. `None` until it has had a leader, because it knows nothing of what was committed.
     fn viewed(&self, raft: &Raft<R>, query: &Query, rights: &Rights) -> Option<LocalAnswer> {
         let behind = raft.last_contact()?;
-        let age = if self.router.keeps_up(raft) { Duration::ZERO } else { behind };
-        Some(LocalAnswer { answer: self.router.answer_inline(query, &raft.view().state, rights).ok()?, behind, age })
+        let age = if self.router.keeps_up(raft) {
+            Duration::ZERO
+        } else {
+            behind
+        };
+        Some(LocalAnswer {
+            answer: self
+                .router
+                .answer_inline(query, &raft.view().state, rights)
+                .ok()?,
+            behind,
+            age,
+        })
     }
 
     fn copied(&self, query: &Query, requester: &Requester) -> Option<LocalAnswer> {
@@ -65,9 +80,17 @@ impl<R: Runtime> Subscriptions<R> {
             CachedView::Awaited | CachedView::Refused => return None,
         };
         let freshness = self.cache.freshness(time);
-        let unvouched = if freshness.contact.known_leader { Duration::ZERO } else { freshness.contact.last_contact };
+        let unvouched = if freshness.contact.known_leader {
+            Duration::ZERO
+        } else {
+            freshness.contact.last_contact
+        };
         Some(LocalAnswer {
-            answer: if is_whole_view { held } else { Arc::new(query.narrow(&held)) },
+            answer: if is_whole_view {
+                held
+            } else {
+                Arc::new(query.narrow(&held))
+            },
             behind: freshness.contact.last_contact + time.now.since(freshness.contact.at),
             age: freshness.age + unvouched,
         })

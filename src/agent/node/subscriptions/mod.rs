@@ -41,7 +41,11 @@ pub(crate) struct Subscriptions<R: Runtime> {
 impl<R: Runtime> Subscriptions<R> {
     pub fn new(router: Arc<Router<R>>) -> Subscriptions<R> {
         // Only client agents need the random seed.
-        let seed = if router.config().server { 0 } else { R::random() };
+        let seed = if router.config().server {
+            0
+        } else {
+            R::random()
+        };
         let cache = SubscriptionCache::new(CopyTime::read::<R>(), &router.config().cache, seed);
         Subscriptions {
             router,

@@ -32,16 +32,19 @@ impl<R: Runtime> Subscriptions<R> {
             self.router.notice_leader(!lacks_leader);
             // When the leader is back, a failed instance must not reappear before the catalog is synced.
             let is_behind = lacks_leader || local.has_unwritten_changes();
-            self.own_verdicts.send_if_modified(|verdicts| match (is_behind, was_behind, &*verdicts) {
-                (false, false, _) => verdicts.take().is_some(),
-                (_, _, Some(known)) if known.agrees_with(&local.view()) => false,
-                (true, true, _) | (_, _, Some(_)) => {
-                    let mut newest = OwnVerdicts::new(self.router.config().node_name.clone(), local.view());
-                    newest.is_revised = verdicts.is_some();
-                    *verdicts = Some(Arc::new(newest));
-                    true
+            self.own_verdicts.send_if_modified(|verdicts| {
+                match (is_behind, was_behind, &*verdicts) {
+                    (false, false, _) => verdicts.take().is_some(),
+                    (_, _, Some(known)) if known.agrees_with(&local.view()) => false,
+                    (true, true, _) | (_, _, Some(_)) => {
+                        let mut newest =
+                            OwnVerdicts::new(self.router.config().node_name.clone(), local.view());
+                        newest.is_revised = verdicts.is_some();
+                        *verdicts = Some(Arc::new(newest));
+                        true
+                    }
+                    (_, _, None) => false,
                 }
-                (_, _, None) => false,
             });
             was_behind = is_behind;
         }
@@ -57,15 +60,23 @@ impl<R: Runtime> Subscriptions<R> {
 
     /// The verdicts to overlay on the answer to `query`, if there is an outage.
     pub(crate) fn own_verdicts(&self, query: &Query) -> Option<Arc<OwnVerdicts>> {
-        OwnVerdicts::concern(query).then(|| self.own_verdicts.borrow().clone()).flatten()
+        OwnVerdicts::concern(query)
+            .then(|| self.own_verdicts.borrow().clone())
+            .flatten()
     }
 
     /// A stale or cached read. A blocking one also returns, with the same index, when a verdict changes its answer.
-    pub(super) async fn read_with_verdicts(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
+    pub(super) async fn read_with_verdicts(
+        &self,
+        query: &Query,
+        options: &ReadOptions,
+    ) -> Result<QueryAnswer, Refusal> {
         let mut verdicts = self.own_verdicts.subscribe();
         let before = verdicts.borrow_and_update().clone();
         if before.is_some() && options.min_index == 0 {
-            return Ok(Box::pin(self.read_overlaid(query, options, 0, None)).await?.0);
+            return Ok(Box::pin(self.read_overlaid(query, options, 0, None))
+                .await?
+                .0);
         }
         let mut reading = pin!(self.read_catalog(query, options));
         let mut maybe_unseen = before.as_deref().filter(|_| self.lacks_leader());
@@ -80,10 +91,16 @@ impl<R: Runtime> Subscriptions<R> {
                 Ok(()) = verdicts.changed(), if options.min_index > 0 => {}
                 () = async { sleep::<R>(OUTAGE_WAIT).await }, if maybe_unseen.is_some() => unseen = maybe_unseen.take(),
             }
-            if let Ok((answered, is_news)) = Box::pin(self.read_overlaid(query, options, options.min_index, before.as_ref())).await
-                && (is_news || unseen.is_some_and(|own| own.is_revised || answered.has_own_verdicts))
+            if let Ok((answered, is_news)) =
+                Box::pin(self.read_overlaid(query, options, options.min_index, before.as_ref()))
+                    .await
+                && (is_news
+                    || unseen.is_some_and(|own| own.is_revised || answered.has_own_verdicts))
             {
-                return Ok(QueryAnswer { has_own_verdicts: true, ..answered });
+                return Ok(QueryAnswer {
+                    has_own_verdicts: true,
+                    ..answered
+                });
             }
         }
     }
@@ -98,19 +115,47 @@ impl<R: Runtime> Subscriptions<R> {
         before: Option<&Arc<OwnVerdicts>>,
     ) -> Result<(QueryAnswer, bool), Refusal> {
         // A client agent waits on its cached view, which is also all it has when no server responds.
-        let from_copy = options.cached.is_none() && options.min_index > 0 && query.is_streamed() && self.router.raft().is_none();
+        let from_copy = options.cached.is_none()
+            && options.min_index > 0
+            && query.is_streamed()
+            && self.router.raft().is_none();
         // A leaderless server got that index through its detour, which only blocking queries use.
-        let min_index = if self.router.raft().is_some() { reached.saturating_sub(1) } else { 0 };
+        let min_index = if self.router.raft().is_some() {
+            reached.saturating_sub(1)
+        } else {
+            0
+        };
         let cached = options.cached.or(from_copy.then(Default::default));
-        let at_once = ReadOptions { min_index, wait: Some(CATCH_UP_WAIT), cached, ..options.clone() };
-        let wide = self.read_catalog(&OwnVerdicts::widen(query), &at_once).await?;
+        let at_once = ReadOptions {
+            min_index,
+            wait: Some(CATCH_UP_WAIT),
+            cached,
+            ..options.clone()
+        };
+        let wide = self
+            .read_catalog(&OwnVerdicts::widen(query), &at_once)
+            .await?;
         let (now, before) = (self.own_verdicts(query), before.cloned());
         let overlay = move |query: &Query, wide: &Answer| {
-            let with = |verdicts: Option<&OwnVerdicts>| verdicts.map_or_else(|| query.narrow(wide), |own| own.answer(query, wide));
+            let with = |verdicts: Option<&OwnVerdicts>| {
+                verdicts.map_or_else(|| query.narrow(wide), |own| own.answer(query, wide))
+            };
             let answer = with(now.as_deref());
-            (answer != with(None), answer != with(before.as_deref()), answer)
+            (
+                answer != with(None),
+                answer != with(before.as_deref()),
+                answer,
+            )
         };
-        let (has_own_verdicts, is_news, answer) = self.router.with_filter(query, &wide.answer, overlay).await;
-        Ok((QueryAnswer { answer, has_own_verdicts, ..wide }, is_news))
+        let (has_own_verdicts, is_news, answer) =
+            self.router.with_filter(query, &wide.answer, overlay).await;
+        Ok((
+            QueryAnswer {
+                answer,
+                has_own_verdicts,
+                ..wide
+            },
+            is_news,
+        ))
     }
 }

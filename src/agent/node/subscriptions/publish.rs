@@ -4,7 +4,8 @@ use super::Subscriptions;
 use super::served::{ServedSubscriptions, WaitingPoll};
 use crate::agent::wire::AgentResponse;
 use crate::logic::subscriptions::{
-    HEARTBEAT, HistoryMatch, MIN_BATCH_INTERVAL, PublishedChange, SUBSCRIPTION_LIFE, SubscriptionReply, SubscriptionRequest, UpdateBatch,
+    HEARTBEAT, HistoryMatch, MIN_BATCH_INTERVAL, PublishedChange, SUBSCRIPTION_LIFE,
+    SubscriptionReply, SubscriptionRequest, UpdateBatch,
 };
 use crate::model::{Index, Instant};
 use crate::raft::{Consistency, Raft};
@@ -27,8 +28,16 @@ enum WakeReason {
 impl<R: Runtime> Subscriptions<R> {
     /// Answers a subscriber's poll with the next batch of updates, or with a heartbeat.
     pub(crate) async fn publish(&self, ask: SubscriptionRequest) -> SubscriptionReply {
-        let Some(raft) = self.router.raft().filter(|_| self.router.config().cache.publish) else { return SubscriptionReply::Full };
-        let Some(history) = catch_up(raft, ask.seen).await else { return SubscriptionReply::Behind };
+        let Some(raft) = self
+            .router
+            .raft()
+            .filter(|_| self.router.config().cache.publish)
+        else {
+            return SubscriptionReply::Full;
+        };
+        let Some(history) = catch_up(raft, ask.seen).await else {
+            return SubscriptionReply::Behind;
+        };
         let served = &self.served;
         let (id, subscription) = match ask.subscription {
             Some(id) => (id, served.find(id)),
@@ -40,16 +49,25 @@ impl<R: Runtime> Subscriptions<R> {
                 }
             }
         };
-        let Some(poll) = subscription.and_then(|subscription| WaitingPoll::take(served, id, subscription)) else {
+        let Some(poll) =
+            subscription.and_then(|subscription| WaitingPoll::take(served, id, subscription))
+        else {
             return SubscriptionReply::Unknown;
         };
         poll.subscription.change(ask.changes);
         // A new subscriber, or one whose cluster was rebuilt, cannot use its cache until it learns how current it is.
         // All others wait for a change.
-        let timing =
-            if ask.subscription.is_none() || history == HistoryMatch::Anew { BatchTiming::Now } else { BatchTiming::WhenThereIsNews };
-        let Some((found, unconfirmed)) = self.await_news(raft, served, &poll, timing).await else { return SubscriptionReply::Full };
-        let Some(last_contact) = raft.last_contact() else { return SubscriptionReply::Behind };
+        let timing = if ask.subscription.is_none() || history == HistoryMatch::Anew {
+            BatchTiming::Now
+        } else {
+            BatchTiming::WhenThereIsNews
+        };
+        let Some((found, unconfirmed)) = self.await_news(raft, served, &poll, timing).await else {
+            return SubscriptionReply::Full;
+        };
+        let Some(last_contact) = raft.last_contact() else {
+            return SubscriptionReply::Behind;
+        };
         // This is how a client agent learns that its tokens are unconfirmed.
         let last_contact = last_contact.max(unconfirmed.unwrap_or_default());
         poll.answer(R::now());
@@ -66,11 +84,15 @@ impl<R: Runtime> Subscriptions<R> {
 
     /// Changes the views of a subscription whose poll is waiting here.
     pub(crate) async fn change_subscription(&self, ask: SubscriptionRequest) -> AgentResponse {
-        let Some(raft) = self.router.raft() else { return AgentResponse::Subscription(SubscriptionReply::Unknown) };
+        let Some(raft) = self.router.raft() else {
+            return AgentResponse::Subscription(SubscriptionReply::Unknown);
+        };
         match catch_up(raft, ask.seen).await {
             Some(HistoryMatch::Same) => {}
             // The waiting poll cannot handle a reset, so the agent resubscribes.
-            Some(HistoryMatch::Anew) => return AgentResponse::Subscription(SubscriptionReply::Unknown),
+            Some(HistoryMatch::Anew) => {
+                return AgentResponse::Subscription(SubscriptionReply::Unknown);
+            }
             None => return AgentResponse::Subscription(SubscriptionReply::Behind),
         }
         match ask.subscription.and_then(|id| self.served.find(id)) {
@@ -106,7 +128,10 @@ impl<R: Runtime> Subscriptions<R> {
             // Read before the view, so that the view is at least as new.
             let unconfirmed = self.router.cluster_acl().unconfirmed_for();
             let found = served.look(&poll.subscription, raft, self.router.access());
-            if poll.subscription.note_unconfirmed(unconfirmed.is_some()) || !found.news.is_empty() || timing == BatchTiming::Now {
+            if poll.subscription.note_unconfirmed(unconfirmed.is_some())
+                || !found.news.is_empty()
+                || timing == BatchTiming::Now
+            {
                 return Some((found, unconfirmed));
             }
             let reason = tokio::select! {
@@ -116,7 +141,9 @@ impl<R: Runtime> Subscriptions<R> {
             };
             match reason {
                 WakeReason::ByChange => {}
-                WakeReason::ByTime if self.router.access().is_enabled() => timing = BatchTiming::Now,
+                WakeReason::ByTime if self.router.access().is_enabled() => {
+                    timing = BatchTiming::Now
+                }
                 WakeReason::ByTime => return Some((found, None)),
                 WakeReason::Stopping => return None,
             }
@@ -133,7 +160,8 @@ impl<R: Runtime> Subscriptions<R> {
                     () = self.router.stopping() => return WakeReason::Stopping,
                 }
         // Example: a deployment changes 50 checks within 8 ms. This delay makes them one batch instead of 50.
-        let backoff = MIN_BATCH_INTERVAL.saturating_sub(R::now().since(poll.subscription.answered()));
+        let backoff =
+            MIN_BATCH_INTERVAL.saturating_sub(R::now().since(poll.subscription.answered()));
         if !backoff.is_zero() {
             sleep::<R>(backoff).await;
         }
@@ -154,7 +182,11 @@ async fn catch_up<R: Runtime>(raft: &Raft<R>, seen: Index) -> Option<HistoryMatc
         return Some(HistoryMatch::Same);
     }
     if !raft.leadership().is_us() {
-        return matches!(timeout::<R, _>(CATCH_UP, raft.reached(seen)).await, Ok(Ok(()))).then_some(HistoryMatch::Same);
+        return matches!(
+            timeout::<R, _>(CATCH_UP, raft.reached(seen)).await,
+            Ok(Ok(()))
+        )
+        .then_some(HistoryMatch::Same);
     }
     // A confirmed leader has every index that was ever served. An index it lacks is from before the cluster was
     // rebuilt.

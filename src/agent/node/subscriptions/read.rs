@@ -19,8 +19,8 @@ use crate::model::{FormatLevel, Index, Requester};
 
 use crate::agent::wire::{self, CacheStatus, QueryAnswer, QueryBackend, Refusal};
 use crate::logic::query::{
-    Answer, BlockingDecision, CacheControl, CacheDecision, CachePolicy, ClientIndex, HeldFreshness, Query, ReadMode, ReadOptions,
-    RefreshAttempt, RefreshFailure, Wait,
+    Answer, BlockingDecision, CacheControl, CacheDecision, CachePolicy, ClientIndex, HeldFreshness,
+    Query, ReadMode, ReadOptions, RefreshAttempt, RefreshFailure, Wait,
 };
 use crate::logic::subscriptions::ViewUse;
 use crate::raft::Raft;
@@ -35,8 +35,17 @@ const FILL: Duration = Duration::from_secs(1);
 
 impl<R: Runtime> Subscriptions<R> {
     /// Answers a client's read: from local data if the client allows it, otherwise from the servers.
-    pub(crate) async fn read_for_client(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
-        if self.router.federation().other_datacenter(options.dc.as_deref()).is_some() {
+    pub(crate) async fn read_for_client(
+        &self,
+        query: &Query,
+        options: &ReadOptions,
+    ) -> Result<QueryAnswer, Refusal> {
+        if self
+            .router
+            .federation()
+            .other_datacenter(options.dc.as_deref())
+            .is_some()
+        {
             return Box::pin(self.read_other_datacenter(query, options)).await;
         }
         let may_be_old = options.cached.is_some() || matches!(options.mode, ReadMode::Stale { .. });
@@ -47,24 +56,47 @@ impl<R: Runtime> Subscriptions<R> {
     }
 
     /// Other datacenters are never cached, and their indexes are meaningless here.
-    async fn read_other_datacenter(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
-        let mut answered = self.router.within_rate()?.read(query, options, None).await?;
+    async fn read_other_datacenter(
+        &self,
+        query: &Query,
+        options: &ReadOptions,
+    ) -> Result<QueryAnswer, Refusal> {
+        let mut answered = self
+            .router
+            .within_rate()?
+            .read(query, options, None)
+            .await?;
         if self.router.config().federation.translate_addresses {
             answered.answer.rows = self.router.translated(answered.answer.rows).await?;
         }
-        let origin = if options.cached.is_some() && query.view().is_some() { CacheStatus::Fetched } else { CacheStatus::Servers };
+        let origin = if options.cached.is_some() && query.view().is_some() {
+            CacheStatus::Fetched
+        } else {
+            CacheStatus::Servers
+        };
         Ok(shown(answered, origin, self.query_backend(query, options)))
     }
 
     /// Answers a read of this datacenter, without overlaying local verdicts.
-    pub(super) async fn read_catalog(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
-        let Some(policy) = CachePolicy::of(query, options, self.router.reader_role(), &self.router.config().cache) else {
+    pub(super) async fn read_catalog(
+        &self,
+        query: &Query,
+        options: &ReadOptions,
+    ) -> Result<QueryAnswer, Refusal> {
+        let Some(policy) = CachePolicy::of(
+            query,
+            options,
+            self.router.reader_role(),
+            &self.router.config().cache,
+        ) else {
             return match self.read_servers(query, options).await {
                 // A stale read accepts any age, so an unconfirmed cached view is better than an error.
                 Err(Refusal::NoServers) => Box::pin(self.read_alone(query, options)).await,
                 // The same, before gossip has noticed that all servers are down.
                 Err(Refusal::NoLeader) if self.router.raft().is_none() => {
-                    Box::pin(self.read_alone(query, options)).await.or(Err(Refusal::NoLeader))
+                    Box::pin(self.read_alone(query, options))
+                        .await
+                        .or(Err(Refusal::NoLeader))
                 }
                 done => done,
             };
@@ -79,15 +111,32 @@ impl<R: Runtime> Subscriptions<R> {
             None => Box::pin(self.read_servers_instead(query, options, &policy)).await?,
         };
         // Consul sends cache headers only with `?cached`.
-        let origin = if options.cached.is_some() { answered.origin } else { CacheStatus::Servers };
+        let origin = if options.cached.is_some() {
+            answered.origin
+        } else {
+            CacheStatus::Servers
+        };
         Ok(QueryAnswer { origin, ..answered })
     }
 
-    async fn read_servers(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
+    async fn read_servers(
+        &self,
+        query: &Query,
+        options: &ReadOptions,
+    ) -> Result<QueryAnswer, Refusal> {
         // `cached` refers to this agent's cache, which is not involved here.
-        let uncached = options.cached.map(|_| Box::new(ReadOptions { cached: None, ..options.clone() }));
+        let uncached = options.cached.map(|_| {
+            Box::new(ReadOptions {
+                cached: None,
+                ..options.clone()
+            })
+        });
         let options = uncached.as_deref().unwrap_or(options);
-        let answered = self.router.within_rate()?.read(query, options, None).await?;
+        let answered = self
+            .router
+            .within_rate()?
+            .read(query, options, None)
+            .await?;
         // A view that is filled from now on must not be older than what this client has just seen.
         self.cache.saw(answered.answer.marks.index);
         let query_backend = self.query_backend(query, options);
@@ -95,12 +144,23 @@ impl<R: Runtime> Subscriptions<R> {
     }
 
     /// Reads from the servers what the cache may serve next time.
-    async fn read_servers_instead(&self, query: &Query, options: &ReadOptions, policy: &CachePolicy) -> Result<QueryAnswer, Refusal> {
+    async fn read_servers_instead(
+        &self,
+        query: &Query,
+        options: &ReadOptions,
+        policy: &CachePolicy,
+    ) -> Result<QueryAnswer, Refusal> {
         let answered = self.read_servers(query, options).await?;
         if !is_planted("forgotten-server-answer") {
-            self.cache.note_shown(self.view_for(policy.view.clone(), &options.requester), answered.answer.marks);
+            self.cache.note_shown(
+                self.view_for(policy.view.clone(), &options.requester),
+                answered.answer.marks,
+            );
         }
-        Ok(QueryAnswer { origin: CacheStatus::Fetched, ..answered })
+        Ok(QueryAnswer {
+            origin: CacheStatus::Fetched,
+            ..answered
+        })
     }
 
     /// The backend that Consul would report. Its agents stream the instances of a service.
@@ -127,8 +187,13 @@ impl<R: Runtime> Subscriptions<R> {
             match policy.decide(options.mode, held) {
                 CacheDecision::Answer => return Ok(ControlFlow::Continue(())),
                 CacheDecision::AskServers => return Ok(ControlFlow::Break(None)),
-                CacheDecision::AskForIndex => held.client_index = self.find_client_index(options.min_index).await,
-                CacheDecision::Refresh(failure) => match (self.read_servers_instead(query, options, policy).await, failure) {
+                CacheDecision::AskForIndex => {
+                    held.client_index = self.find_client_index(options.min_index).await
+                }
+                CacheDecision::Refresh(failure) => match (
+                    self.read_servers_instead(query, options, policy).await,
+                    failure,
+                ) {
                     (Ok(answered), _) => return Ok(ControlFlow::Break(Some(answered))),
                     (Err(refusal), RefreshFailure::Refuse) => return Err(refusal),
                     (Err(_), RefreshFailure::StandIn) => held.refresh = RefreshAttempt::Failed,
@@ -146,15 +211,33 @@ impl<R: Runtime> Subscriptions<R> {
         policy: &CachePolicy,
     ) -> Result<Option<QueryAnswer>, Refusal> {
         // A server has no cache, but reports `X-Cache: MISS` and `HIT` like an agent with one.
-        let first = self.recent_views.lock().expect("no panic while held").note(R::now(), &policy.view);
-        let applied = timeout::<R, _>(self.router.config().rpc_hold_timeout, raft.reached(self.cache.seen())).await;
+        let first = self
+            .recent_views
+            .lock()
+            .expect("no panic while held")
+            .note(R::now(), &policy.view);
+        let applied = timeout::<R, _>(
+            self.router.config().rpc_hold_timeout,
+            raft.reached(self.cache.seen()),
+        )
+        .await;
         if !matches!(applied, Ok(Ok(()))) {
             return Ok(None);
         }
-        let age = if self.router.keeps_up(raft) { Duration::ZERO } else { raft.last_contact().unwrap_or(Duration::MAX) };
+        let age = if self.router.keeps_up(raft) {
+            Duration::ZERO
+        } else {
+            raft.last_contact().unwrap_or(Duration::MAX)
+        };
         // `read` checks `max_stale` and the client's index for every read of a server's own state.
         let (client_index, refresh) = (ClientIndex::Reached, RefreshAttempt::NotTried);
-        let held = HeldFreshness { age, behind: Duration::ZERO, is_outdated: false, client_index, refresh };
+        let held = HeldFreshness {
+            age,
+            behind: Duration::ZERO,
+            is_outdated: false,
+            client_index,
+            refresh,
+        };
         if let ControlFlow::Break(answered) = self.settle(query, options, policy, held).await? {
             return Ok(answered);
         }
@@ -162,17 +245,30 @@ impl<R: Runtime> Subscriptions<R> {
             ReadMode::Stale { max_age } => max_age,
             ReadMode::Default | ReadMode::Consistent => None,
         };
-        let stale = ReadOptions { mode: ReadMode::Stale { max_age }, cached: None, ..options.clone() };
+        let stale = ReadOptions {
+            mode: ReadMode::Stale { max_age },
+            cached: None,
+            ..options.clone()
+        };
         let answered = self.router.read(query, &stale, None).await?;
         let origin = match first {
             ViewUse::First => CacheStatus::Fetched,
             ViewUse::Again => CacheStatus::Held { age },
         };
-        Ok(Some(shown(answered, origin, self.query_backend(query, options))))
+        Ok(Some(shown(
+            answered,
+            origin,
+            self.query_backend(query, options),
+        )))
     }
 
     /// Answers from this client agent's cache. `None` if the view cannot be cached.
-    async fn read_copy(&self, query: &Query, options: &ReadOptions, policy: &CachePolicy) -> Result<Option<QueryAnswer>, Refusal> {
+    async fn read_copy(
+        &self,
+        query: &Query,
+        options: &ReadOptions,
+        policy: &CachePolicy,
+    ) -> Result<Option<QueryAnswer>, Refusal> {
         let copies = &self.cache;
         self.rights(&options.requester).await?;
         let view = self.view_for(policy.view.clone(), &options.requester);
@@ -182,10 +278,15 @@ impl<R: Runtime> Subscriptions<R> {
         if awaited && self.router.directory().to_ask().is_none() {
             return Ok(None);
         }
-        let Some(answer) = self.filled(&mut watched).await else { return Ok(None) };
+        let Some(answer) = self.filled(&mut watched).await else {
+            return Ok(None);
+        };
         let time = CopyTime::read::<R>();
         let is_outdated = copies.index_to_tell(&view, answer.marks).is_none();
-        let held = HeldFreshness { is_outdated, ..freshness_of(copies.freshness(time), time, options.min_index, awaited) };
+        let held = HeldFreshness {
+            is_outdated,
+            ..freshness_of(copies.freshness(time), time, options.min_index, awaited)
+        };
         if let ControlFlow::Break(answered) = self.settle(query, options, policy, held).await? {
             return Ok(answered);
         }
@@ -193,24 +294,45 @@ impl<R: Runtime> Subscriptions<R> {
             // No server answered. Later reads must not each wait for one again.
             copies.forget_shown(&view);
         }
-        let Some(answer) = self.news_of_copy(query, &view, options, answer, &mut watched).await else { return Ok(None) };
-        Ok(Some(self.answer_from_copy(copies, query, options, answer, awaited)))
+        let Some(answer) = self
+            .news_of_copy(query, &view, options, answer, &mut watched)
+            .await
+        else {
+            return Ok(None);
+        };
+        Ok(Some(
+            self.answer_from_copy(copies, query, options, answer, awaited),
+        ))
     }
 
     /// The view filtered for `requester`. Without ACLs all requesters share one.
     pub(super) fn view_for(&self, view: Query, requester: &Requester) -> Query {
-        let has_own =
-            *requester != Requester::Anonymous && (self.router.access().is_enabled() || self.router.format_in_force() >= FormatLevel::ACL);
-        if has_own { view.seen_by(requester) } else { view }
+        let has_own = *requester != Requester::Anonymous
+            && (self.router.access().is_enabled()
+                || self.router.format_in_force() >= FormatLevel::ACL);
+        if has_own {
+            view.seen_by(requester)
+        } else {
+            view
+        }
     }
 
     /// Whether this cluster ever reached the client's `index`.
     async fn find_client_index(&self, index: Index) -> ClientIndex {
-        match Box::pin(self.router.read(&Query::LastChange, &ReadOptions::default(), None)).await {
+        match Box::pin(
+            self.router
+                .read(&Query::LastChange, &ReadOptions::default(), None),
+        )
+        .await
+        {
             Ok(answered) => {
                 let newest = answered.answer.marks.index;
                 self.cache.saw(newest);
-                if newest >= index { ClientIndex::Reached } else { ClientIndex::NeverReached }
+                if newest >= index {
+                    ClientIndex::Reached
+                } else {
+                    ClientIndex::NeverReached
+                }
             }
             // If that is unknown, wait on the cache as usual. That is wrong only for a client of a rebuilt cluster.
             Err(_) => ClientIndex::Reached,
@@ -226,7 +348,11 @@ impl<R: Runtime> Subscriptions<R> {
         awaited: bool,
     ) -> QueryAnswer {
         let CacheFreshness { age, contact, .. } = copies.freshness(CopyTime::read::<R>());
-        let origin = if awaited { CacheStatus::Fetched } else { CacheStatus::Held { age } };
+        let origin = if awaited {
+            CacheStatus::Fetched
+        } else {
+            CacheStatus::Held { age }
+        };
 
         let last_contact = contact.last_contact + age;
         // An old confirmation says nothing about the current leader.
@@ -243,12 +369,30 @@ impl<R: Runtime> Subscriptions<R> {
     }
 
     /// Serves a stale read from the cache when no server is known.
-    async fn read_alone(&self, query: &Query, options: &ReadOptions) -> Result<QueryAnswer, Refusal> {
-        let ReadMode::Stale { .. } = options.mode else { return Err(Refusal::NoServers) };
-        let Some(view) = query.view() else { return Err(Refusal::NoServers) };
-        let policy = CachePolicy { view, control: CacheControl::default() };
-        let answered = self.read_copy(query, options, &policy).await?.ok_or(Refusal::NoServers)?;
-        Ok(QueryAnswer { origin: CacheStatus::Servers, known_leader: false, ..answered })
+    async fn read_alone(
+        &self,
+        query: &Query,
+        options: &ReadOptions,
+    ) -> Result<QueryAnswer, Refusal> {
+        let ReadMode::Stale { .. } = options.mode else {
+            return Err(Refusal::NoServers);
+        };
+        let Some(view) = query.view() else {
+            return Err(Refusal::NoServers);
+        };
+        let policy = CachePolicy {
+            view,
+            control: CacheControl::default(),
+        };
+        let answered = self
+            .read_copy(query, options, &policy)
+            .await?
+            .ok_or(Refusal::NoServers)?;
+        Ok(QueryAnswer {
+            origin: CacheStatus::Servers,
+            known_leader: false,
+            ..answered
+        })
     }
 
     /// Waits until the view is filled. `None` if it never will be.
@@ -276,10 +420,16 @@ impl<R: Runtime> Subscriptions<R> {
         loop {
             let mut answer;
             (answer, _held_selection) = self.router.narrow(query, view, &copy).await;
-            answer.marks.index = self.cache.index_to_tell(view, copy.marks).unwrap_or(copy.marks.index);
+            answer.marks.index = self
+                .cache
+                .index_to_tell(view, copy.marks)
+                .unwrap_or(copy.marks.index);
             // A lower index than before means a restore, which ends every wait. An answer is always correct as of its
             // own index.
-            if is_over || answer.marks.index < begun || wait.look(answer.marks.index, &answer) == BlockingDecision::Send {
+            if is_over
+                || answer.marks.index < begun
+                || wait.look(answer.marks.index, &answer) == BlockingDecision::Send
+            {
                 return Some(answer);
             }
             drop(answer);
@@ -309,17 +459,52 @@ fn held(copy: CachedView) -> Option<Arc<Answer>> {
 }
 
 /// A cached view's freshness at `time`. One fetched for this read is fresh, however old the last contact was before.
-fn freshness_of(freshness: CacheFreshness, time: CopyTime, min_index: Index, fetched: bool) -> HeldFreshness {
+fn freshness_of(
+    freshness: CacheFreshness,
+    time: CopyTime,
+    min_index: Index,
+    fetched: bool,
+) -> HeldFreshness {
     let (age, behind) = match fetched {
         true => (Duration::ZERO, Duration::ZERO),
-        false => (freshness.age, freshness.contact.last_contact + time.now.since(freshness.contact.at)),
+        false => (
+            freshness.age,
+            freshness.contact.last_contact + time.now.since(freshness.contact.at),
+        ),
     };
     // An empty state reports index 1.
-    let client_index = if min_index > freshness.reached.max(1) { ClientIndex::Unclear } else { ClientIndex::Reached };
-    HeldFreshness { age, behind, is_outdated: false, client_index, refresh: RefreshAttempt::NotTried }
+    let client_index = if min_index > freshness.reached.max(1) {
+        ClientIndex::Unclear
+    } else {
+        ClientIndex::Reached
+    };
+    HeldFreshness {
+        age,
+        behind,
+        is_outdated: false,
+        client_index,
+        refresh: RefreshAttempt::NotTried,
+    }
 }
 
-fn shown(answered: wire::Answered, origin: CacheStatus, query_backend: QueryBackend) -> QueryAnswer {
-    let wire::Answered { answer, known_leader, last_contact, mode } = answered;
-    QueryAnswer { has_own_verdicts: false, answer, known_leader, last_contact, mode, origin, query_backend }
+fn shown(
+    answered: wire::Answered,
+    origin: CacheStatus,
+    query_backend: QueryBackend,
+) -> QueryAnswer {
+    let wire::Answered {
+        answer,
+        known_leader,
+        last_contact,
+        mode,
+    } = answered;
+    QueryAnswer {
+        has_own_verdicts: false,
+        answer,
+        known_leader,
+        last_contact,
+        mode,
+        origin,
+        query_backend,
+    }
 }

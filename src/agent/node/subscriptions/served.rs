@@ -1,7 +1,9 @@
 //! The subscriptions that a server serves.
 
 use crate::agent::cluster::access::{AccessControl, ReplicatedTokens};
-use crate::logic::subscriptions::{AnswerCache, HEARTBEAT, PublishedChange, Publisher, SUBSCRIPTION_LIFE, SubscriptionChanges};
+use crate::logic::subscriptions::{
+    AnswerCache, HEARTBEAT, PublishedChange, Publisher, SUBSCRIPTION_LIFE, SubscriptionChanges,
+};
 use crate::model::Instant;
 use crate::raft::{Raft, TopicFeed, TouchedNumbers};
 use crate::runtime::{Runtime, watch};
@@ -58,13 +60,22 @@ struct LastHeard {
 pub(super) struct TooManySubscriptions;
 
 impl ServedSubscriptions {
-    pub(super) fn begin(&self, id: u64, now: Instant) -> Result<Arc<Subscription>, TooManySubscriptions> {
+    pub(super) fn begin(
+        &self,
+        id: u64,
+        now: Instant,
+    ) -> Result<Arc<Subscription>, TooManySubscriptions> {
         let mut kept = self.kept();
         if kept.len() >= MAX_SUBSCRIPTIONS || kept.contains_key(&id) {
             return Err(TooManySubscriptions);
         }
-        let subscription =
-            Arc::new(Subscription { last_heard: Mutex::new(LastHeard { asked: false, answered: now }), ..Subscription::default() });
+        let subscription = Arc::new(Subscription {
+            last_heard: Mutex::new(LastHeard {
+                asked: false,
+                answered: now,
+            }),
+            ..Subscription::default()
+        });
         kept.insert(id, subscription.clone());
         self.came.notify_one();
         Ok(subscription)
@@ -106,18 +117,41 @@ impl ServedSubscriptions {
     }
 
     /// The updates that `subscription` lacks, from this server's newest state.
-    pub(super) fn look<R: Runtime>(&self, subscription: &Subscription, raft: &Raft<R>, access: &AccessControl<R>) -> PublishedChange {
-        let (mut publisher, mut tracking) = (subscription.publisher(), subscription.tracking.lock().expect("no panic while held"));
-        let begin = || ChangeTracking { feed: raft.feed(subscription.touched.clone()), access_news: access.news(), all_due: R::now() };
-        let ChangeTracking { feed, access_news, all_due } = tracking.get_or_insert_with(begin);
+    pub(super) fn look<R: Runtime>(
+        &self,
+        subscription: &Subscription,
+        raft: &Raft<R>,
+        access: &AccessControl<R>,
+    ) -> PublishedChange {
+        let (mut publisher, mut tracking) = (
+            subscription.publisher(),
+            subscription.tracking.lock().expect("no panic while held"),
+        );
+        let begin = || ChangeTracking {
+            feed: raft.feed(subscription.touched.clone()),
+            access_news: access.news(),
+            all_due: R::now(),
+        };
+        let ChangeTracking {
+            feed,
+            access_news,
+            all_due,
+        } = tracking.get_or_insert_with(begin);
         if access_news.changed().now_or_never().is_some() || R::now().since(*all_due) >= HEARTBEAT {
             *all_due = R::now();
             publisher.touch_all();
         }
         let (view, touched) = feed.take();
         publisher.touch(touched);
-        let mut found = publisher.look(&mut self.answers(), view.index, &view.state, &ReplicatedTokens(access));
-        std::mem::take(&mut found.topics).into_iter().for_each(|(number, topics)| feed.follow(number, topics, view.index));
+        let mut found = publisher.look(
+            &mut self.answers(),
+            view.index,
+            &view.state,
+            &ReplicatedTokens(access),
+        );
+        std::mem::take(&mut found.topics)
+            .into_iter()
+            .for_each(|(number, topics)| feed.follow(number, topics, view.index));
         found
     }
 
@@ -178,15 +212,27 @@ pub(super) struct WaitingPoll<'a> {
 
 impl<'a> WaitingPoll<'a> {
     /// `None` if another poll is already waiting.
-    pub(super) fn take(served: &'a ServedSubscriptions, id: u64, subscription: Arc<Subscription>) -> Option<WaitingPoll<'a>> {
+    pub(super) fn take(
+        served: &'a ServedSubscriptions,
+        id: u64,
+        subscription: Arc<Subscription>,
+    ) -> Option<WaitingPoll<'a>> {
         let before = std::mem::replace(&mut subscription.last_heard().asked, true);
         // Constructed lazily: dropping an unused one would end the subscription.
-        (!before).then(|| WaitingPoll { served, id, subscription, answered: false })
+        (!before).then(|| WaitingPoll {
+            served,
+            id,
+            subscription,
+            answered: false,
+        })
     }
 
     /// Marks the poll as answered.
     pub(super) fn answer(mut self, now: Instant) {
-        *self.subscription.last_heard() = LastHeard { asked: false, answered: now };
+        *self.subscription.last_heard() = LastHeard {
+            asked: false,
+            answered: now,
+        };
         self.answered = true;
     }
 }
@@ -216,10 +262,29 @@ mod tests {
     fn subscribed(served: &ServedSubscriptions, id: u64) {
         let subscription = served.begin(id, start()).unwrap();
         let poll = WaitingPoll::take(served, id, subscription).unwrap();
-        let query = Query::HealthService { service: "web".to_owned(), choice: RowFilter::default() };
-        poll.subscription.change(SubscriptionChanges { add: vec![WantedView { number: 1, query, holding: None }], remove: vec![] });
+        let query = Query::HealthService {
+            service: "web".to_owned(),
+            choice: RowFilter::default(),
+        };
+        poll.subscription.change(SubscriptionChanges {
+            add: vec![WantedView {
+                number: 1,
+                query,
+                holding: None,
+            }],
+            remove: vec![],
+        });
         assert_eq!(
-            poll.subscription.publisher().look(&mut served.answers(), 1, &State::default(), &crate::logic::access::Unprotected).news.len(),
+            poll.subscription
+                .publisher()
+                .look(
+                    &mut served.answers(),
+                    1,
+                    &State::default(),
+                    &crate::logic::access::Unprotected
+                )
+                .news
+                .len(),
             1
         );
         poll.answer(start());
@@ -244,7 +309,10 @@ mod tests {
         let served = ServedSubscriptions::default();
         subscribed(&served, 7);
         drop(WaitingPoll::take(&served, 7, served.find(7).unwrap()));
-        assert!(served.find(7).is_none() && served.answers().is_empty(), "what was found for it may be lost");
+        assert!(
+            served.find(7).is_none() && served.answers().is_empty(),
+            "what was found for it may be lost"
+        );
     }
 
     #[test]
@@ -263,7 +331,10 @@ mod tests {
         for id in 0..MAX_SUBSCRIPTIONS as u64 {
             served.begin(id, start()).unwrap();
         }
-        assert_eq!(served.begin(u64::MAX, start()).err(), Some(TooManySubscriptions));
+        assert_eq!(
+            served.begin(u64::MAX, start()).err(),
+            Some(TooManySubscriptions)
+        );
         drop(WaitingPoll::take(&served, 3, served.find(3).unwrap()));
         served.begin(u64::MAX, start()).unwrap();
     }

@@ -3,7 +3,8 @@
 use crate::config::CacheTuning;
 use crate::logic::query::{Answer, Query};
 use crate::logic::subscriptions::{
-    LastContact, SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionRequest, SubscriptionTuning,
+    LastContact, SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionRequest,
+    SubscriptionTuning,
 };
 use crate::model::simulation::audit;
 use crate::model::{Deadline, Index, Instant, Machine};
@@ -49,7 +50,10 @@ pub(super) struct CopyTime {
 impl CopyTime {
     pub(super) fn read<R: Runtime>() -> CopyTime {
         let now = R::boot_time();
-        CopyTime { now, behind: now.since(R::now()) }
+        CopyTime {
+            now,
+            behind: now.since(R::now()),
+        }
     }
 
     /// Whether the host was suspended after `earlier`.
@@ -86,8 +90,11 @@ struct CacheCore {
 
 impl SubscriptionCache {
     pub(super) fn new(time: CopyTime, tuning: &CacheTuning, seed: u64) -> SubscriptionCache {
-        let tuning =
-            SubscriptionTuning { fetch_interval: tuning.fetch_interval, fetch_burst: tuning.fetch_burst, ..SubscriptionTuning::default() };
+        let tuning = SubscriptionTuning {
+            fetch_interval: tuning.fetch_interval,
+            fetch_burst: tuning.fetch_burst,
+            ..SubscriptionTuning::default()
+        };
         let core = CacheCore {
             views: SubscribedViews::new(time.now, tuning, seed),
             watched: BTreeMap::new(),
@@ -95,7 +102,11 @@ impl SubscriptionCache {
             commands: VecDeque::new(),
             awake: time,
         };
-        SubscriptionCache { core: Mutex::new(core), new_commands: Notify::new(), seen: AtomicU64::new(0) }
+        SubscriptionCache {
+            core: Mutex::new(core),
+            new_commands: Notify::new(),
+            seen: AtomicU64::new(0),
+        }
     }
 
     fn core(&self) -> MutexGuard<'_, CacheCore> {
@@ -104,7 +115,9 @@ impl SubscriptionCache {
 
     /// See [`SubscribedViews::limit_fetches`].
     pub(super) fn limit_fetches(&self, tuning: &CacheTuning) {
-        self.core().views.limit_fetches(tuning.fetch_interval, tuning.fetch_burst);
+        self.core()
+            .views
+            .limit_fetches(tuning.fetch_interval, tuning.fetch_burst);
     }
 
     /// Records that a client has seen `index`.
@@ -128,7 +141,10 @@ impl SubscriptionCache {
         let mut core = self.core();
         if core.watched.contains_key(&view) {
             let shown = core.shown.entry(view).or_insert(marks);
-            *shown = IndexMarks { index: shown.index.max(marks.index), changed: shown.changed.max(marks.changed) };
+            *shown = IndexMarks {
+                index: shown.index.max(marks.index),
+                changed: shown.changed.max(marks.changed),
+            };
         }
     }
 
@@ -158,7 +174,11 @@ impl SubscriptionCache {
         // First, so that the resulting poll asks for nothing older than clients have seen.
         core.feed(now, SubscriberInput::Seen(seen));
         // Watch before feeding the machine, which may refuse the view at once.
-        let watched = core.watched.entry(view.clone()).or_insert_with(|| watch::channel(CachedView::Awaited).0).subscribe();
+        let watched = core
+            .watched
+            .entry(view.clone())
+            .or_insert_with(|| watch::channel(CachedView::Awaited).0)
+            .subscribe();
         core.feed(now, SubscriberInput::Want(view.clone()));
         self.announce(&core);
         watched
@@ -227,7 +247,11 @@ impl SubscriptionCache {
         } else {
             core.views.age(time.now)
         };
-        CacheFreshness { age, contact, reached: core.views.seen().max(self.seen()) }
+        CacheFreshness {
+            age,
+            contact,
+            reached: core.views.seen().max(self.seen()),
+        }
     }
 }
 
@@ -250,7 +274,9 @@ impl CacheCore {
                     self.watched.remove(&view);
                     self.shown.remove(&view);
                 }
-                SubscriberOutput::Fault(why) => tracing::warn!(why, "subscription protocol violation by a server"),
+                SubscriberOutput::Fault(why) => {
+                    tracing::warn!(why, "subscription protocol violation by a server")
+                }
             }
         }
     }
@@ -272,23 +298,49 @@ mod tests {
     use std::time::Duration;
 
     fn view(service: &str) -> Query {
-        Query::HealthService { service: service.to_owned(), choice: RowFilter::default() }
+        Query::HealthService {
+            service: service.to_owned(),
+            choice: RowFilter::default(),
+        }
     }
 
     /// The servers returned `web` with index 14, last changed at 7, and then an older answer.
     fn cache() -> SubscriptionCache {
-        let tuning = CacheTuning { http: true, streaming: true, publish: true, fetch_interval: Duration::ZERO, fetch_burst: 1 };
-        let cache = SubscriptionCache::new(CopyTime { now: Instant::ZERO, behind: Duration::ZERO }, &tuning, 0);
+        let tuning = CacheTuning {
+            http: true,
+            streaming: true,
+            publish: true,
+            fetch_interval: Duration::ZERO,
+            fetch_burst: 1,
+        };
+        let cache = SubscriptionCache::new(
+            CopyTime {
+                now: Instant::ZERO,
+                behind: Duration::ZERO,
+            },
+            &tuning,
+            0,
+        );
         cache.want(Instant::ZERO, &view("web"));
-        cache.note_shown(view("web"), IndexMarks { index: 14, changed: 7 });
+        cache.note_shown(
+            view("web"),
+            IndexMarks {
+                index: 14,
+                changed: 7,
+            },
+        );
         cache.note_shown(view("web"), IndexMarks::at(5));
         cache
     }
 
     #[test]
     fn a_copy_tells_no_lower_index_than_was_shown_and_none_if_it_lacks_a_change() {
-        let told = |index, changed| cache().index_to_tell(&view("web"), IndexMarks { index, changed });
-        assert_eq!([told(9, 7), told(20, 7), told(20, 20), told(6, 6)], [Some(14), Some(20), Some(20), None]);
+        let told =
+            |index, changed| cache().index_to_tell(&view("web"), IndexMarks { index, changed });
+        assert_eq!(
+            [told(9, 7), told(20, 7), told(20, 20), told(6, 6)],
+            [Some(14), Some(20), Some(20), None]
+        );
     }
 
     #[test]

@@ -49,7 +49,10 @@ enum TokenKnowledge {
 impl KnownToken {
     fn rights(&mut self, grant: Arc<Grant>, default: DefaultPolicy) -> Rights {
         // Equal pointers make a deep comparison unnecessary.
-        let kept = self.compiled.take().filter(|(of, by, _)| *of == grant && *by == default);
+        let kept = self
+            .compiled
+            .take()
+            .filter(|(of, by, _)| *of == grant && *by == default);
         let rights = kept.map_or_else(|| Rights::of(grant.clone(), default), |(.., rights)| rights);
         self.compiled = Some((grant, default, rights.clone()));
         rights
@@ -67,13 +70,18 @@ impl<R: Runtime> Subscriptions<R> {
             Ok(rights) => return Some(Ok(rights)),
             Err(secret) => secret,
         };
-        let never_waits = |age| access.settings().down_policy == DownPolicy::AsyncCache && age <= access.settings().token_ttl;
+        let never_waits = |age| {
+            access.settings().down_policy == DownPolicy::AsyncCache
+                && age <= access.settings().token_ttl
+        };
         match self.knowledge(secret) {
             TokenKnowledge::Current(rights) => {
                 self.router.meters().count(AgentCount::TokenAtHand);
                 Some(rights.unexpired(R::wall).map_err(Refusal::from))
             }
-            TokenKnowledge::Old(rights, age) if access.confirmation.is_away() || never_waits(age) => {
+            TokenKnowledge::Old(rights, age)
+                if access.confirmation.is_away() || never_waits(age) =>
+            {
                 access.in_outage(secret, Some((rights, age)))
             }
             TokenKnowledge::Old(..) | TokenKnowledge::Nothing => None,
@@ -85,7 +93,9 @@ impl<R: Runtime> Subscriptions<R> {
         match (self.cached_rights(requester), self.router.raft()) {
             (Some(rights), _) => rights,
             (None, Some(raft)) => Box::pin(self.router.cluster_acl().rights(raft, requester)).await,
-            (None, None) => Box::pin(self.resolve(requester.secret().unwrap_or(Secret::anonymous()))).await,
+            (None, None) => {
+                Box::pin(self.resolve(requester.secret().unwrap_or(Secret::anonymous()))).await
+            }
         }
     }
 
@@ -97,8 +107,16 @@ impl<R: Runtime> Subscriptions<R> {
             TokenKnowledge::Nothing => None,
         };
         let access = self.router.access();
-        let briefly = async |mode| timeout::<R, _>(LEADER_TIMEOUT, self.ask_about(secret, mode)).await.unwrap_or(Err(Refusal::NoLeader));
-        let mut asked = if access.confirmation.is_away() { Err(Refusal::NoLeader) } else { briefly(ReadMode::Default).await };
+        let briefly = async |mode| {
+            timeout::<R, _>(LEADER_TIMEOUT, self.ask_about(secret, mode))
+                .await
+                .unwrap_or(Err(Refusal::NoLeader))
+        };
+        let mut asked = if access.confirmation.is_away() {
+            Err(Refusal::NoLeader)
+        } else {
+            briefly(ReadMode::Default).await
+        };
         if asked.as_ref().is_err_and(|why| !why.is_denial()) {
             self.router.cluster_acl().set_leader_away(true);
             let any = ReadMode::Stale { max_age: None };
@@ -115,15 +133,23 @@ impl<R: Runtime> Subscriptions<R> {
                 self.known_tokens().remove(secret.digest());
                 Err(denial)
             }
-            Err(why) => access.in_outage(secret, known()).unwrap_or_else(|| Err(unresolved(&why))),
+            Err(why) => access
+                .in_outage(secret, known())
+                .unwrap_or_else(|| Err(unresolved(&why))),
         }
     }
 
     async fn ask_about(&self, secret: &Secret, mode: ReadMode) -> Result<Rights, Refusal> {
         let (query, asked) = (self.view_of(secret), R::boot_time());
-        let options = ReadOptions { mode, requester: Requester::Token(secret.clone()), ..ReadOptions::default() };
+        let options = ReadOptions {
+            mode,
+            requester: Requester::Token(secret.clone()),
+            ..ReadOptions::default()
+        };
         let answer = self.router.read(&query, &options, None).await?.answer;
-        let Rows::Grant(grant) = answer.rows.into_rows() else { return Err(Refusal::Unknown("answer of another kind".to_owned())) };
+        let Rows::Grant(grant) = answer.rows.into_rows() else {
+            return Err(Refusal::Unknown("answer of another kind".to_owned()));
+        };
         let grant = grant.map_err(Refusal::Refused)?;
         // The subscription's server may not have the token yet. This makes it catch up first.
         self.cache.saw(answer.marks.index);
@@ -131,16 +157,26 @@ impl<R: Runtime> Subscriptions<R> {
         let mut tokens = self.known_tokens();
         let compiled = tokens.remove(secret.digest()).and_then(|old| old.compiled);
         if tokens.len() >= MAX_TOKENS {
-            let oldest = tokens.iter().min_by_key(|(_, token)| token.wanted).map(|(digest, _)| *digest);
+            let oldest = tokens
+                .iter()
+                .min_by_key(|(_, token)| token.wanted)
+                .map(|(digest, _)| *digest);
             tokens.remove(&oldest.expect("the table is full"));
         }
         let token = KnownToken {
-            told: (grant.clone(), answer.marks.index, (mode == ReadMode::Default).then_some(asked)),
+            told: (
+                grant.clone(),
+                answer.marks.index,
+                (mode == ReadMode::Default).then_some(asked),
+            ),
             view,
             wanted: asked,
             compiled,
         };
-        Ok(tokens.entry(*secret.digest()).or_insert(token).rights(grant, self.router.access().settings().default_policy))
+        Ok(tokens
+            .entry(*secret.digest())
+            .or_insert(token)
+            .rights(grant, self.router.access().settings().default_policy))
     }
 
     fn knowledge(&self, secret: &Secret) -> TokenKnowledge {
@@ -148,7 +184,9 @@ impl<R: Runtime> Subscriptions<R> {
         // Read before the view, so that the view is at least as new.
         let freshness = self.cache.freshness(time);
         let mut tokens = self.known_tokens();
-        let Some(token) = tokens.get_mut(secret.digest()) else { return TokenKnowledge::Nothing };
+        let Some(token) = tokens.get_mut(secret.digest()) else {
+            return TokenKnowledge::Nothing;
+        };
         let (told, told_index, asked) = token.told.clone();
         let pushed = match &*token.view.borrow() {
             // It was revoked, or the subscription is full and would miss a revocation. Either way it is not extended.
@@ -160,22 +198,39 @@ impl<R: Runtime> Subscriptions<R> {
             CachedView::Awaited => None,
         };
         if time.now.since(token.wanted) > STILL_USED {
-            (token.view, token.wanted) = (self.cache.want(time.now, &self.view_of(secret)), time.now);
+            (token.view, token.wanted) =
+                (self.cache.want(time.now, &self.view_of(secret)), time.now);
         }
-        let is_followed = pushed.is_some() && freshness.age.is_zero() && freshness.contact.last_contact < CONFIRMED_FOR;
-        let silence = if freshness.age.is_zero() { time.now.since(freshness.contact.at) } else { freshness.age + UNNOTICED };
-        let behind = if pushed.is_some() { freshness.contact.last_contact + silence } else { Duration::MAX };
+        let is_followed = pushed.is_some()
+            && freshness.age.is_zero()
+            && freshness.contact.last_contact < CONFIRMED_FOR;
+        let silence = if freshness.age.is_zero() {
+            time.now.since(freshness.contact.at)
+        } else {
+            freshness.age + UNNOTICED
+        };
+        let behind = if pushed.is_some() {
+            freshness.contact.last_contact + silence
+        } else {
+            Duration::MAX
+        };
         let rights = token.rights(pushed.unwrap_or(told), access.settings().default_policy);
         if is_followed && !access.confirmation.subscription_may_lag(time.now)
             || asked.is_some_and(|at| access.confirmation.counts(at, time.now))
         {
             return TokenKnowledge::Current(rights);
         }
-        TokenKnowledge::Old(rights, asked.map_or(behind, |at| behind.min(time.now.since(at))))
+        TokenKnowledge::Old(
+            rights,
+            asked.map_or(behind, |at| behind.min(time.now.since(at))),
+        )
     }
 
     fn view_of(&self, secret: &Secret) -> Query {
-        Query::Acl(AclQuery::GrantOf(secret.clone(), self.router.config().datacenter.clone()))
+        Query::Acl(AclQuery::GrantOf(
+            secret.clone(),
+            self.router.config().datacenter.clone(),
+        ))
     }
 
     fn known_tokens(&self) -> MutexGuard<'_, KnownTokens> {

@@ -67,13 +67,18 @@ impl<R: Runtime> ConfiguredWatches<R> {
 
     /// Stops all watches and their handlers.
     pub fn end(&self) {
-        std::mem::take(&mut *self.tasks.lock().expect("no panic while held")).values().for_each(R::abort);
+        std::mem::take(&mut *self.tasks.lock().expect("no panic while held"))
+            .values()
+            .for_each(R::abort);
     }
 
     /// The watch that answers the query `name`.
     pub fn answerer(&self, name: &str) -> Option<WatchConfig> {
         let answerers = self.answerers.lock().expect("no panic while held");
-        answerers.iter().find(|watch| matches!(&watch.target, WatchTarget::Query(asked) if asked == name)).cloned()
+        answerers
+            .iter()
+            .find(|watch| matches!(&watch.target, WatchTarget::Query(asked) if asked == name))
+            .cloned()
     }
 
     /// Replaces the set of watches. An unchanged one keeps running, so its handler does not fire again.
@@ -83,7 +88,10 @@ impl<R: Runtime> ConfiguredWatches<R> {
         for watch in watches {
             match watch.target {
                 WatchTarget::Query(_) => answerers.push(watch.clone()),
-                _ => drop(wanted.insert(format!("{watch:?} {:?}", watch.token.as_ref().map(Secret::digest)), watch)),
+                _ => drop(wanted.insert(
+                    format!("{watch:?} {:?}", watch.token.as_ref().map(Secret::digest)),
+                    watch,
+                )),
             }
         }
         *self.answerers.lock().expect("no panic while held") = answerers;
@@ -92,7 +100,9 @@ impl<R: Runtime> ConfiguredWatches<R> {
         gone.for_each(|(_, task)| R::abort(&task));
         let at_start = !self.started.swap(true, Ordering::Relaxed);
         for (name, watch) in wanted {
-            tasks.entry(name).or_insert_with(|| self.clone().spawn(watch.clone(), at_start));
+            tasks
+                .entry(name)
+                .or_insert_with(|| self.clone().spawn(watch.clone(), at_start));
         }
     }
 
@@ -102,7 +112,14 @@ impl<R: Runtime> ConfiguredWatches<R> {
         let initial = at_start && watch.initial;
         match watch.target {
             WatchTarget::Event(_) => {
-                let last = self.events.watch().borrow().of(None).last().map(|event| event.id).filter(|_| !initial);
+                let last = self
+                    .events
+                    .watch()
+                    .borrow()
+                    .of(None)
+                    .last()
+                    .map(|event| event.id)
+                    .filter(|_| !initial);
                 R::spawn(async move { self.watch_events(&watch, last).await })
             }
             WatchTarget::Member(kind) => {
@@ -118,7 +135,10 @@ impl<R: Runtime> ConfiguredWatches<R> {
     }
 
     fn requester(&self, watch: &WatchConfig) -> Requester {
-        self.subscriptions.router().access().or_default(watch.token.clone())
+        self.subscriptions
+            .router()
+            .access()
+            .or_default(watch.token.clone())
     }
 
     /// The permissions of the watch's token; `None` if it is rejected. It waits through an outage, so that no event is
@@ -137,25 +157,54 @@ impl<R: Runtime> ConfiguredWatches<R> {
     }
 
     /// Those of `events` that the watch's token may see.
-    async fn visible(&self, watch: &WatchConfig, events: Vec<Arc<UserEvent>>) -> Vec<Arc<UserEvent>> {
+    async fn visible(
+        &self,
+        watch: &WatchConfig,
+        events: Vec<Arc<UserEvent>>,
+    ) -> Vec<Arc<UserEvent>> {
         match self.rights(watch).await {
-            Some(rights) => events.into_iter().filter(|event| rights.allows(Resource::Event.read(), &event.name)).collect(),
+            Some(rights) => events
+                .into_iter()
+                .filter(|event| rights.allows(Resource::Event.read(), &event.name))
+                .collect(),
             None => Vec::new(),
         }
     }
 
     async fn watch_state(&self, watch: &WatchConfig) {
-        let Ok(Some(query)) = filtered_query(watch, &self.config().datacenter) else { return };
-        let mode = if watch.stale { ReadMode::Stale { max_age: None } } else { ReadMode::Default };
+        let Ok(Some(query)) = filtered_query(watch, &self.config().datacenter) else {
+            return;
+        };
+        let mode = if watch.stale {
+            ReadMode::Stale { max_age: None }
+        } else {
+            ReadMode::Default
+        };
         let (mut index, mut last_text, mut failures) = (0, None, 0u32);
         loop {
             let dc = watch.datacenter.as_ref().map(ToString::to_string);
-            let options = ReadOptions { mode, dc, min_index: index, requester: self.requester(watch), ..ReadOptions::default() };
-            let found = match self.subscriptions.read_for_client(&query, &options).await.map_err(RequestError::from) {
-                Ok(answered) => {
-                    document(&watch.target, &answered.answer.rows, watch.datacenter.as_ref().unwrap_or(&self.config().datacenter))
-                        .map(|text| (answered.answer.marks.index, text))
-                }
+            let options = ReadOptions {
+                mode,
+                dc,
+                min_index: index,
+                requester: self.requester(watch),
+                ..ReadOptions::default()
+            };
+            let found = match self
+                .subscriptions
+                .read_for_client(&query, &options)
+                .await
+                .map_err(RequestError::from)
+            {
+                Ok(answered) => document(
+                    &watch.target,
+                    &answered.answer.rows,
+                    watch
+                        .datacenter
+                        .as_ref()
+                        .unwrap_or(&self.config().datacenter),
+                )
+                .map(|text| (answered.answer.marks.index, text)),
                 Err(error @ (RequestError::NoServers | RequestError::NoLeader)) => {
                     if std::mem::replace(&mut failures, 1) == 0 {
                         tracing::warn!(watch = watch.target.label(), %error, "watch failed: it goes on when a server answers");
@@ -176,7 +225,11 @@ impl<R: Runtime> ConfiguredWatches<R> {
             failures = 0;
             // An index that went back is from another state, so start over.
             index = if now < index { 0 } else { now.max(1) };
-            let is_news = if last_text.is_none() { watch.initial } else { last_text.as_ref() != Some(&text) };
+            let is_news = if last_text.is_none() {
+                watch.initial
+            } else {
+                last_text.as_ref() != Some(&text)
+            };
             if is_news {
                 self.hand_over(watch, &text, index).await;
             }
@@ -185,7 +238,9 @@ impl<R: Runtime> ConfiguredWatches<R> {
     }
 
     async fn watch_events(&self, watch: &WatchConfig, mut last: Option<u128>) {
-        let WatchTarget::Event(name) = &watch.target else { return };
+        let WatchTarget::Event(name) = &watch.target else {
+            return;
+        };
         let mut rings = self.events.watch();
         loop {
             let ring = rings.borrow_and_update().clone();

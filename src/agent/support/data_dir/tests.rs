@@ -12,7 +12,11 @@ struct Place(PathBuf);
 impl Place {
     fn new() -> Place {
         static NEXT: AtomicU64 = AtomicU64::new(0);
-        let name = format!("muster-data-dir-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
+        let name = format!(
+            "muster-data-dir-{}-{}",
+            std::process::id(),
+            NEXT.fetch_add(1, Ordering::Relaxed)
+        );
         Place(std::env::temp_dir().join(name))
     }
 
@@ -39,8 +43,18 @@ impl Drop for Place {
 }
 
 fn config(node_id: Option<NodeId>) -> Config {
-    let host = Host { name: "box".to_owned(), ..Host::default() };
-    let config = load(&Sources { profile: DefaultsProfile::Dev, ..Sources::default() }, &host).unwrap();
+    let host = Host {
+        name: "box".to_owned(),
+        ..Host::default()
+    };
+    let config = load(
+        &Sources {
+            profile: DefaultsProfile::Dev,
+            ..Sources::default()
+        },
+        &host,
+    )
+    .unwrap();
     Config { node_id, ..config }
 }
 
@@ -71,7 +85,10 @@ fn a_damaged_identity_is_named_and_left_as_it_is() {
         let place = Place::new();
         place.write(NODE_ID_FILE, damage);
         let refused = place.opened(None).unwrap_err();
-        assert!(matches!(&refused, DataDirError::Corrupt { file, .. } if file.ends_with(NODE_ID_FILE)), "{refused}");
+        assert!(
+            matches!(&refused, DataDirError::Corrupt { file, .. } if file.ends_with(NODE_ID_FILE)),
+            "{refused}"
+        );
         assert_eq!(place.read(NODE_ID_FILE), damage);
     }
 }
@@ -81,10 +98,16 @@ fn a_newer_layout_is_refused_before_anything_is_written() {
     let place = Place::new();
     place.write(LAYOUT_FILE, &(LAYOUT + 1).to_string());
     let refused = place.opened(None).unwrap_err();
-    assert!(matches!(refused, DataDirError::Newer { found, .. } if found == LAYOUT + 1), "{refused}");
+    assert!(
+        matches!(refused, DataDirError::Newer { found, .. } if found == LAYOUT + 1),
+        "{refused}"
+    );
     assert!(!place.0.join(NODE_ID_FILE).exists());
     place.write(LAYOUT_FILE, "one");
-    assert!(matches!(place.opened(None), Err(DataDirError::Corrupt { .. })));
+    assert!(matches!(
+        place.opened(None),
+        Err(DataDirError::Corrupt { .. })
+    ));
 }
 
 #[test]
@@ -104,8 +127,16 @@ fn a_server_refuses_a_consul_servers_directory_and_writes_nothing() {
         place.write(file, "");
         place.write("raft/wal/00000000000000000001-0000000000000000.wal", "");
         let refused = place.opened(None).unwrap_err().to_string();
-        assert!(refused.contains(&format!("a Consul server ({file})")) && refused.contains("snapshot restore"), "{refused}");
-        assert_eq!(std::fs::read_dir(&place.0).unwrap().count(), 1, "only raft/ is there");
+        assert!(
+            refused.contains(&format!("a Consul server ({file})"))
+                && refused.contains("snapshot restore"),
+            "{refused}"
+        );
+        assert_eq!(
+            std::fs::read_dir(&place.0).unwrap().count(),
+            1,
+            "only raft/ is there"
+        );
     }
 }
 
@@ -113,8 +144,19 @@ fn a_server_refuses_a_consul_servers_directory_and_writes_nothing() {
 fn consuls_log_stops_neither_a_client_agent_nor_a_server_with_a_log_of_its_own() {
     let place = Place::new();
     place.write("raft/raft.db", "");
-    let id = Tokio::block_on(open::<Tokio>(place.0.clone(), &Config { server: false, ..config(None) })).unwrap().node_id;
-    assert!(matches!(place.opened(None), Err(DataDirError::Consul { .. })), "a client agent's files do not make it ours");
+    let id = Tokio::block_on(open::<Tokio>(
+        place.0.clone(),
+        &Config {
+            server: false,
+            ..config(None)
+        },
+    ))
+    .unwrap()
+    .node_id;
+    assert!(
+        matches!(place.opened(None), Err(DataDirError::Consul { .. })),
+        "a client agent's files do not make it ours"
+    );
     place.write("raft/wal/0000000000000001.wal", "");
     assert_eq!(place.opened(None).unwrap(), id);
 }

@@ -6,7 +6,11 @@ use proptest::prelude::*;
 use rustix::process::Signal;
 use std::time::Duration;
 
-const TERMS: HoldTerms = HoldTerms { ttl: Duration::from_secs(15), lock_delay: Duration::from_secs(15), monitor_retry: 3 };
+const TERMS: HoldTerms = HoldTerms {
+    ttl: Duration::from_secs(15),
+    lock_delay: Duration::from_secs(15),
+    monitor_retry: 3,
+};
 
 fn at(seconds: f64) -> Instant {
     Instant::ZERO + Duration::from_secs(100) + Duration::from_secs_f64(seconds)
@@ -55,7 +59,12 @@ fn a_renewal_that_fails_is_tried_again_until_the_session_may_be_over() {
         now = hold.deadline();
     }
     assert!(renewals >= 6, "{renewals}");
-    assert_eq!(hold.cause(), Some(&EndCause::Lost("the session was not renewed for 10 s".to_owned())));
+    assert_eq!(
+        hold.cause(),
+        Some(&EndCause::Lost(
+            "the session was not renewed for 10 s".to_owned()
+        ))
+    );
 }
 
 #[test]
@@ -76,17 +85,35 @@ fn who_was_frozen_past_its_time_ends_its_command_before_anything_else() {
 #[test]
 fn the_command_is_dead_when_the_ttl_is_over() {
     for seconds in [1, 3, 10, 15, 60, 86_400] {
-        let terms = HoldTerms { ttl: Duration::from_secs(seconds), ..TERMS };
+        let terms = HoldTerms {
+            ttl: Duration::from_secs(seconds),
+            ..TERMS
+        };
         assert_eq!(terms.lapse(at(0.0)) + terms.grace(), at(0.0) + terms.ttl);
-        assert!(terms.renewal() <= terms.lapse(at(0.0)).since(at(0.0)) / 2, "there is time to ask again");
+        assert!(
+            terms.renewal() <= terms.lapse(at(0.0)).since(at(0.0)) / 2,
+            "there is time to ask again"
+        );
     }
 }
 
 #[test]
 fn only_a_lock_delay_as_long_as_the_ttl_lets_a_session_end_with_its_node() {
     assert!(TERMS.is_bound_to_node());
-    assert!(!HoldTerms { lock_delay: Duration::from_secs(14), ..TERMS }.is_bound_to_node());
-    assert!(!HoldTerms { lock_delay: Duration::ZERO, ..TERMS }.is_bound_to_node());
+    assert!(
+        !HoldTerms {
+            lock_delay: Duration::from_secs(14),
+            ..TERMS
+        }
+        .is_bound_to_node()
+    );
+    assert!(
+        !HoldTerms {
+            lock_delay: Duration::ZERO,
+            ..TERMS
+        }
+        .is_bound_to_node()
+    );
 }
 
 #[test]
@@ -95,9 +122,17 @@ fn failures_to_look_are_borne_as_often_as_was_said_and_a_success_forgives_them()
     let mut now = at(0.0);
     for failures in [3, 3, 4] {
         for _ in 0..failures {
-            assert_eq!(orders(&mut hold, now).last(), Some(&HolderAction::Observe), "{now:?}");
+            assert_eq!(
+                orders(&mut hold, now).last(),
+                Some(&HolderAction::Observe),
+                "{now:?}"
+            );
             hold.handle(HolderEvent::NotSeen("500".to_owned()), now);
-            assert_ne!(hold.next(now), Some(HolderAction::Observe), "it pauses before it looks again");
+            assert_ne!(
+                hold.next(now),
+                Some(HolderAction::Observe),
+                "it pauses before it looks again"
+            );
             now += RETRY;
             hold.handle(HolderEvent::Renewed(now), now);
         }
@@ -107,23 +142,44 @@ fn failures_to_look_are_borne_as_often_as_was_said_and_a_success_forgives_them()
             hold.handle(HolderEvent::StillOurs, now);
         }
     }
-    assert_eq!(hold.cause(), Some(&EndCause::Lost("cannot verify that it is still held: 500".to_owned())));
+    assert_eq!(
+        hold.cause(),
+        Some(&EndCause::Lost(
+            "cannot verify that it is still held: 500".to_owned()
+        ))
+    );
 }
 
 #[test]
 fn every_loss_ends_the_command_and_the_session_is_renewed_until_it_is_dead() {
-    for event in [HolderEvent::NotOurs("it is held by x".to_owned()), HolderEvent::SessionGone, HolderEvent::Unguarded] {
+    for event in [
+        HolderEvent::NotOurs("it is held by x".to_owned()),
+        HolderEvent::SessionGone,
+        HolderEvent::Unguarded,
+    ] {
         let mut hold = LockHold::new(TERMS, at(0.0));
         hold.handle(event, at(1.0));
-        assert_eq!(orders(&mut hold, at(1.0)), [HolderAction::End(Signal::TERM)]);
+        assert_eq!(
+            orders(&mut hold, at(1.0)),
+            [HolderAction::End(Signal::TERM)]
+        );
         assert!(matches!(hold.cause(), Some(EndCause::Lost(_))));
-        assert_eq!(orders(&mut hold, at(7.5)), [HolderAction::Kill, HolderAction::Renew]);
+        assert_eq!(
+            orders(&mut hold, at(7.5)),
+            [HolderAction::Kill, HolderAction::Renew]
+        );
     }
 }
 
 #[test]
 fn a_loss_sends_sigterm_only_to_a_command_that_has_had_none() {
-    let losses = || [HolderEvent::NotOurs("it is held by x".to_owned()), HolderEvent::SessionGone, HolderEvent::Unguarded];
+    let losses = || {
+        [
+            HolderEvent::NotOurs("it is held by x".to_owned()),
+            HolderEvent::SessionGone,
+            HolderEvent::Unguarded,
+        ]
+    };
     let signals = |first: &HolderEvent, later: &HolderEvent| {
         let mut hold = LockHold::new(TERMS, at(0.0));
         hold.handle(first.clone(), at(1.0));
@@ -134,10 +190,20 @@ fn a_loss_sends_sigterm_only_to_a_command_that_has_had_none() {
         all
     };
     for later in losses() {
-        for first in losses().iter().chain(&[HolderEvent::Interrupted(Signal::TERM)]) {
-            assert_eq!(signals(first, &later), [HolderAction::End(Signal::TERM)], "{first:?}, then {later:?}");
+        for first in losses()
+            .iter()
+            .chain(&[HolderEvent::Interrupted(Signal::TERM)])
+        {
+            assert_eq!(
+                signals(first, &later),
+                [HolderAction::End(Signal::TERM)],
+                "{first:?}, then {later:?}"
+            );
         }
-        assert_eq!(signals(&HolderEvent::Interrupted(Signal::INT), &later), [Signal::INT, Signal::TERM].map(HolderAction::End));
+        assert_eq!(
+            signals(&HolderEvent::Interrupted(Signal::INT), &later),
+            [Signal::INT, Signal::TERM].map(HolderAction::End)
+        );
     }
 }
 
@@ -147,9 +213,15 @@ fn a_command_that_the_user_ends_gets_his_signals_and_no_more_time_for_the_second
     hold.handle(HolderEvent::Interrupted(Signal::INT), at(1.0));
     assert_eq!(orders(&mut hold, at(1.0)), [HolderAction::End(Signal::INT)]);
     hold.handle(HolderEvent::Interrupted(Signal::TERM), at(4.0));
-    assert_eq!(orders(&mut hold, at(4.0)), [HolderAction::End(Signal::TERM)]);
+    assert_eq!(
+        orders(&mut hold, at(4.0)),
+        [HolderAction::End(Signal::TERM)]
+    );
     assert_eq!(hold.cause(), Some(&EndCause::Interrupted));
-    assert_eq!(orders(&mut hold, at(6.0)), [HolderAction::Kill, HolderAction::Renew]);
+    assert_eq!(
+        orders(&mut hold, at(6.0)),
+        [HolderAction::Kill, HolderAction::Renew]
+    );
 }
 
 fn event() -> impl Strategy<Value = HolderEvent> {

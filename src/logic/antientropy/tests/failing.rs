@@ -11,8 +11,15 @@ fn a_full_sync_that_fails_is_tried_again_after_fifteen_to_thirty_seconds() {
     world.servers = Servers::Fail;
     world.run_for(secs(600));
     let times: Vec<_> = world.fetches().iter().map(|(at, _)| *at).collect();
-    let gaps: Vec<_> = times.windows(2).map(|pair| pair[1].since(pair[0])).collect();
-    assert!(gaps.iter().all(|gap| *gap >= RETRY_INTERVAL && *gap <= RETRY_INTERVAL * 2), "{gaps:?}");
+    let gaps: Vec<_> = times
+        .windows(2)
+        .map(|pair| pair[1].since(pair[0]))
+        .collect();
+    assert!(
+        gaps.iter()
+            .all(|gap| *gap >= RETRY_INTERVAL && *gap <= RETRY_INTERVAL * 2),
+        "{gaps:?}"
+    );
     assert_eq!(world.machine.status().failed, times.len() as u64);
 }
 
@@ -21,10 +28,19 @@ fn a_registration_is_tried_once_and_waits_for_the_next_full_sync() {
     let mut world = World::settled();
     world.servers = Servers::Fail;
     world.register_with("web", &["c1"]);
-    assert!(world.machine.is_attempted(&TouchedRegistration::Service("web".into())), "there is nothing to wait for");
+    assert!(
+        world
+            .machine
+            .is_attempted(&TouchedRegistration::Service("web".into())),
+        "there is nothing to wait for"
+    );
     assert_eq!(world.writes().len(), 1);
     world.register_with("db", &[]);
-    assert_eq!(world.writes().len(), 2, "what is new is tried at once, and alone");
+    assert_eq!(
+        world.writes().len(),
+        2,
+        "what is new is tried at once, and alone"
+    );
     world.servers = Servers::Answer;
     world.run_for(RETRY_INTERVAL * 2);
     assert_eq!(world.catalog, world.wanted());

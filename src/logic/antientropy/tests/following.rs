@@ -1,7 +1,9 @@
 //! Local changes are written to the catalog immediately.
 
 use super::world::{Servers, World, secs, tagged};
-use crate::logic::antientropy::{CONFIRMED, MAX_CHECKS_OF_A_WRITE, MAX_UNDER_WAY, SyncInput, SyncOutput, WriteOutcome};
+use crate::logic::antientropy::{
+    CONFIRMED, MAX_CHECKS_OF_A_WRITE, MAX_UNDER_WAY, SyncInput, SyncOutput, WriteOutcome,
+};
 use crate::logic::local::TouchedRegistration;
 use crate::model::CheckStatus::{Critical, Passing};
 use crate::model::{ServiceSpec, TagAuthority};
@@ -14,10 +16,21 @@ fn a_registration_is_one_write_with_its_checks_at_once() {
     world.register_with("web", &["c1", "c2"]);
     assert_eq!(world.catalog, world.wanted());
     match &world.writes()[..] {
-        [CatalogCommand::Register { update: NodeUpdate::Skip, service: Some(_), checks, .. }] => assert_eq!(checks.len(), 2),
+        [
+            CatalogCommand::Register {
+                update: NodeUpdate::Skip,
+                service: Some(_),
+                checks,
+                ..
+            },
+        ] => assert_eq!(checks.len(), 2),
         other => panic!("{other:?}"),
     }
-    assert!(world.machine.is_attempted(&TouchedRegistration::Service("web".into())));
+    assert!(
+        world
+            .machine
+            .is_attempted(&TouchedRegistration::Service("web".into()))
+    );
 }
 
 #[test]
@@ -27,7 +40,13 @@ fn a_status_is_written_without_its_service() {
     world.heard.clear();
     world.set("c1", Passing, "ok");
     match &world.writes()[..] {
-        [CatalogCommand::Register { service: None, checks, .. }] => assert_eq!(checks.len(), 1),
+        [
+            CatalogCommand::Register {
+                service: None,
+                checks,
+                ..
+            },
+        ] => assert_eq!(checks.len(), 1),
         other => panic!("{other:?}"),
     }
     assert_eq!(world.catalog, world.wanted());
@@ -40,10 +59,14 @@ fn a_deregistration_removes_the_checks_with_one_write() {
     world.check("", "node");
     world.heard.clear();
     world.deregister("web");
-    assert!(matches!(&world.writes()[..], [CatalogCommand::DeregisterService { service, .. }] if service == "web"));
+    assert!(
+        matches!(&world.writes()[..], [CatalogCommand::DeregisterService { service, .. }] if service == "web")
+    );
     world.view.checks.remove("node");
     world.tell(vec![TouchedRegistration::Check("node".into())]);
-    assert!(matches!(&world.writes()[1..], [CatalogCommand::DeregisterCheck { check, .. }] if check == "node"));
+    assert!(
+        matches!(&world.writes()[1..], [CatalogCommand::DeregisterCheck { check, .. }] if check == "node")
+    );
     assert_eq!(world.catalog, world.wanted());
 }
 
@@ -91,7 +114,11 @@ fn writes_are_few_at_once_and_never_two_about_one_thing() {
     assert_eq!(world.writes().len(), MAX_UNDER_WAY);
     world.register(tagged("s00", &["newer"], TagAuthority::Agent));
     assert_eq!(world.writes().len(), MAX_UNDER_WAY, "s00 is under way");
-    assert!(!world.machine.is_attempted(&TouchedRegistration::Service("s00".into())));
+    assert!(
+        !world
+            .machine
+            .is_attempted(&TouchedRegistration::Service("s00".into()))
+    );
     world.servers = Servers::Answer;
     for (write, command) in world.write_ids().into_iter().zip(world.writes()) {
         let outcome = world.catalog.apply(&command);
@@ -103,7 +130,9 @@ fn writes_are_few_at_once_and_never_two_about_one_thing() {
 #[test]
 fn many_checks_are_several_writes() {
     let mut world = World::settled();
-    let names: Vec<String> = (0..MAX_CHECKS_OF_A_WRITE * 2 + 10).map(|n| format!("c{n:03}")).collect();
+    let names: Vec<String> = (0..MAX_CHECKS_OF_A_WRITE * 2 + 10)
+        .map(|n| format!("c{n:03}"))
+        .collect();
     world.register_with("web", &names.iter().map(String::as_str).collect::<Vec<_>>());
     assert_eq!(world.writes().len(), 3);
     assert_eq!(world.catalog, world.wanted());
@@ -117,7 +146,14 @@ fn the_first_output_of_a_check_is_told_at_once() {
     assert_eq!(world.catalog.checks["c1"].output, "why");
     world.set("c1", Critical, "");
     world.set("c1", Critical, "why else");
-    assert_eq!((world.catalog.checks["c1"].output.as_str(), world.machine.status().deferred), ("why", 1), "not urgent any more");
+    assert_eq!(
+        (
+            world.catalog.checks["c1"].output.as_str(),
+            world.machine.status().deferred
+        ),
+        ("why", 1),
+        "not urgent any more"
+    );
 }
 
 #[test]
@@ -147,8 +183,15 @@ fn another_output_waits_and_further_ones_do_not_put_it_off() {
     }
     let waited = world.now.since(begin);
     assert!(waited >= secs(150) && waited <= secs(452), "{waited:?}");
-    assert!(world.fetches().len() >= 2, "full syncs on the way do not tell it either");
-    assert_eq!(world.catalog.checks["c1"].output, format!("output {n}"), "what is told is the last");
+    assert!(
+        world.fetches().len() >= 2,
+        "full syncs on the way do not tell it either"
+    );
+    assert_eq!(
+        world.catalog.checks["c1"].output,
+        format!("output {n}"),
+        "what is told is the last"
+    );
 }
 
 #[test]
@@ -188,11 +231,21 @@ fn the_node_is_written_when_it_changes() {
 fn a_service_with_a_token_of_its_own_is_written_with_it() {
     let mut world = World::settled();
     let spec = ServiceSpec::new("web", "web");
-    let service = crate::logic::local::LocalService { spec, origin: crate::logic::local::RegistrationOrigin::File, token: "t".to_owned() };
-    world.view.services.insert("web".into(), std::sync::Arc::new(service));
+    let service = crate::logic::local::LocalService {
+        spec,
+        origin: crate::logic::local::RegistrationOrigin::File,
+        token: "t".to_owned(),
+    };
+    world
+        .view
+        .services
+        .insert("web".into(), std::sync::Arc::new(service));
     world.tell(vec![TouchedRegistration::Service("web".into())]);
     assert!(matches!(&world.heard[0].1, SyncOutput::Write { token, .. } if token == "t"));
     let late = world.write_ids()[0];
-    world.input(SyncInput::Written { write: late, outcome: WriteOutcome::Unknown });
+    world.input(SyncInput::Written {
+        write: late,
+        outcome: WriteOutcome::Unknown,
+    });
     assert_eq!(world.machine.status().waiting, 0, "a write is over once");
 }

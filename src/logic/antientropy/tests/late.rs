@@ -36,7 +36,10 @@ fn a_status_that_was_given_up_does_not_come_after_a_newer_one() {
     let mut world = passing();
     let (order, command) = cut_off(&mut world, |world| world.set("c1", Critical, "no"));
     world.set("c1", Passing, "ok");
-    assert_eq!(world.catalog.take(&order, &command), WriteOutcome::Superseded { life: 1 });
+    assert_eq!(
+        world.catalog.take(&order, &command),
+        WriteOutcome::Superseded { life: 1 }
+    );
     assert_eq!(world.catalog, world.wanted());
 }
 
@@ -50,8 +53,18 @@ fn what_was_given_up_and_is_not_wanted_any_more_is_superseded_before_the_catalog
     });
     world.heard.clear();
     world.run_for(RETRY_INTERVAL * 2);
-    assert!(matches!(&world.heard[..], [(_, SyncOutput::Write { .. }), (_, SyncOutput::Fetch(_)), ..]), "{:?}", world.heard);
-    assert_eq!(world.catalog.take(&order, &command), WriteOutcome::Superseded { life: 1 });
+    assert!(
+        matches!(
+            &world.heard[..],
+            [(_, SyncOutput::Write { .. }), (_, SyncOutput::Fetch(_)), ..]
+        ),
+        "{:?}",
+        world.heard
+    );
+    assert_eq!(
+        world.catalog.take(&order, &command),
+        WriteOutcome::Superseded { life: 1 }
+    );
     assert_eq!(world.catalog, world.wanted());
 }
 
@@ -63,7 +76,10 @@ fn a_registration_that_was_given_up_does_not_bring_back_a_service_that_went() {
     });
     world.deregister("db");
     world.run_for(RETRY_INTERVAL * 2);
-    assert_eq!(world.catalog.take(&order, &command), WriteOutcome::Superseded { life: 1 });
+    assert_eq!(
+        world.catalog.take(&order, &command),
+        WriteOutcome::Superseded { life: 1 }
+    );
     assert_eq!(world.catalog, world.wanted());
 }
 
@@ -74,7 +90,11 @@ fn a_barrier_is_needed_once() {
     world.run_for(RETRY_INTERVAL * 2);
     world.heard.clear();
     world.run_for(secs(600));
-    assert!(world.writes().is_empty() && !world.fetches().is_empty(), "{:?}", world.heard);
+    assert!(
+        world.writes().is_empty() && !world.fetches().is_empty(),
+        "{:?}",
+        world.heard
+    );
 }
 
 #[test]
@@ -98,8 +118,18 @@ fn an_agent_that_was_restarted_reads_nothing_before_its_last_life_is_over() {
     world.heard.clear();
     let mut idle = World::begun(2, secs(300), 7);
     idle.run_for(secs(0));
-    assert!(matches!(&idle.heard[..], [(_, SyncOutput::Write { .. }), (_, SyncOutput::Fetch(_)), ..]), "{:?}", idle.heard);
-    assert_eq!(world.catalog.take(&order, &command), WriteOutcome::Superseded { life: 2 });
+    assert!(
+        matches!(
+            &idle.heard[..],
+            [(_, SyncOutput::Write { .. }), (_, SyncOutput::Fetch(_)), ..]
+        ),
+        "{:?}",
+        idle.heard
+    );
+    assert_eq!(
+        world.catalog.take(&order, &command),
+        WriteOutcome::Superseded { life: 2 }
+    );
 }
 
 #[test]
@@ -109,13 +139,24 @@ fn a_node_that_was_removed_by_hand_comes_back_in_a_new_life_with_all_that_is_her
     world.set("c1", Critical, "no");
     world.run_for(secs(0));
     assert_eq!(world.catalog, world.wanted());
-    assert_eq!(orders(&world).iter().map(|(order, _)| order.life).collect::<Vec<_>>()[..2], [1, 2]);
+    assert_eq!(
+        orders(&world)
+            .iter()
+            .map(|(order, _)| order.life)
+            .collect::<Vec<_>>()[..2],
+        [1, 2]
+    );
 }
 
 #[test]
 fn a_restored_data_directory_is_put_right_by_the_first_answer() {
     let mut world = World::begun(1, secs(300), 7);
-    let newer = WriteOrder { node: crate::model::NodeId::from_u128(1), life: 5, number: 9, open: Vec::new() };
+    let newer = WriteOrder {
+        node: crate::model::NodeId::from_u128(1),
+        life: 5,
+        number: 9,
+        open: Vec::new(),
+    };
     world.catalog.taken.push(newer);
     world.register_with("web", &["c1"]);
     world.run_for(secs(0));
@@ -134,9 +175,22 @@ fn every_write_names_those_that_are_waited_for_and_no_others() {
     let numbers: Vec<u64> = sent.iter().map(|(order, _)| order.number).collect();
     assert_eq!(sent[2].0.open, numbers[..2]);
     let writes = world.write_ids();
-    world.input(SyncInput::Written { write: writes[0], outcome: WriteOutcome::Done });
-    world.input(SyncInput::Written { write: writes[1], outcome: WriteOutcome::Unknown });
-    world.input(SyncInput::Written { write: writes[2], outcome: WriteOutcome::Done });
+    world.input(SyncInput::Written {
+        write: writes[0],
+        outcome: WriteOutcome::Done,
+    });
+    world.input(SyncInput::Written {
+        write: writes[1],
+        outcome: WriteOutcome::Unknown,
+    });
+    world.input(SyncInput::Written {
+        write: writes[2],
+        outcome: WriteOutcome::Done,
+    });
     let last = orders(&world).last().unwrap().0.clone();
-    assert_eq!((last.number, last.open), (numbers[2] + 1, Vec::new()), "what was given up is written again");
+    assert_eq!(
+        (last.number, last.open),
+        (numbers[2] + 1, Vec::new()),
+        "what was given up is written again"
+    );
 }

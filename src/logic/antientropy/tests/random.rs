@@ -44,8 +44,21 @@ enum Fate {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let fates = select(vec![Fate::Works, Fate::Works, Fate::Works, Fate::Lost, Fate::Unheard, Fate::Late, Fate::Twice, Fate::Refused]);
-    let statuses = select(vec![CheckStatus::Passing, CheckStatus::Warning, CheckStatus::Critical]);
+    let fates = select(vec![
+        Fate::Works,
+        Fate::Works,
+        Fate::Works,
+        Fate::Lost,
+        Fate::Unheard,
+        Fate::Late,
+        Fate::Twice,
+        Fate::Refused,
+    ]);
+    let statuses = select(vec![
+        CheckStatus::Passing,
+        CheckStatus::Warning,
+        CheckStatus::Critical,
+    ]);
     prop_oneof![
         2 => (0..90u64).prop_map(Step::Wait),
         2 => (0..3usize, 0..3u8).prop_map(|(service, port)| Step::Register(service, port)),
@@ -70,15 +83,29 @@ struct Hanging {
 
 impl Hanging {
     fn answer(&mut self, fate: Fate) {
-        let Some((_, output)) = self.world.heard.get(self.answered).cloned() else { return };
+        let Some((_, output)) = self.world.heard.get(self.answered).cloned() else {
+            return;
+        };
         self.answered += 1;
         let input = match (output, fate) {
             (SyncOutput::TakeTags { .. } | SyncOutput::Refused { .. }, _) => return,
-            (SyncOutput::Fetch(fetch), Fate::Works | Fate::Twice) => SyncInput::Fetched { fetch, found: self.world.catalog.whole() },
+            (SyncOutput::Fetch(fetch), Fate::Works | Fate::Twice) => SyncInput::Fetched {
+                fetch,
+                found: self.world.catalog.whole(),
+            },
             (SyncOutput::Fetch(fetch), _) => SyncInput::FetchFailed(fetch),
-            (SyncOutput::Write { write, order, command, .. }, fate) => {
-                SyncInput::Written { write, outcome: self.write(&order, &command, fate) }
-            }
+            (
+                SyncOutput::Write {
+                    write,
+                    order,
+                    command,
+                    ..
+                },
+                fate,
+            ) => SyncInput::Written {
+                write,
+                outcome: self.write(&order, &command, fate),
+            },
         };
         self.world.input(input);
     }
@@ -110,10 +137,16 @@ impl Hanging {
         let world = &mut self.world;
         match step {
             Step::Wait(time) => world.run_for(secs(time)),
-            Step::Register(service, tag) => world.register(tagged(SERVICES[service], &[&tag.to_string()], TagAuthority::Agent)),
+            Step::Register(service, tag) => world.register(tagged(
+                SERVICES[service],
+                &[&tag.to_string()],
+                TagAuthority::Agent,
+            )),
             Step::Deregister(service) => world.deregister(SERVICES[service]),
             Step::Check(None, check) => world.check("", &format!("c{check}")),
-            Step::Check(Some(service), check) if world.view.services.contains_key(SERVICES[service]) => {
+            Step::Check(Some(service), check)
+                if world.view.services.contains_key(SERVICES[service]) =>
+            {
                 world.check(SERVICES[service], &format!("c{check}"));
             }
             Step::RemoveCheck(check) => {
@@ -121,13 +154,18 @@ impl Hanging {
                 world.view.checks.remove(&id);
                 world.tell(vec![TouchedRegistration::Check(id)]);
             }
-            Step::Turn(check, status, output) if world.view.checks.contains_key(format!("c{check}").as_str()) => {
+            Step::Turn(check, status, output)
+                if world.view.checks.contains_key(format!("c{check}").as_str()) =>
+            {
                 world.set(&format!("c{check}"), status, &output.to_string());
             }
             Step::Check(Some(_), _) | Step::Turn(..) => {}
             Step::Answer(fate) => self.answer(fate),
             Step::Wipe(service) => {
-                let command = CatalogCommand::DeregisterService { node: super::world::node().name, service: SERVICES[service].to_owned() };
+                let command = CatalogCommand::DeregisterService {
+                    node: super::world::node().name,
+                    service: SERVICES[service].to_owned(),
+                };
                 world.catalog.apply(&command);
             }
             Step::Remove => world.catalog.remove_node(),

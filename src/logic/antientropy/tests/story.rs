@@ -18,13 +18,30 @@ fn told(begin: Instant, (at, output): &(Instant, SyncOutput)) -> String {
 
 fn said(command: &CatalogCommand) -> String {
     match command {
-        CatalogCommand::Register { update, service, checks, .. } => {
+        CatalogCommand::Register {
+            update,
+            service,
+            checks,
+            ..
+        } => {
             let node = (*update == NodeUpdate::Apply).then(|| "node".to_owned());
-            let checks = checks.iter().map(|check| format!("{} {} {:?}", check.id, check.status.as_str(), check.output));
-            let all: Vec<String> = node.into_iter().chain(service.iter().map(|service| service.id.clone())).chain(checks).collect();
-            if all.is_empty() { "barrier".to_owned() } else { format!("register {}", all.join(", ")) }
+            let checks = checks
+                .iter()
+                .map(|check| format!("{} {} {:?}", check.id, check.status.as_str(), check.output));
+            let all: Vec<String> = node
+                .into_iter()
+                .chain(service.iter().map(|service| service.id.clone()))
+                .chain(checks)
+                .collect();
+            if all.is_empty() {
+                "barrier".to_owned()
+            } else {
+                format!("register {}", all.join(", "))
+            }
         }
-        CatalogCommand::DeregisterService { service, .. } => format!("deregister service {service}"),
+        CatalogCommand::DeregisterService { service, .. } => {
+            format!("deregister service {service}")
+        }
         CatalogCommand::DeregisterCheck { check, .. } => format!("deregister check {check}"),
         CatalogCommand::DeregisterNode { .. } => "deregister the node".to_owned(),
     }
@@ -38,7 +55,10 @@ fn an_agent_loses_its_servers_and_is_understood_in_the_end() {
     world.register_with("web", &["c1", "c2"]);
     world.set("c1", Passing, "ok");
     world.set("c1", Passing, "ok, 3 ms");
-    world.catalog.services.insert("stray".to_owned(), ServiceSpec::new("stray", "stray"));
+    world
+        .catalog
+        .services
+        .insert("stray".to_owned(), ServiceSpec::new("stray", "stray"));
     world.run_for(secs(130));
     world.servers = Servers::Fail;
     world.set("c2", Passing, "ok");
@@ -49,7 +69,13 @@ fn an_agent_loses_its_servers_and_is_understood_in_the_end() {
     world.input(SyncInput::ServerFound);
     world.run_for(secs(400));
     assert_eq!(world.catalog, world.wanted());
-    let told = world.heard.iter().map(|said| told(begin, said)).collect::<Vec<_>>().join("\n") + "\n";
+    let told = world
+        .heard
+        .iter()
+        .map(|said| told(begin, said))
+        .collect::<Vec<_>>()
+        .join("\n")
+        + "\n";
     let golden = include_str!("story.txt");
     assert!(told == golden, "the story has changed:\n{told}");
 }

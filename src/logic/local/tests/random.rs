@@ -3,7 +3,8 @@
 use super::world::{after, check_of, empty, service, settings};
 use crate::health::{CheckResult, HealthInput};
 use crate::logic::local::{
-    Effects, FileChange, Local, LocalChange, LocalCheck, LocalView, Maintenance, OtherChecks, RecordFile, RegistrationOrigin, StoredRecord,
+    Effects, FileChange, Local, LocalChange, LocalCheck, LocalView, Maintenance, OtherChecks,
+    RecordFile, RegistrationOrigin, StoredRecord,
 };
 use crate::model::{CheckDefinition, CheckStatus, Probe};
 use proptest::collection::{btree_set, vec};
@@ -29,11 +30,25 @@ fn checks() -> impl Strategy<Value = Vec<&'static str>> {
 
 fn change() -> impl Strategy<Value = LocalChange> {
     let services = || select(SERVICES.to_vec());
-    let maintenance = select(vec![Maintenance::Off, Maintenance::On { reason: "r".to_owned(), token: None }]);
+    let maintenance = select(vec![
+        Maintenance::Off,
+        Maintenance::On {
+            reason: "r".to_owned(),
+            token: None,
+        },
+    ]);
     let others = select(vec![OtherChecks::Keep, OtherChecks::Drop]);
     let alias = |(of, check): (&str, &str)| {
-        let probe = Probe::Alias { node: String::new(), service: of.to_owned() };
-        LocalChange::RegisterCheck { definition: Box::new(CheckDefinition { probe, ..check_of("", check) }) }
+        let probe = Probe::Alias {
+            node: String::new(),
+            service: of.to_owned(),
+        };
+        LocalChange::RegisterCheck {
+            definition: Box::new(CheckDefinition {
+                probe,
+                ..check_of("", check)
+            }),
+        }
     };
     prop_oneof![
         4 => (services(), checks(), others).prop_map(|(id, checks, others)| {
@@ -53,7 +68,11 @@ fn change() -> impl Strategy<Value = LocalChange> {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let statuses = select(vec![CheckStatus::Passing, CheckStatus::Warning, CheckStatus::Critical]);
+    let statuses = select(vec![
+        CheckStatus::Passing,
+        CheckStatus::Warning,
+        CheckStatus::Critical,
+    ]);
     prop_oneof![
         6 => change().prop_map(Step::Change),
         2 => (select(CHECKS.to_vec()), statuses).prop_map(|(check, status)| Step::Settle(check, status)),
@@ -78,27 +97,57 @@ impl Mirror {
         }
         for input in effects.health {
             match input {
-                HealthInput::Watch { definition, .. } => drop(self.watched.insert(definition.id.as_str().into(), definition)),
-                HealthInput::Forget(id) => drop(self.watched.remove(&id).expect("what is forgotten was watched")),
-                HealthInput::Target { check, .. } | HealthInput::Heartbeat { check, .. } => assert!(self.watched.contains_key(&check)),
-                HealthInput::Done { .. } | HealthInput::OutputLimit(_) => panic!("nothing is run here"),
+                HealthInput::Watch { definition, .. } => drop(
+                    self.watched
+                        .insert(definition.id.as_str().into(), definition),
+                ),
+                HealthInput::Forget(id) => drop(
+                    self.watched
+                        .remove(&id)
+                        .expect("what is forgotten was watched"),
+                ),
+                HealthInput::Target { check, .. } | HealthInput::Heartbeat { check, .. } => {
+                    assert!(self.watched.contains_key(&check))
+                }
+                HealthInput::Done { .. } | HealthInput::OutputLimit(_) => {
+                    panic!("nothing is run here")
+                }
             }
         }
     }
 
     fn records(&self) -> Vec<StoredRecord> {
-        self.disk.iter().map(|(file, bytes)| StoredRecord::decode(file, bytes).expect("a record")).collect()
+        self.disk
+            .iter()
+            .map(|(file, bytes)| StoredRecord::decode(file, bytes).expect("a record"))
+            .collect()
     }
 }
 
-fn defined(services: &BTreeSet<usize>, checks: &BTreeSet<usize>) -> (Vec<crate::model::ServiceDefinition>, Vec<CheckDefinition>) {
-    let services = services.iter().map(|n| service(SERVICES[*n], &[])).collect();
-    (services, checks.iter().map(|n| check_of("", CHECKS[*n])).collect())
+fn defined(
+    services: &BTreeSet<usize>,
+    checks: &BTreeSet<usize>,
+) -> (Vec<crate::model::ServiceDefinition>, Vec<CheckDefinition>) {
+    let services = services
+        .iter()
+        .map(|n| service(SERVICES[*n], &[]))
+        .collect();
+    (
+        services,
+        checks.iter().map(|n| check_of("", CHECKS[*n])).collect(),
+    )
 }
 
-fn definitions(view: &LocalView, origin: impl Fn(RegistrationOrigin) -> bool) -> Vec<(Arc<str>, Arc<CheckDefinition>)> {
+fn definitions(
+    view: &LocalView,
+    origin: impl Fn(RegistrationOrigin) -> bool,
+) -> Vec<(Arc<str>, Arc<CheckDefinition>)> {
     let ours = |(_, check): &(&Arc<str>, &Arc<LocalCheck>)| origin(check.origin);
-    view.checks.iter().filter(ours).map(|(id, check)| (id.clone(), check.definition.clone())).collect()
+    view.checks
+        .iter()
+        .filter(ours)
+        .map(|(id, check)| (id.clone(), check.definition.clone()))
+        .collect()
 }
 
 proptest! {

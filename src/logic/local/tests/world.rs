@@ -2,10 +2,13 @@
 
 use crate::health::{self, CheckResult};
 use crate::logic::local::{
-    Effects, Embedding, FileChange, Local, LocalChange, LocalCheck, LocalSettings, OtherChecks, RecordFile, RegistrationOrigin,
-    StoredRecord,
+    Effects, Embedding, FileChange, Local, LocalChange, LocalCheck, LocalSettings, OtherChecks,
+    RecordFile, RegistrationOrigin, StoredRecord,
 };
-use crate::model::{CheckDefinition, CheckStatus, NodeName, Probe, ServiceDefinition, ServiceSpec, Thresholds, Timestamp};
+use crate::model::{
+    CheckDefinition, CheckStatus, NodeName, Probe, ServiceDefinition, ServiceSpec, Thresholds,
+    Timestamp,
+};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -35,7 +38,9 @@ pub fn check_of(service: &str, id: &str) -> CheckDefinition {
         notes: String::new(),
         service_id: service.to_owned(),
         initial: None,
-        probe: Probe::Ttl { ttl: Duration::from_secs(60) },
+        probe: Probe::Ttl {
+            ttl: Duration::from_secs(60),
+        },
         interval: Duration::ZERO,
         timeout: None,
         thresholds: Thresholds::default(),
@@ -48,7 +53,11 @@ pub fn check_of(service: &str, id: &str) -> CheckDefinition {
 /// A service with those checks.
 pub fn service(id: &str, checks: &[&str]) -> ServiceDefinition {
     let checks = checks.iter().map(|check| check_of(id, check)).collect();
-    ServiceDefinition { spec: ServiceSpec::new(id, id), checks, token: String::new() }
+    ServiceDefinition {
+        spec: ServiceSpec::new(id, id),
+        checks,
+        token: String::new(),
+    }
 }
 
 /// A standalone HTTP check before its first result.
@@ -65,7 +74,13 @@ pub fn held(definition: CheckDefinition) -> LocalCheck {
 
 /// A registration over HTTP.
 pub fn register(local: &mut Local, definition: ServiceDefinition, others: OtherChecks) -> Effects {
-    apply(local, LocalChange::RegisterService { definition: Box::new(definition), others })
+    apply(
+        local,
+        LocalChange::RegisterService {
+            definition: Box::new(definition),
+            others,
+        },
+    )
 }
 
 /// Applies a change that must succeed.
@@ -77,13 +92,22 @@ pub fn apply(local: &mut Local, change: LocalChange) -> Effects {
 
 /// Records a check result.
 pub fn settle(local: &mut Local, id: &str, status: CheckStatus, output: &str) -> Effects {
-    local.settle(wall(), id, CheckResult { status, output: output.to_owned() })
+    local.settle(
+        wall(),
+        id,
+        CheckResult {
+            status,
+            output: output.to_owned(),
+        },
+    )
 }
 
 /// Files written and removed, by directory and record ID.
 pub fn files(effects: &Effects, ids: &[&str]) -> Vec<(&'static str, &'static str, String)> {
     let named = |file: &RecordFile| {
-        let id = ids.iter().find(|id| RecordFile::of(file.folder, id) == *file);
+        let id = ids
+            .iter()
+            .find(|id| RecordFile::of(file.folder, id) == *file);
         id.map_or_else(|| file.name.clone(), |id| (*id).to_owned())
     };
     let reported = |change: &FileChange| match change {
@@ -96,7 +120,9 @@ pub fn files(effects: &Effects, ids: &[&str]) -> Vec<(&'static str, &'static str
 /// The records that were written.
 pub fn records(effects: &Effects) -> Vec<StoredRecord> {
     let record = |change: &FileChange| match change {
-        FileChange::Write { file, bytes } => Some(StoredRecord::decode(file, bytes).expect("a record")),
+        FileChange::Write { file, bytes } => {
+            Some(StoredRecord::decode(file, bytes).expect("a record"))
+        }
         FileChange::Remove(_) => None,
     };
     effects.files.iter().filter_map(record).collect()
@@ -105,7 +131,9 @@ pub fn records(effects: &Effects) -> Vec<StoredRecord> {
 /// The last target status reported to an alias check.
 pub fn target(effects: &Effects, alias: &str) -> Option<CheckResult> {
     let reported = |input: &health::HealthInput| match input {
-        health::HealthInput::Target { check, verdict } if **check == *alias => Some(verdict.clone()),
+        health::HealthInput::Target { check, verdict } if **check == *alias => {
+            Some(verdict.clone())
+        }
         health::HealthInput::Target { .. }
         | health::HealthInput::Watch { .. }
         | health::HealthInput::Forget(_)

@@ -11,44 +11,93 @@ use std::collections::BTreeSet;
 /// How far back the history is searched for changes that the reader may see.
 const MAX_CHANGES_VISITED: usize = 500;
 
-pub(super) fn page(browse: &Browse, prefix: &Key, state: &State, rights: &Rights) -> (IndexMarks, BrowsedPage) {
+pub(super) fn page(
+    browse: &Browse,
+    prefix: &Key,
+    state: &State,
+    rights: &Rights,
+) -> (IndexMarks, BrowsedPage) {
     let (kv, words): (_, Vec<String>) = (state.kv(), search::words(&browse.search).collect());
     let is_visible = |key: &Key| rights.allows(Resource::Key.read(), &**key);
-    let matches = |key: &Key| words.iter().all(|word| folded(&String::from_utf8_lossy(&key[prefix.len()..])).contains(word));
+    let matches = |key: &Key| {
+        words
+            .iter()
+            .all(|word| folded(&String::from_utf8_lossy(&key[prefix.len()..])).contains(word))
+    };
     let (mut page, mut marks) = (BrowsedPage::default(), IndexMarks::at(kv.version().0));
     match &browse.subject {
         BrowseSubject::KeyChanges => {
-            let (mut seen, changes) = (BTreeSet::new(), kv.history().newest_first().take(MAX_CHANGES_VISITED));
-            for change in changes.filter(|change| is_visible(&change.key) && seen.insert(&change.key)) {
-                let (key, bytes) = (change.key.clone(), change.after.as_ref().map(|entry| entry.value.len() as u64));
-                add(browse, &mut page, || ListedKey { key, bytes, index: change.index, at: Some(change.at), ..ListedKey::default() });
+            let (mut seen, changes) = (
+                BTreeSet::new(),
+                kv.history().newest_first().take(MAX_CHANGES_VISITED),
+            );
+            for change in
+                changes.filter(|change| is_visible(&change.key) && seen.insert(&change.key))
+            {
+                let (key, bytes) = (
+                    change.key.clone(),
+                    change.after.as_ref().map(|entry| entry.value.len() as u64),
+                );
+                add(browse, &mut page, || ListedKey {
+                    key,
+                    bytes,
+                    index: change.index,
+                    at: Some(change.at),
+                    ..ListedKey::default()
+                });
             }
         }
         BrowseSubject::Locks(holder) => {
             // A holder changes without its key when its node is renamed.
             marks = marks.at_least(state.sessions().marks().index);
-            let sessions = state.sessions().iter().filter(|session| holder.is_none_or(|id| id == session.id));
-            let keys: BTreeSet<&Key> = sessions.flat_map(|session| state.sessions().held_by(session.id)).collect();
-            let entries = keys.into_iter().filter(|key| is_visible(key) && matches(key)).filter_map(|key| kv.get(key));
+            let sessions = state
+                .sessions()
+                .iter()
+                .filter(|session| holder.is_none_or(|id| id == session.id));
+            let keys: BTreeSet<&Key> = sessions
+                .flat_map(|session| state.sessions().held_by(session.id))
+                .collect();
+            let entries = keys
+                .into_iter()
+                .filter(|key| is_visible(key) && matches(key))
+                .filter_map(|key| kv.get(key));
             // A session still lists the keys of a bulk deletion for a while.
-            let held = entries.filter(|entry| entry.session().is_some_and(|session| holder.is_none_or(|id| id == session)));
+            let held = entries.filter(|entry| {
+                entry
+                    .session()
+                    .is_some_and(|session| holder.is_none_or(|id| id == session))
+            });
             for entry in held {
                 let holder = entry.session().and_then(|id| state.sessions().get(id));
-                let holder = holder.filter(|session| rights.allows(Resource::Session.read(), session.spec.node.as_str()));
-                add(browse, &mut page, || ListedKey { holder: holder.cloned(), ..listed(entry) });
+                let holder = holder.filter(|session| {
+                    rights.allows(Resource::Session.read(), session.spec.node.as_str())
+                });
+                add(browse, &mut page, || ListedKey {
+                    holder: holder.cloned(),
+                    ..listed(entry)
+                });
             }
         }
         _ => {
             let (mut latest, mut last_folder) = (0, None);
             let entries = kv.below(prefix).filter(|entry| is_visible(&entry.key));
-            for entry in entries.inspect(|entry| latest = entry.modify_index.max(latest)).filter(|entry| matches(&entry.key)) {
-                let slash = entry.key[prefix.len()..].iter().position(|byte| *byte == b'/').filter(|_| words.is_empty());
+            for entry in entries
+                .inspect(|entry| latest = entry.modify_index.max(latest))
+                .filter(|entry| matches(&entry.key))
+            {
+                let slash = entry.key[prefix.len()..]
+                    .iter()
+                    .position(|byte| *byte == b'/')
+                    .filter(|_| words.is_empty());
                 let Some(folder) = slash.map(|at| &entry.key[..=prefix.len() + at]) else {
                     add(browse, &mut page, || listed(entry));
                     continue;
                 };
                 if last_folder.replace(folder) != Some(folder) {
-                    add(browse, &mut page, || ListedKey { key: Key::new(folder), ..ListedKey::default() });
+                    add(browse, &mut page, || ListedKey {
+                        key: Key::new(folder),
+                        ..ListedKey::default()
+                    });
                 }
                 if let Some(row) = page.keys.last_mut().filter(|row| *row.key == *folder) {
                     row.keys += 1;
@@ -64,11 +113,20 @@ pub(super) fn page(browse: &Browse, prefix: &Key, state: &State, rights: &Rights
 
 /// Counts a row, and builds it if it is on the page.
 fn add(browse: &Browse, page: &mut BrowsedPage, row: impl FnOnce() -> ListedKey) {
-    page.keys.extend(browse.window().contains(&(page.total as usize)).then(row));
+    page.keys
+        .extend(browse.window().contains(&(page.total as usize)).then(row));
     page.total += 1;
 }
 
 fn listed(entry: &Entry) -> ListedKey {
     let bytes = Some(entry.value.len() as u64);
-    ListedKey { key: entry.key.clone(), keys: 0, bytes, index: entry.modify_index, at: None, session: entry.session(), holder: None }
+    ListedKey {
+        key: entry.key.clone(),
+        keys: 0,
+        bytes,
+        index: entry.modify_index,
+        at: None,
+        session: entry.session(),
+        holder: None,
+    }
 }

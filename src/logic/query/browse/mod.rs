@@ -157,7 +157,12 @@ pub struct ListedKey {
 
 impl HealthGrade {
     /// All grades, worst first.
-    pub const ALL: [HealthGrade; 4] = [HealthGrade::Critical, HealthGrade::Warning, HealthGrade::Maintenance, HealthGrade::Passing];
+    pub const ALL: [HealthGrade; 4] = [
+        HealthGrade::Critical,
+        HealthGrade::Warning,
+        HealthGrade::Maintenance,
+        HealthGrade::Passing,
+    ];
 
     /// Its name in lower case.
     pub const fn as_str(self) -> &'static str {
@@ -169,21 +174,28 @@ impl HealthGrade {
         match check.status() {
             status if status.is_passing() => HealthGrade::Passing,
             status if !status.is_critical() => HealthGrade::Warning,
-            _ if is_maintenance(check.id()) || check.id().starts_with(CATALOG_MAINTENANCE) => HealthGrade::Maintenance,
+            _ if is_maintenance(check.id()) || check.id().starts_with(CATALOG_MAINTENANCE) => {
+                HealthGrade::Maintenance
+            }
             _ => HealthGrade::Critical,
         }
     }
 
     /// The worst grade that occurs.
     pub fn worst(counts: GradeCounts) -> HealthGrade {
-        HealthGrade::ALL.into_iter().find(|grade| counts[*grade as usize] > 0).unwrap_or(HealthGrade::Passing)
+        HealthGrade::ALL
+            .into_iter()
+            .find(|grade| counts[*grade as usize] > 0)
+            .unwrap_or(HealthGrade::Passing)
     }
 }
 
 impl ListedEntity {
     /// Its health.
     pub fn grade(&self) -> HealthGrade {
-        self.cause.as_ref().map_or(HealthGrade::Passing, |cause| HealthGrade::of(&cause.check))
+        self.cause
+            .as_ref()
+            .map_or(HealthGrade::Passing, |cause| HealthGrade::of(&cause.check))
     }
 }
 
@@ -201,7 +213,14 @@ impl BrowseSubject {
 impl Browse {
     /// The first `limit` rows of a list.
     pub fn first(limit: u32, subject: BrowseSubject) -> Browse {
-        Browse { subject, search: String::new(), grades: [true; 4], by_name: false, skip: 0, limit }
+        Browse {
+            subject,
+            search: String::new(),
+            grades: [true; 4],
+            by_name: false,
+            skip: 0,
+            limit,
+        }
     }
 
     pub(in crate::logic) fn answer(&self, state: &State, rights: &Rights) -> Answer {
@@ -214,13 +233,17 @@ impl Browse {
 
     pub(super) fn topics(&self) -> Vec<Topic> {
         match (&self.subject, self.subject.key_prefix()) {
-            (BrowseSubject::Locks(_), Some(prefix)) => vec![Topic::KeyPrefix(prefix), Topic::Table(Table::Sessions)],
+            (BrowseSubject::Locks(_), Some(prefix)) => {
+                vec![Topic::KeyPrefix(prefix), Topic::Table(Table::Sessions)]
+            }
             (_, Some(prefix)) => vec![Topic::KeyPrefix(prefix)],
             (BrowseSubject::InstancesOf(service), _) => vec![Topic::ServiceHealth(fold(service))],
             (BrowseSubject::InstancesOn(node) | BrowseSubject::Checks(node, _), _) => {
                 vec![Topic::Node(fold(node)), Topic::NodeChecks(fold(node))]
             }
-            _ => [Table::Nodes, Table::Services, Table::Checks].map(Topic::Table).into(),
+            _ => [Table::Nodes, Table::Services, Table::Checks]
+                .map(Topic::Table)
+                .into(),
         }
     }
 

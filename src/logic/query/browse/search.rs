@@ -14,13 +14,27 @@ pub(super) struct SearchWord {
 }
 
 pub(super) fn words(search: &str) -> impl Iterator<Item = String> {
-    search.split_whitespace().take(MAX_WORDS).map(str::to_lowercase)
+    search
+        .split_whitespace()
+        .take(MAX_WORDS)
+        .map(str::to_lowercase)
 }
 
 impl SearchWord {
     pub fn parse(word: String) -> SearchWord {
-        let tied = |field| Some(SearchWord { field: Some(field), text: word.strip_prefix(field)?.to_owned() });
-        ["name:", "tag:", "node:", "status:"].into_iter().find_map(tied).unwrap_or(SearchWord { field: None, text: word })
+        let tied = |field| {
+            Some(SearchWord {
+                field: Some(field),
+                text: word.strip_prefix(field)?.to_owned(),
+            })
+        };
+        ["name:", "tag:", "node:", "status:"]
+            .into_iter()
+            .find_map(tied)
+            .unwrap_or(SearchWord {
+                field: None,
+                text: word,
+            })
     }
 
     pub fn is_in(&self, field: &str, text: &str) -> bool {
@@ -33,6 +47,8 @@ impl SearchWord {
 
     /// A bare word must be the whole status, or typing "a" would match every row.
     pub fn names(&self, grade: HealthGrade) -> bool {
-        self.field.map_or(self.text == grade.as_str(), |field| field == "status:" && grade.as_str().starts_with(&self.text))
+        self.field.map_or(self.text == grade.as_str(), |field| {
+            field == "status:" && grade.as_str().starts_with(&self.text)
+        })
     }
 }

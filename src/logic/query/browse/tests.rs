@@ -10,7 +10,13 @@ use proptest::{collection::vec, proptest};
 fn state_after(commands: impl IntoIterator<Item = Command>) -> State {
     let mut state = State::default();
     for (command, index) in commands.into_iter().zip(1..) {
-        state.apply(index, &Stamped { at: Timestamp::default(), command });
+        state.apply(
+            index,
+            &Stamped {
+                at: Timestamp::default(),
+                command,
+            },
+        );
     }
     state
 }
@@ -18,8 +24,18 @@ fn state_after(commands: impl IntoIterator<Item = Command>) -> State {
 /// The whole list, after checking that pages of two rows add up to it.
 fn list(state: &State, subject: BrowseSubject, search: &str) -> BrowsedPage {
     let page = |skip, limit| {
-        let browse = Browse { skip, search: search.to_owned(), ..Browse::first(limit, subject.clone()) };
-        let Rows::Page(page) = Query::Browse(Box::new(browse)).answer(state).rows.into_rows() else { panic!("not a page") };
+        let browse = Browse {
+            skip,
+            search: search.to_owned(),
+            ..Browse::first(limit, subject.clone())
+        };
+        let Rows::Page(page) = Query::Browse(Box::new(browse))
+            .answer(state)
+            .rows
+            .into_rows()
+        else {
+            panic!("not a page")
+        };
         *page
     };
     let mut joined = page(u32::MAX, 2);

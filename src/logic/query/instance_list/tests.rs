@@ -8,16 +8,41 @@ use std::sync::Arc;
 fn instance(number: usize) -> Instance {
     let name = NodeName::parse("n").unwrap();
     let service = Service::new(&name, &ServiceSpec::new(number.to_string(), "web"), 1, 1);
-    let spec = NodeSpec { id: None, name, address: String::new(), tagged_addresses: [].into(), meta: [].into() };
-    Instance { node: Arc::new(Node { spec, create_index: 1, modify_index: 1 }), service: Arc::new(service), checks: Vec::new() }
+    let spec = NodeSpec {
+        id: None,
+        name,
+        address: String::new(),
+        tagged_addresses: [].into(),
+        meta: [].into(),
+    };
+    Instance {
+        node: Arc::new(Node {
+            spec,
+            create_index: 1,
+            modify_index: 1,
+        }),
+        service: Arc::new(service),
+        checks: Vec::new(),
+    }
 }
 
 /// Replaces `removed` rows from `at` on.
-fn spliced(list: &InstanceList, at: usize, removed: usize, added: &[Instance]) -> (InstanceList, usize) {
+fn spliced(
+    list: &InstanceList,
+    at: usize,
+    removed: usize,
+    added: &[Instance],
+) -> (InstanceList, usize) {
     let mut builder = ListBuilder::new(list);
-    builder.keep(at).and_then(|()| builder.skip(removed)).unwrap();
+    builder
+        .keep(at)
+        .and_then(|()| builder.skip(removed))
+        .unwrap();
     added.iter().for_each(|row| builder.put(row.clone()));
-    builder.keep(list.len() - at - removed).and_then(|()| builder.finish()).unwrap()
+    builder
+        .keep(list.len() - at - removed)
+        .and_then(|()| builder.finish())
+        .unwrap()
 }
 
 proptest! {
@@ -58,6 +83,9 @@ fn a_builder_notices_rows_that_are_missing_or_left() {
     assert!(ListBuilder::new(InstanceList::EMPTY).take().is_none());
     for kept in 0..=3 {
         let mut builder = ListBuilder::new(&list);
-        assert_eq!(builder.keep(kept).and_then(|()| builder.finish()).is_some(), kept == 3);
+        assert_eq!(
+            builder.keep(kept).and_then(|()| builder.finish()).is_some(),
+            kept == 3
+        );
     }
 }

@@ -4,8 +4,8 @@ use super::{container, options, read, with, with_rules};
 use crate::config::DeregisterMode;
 use crate::health::CheckResult;
 use crate::logic::registrar::{
-    Container, ListedContainer, RegisteredServices, Registrar, RegistrarInput, RegistrarOptions, RegistrarOutput, RegistrationChange,
-    docker_check_id, services_of,
+    Container, ListedContainer, RegisteredServices, Registrar, RegistrarInput, RegistrarOptions,
+    RegistrarOutput, RegistrationChange, docker_check_id, services_of,
 };
 use crate::model::{CheckStatus, Instant, Machine, ServiceDefinition};
 use proptest::prelude::{Strategy, any, prop, prop_oneof, proptest};
@@ -58,7 +58,8 @@ impl Site {
 
     fn change(&mut self, id: &str, place: &str, value: Value) {
         let container = self.containers.remove(id).expect("is there");
-        self.containers.insert(id.to_owned(), with(container, place, value));
+        self.containers
+            .insert(id.to_owned(), with(container, place, value));
     }
 
     fn tell(&mut self, input: RegistrarInput) {
@@ -68,7 +69,11 @@ impl Site {
 
     fn drain(&mut self) {
         self.take_outputs();
-        while self.registrar.poll_timeout().is_some_and(|deadline| deadline.at <= self.now) {
+        while self
+            .registrar
+            .poll_timeout()
+            .is_some_and(|deadline| deadline.at <= self.now)
+        {
             self.registrar.handle_timeout(self.now);
             self.take_outputs();
         }
@@ -83,11 +88,21 @@ impl Site {
                     self.answers.push(RegistrarInput::Compared { round, found });
                 }
                 RegistrarOutput::Inspect { container, look } => {
-                    let found = Ok(self.containers.get(&container).map(|found| Box::new(read(found.clone()))));
-                    self.answers.push(RegistrarInput::Inspected { container, look, found });
+                    let found = Ok(self
+                        .containers
+                        .get(&container)
+                        .map(|found| Box::new(read(found.clone()))));
+                    self.answers.push(RegistrarInput::Inspected {
+                        container,
+                        look,
+                        found,
+                    });
                 }
                 RegistrarOutput::Apply(changes) => {
-                    let refused = changes.into_iter().filter_map(|change| self.apply(change)).collect();
+                    let refused = changes
+                        .into_iter()
+                        .filter_map(|change| self.apply(change))
+                        .collect();
                     self.answers.push(RegistrarInput::Applied(Ok(refused)));
                 }
                 RegistrarOutput::Warn(text) => self.done.push(format!("warn {text}")),
@@ -99,11 +114,19 @@ impl Site {
     fn apply(&mut self, change: RegistrationChange) -> Option<(String, String)> {
         let service = change.service().to_owned();
         match change {
-            RegistrationChange::Register(_) if self.refuses => return Some((service, "no room".to_owned())),
+            RegistrationChange::Register(_) if self.refuses => {
+                return Some((service, "no room".to_owned()));
+            }
             RegistrationChange::Register(definition) => {
                 self.done.push(format!("register {service}"));
-                let fresh = CheckResult { status: CheckStatus::Critical, output: String::new() };
-                let stands = self.services.remove(&service).map_or(fresh, |(_, stands)| stands);
+                let fresh = CheckResult {
+                    status: CheckStatus::Critical,
+                    output: String::new(),
+                };
+                let stands = self
+                    .services
+                    .remove(&service)
+                    .map_or(fresh, |(_, stands)| stands);
                 self.services.insert(service, (*definition, stands));
             }
             RegistrationChange::Deregister(_) => {
@@ -111,7 +134,8 @@ impl Site {
                 self.services.remove(&service);
             }
             RegistrationChange::Report { says, .. } => {
-                self.done.push(format!("report {service} {}", says.status.as_str()));
+                self.done
+                    .push(format!("report {service} {}", says.status.as_str()));
                 match self.services.get_mut(&service) {
                     Some((_, stands)) => *stands = says,
                     None => return Some((service, "unknown check".to_owned())),
@@ -122,7 +146,10 @@ impl Site {
     }
 
     fn list(&self) -> Vec<ListedContainer> {
-        let up = self.containers.values().filter(|container| container["State"]["Running"] == true);
+        let up = self
+            .containers
+            .values()
+            .filter(|container| container["State"]["Running"] == true);
         let listed = up.map(|container| {
             let health = container.pointer("/State/Health/Status").and_then(Value::as_str).unwrap_or_default();
             let (id, name) = (&container["Id"], &container["Name"]);
@@ -142,8 +169,13 @@ impl Site {
     fn registered(&self) -> RegisteredServices {
         let mut registered = RegisteredServices::default();
         for (id, (definition, stands)) in &self.services {
-            let has_check = definition.checks.iter().any(|check| check.id == docker_check_id(id));
-            registered.add(&self.options.registrar, id, &definition.spec.meta, |_| has_check.then(|| stands.clone()));
+            let has_check = definition
+                .checks
+                .iter()
+                .any(|check| check.id == docker_check_id(id));
+            registered.add(&self.options.registrar, id, &definition.spec.meta, |_| {
+                has_check.then(|| stands.clone())
+            });
         }
         registered
     }
@@ -186,7 +218,14 @@ fn what_is_dead_goes_first_and_a_comparison_without_a_difference_writes_nothing(
     // The registrar restarts after a host reboot.
     site.registrar = Registrar::new(options());
     site.tell(RegistrarInput::Connected);
-    assert_eq!(site.news(), ["compare", "deregister hostname:old:80", "register hostname:new:80"]);
+    assert_eq!(
+        site.news(),
+        [
+            "compare",
+            "deregister hostname:old:80",
+            "register hostname:new:80"
+        ]
+    );
     site.wait(59);
     assert_eq!(site.news(), [""; 0]);
     site.wait(1);
@@ -201,16 +240,35 @@ fn of_two_containers_with_one_id_the_second_gets_another_until_the_first_ends() 
     site.tell(RegistrarInput::Connected);
     let news = site.news();
     assert_eq!(site.ids(), ["web", "web:second000000:80"]);
-    assert_eq!(news.iter().filter(|line| line.contains("\"web\" is taken by container first0000000")).count(), 1, "{news:?}");
+    assert_eq!(
+        news.iter()
+            .filter(|line| line.contains("\"web\" is taken by container first0000000"))
+            .count(),
+        1,
+        "{news:?}"
+    );
     let check = &site.services["web:second000000:80"].0;
-    assert!(check.checks.iter().all(|check| check.service_id == "web:second000000:80"));
+    assert!(
+        check
+            .checks
+            .iter()
+            .all(|check| check.service_id == "web:second000000:80")
+    );
     // After a restart of the agent, nothing changes.
     site.registrar = Registrar::new(options());
     site.tell(RegistrarInput::Connected);
-    assert!(site.news().iter().all(|line| line == "compare" || line.starts_with("warn")));
+    assert!(
+        site.news()
+            .iter()
+            .all(|line| line == "compare" || line.starts_with("warn"))
+    );
     site.containers.remove(&first);
     site.tell(RegistrarInput::Changed(first));
-    assert_eq!(site.news(), ["register web", "deregister web:second000000:80"], "never missing");
+    assert_eq!(
+        site.news(),
+        ["register web", "deregister web:second000000:80"],
+        "never missing"
+    );
 }
 
 #[test]
@@ -218,8 +276,21 @@ fn a_chosen_id_of_somebody_elses_service_is_left_to_it() {
     let mut site = Site::new(options());
     site.put("mine", &["SERVICE_ID=web"]);
     let other = crate::model::ServiceSpec::new("web", "web");
-    let stands = CheckResult { status: CheckStatus::Passing, output: String::new() };
-    site.services.insert("web".to_owned(), (ServiceDefinition { spec: other, checks: Vec::new(), token: String::new() }, stands));
+    let stands = CheckResult {
+        status: CheckStatus::Passing,
+        output: String::new(),
+    };
+    site.services.insert(
+        "web".to_owned(),
+        (
+            ServiceDefinition {
+                spec: other,
+                checks: Vec::new(),
+                token: String::new(),
+            },
+            stands,
+        ),
+    );
     site.tell(RegistrarInput::Connected);
     site.calm();
     assert_eq!(site.ids(), ["web", "web:mine00000000:80"]);
@@ -229,12 +300,28 @@ fn a_chosen_id_of_somebody_elses_service_is_left_to_it() {
 fn a_service_that_is_back_without_its_check_is_registered_again() {
     let mut site = Site::new(options());
     let web = site.put("web", &[]);
-    site.change(&web, "/State", json!({"Running": true, "Health": {"Status": "healthy"}}));
+    site.change(
+        &web,
+        "/State",
+        json!({"Running": true, "Health": {"Status": "healthy"}}),
+    );
     site.tell(RegistrarInput::Connected);
     site.news();
-    site.services.get_mut("hostname:web:80").expect("it is registered").0.checks.clear();
+    site.services
+        .get_mut("hostname:web:80")
+        .expect("it is registered")
+        .0
+        .checks
+        .clear();
     site.wait(60);
-    assert_eq!(site.news(), ["compare", "register hostname:web:80", "report hostname:web:80 passing"]);
+    assert_eq!(
+        site.news(),
+        [
+            "compare",
+            "register hostname:web:80",
+            "report hostname:web:80 passing"
+        ]
+    );
 }
 
 #[test]
@@ -262,20 +349,52 @@ fn pause_health_and_rename_are_followed() {
     site.news();
     site.change(&web, "/State", json!({"Running": true, "Paused": true}));
     site.tell(RegistrarInput::Changed(web.clone()));
-    assert_eq!(site.news(), ["register hostname:web:80", "report hostname:web:80 critical"]);
+    assert_eq!(
+        site.news(),
+        [
+            "register hostname:web:80",
+            "report hostname:web:80 critical"
+        ]
+    );
     site.change(&web, "/State", json!({"Running": true}));
     site.tell(RegistrarInput::Changed(web.clone()));
     assert_eq!(site.news(), ["register hostname:web:80"]);
-    assert_eq!(site.services["hostname:web:80"].0.checks, [], "the check has gone with the pause");
-    site.change(&web, "/State", json!({"Running": true, "Health": {"Status": "healthy"}}));
+    assert_eq!(
+        site.services["hostname:web:80"].0.checks,
+        [],
+        "the check has gone with the pause"
+    );
+    site.change(
+        &web,
+        "/State",
+        json!({"Running": true, "Health": {"Status": "healthy"}}),
+    );
     site.tell(RegistrarInput::Changed(web.clone()));
-    assert_eq!(site.news(), ["register hostname:web:80", "report hostname:web:80 passing"]);
-    site.change(&web, "/State", json!({"Running": true, "Health": {"Status": "unhealthy"}}));
+    assert_eq!(
+        site.news(),
+        ["register hostname:web:80", "report hostname:web:80 passing"]
+    );
+    site.change(
+        &web,
+        "/State",
+        json!({"Running": true, "Health": {"Status": "unhealthy"}}),
+    );
     site.wait(60);
-    assert_eq!(site.news(), ["compare", "report hostname:web:80 critical"], "though no event told");
+    assert_eq!(
+        site.news(),
+        ["compare", "report hostname:web:80 critical"],
+        "though no event told"
+    );
     site.change(&web, "/Name", json!("/shop"));
     site.tell(RegistrarInput::Changed(web));
-    assert_eq!(site.news(), ["register hostname:shop:80", "report hostname:shop:80 critical", "deregister hostname:web:80"]);
+    assert_eq!(
+        site.news(),
+        [
+            "register hostname:shop:80",
+            "report hostname:shop:80 critical",
+            "deregister hostname:web:80"
+        ]
+    );
 }
 
 #[test]
@@ -284,7 +403,13 @@ fn what_the_agent_refuses_is_told_once_and_tried_at_each_comparison() {
     site.put("web", &[]);
     site.refuses = true;
     site.tell(RegistrarInput::Connected);
-    assert_eq!(site.news(), ["compare", "warn service \"hostname:web:80\" of a container cannot be registered: no room"]);
+    assert_eq!(
+        site.news(),
+        [
+            "compare",
+            "warn service \"hostname:web:80\" of a container cannot be registered: no room"
+        ]
+    );
     site.wait(60);
     assert_eq!(site.news(), ["compare"]);
     site.refuses = false;
@@ -295,7 +420,10 @@ fn what_the_agent_refuses_is_told_once_and_tried_at_each_comparison() {
 #[test]
 fn a_service_that_was_given_up_stays_away_until_its_container_changes() {
     let mut site = Site::new(options());
-    let web = site.put("web", &["SERVICE_CHECK_TCP=1", "SERVICE_CHECK_DEREGISTER_AFTER=1m"]);
+    let web = site.put(
+        "web",
+        &["SERVICE_CHECK_TCP=1", "SERVICE_CHECK_DEREGISTER_AFTER=1m"],
+    );
     site.put("other", &[]);
     site.tell(RegistrarInput::Connected);
     site.news();
@@ -310,12 +438,17 @@ fn a_service_that_was_given_up_stays_away_until_its_container_changes() {
     site.change(&web, "/State/StartedAt", json!("later"));
     site.tell(RegistrarInput::Changed(web));
     site.calm();
-    assert_eq!(site.ids(), ["hostname:other:80", "hostname:third:80", "hostname:web:80"]);
+    assert_eq!(
+        site.ids(),
+        ["hostname:other:80", "hostname:third:80", "hostname:web:80"]
+    );
 }
 
 #[test]
 fn on_success_keeps_the_services_of_what_failed() {
-    let mut site = Site::new(with_rules(|rules| rules.deregister = DeregisterMode::OnSuccess));
+    let mut site = Site::new(with_rules(|rules| {
+        rules.deregister = DeregisterMode::OnSuccess
+    }));
     let ids = ["fails", "ends", "killed"].map(|name| site.put(name, &[]));
     site.tell(RegistrarInput::Connected);
     site.news();
@@ -338,10 +471,29 @@ fn on_success_keeps_the_services_of_what_failed() {
 fn cleanup_removes_what_registrator_left_and_nothing_else() {
     for (cleanup, left) in [(false, 5), (true, 3)] {
         let mut site = Site::new(with_rules(|rules| rules.cleanup = cleanup));
-        for id in ["hostname:gone:80", "hostname:gone:53:udp", "elsewhere:gone:80", "hostname:gone", "hostname::80"] {
+        for id in [
+            "hostname:gone:80",
+            "hostname:gone:53:udp",
+            "elsewhere:gone:80",
+            "hostname:gone",
+            "hostname::80",
+        ] {
             let spec = crate::model::ServiceSpec::new(id, "x");
-            let stands = CheckResult { status: CheckStatus::Passing, output: String::new() };
-            site.services.insert(id.to_owned(), (ServiceDefinition { spec, checks: Vec::new(), token: String::new() }, stands));
+            let stands = CheckResult {
+                status: CheckStatus::Passing,
+                output: String::new(),
+            };
+            site.services.insert(
+                id.to_owned(),
+                (
+                    ServiceDefinition {
+                        spec,
+                        checks: Vec::new(),
+                        token: String::new(),
+                    },
+                    stands,
+                ),
+            );
         }
         site.tell(RegistrarInput::Connected);
         site.calm();
@@ -380,7 +532,11 @@ fn turns() -> impl Strategy<Value = Vec<Turn>> {
 
 fn take(site: &mut Site, turn: Turn) {
     match turn {
-        Turn::Container { number, state, told } => {
+        Turn::Container {
+            number,
+            state,
+            told,
+        } => {
             let web = container(&format!("c{number}"), "web", &[("80/tcp", 8000)], &[]);
             let state = match state {
                 0 => json!({"Running": false}),
@@ -398,10 +554,16 @@ fn take(site: &mut Site, turn: Turn) {
         Turn::Answer(at, comes) => {
             let answer = site.answers.remove(at % site.answers.len());
             site.tell(match answer {
-                RegistrarInput::Compared { round, .. } if !comes => RegistrarInput::Compared { round, found: None },
-                RegistrarInput::Inspected { container, look, .. } if !comes => {
-                    RegistrarInput::Inspected { container, look, found: Err(()) }
+                RegistrarInput::Compared { round, .. } if !comes => {
+                    RegistrarInput::Compared { round, found: None }
                 }
+                RegistrarInput::Inspected {
+                    container, look, ..
+                } if !comes => RegistrarInput::Inspected {
+                    container,
+                    look,
+                    found: Err(()),
+                },
                 answer => answer,
             });
         }

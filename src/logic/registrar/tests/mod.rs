@@ -30,10 +30,18 @@ fn with_rules(change: impl FnOnce(&mut ContainerRules)) -> RegistrarOptions {
 fn container(name: &str, image: &str, ports: &[(&str, u16)], env: &[&str]) -> Value {
     let published = |port: u16| match port {
         0 => Value::Null,
-        port => json!([{"HostIp": "0.0.0.0", "HostPort": port.to_string()}, {"HostIp": "::", "HostPort": port.to_string()}]),
+        port => {
+            json!([{"HostIp": "0.0.0.0", "HostPort": port.to_string()}, {"HostIp": "::", "HostPort": port.to_string()}])
+        }
     };
-    let exposed: serde_json::Map<String, Value> = ports.iter().map(|(port, _)| ((*port).to_owned(), json!({}))).collect();
-    let at: serde_json::Map<String, Value> = ports.iter().map(|(port, at)| ((*port).to_owned(), published(*at))).collect();
+    let exposed: serde_json::Map<String, Value> = ports
+        .iter()
+        .map(|(port, _)| ((*port).to_owned(), json!({})))
+        .collect();
+    let at: serde_json::Map<String, Value> = ports
+        .iter()
+        .map(|(port, at)| ((*port).to_owned(), published(*at)))
+        .collect();
     json!({
         "Id": format!("{name:0<64}"),
         "Name": format!("/{name}"),
@@ -50,7 +58,9 @@ fn read(value: Value) -> Container {
 
 /// Replaces the value at a JSON pointer such as `/HostConfig/NetworkMode`.
 fn with(mut container: Value, place: &str, value: Value) -> Value {
-    *container.pointer_mut(place).unwrap_or_else(|| panic!("{place} is there")) = value;
+    *container
+        .pointer_mut(place)
+        .unwrap_or_else(|| panic!("{place} is there")) = value;
     container
 }
 
@@ -62,17 +72,38 @@ fn services(container: Value, options: &RegistrarOptions) -> Vec<ContainerServic
 fn shown(services: &[ContainerService]) -> Vec<String> {
     let shown = services.iter().map(|service| {
         let spec = &service.definition.spec;
-        format!("{} {} {}:{} {}", spec.id, spec.name, spec.address, spec.port, spec.tags.join("|")).trim_end().to_owned()
+        format!(
+            "{} {} {}:{} {}",
+            spec.id,
+            spec.name,
+            spec.address,
+            spec.port,
+            spec.tags.join("|")
+        )
+        .trim_end()
+        .to_owned()
     });
     shown.collect()
 }
 
 /// A service's metadata without the keys that we add.
 fn attributes(service: &ContainerService) -> Vec<(&str, &str)> {
-    let pairs = service.definition.spec.meta.iter().filter(|(key, _)| !key.starts_with("docker-"));
-    pairs.map(|(key, value)| (key.as_str(), value.as_str())).collect()
+    let pairs = service
+        .definition
+        .spec
+        .meta
+        .iter()
+        .filter(|(key, _)| !key.starts_with("docker-"));
+    pairs
+        .map(|(key, value)| (key.as_str(), value.as_str()))
+        .collect()
 }
 
 fn problem(service: &ContainerService) -> &str {
-    service.definition.spec.meta.get(super::PROBLEM_KEY).map_or("", String::as_str)
+    service
+        .definition
+        .spec
+        .meta
+        .get(super::PROBLEM_KEY)
+        .map_or("", String::as_str)
 }

@@ -3,8 +3,8 @@
 use crate::logic::access::Unprotected;
 use crate::logic::query::{Answer, Query, RowFilter};
 use crate::logic::subscriptions::{
-    AnswerCache, HistoryMatch, Publisher, SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionChanges, SubscriptionReply,
-    SubscriptionRequest, SubscriptionTuning, UpdateBatch,
+    AnswerCache, HistoryMatch, Publisher, SubscribedViews, SubscriberInput, SubscriberOutput,
+    SubscriptionChanges, SubscriptionReply, SubscriptionRequest, SubscriptionTuning, UpdateBatch,
 };
 use crate::model::{CheckStatus, Index, Instant, Key, Machine, NodeName, ServiceSpec, Timestamp};
 use crate::state::checks::CheckSpec;
@@ -20,30 +20,61 @@ pub(super) const SERVICES: [&str; 3] = ["a", "b", "c"];
 pub(super) const VIEWS: usize = 7;
 
 pub(super) fn health(service: &str) -> Query {
-    Query::HealthService { service: service.to_owned(), choice: RowFilter::default() }
+    Query::HealthService {
+        service: service.to_owned(),
+        choice: RowFilter::default(),
+    }
 }
 
 fn view(number: usize) -> Query {
     match number {
         0..3 => health(SERVICES[number]),
-        3..6 => Query::CatalogService { service: SERVICES[number - 3].to_owned(), choice: RowFilter::default() },
-        _ => Query::CatalogServices { choice: RowFilter::default() },
+        3..6 => Query::CatalogService {
+            service: SERVICES[number - 3].to_owned(),
+            choice: RowFilter::default(),
+        },
+        _ => Query::CatalogServices {
+            choice: RowFilter::default(),
+        },
     }
 }
 
 /// One change of the catalog.
 #[derive(Debug, Clone)]
 pub(super) enum Change {
-    Service { node: usize, service: usize, port: i64, tag: usize },
-    Check { node: usize, service: usize, status: CheckStatus },
-    NodeCheck { node: usize, status: CheckStatus },
-    Deregister { node: usize, service: usize },
-    Forget { node: usize },
+    Service {
+        node: usize,
+        service: usize,
+        port: i64,
+        tag: usize,
+    },
+    Check {
+        node: usize,
+        service: usize,
+        status: CheckStatus,
+    },
+    NodeCheck {
+        node: usize,
+        status: CheckStatus,
+    },
+    Deregister {
+        node: usize,
+        service: usize,
+    },
+    Forget {
+        node: usize,
+    },
     Key,
 }
 
 pub(super) fn change() -> impl Strategy<Value = Change> {
-    let status = || select(vec![CheckStatus::Passing, CheckStatus::Warning, CheckStatus::Critical]);
+    let status = || {
+        select(vec![
+            CheckStatus::Passing,
+            CheckStatus::Warning,
+            CheckStatus::Critical,
+        ])
+    };
     let (node, service) = (|| 0..4usize, || 0..3usize);
     prop_oneof![
         5 => (node(), service(), 0..3i64, 0..3usize).prop_map(|(node, service, port, tag)| Change::Service { node, service, port, tag }),
@@ -57,56 +88,118 @@ pub(super) fn change() -> impl Strategy<Value = Change> {
 
 fn name(node: usize) -> NodeName {
     // Names of mixed case: rows are in the order of the lower-case ones.
-    NodeName::parse(&format!("{}{node}", if node.is_multiple_of(2) { 'n' } else { 'N' })).unwrap()
+    NodeName::parse(&format!(
+        "{}{node}",
+        if node.is_multiple_of(2) { 'n' } else { 'N' }
+    ))
+    .unwrap()
 }
 
 fn node_spec(node: usize) -> NodeSpec {
     let meta = BTreeMap::from([("rack".to_owned(), (node % 2).to_string())]);
-    NodeSpec { id: None, name: name(node), address: format!("10.0.0.{node}"), tagged_addresses: BTreeMap::new(), meta }
+    NodeSpec {
+        id: None,
+        name: name(node),
+        address: format!("10.0.0.{node}"),
+        tagged_addresses: BTreeMap::new(),
+        meta,
+    }
 }
 
 impl Change {
     /// Applies it; one that the state refuses changes nothing.
     pub(super) fn apply(&self, state: &mut State, index: Index) {
-        let register =
-            |node, service, checks| CatalogCommand::Register { node: node_spec(node), update: NodeUpdate::Apply, service, checks };
+        let register = |node, service, checks| CatalogCommand::Register {
+            node: node_spec(node),
+            update: NodeUpdate::Apply,
+            service,
+            checks,
+        };
         let command = match self {
-            Change::Service { node, service, port, tag } => {
+            Change::Service {
+                node,
+                service,
+                port,
+                tag,
+            } => {
                 let mut spec = ServiceSpec::new(SERVICES[*service], SERVICES[*service]);
                 (spec.port, spec.tags) = (*port, vec![format!("t{tag}")]);
                 register(*node, Some(spec), vec![])
             }
-            Change::Check { node, service, status } => {
+            Change::Check {
+                node,
+                service,
+                status,
+            } => {
                 let id = SERVICES[*service];
                 let mut check = CheckSpec::of_node(&format!("check-{id}"), "Check", *status, "");
                 check.service_id = id.to_owned();
                 register(*node, None, vec![check])
             }
-            Change::NodeCheck { node, status } => register(*node, None, vec![CheckSpec::of_node("alive", "Alive", *status, "")]),
-            Change::Deregister { node, service } => {
-                CatalogCommand::DeregisterService { node: name(*node), service: SERVICES[*service].to_owned() }
-            }
-            Change::Forget { node } => CatalogCommand::DeregisterNode { node: name(*node), only_id: None },
+            Change::NodeCheck { node, status } => register(
+                *node,
+                None,
+                vec![CheckSpec::of_node("alive", "Alive", *status, "")],
+            ),
+            Change::Deregister { node, service } => CatalogCommand::DeregisterService {
+                node: name(*node),
+                service: SERVICES[*service].to_owned(),
+            },
+            Change::Forget { node } => CatalogCommand::DeregisterNode {
+                node: name(*node),
+                only_id: None,
+            },
             Change::Key => {
                 let value = index.to_string().into();
-                let put = KvCommand::Put { key: Key::from("k"), value, flags: 0, condition: Condition::Always };
-                state.apply(index, &Stamped { at: Timestamp::default(), command: Command::Kv(put) });
+                let put = KvCommand::Put {
+                    key: Key::from("k"),
+                    value,
+                    flags: 0,
+                    condition: Condition::Always,
+                };
+                state.apply(
+                    index,
+                    &Stamped {
+                        at: Timestamp::default(),
+                        command: Command::Kv(put),
+                    },
+                );
                 return;
             }
         };
-        state.apply(index, &Stamped { at: Timestamp::default(), command: Command::Catalog(command) });
+        state.apply(
+            index,
+            &Stamped {
+                at: Timestamp::default(),
+                command: Command::Catalog(command),
+            },
+        );
     }
 }
 
 /// A state with so many instances of `service`, each with a check, and the index of its last change.
 pub(super) fn state_of(instances: usize, service: &str) -> (State, Index) {
     let (mut state, mut index) = (State::default(), 0);
-    let service = SERVICES.iter().position(|name| *name == service).expect("one of SERVICES");
+    let service = SERVICES
+        .iter()
+        .position(|name| *name == service)
+        .expect("one of SERVICES");
     for node in 0..instances {
         index += 1;
-        Change::Service { node, service, port: 80, tag: 0 }.apply(&mut state, index);
+        Change::Service {
+            node,
+            service,
+            port: 80,
+            tag: 0,
+        }
+        .apply(&mut state, index);
         index += 1;
-        Change::Check { node, service, status: CheckStatus::Passing }.apply(&mut state, index);
+        Change::Check {
+            node,
+            service,
+            status: CheckStatus::Passing,
+        }
+        .apply(&mut state, index);
     }
     (state, index)
 }
@@ -167,7 +260,14 @@ impl World {
             now,
             servers: Default::default(),
             log: Vec::new(),
-            views: SubscribedViews::new(now, SubscriptionTuning { most: VIEWS, ..SubscriptionTuning::default() }, seed),
+            views: SubscribedViews::new(
+                now,
+                SubscriptionTuning {
+                    most: VIEWS,
+                    ..SubscriptionTuning::default()
+                },
+                seed,
+            ),
             preferred: (seed % 3) as usize,
             at: 0,
             question: None,
@@ -223,7 +323,11 @@ impl World {
 
     fn pass(&mut self, time: Duration) {
         let until = self.now + time;
-        while let Some(due) = self.views.poll_timeout().filter(|deadline| deadline.at <= until) {
+        while let Some(due) = self
+            .views
+            .poll_timeout()
+            .filter(|deadline| deadline.at <= until)
+        {
             self.now = self.now.max(due.at);
             self.views.handle_timeout(self.now);
             self.drain();
@@ -267,7 +371,11 @@ impl World {
 
     fn judge(&mut self, query: Query, answer: &Answer) {
         let last = self.shown.insert(query.clone(), answer.marks.index);
-        assert!(last.is_none_or(|last| last <= answer.marks.index), "{query:?} went back from {last:?} to {}", answer.marks.index);
+        assert!(
+            last.is_none_or(|last| last <= answer.marks.index),
+            "{query:?} went back from {last:?} to {}",
+            answer.marks.index
+        );
     }
 
     fn history(&self, seen: Index) -> Option<HistoryMatch> {
@@ -280,7 +388,9 @@ impl World {
 
     /// What [`crate::agent`] does with a request, without blocking.
     fn publish(&mut self) {
-        let Some(ask) = self.question.clone() else { return };
+        let Some(ask) = self.question.clone() else {
+            return;
+        };
         let Some(history) = self.history(ask.seen) else {
             // Like the driver, switch to another server.
             (self.question, self.preferred) = (None, (self.preferred + 1) % 3);
@@ -289,7 +399,9 @@ impl World {
         let server = &mut self.servers[self.at];
         let subscription = ask.subscription.unwrap_or_else(|| {
             self.issued += 1;
-            server.subscriptions.insert(self.issued, Publisher::default());
+            server
+                .subscriptions
+                .insert(self.issued, Publisher::default());
             self.issued
         });
         let Some(publisher) = server.subscriptions.get_mut(&subscription) else {
@@ -298,9 +410,17 @@ impl World {
         };
         publisher.change(ask.changes);
         // The request may block; its changes must be applied only once.
-        self.question =
-            Some(SubscriptionRequest { subscription: ask.subscription, seen: ask.seen, changes: SubscriptionChanges::default() });
-        let found = publisher.touch_all().look(&mut server.answers, server.index, &server.state, &Unprotected);
+        self.question = Some(SubscriptionRequest {
+            subscription: ask.subscription,
+            seen: ask.seen,
+            changes: SubscriptionChanges::default(),
+        });
+        let found = publisher.touch_all().look(
+            &mut server.answers,
+            server.index,
+            &server.state,
+            &Unprotected,
+        );
         if found.news.is_empty() && ask.subscription.is_some() && history == HistoryMatch::Same {
             return;
         }
@@ -308,15 +428,25 @@ impl World {
             self.shown.clear();
         }
         self.question = None;
-        let batch =
-            UpdateBatch { subscription, index: found.index, history, known_leader: true, last_contact: Duration::ZERO, news: found.news };
+        let batch = UpdateBatch {
+            subscription,
+            index: found.index,
+            history,
+            known_leader: true,
+            last_contact: Duration::ZERO,
+            news: found.news,
+        };
         self.feed(SubscriberInput::Reply(SubscriptionReply::Batch(batch)));
     }
 
     fn publish_change(&mut self) {
-        let Some(ask) = self.change.take() else { return };
+        let Some(ask) = self.change.take() else {
+            return;
+        };
         let taken = self.history(ask.seen) == Some(HistoryMatch::Same);
-        let publisher = self.servers[self.at].subscriptions.get_mut(&ask.subscription.expect("a change is of a subscription"));
+        let publisher = self.servers[self.at]
+            .subscriptions
+            .get_mut(&ask.subscription.expect("a change is of a subscription"));
         match publisher.filter(|_| taken) {
             Some(publisher) => {
                 publisher.change(ask.changes);

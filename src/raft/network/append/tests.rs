@@ -26,10 +26,22 @@ type Reply = AppendEntriesResponse<Types<Tokio>>;
 struct Follower(Arc<Mutex<Vec<(Request, oneshot::Sender<Reply>)>>>);
 
 impl PeerCalls for Follower {
-    async fn call(&self, _: NodeId, _: SocketAddr, _: Method, body: Bytes, _: Duration) -> Result<Bytes, PeerError> {
+    async fn call(
+        &self,
+        _: NodeId,
+        _: SocketAddr,
+        _: Method,
+        body: Bytes,
+        _: Duration,
+    ) -> Result<Bytes, PeerError> {
         let (answer, reply) = oneshot::channel();
-        self.0.lock().unwrap().push((wire::open_request(NodeId::from(2), "append", &body).unwrap(), answer));
-        let reply = reply.await.map_err(|_| PeerError::Silent("lost".to_owned()))?;
+        self.0.lock().unwrap().push((
+            wire::open_request(NodeId::from(2), "append", &body).unwrap(),
+            answer,
+        ));
+        let reply = reply
+            .await
+            .map_err(|_| PeerError::Silent("lost".to_owned()))?;
         Ok(wire::reply(&reply))
     }
 }
@@ -55,9 +67,17 @@ fn id(index: u64) -> LogId<Tokio> {
 
 /// An append of the `count` entries after `prev`.
 fn request(prev: u64, count: u64) -> Request {
-    let entries = (prev + 1..=prev + count).map(|index| LogEntry::<Tokio> { log_id: id(index), payload: Payload::<Tokio>::Blank });
+    let entries = (prev + 1..=prev + count).map(|index| LogEntry::<Tokio> {
+        log_id: id(index),
+        payload: Payload::<Tokio>::Blank,
+    });
     let vote = Vote::<Tokio>::new_committed(1, NodeId::from(1));
-    AppendEntriesRequest { vote, prev_log_id: Some(id(prev)), entries: entries.collect(), leader_commit: Some(id(prev)) }
+    AppendEntriesRequest {
+        vote,
+        prev_log_id: Some(id(prev)),
+        entries: entries.collect(),
+        leader_commit: Some(id(prev)),
+    }
 }
 
 struct Bench {
@@ -80,14 +100,29 @@ impl Bench {
             heartbeat_interval: Duration::from_millis(75),
             shared_entries: Mutex::default(),
         });
-        let peer = Peer { id: NodeId::from(2), addr, shared, batch: Arc::default(), matching: Arc::default(), is_for_heartbeats: false };
-        Bench { follower, peer, _folder: folder }
+        let peer = Peer {
+            id: NodeId::from(2),
+            addr,
+            shared,
+            batch: Arc::default(),
+            matching: Arc::default(),
+            is_for_heartbeats: false,
+        };
+        Bench {
+            follower,
+            peer,
+            _folder: folder,
+        }
     }
 
     /// Sends these requests on a stream that never ends.
-    fn send(&self, requests: Vec<Request>) -> Pin<Box<dyn Stream<Item = Appended<Tokio>> + Send + '_>> {
+    fn send(
+        &self,
+        requests: Vec<Request>,
+    ) -> Pin<Box<dyn Stream<Item = Appended<Tokio>> + Send + '_>> {
         use futures_util::StreamExt;
-        let input = Box::pin(futures_util::stream::iter(requests).chain(futures_util::stream::pending()));
+        let input =
+            Box::pin(futures_util::stream::iter(requests).chain(futures_util::stream::pending()));
         Box::pin(stream(&self.peer, input))
     }
 }
@@ -97,7 +132,9 @@ fn poll<S: Stream + Unpin>(stream: &mut S) -> Poll<Option<S::Item>> {
 }
 
 fn matched(reply: Poll<Option<Appended<Tokio>>>) -> u64 {
-    let Poll::Ready(Some(Ok(Ok(Some(id))))) = reply else { panic!("{reply:?}") };
+    let Poll::Ready(Some(Ok(Ok(Some(id))))) = reply else {
+        panic!("{reply:?}")
+    };
     id.index()
 }
 
@@ -120,9 +157,16 @@ fn the_news_of_a_commit_does_not_hold_entries_up() {
     let bench = Bench::new();
     let mut replies = bench.send(vec![request(2, 0), request(2, 1), request(3, 0)]);
     assert!(poll(&mut replies).is_pending());
-    assert_eq!(bench.follower.asked(), 2, "the entry went without waiting; what builds on it does wait");
+    assert_eq!(
+        bench.follower.asked(),
+        2,
+        "the entry went without waiting; what builds on it does wait"
+    );
     bench.follower.answer(1, AppendEntriesResponse::Success);
-    assert!(poll(&mut replies).is_pending(), "replies come in the order of the requests");
+    assert!(
+        poll(&mut replies).is_pending(),
+        "replies come in the order of the requests"
+    );
     bench.follower.answer(0, AppendEntriesResponse::Success);
     assert_eq!(matched(poll(&mut replies)), 2);
     assert_eq!(matched(poll(&mut replies)), 3);
@@ -137,7 +181,10 @@ fn a_reply_is_not_passed_on_while_it_could_be_taken_for_the_reply_to_a_later_req
     assert!(poll(&mut replies).is_pending());
     assert_eq!(bench.follower.asked(), 3);
     bench.follower.answer(0, AppendEntriesResponse::Success);
-    assert!(poll(&mut replies).is_pending(), "the second ends at the same entry and may never have arrived");
+    assert!(
+        poll(&mut replies).is_pending(),
+        "the second ends at the same entry and may never have arrived"
+    );
     bench.follower.answer(0, AppendEntriesResponse::Success);
     assert_eq!(matched(poll(&mut replies)), 2);
     assert!(poll(&mut replies).is_pending());
@@ -152,7 +199,10 @@ fn a_lost_request_takes_the_reply_to_the_one_before_it_along() {
     assert!(poll(&mut replies).is_pending());
     bench.follower.answer(0, AppendEntriesResponse::Success);
     bench.follower.lose();
-    assert!(matches!(poll(&mut replies), Poll::Ready(Some(Err(_)))), "only the first was heard, and the leader counts neither");
+    assert!(
+        matches!(poll(&mut replies), Poll::Ready(Some(Err(_)))),
+        "only the first was heard, and the leader counts neither"
+    );
     assert!(matches!(poll(&mut replies), Poll::Ready(None)));
 }
 
@@ -188,10 +238,23 @@ fn lingering_news_of_a_commit_goes_with_the_next_entries_or_alone() {
             let mut replies = bench.send([request(2, 0)].into_iter().chain(entries).collect());
             let sent = std::future::poll_fn(|cx| {
                 assert!(replies.as_mut().poll_next(cx).is_pending());
-                if bench.follower.asked() > 0 { Poll::Ready(()) } else { Poll::Pending }
+                if bench.follower.asked() > 0 {
+                    Poll::Ready(())
+                } else {
+                    Poll::Pending
+                }
             });
-            crate::runtime::timeout::<Tokio, _>(Duration::from_secs(30), sent).await.expect("it is sent");
-            let asked: Vec<usize> = bench.follower.0.lock().unwrap().iter().map(|(request, _)| request.entries.len()).collect();
+            crate::runtime::timeout::<Tokio, _>(Duration::from_secs(30), sent)
+                .await
+                .expect("it is sent");
+            let asked: Vec<usize> = bench
+                .follower
+                .0
+                .lock()
+                .unwrap()
+                .iter()
+                .map(|(request, _)| request.entries.len())
+                .collect();
             assert_eq!(asked, [count]);
         }
     });
@@ -200,9 +263,22 @@ fn lingering_news_of_a_commit_goes_with_the_next_entries_or_alone() {
 #[test]
 fn a_new_leader_asks_for_the_committed_entry_and_sends_nothing_that_the_follower_holds() {
     let bench = Bench::new();
-    let step = |prev, count| bench.send(vec![Request { leader_commit: Some(id(100)), ..request(prev, count) }]);
-    let sent =
-        || bench.follower.0.lock().unwrap().iter().map(|(it, _)| (it.prev_log_id.unwrap().index(), it.entries.len())).collect::<Vec<_>>();
+    let step = |prev, count| {
+        bench.send(vec![Request {
+            leader_commit: Some(id(100)),
+            ..request(prev, count)
+        }])
+    };
+    let sent = || {
+        bench
+            .follower
+            .0
+            .lock()
+            .unwrap()
+            .iter()
+            .map(|(it, _)| (it.prev_log_id.unwrap().index(), it.entries.len()))
+            .collect::<Vec<_>>()
+    };
     let mut replies = step(48, 10);
     assert!(poll(&mut replies).is_pending());
     assert_eq!(sent(), [(100, 0)]);
@@ -219,13 +295,38 @@ fn a_new_leader_asks_for_the_committed_entry_and_sends_nothing_that_the_follower
 
 #[test]
 fn the_first_query_is_for_the_entry_that_this_terms_election_showed_in_both_logs() {
-    let (ours, of_term) = (request(48, 10), |term, index| Some(LogId::<Tokio>::new_term_index(term, index)));
-    let shared = |theirs| shared_entry::<Tokio>(&VoteRequest::new(ours.vote, of_term(3, 90)), &VoteResponse::new(ours.vote, theirs, true));
-    assert_eq!([of_term(3, 80), of_term(3, 95), of_term(2, 80), None].map(shared), [of_term(3, 80), of_term(3, 90), None, None]);
+    let (ours, of_term) = (request(48, 10), |term, index| {
+        Some(LogId::<Tokio>::new_term_index(term, index))
+    });
+    let shared = |theirs| {
+        shared_entry::<Tokio>(
+            &VoteRequest::new(ours.vote, of_term(3, 90)),
+            &VoteResponse::new(ours.vote, theirs, true),
+        )
+    };
+    assert_eq!(
+        [of_term(3, 80), of_term(3, 95), of_term(2, 80), None].map(shared),
+        [of_term(3, 80), of_term(3, 90), None, None]
+    );
     for (age, asked) in [(0, 80), (1, 48)] {
         let bench = Bench::new();
-        bench.peer.shared.shared_entries.lock().unwrap().insert((ours.vote.leader_id.term - age, bench.peer.id), id(80));
-        assert!(poll(&mut bench.send(vec![Request { leader_commit: None, ..ours.clone() }])).is_pending());
-        assert_eq!(bench.follower.0.lock().unwrap()[0].0.prev_log_id, Some(id(asked)));
+        bench
+            .peer
+            .shared
+            .shared_entries
+            .lock()
+            .unwrap()
+            .insert((ours.vote.leader_id.term - age, bench.peer.id), id(80));
+        assert!(
+            poll(&mut bench.send(vec![Request {
+                leader_commit: None,
+                ..ours.clone()
+            }]))
+            .is_pending()
+        );
+        assert_eq!(
+            bench.follower.0.lock().unwrap()[0].0.prev_log_id,
+            Some(id(asked))
+        );
     }
 }

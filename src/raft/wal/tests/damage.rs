@@ -10,7 +10,10 @@ const FIRST: &str = "wal/0000000000000001.wal";
 
 async fn refusal(disk: &ModelDisk) -> String {
     let before = disk.contents();
-    let error = TestWal::open(disk.clone(), OPTIONS).await.err().expect("the log is damaged");
+    let error = TestWal::open(disk.clone(), OPTIONS)
+        .await
+        .err()
+        .expect("the log is damaged");
     assert!(matches!(error, OpenWalError::Damaged(_)), "{error}");
     assert_eq!(disk.contents(), before, "a damaged log is left as it is");
     error.to_string()
@@ -25,7 +28,10 @@ async fn damage_before_the_last_batch_is_refused_by_file_and_offset() {
     let offset = RECORDS as usize + HEADER + HEADER + 3;
     disk.damage(FIRST, |bytes| bytes[offset] ^= 1);
     let text = refusal(&disk.restart()).await;
-    let expected = format!("0000000000000001.wal: record 2 at offset {} is damaged", RECORDS as usize + HEADER);
+    let expected = format!(
+        "0000000000000001.wal: record 2 at offset {} is damaged",
+        RECORDS as usize + HEADER
+    );
     assert!(text.contains(&expected), "{text}");
     assert!(text.contains("remove it from the cluster"), "{text}");
 }
@@ -41,7 +47,9 @@ async fn damage_is_refused_when_only_a_later_segment_proves_it() {
     let next = wal.last().unwrap().index + 1;
     append(&mut wal, next, next + 2, 1).await;
     drop(wal);
-    disk.damage("wal/0000000000000002.wal", |bytes| bytes[RECORDS as usize..].fill(0));
+    disk.damage("wal/0000000000000002.wal", |bytes| {
+        bytes[RECORDS as usize..].fill(0)
+    });
     let text = refusal(&disk.restart()).await;
     assert!(text.contains("is damaged"), "{text}");
 }
@@ -84,7 +92,13 @@ async fn a_segment_shorter_than_it_was_made_is_refused_by_file_and_offset() {
         let disk = log_that_ends_in(3).await;
         disk.damage(&path(number), |bytes| bytes.truncate(length));
         let text = refusal(&disk).await;
-        assert!(text.contains(&format!("{}: it ends at offset {length} but was made 4796 bytes long", file_name(number))), "{text}");
+        assert!(
+            text.contains(&format!(
+                "{}: it ends at offset {length} but was made 4796 bytes long",
+                file_name(number)
+            )),
+            "{text}"
+        );
     }
 }
 
@@ -106,20 +120,31 @@ async fn a_spare_that_a_crash_caught_in_the_making_is_made_again() {
 #[tokio::test]
 async fn a_missing_segment_is_named_wherever_it_was() {
     // A middle segment; the last with records, with the spares kept; that one and the spares.
-    for (removed, missing) in [(&[2][..], 2), (&[1], 1), (&[3], 3), (&[3, 4, 5], 3), (&[2, 3, 4, 5], 2)] {
+    for (removed, missing) in [
+        (&[2][..], 2),
+        (&[1], 1),
+        (&[3], 3),
+        (&[3, 4, 5], 3),
+        (&[2, 3, 4, 5], 2),
+    ] {
         let disk = log_that_ends_in(3).await;
         for &number in removed {
             disk.remove(&path(number)).unwrap();
         }
         let text = refusal(&disk).await;
-        assert!(text.contains(&format!("{}: a segment is missing", file_name(missing))), "{removed:?}: {text}");
+        assert!(
+            text.contains(&format!("{}: a segment is missing", file_name(missing))),
+            "{removed:?}: {text}"
+        );
     }
 }
 
 #[tokio::test]
 async fn a_log_without_its_spares_is_well() {
     let disk = log_that_ends_in(3).await;
-    [4, 5].iter().for_each(|&number| disk.remove(&path(number)).unwrap());
+    [4, 5]
+        .iter()
+        .for_each(|&number| disk.remove(&path(number)).unwrap());
     let mut wal = open(&disk).await;
     let last = wal.last().unwrap().index;
     append(&mut wal, last + 1, last + 40, 1).await;
@@ -128,7 +153,11 @@ async fn a_log_without_its_spares_is_well() {
 #[tokio::test]
 async fn a_log_of_the_first_release_which_noted_nothing_is_read() {
     let disk = log_that_ends_in(3).await;
-    let silence = |disk: &ModelDisk| disk.contents().keys().for_each(|name| disk.damage(name, |bytes| bytes[32..RECORDS as usize].fill(0)));
+    let silence = |disk: &ModelDisk| {
+        disk.contents()
+            .keys()
+            .for_each(|name| disk.damage(name, |bytes| bytes[32..RECORDS as usize].fill(0)))
+    };
     silence(&disk);
     // It kept one spare.
     disk.remove(&path(5)).unwrap();
@@ -137,12 +166,19 @@ async fn a_log_of_the_first_release_which_noted_nothing_is_read() {
     let disk = disk.restart();
     silence(&disk);
     disk.damage(&path(2), |bytes| bytes.truncate(4796 - 1));
-    assert!(refusal(&disk).await.contains("0000000000000002.wal: it ends at offset 4795"));
+    assert!(
+        refusal(&disk)
+            .await
+            .contains("0000000000000002.wal: it ends at offset 4795")
+    );
 }
 
 #[test]
 fn a_torn_end_says_which_entries_it_held() {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
     let mut segment = runtime.block_on(async {
         let disk = ModelDisk::new();
         append(&mut open(&disk).await, 0, 4, 1).await;

@@ -50,12 +50,15 @@ impl Change {
         match (draws.below(4), self) {
             (0, _) => {}
             (1, Change::Write(offset, written)) => {
-                Change::Write(*offset, written[..draws.below(written.len() + 1)].to_vec()).apply(bytes);
+                Change::Write(*offset, written[..draws.below(written.len() + 1)].to_vec())
+                    .apply(bytes);
             }
             (2, Change::Write(offset, written)) => {
                 let mut at = 0;
                 while at < written.len() {
-                    let end = written.len().min((offset + at) / SECTOR * SECTOR + SECTOR - offset);
+                    let end = written
+                        .len()
+                        .min((offset + at) / SECTOR * SECTOR + SECTOR - offset);
                     if draws.below(2) == 0 {
                         Change::Write(offset + at, written[at..end].to_vec()).apply(bytes);
                     }
@@ -114,7 +117,10 @@ pub struct ModelFile {
 
 impl ModelDisk {
     pub fn new() -> ModelDisk {
-        ModelDisk { world: Arc::default(), boot: 0 }
+        ModelDisk {
+            world: Arc::default(),
+            boot: 0,
+        }
     }
 
     fn raw(&self) -> MutexGuard<'_, World> {
@@ -123,7 +129,11 @@ impl ModelDisk {
 
     fn world(&self) -> io::Result<MutexGuard<'_, World>> {
         let world = self.raw();
-        if world.boot == self.boot { Ok(world) } else { Err(io::Error::other("the machine has no power")) }
+        if world.boot == self.boot {
+            Ok(world)
+        } else {
+            Err(io::Error::other("the machine has no power"))
+        }
     }
 
     /// Cuts the power and reboots. Earlier handles stop working.
@@ -144,14 +154,20 @@ impl ModelDisk {
         }
         (world.durable_names, world.names) = (names.clone(), names);
         world.boot += 1;
-        ModelDisk { world: self.world.clone(), boot: world.boot }
+        ModelDisk {
+            world: self.world.clone(),
+            boot: world.boot,
+        }
     }
 
     /// Kills only the process, so no write is lost.
     pub fn restart(&self) -> ModelDisk {
         let mut world = self.raw();
         world.boot += 1;
-        ModelDisk { world: self.world.clone(), boot: world.boot }
+        ModelDisk {
+            world: self.world.clone(),
+            boot: world.boot,
+        }
     }
 
     pub fn set_capacity(&self, capacity: Option<usize>) {
@@ -160,7 +176,11 @@ impl ModelDisk {
 
     pub fn used(&self) -> usize {
         let world = self.raw();
-        world.names.values().map(|&file| world.files[file].current.len()).sum()
+        world
+            .names
+            .values()
+            .map(|&file| world.files[file].current.len())
+            .sum()
     }
 
     /// Makes file syncs fail with this error. The data that they covered is then never written back.
@@ -175,7 +195,11 @@ impl ModelDisk {
     /// All files, by name.
     pub fn contents(&self) -> BTreeMap<String, Vec<u8>> {
         let world = self.raw();
-        world.names.iter().map(|(name, &file)| (name.clone(), world.files[file].current.clone())).collect()
+        world
+            .names
+            .iter()
+            .map(|(name, &file)| (name.clone(), world.files[file].current.clone()))
+            .collect()
     }
 
     /// Corrupts a file durably.
@@ -192,9 +216,15 @@ impl ModelDisk {
     }
 
     fn full(world: &World, growth: usize) -> io::Result<()> {
-        let used: usize = world.names.values().map(|&file| world.files[file].current.len()).sum();
+        let used: usize = world
+            .names
+            .values()
+            .map(|&file| world.files[file].current.len())
+            .sum();
         match world.capacity {
-            Some(capacity) if growth > 0 && used + growth > capacity => Err(io::ErrorKind::StorageFull.into()),
+            Some(capacity) if growth > 0 && used + growth > capacity => {
+                Err(io::ErrorKind::StorageFull.into())
+            }
             Some(_) | None => Ok(()),
         }
     }
@@ -204,8 +234,16 @@ impl Disk for ModelDisk {
     type File = ModelFile;
 
     fn open(&self, name: &str) -> io::Result<ModelFile> {
-        let file = self.world()?.names.get(name).copied().ok_or(io::ErrorKind::NotFound)?;
-        Ok(ModelFile { disk: self.clone(), file })
+        let file = self
+            .world()?
+            .names
+            .get(name)
+            .copied()
+            .ok_or(io::ErrorKind::NotFound)?;
+        Ok(ModelFile {
+            disk: self.clone(),
+            file,
+        })
     }
 
     fn create(&self, name: &str) -> io::Result<ModelFile> {
@@ -213,7 +251,10 @@ impl Disk for ModelDisk {
         let file = world.files.len();
         world.files.push(Content::default());
         ModelDisk::rename_durably(&mut world, Naming::Create(name.to_owned(), file));
-        Ok(ModelFile { disk: self.clone(), file })
+        Ok(ModelFile {
+            disk: self.clone(),
+            file,
+        })
     }
 
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
@@ -224,7 +265,12 @@ impl Disk for ModelDisk {
 
     fn list(&self, dir: &str) -> io::Result<Vec<String>> {
         let world = self.world()?;
-        Ok(world.names.keys().filter_map(|name| name.strip_prefix(dir)?.strip_prefix('/')).map(str::to_owned).collect())
+        Ok(world
+            .names
+            .keys()
+            .filter_map(|name| name.strip_prefix(dir)?.strip_prefix('/'))
+            .map(str::to_owned)
+            .collect())
     }
 
     fn create_dir(&self, _: &str) -> io::Result<()> {
@@ -252,7 +298,8 @@ impl Disk for ModelDisk {
         let mut world = self.world()?;
         let begun = begun.min(world.unsynced_names.len());
         let done: Vec<Naming> = world.unsynced_names.drain(..begun).collect();
-        done.iter().for_each(|naming| naming.apply(&mut world.durable_names));
+        done.iter()
+            .for_each(|naming| naming.apply(&mut world.durable_names));
         Ok(())
     }
 
@@ -262,7 +309,9 @@ impl Disk for ModelDisk {
 
     fn free_bytes(&self) -> io::Result<u64> {
         let capacity = self.raw().capacity;
-        Ok(capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(self.used()) as u64))
+        Ok(capacity.map_or(u64::MAX, |capacity| {
+            capacity.saturating_sub(self.used()) as u64
+        }))
     }
 }
 
@@ -273,7 +322,10 @@ impl ModelFile {
             Change::Write(offset, bytes) => offset + bytes.len(),
             Change::Resize(size) => *size,
         };
-        ModelDisk::full(&world, size.saturating_sub(world.files[self.file].current.len()))?;
+        ModelDisk::full(
+            &world,
+            size.saturating_sub(world.files[self.file].current.len()),
+        )?;
         let content = &mut world.files[self.file];
         change.apply(&mut content.current);
         content.unsynced.push(change);
@@ -288,7 +340,9 @@ impl DiskFile for ModelFile {
 
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
         let world = self.disk.world()?;
-        let bytes = world.files[self.file].current.get(offset as usize..offset as usize + buf.len());
+        let bytes = world.files[self.file]
+            .current
+            .get(offset as usize..offset as usize + buf.len());
         buf.copy_from_slice(bytes.ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())
     }
@@ -298,7 +352,11 @@ impl DiskFile for ModelFile {
     }
 
     fn allocate(&self, size: u64) -> io::Result<()> {
-        if size <= self.size()? { Ok(()) } else { self.change(Change::Resize(size as usize)) }
+        if size <= self.size()? {
+            Ok(())
+        } else {
+            self.change(Change::Resize(size as usize))
+        }
     }
 
     fn set_size(&self, size: u64) -> io::Result<()> {
@@ -318,7 +376,8 @@ impl DiskFile for ModelFile {
         }
         let begun = begun.min(content.unsynced.len());
         let done: Vec<Change> = content.unsynced.drain(..begun).collect();
-        done.iter().for_each(|change| change.apply(&mut content.durable));
+        done.iter()
+            .for_each(|change| change.apply(&mut content.durable));
         Ok(())
     }
 }

@@ -11,7 +11,10 @@ use proptest::prelude::*;
 async fn an_empty_directory_becomes_an_empty_log() {
     let disk = ModelDisk::new();
     let wal = open(&disk).await;
-    assert_eq!((wal.last(), wal.purged(), wal.vote(), wal.committed()), (None, None, None, 0));
+    assert_eq!(
+        (wal.last(), wal.purged(), wal.vote(), wal.committed()),
+        (None, None, None, 0)
+    );
     drop(wal);
     let wal = open(&disk.restart()).await;
     assert_eq!((wal.last(), wal.vote()), (None, None));
@@ -29,7 +32,10 @@ async fn what_was_durable_is_there_after_a_power_loss() {
     assert_eq!(wal.last(), Some(id(39, 7)));
     assert_eq!(wal.committed(), 3);
     assert_eq!(bodies(&wal).await.len(), 40);
-    assert_eq!(bodies(&wal).await[5], (id(5, 7), "entry 5 of term 7".to_owned()));
+    assert_eq!(
+        bodies(&wal).await[5],
+        (id(5, 7), "entry 5 of term 7".to_owned())
+    );
 }
 
 #[tokio::test]
@@ -41,7 +47,14 @@ async fn entries_cut_off_stay_cut_off() {
     append(&mut wal, 10, 12, 2).await;
     let wal = open(&disk.lose_power(&mut Draws(2))).await;
     assert_eq!(wal.last(), Some(id(11, 2)));
-    assert_eq!(bodies(&wal).await.iter().map(|(id, _)| id.term).collect::<Vec<_>>(), [[1; 10].as_slice(), &[2; 2]].concat());
+    assert_eq!(
+        bodies(&wal)
+            .await
+            .iter()
+            .map(|(id, _)| id.term)
+            .collect::<Vec<_>>(),
+        [[1; 10].as_slice(), &[2; 2]].concat()
+    );
 }
 
 #[tokio::test]
@@ -59,7 +72,10 @@ async fn purged_segments_are_given_back_and_used_again() {
     }
     let wal = open(&disk.lose_power(&mut Draws(3))).await;
     assert_eq!(wal.purged(), Some(id(594, 1)));
-    assert_eq!(bodies(&wal).await.first().map(|(id, _)| id.index), Some(595));
+    assert_eq!(
+        bodies(&wal).await.first().map(|(id, _)| id.index),
+        Some(595)
+    );
     assert_eq!(bodies(&wal).await.len(), 6);
 }
 
@@ -72,7 +88,10 @@ async fn a_log_starts_again_behind_a_snapshot_far_ahead() {
     assert_eq!(wal.last(), Some(id(1000, 3)));
     append(&mut wal, 1001, 1003, 3).await;
     let wal = open(&disk.lose_power(&mut Draws(4))).await;
-    assert_eq!((wal.purged(), wal.last()), (Some(id(1000, 3)), Some(id(1002, 3))));
+    assert_eq!(
+        (wal.purged(), wal.last()),
+        (Some(id(1000, 3)), Some(id(1002, 3)))
+    );
 }
 
 #[tokio::test]
@@ -81,10 +100,22 @@ async fn a_batch_longer_than_a_segment_gets_a_longer_one() {
     let mut wal = open(&disk).await;
     append(&mut wal, 0, 3, 1).await;
     let long = vec![b'x'; 10_000];
-    wal.append_bodies(&[(id(3, 1), &long), (id(4, 1), b"short")]).await.unwrap().await.unwrap().unwrap();
+    wal.append_bodies(&[(id(3, 1), &long), (id(4, 1), b"short")])
+        .await
+        .unwrap()
+        .await
+        .unwrap()
+        .unwrap();
     append(&mut wal, 5, 9, 1).await;
     let wal = open(&disk.lose_power(&mut Draws(5))).await;
-    assert_eq!(bodies(&wal).await.iter().map(|(_, body)| body.len()).collect::<Vec<_>>()[3..5], [10_000, 5]);
+    assert_eq!(
+        bodies(&wal)
+            .await
+            .iter()
+            .map(|(_, body)| body.len())
+            .collect::<Vec<_>>()[3..5],
+        [10_000, 5]
+    );
     assert_eq!(wal.last(), Some(id(8, 1)));
 }
 
@@ -93,9 +124,20 @@ async fn a_batch_goes_on_in_the_next_segments_without_a_longer_one() {
     let disk = ModelDisk::new();
     let mut wal = open(&disk).await;
     let body = vec![b'x'; 200];
-    let entries: Vec<_> = (0..12).map(|index| (id(index, 1), body.as_slice())).collect();
-    wal.append_bodies(&entries).await.unwrap().await.unwrap().unwrap();
-    assert!(disk.contents().values().all(|file| file.len() as u64 == OPTIONS.segment_bytes));
+    let entries: Vec<_> = (0..12)
+        .map(|index| (id(index, 1), body.as_slice()))
+        .collect();
+    wal.append_bodies(&entries)
+        .await
+        .unwrap()
+        .await
+        .unwrap()
+        .unwrap();
+    assert!(
+        disk.contents()
+            .values()
+            .all(|file| file.len() as u64 == OPTIONS.segment_bytes)
+    );
     let wal = open(&disk.lose_power(&mut Draws(12))).await;
     assert_eq!(bodies(&wal).await.len(), 12);
 }
@@ -119,7 +161,10 @@ async fn a_failed_sync_is_told_to_all_and_never_tried_again() {
     disk.fail_syncs(Some(std::io::ErrorKind::Other));
     let durable = wal.append_bodies(&[(id(1, 1), b"lost")]).await.unwrap();
     let error = durable.await.unwrap().unwrap_err().to_string();
-    assert!(error.contains("syncing 0000000000000001.wal: the disk is broken"), "{error}");
+    assert!(
+        error.contains("syncing 0000000000000001.wal: the disk is broken"),
+        "{error}"
+    );
     let syncs = disk.syncs();
     assert!(wal.append_bodies(&[(id(2, 1), b"never")]).await.is_err());
     assert!(wal.save_vote(b"never").await.is_err());
@@ -138,12 +183,20 @@ async fn appends_under_way_share_a_sync() {
     let before = disk.syncs();
     let mut tickets = Vec::new();
     for index in 1..6 {
-        tickets.push(wal.append_bodies(&[(id(index, 1), b"shared")]).await.unwrap());
+        tickets.push(
+            wal.append_bodies(&[(id(index, 1), b"shared")])
+                .await
+                .unwrap(),
+        );
     }
     for ticket in tickets {
         ticket.await.unwrap().unwrap();
     }
-    assert!(disk.syncs() - before <= 2, "{} syncs for five appends", disk.syncs() - before);
+    assert!(
+        disk.syncs() - before <= 2,
+        "{} syncs for five appends",
+        disk.syncs() - before
+    );
 }
 
 #[tokio::test]
@@ -155,11 +208,23 @@ async fn segments_behind_a_torn_tail_leave_no_gap_in_the_numbers() {
     let disk = disk.restart();
     // What a power loss may leave: an unsynced record in the second segment, and a third that was ready.
     let mut leftover = vec![0; HEADER];
-    let record = RecordHeader { kind: RecordKind::Entry, sequence: 99, durable: 1, committed: 0, index: 50, term: 1 };
-    SegmentSeal { number: 2, secret: 5 }.close(&record, &mut leftover);
+    let record = RecordHeader {
+        kind: RecordKind::Entry,
+        sequence: 99,
+        durable: 1,
+        committed: 0,
+        index: 50,
+        term: 1,
+    };
+    SegmentSeal {
+        number: 2,
+        secret: 5,
+    }
+    .close(&record, &mut leftover);
     for (number, record) in [(2, leftover), (3, Vec::new())] {
         let file = disk.create(&format!("wal/{}", file_name(number))).unwrap();
-        file.write_at(0, &SegmentSeal { number, secret: 5 }.header()).unwrap();
+        file.write_at(0, &SegmentSeal { number, secret: 5 }.header())
+            .unwrap();
         file.write_at(RECORDS, &record).unwrap();
         file.set_size(OPTIONS.segment_bytes).unwrap();
     }
@@ -171,12 +236,19 @@ async fn segments_behind_a_torn_tail_leave_no_gap_in_the_numbers() {
 
 /// The segments of a log of `batches` synced batches.
 fn log_of(batches: u64) -> Vec<Vec<u8>> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .unwrap();
     runtime.block_on(async {
         let disk = ModelDisk::new();
         let mut wal = open(&disk).await;
         append(&mut wal, 0, batches, 1).await;
-        disk.contents().into_iter().filter(|(name, _)| name.ends_with(".wal")).map(|(_, bytes)| bytes).collect()
+        disk.contents()
+            .into_iter()
+            .filter(|(name, _)| name.ends_with(".wal"))
+            .map(|(_, bytes)| bytes)
+            .collect()
     })
 }
 

@@ -19,7 +19,8 @@ struct State {
 impl State {
     fn next(&self) -> u64 {
         let last = self.entries.keys().next_back().copied();
-        last.max(self.purged.map(|purged| purged.index)).map_or(0, |last| last + 1)
+        last.max(self.purged.map(|purged| purged.index))
+            .map_or(0, |last| last + 1)
     }
 }
 
@@ -64,7 +65,13 @@ impl Life {
     async fn begin() -> Life {
         let disk = ModelDisk::new();
         let wal = open(&disk).await;
-        Life { disk, wal, states: vec![State::default()], acknowledged: Arc::default(), term: 1 }
+        Life {
+            disk,
+            wal,
+            states: vec![State::default()],
+            acknowledged: Arc::default(),
+            term: 1,
+        }
     }
 
     fn current(&self) -> State {
@@ -82,13 +89,18 @@ impl Life {
             batch.push((id(index, self.term), body));
         }
         let (acknowledged, durable) = (self.acknowledged.clone(), self.states.len() - 1);
-        let entries = batch.into_iter().map(|(id, body)| (id, move |out: &mut Vec<u8>| out.extend(body)));
+        let entries = batch
+            .into_iter()
+            .map(|(id, body)| (id, move |out: &mut Vec<u8>| out.extend(body)));
         let done = move |outcome: Result<(), _>| {
             if outcome.is_ok() {
                 acknowledged.fetch_max(durable, Ordering::Relaxed);
             }
         };
-        self.wal.append(entries, Box::new(done)).await.expect("the log is well");
+        self.wal
+            .append(entries, Box::new(done))
+            .await
+            .expect("the log is well");
     }
 
     async fn step(&mut self, step: &Step) {
@@ -105,7 +117,8 @@ impl Life {
                 state.vote = Some(vote.clone());
                 self.states.push(state);
                 self.wal.save_vote(&vote).await.expect("the log is well");
-                self.acknowledged.fetch_max(self.states.len() - 1, Ordering::Relaxed);
+                self.acknowledged
+                    .fetch_max(self.states.len() - 1, Ordering::Relaxed);
             }
             Step::Overwrite(count) => {
                 let mut state = self.current();
@@ -118,24 +131,41 @@ impl Life {
             }
             Step::Purge(count) => {
                 let mut state = self.current();
-                let Some((&index, &(term, _))) = state.entries.iter().nth((*count).min(state.entries.len()).saturating_sub(1)) else {
+                let Some((&index, &(term, _))) = state
+                    .entries
+                    .iter()
+                    .nth((*count).min(state.entries.len()).saturating_sub(1))
+                else {
                     return;
                 };
                 state.entries = state.entries.split_off(&(index + 1));
                 state.purged = Some(id(index, term));
                 self.states.push(state);
-                self.wal.purge(id(index, term)).await.expect("the log is well");
+                self.wal
+                    .purge(id(index, term))
+                    .await
+                    .expect("the log is well");
             }
             Step::Settle => {
                 let target = self.states.len() - 1;
-                self.wal.append_bodies(&[]).await.expect("the log is well").await.expect("it is told").expect("the log is well");
+                self.wal
+                    .append_bodies(&[])
+                    .await
+                    .expect("the log is well")
+                    .await
+                    .expect("it is told")
+                    .expect("the log is well");
                 self.acknowledged.fetch_max(target, Ordering::Relaxed);
             }
             Step::Restart => {
-                self.acknowledged.store(self.states.len() - 1, Ordering::Relaxed);
+                self.acknowledged
+                    .store(self.states.len() - 1, Ordering::Relaxed);
                 self.come_back(self.disk.restart()).await;
             }
-            Step::PowerLoss(seed) => self.come_back(self.disk.lose_power(&mut Draws(*seed))).await,
+            Step::PowerLoss(seed) => {
+                self.come_back(self.disk.lose_power(&mut Draws(*seed)))
+                    .await
+            }
         }
     }
 
@@ -145,8 +175,16 @@ impl Life {
         self.wal = open(&self.disk).await;
         let found = self.seen().await;
         let floor = self.acknowledged.load(Ordering::Relaxed);
-        let at = self.states.iter().skip(floor).position(|state| *state == found);
-        assert!(at.is_some(), "recovered {found:?}\nwhich is none of the states from {floor} on: {:#?}", &self.states[floor..]);
+        let at = self
+            .states
+            .iter()
+            .skip(floor)
+            .position(|state| *state == found);
+        assert!(
+            at.is_some(),
+            "recovered {found:?}\nwhich is none of the states from {floor} on: {:#?}",
+            &self.states[floor..]
+        );
         self.states = vec![found];
         self.acknowledged = Arc::default();
     }
@@ -154,12 +192,24 @@ impl Life {
     async fn seen(&self) -> State {
         let entries = bodies(&self.wal).await;
         let range = self.wal.shared.state().live.range();
-        assert_eq!(entries.len() as u64, range.end - range.start, "every entry can be read");
-        let raw = self.wal.reader().read(range, usize::MAX).await.expect("the log is well");
+        assert_eq!(
+            entries.len() as u64,
+            range.end - range.start,
+            "every entry can be read"
+        );
+        let raw = self
+            .wal
+            .reader()
+            .read(range, usize::MAX)
+            .await
+            .expect("the log is well");
         State {
             vote: self.wal.vote().map(|vote| vote.to_vec()),
             purged: self.wal.purged(),
-            entries: raw.into_iter().map(|entry| (entry.id.index, (entry.id.term, entry.body.to_vec()))).collect(),
+            entries: raw
+                .into_iter()
+                .map(|entry| (entry.id.index, (entry.id.term, entry.body.to_vec())))
+                .collect(),
         }
     }
 }

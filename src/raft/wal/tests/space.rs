@@ -20,13 +20,19 @@ async fn a_full_disk_stops_the_writer_only_until_there_is_space() {
     let reader = wal.reader();
     // The spare is used up, no other can be created, and the gauge shows it. The writer fills the last segment, then
     // waits.
-    let filling = timeout::<Tokio, _>(Duration::from_millis(300), append(&mut wal, 1, 100, 1)).await;
+    let filling =
+        timeout::<Tokio, _>(Duration::from_millis(300), append(&mut wal, 1, 100, 1)).await;
     assert!(filling.is_err(), "the disk is full");
     assert!(!reader.has_room());
     let before = wal.last().unwrap().index;
     assert!(before > 5, "what was pre-allocated was used");
     disk.set_capacity(None);
-    timeout::<Tokio, _>(Duration::from_secs(9), append(&mut wal, before + 1, before + 20, 1)).await.expect("there is space");
+    timeout::<Tokio, _>(
+        Duration::from_secs(9),
+        append(&mut wal, before + 1, before + 20, 1),
+    )
+    .await
+    .expect("there is space");
     assert!(reader.has_room());
     let wal = open(&disk.lose_power(&mut Draws(6))).await;
     assert_eq!(wal.last(), Some(id(before + 19, 1)));
@@ -50,11 +56,21 @@ async fn a_sync_that_finds_no_room_is_made_good_by_writing_again() {
         sleep::<Tokio>(Duration::from_millis(700)).await;
         disk.fail_syncs(None);
         for durable in [first, second] {
-            timeout::<Tokio, _>(Duration::from_secs(9), durable).await.expect("there is room").unwrap().unwrap();
+            timeout::<Tokio, _>(Duration::from_secs(9), durable)
+                .await
+                .expect("there is room")
+                .unwrap()
+                .unwrap();
         }
         assert!(wal.has_room());
         let wal = open(&disk.lose_power(&mut Draws(21))).await;
-        assert_eq!(bodies(&wal).await[3..], [(id(3, 1), "first".to_owned()), (id(4, 1), "second".to_owned())]);
+        assert_eq!(
+            bodies(&wal).await[3..],
+            [
+                (id(3, 1), "first".to_owned()),
+                (id(4, 1), "second".to_owned())
+            ]
+        );
     }
 }
 
@@ -73,7 +89,10 @@ async fn left_free(wanted: impl FnOnce(&dyn LogDisk)) -> u64 {
         tokio::task::yield_now().await;
     }
     let left = disk.free_bytes().unwrap() / OPTIONS.segment_bytes;
-    assert!(!wal.reader().is_exhausted(), "one is ready for votes and purges");
+    assert!(
+        !wal.reader().is_exhausted(),
+        "one is ready for votes and purges"
+    );
     // Entries already in flight are still accepted, at the snapshot's cost.
     append(&mut wal, next, next + 3 + 10 * left, 1).await;
     left
@@ -83,10 +102,14 @@ async fn left_free(wanted: impl FnOnce(&dyn LogDisk)) -> u64 {
 async fn the_log_stops_before_it_takes_what_the_next_snapshot_and_proposals_under_way_need() {
     assert_eq!(left_free(|_| ()).await, 0);
     let kept = left_free(|log| log.keep_room_for_snapshot(1000, 2 * OPTIONS.segment_bytes)).await;
-    assert_eq!(kept, 4, "what the log grows by until it looks again, and an eighth of what is free");
+    assert_eq!(
+        kept, 4,
+        "what the log grows by until it looks again, and an eighth of what is free"
+    );
     let under_way = |log: &dyn LogDisk| {
         log.keep_room_for_snapshot(1000, 0);
-        log.under_way().fetch_add(2 * OPTIONS.segment_bytes, Ordering::Relaxed);
+        log.under_way()
+            .fetch_add(2 * OPTIONS.segment_bytes, Ordering::Relaxed);
     };
     assert_eq!(left_free(under_way).await, 3);
 }
@@ -101,13 +124,18 @@ async fn a_segment_kept_ready_is_given_up_for_a_snapshot_and_made_again() {
     let before = disk.used();
     assert!(wal.reader().lend_reserve().unwrap());
     assert_eq!(disk.used(), before - OPTIONS.segment_bytes as usize);
-    assert!(!wal.has_room() && !wal.reader().lend_reserve().unwrap(), "the last one stays");
+    assert!(
+        !wal.has_room() && !wal.reader().lend_reserve().unwrap(),
+        "the last one stays"
+    );
     append(&mut wal, 1, 3, 1).await;
     disk.set_capacity(None);
     sleep::<Tokio>(Duration::from_millis(700)).await;
     assert!(!wal.has_room(), "the snapshot is not there yet");
     wal.reader().take_reserve_back();
-    timeout::<Tokio, _>(Duration::from_secs(9), spares(&wal)).await.expect("there is room");
+    timeout::<Tokio, _>(Duration::from_secs(9), spares(&wal))
+        .await
+        .expect("there is room");
     while !wal.has_room() {
         tokio::task::yield_now().await;
     }
@@ -129,6 +157,11 @@ async fn a_purge_gives_a_full_disk_back() {
     let disk = disk.restart();
     let mut wal = open(&disk).await;
     wal.purge(id(next - 2, 1)).await.unwrap();
-    timeout::<Tokio, _>(Duration::from_secs(9), append(&mut wal, next, next + 30, 1)).await.expect("the disk was given back");
-    assert_eq!(wal.reader().bytes_after(next + 27), 2 * (49 + format!("entry {next} of term 1").len() as u64));
+    timeout::<Tokio, _>(Duration::from_secs(9), append(&mut wal, next, next + 30, 1))
+        .await
+        .expect("the disk was given back");
+    assert_eq!(
+        wal.reader().bytes_after(next + 27),
+        2 * (49 + format!("entry {next} of term 1").len() as u64)
+    );
 }

@@ -20,29 +20,57 @@ fn log_id(index: u64, term: u64) -> LogId<Tokio> {
 }
 
 fn entry(index: u64, term: u64) -> LogEntry<Tokio> {
-    let stamped = Stamped { at: Timestamp::from_unix_nanos(index), command: Command::Nothing };
-    let payload = if index == 0 { Payload::<Tokio>::Blank } else { Payload::<Tokio>::Normal(stamped) };
-    LogEntry::<Tokio> { log_id: log_id(index, term), payload }
+    let stamped = Stamped {
+        at: Timestamp::from_unix_nanos(index),
+        command: Command::Nothing,
+    };
+    let payload = if index == 0 {
+        Payload::<Tokio>::Blank
+    } else {
+        Payload::<Tokio>::Normal(stamped)
+    };
+    LogEntry::<Tokio> {
+        log_id: log_id(index, term),
+        payload,
+    }
 }
 
 async fn open(disk: &ModelDisk) -> Storage {
-    WalStorage::new(TestWal::open(disk.clone(), OPTIONS).await.expect("the log is well"))
+    WalStorage::new(
+        TestWal::open(disk.clone(), OPTIONS)
+            .await
+            .expect("the log is well"),
+    )
 }
 
 async fn append(storage: &mut Storage, entries: impl IntoIterator<Item = LogEntry<Tokio>>) {
     let (flushed, durable) = <RaftRuntime<Tokio> as AsyncRuntime>::Oneshot::channel();
     let entries: Vec<_> = entries.into_iter().collect();
-    storage.append(entries, IOFlushed::signal(flushed)).await.expect("the log is well");
+    storage
+        .append(entries, IOFlushed::signal(flushed))
+        .await
+        .expect("the log is well");
     durable.await.expect("it is told").expect("the log is well");
 }
 
 async fn indexes(storage: &mut Storage) -> Vec<(u64, u64)> {
     let mut reader = storage.get_log_reader().await;
-    let entries = reader.try_get_log_entries(..).await.expect("the log is well");
+    let entries = reader
+        .try_get_log_entries(..)
+        .await
+        .expect("the log is well");
     for found in &entries {
         assert_eq!(found.payload, entry(found.log_id.index(), 1).payload);
     }
-    entries.iter().map(|entry| (entry.log_id.index(), entry.log_id.committed_leader_id().term)).collect()
+    entries
+        .iter()
+        .map(|entry| {
+            (
+                entry.log_id.index(),
+                entry.log_id.committed_leader_id().term,
+            )
+        })
+        .collect()
 }
 
 #[tokio::test]
@@ -60,10 +88,16 @@ async fn entries_votes_and_what_was_committed_are_there_after_a_power_loss() {
 
     let mut storage = open(&disk.lose_power(&mut Draws(8))).await;
     assert_eq!(indexes(&mut storage).await, expected);
-    assert_eq!(storage.get_log_reader().await.read_vote().await.unwrap(), Some(vote));
+    assert_eq!(
+        storage.get_log_reader().await.read_vote().await.unwrap(),
+        Some(vote)
+    );
     assert_eq!(storage.read_committed().await.unwrap(), Some(log_id(3, 1)));
     let state = storage.get_log_state().await.unwrap();
-    assert_eq!((state.last_purged_log_id, state.last_log_id), (None, Some(log_id(5, 2))));
+    assert_eq!(
+        (state.last_purged_log_id, state.last_log_id),
+        (None, Some(log_id(5, 2)))
+    );
 }
 
 #[tokio::test]
@@ -88,12 +122,21 @@ async fn a_purge_leaves_the_id_of_the_last_entry_purged() {
     storage.purge(log_id(44, 1)).await.unwrap();
     append(&mut storage, [entry(50, 1)]).await;
     let mut storage = open(&disk.lose_power(&mut Draws(10))).await;
-    assert_eq!(indexes(&mut storage).await, (45..=50).map(|index| (index, 1)).collect::<Vec<_>>());
+    assert_eq!(
+        indexes(&mut storage).await,
+        (45..=50).map(|index| (index, 1)).collect::<Vec<_>>()
+    );
     let state = storage.get_log_state().await.unwrap();
-    assert_eq!((state.last_purged_log_id, state.last_log_id), (Some(log_id(44, 1)), Some(log_id(50, 1))));
+    assert_eq!(
+        (state.last_purged_log_id, state.last_log_id),
+        (Some(log_id(44, 1)), Some(log_id(50, 1)))
+    );
     let mut reader = storage.get_log_reader().await;
     assert_eq!(reader.try_get_log_entries(40..47).await.unwrap().len(), 2);
-    assert_eq!(reader.limited_get_log_entries(46, 51).await.unwrap().len(), 5);
+    assert_eq!(
+        reader.limited_get_log_entries(46, 51).await.unwrap().len(),
+        5
+    );
 }
 
 #[tokio::test]
@@ -104,10 +147,22 @@ async fn a_long_log_is_streamed_in_parts_and_whole() {
     // From memory, and from the disk.
     for _ in 0..2 {
         let mut reader = storage.get_log_reader().await;
-        assert!(reader.next_part(&mut (0..10_000)).await.unwrap().len() < 5000, "a part is bounded");
-        let indexes = reader.entries_stream(7..9_990).await.map_ok(|entry| entry.log_id.index());
-        assert_eq!(indexes.try_collect::<Vec<u64>>().await.unwrap(), (7..9_990).collect::<Vec<_>>());
-        let count = reader.entries_stream(9_000..).await.try_fold(0, |count, _| async move { Ok(count + 1) });
+        assert!(
+            reader.next_part(&mut (0..10_000)).await.unwrap().len() < 5000,
+            "a part is bounded"
+        );
+        let indexes = reader
+            .entries_stream(7..9_990)
+            .await
+            .map_ok(|entry| entry.log_id.index());
+        assert_eq!(
+            indexes.try_collect::<Vec<u64>>().await.unwrap(),
+            (7..9_990).collect::<Vec<_>>()
+        );
+        let count = reader
+            .entries_stream(9_000..)
+            .await
+            .try_fold(0, |count, _| async move { Ok(count + 1) });
         assert_eq!(count.await.unwrap(), 1000, "it ends with the log");
         storage = open(&disk.lose_power(&mut Draws(11))).await;
     }
@@ -120,7 +175,14 @@ async fn a_stream_whose_entries_are_purged_under_it_fails_and_does_not_end_as_if
     append(&mut storage, (0..10_000).map(|index| entry(index, 1))).await;
     let mut reader = storage.get_log_reader().await;
     let mut stream = Box::pin(reader.entries_stream(0..10_000).await);
-    assert_eq!(stream.try_next().await.unwrap().map(|entry| entry.log_id.index()), Some(0));
+    assert_eq!(
+        stream
+            .try_next()
+            .await
+            .unwrap()
+            .map(|entry| entry.log_id.index()),
+        Some(0)
+    );
     storage.purge(log_id(9_000, 1)).await.unwrap();
     let error = stream.try_collect::<Vec<_>>().await.unwrap_err();
     assert_eq!(error.kind(), std::io::ErrorKind::UnexpectedEof, "{error}");

@@ -9,11 +9,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 fn put(key: &str, value: Vec<u8>) -> Command {
-    Command::Kv(KvCommand::Put { key: Key::from(key), value: value.into(), flags: 0, condition: Condition::Always })
+    Command::Kv(KvCommand::Put {
+        key: Key::from(key),
+        value: value.into(),
+        flags: 0,
+        condition: Condition::Always,
+    })
 }
 
 fn apply(state: &mut State, index: u64, at: u64, command: Command) {
-    state.apply(index, &Stamped { at: Timestamp::from_unix_nanos(at), command });
+    state.apply(
+        index,
+        &Stamped {
+            at: Timestamp::from_unix_nanos(at),
+            command,
+        },
+    );
 }
 
 fn history(state: &State) -> &History {
@@ -27,9 +38,21 @@ fn what_is_older_than_the_window_is_forgotten_by_the_stamps() {
     apply(&mut state, 1, minutes(0), put("a", vec![1]));
     apply(&mut state, 2, minutes(5), put("a", vec![2]));
     apply(&mut state, 3, LIFE.as_nanos() as u64, Command::Nothing);
-    assert_eq!((history(&state).since(), history(&state).of_key(&Key::from("a")).count()), (0, 2));
+    assert_eq!(
+        (
+            history(&state).since(),
+            history(&state).of_key(&Key::from("a")).count()
+        ),
+        (0, 2)
+    );
     apply(&mut state, 4, minutes(11), Command::Nothing);
-    assert_eq!((history(&state).since(), history(&state).of_key(&Key::from("a")).count()), (1, 1));
+    assert_eq!(
+        (
+            history(&state).since(),
+            history(&state).of_key(&Key::from("a")).count()
+        ),
+        (1, 1)
+    );
     apply(&mut state, 5, minutes(60), Command::Nothing);
     assert_eq!(history(&state).since(), 2);
 }
@@ -44,7 +67,12 @@ fn changes_and_bytes_have_a_bound_and_the_window_says_where_it_begins() {
     let mut state = State::default();
     let large = MAX_BYTES / 4;
     for index in 1..=8 {
-        apply(&mut state, index, 1, put("k", vec![0; large + index as usize]));
+        apply(
+            &mut state,
+            index,
+            1,
+            put("k", vec![0; large + index as usize]),
+        );
     }
     assert_eq!(state.kv().history().since(), 5, "three replaced values fit");
     assert!(state.kv().history().bytes <= MAX_BYTES);
@@ -56,7 +84,13 @@ fn a_loaded_state_remembers_nothing_of_how_it_came_to_be() {
     apply(&mut state, 1, 1, put("a", vec![1]));
     apply(&mut state, 2, 1, put("a", vec![2]));
     let loaded = State::decode(&state.encode()).unwrap();
-    assert_eq!((history(&loaded).since(), history(&loaded).of_key(&Key::from("a")).count()), (2, 0));
+    assert_eq!(
+        (
+            history(&loaded).since(),
+            history(&loaded).of_key(&Key::from("a")).count()
+        ),
+        (2, 0)
+    );
 }
 
 #[test]
@@ -70,7 +104,13 @@ fn a_long_run_of_changes_is_given_command_by_command() {
     history.note(5, &Key::from("other"), None, None);
     let of = |after, max| {
         let (changes, all) = history.after(&Key::from("k"), after, max);
-        (changes.iter().map(|change| change.index).collect::<Vec<_>>(), all)
+        (
+            changes
+                .iter()
+                .map(|change| change.index)
+                .collect::<Vec<_>>(),
+            all,
+        )
     };
     assert_eq!(of(0, 2), (vec![1, 2, 2, 2, 2, 2], false));
     assert_eq!(of(2, 1), (vec![3], false));
@@ -81,7 +121,11 @@ fn a_long_run_of_changes_is_given_command_by_command() {
 type Entries = BTreeMap<Key, Arc<Entry>>;
 
 fn entries(state: &State) -> Entries {
-    state.kv().below(&Key::default()).map(|entry| (entry.key.clone(), entry.clone())).collect()
+    state
+        .kv()
+        .below(&Key::default())
+        .map(|entry| (entry.key.clone(), entry.clone()))
+        .collect()
 }
 
 proptest! {
@@ -132,7 +176,14 @@ fn a_command_that_deleted_too_much_to_remember_notes_no_further_prefix() {
     let rows = |key: &str, count: usize| {
         let (mut table, value) = (EntryTable::default(), vec![0; MAX_BYTES / 64]);
         for key in (0..count).map(|n| Key::from(&*format!("{key}{n}"))) {
-            table.insert(Arc::new(Entry { key, value: value.clone().into(), flags: 0, hold: None, create_index: 1, modify_index: 1 }));
+            table.insert(Arc::new(Entry {
+                key,
+                value: value.clone().into(),
+                flags: 0,
+                hold: None,
+                create_index: 1,
+                modify_index: 1,
+            }));
         }
         table
     };
@@ -141,5 +192,8 @@ fn a_command_that_deleted_too_much_to_remember_notes_no_further_prefix() {
     history.note_tree(5, &"b".into(), rows("b", 1));
     assert_eq!((history.since(), history.trees.len()), (5, 0));
     history.note_tree(6, &"c".into(), rows("c", 1));
-    assert_eq!((history.since(), history.of_key(&"c0".into()).count()), (5, 1));
+    assert_eq!(
+        (history.since(), history.of_key(&"c0".into()).count()),
+        (5, 1)
+    );
 }

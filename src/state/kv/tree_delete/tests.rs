@@ -4,7 +4,10 @@ use crate::state::kv::tombstones::{MAX_BYTES, REAP_SLICE};
 use crate::state::nodes::NodeSpec;
 use crate::state::sessions::{Behavior, SessionSpec};
 use crate::state::timers::{Expiry, Timer};
-use crate::state::{CatalogCommand, Command, Condition, KvCommand, NodeUpdate, Reply, SessionCommand, Stamped, State, TxnOp};
+use crate::state::{
+    CatalogCommand, Command, Condition, KvCommand, NodeUpdate, Reply, SessionCommand, Stamped,
+    State, TxnOp,
+};
 use proptest::collection::vec;
 use proptest::prelude::{Just, Strategy, prop_oneof, proptest};
 use std::time::Duration;
@@ -18,16 +21,36 @@ struct Store {
 
 impl Store {
     fn at(format: FormatLevel) -> Store {
-        let mut store = Store { state: State::default(), index: 0 };
+        let mut store = Store {
+            state: State::default(),
+            index: 0,
+        };
         store.apply(Command::RaiseFormat(format));
-        let node = NodeSpec { id: None, name: node(), address: "10.0.0.1".into(), tagged_addresses: [].into(), meta: [].into() };
-        store.apply(Command::Catalog(CatalogCommand::Register { node, update: NodeUpdate::Apply, service: None, checks: Vec::new() }));
+        let node = NodeSpec {
+            id: None,
+            name: node(),
+            address: "10.0.0.1".into(),
+            tagged_addresses: [].into(),
+            meta: [].into(),
+        };
+        store.apply(Command::Catalog(CatalogCommand::Register {
+            node,
+            update: NodeUpdate::Apply,
+            service: None,
+            checks: Vec::new(),
+        }));
         store
     }
 
     fn apply(&mut self, command: Command) -> (Reply, Touched) {
         self.index += 1;
-        self.state.apply(self.index, &Stamped { at: Timestamp::default(), command })
+        self.state.apply(
+            self.index,
+            &Stamped {
+                at: Timestamp::default(),
+                command,
+            },
+        )
     }
 
     fn fill(&mut self, keys: usize) {
@@ -49,7 +72,12 @@ fn node() -> NodeName {
 }
 
 fn put(key: &str) -> KvCommand {
-    KvCommand::Put { key: key.into(), value: "v".into(), flags: 0, condition: Condition::Always }
+    KvCommand::Put {
+        key: key.into(),
+        value: "v".into(),
+        flags: 0,
+        condition: Condition::Always,
+    }
 }
 
 #[test]
@@ -57,12 +85,22 @@ fn a_large_prefix_goes_at_one_index_and_is_cleared_in_slices() {
     let mut store = Store::at(FormatLevel::NEWEST);
     store.fill(3 * REAP_SLICE);
     store.apply(Command::Kv(put("apple")));
-    let (_, touched) = store.apply(Command::Kv(KvCommand::DeleteTree { prefix: "app/".into() }));
+    let (_, touched) = store.apply(Command::Kv(KvCommand::DeleteTree {
+        prefix: "app/".into(),
+    }));
     assert_eq!(touched.topics(), [Topic::KeyPrefix("app/".into())]);
     for state in [&store.state, &State::decode(&store.state.encode()).unwrap()] {
         let kv = state.kv();
-        assert_eq!((kv.len(), kv.get(b"app/7"), kv.marks_of_key(b"app/7").changed), (1, None, store.index));
-        let changed = ["", "app/", "app/1", "other"].map(|prefix| kv.marks_below(&prefix.into(), 0).changed);
+        assert_eq!(
+            (
+                kv.len(),
+                kv.get(b"app/7"),
+                kv.marks_of_key(b"app/7").changed
+            ),
+            (1, None, store.index)
+        );
+        let changed =
+            ["", "app/", "app/1", "other"].map(|prefix| kv.marks_below(&prefix.into(), 0).changed);
         assert_eq!(changed, [store.index, store.index, store.index, 0]);
     }
     assert_eq!(store.reap(), 3);
@@ -84,22 +122,42 @@ fn tombstones_are_bounded_by_bytes_once_all_servers_agree() {
         let mut store = Store::at(format);
         for key in (0..100).map(|n| format!("{n}{}", "k".repeat(100_000))) {
             store.apply(Command::Kv(put(&key)));
-            store.apply(Command::Kv(KvCommand::Delete { key: key.as_str().into(), condition: Condition::Always }));
+            store.apply(Command::Kv(KvCommand::Delete {
+                key: key.as_str().into(),
+                condition: Condition::Always,
+            }));
         }
         store.reap();
         assert_eq!(store.state.kv.tombstone_bytes <= MAX_BYTES, is_bounded);
-        assert!(store.state.kv.marks_below(&"0".into(), 0).changed >= 4, "a forgotten deletion is still news");
+        assert!(
+            store.state.kv.marks_below(&"0".into(), 0).changed >= 4,
+            "a forgotten deletion is still news"
+        );
     }
 }
 
 fn a_write() -> impl Strategy<Value = KvCommand> {
     (0..8, "[ab]{1,3}", 0u128..2).prop_map(|(kind, name, session)| {
-        let (key, value, flags, condition) = (Key::from(name.as_str()), "v".into(), 0, Condition::Always);
+        let (key, value, flags, condition) =
+            (Key::from(name.as_str()), "v".into(), 0, Condition::Always);
         match kind {
-            0 => KvCommand::DeleteTree { prefix: name[1..].into() },
+            0 => KvCommand::DeleteTree {
+                prefix: name[1..].into(),
+            },
             1 => KvCommand::Delete { key, condition },
-            2 | 3 => KvCommand::PutFor { key, value, flags, condition, ttl: MINUTE },
-            4 | 5 => KvCommand::Lock { key, value, flags, session: SessionId::from_u128(session) },
+            2 | 3 => KvCommand::PutFor {
+                key,
+                value,
+                flags,
+                condition,
+                ttl: MINUTE,
+            },
+            4 | 5 => KvCommand::Lock {
+                key,
+                value,
+                flags,
+                session: SessionId::from_u128(session),
+            },
             _ => put(&name),
         }
     })
@@ -108,10 +166,25 @@ fn a_write() -> impl Strategy<Value = KvCommand> {
 /// `None` means that all key timers expire.
 fn a_step() -> impl Strategy<Value = Option<Command>> {
     let create = |n: u128| {
-        let behavior = if n == 0 { Behavior::Release } else { Behavior::Delete };
+        let behavior = if n == 0 {
+            Behavior::Release
+        } else {
+            Behavior::Delete
+        };
         let (name, node_checks, service_checks) = Default::default();
-        let spec = SessionSpec { name, node: node(), behavior, lock_delay: MINUTE, ttl: None, node_checks, service_checks };
-        Some(Command::Session(SessionCommand::Create { id: SessionId::from_u128(n), spec }))
+        let spec = SessionSpec {
+            name,
+            node: node(),
+            behavior,
+            lock_delay: MINUTE,
+            ttl: None,
+            node_checks,
+            service_checks,
+        };
+        Some(Command::Session(SessionCommand::Create {
+            id: SessionId::from_u128(n),
+            spec,
+        }))
     };
     prop_oneof![
         16 => a_write().prop_map(|write| Some(Command::Kv(write))),

@@ -9,14 +9,25 @@ use std::time::Duration;
 /// The result of a write and ten syncs on n1.
 async fn write(nodes: &Nodes) -> String {
     let writing = nodes.spawn(HostId(1), async {
-        let (began, file) = (now(), Sim::disk("/data".as_ref())?.create(&now().to_string())?);
+        let (began, file) = (
+            now(),
+            Sim::disk("/data".as_ref())?.create(&now().to_string())?,
+        );
         file.write_at(0, &[1; 100])?;
         for _ in 0..10 {
-            file.sync().await.map_err(|_| std::io::Error::other("sync failed"))?;
+            file.sync()
+                .await
+                .map_err(|_| std::io::Error::other("sync failed"))?;
         }
-        Ok::<_, std::io::Error>(if now() - began > 1_000_000_000 { "slow" } else { "done" })
+        Ok::<_, std::io::Error>(if now() - began > 1_000_000_000 {
+            "slow"
+        } else {
+            "done"
+        })
     });
-    let written = timeout::<Sim, _>(Duration::from_secs(30), writing).await.map_or(Ok("hangs"), Result::unwrap);
+    let written = timeout::<Sim, _>(Duration::from_secs(30), writing)
+        .await
+        .map_or(Ok("hangs"), Result::unwrap);
     written.map_or_else(|e| e.to_string(), str::to_owned)
 }
 
@@ -35,18 +46,33 @@ fn each_fault_of_a_disk_shows_while_it_is_in_force() {
     ];
     for (fault, shows) in cases {
         let [before, under, after] = around(fault, write);
-        assert!(before == "done" && under.contains(shows) && after == "done", "{fault}: {before}, {under}, {after}");
+        assert!(
+            before == "done" && under.contains(shows) && after == "done",
+            "{fault}: {before}, {under}, {after}"
+        );
     }
 }
 
 /// Over 100 s on n1: the gain of the monotonic and the wall clock in ms, and the wall clock's offset in s.
 async fn clocks(_: &Nodes) -> [i64; 3] {
-    let read =
-        |host| world::with(|w| [w.hosts[&host].clock.monotonic(w.now()), w.hosts[&host].clock.wall(w.now())].map(|nanos| nanos as i64));
+    let read = |host| {
+        world::with(|w| {
+            [
+                w.hosts[&host].clock.monotonic(w.now()),
+                w.hosts[&host].clock.wall(w.now()),
+            ]
+            .map(|nanos| nanos as i64)
+        })
+    };
     let before = read(HostId(1));
     wait(100_000).await;
-    let [monotonic, wall] = [0, 1].map(|clock| (read(HostId(1))[clock] - before[clock] + 500_000) / 1_000_000 - 100_000);
-    [monotonic, wall, (read(HostId(1))[1] - read(HostId(2))[1]) / 999_000_000]
+    let [monotonic, wall] = [0, 1]
+        .map(|clock| (read(HostId(1))[clock] - before[clock] + 500_000) / 1_000_000 - 100_000);
+    [
+        monotonic,
+        wall,
+        (read(HostId(1))[1] - read(HostId(2))[1]) / 999_000_000,
+    ]
 }
 
 #[test]
@@ -59,7 +85,11 @@ fn each_fault_of_clocks_shows_and_the_wall_clock_stays_wrong() {
         ("suspend n1", [-100_000, 0, 0]),
     ];
     for (fault, under) in cases {
-        assert_eq!(around(fault, clocks), [[0; 3], under, [0, 0, under[2]]], "{fault}");
+        assert_eq!(
+            around(fault, clocks),
+            [[0; 3], under, [0, 0, under[2]]],
+            "{fault}"
+        );
     }
 }
 

@@ -25,7 +25,10 @@ pub(in crate::invariants::api) struct ModelInstance<'a> {
 
 impl<'a> ModelNode<'a> {
     fn visible(model: &'a StateModel, may: &'a Permissions) -> impl Iterator<Item = ModelNode<'a>> {
-        let all = model.catalog.nodes.iter().map(|(key, rows)| ModelNode { rows, versions: &model.versions[key] });
+        let all = model.catalog.nodes.iter().map(|(key, rows)| ModelNode {
+            rows,
+            versions: &model.versions[key],
+        });
         all.filter(|node| may.reads("node", node.name()))
     }
 
@@ -34,13 +37,25 @@ impl<'a> ModelNode<'a> {
     }
 
     fn instances(self, may: &'a Permissions) -> impl Iterator<Item = ModelInstance<'a>> {
-        self.rows.services.values().filter(|spec| may.reads("service", &spec.name)).map(move |spec| ModelInstance { node: self, spec })
+        self.rows
+            .services
+            .values()
+            .filter(|spec| may.reads("service", &spec.name))
+            .map(move |spec| ModelInstance { node: self, spec })
     }
 
     fn checks(self, may: &'a Permissions) -> impl Iterator<Item = Value> {
-        let is_visible =
-            move |check: &&CheckSpec| self.rows.services.get(&check.service_id).is_none_or(|it| may.reads("service", &it.name));
-        self.rows.checks.values().filter(is_visible).map(move |check| self.check(check))
+        let is_visible = move |check: &&CheckSpec| {
+            self.rows
+                .services
+                .get(&check.service_id)
+                .is_none_or(|it| may.reads("service", &it.name))
+        };
+        self.rows
+            .checks
+            .values()
+            .filter(is_visible)
+            .map(move |check| self.check(check))
     }
 
     fn fields(self) -> Value {
@@ -63,20 +78,31 @@ impl<'a> ModelNode<'a> {
 
     fn whole(self, may: &Permissions) -> Value {
         let mut row = self.fields();
-        (row["Services"], row["Checks"]) = (self.instances(may).map(ModelInstance::json).collect(), self.checks(may).collect());
+        (row["Services"], row["Checks"]) = (
+            self.instances(may).map(ModelInstance::json).collect(),
+            self.checks(may).collect(),
+        );
         row
     }
 }
 
 impl<'a> ModelInstance<'a> {
     /// The visible instances of a service, whatever the case of its name.
-    pub fn of(model: &'a StateModel, may: &'a Permissions, service: &str) -> Vec<ModelInstance<'a>> {
+    pub fn of(
+        model: &'a StateModel,
+        may: &'a Permissions,
+        service: &str,
+    ) -> Vec<ModelInstance<'a>> {
         let all = ModelNode::visible(model, may).flat_map(|node| node.instances(may));
-        all.filter(|instance| instance.spec.name.eq_ignore_ascii_case(service)).collect()
+        all.filter(|instance| instance.spec.name.eq_ignore_ascii_case(service))
+            .collect()
     }
 
     pub fn has_tag(self, tag: &str) -> bool {
-        self.spec.tags.iter().any(|own| own.eq_ignore_ascii_case(tag))
+        self.spec
+            .tags
+            .iter()
+            .any(|own| own.eq_ignore_ascii_case(tag))
     }
 
     /// Its own checks and its node's.
@@ -85,13 +111,32 @@ impl<'a> ModelInstance<'a> {
     }
 
     fn json(self) -> Value {
-        let ServiceSpec { id, name, tags, address, port, meta, .. } = self.spec;
+        let ServiceSpec {
+            id,
+            name,
+            tags,
+            address,
+            port,
+            meta,
+            ..
+        } = self.spec;
         let row = json!({"ID": id, "Service": name, "Tags": tags, "Address": address, "Port": port, "Meta": meta});
         with_version(row, self.node.versions.services[id])
     }
 
     fn flat(self) -> Value {
-        let (ServiceSpec { id, name, tags, address, port, meta, .. }, node) = (self.spec, &self.node.rows.node);
+        let (
+            ServiceSpec {
+                id,
+                name,
+                tags,
+                address,
+                port,
+                meta,
+                ..
+            },
+            node,
+        ) = (self.spec, &self.node.rows.node);
         let row = json!({
             "Node": self.node.name(), "Address": node.address, "NodeMeta": node.meta, "ServiceID": id, "ServiceName": name,
             "ServiceTags": tags, "ServiceAddress": address, "ServicePort": port, "ServiceMeta": meta,
@@ -110,69 +155,128 @@ impl<'a> ModelRead<'a> {
         let (url, may) = (&self.call.url, self.may);
         let nodes = || ModelNode::visible(self.model, may).filter(|node| self.has_node_meta(*node));
         let named = |name: &str| nodes().find(|node| node.name().eq_ignore_ascii_case(name));
-        let named_or_id =
-            |text: &str| named(text).or_else(|| nodes().find(|node| node.rows.node.id.is_some_and(|id| id.to_string() == text)));
-        let list = |rows: &mut dyn Iterator<Item = Value>| ModelResponse::ok(rows.filter(|row| self.passes_filter(row)).collect::<Value>());
+        let named_or_id = |text: &str| {
+            named(text).or_else(|| {
+                nodes().find(|node| node.rows.node.id.is_some_and(|id| id.to_string() == text))
+            })
+        };
+        let list = |rows: &mut dyn Iterator<Item = Value>| {
+            ModelResponse::ok(
+                rows.filter(|row| self.passes_filter(row))
+                    .collect::<Value>(),
+            )
+        };
         Some(match url.segments()[..] {
             ["catalog", "nodes"] => list(&mut nodes().map(ModelNode::json)),
             ["catalog", "services"] => self.service_names(),
-            ["catalog", "service", name] => list(&mut self.instances(name).map(ModelInstance::flat)),
+            ["catalog", "service", name] => {
+                list(&mut self.instances(name).map(ModelInstance::flat))
+            }
             ["catalog", "node", text] => ModelResponse::ok(named_or_id(text).map(|node| {
-                let services = node.instances(may).map(|it| (it.spec.id.clone(), it.json())).filter(|(_, row)| self.passes_filter(row));
+                let services = node
+                    .instances(may)
+                    .map(|it| (it.spec.id.clone(), it.json()))
+                    .filter(|(_, row)| self.passes_filter(row));
                 json!({"Node": node.json(), "Services": closed(services)})
             })),
             ["catalog", "node-services", text] => {
                 let (node, json) = (named_or_id(text), ModelInstance::json);
-                let services: Vec<Value> = node.iter().flat_map(|node| node.instances(may)).map(json).collect();
+                let services: Vec<Value> = node
+                    .iter()
+                    .flat_map(|node| node.instances(may))
+                    .map(json)
+                    .collect();
                 ModelResponse::ok(json!({"Node": node.map(ModelNode::json), "Services": services}))
             }
             ["health", "service", name] => {
-                let is_wanted = |it: &ModelInstance<'_>| !url.has("passing") || it.checks().all(|check| check.status.as_str() == "passing");
-                list(&mut self.instances(name).filter(is_wanted).map(ModelInstance::health))
+                let is_wanted = |it: &ModelInstance<'_>| {
+                    !url.has("passing")
+                        || it.checks().all(|check| check.status.as_str() == "passing")
+                };
+                list(
+                    &mut self
+                        .instances(name)
+                        .filter(is_wanted)
+                        .map(ModelInstance::health),
+                )
             }
-            ["health", "checks", name] => list(
-                &mut self
-                    .instances(name)
-                    .flat_map(|it| it.checks().filter(|check| !check.service_id.is_empty()).map(move |check| it.node.check(check))),
+            ["health", "checks", name] => list(&mut self.instances(name).flat_map(|it| {
+                it.checks()
+                    .filter(|check| !check.service_id.is_empty())
+                    .map(move |check| it.node.check(check))
+            })),
+            ["health", "state", word] => list(
+                &mut nodes()
+                    .flat_map(|node| node.checks(may))
+                    .filter(|row| word == "any" || row["Status"] == word),
             ),
-            ["health", "state", word] => {
-                list(&mut nodes().flat_map(|node| node.checks(may)).filter(|row| word == "any" || row["Status"] == word))
+            ["health", "node", name] => {
+                list(&mut named(name).into_iter().flat_map(|node| node.checks(may)))
             }
-            ["health", "node", name] => list(&mut named(name).into_iter().flat_map(|node| node.checks(may))),
             ["health", "history", name] => {
-                let checks =
-                    self.instances(name).flat_map(|it| it.checks().map(move |check| ((it.node.name(), &check.id), check.status.as_str())));
+                let checks = self.instances(name).flat_map(|it| {
+                    it.checks()
+                        .map(move |check| ((it.node.name(), &check.id), check.status.as_str()))
+                });
                 let rows = checks.collect::<BTreeMap<_, _>>().into_iter();
-                list(&mut rows.map(|((node, id), status)| json!({"Node": node, "CheckID": id, "Status": status})))
+                list(&mut rows.map(
+                    |((node, id), status)| json!({"Node": node, "CheckID": id, "Status": status}),
+                ))
             }
             ["internal", "ui", "nodes"] => list(&mut nodes().map(|node| node.whole(may))),
-            ["internal", "ui", "node", name] => named(name).map_or(ModelResponse::status(404), |node| ModelResponse::ok(node.whole(may))),
+            ["internal", "ui", "node", name] => named(name)
+                .map_or(ModelResponse::status(404), |node| {
+                    ModelResponse::ok(node.whole(may))
+                }),
             ["coordinate", "nodes"] => list(&mut nodes().filter_map(|node| self.coordinate(node))),
             // The agent denies it by the permissions in its own datacenter, before the servers filter it.
-            ["coordinate", "node", _] if self.call.secret().is_some() && self.call.status() == Some(403) => ModelResponse::status(403),
-            ["coordinate", "node", name] => {
-                named(name).and_then(|node| self.coordinate(node)).map_or(ModelResponse::status(404), |row| ModelResponse::ok([row]))
+            ["coordinate", "node", _]
+                if self.call.secret().is_some() && self.call.status() == Some(403) =>
+            {
+                ModelResponse::status(403)
             }
+            ["coordinate", "node", name] => named(name)
+                .and_then(|node| self.coordinate(node))
+                .map_or(ModelResponse::status(404), |row| ModelResponse::ok([row])),
             _ => return None,
         })
     }
 
     fn instances(self, service: &str) -> impl Iterator<Item = ModelInstance<'a>> {
-        let is_wanted = move |it: &ModelInstance<'_>| self.has_node_meta(it.node) && self.call.url.all("tag").all(|tag| it.has_tag(tag));
-        ModelInstance::of(self.model, self.may, service).into_iter().filter(is_wanted)
+        let is_wanted = move |it: &ModelInstance<'_>| {
+            self.has_node_meta(it.node) && self.call.url.all("tag").all(|tag| it.has_tag(tag))
+        };
+        ModelInstance::of(self.model, self.may, service)
+            .into_iter()
+            .filter(is_wanted)
     }
 
     /// Without a condition on nodes, the list of names needs no permission on them.
     fn service_names(self) -> ModelResponse {
         let (all, url) = (Permissions::all(), &self.call.url);
-        let nodes = ModelNode::visible(self.model, if url.has("node-meta") || url.has("filter") { self.may } else { &all });
+        let nodes = ModelNode::visible(
+            self.model,
+            if url.has("node-meta") || url.has("filter") {
+                self.may
+            } else {
+                &all
+            },
+        );
         let mut names: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
-        for instance in nodes.filter(|node| self.has_node_meta(*node)).flat_map(|node| node.instances(self.may)) {
+        for instance in nodes
+            .filter(|node| self.has_node_meta(*node))
+            .flat_map(|node| node.instances(self.may))
+        {
             if !url.has("filter") || self.passes_filter(&instance.flat()) {
-                names.entry(instance.spec.name.clone()).or_default().extend(instance.spec.tags.iter().map(String::as_str));
+                names
+                    .entry(instance.spec.name.clone())
+                    .or_default()
+                    .extend(instance.spec.tags.iter().map(String::as_str));
             }
         }
-        ModelResponse::ok(closed(names.into_iter().map(|(name, tags)| (name, json!(tags)))))
+        ModelResponse::ok(closed(
+            names.into_iter().map(|(name, tags)| (name, json!(tags))),
+        ))
     }
 
     fn coordinate(self, node: ModelNode<'_>) -> Option<Value> {
@@ -181,13 +285,23 @@ impl<'a> ModelRead<'a> {
     }
 
     fn has_node_meta(self, node: ModelNode<'_>) -> bool {
-        let mut wanted = self.call.url.all("node-meta").filter_map(|pair| pair.split_once(':'));
+        let mut wanted = self
+            .call
+            .url
+            .all("node-meta")
+            .filter_map(|pair| pair.split_once(':'));
         wanted.all(|(key, value)| node.rows.node.meta.get(key).is_some_and(|own| own == value))
     }
 
     /// The model knows filters of the form `Field.Field==value`.
     fn passes_filter(self, row: &Value) -> bool {
-        let condition = self.call.url.param("filter").and_then(|filter| filter.split_once("=="));
-        condition.is_none_or(|(selector, value)| selector.split('.').fold(row, |row, field| &row[field]) == value)
+        let condition = self
+            .call
+            .url
+            .param("filter")
+            .and_then(|filter| filter.split_once("=="));
+        condition.is_none_or(|(selector, value)| {
+            selector.split('.').fold(row, |row, field| &row[field]) == value
+        })
     }
 }

@@ -28,10 +28,25 @@ pub(super) struct ModelRead<'a> {
 }
 
 /// The response to `call`. Without permissions the token is unknown. `None` if the model does not know the request.
-pub(super) fn answer(call: &ApiCall, model: &StateModel, may: Option<&Permissions>, history: &ModelHistory) -> Option<ModelResponse> {
+pub(super) fn answer(
+    call: &ApiCall,
+    model: &StateModel,
+    may: Option<&Permissions>,
+    history: &ModelHistory,
+) -> Option<ModelResponse> {
     let everything = Permissions::default();
-    let known = ModelRead { call, model, may: may.unwrap_or(&everything), history }.answer()?;
-    Some(if may.is_some() { known } else { ModelResponse::status(403) })
+    let known = ModelRead {
+        call,
+        model,
+        may: may.unwrap_or(&everything),
+        history,
+    }
+    .answer()?;
+    Some(if may.is_some() {
+        known
+    } else {
+        ModelResponse::status(403)
+    })
 }
 
 impl ModelRead<'_> {
@@ -41,11 +56,17 @@ impl ModelRead<'_> {
             ["txn"] => self.txn()?,
             ["lock", "verify"] => {
                 let token = LockToken::parse(self.call.url.param("token")?).ok()?;
-                ModelResponse::status(if self.model.tokens().contains(&token) { 200 } else { 409 })
+                ModelResponse::status(if self.model.tokens().contains(&token) {
+                    200
+                } else {
+                    409
+                })
             }
             ["session", "list"] => self.sessions(|_, _| true),
             ["session", "info", wanted] => self.sessions(|id, _| id.to_string() == wanted),
-            ["session", "node", wanted] => self.sessions(|_, node| node.eq_ignore_ascii_case(wanted)),
+            ["session", "node", wanted] => {
+                self.sessions(|_, node| node.eq_ignore_ascii_case(wanted))
+            }
             ["operator", "autopilot", "configuration"] => self.autopilot(),
             ["operator", "usage"] => self.usage(),
             ["acl", ..] => self.acl()?,
@@ -59,7 +80,11 @@ impl ModelRead<'_> {
         for (id, session) in &self.model.sessions {
             let (spec, node) = (&session.spec, session.spec.node.as_str());
             if is_wanted(id, node) && self.may.reads("session", node) {
-                let service_checks: Vec<Value> = spec.service_checks.iter().map(|check| json!({"ID": check.id})).collect();
+                let service_checks: Vec<Value> = spec
+                    .service_checks
+                    .iter()
+                    .map(|check| json!({"ID": check.id}))
+                    .collect();
                 let row = json!({
                     "ID": id.to_string(), "Name": spec.name, "Node": node, "LockDelay": spec.lock_delay.as_nanos() as u64,
                     "Behavior": if spec.behavior == Behavior::Delete { "delete" } else { "release" },
@@ -73,10 +98,16 @@ impl ModelRead<'_> {
 
     fn usage(self) -> ModelResponse {
         let nodes = &self.model.catalog.nodes;
-        let names: Vec<String> = nodes.values().flat_map(|node| node.services.values()).map(|spec| spec.name.to_lowercase()).collect();
+        let names: Vec<String> = nodes
+            .values()
+            .flat_map(|node| node.services.values())
+            .map(|spec| spec.name.to_lowercase())
+            .collect();
         let counts = json!({"Nodes": nodes.len(), "ServiceInstances": names.len(), "Services": BTreeSet::from_iter(&names).len()});
         match self.may.reads("operator", "") {
-            true => ModelResponse::ok(json!({"Usage": {self.call.url.param("dc").unwrap_or("dc1"): counts}})),
+            true => ModelResponse::ok(
+                json!({"Usage": {self.call.url.param("dc").unwrap_or("dc1"): counts}}),
+            ),
             false => ModelResponse::status(403),
         }
     }
@@ -84,7 +115,10 @@ impl ModelRead<'_> {
     fn autopilot(self) -> ModelResponse {
         match &self.model.autopilot {
             _ if !self.may.reads("operator", "") => ModelResponse::status(403),
-            Some(row) => ModelResponse::ok(with_version(json!({"MaxTrailingLogs": row.spec.max_trailing_logs}), row.version)),
+            Some(row) => ModelResponse::ok(with_version(
+                json!({"MaxTrailingLogs": row.spec.max_trailing_logs}),
+                row.version,
+            )),
             None => ModelResponse::status(500),
         }
     }

@@ -5,19 +5,32 @@ use crate::scenarios::gossip_scale::world::{GossipWorld, name_of};
 use muster::gossip::Doubt;
 
 fn is_suspected(world: &GossipWorld, options: usize, member: usize) -> bool {
-    world.machine(options).member(&name_of(member)).is_some_and(|member| member.doubt == Doubt::Suspected)
+    world
+        .machine(options)
+        .member(&name_of(member))
+        .is_some_and(|member| member.doubt == Doubt::Suspected)
 }
 
 pub(super) fn missed_return(seed: u64) -> Result<(), String> {
     let (mut world, _) = with_missed_return(seed)?;
     let living = world.machine(SUBJECT).local().incarnation;
     world.pause(SUBJECT, 600 * SECOND);
-    let is_spread = |world: &GossipWorld| (2..6).filter(|options| is_suspected(world, *options, SUBJECT)).count() > 2;
+    let is_spread = |world: &GossipWorld| {
+        (2..6)
+            .filter(|options| is_suspected(world, *options, SUBJECT))
+            .count()
+            > 2
+    };
     let of_suspicion = overhear(&mut world, |world| wait(world, "the suspicion", is_spread))?;
     deliver(&mut world, ABSENT, &of_suspicion);
-    let known = world.machine(ABSENT).member(&name_of(SUBJECT)).map(|member| member.incarnation);
+    let known = world
+        .machine(ABSENT)
+        .member(&name_of(SUBJECT))
+        .map(|member| member.incarnation);
     match is_failed(&world, ABSENT, SUBJECT) && known >= Some(living) {
-        true => Err(format!("a member that is only suspected is called dead at its new incarnation {living}")),
+        true => Err(format!(
+            "a member that is only suspected is called dead at its new incarnation {living}"
+        )),
         false => Ok(()),
     }
 }
@@ -26,14 +39,22 @@ pub(super) fn word_of_a_suspect(seed: u64) -> Result<(), String> {
     let mut world = GossipWorld::formed(seed, 6);
     world.link.groups[ABSENT] = 1;
     // The receiver is paused from the moment when it suspects the partitioned member.
-    wait(&mut world, "the suspicion", |world| is_suspected(world, 2, ABSENT))?;
+    wait(&mut world, "the suspicion", |world| {
+        is_suspected(world, 2, ABSENT)
+    })?;
     world.pause(2, 3_600 * SECOND);
     let mut text = overhear(&mut world, |world| {
-        wait(world, "the false death", |world| is_failed(world, ABSENT, SUBJECT))?;
+        wait(world, "the false death", |world| {
+            is_failed(world, ABSENT, SUBJECT)
+        })?;
         world.run_for(SECOND);
         Ok(())
     })?;
     text.retain(|(from, _)| *from == ABSENT);
     deliver(&mut world, 2, &text);
-    if is_failed(&world, 2, SUBJECT) { Err("a living member was declared dead on the word of a suspected one".to_owned()) } else { Ok(()) }
+    if is_failed(&world, 2, SUBJECT) {
+        Err("a living member was declared dead on the word of a suspected one".to_owned())
+    } else {
+        Ok(())
+    }
 }

@@ -12,6 +12,14 @@ pub(super) fn simulate(seed: u64) -> Result<(), String> {
     let mut world = GossipWorld::formed(seed, MEMBERS);
     world.link.groups[SUBJECT] = 1;
     world.run_for(SECONDS * SECOND);
-    let death = world.noticed.iter().find(|noticed| noticed.event.kind == EventKind::Failed && noticed.by == SUBJECT);
-    death.map_or(Ok(()), |death| Err(format!("{} was declared dead within {SECONDS} s, on one accusation", death.event.member.name())))
+    let death = world
+        .noticed
+        .iter()
+        .find(|noticed| noticed.event.kind == EventKind::Failed && noticed.by == SUBJECT);
+    death.map_or(Ok(()), |death| {
+        Err(format!(
+            "{} was declared dead within {SECONDS} s, on one accusation",
+            death.event.member.name()
+        ))
+    })
 }

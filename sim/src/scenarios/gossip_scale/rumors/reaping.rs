@@ -14,15 +14,20 @@ pub(super) fn simulate(seed: u64) -> Result<(), String> {
     world.run_for(5 * SECOND);
     world.kill(LEFT);
     world.kill(FAILED);
-    wait(&mut world, "the death", |world| is_failed(world, OBSERVER, FAILED))?;
+    wait(&mut world, "the death", |world| {
+        is_failed(world, OBSERVER, FAILED)
+    })?;
     for [before, hours] in [0u32, 23, 25, 71, 73].array_windows() {
         // A pause skips the hours at no cost.
         let pause = (hours - before) * 3_600 * SECOND;
         world.pause(OBSERVER, pause);
         world.run_for(pause + 60 * SECOND);
-        let listed = [LEFT, FAILED].map(|member| world.machine(OBSERVER).member(&name_of(member)).is_some());
+        let listed =
+            [LEFT, FAILED].map(|member| world.machine(OBSERVER).member(&name_of(member)).is_some());
         if listed != [*hours < 24, *hours < 72] {
-            return Err(format!("after {hours} hours, the member that left and the one that failed are listed: {listed:?}"));
+            return Err(format!(
+                "after {hours} hours, the member that left and the one that failed are listed: {listed:?}"
+            ));
         }
     }
     Ok(())

@@ -40,7 +40,10 @@ impl Content {
         let mut done = 0;
         while done < bytes.len() {
             let (page, from, n) = span(offset + done as u64, bytes.len() - done);
-            let target = self.pages.entry(page).or_insert_with(|| Box::new([0; PAGE as usize]));
+            let target = self
+                .pages
+                .entry(page)
+                .or_insert_with(|| Box::new([0; PAGE as usize]));
             target[from..from + n].copy_from_slice(&bytes[done..done + n]);
             done += n;
         }
@@ -77,7 +80,11 @@ mod tests {
     }
 
     fn step() -> impl Strategy<Value = Step> {
-        let write = (0..12_000u16, proptest::collection::vec(any::<u8>(), 0..6000)).prop_map(|(at, bytes)| Step::Write(at, bytes));
+        let write = (
+            0..12_000u16,
+            proptest::collection::vec(any::<u8>(), 0..6000),
+        )
+            .prop_map(|(at, bytes)| Step::Write(at, bytes));
         prop_oneof![write, (0..20_000u16).prop_map(Step::Resize)]
     }
 

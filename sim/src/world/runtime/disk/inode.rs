@@ -53,7 +53,8 @@ impl Inode {
     pub fn write(&mut self, offset: u64, bytes: &[u8]) {
         self.visible.write(offset, bytes);
         self.reserved = self.reserved.max(offset + bytes.len() as u64);
-        self.unsynced.push_back(FileChange::Write(offset, bytes.to_vec()));
+        self.unsynced
+            .push_back(FileChange::Write(offset, bytes.to_vec()));
     }
 
     /// Reserves space, and grows to it.
@@ -81,10 +82,13 @@ impl Inode {
 
     /// The writes that [`settle`](Inode::settle) would make durable, with their offsets.
     pub fn unsynced_writes(&self, covered: u64) -> impl Iterator<Item = (u64, &[u8])> {
-        self.unsynced.iter().take(covered.saturating_sub(self.settled) as usize).filter_map(|change| match change {
-            FileChange::Write(offset, bytes) => Some((*offset, &bytes[..])),
-            FileChange::Resize(_) => None,
-        })
+        self.unsynced
+            .iter()
+            .take(covered.saturating_sub(self.settled) as usize)
+            .filter_map(|change| match change {
+                FileChange::Write(offset, bytes) => Some((*offset, &bytes[..])),
+                FileChange::Resize(_) => None,
+            })
     }
 
     /// Drops the first `covered` changes from writeback, as a kernel does after a failed sync.
@@ -93,7 +97,9 @@ impl Inode {
     }
 
     fn take_first(&mut self, covered: u64) -> Vec<FileChange> {
-        let n = covered.saturating_sub(self.settled).min(self.unsynced.len() as u64);
+        let n = covered
+            .saturating_sub(self.settled)
+            .min(self.unsynced.len() as u64);
         self.settled += n;
         self.unsynced.drain(..n as usize).collect()
     }
@@ -132,7 +138,9 @@ fn apply(content: &mut Content, change: FileChange) {
 /// Keeps a random subset of a write's sectors. The length may persist without the content. Returns whether anything was
 /// lost.
 fn tear(content: &mut Content, change: FileChange, rng: &mut Prng) -> bool {
-    let FileChange::Write(offset, bytes) = change else { return true };
+    let FileChange::Write(offset, bytes) = change else {
+        return true;
+    };
     let end = offset + bytes.len() as u64;
     if rng.chance(500_000) {
         let size = content.size().max(end);
@@ -196,7 +204,10 @@ mod tests {
                 }
             }
         }
-        assert!(kept > 10 && dropped > 10 && torn > 10, "{kept} {dropped} {torn}");
+        assert!(
+            kept > 10 && dropped > 10 && torn > 10,
+            "{kept} {dropped} {torn}"
+        );
     }
 
     #[test]

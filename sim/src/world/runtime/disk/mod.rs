@@ -43,7 +43,11 @@ struct Root {
 
 impl Drop for Root {
     fn drop(&mut self) {
-        world::try_with(|w| w.host(self.host_id).disk_state.unlock(&self.path, self.mount));
+        world::try_with(|w| {
+            w.host(self.host_id)
+                .disk_state
+                .unlock(&self.path, self.mount)
+        });
     }
 }
 
@@ -61,7 +65,11 @@ pub struct SimFile {
 fn disk_state(w: &mut World, host_id: HostId, process: u64) -> io::Result<&mut DiskState> {
     let (now, host) = (w.now(), w.host(host_id));
     host.disk_state.rng.at(now);
-    if host.process == process { Ok(&mut host.disk_state) } else { Err(io::ErrorKind::NotConnected.into()) }
+    if host.process == process {
+        Ok(&mut host.disk_state)
+    } else {
+        Err(io::ErrorKind::NotConnected.into())
+    }
 }
 
 fn failure(w: &mut World, host_id: HostId, code: i32) -> io::Error {
@@ -96,13 +104,25 @@ impl SimDisk {
     /// The directory `root` of the running task's host, created if it is missing; its own name is durable at once.
     pub fn mount(root: &Path) -> io::Result<SimDisk> {
         let host_id = world::me();
-        let path = root.to_str().ok_or(io::ErrorKind::InvalidInput)?.trim_matches('/').to_owned();
+        let path = root
+            .to_str()
+            .ok_or(io::ErrorKind::InvalidInput)?
+            .trim_matches('/')
+            .to_owned();
         world::with(|w| {
             let host = w.host(host_id);
             let process = host.process;
             host.disk_state.names.found(&path);
             let mount = host.disk_state.mount();
-            Ok(SimDisk { host_id, process, root: Arc::new(Root { host_id, mount, path }) })
+            Ok(SimDisk {
+                host_id,
+                process,
+                root: Arc::new(Root {
+                    host_id,
+                    mount,
+                    path,
+                }),
+            })
         })
     }
 
@@ -115,7 +135,12 @@ impl SimDisk {
     }
 
     /// Runs an operation on the disk and traces it.
-    fn operate<T>(&self, kind: &'static str, name: &str, f: impl FnOnce(&mut DiskState) -> io::Result<T>) -> io::Result<T> {
+    fn operate<T>(
+        &self,
+        kind: &'static str,
+        name: &str,
+        f: impl FnOnce(&mut DiskState) -> io::Result<T>,
+    ) -> io::Result<T> {
         world::with(|w| {
             w.record(self.host_id, Entry::with(kind, 0, 0, name.as_bytes()));
             f(writable(w, self.host_id, self.process)?)
@@ -123,7 +148,12 @@ impl SimDisk {
     }
 
     fn file(&self, path: &str, inode: InodeId) -> SimFile {
-        SimFile { host_id: self.host_id, process: self.process, inode, is_log: path.contains("raft/wal/") }
+        SimFile {
+            host_id: self.host_id,
+            process: self.process,
+            inode,
+            is_log: path.contains("raft/wal/"),
+        }
     }
 
     fn look<T>(&self, f: impl FnOnce(&DiskState) -> io::Result<T>) -> io::Result<T> {
@@ -136,14 +166,17 @@ impl Disk for SimDisk {
 
     fn open(&self, name: &str) -> io::Result<SimFile> {
         let path = self.path(name);
-        world::with(|w| disk_state(w, self.host_id, self.process)?.open(&path)).map(|inode| self.file(&path, inode))
+        world::with(|w| disk_state(w, self.host_id, self.process)?.open(&path))
+            .map(|inode| self.file(&path, inode))
     }
 
     fn create(&self, name: &str) -> io::Result<SimFile> {
         let path = self.path(name);
         // As in production, where a lack of descriptors is reported as a lack of space.
-        world::with(|w| w.host(self.host_id).take_descriptor()).map_err(|_| io::ErrorKind::StorageFull)?;
-        self.operate("disk.create", name, |disk_state| disk_state.create(&path)).map(|inode| self.file(&path, inode))
+        world::with(|w| w.host(self.host_id).take_descriptor())
+            .map_err(|_| io::ErrorKind::StorageFull)?;
+        self.operate("disk.create", name, |disk_state| disk_state.create(&path))
+            .map(|inode| self.file(&path, inode))
     }
 
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
@@ -156,14 +189,25 @@ impl Disk for SimDisk {
 
     fn create_dir(&self, dir: &str) -> io::Result<()> {
         let path = self.path(dir);
-        self.operate("disk.create-dir", dir, |disk_state| disk_state.names.create_dir(&path))
+        self.operate("disk.create-dir", dir, |disk_state| {
+            disk_state.names.create_dir(&path)
+        })
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let (from, to) = (self.path(from), self.path(to));
         // F10. A power loss rarely falls into this window, and other servers' copies then hide the damage.
-        if must_be_durable(&from) && self.look(|disk_state| disk_state.has_unsynced_writes(&from)).unwrap_or(false) {
-            world::with(|w| w.fail("F10-synced-before-rename", format!("{} renames {from} before it is synced", self.host_id)));
+        if must_be_durable(&from)
+            && self
+                .look(|disk_state| disk_state.has_unsynced_writes(&from))
+                .unwrap_or(false)
+        {
+            world::with(|w| {
+                w.fail(
+                    "F10-synced-before-rename",
+                    format!("{} renames {from} before it is synced", self.host_id),
+                )
+            });
         }
         self.operate("disk.rename", &format!("{from} {to}"), |disk_state| {
             let replaced = disk_state.names.rename(&from, &to)?;
@@ -189,7 +233,10 @@ impl Disk for SimDisk {
         })?;
         syncing(self.host_id, time).await;
         world::with(|w| {
-            w.record(self.host_id, Entry::with("disk.sync-dir", covered, 0, dir.as_bytes()));
+            w.record(
+                self.host_id,
+                Entry::with("disk.sync-dir", covered, 0, dir.as_bytes()),
+            );
             let disk_state = disk_state(w, self.host_id, self.process)?;
             if disk_state.fails_sync() {
                 return Err(failure(w, self.host_id, IO_ERROR));
@@ -202,7 +249,9 @@ impl Disk for SimDisk {
     }
 
     fn lock(&self) -> io::Result<()> {
-        world::with(|w| disk_state(w, self.host_id, self.process)?.lock(&self.root.path, self.root.mount))
+        world::with(|w| {
+            disk_state(w, self.host_id, self.process)?.lock(&self.root.path, self.root.mount)
+        })
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
@@ -215,7 +264,11 @@ impl SimFile {
         world::with(|w| f(disk_state(w, self.host_id, self.process)?, self.inode))
     }
 
-    fn operate<T>(&self, entry: Entry, f: impl FnOnce(&mut DiskState, InodeId) -> io::Result<T>) -> io::Result<T> {
+    fn operate<T>(
+        &self,
+        entry: Entry,
+        f: impl FnOnce(&mut DiskState, InodeId) -> io::Result<T>,
+    ) -> io::Result<T> {
         world::with(|w| {
             w.record(self.host_id, entry);
             f(writable(w, self.host_id, self.process)?, self.inode)
@@ -223,8 +276,24 @@ impl SimFile {
     }
 
     fn note(&self, w: &mut World, events: Vec<OnDisk>) {
-        let (at, disk, server, process, file) = (w.now(), w.host(self.host_id).disk, self.host_id, self.process, self.inode);
-        let events = events.into_iter().filter(|_| self.is_log).map(|what| DiskEvent { at, server, disk, process, file, what });
+        let (at, disk, server, process, file) = (
+            w.now(),
+            w.host(self.host_id).disk,
+            self.host_id,
+            self.process,
+            self.inode,
+        );
+        let events = events
+            .into_iter()
+            .filter(|_| self.is_log)
+            .map(|what| DiskEvent {
+                at,
+                server,
+                disk,
+                process,
+                file,
+                what,
+            });
         w.seen.with(|record| record.disks.extend(events));
     }
 
@@ -243,7 +312,11 @@ impl DiskFile for SimFile {
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        let entry = Entry { len: bytes.len(), digest: digest(bytes), ..self.entry("disk.write", offset) };
+        let entry = Entry {
+            len: bytes.len(),
+            digest: digest(bytes),
+            ..self.entry("disk.write", offset)
+        };
         self.operate(entry, |disk_state, inode| {
             disk_state.claim(inode, offset + bytes.len() as u64)?;
             disk_state.inode_mut(inode)?.write(offset, bytes);
@@ -267,7 +340,9 @@ impl DiskFile for SimFile {
     }
 
     async fn sync(&self) -> io::Result<()> {
-        let (covered, time) = self.with(|disk_state, inode| Ok((disk_state.inode(inode)?.written(), disk_state.sync_time())))?;
+        let (covered, time) = self.with(|disk_state, inode| {
+            Ok((disk_state.inode(inode)?.written(), disk_state.sync_time()))
+        })?;
         syncing(self.host_id, time).await;
         world::with(|w| {
             w.record(self.host_id, self.entry("disk.sync", covered));
@@ -282,7 +357,9 @@ impl DiskFile for SimFile {
             }
             if fsync_mode == FsyncMode::Honest {
                 let writes = inode.unsynced_writes(covered).filter(|_| self.is_log);
-                let records = writes.flat_map(|(offset, bytes)| wal::records(offset, bytes)).collect();
+                let records = writes
+                    .flat_map(|(offset, bytes)| wal::records(offset, bytes))
+                    .collect();
                 inode.settle(covered);
                 self.note(w, records);
             }

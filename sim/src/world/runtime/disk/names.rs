@@ -39,7 +39,9 @@ impl NameChange {
     fn touches(&self, directory: &str) -> bool {
         match self {
             NameChange::Set(path, _) | NameChange::Unset(path) => directory_of(path) == directory,
-            NameChange::Move(from, to, _) => directory_of(from) == directory || directory_of(to) == directory,
+            NameChange::Move(from, to, _) => {
+                directory_of(from) == directory || directory_of(to) == directory
+            }
         }
     }
 
@@ -60,7 +62,10 @@ impl NameChange {
 impl Names {
     /// Creates a mount point and its parents, durably.
     pub fn found(&mut self, path: &str) {
-        let ends = path.match_indices('/').map(|(at, _)| at).chain([path.len()]);
+        let ends = path
+            .match_indices('/')
+            .map(|(at, _)| at)
+            .chain([path.len()]);
         for end in ends {
             for names in [&mut self.visible, &mut self.durable] {
                 names.insert(path[..end].to_owned(), DirEntry::Directory);
@@ -71,7 +76,9 @@ impl Names {
     /// The file called `path`.
     pub fn file(&self, path: &str) -> io::Result<InodeId> {
         match self.visible.get(path) {
-            Some(named) => named.inode().ok_or_else(|| io::ErrorKind::IsADirectory.into()),
+            Some(named) => named
+                .inode()
+                .ok_or_else(|| io::ErrorKind::IsADirectory.into()),
             None => Err(io::ErrorKind::NotFound.into()),
         }
     }
@@ -79,10 +86,22 @@ impl Names {
     /// The files in a directory, sorted, without their path.
     pub fn files_in(&self, directory: &str) -> Vec<String> {
         let inside = format!("{directory}/");
-        let start = if directory.is_empty() { "" } else { inside.as_str() };
-        let below = self.visible.range(start.to_owned()..).take_while(|(path, _)| path.starts_with(start));
-        let files = below.filter(|(_, named)| named.inode().is_some()).map(|(path, _)| &path[start.len()..]);
-        files.filter(|name| !name.contains('/')).map(str::to_owned).collect()
+        let start = if directory.is_empty() {
+            ""
+        } else {
+            inside.as_str()
+        };
+        let below = self
+            .visible
+            .range(start.to_owned()..)
+            .take_while(|(path, _)| path.starts_with(start));
+        let files = below
+            .filter(|(_, named)| named.inode().is_some())
+            .map(|(path, _)| &path[start.len()..]);
+        files
+            .filter(|name| !name.contains('/'))
+            .map(str::to_owned)
+            .collect()
     }
 
     /// Names a new file.
@@ -94,7 +113,11 @@ impl Names {
 
     /// Creates a directory and its parents.
     pub fn create_dir(&mut self, path: &str) -> io::Result<()> {
-        let ends: Vec<usize> = path.match_indices('/').map(|(at, _)| at).chain([path.len()]).collect();
+        let ends: Vec<usize> = path
+            .match_indices('/')
+            .map(|(at, _)| at)
+            .chain([path.len()])
+            .collect();
         for end in ends {
             match self.visible.get(&path[..end]) {
                 Some(DirEntry::Directory) => {}
@@ -109,7 +132,11 @@ impl Names {
     pub fn rename(&mut self, from: &str, to: &str) -> io::Result<Option<InodeId>> {
         let inode = self.file(from)?;
         self.need_folder(to)?;
-        let replaced = self.visible.get(to).and_then(|named| named.inode()).filter(|replaced| *replaced != inode);
+        let replaced = self
+            .visible
+            .get(to)
+            .and_then(|named| named.inode())
+            .filter(|replaced| *replaced != inode);
         self.change(NameChange::Move(from.to_owned(), to.to_owned(), inode));
         Ok(replaced)
     }
@@ -128,7 +155,12 @@ impl Names {
 
     /// Makes the changes to `directory` among the first `covered` durable.
     pub fn settle(&mut self, directory: &str, covered: u64) {
-        let due: Vec<u64> = self.unsynced.range(..covered).filter(|(_, change)| change.touches(directory)).map(|(n, _)| *n).collect();
+        let due: Vec<u64> = self
+            .unsynced
+            .range(..covered)
+            .filter(|(_, change)| change.touches(directory))
+            .map(|(n, _)| *n)
+            .collect();
         for n in due {
             if let Some(change) = self.unsynced.remove(&n) {
                 change.apply(&mut self.durable);
@@ -141,8 +173,12 @@ impl Names {
         let mut ended: BTreeSet<String> = BTreeSet::new();
         for change in std::mem::take(&mut self.unsynced).into_values() {
             let dirs: Vec<String> = match &change {
-                NameChange::Set(path, _) | NameChange::Unset(path) => vec![directory_of(path).to_owned()],
-                NameChange::Move(from, to, _) => vec![directory_of(from).to_owned(), directory_of(to).to_owned()],
+                NameChange::Set(path, _) | NameChange::Unset(path) => {
+                    vec![directory_of(path).to_owned()]
+                }
+                NameChange::Move(from, to, _) => {
+                    vec![directory_of(from).to_owned(), directory_of(to).to_owned()]
+                }
             };
             if dirs.iter().any(|directory| ended.contains(directory)) || rng.chance(400_000) {
                 ended.extend(dirs);
@@ -164,16 +200,24 @@ impl Names {
 
     /// The files that have a name now.
     pub fn named(&self) -> BTreeSet<InodeId> {
-        self.visible.values().filter_map(|named| named.inode()).collect()
+        self.visible
+            .values()
+            .filter_map(|named| named.inode())
+            .collect()
     }
 
     /// Whether any name refers to the file, now or after a power loss.
     pub fn hold(&self, inode: InodeId) -> bool {
         let named = DirEntry::File(inode);
         let later = |change: &NameChange| {
-            matches!(change, NameChange::Set(_, n) if *n == named) || matches!(change, NameChange::Move(_, _, i) if *i == inode)
+            matches!(change, NameChange::Set(_, n) if *n == named)
+                || matches!(change, NameChange::Move(_, _, i) if *i == inode)
         };
-        self.visible.values().chain(self.durable.values()).any(|n| *n == named) || self.unsynced.values().any(later)
+        self.visible
+            .values()
+            .chain(self.durable.values())
+            .any(|n| *n == named)
+            || self.unsynced.values().any(later)
     }
 
     fn need_folder(&self, path: &str) -> io::Result<()> {
@@ -241,12 +285,20 @@ mod tests {
         names.create("data/b", 2).unwrap();
         names.settle("data", covered);
         let survivors = |seed| {
-            let mut names =
-                Names { visible: names.visible.clone(), durable: names.durable.clone(), unsynced: names.unsynced.clone(), changes: 2 };
+            let mut names = Names {
+                visible: names.visible.clone(),
+                durable: names.durable.clone(),
+                unsynced: names.unsynced.clone(),
+                changes: 2,
+            };
             names.lose_power(&mut Prng::new(seed, "test", 0));
             names.files_in("data").join(" ")
         };
-        assert!((0..50).map(survivors).all(|left| left == "a" || left == "a b"));
+        assert!(
+            (0..50)
+                .map(survivors)
+                .all(|left| left == "a" || left == "a b")
+        );
         assert!((0..50).map(survivors).any(|left| left == "a"));
     }
 

@@ -77,7 +77,11 @@ impl DiskState {
     /// back until its directory is synced.
     pub fn used_bytes(&self) -> u64 {
         let named = self.names.named();
-        self.inodes.iter().filter(|(id, inode)| inode.handles > 0 || named.contains(id)).map(|(_, inode)| inode.space()).sum()
+        self.inodes
+            .iter()
+            .filter(|(id, inode)| inode.handles > 0 || named.contains(id))
+            .map(|(_, inode)| inode.space())
+            .sum()
     }
 
     /// Bytes that can still be written.
@@ -145,15 +149,20 @@ impl DiskState {
     /// Whether a power loss could tear the file.
     pub(super) fn has_unsynced_writes(&self, path: &str) -> io::Result<bool> {
         let inode = self.inode(self.names.file(path)?)?;
-        Ok(self.hardware.fsync_mode == FsyncMode::Honest && inode.unsynced_writes(inode.written()).next().is_some())
+        Ok(self.hardware.fsync_mode == FsyncMode::Honest
+            && inode.unsynced_writes(inode.written()).next().is_some())
     }
 
     pub(super) fn inode(&self, id: InodeId) -> io::Result<&Inode> {
-        self.inodes.get(&id).ok_or_else(|| io::ErrorKind::NotFound.into())
+        self.inodes
+            .get(&id)
+            .ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
     pub(super) fn inode_mut(&mut self, id: InodeId) -> io::Result<&mut Inode> {
-        self.inodes.get_mut(&id).ok_or_else(|| io::ErrorKind::NotFound.into())
+        self.inodes
+            .get_mut(&id)
+            .ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
     pub(super) fn open(&mut self, path: &str) -> io::Result<InodeId> {
@@ -207,13 +216,18 @@ impl DiskState {
 
     fn sweep(&mut self) {
         let names = &self.names;
-        self.inodes.retain(|id, inode| inode.handles > 0 || names.hold(*id));
+        self.inodes
+            .retain(|id, inode| inode.handles > 0 || names.hold(*id));
     }
 
     /// Reserves space for a file of `size` bytes, or fails with `StorageFull`.
     pub(super) fn claim(&mut self, id: InodeId, size: u64) -> io::Result<()> {
         let grows_by = size.saturating_sub(self.inode(id)?.space());
-        if grows_by > 0 && grows_by > self.free_bytes() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) }
+        if grows_by > 0 && grows_by > self.free_bytes() {
+            Err(io::ErrorKind::StorageFull.into())
+        } else {
+            Ok(())
+        }
     }
 
     /// Number of a new mount.

@@ -149,9 +149,16 @@ pub struct Connections {
 
 impl Connections {
     /// Makes a connection between two addresses.
-    pub fn open(&mut self, dialer: (HostId, SocketAddr), acceptor: (HostId, SocketAddr)) -> ConnectionId {
+    pub fn open(
+        &mut self,
+        dialer: (HostId, SocketAddr),
+        acceptor: (HostId, SocketAddr),
+    ) -> ConnectionId {
         self.made += 1;
-        let connection = TcpConnection { dialer: Side::new(dialer.0, dialer.1), acceptor: Side::new(acceptor.0, acceptor.1) };
+        let connection = TcpConnection {
+            dialer: Side::new(dialer.0, dialer.1),
+            acceptor: Side::new(acceptor.0, acceptor.1),
+        };
         self.all.insert(self.made, connection);
         self.made
     }

@@ -32,17 +32,25 @@ pub async fn connect(addr: SocketAddr) -> io::Result<Stream> {
     let me = world::me();
     world::with(|w| w.host(me).take_descriptor())?;
     let port = u64::from(addr.port());
-    let known = HostId::behind(addr.ip(), me).filter(|to| world::with(|w| w.hosts.contains_key(to)));
+    let known =
+        HostId::behind(addr.ip(), me).filter(|to| world::with(|w| w.hosts.contains_key(to)));
     let Some(to) = known else {
         KernelWait::after(NEIGHBOUR_WAIT).await;
         return Err(io::ErrorKind::HostUnreachable.into());
     };
-    let ip = if addr.ip().is_loopback() { addr.ip() } else { me.ip() };
+    let ip = if addr.ip().is_loopback() {
+        addr.ip()
+    } else {
+        me.ip()
+    };
     let from = SocketAddr::new(ip, world::with(|w| w.host(me).ephemeral_port()));
     let mut wait = FIRST_WAIT;
     loop {
         world::record(Entry::plain("tcp.syn", u64::from(to.0), port));
-        let there = world::with(|w| w.reaches(me, to).then(|| w.network_now().segment_latency(me, to)));
+        let there = world::with(|w| {
+            w.reaches(me, to)
+                .then(|| w.network_now().segment_latency(me, to))
+        });
         let mut met = SynResult::Silence;
         let mut spent = Duration::ZERO;
         if let Some(latency) = there {
@@ -70,12 +78,20 @@ pub async fn connect(addr: SocketAddr) -> io::Result<Stream> {
 /// Handles a SYN at its destination. The handshake counts as complete if the response can get back.
 fn knock(w: &mut World, dialer: (HostId, SocketAddr), acceptor: (HostId, SocketAddr)) -> SynResult {
     let (to, addr) = acceptor;
-    let is_blocked = [Traffic::Syn, Traffic::Port(addr.port())].iter().any(|traffic| w.network.blocks(dialer.0, to, *traffic));
+    let is_blocked = [Traffic::Syn, Traffic::Port(addr.port())]
+        .iter()
+        .any(|traffic| w.network.blocks(dialer.0, to, *traffic));
     if w.host(to).power == Power::Off || is_blocked || !w.reaches(to, dialer.0) {
         return SynResult::Silence;
     }
-    let listening = w.host(to).listeners.iter_mut().find(|(bound, _)| crate::world::takes(**bound, addr));
-    let Some((bound, listening)) = listening else { return SynResult::Refusal };
+    let listening = w
+        .host(to)
+        .listeners
+        .iter_mut()
+        .find(|(bound, _)| crate::world::takes(**bound, addr));
+    let Some((bound, listening)) = listening else {
+        return SynResult::Refusal;
+    };
     if listening.backlog.len() >= BACKLOG {
         return SynResult::Silence;
     }
@@ -91,7 +107,8 @@ fn knock(w: &mut World, dialer: (HostId, SocketAddr), acceptor: (HostId, SocketA
 
 /// The dialer's side exists from here on: a dropped dial closes it.
 async fn established(id: ConnectionId, me: HostId, to: HostId) -> io::Result<Stream> {
-    let stream = world::with(|w| Stream::new(w, id, SideOf::Dialer)).ok_or(io::ErrorKind::ConnectionReset)?;
+    let stream = world::with(|w| Stream::new(w, id, SideOf::Dialer))
+        .ok_or(io::ErrorKind::ConnectionReset)?;
     answer_time(to, me).await;
     world::record(Entry::plain("tcp.connected", id, u64::from(to.0)));
     Ok(stream)

@@ -13,7 +13,9 @@ const MAX_BACKOFF: Duration = Duration::from_secs(120);
 
 /// Sends `segment` from one side. If it does not get through, [`retransmit`] resends it.
 pub(super) fn send(w: &mut World, id: ConnectionId, from: SideOf, segment: Segment) {
-    let Some(connection) = w.connections.find(id) else { return };
+    let Some(connection) = w.connections.find(id) else {
+        return;
+    };
     let (me, peer) = connection.way(from);
     let side = connection.side(from);
     if side.backoff.is_some() {
@@ -27,33 +29,60 @@ pub(super) fn send(w: &mut World, id: ConnectionId, from: SideOf, segment: Segme
 
 /// Whether a segment of this connection gets from one of its hosts to the other now.
 fn gets_through(w: &mut World, id: ConnectionId, from: HostId, to: HostId) -> bool {
-    let port = w.connections.find(id).map_or(0, |connection| connection.side(SideOf::Acceptor).addr.port());
+    let port = w.connections.find(id).map_or(0, |connection| {
+        connection.side(SideOf::Acceptor).addr.port()
+    });
     w.reaches(from, to) && !w.network.blocks(from, to, Traffic::Port(port))
 }
 
 fn fly(w: &mut World, id: ConnectionId, from: SideOf, segment: Segment) {
     let now = w.now();
-    let Some((me, peer)) = w.connections.find(id).map(|c| c.way(from)) else { return };
+    let Some((me, peer)) = w.connections.find(id).map(|c| c.way(from)) else {
+        return;
+    };
     let now = w.network.departure(now, me, peer, entry(id, &segment).len);
     let latency = w.network_now().segment_latency(me, peer);
-    let Some(connection) = w.connections.find(id) else { return };
+    let Some(connection) = w.connections.find(id) else {
+        return;
+    };
     let side = connection.side(from);
     side.latest_arrival = (now + latency).max(side.latest_arrival + 1);
-    let (at, port) = (side.latest_arrival, connection.side(SideOf::Acceptor).addr.port());
+    let (at, port) = (
+        side.latest_arrival,
+        connection.side(SideOf::Acceptor).addr.port(),
+    );
     if let Segment::Content(bytes, _) = &segment {
         crate::world::timeline::message(w, (me, peer), port, bytes.len(), Some(at));
         if w.network.link(me, peer).is_some() {
-            w.schedule(at + w.network.distance(peer, me), Event::Acknowledgement { id, side: from, bytes: bytes.len() });
+            w.schedule(
+                at + w.network.distance(peer, me),
+                Event::Acknowledgement {
+                    id,
+                    side: from,
+                    bytes: bytes.len(),
+                },
+            );
         }
     }
-    w.schedule(at, Event::Segment { id, side: from.other(), segment });
+    w.schedule(
+        at,
+        Event::Segment {
+            id,
+            side: from.other(),
+            segment,
+        },
+    );
 }
 
 /// `bytes` of a side are no longer in flight: its congestion window has room again.
 pub(crate) fn widen(w: &mut World, id: ConnectionId, side: SideOf, bytes: usize) {
     let now = w.now();
-    let Some((me, peer)) = w.connections.find(id).map(|c| c.way(side)) else { return };
-    let (Some(link), Some(connection)) = (w.network.link(me, peer), w.connections.find(id)) else { return };
+    let Some((me, peer)) = w.connections.find(id).map(|c| c.way(side)) else {
+        return;
+    };
+    let (Some(link), Some(connection)) = (w.network.link(me, peer), w.connections.find(id)) else {
+        return;
+    };
     let side = connection.side(side);
     side.congestion.acknowledged(now, &link, bytes);
     let writer = side.writer.take();
@@ -61,24 +90,35 @@ pub(crate) fn widen(w: &mut World, id: ConnectionId, side: SideOf, bytes: usize)
 }
 
 fn stall(w: &mut World, id: ConnectionId, from: SideOf, segment: Segment) {
-    let Some(connection) = w.connections.find(id) else { return };
+    let Some(connection) = w.connections.find(id) else {
+        return;
+    };
     let side = connection.side(from);
     side.stalled.push_back(segment);
     if side.backoff.is_none() {
         side.backoff = Some(FIRST_RETRANSMISSION);
-        w.schedule_after(FIRST_RETRANSMISSION, Event::Retransmission { id, side: from });
+        w.schedule_after(
+            FIRST_RETRANSMISSION,
+            Event::Retransmission { id, side: from },
+        );
     }
 }
 
 /// Retransmits stalled segments and acknowledgements, if the link is open by now.
 pub(crate) fn retransmit(w: &mut World, id: ConnectionId, from: SideOf) {
-    let Some(connection) = w.connections.find(id) else { return };
+    let Some(connection) = w.connections.find(id) else {
+        return;
+    };
     let (me, peer) = connection.way(from);
     let side = connection.side(from);
-    let Some(backoff) = side.backoff.filter(|_| side.holder != Holder::Nobody) else { return };
+    let Some(backoff) = side.backoff.filter(|_| side.holder != Holder::Nobody) else {
+        return;
+    };
     let open = gets_through(w, id, me, peer) && gets_through(w, id, peer, me);
     w.record(me, Entry::plain("tcp.retransmit", id, u64::from(open)));
-    let Some(connection) = w.connections.find(id) else { return };
+    let Some(connection) = w.connections.find(id) else {
+        return;
+    };
     let side = connection.side(from);
     if !open {
         let longer = (backoff * 2).min(MAX_BACKOFF);
@@ -99,9 +139,13 @@ pub(crate) fn retransmit(w: &mut World, id: ConnectionId, from: SideOf) {
 /// The reader has consumed `bytes`, which opens the sender's window once the ACK gets through.
 pub(super) fn acknowledge(w: &mut World, id: ConnectionId, reader: SideOf, bytes: usize) {
     let sender = reader.other();
-    let Some((me, peer)) = w.connections.find(id).map(|c| c.way(reader)) else { return };
+    let Some((me, peer)) = w.connections.find(id).map(|c| c.way(reader)) else {
+        return;
+    };
     let received = gets_through(w, id, me, peer);
-    let Some(connection) = w.connections.find(id) else { return };
+    let Some(connection) = w.connections.find(id) else {
+        return;
+    };
     let side = connection.side(sender);
     if received {
         side.outstanding -= bytes + std::mem::take(&mut side.unacknowledged);
@@ -112,40 +156,60 @@ pub(super) fn acknowledge(w: &mut World, id: ConnectionId, reader: SideOf, bytes
     side.unacknowledged += bytes;
     if side.backoff.is_none() {
         side.backoff = Some(FIRST_RETRANSMISSION);
-        w.schedule_after(FIRST_RETRANSMISSION, Event::Retransmission { id, side: sender });
+        w.schedule_after(
+            FIRST_RETRANSMISSION,
+            Event::Retransmission { id, side: sender },
+        );
     }
 }
 
 /// A segment arrives at `side`.
 pub(crate) fn arrive(w: &mut World, id: ConnectionId, side: SideOf, segment: Segment) {
-    let Some(connection) = w.connections.find(id) else { return };
+    let Some(connection) = w.connections.find(id) else {
+        return;
+    };
     let host_id = connection.side(side).host_id;
-    if w.hosts.get(&host_id).is_none_or(|host| host.power == Power::Off) {
+    if w.hosts
+        .get(&host_id)
+        .is_none_or(|host| host.power == Power::Off)
+    {
         stall(w, id, side.other(), segment);
         return;
     }
     w.record(host_id, entry(id, &segment));
-    let Some(connection) = w.connections.find(id) else { return };
+    let Some(connection) = w.connections.find(id) else {
+        return;
+    };
     let this = connection.side(side);
     match (this.holder, &segment) {
-        (Holder::Process, Segment::Content(..)) if this.broken.is_some() => refuse(w, id, side, segment),
+        (Holder::Process, Segment::Content(..)) if this.broken.is_some() => {
+            refuse(w, id, side, segment)
+        }
         (Holder::Process, Segment::End) if this.broken.is_some() => {}
         (Holder::Process, _) => take(w, id, side, segment),
-        (Holder::Nobody, Segment::Content(..) | Segment::End) | (Holder::Kernel, Segment::Content(..)) => refuse(w, id, side, segment),
+        (Holder::Nobody, Segment::Content(..) | Segment::End)
+        | (Holder::Kernel, Segment::Content(..)) => refuse(w, id, side, segment),
         (Holder::Kernel, Segment::End) | (Holder::Kernel | Holder::Nobody, Segment::Reset) => {}
     }
 }
 
 fn entry(id: ConnectionId, segment: &Segment) -> Entry {
     match segment {
-        Segment::Content(bytes, digest) => Entry { kind: "tcp.arrive", numbers: [id, 0], len: bytes.len(), digest: *digest },
+        Segment::Content(bytes, digest) => Entry {
+            kind: "tcp.arrive",
+            numbers: [id, 0],
+            len: bytes.len(),
+            digest: *digest,
+        },
         Segment::End => Entry::plain("tcp.end", id, 0),
         Segment::Reset => Entry::plain("tcp.reset", id, 0),
     }
 }
 
 fn take(w: &mut World, id: ConnectionId, side: SideOf, segment: Segment) {
-    let Some(connection) = w.connections.find(id) else { return };
+    let Some(connection) = w.connections.find(id) else {
+        return;
+    };
     let this = connection.side(side);
     match segment {
         Segment::Content(bytes, _) => this.inbox.push_back(bytes),
@@ -157,13 +221,18 @@ fn take(w: &mut World, id: ConnectionId, side: SideOf, segment: Segment) {
             w.wake_any(writer);
         }
     }
-    let reader = w.connections.find(id).and_then(|c| c.side(side).reader.take());
+    let reader = w
+        .connections
+        .find(id)
+        .and_then(|c| c.side(side).reader.take());
     w.wake_any(reader);
 }
 
 /// No socket accepts `segment`: the sender gets a reset, or retransmits until it does.
 fn refuse(w: &mut World, id: ConnectionId, side: SideOf, segment: Segment) {
-    let Some((me, peer)) = w.connections.find(id).map(|c| c.way(side)) else { return };
+    let Some((me, peer)) = w.connections.find(id).map(|c| c.way(side)) else {
+        return;
+    };
     if gets_through(w, id, me, peer) {
         fly(w, id, side, Segment::Reset);
     } else {
@@ -173,7 +242,9 @@ fn refuse(w: &mut World, id: ConnectionId, side: SideOf, segment: Segment) {
 
 /// A process closes its side: unread bytes reset the connection (RFC 2525 section 2.17), otherwise a FIN is sent.
 pub(super) fn close(w: &mut World, id: ConnectionId, side: SideOf) {
-    let Some(connection) = w.connections.find(id) else { return };
+    let Some(connection) = w.connections.find(id) else {
+        return;
+    };
     let this = connection.side(side);
     if this.holder != Holder::Process {
         return;
@@ -194,7 +265,10 @@ pub(super) fn close(w: &mut World, id: ConnectionId, side: SideOf) {
 }
 
 fn forget_if_abandoned(w: &mut World, id: ConnectionId) {
-    if w.connections.find(id).is_some_and(|c: &mut TcpConnection| c.is_abandoned()) {
+    if w.connections
+        .find(id)
+        .is_some_and(|c: &mut TcpConnection| c.is_abandoned())
+    {
         w.connections.forget(id);
     }
 }
@@ -202,7 +276,10 @@ fn forget_if_abandoned(w: &mut World, id: ConnectionId) {
 /// Resets a host's connections. Unless `both_ends` is set, the peer finds out when it sends.
 pub(crate) fn reset_all(w: &mut World, host_id: HostId, both_ends: bool) {
     for (id, side) in w.connections.held_by(host_id) {
-        if w.connections.find(id).is_some_and(|connection| connection.way(side) != (host_id, host_id)) {
+        if w.connections
+            .find(id)
+            .is_some_and(|connection| connection.way(side) != (host_id, host_id))
+        {
             take(w, id, side, Segment::Reset);
             if both_ends {
                 take(w, id, side.other(), Segment::Reset);
@@ -238,5 +315,8 @@ pub(crate) fn lose_power(w: &mut World, host_id: HostId) {
 
 /// Unbinds all sockets of a host. Their wakers belong to a dead process.
 fn forget_sockets(host: &mut Host) -> impl Sized {
-    (std::mem::take(&mut host.mailboxes), std::mem::take(&mut host.listeners))
+    (
+        std::mem::take(&mut host.mailboxes),
+        std::mem::take(&mut host.listeners),
+    )
 }

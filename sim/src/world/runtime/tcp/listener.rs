@@ -39,10 +39,28 @@ impl Listener {
         world::with(|w| {
             let host = w.host(host_id);
             let process = host.process;
-            let addr = free_address(host, addr, |host, addr| host.listeners.keys().any(|bound| crate::world::collide(*bound, addr)))?;
-            host.listeners.insert(addr, Listening { process, backlog: VecDeque::new(), waiting: None });
-            w.record(host_id, Entry::plain("tcp.listen", u64::from(addr.port()), 0));
-            Ok(Listener { host_id, process, addr })
+            let addr = free_address(host, addr, |host, addr| {
+                host.listeners
+                    .keys()
+                    .any(|bound| crate::world::collide(*bound, addr))
+            })?;
+            host.listeners.insert(
+                addr,
+                Listening {
+                    process,
+                    backlog: VecDeque::new(),
+                    waiting: None,
+                },
+            );
+            w.record(
+                host_id,
+                Entry::plain("tcp.listen", u64::from(addr.port()), 0),
+            );
+            Ok(Listener {
+                host_id,
+                process,
+                addr,
+            })
         })
     }
 }
@@ -66,7 +84,8 @@ impl TcpListener for Listener {
                     w.discard(old);
                     return Poll::Pending;
                 };
-                let stream = Stream::new(w, id, SideOf::Acceptor).ok_or(io::ErrorKind::ConnectionAborted)?;
+                let stream =
+                    Stream::new(w, id, SideOf::Acceptor).ok_or(io::ErrorKind::ConnectionAborted)?;
                 w.record(self.host_id, Entry::plain("tcp.accept", id, 0));
                 let peer = muster::runtime::TcpStream::peer_addr(&stream)?;
                 Poll::Ready(Ok((stream, peer)))
@@ -80,8 +99,13 @@ impl Drop for Listener {
     fn drop(&mut self) {
         world::try_with(|w| {
             let listeners = &mut w.host(self.host_id).listeners;
-            if listeners.get(&self.addr).is_some_and(|listening| listening.process == self.process) {
-                let Some(listening) = listeners.remove(&self.addr) else { return };
+            if listeners
+                .get(&self.addr)
+                .is_some_and(|listening| listening.process == self.process)
+            {
+                let Some(listening) = listeners.remove(&self.addr) else {
+                    return;
+                };
                 w.discard(listening.waiting);
                 for id in listening.backlog {
                     flow::close(w, id, SideOf::Acceptor);

@@ -42,16 +42,36 @@ impl Stream {
         let connection = w.connections.find(id)?;
         let (host_id, local) = (connection.side(side).host_id, connection.side(side).addr);
         let peer = connection.side(side.other()).addr;
-        Some(Stream { id, side, host_id, peer_host: connection.side(side.other()).host_id, local, peer, spoke: false })
+        Some(Stream {
+            id,
+            side,
+            host_id,
+            peer_host: connection.side(side.other()).host_id,
+            local,
+            peer,
+            spoke: false,
+        })
     }
 
     fn with_side<T>(&self, w: &mut World, f: impl FnOnce(&mut Side) -> T) -> io::Result<T> {
-        let connection = w.connections.find(self.id).ok_or(io::ErrorKind::NotConnected)?;
+        let connection = w
+            .connections
+            .find(self.id)
+            .ok_or(io::ErrorKind::NotConnected)?;
         Ok(f(connection.side(self.side)))
     }
 
-    fn read(&self, w: &mut World, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let max = w.network_now().short_transfer(self.host_id, self.peer_host).unwrap_or(usize::MAX).min(buf.remaining());
+    fn read(
+        &self,
+        w: &mut World,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let max = w
+            .network_now()
+            .short_transfer(self.host_id, self.peer_host)
+            .unwrap_or(usize::MAX)
+            .min(buf.remaining());
         let taken = self.with_side(w, |side| {
             let mut taken = 0;
             while let Some(first) = side.inbox.front_mut().filter(|_| taken < max) {
@@ -73,7 +93,10 @@ impl Stream {
             Poll::Pending
         })?;
         taken.map_ok(|taken| {
-            w.record(self.host_id, Entry::plain("tcp.read", self.id, taken as u64));
+            w.record(
+                self.host_id,
+                Entry::plain("tcp.read", self.id, taken as u64),
+            );
             if taken > 0 {
                 flow::acknowledge(w, self.id, self.side, taken);
             }
@@ -82,8 +105,16 @@ impl Stream {
 
     fn write(&self, w: &mut World, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let (now, link) = (w.now(), w.network.link(self.host_id, self.peer_host));
-        let segment = if link.is_some() { LINK_SEGMENT } else { MAX_SEGMENT_BYTES };
-        let max = w.network_now().short_transfer(self.host_id, self.peer_host).unwrap_or(segment).min(bytes.len());
+        let segment = if link.is_some() {
+            LINK_SEGMENT
+        } else {
+            MAX_SEGMENT_BYTES
+        };
+        let max = w
+            .network_now()
+            .short_transfer(self.host_id, self.peer_host)
+            .unwrap_or(segment)
+            .min(bytes.len());
         let room = self.with_side(w, |side| {
             if let Some(kind) = side.broken {
                 return Poll::Ready(Err(kind.into()));
@@ -103,7 +134,15 @@ impl Stream {
         room.map_ok(|room| {
             let content = Bytes::copy_from_slice(&bytes[..room]);
             let digest = digest(&content);
-            w.record(self.host_id, Entry { kind: "tcp.write", numbers: [self.id, 0], len: room, digest });
+            w.record(
+                self.host_id,
+                Entry {
+                    kind: "tcp.write",
+                    numbers: [self.id, 0],
+                    len: room,
+                    digest,
+                },
+            );
             if room > 0 {
                 flow::send(w, self.id, self.side, Segment::Content(content, digest));
             }
@@ -115,13 +154,18 @@ impl Stream {
     fn check_first_words(&mut self, w: &mut World, bytes: &[u8]) {
         let between_agents = [self.local.port(), self.peer.port()].contains(&AGENTS_PORT);
         if w.in_tls && between_agents && !self.spoke && !begins_record(bytes) {
-            w.fail("G9-never-in-clear", format!("{} sent plaintext to {}", self.host_id, self.peer));
+            w.fail(
+                "G9-never-in-clear",
+                format!("{} sent plaintext to {}", self.host_id, self.peer),
+            );
         }
         self.spoke = true;
     }
 
     fn finish(&self, w: &mut World) -> io::Result<()> {
-        let first = self.with_side(w, |side| !std::mem::replace(&mut side.finished, true) && side.broken.is_none())?;
+        let first = self.with_side(w, |side| {
+            !std::mem::replace(&mut side.finished, true) && side.broken.is_none()
+        })?;
         if first {
             w.record(self.host_id, Entry::plain("tcp.finish", self.id, 0));
             flow::send(w, self.id, self.side, Segment::End);
@@ -131,13 +175,21 @@ impl Stream {
 }
 
 impl AsyncRead for Stream {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         world::with(|w| self.read(w, cx, buf))
     }
 }
 
 impl AsyncWrite for Stream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         world::with(|w| {
             self.check_first_words(w, bytes);
             self.write(w, cx, bytes)

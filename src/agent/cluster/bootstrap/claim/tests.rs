@@ -24,7 +24,10 @@ fn a_claim_whose_write_failed_is_written_again_before_it_is_granted() {
     assert_eq!(writes.checked(ClaimDecision::Granted), ClaimDecision::Grant);
     assert_eq!(writes.checked(ClaimDecision::Refuse), ClaimDecision::Refuse);
     writes.note(&Ok(()));
-    assert_eq!(writes.checked(ClaimDecision::Granted), ClaimDecision::Granted);
+    assert_eq!(
+        writes.checked(ClaimDecision::Granted),
+        ClaimDecision::Granted
+    );
 }
 
 #[test]
@@ -36,9 +39,20 @@ fn only_the_first_of_a_set_proposes_it_and_only_to_its_own_servers() {
 
 #[test]
 fn a_claim_for_another_set_is_only_free_when_its_proposer_says_so() {
-    assert_eq!(ruling(2, &[1, 2, 3], 0, &[0, 2, 3]), ClaimDecision::AskFirst(NodeId::from(1)));
-    assert_eq!(ruling(1, &[1, 2, 3], 0, &[0, 1, 2]), ClaimDecision::Refuse, "its own proposal is under way");
-    assert_eq!(ruling(2, &[1, 2, 3], 1, &[1, 2, 3, 4]), ClaimDecision::Grant, "the proposer has a new one");
+    assert_eq!(
+        ruling(2, &[1, 2, 3], 0, &[0, 2, 3]),
+        ClaimDecision::AskFirst(NodeId::from(1))
+    );
+    assert_eq!(
+        ruling(1, &[1, 2, 3], 0, &[0, 1, 2]),
+        ClaimDecision::Refuse,
+        "its own proposal is under way"
+    );
+    assert_eq!(
+        ruling(2, &[1, 2, 3], 1, &[1, 2, 3, 4]),
+        ClaimDecision::Grant,
+        "the proposer has a new one"
+    );
 }
 
 /// One step of the model, on one of five servers.
@@ -53,7 +67,9 @@ enum Act {
 }
 
 fn act() -> impl Strategy<Value = Act> {
-    let set = |first: u64| prop::sample::subsequence((first + 1..5).collect::<Vec<_>>(), 1..=(4 - first) as usize);
+    let set = |first: u64| {
+        prop::sample::subsequence((first + 1..5).collect::<Vec<_>>(), 1..=(4 - first) as usize)
+    };
     prop_oneof![
         2 => (0u64..4).prop_flat_map(move |first| set(first).prop_map(move |rest| {
             Act::Propose(first, [first].into_iter().chain(rest).collect())
@@ -82,8 +98,12 @@ impl Model {
             ClaimDecision::Grant | ClaimDecision::Granted => true,
             ClaimDecision::Refuse => false,
             ClaimDecision::AskFirst(proposer) => {
-                let proposer = held.iter().find(|n| NodeId::from(**n) == proposer).expect("the first of the set");
-                !self.formed.iter().any(|set| set[0] == *proposer) && self.held.get(proposer) != Some(&held)
+                let proposer = held
+                    .iter()
+                    .find(|n| NodeId::from(**n) == proposer)
+                    .expect("the first of the set");
+                !self.formed.iter().any(|set| set[0] == *proposer)
+                    && self.held.get(proposer) != Some(&held)
             }
         };
         if granted {
@@ -108,7 +128,9 @@ impl Model {
                 }
             }
             Act::Ask(by) => {
-                let Some((set, granted)) = self.rounds.get(by).cloned() else { return };
+                let Some((set, granted)) = self.rounds.get(by).cloned() else {
+                    return;
+                };
                 if !self.grant(set[granted], *by, &set) {
                     return self.give_up(*by);
                 }
@@ -142,7 +164,12 @@ proptest! {
 #[test]
 fn sets_that_overlap_do_not_block_each_other_for_ever() {
     let mut model = Model::default();
-    for act in [Act::Propose(1, vec![1, 2, 3]), Act::Propose(0, vec![0, 1, 2, 3]), Act::Ask(1), Act::Ask(0)] {
+    for act in [
+        Act::Propose(1, vec![1, 2, 3]),
+        Act::Propose(0, vec![0, 1, 2, 3]),
+        Act::Ask(1),
+        Act::Ask(0),
+    ] {
         model.step(&act);
     }
     assert!(model.formed.is_empty());
