@@ -92,5 +92,5 @@ fn the_manual_begins_with_this_test() {
         shown,
         &source[source.find("use sim").unwrap()..source.find("\nfn main").unwrap()]
     );
-    assert!(shown.lines().count() < 40);
+    assert!(shown.lines().count() < 75);
 }

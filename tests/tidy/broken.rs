@@ -277,35 +277,59 @@ fn waiting_and_locking_below_the_runtime_is_caught() {
 }
 
 #[test]
-fn a_long_file_and_a_long_function_are_caught() {
-    let long = format!(
-        "fn long() {{\n{}}}\n",
-        "    f();\n".repeat(sizes::MAX_FUNCTION_LINES - 1)
-    );
-    assert_caught(
-        sizes::breaches,
-        "src/model/a.rs",
-        &long,
-        "`long` has 71 lines",
-    );
+fn a_long_function_is_caught_and_only_its_code_counts() {
+    // The signature and the closing brace are two of the lines.
+    let function = |lines: usize| {
+        format!(
+            "fn long() {{\n{}}}\n",
+            "    // Why.\n    f();\n\n".repeat(lines - 2)
+        )
+    };
+    let long = function(sizes::MAX_FUNCTION_LINES + 1);
+    let message = format!("`long` has {} lines", sizes::MAX_FUNCTION_LINES + 1);
+
+    assert_caught(sizes::breaches, "src/model/a.rs", &long, &message);
     assert_caught(
         sizes::breaches,
         "src/model/a.rs",
         &format!("impl A {{ {long} }}"),
-        "`long` has 71 lines",
+        &message,
     );
-    let right = format!(
-        "fn right() {{\n{}}}\n",
-        "    f();\n".repeat(sizes::MAX_FUNCTION_LINES - 2)
+    assert_clean(
+        sizes::breaches,
+        "src/model/a.rs",
+        &function(sizes::MAX_FUNCTION_LINES),
     );
-    assert_clean(sizes::breaches, "src/model/a.rs", &right);
+}
+
+#[test]
+fn a_long_file_is_caught_and_only_its_code_counts() {
+    let file = |lines: usize| "/// What.\nuse a;\n\n".repeat(lines);
+    let message = format!("{} lines", sizes::MAX_FILE_LINES + 1);
+
     assert_caught(
         sizes::breaches,
         "src/model/a.rs",
-        &"// line\n".repeat(501),
-        "501 lines",
+        &file(sizes::MAX_FILE_LINES + 1),
+        &message,
     );
-    assert_clean(sizes::breaches, "src/model/a.rs", &"// line\n".repeat(500));
+    assert_clean(
+        sizes::breaches,
+        "src/model/a.rs",
+        &file(sizes::MAX_FILE_LINES),
+    );
+}
+
+#[test]
+fn a_call_is_found_when_its_arguments_are_on_the_next_line() {
+    let skip = "fn f() { eprintln!(\n    \"skipped\"\n); }";
+    assert_caught(skips::breaches, "tests/a.rs", skip, "a printed skip");
+
+    let decode = (
+        "src/a.rs".to_owned(),
+        "codec::decode(\n    \"vote\",".to_owned(),
+    );
+    assert_eq!(super::codecs::breaches(&[decode]).len(), 1);
 }
 
 #[test]

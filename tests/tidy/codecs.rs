@@ -20,7 +20,7 @@ pub fn breaches(files: &[(String, String)]) -> Vec<Breach> {
         for what in READS
             .iter()
             .flat_map(|read| text.split(read).skip(1))
-            .filter(|rest| rest.starts_with('"'))
+            .filter(|rest| rest.trim_start().starts_with('"'))
             .filter_map(quoted)
         {
             if !tested.contains(&what) {

@@ -5,23 +5,15 @@ use super::source::Source;
 
 /// Lines that print a skip of their own, which the harness hides when the test passes.
 pub fn breaches(source: &Source) -> Vec<Breach> {
-    let prints_skip = |line: &str| {
-        line.split("println!(")
-            .skip(1)
-            .any(|printed| printed.to_lowercase().starts_with("\"skip"))
-    };
-    let lines = source
-        .text
-        .lines()
-        .zip(1..)
-        .filter(|(line, _)| prints_skip(line));
-    lines
-        .map(|(_, number)| {
-            Breach::at(
-                source,
-                number,
-                "a printed skip is hidden: call `skip` of tests/support/skip.rs",
-            )
-        })
-        .collect()
+    const RULE: &str = "a printed skip is hidden: call `skip` of tests/support/skip.rs";
+
+    let mut found = Vec::new();
+    for (offset, call) in source.text.match_indices("println!(") {
+        let (before, rest) = source.text.split_at(offset + call.len());
+        let start: String = rest.trim_start().chars().take(5).collect();
+        if start.eq_ignore_ascii_case("\"skip") {
+            found.push(Breach::at(source, before.lines().count(), RULE));
+        }
+    }
+    found
 }
