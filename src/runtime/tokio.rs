@@ -7,6 +7,8 @@ mod profile;
 mod sync_thread;
 mod udp;
 mod unix;
+#[cfg(test)]
+pub(crate) mod virtual_time;
 
 use super::{
     CpuSamples, Disk, DiskFile, FileSyncer, OpenFiles, ProgramEnd, ProgramOutcome, ProgramSpec,
@@ -49,11 +51,22 @@ mod clock {
     }
 
     pub fn now() -> Instant {
+        #[cfg(test)]
+        if super::virtual_time::is_on() {
+            let elapsed = tokio::time::Instant::now().into_std() - start();
+            return Instant::from_nanos(elapsed.as_nanos() as u64);
+        }
+
         Instant::from_nanos(start().elapsed().as_nanos() as u64)
     }
 
     /// Counted from the host's boot, so it is the same in all its processes.
     pub fn boot_time() -> Instant {
+        #[cfg(test)]
+        if super::virtual_time::is_on() {
+            return now();
+        }
+
         let time = clock_gettime(ClockId::Boottime);
         let (seconds, nanos) = (
             u64::try_from(time.tv_sec).unwrap_or(0),

@@ -4,13 +4,13 @@ use super::cluster::{Cluster, SOON, put, tuning, value, write};
 use crate::model::simulation::switches;
 use crate::model::{Key, NodeId, Topic};
 use crate::raft::{Consistency, DiskSpace, ProposeError, RaftRole, ReadError, Retry, method};
-use crate::runtime::tokio::Tokio;
+use crate::runtime::tokio::{Tokio, virtual_time};
 use crate::runtime::{Runtime, timeout};
 use std::time::Duration;
 
 #[test]
 fn a_server_alone_leads_and_applies_what_is_proposed() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(1).await;
         let raft = cluster.raft(1);
         let index = write(raft, "a", "1").await.unwrap();
@@ -23,7 +23,7 @@ fn a_server_alone_leads_and_applies_what_is_proposed() {
 
 #[test]
 fn a_leader_that_is_cut_off_says_for_how_long_it_has_not_heard_a_quorum() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(3).await;
         let leader = cluster.leader().await;
         let raft = cluster.raft(leader);
@@ -43,7 +43,7 @@ fn a_leader_that_is_cut_off_says_for_how_long_it_has_not_heard_a_quorum() {
 
 #[test]
 fn what_is_acknowledged_reaches_every_server() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(3).await;
         let leader = cluster.leader().await;
         let writes = (0..200).map(|i| {
@@ -64,7 +64,7 @@ fn what_is_acknowledged_reaches_every_server() {
 
 #[test]
 fn a_read_on_the_leader_sees_what_was_acknowledged_before_it() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(3).await;
         let raft = cluster.raft(cluster.leader().await);
         for round in 0..20 {
@@ -79,7 +79,7 @@ fn a_read_on_the_leader_sees_what_was_acknowledged_before_it() {
 
 #[test]
 fn a_default_read_under_the_lease_asks_no_other_server() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(3).await;
         let leader = cluster.leader().await;
         write(cluster.raft(leader), "a", "1").await.unwrap();
@@ -108,7 +108,7 @@ fn a_default_read_under_the_lease_asks_no_other_server() {
 
 #[test]
 fn a_follower_says_who_leads() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(3).await;
         let (leader, follower) = (cluster.leader().await, cluster.follower().await);
         cluster.settle().await;
@@ -133,7 +133,7 @@ fn a_follower_says_who_leads() {
 
 #[test]
 fn a_leader_cut_off_answers_no_read_and_takes_no_proposal_once_its_lease_is_over() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(3).await;
         let old = cluster.leader().await;
         cluster.settle().await;
@@ -175,7 +175,7 @@ fn a_leader_cut_off_answers_no_read_and_takes_no_proposal_once_its_lease_is_over
 
 #[test]
 fn without_proof_of_leadership_a_deposed_leader_answers_stale() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::empty(tuning());
         switches(|run| run.planted = Some("unproven-reads"));
         cluster.start(1).await;
@@ -192,7 +192,7 @@ fn without_proof_of_leadership_a_deposed_leader_answers_stale() {
 
 #[test]
 fn a_wait_ends_with_a_change_to_what_was_asked() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(1).await;
         let raft = cluster.raft(1);
         let seen = write(raft, "a", "1").await.unwrap();
@@ -208,7 +208,7 @@ fn a_wait_ends_with_a_change_to_what_was_asked() {
 
 #[test]
 fn a_full_disk_refuses_proposals_and_goes_on_reading() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(1).await;
         let raft = cluster.raft(1);
         write(raft, "a", "1").await.unwrap();
@@ -225,7 +225,7 @@ fn a_full_disk_refuses_proposals_and_goes_on_reading() {
 
 #[test]
 fn a_leader_without_space_hands_over() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(3).await;
         let full = cluster.leader().await;
         cluster.settle().await;

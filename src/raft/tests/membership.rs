@@ -4,7 +4,7 @@ use super::cluster::{Cluster, SOON, server, tuning, value, write};
 use crate::model::{NodeId, Suffrage};
 use crate::raft::types::{Membership, Payload};
 use crate::raft::{BootstrapError, ChangeError, Raft, RaftRole, Server, method};
-use crate::runtime::tokio::Tokio;
+use crate::runtime::tokio::{Tokio, virtual_time};
 use crate::runtime::{Runtime, sleep, timeout};
 use futures_util::poll;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +13,7 @@ use std::task::Poll;
 
 #[test]
 fn a_server_is_added_without_a_vote_and_then_given_one() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::of(1).await;
         let index = write(cluster.raft(1), "a", "1").await.unwrap();
         cluster.start(2).await;
@@ -61,7 +61,7 @@ fn a_server_is_added_without_a_vote_and_then_given_one() {
 
 #[test]
 fn a_leader_who_was_alone_sends_heartbeats_as_soon_as_there_is_somebody_to_hear_them() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::of(1).await;
         write(cluster.raft(1), "a", "1").await.unwrap();
         cluster.start(2).await;
@@ -86,7 +86,7 @@ fn a_leader_who_was_alone_sends_heartbeats_as_soon_as_there_is_somebody_to_hear_
 
 #[test]
 fn a_server_that_moved_gets_its_new_address_and_one_that_did_not_changes_nothing() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(1).await;
         let raft = cluster.raft(1);
         raft.add_server(NodeId::from(2), server(2)).await.unwrap();
@@ -108,7 +108,7 @@ fn a_server_that_moved_gets_its_new_address_and_one_that_did_not_changes_nothing
 
 #[test]
 fn a_voter_that_is_removed_counts_no_more() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::of(3).await;
         let (leader, gone) = (cluster.leader().await, cluster.follower().await);
         cluster.settle().await;
@@ -142,7 +142,7 @@ async fn begin_change(raft: &Raft<Tokio>, next: BTreeSet<NodeId>) {
 
 #[test]
 fn a_change_of_voters_that_its_leader_left_half_made_is_finished_by_the_next() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::of(3).await;
         let gone = cluster.leader().await;
         let others: Vec<u64> = (1..=3).filter(|n| *n != gone).collect();
@@ -179,7 +179,7 @@ fn a_change_of_voters_that_its_leader_left_half_made_is_finished_by_the_next() {
 
 #[test]
 fn a_leader_that_finishes_the_change_that_takes_its_own_vote_hands_over() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(3).await;
         let leader = cluster.leader().await;
         let others: Vec<u64> = (1..=3).filter(|n| *n != leader).collect();
@@ -196,7 +196,7 @@ fn a_leader_that_finishes_the_change_that_takes_its_own_vote_hands_over() {
 
 #[test]
 fn a_change_goes_on_when_its_caller_gives_up() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(3).await;
         let (leader, gone) = (cluster.leader().await, cluster.follower().await);
         let raft = cluster.raft(leader);
@@ -219,7 +219,7 @@ fn a_change_goes_on_when_its_caller_gives_up() {
 
 #[test]
 fn a_replacement_votes_instead_of_the_dead_so_that_another_may_die() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::of(3).await;
         let (leader, gone) = (cluster.leader().await, cluster.follower().await);
         cluster.settle().await;
@@ -245,7 +245,7 @@ fn a_replacement_votes_instead_of_the_dead_so_that_another_may_die() {
 
 #[test]
 fn of_three_voters_one_of_whom_is_dead_only_that_one_can_be_lost() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::of(3).await;
         let (leader, dead) = (cluster.leader().await, cluster.follower().await);
         let living = (1..=3).find(|n| ![leader, dead].contains(n)).unwrap();
@@ -266,7 +266,7 @@ fn of_three_voters_one_of_whom_is_dead_only_that_one_can_be_lost() {
 
 #[test]
 fn a_leader_that_removes_itself_hands_over() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(3).await;
         let leader = cluster.leader().await;
         cluster
@@ -288,7 +288,7 @@ fn a_leader_that_removes_itself_hands_over() {
 
 #[test]
 fn a_change_that_makes_no_sense_is_refused_by_name() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(1).await;
         let raft = cluster.raft(1);
         let stranger = NodeId::from(9);
@@ -316,7 +316,7 @@ fn a_change_that_makes_no_sense_is_refused_by_name() {
 
 #[test]
 fn a_cluster_is_not_formed_without_the_server_that_forms_it() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::empty(tuning());
         cluster.start(1).await;
         let without = BTreeMap::from([(NodeId::from(2), server(2))]);

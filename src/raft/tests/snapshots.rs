@@ -4,7 +4,7 @@ use super::cluster::{Cluster, SOON, server, tuning, value, write};
 use crate::config::RaftTuning;
 use crate::model::{Index, NodeId};
 use crate::raft::{Raft, method};
-use crate::runtime::tokio::Tokio;
+use crate::runtime::tokio::{Tokio, virtual_time};
 use crate::runtime::{Disk, Runtime, timeout};
 use openraft::rt::watch::WatchReceiver as _;
 
@@ -37,7 +37,7 @@ async fn fill(raft: &Raft<Tokio>, keys: u64, bytes: usize) {
 
 #[test]
 fn a_restarted_server_reads_its_snapshot_and_what_follows() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::tuned(1, short_log()).await;
         fill(cluster.raft(1), 20, 100).await;
         let compacted = compact(cluster.raft(1)).await;
@@ -63,7 +63,7 @@ fn a_restarted_server_reads_its_snapshot_and_what_follows() {
 
 #[test]
 fn a_new_server_gets_the_snapshot_and_goes_on_where_it_stopped() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::tuned(1, short_log()).await;
         fill(cluster.raft(1), 16, 100_000).await;
         let compacted = compact(cluster.raft(1)).await;
@@ -101,7 +101,7 @@ fn a_new_server_gets_the_snapshot_and_goes_on_where_it_stopped() {
 
 #[test]
 fn a_server_that_lags_behind_the_log_catches_up_and_votes_on() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::tuned(3, short_log()).await;
         let (leader, late) = (cluster.leader().await, cluster.follower().await);
         cluster.settle().await;
@@ -125,7 +125,7 @@ fn a_server_that_lags_behind_the_log_catches_up_and_votes_on() {
 
 #[test]
 fn snapshots_are_made_once_enough_was_applied() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let tuning = RaftTuning {
             snapshot_threshold: 10,
             snapshot_interval: std::time::Duration::from_millis(50),
@@ -141,7 +141,7 @@ fn snapshots_are_made_once_enough_was_applied() {
 
 #[test]
 fn only_the_newest_snapshot_and_the_one_before_are_kept() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::tuned(1, short_log()).await;
         let mut last = 0;
         for round in 0..4 {

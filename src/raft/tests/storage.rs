@@ -7,7 +7,7 @@ use crate::config::RaftTuning;
 use crate::model::{FormatLevel, NodeId};
 use crate::raft::types::{LogEntry, LogId, Payload};
 use crate::raft::{DiskSpace, LogSetup, OpenError, ProposeError, Raft};
-use crate::runtime::tokio::Tokio;
+use crate::runtime::tokio::{Tokio, virtual_time};
 use crate::runtime::{Disk, DiskFile, Runtime, timeout};
 use crate::state::Command;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ async fn snapshot(raft: &Raft<Tokio>) {
 
 #[test]
 fn a_corrupt_snapshot_is_set_aside_and_the_one_before_is_used_while_the_log_reaches_it() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::tuned(
             1,
             RaftTuning {
@@ -75,7 +75,7 @@ fn a_corrupt_snapshot_is_set_aside_and_the_one_before_is_used_while_the_log_reac
 
 #[test]
 fn a_log_whose_beginning_is_in_no_readable_snapshot_refuses_to_open_and_names_the_file() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::tuned(
             1,
             RaftTuning {
@@ -111,7 +111,7 @@ fn a_log_whose_beginning_is_in_no_readable_snapshot_refuses_to_open_and_names_th
 
 #[test]
 fn a_snapshot_of_a_newer_release_refuses_to_open_and_stays_where_it_lies() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::of(1).await;
         let newer = FormatLevel::new(FormatLevel::NEWEST.version());
         cluster
@@ -136,7 +136,7 @@ fn a_snapshot_of_a_newer_release_refuses_to_open_and_stays_where_it_lies() {
 
 #[test]
 fn a_command_that_not_every_server_reads_is_not_proposed() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(1).await;
         assert_eq!(cluster.raft(1).is_read_by_all(FormatLevel::FIRST), Ok(()));
         let (needed, in_force) = (FormatLevel::new(1), FormatLevel::FIRST);
@@ -155,7 +155,7 @@ fn a_command_that_not_every_server_reads_is_not_proposed() {
 
 #[test]
 fn a_log_that_the_snapshot_replaced_is_dropped_when_a_power_loss_brought_it_back() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::of(1).await;
         cluster.restart(1).await;
         cluster.settle().await;
@@ -203,7 +203,7 @@ async fn open(folder: &TestDirectory, log: MemoryLog) -> Result<Raft<Tokio>, Ope
 
 #[test]
 fn what_was_left_half_written_is_cleared_away() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let folder = TestDirectory::new();
         folder.disk().create_dir("snapshots").unwrap();
         folder.disk().create("snapshots/incoming.tmp").unwrap();
@@ -220,7 +220,7 @@ fn what_was_left_half_written_is_cleared_away() {
 
 #[test]
 fn a_disk_that_fails_stops_the_log_and_is_reported_once() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(1).await;
         write(cluster.raft(1), "a", "1").await.unwrap();
         cluster.nodes[&1].log.content().fault = Some(std::io::ErrorKind::Other);
@@ -248,7 +248,7 @@ fn a_disk_that_fails_stops_the_log_and_is_reported_once() {
 
 #[test]
 fn a_stop_that_was_asked_for_is_not_fatal() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(1).await;
         let mut leadership = cluster.raft(1).watch_leadership();
         cluster.raft(1).shutdown().await;

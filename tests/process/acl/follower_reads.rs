@@ -106,24 +106,42 @@ fn a_follower_answers_with_the_last_write_and_the_leaders_permissions() {
 fn a_blocking_query_waits_at_a_follower_as_long_as_that_has_a_leader() {
     let site = Site::new("follower-waits");
     let [leader, follower, open] = three(&site);
-    let wait_through = |event: &dyn Fn()| {
-        let line = format!(
-            "GET /v1/kv/k?raw&index={}",
-            leader.must(ROOT, "GET /v1/kv/k", &Value::Null)[0]["ModifyIndex"]
-        );
+
+    let blocked_queries = |server: &Agent| metric(server, "rpc_queries_blocking");
+    let try_to_wait_through = |event: &dyn Fn()| {
+        let entries = leader.must(ROOT, "GET /v1/kv/k", &Value::Null);
+        let line = format!("GET /v1/kv/k?raw&index={}", entries[0]["ModifyIndex"]);
         follower.until("it has caught up", || {
             answers_itself(&follower, "GET /v1/kv/k")
         });
-        let idle = metric(&follower, "rpc_queries_blocking");
+
+        let idle_at_follower = blocked_queries(&follower);
+        let idle_at_leader = blocked_queries(&leader);
+        let waits_at_follower = || blocked_queries(&follower) > idle_at_follower;
+
         thread::scope(|scope| {
-            let waiting = scope.spawn(|| follower.ask(ROOT, &line, ""));
-            follower.until("the query waits there", || {
-                metric(&follower, "rpc_queries_blocking") > idle
+            let query = scope.spawn(|| follower.ask(ROOT, &line, ""));
+            follower.until("the query waits", || {
+                waits_at_follower() || blocked_queries(&leader) > idle_at_leader
             });
+
+            // A follower that is slow to catch up forwards the query. End it, and try again.
+            if !waits_at_follower() {
+                let fresh = Value::from(entries[0]["ModifyIndex"].to_string());
+                leader.must(ROOT, "PUT /v1/kv/k", &fresh);
+                return None;
+            }
+
             event();
-            text(&waiting.join().unwrap().body)
+            Some(text(&query.join().unwrap().body))
         })
     };
+    let wait_through = |event: &dyn Fn()| {
+        (0..20)
+            .find_map(|_| try_to_wait_through(event))
+            .expect("the follower keeps one of 20 queries")
+    };
+
     assert_eq!(
         wait_through(&|| drop(leader.must(ROOT, "PUT /v1/kv/k", &1.into()))),
         "1"
