@@ -92,7 +92,7 @@ impl Contacts {
     }
 
     /// Records a follower's reply to a heartbeat of `term`.
-    pub(super) fn answered(&self, term: u64, follower: NodeId, (sent, now): (Instant, Instant)) {
+    pub(super) fn answered(&self, term: u64, follower: NodeId, sent: Instant, now: Instant) {
         let mut contacts = self.of(term, now);
         if contacts.term == term {
             let (at, round_trip) = (now.min(sent + MAX_REPLY_AGE), now.since(sent));
@@ -191,19 +191,19 @@ mod tests {
                 .of(term, at(9_000))
                 .of_quorum(NodeId::from(1), &voters, at(9_000))
         };
-        contacts.answered(1, NodeId::from(2), (at(100), at(600)));
+        contacts.answered(1, NodeId::from(2), at(100), at(600));
         assert_eq!(
             [1, 3, 5].map(|servers| quorum(1, servers)),
             [Some(at(9_000)), Some(at(600)), None]
         );
-        contacts.answered(1, NodeId::from(3), (at(100), at(8_000)));
+        contacts.answered(1, NodeId::from(3), at(100), at(8_000));
         assert_eq!(
             [3, 5].map(|servers| quorum(1, servers)),
             [Some(at(2_100)), Some(at(600))],
             "a very late reply is old news"
         );
         assert_eq!(quorum(2, 3), None);
-        contacts.answered(1, NodeId::from(2), (at(8_500), at(8_600)));
+        contacts.answered(1, NodeId::from(2), at(8_500), at(8_600));
         assert_eq!(quorum(2, 3), None, "a reply to an earlier term");
     }
 }

@@ -4,7 +4,7 @@
 use super::handle::{Raft, RaftInner};
 use super::leadership::{Leadership, RaftRole, is_leader_of_nobody};
 use crate::model::{Index, Instant};
-use crate::runtime::{Runtime, sleep};
+use crate::runtime::{Runtime, sleep, watch};
 use openraft::rt::watch::WatchReceiver as _;
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
@@ -28,62 +28,61 @@ const ABSTENTION: Duration = Duration::from_secs(5);
 /// How often round trips are checked against the supported limit.
 const ROUND_TRIP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Counters for one term.
+// A follower that lags is noticed before it counts as cut off.
+const _: () = assert!(LAGGING_AFTER.as_millis() < CUT_OFF_AFTER.as_millis());
+const _: () = assert!(CUT_OFF_AFTER.as_millis() < STALLED_AFTER.as_millis());
+
+/// A leader's counters for one term.
 #[derive(Default)]
 struct TermCounts {
     term: u64,
+    /// Consecutive heartbeats without a quorum.
     unanswered: u32,
+    /// Heartbeats since this server's removal was committed.
     while_removed: u32,
+    /// The commit index at the last heartbeat.
     committed: Option<Index>,
     round_trips_due: Option<Instant>,
 }
 
 /// Runs until Raft stops.
 pub(super) async fn keep_in_contact<R: Runtime>(inner: Weak<RaftInner<R>>) -> Option<()> {
-    let (mut leadership, mut metrics) = inner
-        .upgrade()
-        .map(|inner| (inner.leadership.clone(), inner.core.server_metrics()))?;
+    let mut changes = inner.upgrade()?.leadership.clone();
+    let mut metrics = inner.upgrade()?.core.server_metrics();
     let mut counts = TermCounts::default();
+
     loop {
-        let (raft, now) = (Raft(inner.upgrade()?), *leadership.borrow_and_update());
-        let is_idle = now.is_us() && is_leader_of_nobody::<R>(&metrics.borrow_and_update());
-        let is_longer =
-            |silence: Option<Duration>, limit| silence.is_none_or(|silence| silence > limit);
-        let is_cut_off = is_longer(raft.leader_silence(), CUT_OFF_AFTER)
-            || is_longer(raft.last_contact(), STALLED_AFTER);
-        raft.0
-            .cut_off
-            .send_if_modified(|was| std::mem::replace(was, is_cut_off) != is_cut_off);
-        let is_lagging = is_cut_off
-            || is_longer(
-                raft.last_contact(),
-                raft.leader_silence().unwrap_or_default() + LAGGING_AFTER,
-            );
-        raft.0
-            .lagging
-            .send_if_modified(|was| std::mem::replace(was, is_lagging) != is_lagging);
-        if now.role == RaftRole::Stopped {
+        let raft = Raft(inner.upgrade()?);
+        let leadership = *changes.borrow_and_update();
+
+        // A leader without followers needs no timer until the configuration changes.
+        let is_idle = leadership.is_us() && is_leader_of_nobody::<R>(&metrics.borrow_and_update());
+
+        let is_cut_off = raft.publish_leader_contact();
+        if leadership.role == RaftRole::Stopped {
             return None;
-        } else if now.is_us() && !is_idle {
-            counts = if counts.term == now.term {
-                counts
-            } else {
-                TermCounts {
-                    term: now.term,
-                    ..TermCounts::default()
-                }
-            };
-            raft.lead(now, &mut counts).await?;
         }
-        let interval = if now.is_us() || is_cut_off {
+
+        if leadership.is_us() && !is_idle {
+            if counts.term != leadership.term {
+                counts = TermCounts {
+                    term: leadership.term,
+                    ..TermCounts::default()
+                };
+            }
+            raft.lead(leadership, &mut counts).await?;
+        }
+
+        let interval = if leadership.is_us() || is_cut_off {
             raft.0.tuning.heartbeat()
         } else {
             FOLLOWER_INTERVAL
         };
         drop(raft);
+
         tokio::select! {
             biased;
-            changed = leadership.changed() => changed.ok()?,
+            changed = changes.changed() => changed.ok()?,
             // The metrics close before the leadership says that Raft has stopped.
             Ok(()) = metrics.changed(), if is_idle => {}
             () = async { sleep::<R>(interval).await }, if !is_idle => {}
@@ -91,70 +90,104 @@ pub(super) async fn keep_in_contact<R: Runtime>(inner: Weak<RaftInner<R>>) -> Op
     }
 }
 
+/// Whether something last happened more than `limit` ago, or never.
+fn is_older(age: Option<Duration>, limit: Duration) -> bool {
+    age.is_none_or(|age| age > limit)
+}
+
+/// Sets a flag, and wakes its watchers only if that changes it.
+fn publish(flag: &watch::Sender<bool>, value: bool) {
+    flag.send_if_modified(|current| {
+        let has_changed = *current != value;
+        *current = value;
+        has_changed
+    });
+}
+
 impl<R: Runtime> Raft<R> {
-    /// One heartbeat interval of a leader.
+    /// Publishes whether this server is cut off, and whether it lags. Returns the former.
+    fn publish_leader_contact(&self) -> bool {
+        let silence = self.leader_silence();
+        let staleness = self.last_contact();
+
+        let is_cut_off = is_older(silence, CUT_OFF_AFTER) || is_older(staleness, STALLED_AFTER);
+        publish(&self.0.cut_off, is_cut_off);
+
+        let max_staleness = silence.unwrap_or_default() + LAGGING_AFTER;
+        let is_lagging = is_cut_off || is_older(staleness, max_staleness);
+        publish(&self.0.lagging, is_lagging);
+
+        is_cut_off
+    }
+
+    /// One heartbeat interval of a leader. Returns `None` once Raft has stopped, like its steps.
     async fn lead(&self, leadership: Leadership, counts: &mut TermCounts) -> Option<()> {
+        assert!(leadership.is_us());
+        assert_eq!(counts.term, leadership.term, "each term has its own counts");
+
         self.0.core.trigger().heartbeat().await.ok()?;
-        self.warn_of_long_round_trips(leadership.term, &mut counts.round_trips_due);
-        self.step_down_if_removed(&mut counts.while_removed).await?;
+        self.warn_of_long_round_trips(counts);
+
+        self.step_down_if_removed(counts).await?;
+        self.check_quorum(leadership, counts).await?;
+        self.step_down_if_stuck(leadership, counts).await
+    }
+
+    /// Steps down when no quorum has answered for [`MAX_UNANSWERED`] heartbeats.
+    async fn check_quorum(&self, leadership: Leadership, counts: &mut TermCounts) -> Option<()> {
         let now = R::boot_time();
+
         // Recorded for stale reads after this server has lost leadership.
-        self.quorum_contact(leadership.term, now).inspect(|at| {
-            _ = self
-                .0
+        if let Some(contact) = self.quorum_contact(leadership.term, now) {
+            self.0
                 .freshness
                 .as_of
-                .fetch_max(at.as_nanos(), Ordering::Relaxed)
-        });
+                .fetch_max(contact.as_nanos(), Ordering::Relaxed);
+        }
+
         // A follower syncs a new leader's vote and first entry before it answers.
         let is_starting = {
             let contacts = self.0.contacts.of(leadership.term, now);
             now.since(contacts.since) < contacts.election_took * 2
         };
-        counts.unanswered = if is_starting || self.hears_quorum() {
-            0
-        } else {
-            counts.unanswered + 1
-        };
-        if let Some(other) = self
-            .successor(None)
-            .filter(|_| counts.unanswered >= MAX_UNANSWERED)
+        if is_starting || self.hears_quorum() {
+            counts.unanswered = 0;
+            return Some(());
+        }
+
+        counts.unanswered += 1;
+        if counts.unanswered >= MAX_UNANSWERED
+            && let Some(successor) = self.successor(None)
         {
             tracing::warn!(
                 term = leadership.term,
                 "no quorum answers this leader's heartbeats: stepping down"
             );
-            self.step_down(leadership, other).await.ok()?;
+            self.step_down(leadership, successor).await.ok()?;
         }
-        self.step_down_if_stuck(leadership, &mut counts.committed)
-            .await
+
+        Some(())
     }
 
-    /// Without this, a leader whose heartbeats get through but whose entries do not would never be replaced.
+    /// Without this, a leader whose heartbeats get through but whose entries do not would never be
+    /// replaced.
     async fn step_down_if_stuck(
         &self,
         leadership: Leadership,
-        known: &mut Option<Index>,
+        counts: &mut TermCounts,
     ) -> Option<()> {
-        let (committed, last) = {
-            let metrics = self.0.core.data_metrics();
-            let metrics = metrics.borrow_watched();
-            (
-                metrics.local_committed.map(|id| id.index()),
-                metrics.last_log.map(|id| id.index()),
-            )
-        };
+        let has_progressed = self.track_commit_index(counts);
+        let voters = self.configuration().voter_sets;
+
         let is_stuck = {
-            let (voters, mut contacts) = (
-                self.configuration().voter_sets,
-                self.0.contacts.of(leadership.term, R::boot_time()),
-            );
-            if std::mem::replace(known, committed) != committed || committed == last {
+            let mut contacts = self.0.contacts.of(leadership.term, R::boot_time());
+            if has_progressed {
                 contacts.forget_lost_batches();
             }
             contacts.cannot_replicate(&voters)
         };
-        if let Some(other) = self.successor(None).filter(|_| is_stuck) {
+
+        if is_stuck && let Some(successor) = self.successor(None) {
             tracing::warn!(
                 term = leadership.term,
                 "heartbeats reach a quorum but entries do not: stepping down. Check the MTU of this server's links"
@@ -164,49 +197,67 @@ impl<R: Runtime> Raft<R> {
                 .lock()
                 .await
                 .abstain(R::boot_time() + ABSTENTION);
-            self.step_down(leadership, other).await.ok()?;
+            self.step_down(leadership, successor).await.ok()?;
         }
+
         Some(())
+    }
+
+    /// Records the commit index. Returns whether it has advanced, or has reached the end of the log.
+    fn track_commit_index(&self, counts: &mut TermCounts) -> bool {
+        let metrics = self.0.core.data_metrics();
+        let metrics = metrics.borrow_watched();
+        let committed = metrics.local_committed.map(|id| id.index());
+        let last = metrics.last_log.map(|id| id.index());
+
+        let has_advanced = committed != counts.committed;
+        counts.committed = committed;
+
+        has_advanced || committed == last
     }
 
     /// openraft would wait for one of its own long heartbeat intervals.
-    async fn step_down_if_removed(&self, while_removed: &mut u32) -> Option<()> {
-        let (vote, committed) = {
-            let metrics = self.0.core.server_metrics();
-            let metrics = metrics.borrow_watched();
-            (metrics.vote, metrics.committed_membership_config.clone())
-        };
-        *while_removed = if committed.membership().get_node(&self.0.id).is_none() {
-            *while_removed + 1
-        } else {
-            0
-        };
-        if let Some(log_id) = committed
-            .log_id()
-            .filter(|_| *while_removed > MAX_WHILE_REMOVED)
+    async fn step_down_if_removed(&self, counts: &mut TermCounts) -> Option<()> {
+        let metrics = self.0.core.server_metrics().borrow_watched().clone();
+        let committed = &metrics.committed_membership_config;
+
+        if committed.get_node(&self.0.id).is_some() {
+            counts.while_removed = 0;
+            return Some(());
+        }
+
+        counts.while_removed += 1;
+        if counts.while_removed > MAX_WHILE_REMOVED
+            && let Some(removal) = *committed.log_id()
         {
-            self.0
-                .core
-                .trigger()
-                .refresh_server_state(Some(vote), Some(log_id))
+            let trigger = self.0.core.trigger();
+            trigger
+                .refresh_server_state(Some(metrics.vote), Some(removal))
                 .await
                 .ok()?;
         }
+
         Some(())
     }
 
-    fn warn_of_long_round_trips(&self, term: u64, due: &mut Option<Instant>) {
+    fn warn_of_long_round_trips(&self, counts: &mut TermCounts) {
         let now = R::boot_time();
-        if now < *due.get_or_insert(now + ROUND_TRIP_INTERVAL / 6) {
+
+        // The first check of a term comes early.
+        let due = counts
+            .round_trips_due
+            .get_or_insert(now + ROUND_TRIP_INTERVAL / 6);
+        if now < *due {
             return;
         }
-        *due = Some(now + ROUND_TRIP_INTERVAL);
-        for (id, contact) in &mut self.0.contacts.of(term, now).followers {
-            if let Some(advice) = contact
-                .min_round_trip
-                .take()
-                .and_then(|round_trip| self.0.tuning.advice_for(round_trip))
-            {
+        *due = now + ROUND_TRIP_INTERVAL;
+
+        let mut contacts = self.0.contacts.of(counts.term, now);
+        for (id, contact) in &mut contacts.followers {
+            let Some(round_trip) = contact.min_round_trip.take() else {
+                continue;
+            };
+            if let Some(advice) = self.0.tuning.advice_for(round_trip) {
                 tracing::warn!(server = %id, "a follower is too far away: {advice}");
             }
         }

@@ -6,17 +6,18 @@ use super::log_disk::DiskSpace;
 use super::method;
 use super::snapshot::{IncomingSnapshot, PartOutcome, SnapshotOffer};
 use super::types::{LogId, Types, Vote};
-use super::wire::{self, PartReply, SnapshotPart};
+use super::wire::{
+    self, AppendReply, PartReply, RaftMessage, SnapshotPart, TransferReply, TransferRequest,
+    VoteReply, VoteRequest,
+};
 use crate::rpc::Method;
 use crate::runtime::{Runtime, is_no_room};
 use bytes::Bytes;
 use openraft::alias::SnapshotOf;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderRequest, VoteRequest, VoteResponse,
-};
+use openraft::raft::AppendEntriesRequest;
 use openraft::rt::watch::WatchReceiver as _;
 use openraft::storage::Snapshot;
-use serde::Serialize;
+
 use std::cmp::Ordering;
 use std::fmt::Display;
 use std::sync::atomic::Ordering as Atomic;
@@ -38,31 +39,27 @@ impl<R: Runtime> Raft<R> {
         if self.0.closing.load(Atomic::Acquire) || self.leadership().role == RaftRole::Stopped {
             return Err("this server's log has stopped".to_owned());
         }
+
         match method {
-            method::APPEND => encode(
-                self.append(
-                    wire::open_request(me, "append", &body).map_err(text)?,
-                    body.len(),
-                )
-                .await,
-            ),
-            method::VOTE => encode(
-                self.vote(wire::open_request(me, "vote", &body).map_err(text)?)
-                    .await,
-            ),
-            method::PRE_VOTE => encode(
-                self.pre_vote(wire::open_request(me, "pre-vote", &body).map_err(text)?)
-                    .await,
-            ),
-            method::SNAPSHOT => encode(
-                self.take_part(wire::open_request(me, "snapshot", &body).map_err(text)?)
-                    .await,
-            ),
+            method::APPEND => {
+                let request = wire::open_append(me, &body).map_err(text)?;
+                encode(self.append(request, body.len()).await)
+            }
+            method::VOTE => {
+                let request = wire::open_request(me, "vote", &body).map_err(text)?;
+                encode(self.vote(request).await)
+            }
+            method::PRE_VOTE => {
+                let request = wire::open_request(me, "pre-vote", &body).map_err(text)?;
+                encode(self.pre_vote(request).await)
+            }
+            method::SNAPSHOT => {
+                let part = wire::open_request(me, "snapshot", &body).map_err(text)?;
+                encode(self.take_part(part).await)
+            }
             method::TRANSFER => {
-                let ask: TransferLeaderRequest<Types<R>> =
-                    wire::open_request(me, "transfer", &body).map_err(text)?;
-                self.0.election.lock().await.forget_leader();
-                encode(self.0.core.handle_transfer_leader(ask).await.map_err(text))
+                let request = wire::open_request(me, "transfer", &body).map_err(text)?;
+                encode(self.follow_transfer(request).await)
             }
             Method(other) => Err(format!("method {other} is not one of Raft's")),
         }
@@ -80,7 +77,7 @@ impl<R: Runtime> Raft<R> {
         &self,
         append: AppendEntriesRequest<Types<R>>,
         bytes: usize,
-    ) -> Result<AppendEntriesResponse<Types<R>>, String> {
+    ) -> Result<AppendReply<R>, String> {
         self.is_of_a_leader(&append.vote)?;
         are_in_a_row::<R>(&append)?;
         if !append.entries.is_empty() && self.has_no_room_for(bytes) {
@@ -99,26 +96,45 @@ impl<R: Runtime> Raft<R> {
         }
     }
 
-    async fn vote(&self, ask: VoteRequest<Types<R>>) -> Result<VoteResponse<Types<R>>, String> {
-        is_of_a_candidate::<R>(&ask)?;
-        if self.0.fence.stands() && !ask.leadership_transfer {
+    async fn vote(&self, request: VoteRequest<R>) -> Result<VoteReply<R>, String> {
+        is_of_a_candidate::<R>(&request)?;
+        if self.0.fence.stands() && !request.leadership_transfer {
             return Err("this server has just started and votes for nobody yet".to_owned());
         }
-        let (term, candidate) = (ask.vote.leader_id.term, ask.vote.leader_id.voted_for);
-        let reply = self.cast_vote(ask).await.map_err(text)?;
+        let (term, candidate) = (
+            request.vote.leader_id.term,
+            request.vote.leader_id.voted_for,
+        );
+        let reply = self.cast_vote(request).await.map_err(text)?;
         self.0.recent_proof.revoke();
-        if let Some(observer) = self.0.observer.as_ref().filter(|_| reply.vote_granted) {
+        if reply.vote_granted
+            && let Some(observer) = &self.0.observer
+        {
             observer.voted(term, candidate);
         }
         Ok(reply)
     }
 
-    async fn pre_vote(&self, ask: VoteRequest<Types<R>>) -> Result<VoteResponse<Types<R>>, String> {
-        is_of_a_candidate::<R>(&ask)?;
+    async fn pre_vote(&self, request: VoteRequest<R>) -> Result<VoteReply<R>, String> {
+        is_of_a_candidate::<R>(&request)?;
         if self.0.fence.stands() {
             return Err("this server has just started and votes for nobody yet".to_owned());
         }
-        self.cast_pre_vote(ask).await.map_err(text)
+        self.cast_pre_vote(request).await.map_err(text)
+    }
+
+    async fn follow_transfer(
+        &self,
+        request: TransferRequest<R>,
+    ) -> Result<TransferReply<R>, String> {
+        self.0.election.lock().await.forget_leader();
+
+        let response = self
+            .0
+            .core
+            .handle_transfer_leader(request.into_openraft())
+            .await;
+        response.map(TransferReply::from).map_err(text)
     }
 
     async fn take_part(&self, part: SnapshotPart<R>) -> Result<PartReply<R>, String> {
@@ -182,10 +198,10 @@ impl<R: Runtime> Raft<R> {
             leader_commit: None,
         };
         match self.follow_append(nothing).await.map_err(text)? {
-            AppendEntriesResponse::Success
-            | AppendEntriesResponse::PartialSuccess(_)
-            | AppendEntriesResponse::Conflict => Ok(vote),
-            AppendEntriesResponse::HigherVote(newer) => Ok(newer),
+            AppendReply::Success | AppendReply::PartialSuccess(_) | AppendReply::Conflict => {
+                Ok(vote)
+            }
+            AppendReply::HigherVote(newer) => Ok(newer),
         }
     }
 
@@ -240,16 +256,16 @@ fn is_in_its_log<R: Runtime>(leader: &Vote<R>, last: Option<LogId<R>>) -> Result
 }
 
 /// Rejects a vote request that is already marked as committed.
-fn is_of_a_candidate<R: Runtime>(ask: &VoteRequest<Types<R>>) -> Result<(), String> {
-    match ask.vote.committed {
+fn is_of_a_candidate<R: Runtime>(request: &VoteRequest<R>) -> Result<(), String> {
+    match request.vote.committed {
         true => Err(format!(
             "vote {} is asked for and claims to have been won",
-            ask.vote
+            request.vote
         )),
         false => Ok(()),
     }
 }
 
-fn encode<T: Serialize>(reply: Result<T, String>) -> Result<Bytes, String> {
+fn encode<T: RaftMessage>(reply: Result<T, String>) -> Result<Bytes, String> {
     reply.map(|reply| wire::reply(&reply))
 }

@@ -5,9 +5,10 @@ use super::errors::TransferError;
 use super::handle::Raft;
 use super::leadership::Leadership;
 use super::types::{Types, Vote};
+use super::wire::VoteRequest;
 use crate::model::{Instant, NodeId};
 use crate::runtime::{Elapsed, Runtime, timeout};
-use openraft::raft::VoteRequest;
+
 use openraft::rt::watch::WatchReceiver as _;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -98,19 +99,19 @@ impl<R: Runtime> Raft<R> {
         before: Leadership,
         target: NodeId,
     ) -> Result<(), openraft::errors::RaftError<Types<R>>> {
+        assert_ne!(target, self.0.id, "a vote for itself would not depose it");
+
         let now = self.leadership();
         if !now.is_us() || now.term != before.term {
             return Ok(());
         }
         let last_log_id = self.0.core.data_metrics().borrow_watched().last_log;
         let vote = Vote::<R>::new(before.term + 1, target);
-        let ask = VoteRequest::<Types<R>> {
-            vote,
-            last_log_id,
-            leadership_transfer: true,
-        };
+        let request = VoteRequest::<R>::new(vote, last_log_id);
+
         self.0.recent_proof.revoke();
-        self.0.core.vote(ask).await.map(|_| ())
+        self.0.core.vote(request.into_openraft()).await?;
+        Ok(())
     }
 
     /// `wanted` if it is another voter. By default, the most up-to-date voter.

@@ -35,9 +35,11 @@ pub(super) async fn start<R: Runtime, P: PeerCalls>(
             on_fatal(&why);
         }
     }));
+    let (urgent, bulk) = peers;
     drop(R::spawn(election::campaign_when_due(
         Arc::downgrade(&raft.0),
-        peers,
+        urgent,
+        bulk,
     )));
     drop(R::spawn(heartbeats::keep_in_contact(Arc::downgrade(
         &raft.0,

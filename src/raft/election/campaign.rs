@@ -1,4 +1,5 @@
-//! The task that requests pre-votes after the election timeout, and campaigns when a quorum grants them.
+//! The task that requests pre-votes after the election timeout, and campaigns when a quorum grants
+//! them.
 
 use super::Candidacy;
 use crate::model::NodeId;
@@ -6,152 +7,196 @@ use crate::raft::handle::{Raft, RaftInner};
 use crate::raft::leadership::RaftRole;
 use crate::raft::network::PeerCalls;
 use crate::raft::types::{Types, Vote};
-use crate::raft::{config, method, wire};
+use crate::raft::wire::{self, VoteReply, VoteRequest};
+use crate::raft::{config, method};
 use crate::runtime::{Runtime, sleep};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use openraft::errors::Fatal;
-use openraft::raft::{VoteRequest, VoteResponse};
+use std::net::SocketAddr;
 use std::sync::Weak;
 use std::time::Duration;
 
-/// How long a pre-vote response counts. Rounds overlap, so this may be much longer than an election timeout.
+/// How long a pre-vote response counts. Rounds overlap, so this may be much longer than an election
+/// timeout.
 const PRE_VOTE_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// A voter, the round in which it was asked, and whether it granted the pre-vote.
-type PreVote = (NodeId, u64, bool);
+/// The outcome of one pre-vote request.
+struct PreVote {
+    voter: NodeId,
+    round: u64,
+    is_granted: bool,
+}
+
+/// The pre-vote requests in flight.
 type PreVotes = FuturesUnordered<BoxFuture<'static, PreVote>>;
 
-/// Runs until Raft stops. `peers` are the connections for votes and for entries.
+/// Runs until Raft stops. `urgent` carries votes, and `bulk` entries.
 pub(in crate::raft) async fn campaign_when_due<R: Runtime, P: PeerCalls>(
     inner: Weak<RaftInner<R>>,
-    peers: (P, P),
+    urgent: P,
+    bulk: P,
 ) -> Option<()> {
-    let (mut leadership, mut answers) = (inner.upgrade()?.leadership.clone(), PreVotes::new());
+    // The task holds Raft only while it works, so that its waits do not keep Raft alive.
+    let raft = || inner.upgrade().map(Raft);
+
+    let mut leadership = raft()?.0.leadership.clone();
+    let mut in_flight = PreVotes::new();
+
     loop {
         let role = leadership.borrow_and_update().role;
+        if role == RaftRole::Stopped {
+            return None;
+        }
+
         if role == RaftRole::Leader {
-            answers.clear();
+            in_flight.clear();
             leadership.wait_for(|now| !now.is_us()).await.ok()?;
-            inner
-                .upgrade()?
-                .election
-                .lock()
-                .await
-                .restart(R::boot_time());
+            raft()?.0.election.lock().await.restart(R::boot_time());
             continue;
         }
-        let wait = Raft(inner.upgrade().filter(|_| role != RaftRole::Stopped)?)
-            .ask_if_due(&peers, &mut answers)
+
+        let wait = raft()?
+            .request_pre_votes_if_due(&urgent, &bulk, &mut in_flight)
             .await
             .ok()?;
+
         tokio::select! {
             biased;
             changed = leadership.changed() => changed.ok()?,
-            Some(answer) = answers.next() => Raft(inner.upgrade()?).count(answer).await.ok()?,
+            Some(pre_vote) = in_flight.next() => raft()?.count(pre_vote).await.ok()?,
             () = sleep::<R>(wait) => {}
         }
     }
 }
 
 impl<R: Runtime> Raft<R> {
-    /// Requests pre-votes if the timeout has expired. Returns how long to sleep.
-    async fn ask_if_due<P: PeerCalls>(
+    /// Requests pre-votes if the election timeout has expired. Returns how long to sleep.
+    async fn request_pre_votes_if_due<P: PeerCalls>(
         &self,
-        (peers, bulk): &(P, P),
-        answers: &mut PreVotes,
+        urgent: &P,
+        bulk: &P,
+        in_flight: &mut PreVotes,
     ) -> Result<Duration, Fatal<Types<R>>> {
-        let left = self.0.election.lock().await.time_left(R::boot_time());
-        if !left.is_zero() {
+        let time_left = self.0.election.lock().await.time_left(R::boot_time());
+        if !time_left.is_zero() {
             // Hearing from a leader may shorten a timeout that had backed off.
-            return Ok(left.min(config::lease(&self.0.tuning)));
+            return Ok(time_left.min(config::lease(&self.0.tuning)));
         }
+
         let own = self.candidacy().await?;
-        let is_allowed = own.may_campaign && !own.leads && !self.0.fence.stands();
-        let Some(round) =
-            self.0
-                .election
-                .lock()
-                .await
-                .time_out(R::boot_time(), is_allowed, R::random())
-        else {
+        let may_campaign = own.may_campaign && !own.is_leader && !self.0.fence.stands();
+
+        let mut timer = self.0.election.lock().await;
+        let Some(round) = timer.time_out(R::boot_time(), may_campaign, R::random()) else {
             return Ok(Duration::ZERO);
         };
-        let ask = VoteRequest::<Types<R>>::new(
-            Vote::<R>::new(own.vote.leader_id.term + 1, self.0.id),
-            own.last_log_id,
-        );
-        for (id, addr) in own
-            .addresses
-            .iter()
-            .copied()
-            .filter(|(id, _)| *id != self.0.id && own.voters.everyone().contains(id))
-        {
-            // On a long link the first append would otherwise wait three round trips for this connection.
-            bulk.connect(id, addr);
-            let (peers, ask) = (peers.clone(), ask.clone());
-            let answer = async move {
-                let reply = peers
-                    .call(
-                        id,
-                        addr,
-                        method::PRE_VOTE,
-                        wire::request(id, &ask),
-                        PRE_VOTE_TIMEOUT,
-                    )
-                    .await
-                    .ok();
-                let reply = reply.and_then(|body| wire::open_reply("pre-vote reply", &body).ok());
-                (
-                    id,
-                    round,
-                    reply.is_some_and(|reply| counts_as_granted::<R>(&ask, &reply)),
-                )
-            };
-            answers.push(answer.boxed());
+        drop(timer);
+
+        let next_vote = Vote::<R>::new(own.vote.leader_id.term + 1, self.0.id);
+        let request = VoteRequest::<R>::new(next_vote, own.last_log_id);
+        let voters = own.voters.everyone();
+
+        for &(voter, addr) in &own.addresses {
+            if voter == self.0.id || !voters.contains(&voter) {
+                continue;
+            }
+
+            // On a long link the first append would otherwise wait three round trips for this
+            // connection.
+            bulk.connect(voter, addr);
+            in_flight.push(request_pre_vote(urgent.clone(), voter, addr, round, request).boxed());
         }
-        self.campaign_if_granted(&own)
-            .await
-            .map(|()| Duration::ZERO)
+
+        // A sole voter is its own quorum.
+        self.campaign_if_granted(&own).await?;
+        Ok(Duration::ZERO)
     }
 
-    async fn count(&self, (voter, round, is_granted): PreVote) -> Result<(), Fatal<Types<R>>> {
-        if !self.0.election.lock().await.count(round, voter, is_granted) {
+    async fn count(&self, pre_vote: PreVote) -> Result<(), Fatal<Types<R>>> {
+        let PreVote {
+            voter,
+            round,
+            is_granted,
+        } = pre_vote;
+        assert_ne!(voter, self.0.id, "a candidate does not ask itself");
+
+        let counts = self.0.election.lock().await.count(round, voter, is_granted);
+        if !counts {
             return Ok(());
         }
-        self.campaign_if_granted(&self.candidacy().await?).await
+
+        let own = self.candidacy().await?;
+        self.campaign_if_granted(&own).await
     }
 
     async fn campaign_if_granted(&self, own: &Candidacy<R>) -> Result<(), Fatal<Types<R>>> {
         let mut timer = self.0.election.lock().await;
-        // Hearing from a leader ends the round, so campaigning here breaks no promise.
-        if !timer.granted().is_some_and(|granted| {
-            own.voters
-                .has_majority(|id| id == self.0.id || granted.contains(&id))
-        }) {
+        let Some(granted) = timer.granted() else {
+            return Ok(());
+        };
+        if !own
+            .voters
+            .has_majority(|id| id == self.0.id || granted.contains(&id))
+        {
             return Ok(());
         }
-        timer.forget_leader();
+
+        // Hearing from a leader ends the round, so an open round means that the promise is over. A
+        // sole voter skips the timeout, because no other server relies on its promise.
         let began = R::boot_time();
+        let is_sole_voter = own.voters.has_majority(|id| id == self.0.id);
+        assert!(
+            is_sole_voter || !timer.has_promised(began),
+            "a campaign within the promise"
+        );
+
+        timer.forget_leader();
         self.0
             .contacts
             .campaigns(own.vote.leader_id.term + 1, began);
         self.0.core.trigger().elect(false).await?;
+
         // openraft answers only after it has synced its own vote.
         self.inspect_core(|_| ()).await?;
         timer.voted(began, R::boot_time(), R::random());
+
         Ok(())
     }
 }
 
-/// A voter that refuses only because it knows a later term counts as a grant. The real election then teaches the
-/// candidate that term. Without this, servers with the best logs but low terms could never win.
-fn counts_as_granted<R: Runtime>(
-    ask: &VoteRequest<Types<R>>,
-    reply: &VoteResponse<Types<R>>,
-) -> bool {
-    reply.vote_granted
-        || reply.vote.leader_id.term >= ask.vote.leader_id.term
-            && reply.last_log_id <= ask.last_log_id
+/// Asks one voter. A failed RPC counts as a refusal.
+async fn request_pre_vote<R: Runtime, P: PeerCalls>(
+    peers: P,
+    voter: NodeId,
+    addr: SocketAddr,
+    round: u64,
+    request: VoteRequest<R>,
+) -> PreVote {
+    let body = wire::request(voter, &request);
+    let response = peers
+        .call(voter, addr, method::PRE_VOTE, body, PRE_VOTE_TIMEOUT)
+        .await;
+
+    let reply = response
+        .ok()
+        .and_then(|body| wire::open_reply("pre-vote reply", &body).ok());
+    let is_granted = reply.is_some_and(|reply| counts_as_granted(&request, &reply));
+
+    PreVote {
+        voter,
+        round,
+        is_granted,
+    }
+}
+
+/// A voter that refuses only because it knows a later term counts as a grant. The real election then
+/// teaches the candidate that term. Without this, servers with the best logs but low terms could
+/// never win.
+fn counts_as_granted<R: Runtime>(request: &VoteRequest<R>, reply: &VoteReply<R>) -> bool {
+    let knows_later_term = reply.vote.leader_id.term >= request.vote.leader_id.term;
+    let accepts_log = reply.last_log_id <= request.last_log_id;
+
+    reply.vote_granted || (knows_later_term && accepts_log)
 }

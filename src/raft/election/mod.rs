@@ -17,13 +17,14 @@ pub(super) use timer::ElectionTimer;
 
 use super::handle::Raft;
 use super::types::{LogId, Types, Vote};
-use super::wire;
+use super::wire::{self, AppendReply, VoteReply, VoteRequest};
 use crate::model::{NodeId, VoterSets};
 use crate::runtime::{Runtime, timeout};
 use openraft::ServerState;
 use openraft::errors::{Fatal, RaftError};
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::AppendEntriesRequest;
 use openraft::rt::watch::WatchReceiver as _;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -35,135 +36,164 @@ const MAX_HEARTBEAT_DELAY: Duration = Duration::from_millis(40);
 struct Candidacy<R: Runtime> {
     vote: Vote<R>,
     last_log_id: Option<LogId<R>>,
-    leads: bool,
+    is_leader: bool,
     may_campaign: bool,
     voters: VoterSets,
-    addresses: Vec<(NodeId, std::net::SocketAddr)>,
+    addresses: Vec<(NodeId, SocketAddr)>,
 }
 
 impl<R: Runtime> Raft<R> {
-    /// Promises the leader of `vote` not to vote for another, unless it is deposed. Returns the timer's epoch.
+    /// Promises the leader of `vote` not to vote for another, unless it is deposed. Returns the
+    /// timer's epoch.
     pub(super) async fn promise(&self, vote: &Vote<R>) -> Option<u64> {
-        if *vote < self.0.core.server_metrics().borrow_watched().vote {
+        assert!(vote.committed, "only a leader gets a promise");
+        if *vote < self.current_vote() {
             return None;
         }
+
         let mut timer = self.0.election.lock().await;
         let now = R::boot_time();
-        self.0
-            .leader_seen
-            .store(now.as_nanos().max(1), Ordering::Relaxed);
-        Some(timer.heard(now, vote))
+        let epoch = timer.renew_promise(now, vote);
+
+        // Zero means that no leader was ever seen.
+        let seen_at = now.as_nanos().max(1);
+        self.0.leader_seen.store(seen_at, Ordering::Relaxed);
+
+        Some(epoch)
     }
 
-    /// Passes an append to openraft. A heartbeat does not wait for the disk if everything that its reply confirms is
-    /// already durable.
+    /// Passes an append to openraft. A heartbeat does not wait for the disk if everything that its
+    /// reply confirms is already durable.
     pub(super) async fn follow_append(
         &self,
         append: AppendEntriesRequest<Types<R>>,
-    ) -> Result<AppendEntriesResponse<Types<R>>, RaftError<Types<R>>> {
-        let (vote, last, is_heartbeat) = (
-            append.vote,
-            wire::last_of::<R>(&append),
-            append.entries.is_empty(),
-        );
+    ) -> Result<AppendReply<R>, RaftError<Types<R>>> {
+        let vote = append.vote;
+        let last = wire::last_of::<R>(&append);
+        let is_heartbeat = append.entries.is_empty();
         let committed = append.leader_commit.map(|id| id.index());
-        let epoch = self.promise(&vote).await;
-        let mut reply = pin!(self.0.core.append_entries(append));
-        let reply = match epoch.filter(|_| is_heartbeat) {
-            None => reply.await,
-            Some(epoch) => match timeout::<R, _>(MAX_HEARTBEAT_DELAY, &mut reply).await {
-                Ok(reply) => reply,
-                Err(_) if self.has_confirmed(epoch, &vote, last).await => {
-                    return Ok(AppendEntriesResponse::Success);
-                }
-                Err(_) => reply.await,
-            },
-        }?;
-        if let (AppendEntriesResponse::Success, Some(epoch)) = (&reply, epoch) {
+
+        let promised = self.promise(&vote).await;
+        let mut pending = pin!(self.0.core.append_entries(append));
+        let Some(epoch) = promised else {
+            // The sender is deposed, which openraft tells it.
+            return Ok(pending.await?.into());
+        };
+
+        let response = if !is_heartbeat {
+            pending.await?
+        } else if let Ok(response) = timeout::<R, _>(MAX_HEARTBEAT_DELAY, &mut pending).await {
+            response?
+        } else if self.has_confirmed(epoch, &vote, last).await {
+            return Ok(AppendReply::Success);
+        } else {
+            pending.await?
+        };
+
+        let reply = AppendReply::from(response);
+        if reply == AppendReply::Success {
             let held = self.0.election.lock().await.confirm(epoch, last);
-            self.0
-                .freshness
-                .note(R::boot_time(), held.map_or(0, |id| id.index()), committed);
+            assert!(held >= last, "an accepted append is held");
+
+            let held_index = held.map_or(0, |id| id.index());
+            self.0.freshness.note(R::boot_time(), held_index, committed);
         }
+
         Ok(reply)
     }
 
+    /// Whether openraft has already accepted the entries up to `last` from the leader of `vote`, and
+    /// still follows that leader.
     async fn has_confirmed(&self, epoch: u64, vote: &Vote<R>, last: Option<LogId<R>>) -> bool {
-        // The target of a leadership transfer campaigns inside openraft, without the lock.
-        self.0.election.lock().await.has_confirmed(epoch, last)
-            && self.0.core.server_metrics().borrow_watched().vote == *vote
+        let is_confirmed = self.0.election.lock().await.has_confirmed(epoch, last);
+
+        // The epoch is not enough: the target of a leadership transfer campaigns inside openraft,
+        // without the lock.
+        is_confirmed && self.current_vote() == *vote
     }
 
     /// Handles a vote request.
     pub(super) async fn cast_vote(
         &self,
-        ask: VoteRequest<Types<R>>,
-    ) -> Result<VoteResponse<Types<R>>, RaftError<Types<R>>> {
+        request: VoteRequest<R>,
+    ) -> Result<VoteReply<R>, RaftError<Types<R>>> {
+        assert!(!request.vote.committed, "a candidate has not won yet");
+
         let mut timer = self.0.election.lock().await;
-        if !ask.leadership_transfer && (timer.has_promised(R::boot_time()) || self.hears_quorum()) {
-            let vote = self.0.core.server_metrics().borrow_watched().vote;
-            return Ok(VoteResponse::new(
-                vote,
-                self.0.core.data_metrics().borrow_watched().last_log,
-                false,
-            ));
+        let has_leader = timer.has_promised(R::boot_time()) || self.hears_quorum();
+        if has_leader && !request.leadership_transfer {
+            return Ok(VoteReply {
+                vote: self.current_vote(),
+                vote_granted: false,
+                last_log_id: self.0.core.data_metrics().borrow_watched().last_log,
+            });
         }
+
         timer.forget_leader();
         let began = R::boot_time();
-        // The flag only disables openraft's own lease check, which is far longer than the promise checked above.
-        let reply = self
-            .0
-            .core
-            .vote(VoteRequest {
-                leadership_transfer: true,
-                ..ask
-            })
-            .await?;
+        let reply = VoteReply::from(self.0.core.vote(request.into_openraft()).await?);
+        assert!(
+            request.leadership_transfer || !timer.has_promised(began),
+            "openraft saw a vote within the promise"
+        );
+
         if reply.vote_granted {
             timer.voted(began, R::boot_time(), R::random());
         }
+
         Ok(reply)
     }
 
-    /// Handles a pre-vote request.
+    /// Handles a pre-vote request. It changes neither term nor vote.
     pub(super) async fn cast_pre_vote(
         &self,
-        ask: VoteRequest<Types<R>>,
-    ) -> Result<VoteResponse<Types<R>>, Fatal<Types<R>>> {
+        request: VoteRequest<R>,
+    ) -> Result<VoteReply<R>, Fatal<Types<R>>> {
         let own = self.candidacy().await?;
-        let is_eligible = !own.leads && ask.last_log_id >= own.last_log_id && ask.vote >= own.vote;
-        let outranks_asker =
-            ask.last_log_id == own.last_log_id && self.0.id < ask.vote.leader_id.voted_for;
-        let is_granted = is_eligible
-            && self
-                .0
-                .election
-                .lock()
-                .await
-                .grants_pre_vote(R::boot_time(), outranks_asker);
-        Ok(VoteResponse::new(own.vote, own.last_log_id, is_granted))
+        let mut reply = VoteReply {
+            vote: own.vote,
+            vote_granted: false,
+            last_log_id: own.last_log_id,
+        };
+
+        let is_up_to_date = request.last_log_id >= own.last_log_id && request.vote >= own.vote;
+        if own.is_leader || !is_up_to_date {
+            return Ok(reply);
+        }
+
+        let candidate = request.vote.leader_id.voted_for;
+        let outranks_candidate = request.last_log_id == own.last_log_id && self.0.id < candidate;
+
+        let mut timer = self.0.election.lock().await;
+        reply.vote_granted = timer.grants_pre_vote(R::boot_time(), outranks_candidate);
+
+        Ok(reply)
+    }
+
+    /// The vote in openraft's metrics.
+    fn current_vote(&self) -> Vote<R> {
+        self.0.core.server_metrics().borrow_watched().vote
     }
 
     /// Reads openraft's core state, because its metrics lag while it syncs a vote.
     async fn candidacy(&self) -> Result<Candidacy<R>, Fatal<Types<R>>> {
-        let id = self.0.id;
+        let own_id = self.0.id;
+
         self.inspect_core(move |state| {
-            let (effective, committed) = (
-                state.membership_state.effective(),
-                state.membership_state.committed(),
-            );
+            let effective = state.membership_state.effective();
+            let committed = state.membership_state.committed();
+
+            // A server whose removal is uncommitted may be the only one that can commit it.
+            let mut voter_ids = effective.voter_ids().chain(committed.voter_ids());
+            let may_campaign = voter_ids.any(|id| id == own_id);
+
             Candidacy {
                 vote: *state.vote_ref(),
                 last_log_id: state.log_ids.last().copied(),
-                leads: state.server_state == ServerState::Leader,
-                // A server whose removal is uncommitted may be the only one that can commit it.
-                may_campaign: effective
-                    .voter_ids()
-                    .chain(committed.voter_ids())
-                    .any(|voter| voter == id),
-                voters: VoterSets::new(effective.membership().get_joint_config().clone()),
+                is_leader: state.server_state == ServerState::Leader,
+                may_campaign,
+                voters: VoterSets::new(effective.get_joint_config().clone()),
                 addresses: effective
-                    .membership()
                     .nodes()
                     .map(|(id, server)| (*id, server.addr))
                     .collect(),

@@ -47,7 +47,7 @@ struct PreVoteRound {
 }
 
 impl<R: Runtime> ElectionTimer<R> {
-    pub(in crate::raft) fn new(tuning: RaftTuning, now: Instant, chance: u64) -> ElectionTimer<R> {
+    pub(in crate::raft) fn new(tuning: RaftTuning, now: Instant, random: u64) -> ElectionTimer<R> {
         let mut timer = ElectionTimer {
             tuning,
             promised_until: Instant::ZERO,
@@ -63,23 +63,34 @@ impl<R: Runtime> ElectionTimer<R> {
             epoch: 0,
             confirmed: None,
         };
-        timer.draw_spread(chance);
+
+        timer.draw_spread(random);
         timer.restart(now);
         timer
     }
 
-    fn draw_spread(&mut self, chance: u64) {
+    fn draw_spread(&mut self, random: u64) {
         let (min, max) = self.tuning.election_timeout();
-        self.spread = min + Duration::from_micros(chance % (max - min).as_micros() as u64);
+        let range_micros = (max - min).as_micros() as u64;
+
+        self.spread = min + Duration::from_micros(random % range_micros);
     }
 
+    /// Ends the round of pre-votes, and starts the random part of the timeout at `until`.
     fn postpone(&mut self, until: Instant) {
-        (self.deadline, self.round) = (until + self.spread, None);
+        self.deadline = until + self.spread;
+        self.round = None;
+
+        assert!(
+            self.deadline > self.promised_until,
+            "the election timeout expires within the promise"
+        );
     }
 
     /// Resets the election timeout.
     pub(in crate::raft) fn restart(&mut self, now: Instant) {
-        self.postpone(self.voting_until.max(now + config::lease(&self.tuning)));
+        let lease_end = now + config::lease(&self.tuning);
+        self.postpone(lease_end.max(self.voting_until));
     }
 
     /// Does not campaign before `until`.
@@ -93,15 +104,19 @@ impl<R: Runtime> ElectionTimer<R> {
     }
 
     /// Records a message from the leader of `vote`. Returns the epoch.
-    pub(super) fn heard(&mut self, now: Instant, vote: &Vote<R>) -> u64 {
+    pub(super) fn renew_promise(&mut self, now: Instant, vote: &Vote<R>) -> u64 {
         if self.leader != Some(*vote) {
             self.forget_leader();
             self.leader = Some(*vote);
         }
-        (self.promised_until, self.voting_until) =
-            (now + config::lease(&self.tuning), Instant::ZERO);
-        (self.elections, self.has_yielded) = (0, false);
+
+        self.promised_until = now + config::lease(&self.tuning);
+
+        self.voting_until = Instant::ZERO;
+        self.elections = 0;
+        self.has_yielded = false;
         self.restart(now);
+
         self.epoch
     }
 
@@ -111,16 +126,20 @@ impl<R: Runtime> ElectionTimer<R> {
 
     /// Called before openraft sees something that may change its vote.
     pub(in crate::raft) fn forget_leader(&mut self) {
-        (self.leader, self.confirmed) = (None, None);
+        self.leader = None;
+        self.confirmed = None;
         self.epoch += 1;
     }
 
-    /// Records that openraft accepted an append from `epoch` that ends at `last`. Returns how much of that leader's log
-    /// this server is known to hold.
+    /// Records that openraft accepted an append from `epoch` that ends at `last`. Returns how much
+    /// of that leader's log this server is known to hold.
     pub(super) fn confirm(&mut self, epoch: u64, last: Option<LogId<R>>) -> Option<LogId<R>> {
+        assert!(epoch <= self.epoch);
         if epoch != self.epoch {
             return last;
         }
+
+        assert!(self.leader.is_some(), "only a promise hands out an epoch");
         self.confirmed = self.confirmed.max(Some(last));
         self.confirmed.flatten()
     }
@@ -130,31 +149,43 @@ impl<R: Runtime> ElectionTimer<R> {
         epoch == self.epoch && self.confirmed >= Some(last)
     }
 
-    /// Records a vote, whose `fsync` took from `began` to `now`. The timeout allows for the further syncs of the
-    /// candidate and the voters before a leader is heard.
-    pub(super) fn voted(&mut self, began: Instant, now: Instant, chance: u64) {
-        let backoff = config::lease(&self.tuning) * (1 << self.elections.min(MAX_DOUBLINGS));
-        self.voting_until = now + backoff + now.since(began).min(MAX_USUAL_FSYNC) * 2;
-        (self.elections, self.has_yielded) = (self.elections + 1, false);
-        self.draw_spread(chance);
+    /// Records a vote, whose `fsync` took from `began` to `now`. The timeout allows for the further
+    /// syncs of the candidate and the voters before a leader is heard.
+    pub(super) fn voted(&mut self, began: Instant, now: Instant, random: u64) {
+        assert!(
+            self.leader.is_none(),
+            "the leader is forgotten before a vote"
+        );
+
+        let doublings = self.elections.min(MAX_DOUBLINGS);
+        let backoff = config::lease(&self.tuning) * (1 << doublings);
+        let fsync = now.since(began).min(MAX_USUAL_FSYNC);
+        self.voting_until = now + backoff + fsync * 2;
+
+        self.elections += 1;
+        self.has_yielded = false;
+
+        self.draw_spread(random);
         self.postpone(self.voting_until);
     }
 
     /// Whether to grant a pre-vote to a candidate with a sufficient log and term.
     ///
-    /// On a long link several servers time out before they hear of each other, and would split the vote. So when two
-    /// requests cross, the lower-ranked server yields. Both rules expire soon, because the other server may be unable
-    /// to win.
-    pub(super) fn grants_pre_vote(&mut self, now: Instant, outranks_asker: bool) -> bool {
-        let have_crossed = self
-            .round
-            .as_ref()
-            .is_some_and(|round| now.since(round.since) < self.tuning.max_round_trip() * 2);
-        if self.has_promised(now) || now < self.voting_until || have_crossed && outranks_asker {
+    /// On a long link several servers time out before they hear of each other, and would split the
+    /// vote. So when two requests cross, the lower-ranked server yields. Both rules expire soon,
+    /// because the other server may be unable to win.
+    pub(super) fn grants_pre_vote(&mut self, now: Instant, outranks_candidate: bool) -> bool {
+        if self.has_promised(now) || now < self.voting_until {
             return false;
         }
-        let goes_first = outranks_asker && self.round.is_some();
-        if !goes_first && !std::mem::replace(&mut self.has_yielded, true) {
+
+        if outranks_candidate && let Some(round) = &self.round {
+            let have_crossed = now.since(round.since) < self.tuning.max_round_trip() * 2;
+            return !have_crossed;
+        }
+
+        if !self.has_yielded {
+            self.has_yielded = true;
             self.restart(now);
         }
         true
@@ -164,36 +195,52 @@ impl<R: Runtime> ElectionTimer<R> {
         self.deadline.since(now)
     }
 
-    /// Restarts the timeout if it has expired. Returns the round in which to request pre-votes, if `may_ask`.
-    pub(super) fn time_out(&mut self, now: Instant, may_ask: bool, chance: u64) -> Option<u64> {
+    /// Restarts the timeout if it has expired. Returns the round in which to request pre-votes, if
+    /// this server may campaign.
+    pub(super) fn time_out(
+        &mut self,
+        now: Instant,
+        may_campaign: bool,
+        random: u64,
+    ) -> Option<u64> {
         if now < self.deadline {
             return None;
         }
-        self.draw_spread(chance);
+
+        self.draw_spread(random);
         self.deadline = now + self.spread;
-        if !may_ask || now < self.abstains_until {
+
+        if !may_campaign || now < self.abstains_until {
             self.round = None;
-        } else if self.round.is_none() {
-            (self.round, self.rounds) = (
-                Some(PreVoteRound {
-                    since: now,
-                    granted: BTreeSet::new(),
-                }),
-                self.rounds + 1,
-            );
+            return None;
         }
-        self.round.as_ref().map(|_| self.rounds)
+
+        if self.round.is_none() {
+            self.rounds += 1;
+            self.round = Some(PreVoteRound {
+                since: now,
+                granted: BTreeSet::new(),
+            });
+        }
+        Some(self.rounds)
     }
 
     /// Records a voter's newest response. Returns whether it is a grant in the current round.
     pub(super) fn count(&mut self, round: u64, voter: NodeId, is_granted: bool) -> bool {
-        let Some(PreVoteRound { granted, .. }) =
-            self.round.as_mut().filter(|_| round == self.rounds)
-        else {
+        assert!(round <= self.rounds);
+        if round != self.rounds {
+            return false;
+        }
+        let Some(open) = &mut self.round else {
             return false;
         };
-        granted.remove(&voter);
-        is_granted && granted.insert(voter)
+
+        if is_granted {
+            open.granted.insert(voter);
+        } else {
+            open.granted.remove(&voter);
+        }
+        is_granted
     }
 
     /// The voters that have granted a pre-vote, while a round is open.
@@ -231,7 +278,7 @@ mod tests {
     fn a_leaders_message_is_a_promise_of_400_ms_and_voids_all_pre_votes() {
         let mut timer = timer();
         let round = timer.time_out(at(1_000), true, 0).unwrap();
-        timer.heard(at(1_100), &leader(1));
+        timer.renew_promise(at(1_100), &leader(1));
         assert!(!timer.count(round, NodeId::from(2), true) && timer.granted().is_none());
         assert!(
             timer.has_promised(at(1_500))
@@ -262,13 +309,15 @@ mod tests {
             [400, 1_800, 1_600, 3_200, 6_400, 12_800, 14_800]
         );
         assert!(!timer.grants_pre_vote(at(44_000), false));
-        timer.heard(at(31_000), &leader(1));
+        timer.renew_promise(at(31_000), &leader(1));
         assert_eq!(timer.time_left(at(31_000)), Duration::from_millis(650));
     }
 
     #[test]
     fn of_two_whose_pre_votes_cross_one_goes_on_and_neither_blocks_the_other_for_long() {
-        let (mut first, mut second) = (timer(), timer());
+        let mut first = timer();
+        let mut second = timer();
+
         assert!(
             first.time_out(at(700), true, 0).is_some()
                 && second.time_out(at(710), true, 0).is_some()
@@ -288,19 +337,19 @@ mod tests {
 
     #[test]
     fn what_was_confirmed_counts_only_while_no_vote_and_no_other_leader_came_between() {
-        let (mut timer, entry) = (timer(), |index| {
-            Some(LogId::<Tokio>::new_term_index(1, index))
-        });
-        let epoch = timer.heard(at(1), &leader(1));
+        let mut timer = timer();
+        let entry = |index| Some(LogId::<Tokio>::new_term_index(1, index));
+
+        let epoch = timer.renew_promise(at(1), &leader(1));
         assert!(!timer.has_confirmed(epoch, None));
         timer.confirm(epoch, entry(5));
         assert!(timer.has_confirmed(epoch, entry(5)) && !timer.has_confirmed(epoch, entry(6)));
         timer.forget_leader();
-        let later = timer.heard(at(2), &leader(1));
+        let later = timer.renew_promise(at(2), &leader(1));
         timer.confirm(epoch, entry(5));
         assert!(!timer.has_confirmed(epoch, entry(5)) && !timer.has_confirmed(later, entry(5)));
         timer.confirm(later, entry(5));
-        timer.heard(at(3), &leader(2));
+        timer.renew_promise(at(3), &leader(2));
         assert!(!timer.has_confirmed(later, entry(5)));
     }
 }

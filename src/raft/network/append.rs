@@ -12,14 +12,15 @@ use super::matching::{AppendStep, Matching};
 use super::{Peer, PeerCalls};
 use crate::model::Instant;
 use crate::model::simulation::takes_rare_turn;
+use crate::raft::method;
 use crate::raft::types::{LogId, Types};
-use crate::raft::{method, wire};
+use crate::raft::wire::{self, AppendReply};
 use crate::runtime::Runtime;
 use futures_util::stream::{FuturesOrdered, StreamExt, unfold};
 use futures_util::{FutureExt, Stream};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::RPCError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
 use std::collections::VecDeque;
 use std::future::Future;
 use std::sync::MutexGuard;
@@ -28,12 +29,12 @@ use std::time::Duration;
 /// Entries up to this size are included even if the follower may lack their predecessor.
 const MAX_PROBE_BYTES: usize = 16 << 10;
 /// Requests in flight to one follower, including empty ones.
-const UNDER_WAY: usize = 4;
+const MAX_IN_FLIGHT: usize = 4;
 
 /// How long a new commit index waits to be piggybacked on the next entries.
 const COMMIT_LINGER: Duration = Duration::from_millis(1);
-/// It waits only after entries have arrived within that time this many times in a row. Followers learn of a single
-/// write at once.
+/// It waits only after entries have arrived within that time this many times in a row. Followers
+/// learn of a single write at once.
 const BUSY_AFTER: u32 = 8;
 
 /// The result of one request.
@@ -44,41 +45,59 @@ pub(super) type AppendReplies<'s, R> = BoxStream<'s, Appended<R>>;
 pub(super) type Appending<'s, R> = BoxFuture<'s, Result<AppendReplies<'s, R>, RPCError<Types<R>>>>;
 
 impl<R: Runtime, P: PeerCalls> Peer<R, P> {
-    /// Sends the entries of one request that the follower lacks, up to the batch size, and waits for the reply.
+    /// Sends the entries of one request that the follower lacks, up to the batch size, and waits for
+    /// the reply.
     pub(super) fn append(
         &self,
         mut append: AppendEntriesRequest<Types<R>>,
-    ) -> impl Future<Output = Result<AppendEntriesResponse<Types<R>>, RPCError<Types<R>>>>
-    + Send
-    + use<R, P> {
-        self.shared
-            .recent_proof
-            .announce(append.leader_commit.map(|id| id.index()));
-        let (peer, asked) = (self.clone(), wire::last_of::<R>(&append));
+    ) -> impl Future<Output = Result<AppendReply<R>, RPCError<Types<R>>>> + Send + use<R, P> {
+        self.announce_commit_index(&append);
+
+        let peer = self.clone();
         async move {
-            let guess = peer
-                .matching()
-                .guess(&append, peer.shared_entry(append.vote.leader_id.term));
-            if guess.is_some() {
-                let query = AppendEntriesRequest {
-                    prev_log_id: guess,
-                    entries: Vec::new(),
-                    ..append
-                };
-                Box::pin(peer.exchange(query, AppendStep::Send, false)).await?;
-                peer.matching().guessed();
-            }
+            let requested = wire::last_of::<R>(&append);
+            peer.probe_likely_match(&append).await?;
+
             let step = peer.matching().step(&mut append);
             if step == AppendStep::Confirm {
-                return Ok(AppendEntriesResponse::PartialSuccess(append.prev_log_id));
+                return Ok(AppendReply::PartialSuccess(append.prev_log_id));
             }
-            Ok(match peer.exchange(append, step, true).await? {
-                (AppendEntriesResponse::Success, last) if last < asked => {
-                    AppendEntriesResponse::PartialSuccess(last)
-                }
-                (reply, _) => reply,
-            })
+
+            let (reply, last) = peer.exchange(append, step).await?;
+            assert!(last <= requested, "an append is only ever shortened");
+            if reply != AppendReply::Success {
+                return Ok(reply);
+            }
+
+            peer.matching().reported(last);
+            if last < requested {
+                return Ok(AppendReply::PartialSuccess(last));
+            }
+            Ok(AppendReply::Success)
         }
+    }
+
+    /// Sends an empty append at the entry that the follower probably ends with, once in a term.
+    /// openraft does not see the reply.
+    async fn probe_likely_match(
+        &self,
+        append: &AppendEntriesRequest<Types<R>>,
+    ) -> Result<(), RPCError<Types<R>>> {
+        let shared = self.shared_entry(append.vote.leader_id.term);
+        let Some(guess) = self.matching().guess(append, shared) else {
+            return Ok(());
+        };
+
+        let probe = AppendEntriesRequest {
+            prev_log_id: Some(guess),
+            entries: Vec::new(),
+            ..*append
+        };
+        // Boxed, so that the future of every append does not have to hold this rare one.
+        Box::pin(self.exchange(probe, AppendStep::Send)).await?;
+
+        self.matching().guessed();
+        Ok(())
     }
 
     /// Sends the RPC. Returns the reply and the last entry sent.
@@ -86,23 +105,28 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         &self,
         mut append: AppendEntriesRequest<Types<R>>,
         step: AppendStep,
-        is_reported: bool,
-    ) -> Result<(AppendEntriesResponse<Types<R>>, Option<LogId<R>>), RPCError<Types<R>>> {
-        let mut body = wire::append(self.id, &mut append, self.batch.bytes());
+    ) -> Result<(AppendReply<R>, Option<LogId<R>>), RPCError<Types<R>>> {
+        assert_ne!(step, AppendStep::Confirm, "that step needs no RPC");
+
+        let mut body = wire::append_within(self.id, &mut append, self.batch.bytes());
         if step == AppendStep::Probe && body.len() > MAX_PROBE_BYTES {
             append.entries.clear();
-            body = wire::request(self.id, &append);
+            body = wire::append(self.id, &append);
         }
-        let (prev, last) = (append.prev_log_id, wire::last_of::<R>(&append));
+
+        let prev = append.prev_log_id;
+        let last = wire::last_of::<R>(&append);
         drop(append);
+
         let reply = self
             .send_batch(method::APPEND, body, Duration::ZERO)
             .await?;
         match reply {
-            AppendEntriesResponse::Success => self.matching().accepted(last, is_reported),
-            AppendEntriesResponse::Conflict => self.matching().lacks(prev),
-            AppendEntriesResponse::PartialSuccess(_) | AppendEntriesResponse::HigherVote(_) => {}
+            AppendReply::Success => self.matching().accepted(last),
+            AppendReply::Conflict => self.matching().lacks(prev),
+            AppendReply::PartialSuccess(_) | AppendReply::HigherVote(_) => {}
         }
+
         Ok((reply, last))
     }
 
@@ -120,39 +144,33 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
     }
 }
 
-/// What a request carries.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum AppendContent {
-    Entries,
-    CommitOnly,
+/// A request that has ended.
+struct FinishedAppend<R: Runtime> {
+    had_entries: bool,
+    result: Appended<R>,
+    /// Whether the follower holds all of it. Later requests depend on that.
+    is_complete: bool,
 }
-
-/// What the stream does after a reply.
-enum AfterReply {
-    GoOn,
-    Stop,
-}
-
-type AppendsInFlight<R> =
-    futures_util::future::BoxFuture<'static, (AppendContent, Appended<R>, AfterReply)>;
 
 struct AppendStream<'s, R: Runtime, P, S> {
     peer: &'s Peer<R, P>,
     /// `None` once the input has ended or must not continue.
     input: Option<S>,
-    under_way: FuturesOrdered<AppendsInFlight<R>>,
+    in_flight: FuturesOrdered<BoxFuture<'static, FinishedAppend<R>>>,
     /// The last entry of each request in flight.
     ends: VecDeque<Option<LogId<R>>>,
-    carrying: bool,
+    /// Whether a request with entries is in flight.
+    is_sending_entries: bool,
     /// An empty request that is sent only if no entries follow soon.
     lingering: Option<AppendEntriesRequest<Types<R>>>,
-    /// The deadline for entries to count as following soon, and how many times in a row they did.
-    soon: Instant,
-    followed: u32,
+    /// Entries that arrive before this time count as following soon.
+    linger_until: Instant,
+    /// How many times in a row they did.
+    busy_streak: u32,
 }
 
-/// Sends the requests from `input` and yields the replies in order. A success that a later reply will also confirm is
-/// skipped. The stream ends after the first failure or partially sent request.
+/// Sends the requests from `input` and yields the replies in order. A success that a later reply
+/// will also confirm is skipped. The stream ends after the first failure or partially sent request.
 pub(super) fn stream<'s, R, P, S>(
     peer: &'s Peer<R, P>,
     input: S,
@@ -162,19 +180,20 @@ where
     P: PeerCalls,
     S: Stream<Item = AppendEntriesRequest<Types<R>>> + Send + Unpin + 'static,
 {
-    let (under_way, ends) = (FuturesOrdered::new(), VecDeque::new());
-    let sending = AppendStream {
+    let stream = AppendStream {
         peer,
         input: Some(input),
-        under_way,
-        ends,
-        carrying: false,
+        in_flight: FuturesOrdered::new(),
+        ends: VecDeque::new(),
+        is_sending_entries: false,
         lingering: None,
-        soon: Instant::default(),
-        followed: 0,
+        linger_until: Instant::default(),
+        busy_streak: 0,
     };
-    unfold(sending, |mut sending| async move {
-        sending.next().await.map(|reply| (reply, sending))
+
+    unfold(stream, |mut stream| async move {
+        let result = stream.next().await?;
+        Some((result, stream))
     })
 }
 
@@ -186,112 +205,131 @@ where
 {
     async fn next(&mut self) -> Option<Appended<R>> {
         loop {
-            let room = !self.carrying && self.under_way.len() < UNDER_WAY;
-            let input = self.input.as_mut().filter(|_| room);
+            assert_eq!(self.ends.len(), self.in_flight.len());
+
+            let has_room = !self.is_sending_entries && self.in_flight.len() < MAX_IN_FLIGHT;
+            let linger_until = self.linger_until;
+
             tokio::select! {
                 biased;
-                Some((load, reply, next)) = self.under_way.next(), if !self.under_way.is_empty() => {
-                    let reply = self.replied(load, reply, next);
-                    if !self.is_confirmed_later(&reply) {
-                        return Some(reply);
+                Some(finished) = self.in_flight.next(), if !self.in_flight.is_empty() => {
+                    let result = self.finish(finished);
+                    if !self.is_confirmed_later(&result) {
+                        return Some(result);
                     }
                 }
-                Some(request) = pull(input), if room => match request {
+                Some(request) = pull(self.input.as_mut()), if has_room => match request {
                     Some(request) => self.send_or_linger(request),
                     None => self.input = None,
                 },
-                () = async { R::sleep_until(self.soon).await }, if self.lingering.is_some() => {
-                    self.followed = 0;
-                    self.lingering.take().into_iter().for_each(|request| self.send(request));
+                () = async { R::sleep_until(linger_until).await }, if self.lingering.is_some() => {
+                    let request = self.lingering.take().expect("the branch is enabled");
+                    self.busy_streak = 0;
+                    self.send(request);
                 }
                 else => return None,
             }
         }
     }
 
-    /// Without lingering, a client that writes continuously would cost each follower two requests per write.
+    /// Without lingering, a client that writes continuously would cost each follower two requests
+    /// per write.
     fn send_or_linger(&mut self, request: AppendEntriesRequest<Types<R>>) {
         // The later request supersedes the earlier one.
-        let was_lingering = self.lingering.take().is_some();
+        let superseded = self.lingering.take();
+
         if !request.entries.is_empty() {
-            self.followed = if was_lingering || R::now() < self.soon {
-                self.followed.saturating_add(1)
+            if superseded.is_some() || R::now() < self.linger_until {
+                self.busy_streak = self.busy_streak.saturating_add(1);
             } else {
-                0
-            };
-        } else if !was_lingering {
-            self.soon = R::now() + COMMIT_LINGER;
-            // The reply to an earlier request would be mistaken for the reply to this one, which may never be sent.
-            if self.under_way.is_empty()
-                && (self.followed >= BUSY_AFTER || takes_rare_turn("lingering-commit", 4))
-            {
+                self.busy_streak = 0;
+            }
+        } else if superseded.is_none() {
+            self.linger_until = R::now() + COMMIT_LINGER;
+            if self.may_linger() {
                 self.lingering = Some(request);
                 return;
             }
         }
+
         self.send(request);
     }
 
+    fn may_linger(&self) -> bool {
+        // The reply to an earlier request would be mistaken for the reply to the lingering one,
+        // which may never be sent.
+        if !self.in_flight.is_empty() {
+            return false;
+        }
+
+        self.busy_streak >= BUSY_AFTER || takes_rare_turn("lingering-commit", 4)
+    }
+
     fn send(&mut self, request: AppendEntriesRequest<Types<R>>) {
-        let load = if request.entries.is_empty() {
-            AppendContent::CommitOnly
-        } else {
-            AppendContent::Entries
-        };
-        self.carrying = load == AppendContent::Entries;
-        let (prev, last) = (request.prev_log_id, wire::last_of::<R>(&request));
-        let reply = self.peer.append(request);
-        let settled = reply.map(move |reply| match reply {
-            Err(error) => (load, Err(error), AfterReply::Stop),
-            Ok(reply) => {
-                let whole =
-                    !matches!(&reply, AppendEntriesResponse::PartialSuccess(part) if *part != last);
-                let result = reply.into_stream_result(prev, last);
-                let next = if whole && result.is_ok() {
-                    AfterReply::GoOn
-                } else {
-                    AfterReply::Stop
-                };
-                (load, Ok(result), next)
+        assert!(
+            !self.is_sending_entries,
+            "a request could overtake the entries that it depends on"
+        );
+        assert!(
+            self.lingering.is_none(),
+            "a request overtakes the lingering one"
+        );
+        assert!(self.in_flight.len() < MAX_IN_FLIGHT);
+
+        let had_entries = !request.entries.is_empty();
+        let prev = request.prev_log_id;
+        let last = wire::last_of::<R>(&request);
+
+        let finished = self.peer.append(request).map(move |response| {
+            let is_complete = match response {
+                Ok(AppendReply::Success) => true,
+                Ok(AppendReply::PartialSuccess(held)) => held == last,
+                Ok(AppendReply::Conflict | AppendReply::HigherVote(_)) | Err(_) => false,
+            };
+            let result = response.map(|reply| reply.into_openraft().into_stream_result(prev, last));
+
+            FinishedAppend {
+                had_entries,
+                result,
+                is_complete,
             }
         });
-        self.under_way.push_back(settled.boxed());
+
+        self.is_sending_entries = had_entries;
+        self.in_flight.push_back(finished.boxed());
         self.ends.push_back(last);
     }
 
     /// Whether a later request in flight ends at the entry that this reply confirms.
-    fn is_confirmed_later(&self, reply: &Appended<R>) -> bool {
-        matches!(reply, Ok(Ok(matching)) if self.ends.iter().any(|end| end <= matching))
+    fn is_confirmed_later(&self, result: &Appended<R>) -> bool {
+        let Ok(Ok(matching)) = result else {
+            return false;
+        };
+        self.ends.iter().any(|end| end <= matching)
     }
 
-    fn replied(
-        &mut self,
-        load: AppendContent,
-        reply: Appended<R>,
-        next: AfterReply,
-    ) -> Appended<R> {
+    fn finish(&mut self, finished: FinishedAppend<R>) -> Appended<R> {
         self.ends.pop_front();
-        if load == AppendContent::Entries {
-            (self.carrying, self.soon) = (false, R::now() + COMMIT_LINGER);
+
+        if finished.had_entries {
+            assert!(self.ends.is_empty(), "nothing is sent behind entries");
+            self.is_sending_entries = false;
+            self.linger_until = R::now() + COMMIT_LINGER;
         }
-        match next {
-            AfterReply::GoOn => {}
-            AfterReply::Stop => {
-                self.input = None;
-                self.under_way.clear();
-                self.ends.clear();
-            }
+
+        if !finished.is_complete {
+            self.input = None;
+            self.in_flight.clear();
+            self.ends.clear();
         }
-        reply
+
+        finished.result
     }
 }
 
 /// The next request: `None` without an input, `Some(None)` at its end.
 async fn pull<S: Stream + Unpin>(input: Option<&mut S>) -> Option<Option<S::Item>> {
-    match input {
-        Some(input) => Some(input.next().await),
-        None => None,
-    }
+    Some(input?.next().await)
 }
 
 #[cfg(test)]

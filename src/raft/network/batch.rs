@@ -10,6 +10,8 @@ const MIN_BYTES: usize = 128 << 10;
 /// The target duration of a full batch. A follower confirms a batch only when it has all of it, and an older release
 /// sends no keepalive meanwhile.
 const TARGET: Duration = Duration::from_secs(2);
+/// The factor by which one fast RPC may grow the batch.
+const MAX_GROWTH: usize = 4;
 /// An RPC's time besides the transfer: round trips and the follower's disk.
 const HANDLING: Duration = Duration::from_secs(10);
 
@@ -28,16 +30,25 @@ impl BatchSize {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Adapts to an RPC of `bytes` that succeeded after `took`, or failed. Small ones say little about bandwidth.
-    pub(super) fn observe(&self, bytes: usize, took: Option<Duration>) {
-        let next = match took {
-            None => self.bytes() / 2,
-            Some(_) if bytes < self.bytes() / 2 => return,
-            Some(took) => ((bytes as u128 * TARGET.as_micros() / took.as_micros().max(1)) as usize)
-                .min(bytes * 4),
-        };
+    /// Adapts to an RPC of `bytes` that succeeded after `took`.
+    pub(super) fn succeeded(&self, bytes: usize, took: Duration) {
+        // A small RPC says little about bandwidth.
+        if bytes < self.bytes() / 2 {
+            return;
+        }
+
+        let within_target = bytes as u128 * TARGET.as_micros() / took.as_micros().max(1);
+        self.set((within_target as usize).min(bytes * MAX_GROWTH));
+    }
+
+    /// Adapts to an RPC that failed.
+    pub(super) fn failed(&self) {
+        self.set(self.bytes() / 2);
+    }
+
+    fn set(&self, bytes: usize) {
         self.0
-            .store(next.clamp(MIN_BYTES, APPEND_BYTES), Ordering::Relaxed);
+            .store(bytes.clamp(MIN_BYTES, APPEND_BYTES), Ordering::Relaxed);
     }
 }
 
@@ -55,25 +66,24 @@ mod tests {
     fn batches_follow_the_link_within_their_bounds() {
         let size = BatchSize::default();
         let settle = |bandwidth: usize| {
-            (0..4).for_each(|_| {
-                size.observe(
-                    size.bytes(),
-                    Some(Duration::from_secs_f64(
-                        size.bytes() as f64 / bandwidth as f64,
-                    )),
-                )
-            });
+            for _ in 0..4 {
+                let took = Duration::from_secs_f64(size.bytes() as f64 / bandwidth as f64);
+                size.succeeded(size.bytes(), took);
+            }
             size.bytes()
         };
+
         assert_eq!(settle(100_000_000), APPEND_BYTES);
-        size.observe(100, Some(Duration::from_secs(5)));
+        size.succeeded(100, Duration::from_secs(5));
         assert_eq!(
             size.bytes(),
             APPEND_BYTES,
             "a slow small append is the disk's doing"
         );
-        assert_eq!((settle(20_000), settle(131_072)), (MIN_BYTES, 262_144));
-        size.observe(1, None);
+
+        assert_eq!(settle(20_000), MIN_BYTES);
+        assert_eq!(settle(131_072), 262_144);
+        size.failed();
         assert_eq!(size.bytes(), 131_072);
     }
 }

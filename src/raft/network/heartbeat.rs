@@ -10,60 +10,83 @@
 use super::append::Appended;
 use super::{Peer, PeerCalls};
 use crate::raft::config::HEARTBEAT_TIMEOUT;
+use crate::raft::method;
 use crate::raft::types::Types;
-use crate::raft::{method, wire};
+use crate::raft::wire::{self, AppendReply};
 use crate::runtime::{Runtime, timeout};
 use bytes::Bytes;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
+use openraft::errors::RPCError;
+use openraft::raft::AppendEntriesRequest;
+use std::future::Future;
 use std::pin::pin;
 
-/// With fewer bytes in transit, batches do not congest a supported link for long: 250 ms at 1 Mbit/s.
+/// With fewer bytes in transit, batches do not congest a supported link for long: 250 ms at
+/// 1 Mbit/s.
 const CONGESTING_BYTES: usize = 32 << 10;
 
 impl<R: Runtime, P: PeerCalls> Peer<R, P> {
     /// Sends a heartbeat, and duplicates until it is answered.
     pub(super) async fn heartbeat(&self, request: AppendEntriesRequest<Types<R>>) -> Appended<R> {
-        self.shared
-            .recent_proof
-            .announce(request.leader_commit.map(|id| id.index()));
-        let (term, body) = (
-            request.vote.leader_id.term,
-            wire::request(self.id, &request),
+        assert!(
+            request.entries.is_empty(),
+            "entries would delay the votes on this connection"
         );
-        let send = |way: &P, body: Bytes| {
-            let (id, contacts, sent) = (self.id, self.shared.contacts.clone(), R::boot_time());
-            let reply = self.call(way, method::APPEND, body, HEARTBEAT_TIMEOUT);
-            async move {
-                let reply: AppendEntriesResponse<Types<R>> = reply.await?;
-                if !matches!(reply, AppendEntriesResponse::HigherVote(_)) {
-                    contacts.answered(term, id, (sent, R::boot_time()));
-                }
-                Ok(reply.into_stream_result(request.prev_log_id, request.prev_log_id))
-            }
-        };
-        let duplicate = |way: &P, body: Bytes| {
-            // Duplicates from a leader that has stepped down would keep the followers from electing.
-            let leadership = *self.shared.leadership.borrow();
-            if leadership.is_us() && leadership.term == term {
-                drop(R::spawn(send(way, body)));
-            }
-        };
-        let mut first = pin!(send(&self.shared.urgent, body.clone()));
+        self.announce_commit_index(&request);
+
+        let term = request.vote.leader_id.term;
+        let body = wire::append(self.id, &request);
+
+        // Only this reply reaches openraft, which dates the lease from the time it was sent.
+        let mut first = pin!(self.send_heartbeat(&self.shared.urgent, term, body.clone()));
+
         loop {
             // Batches to any follower count, because they may share this server's uplink.
             if self.shared.contacts.bytes_in_transit() >= CONGESTING_BYTES {
-                // It waits behind chunks, so its commit index would make a lagging follower seem up to date.
+                // It waits behind chunks, so its commit index would make a lagging follower seem up
+                // to date.
                 let bare = AppendEntriesRequest::<Types<R>> {
                     leader_commit: None,
                     entries: Vec::new(),
                     ..request
                 };
-                duplicate(&self.shared.bulk, wire::request(self.id, &bare));
+                self.send_duplicate(&self.shared.bulk, term, wire::append(self.id, &bare));
             }
+
             if let Ok(reply) = timeout::<R, _>(self.shared.heartbeat_interval, &mut first).await {
-                return reply;
+                let prev = request.prev_log_id;
+                return Ok(reply?.into_openraft().into_stream_result(prev, prev));
             }
-            duplicate(&self.shared.urgent, body.clone());
+
+            self.send_duplicate(&self.shared.urgent, term, body.clone());
+        }
+    }
+
+    /// Sends one heartbeat, and records its reply as contact.
+    fn send_heartbeat(
+        &self,
+        transport: &P,
+        term: u64,
+        body: Bytes,
+    ) -> impl Future<Output = Result<AppendReply<R>, RPCError<Types<R>>>> + Send + use<R, P> {
+        let follower = self.id;
+        let contacts = self.shared.contacts.clone();
+        let sent = R::boot_time();
+        let pending = self.call(transport, method::APPEND, body, HEARTBEAT_TIMEOUT);
+
+        async move {
+            let reply: AppendReply<R> = pending.await?;
+            if !matches!(reply, AppendReply::HigherVote(_)) {
+                contacts.answered(term, follower, sent, R::boot_time());
+            }
+            Ok(reply)
+        }
+    }
+
+    fn send_duplicate(&self, transport: &P, term: u64, body: Bytes) {
+        // Duplicates from a leader that has stepped down would keep the followers from electing.
+        let leadership = *self.shared.leadership.borrow();
+        if leadership.is_us() && leadership.term == term {
+            drop(R::spawn(self.send_heartbeat(transport, term, body)));
         }
     }
 }

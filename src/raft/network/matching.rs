@@ -5,8 +5,9 @@
 //! a likely entry, and bisection steps below its match are answered locally.
 
 use crate::raft::types::{LogId, Types};
+use crate::raft::wire::{VoteReply, VoteRequest};
 use crate::runtime::Runtime;
-use openraft::raft::{AppendEntriesRequest, VoteRequest, VoteResponse};
+use openraft::raft::AppendEntriesRequest;
 
 /// What one follower has confirmed in this term.
 pub(super) struct Matching<R: Runtime> {
@@ -28,7 +29,7 @@ impl<R: Runtime> Default for Matching<R> {
 }
 
 /// What to do with an append.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AppendStep {
     /// Confirm its `prev_log_id` without an RPC. openraft does not count such a reply as contact, so it renews no
     /// lease.
@@ -41,25 +42,30 @@ pub(super) enum AppendStep {
 /// The last entry common to a candidate and a voter, if both logs end in the same term. One leader then wrote both
 /// tails, so the shorter log is a prefix of the longer.
 pub(super) fn shared_entry<R: Runtime>(
-    ask: &VoteRequest<Types<R>>,
-    reply: &VoteResponse<Types<R>>,
+    request: &VoteRequest<R>,
+    reply: &VoteReply<R>,
 ) -> Option<LogId<R>> {
-    let (ours, theirs) = (ask.last_log_id?, reply.last_log_id?);
+    let ours = request.last_log_id?;
+    let theirs = reply.last_log_id?;
+
     (ours.leader_id == theirs.leader_id).then(|| ours.min(theirs))
 }
 
 impl<R: Runtime> Matching<R> {
-    /// The entry to probe before `append`: the common one from the election, or else the last committed one.
+    /// The entry to probe before `append`: the common one from the election, or else the last
+    /// committed one.
     pub(super) fn guess(
         &self,
         append: &AppendEntriesRequest<Types<R>>,
         shared: Option<LogId<R>>,
     ) -> Option<LogId<R>> {
-        let is_worth_it =
-            !self.has_guessed && !append.entries.is_empty() && append.prev_log_id > self.held;
+        if self.has_guessed || append.entries.is_empty() || append.prev_log_id <= self.held {
+            return None;
+        }
+
         [shared, append.leader_commit]
             .into_iter()
-            .find(|entry| is_worth_it && *entry > append.prev_log_id)
+            .find(|entry| *entry > append.prev_log_id)
             .flatten()
     }
 
@@ -72,34 +78,44 @@ impl<R: Runtime> Matching<R> {
     pub(super) fn step(&mut self, append: &mut AppendEntriesRequest<Types<R>>) -> AppendStep {
         if append.entries.is_empty() {
             return AppendStep::Send;
-        } else if append.prev_log_id > self.held {
+        }
+        if append.prev_log_id > self.held {
             return AppendStep::Probe;
-        } else if append.prev_log_id > self.reported {
-            self.reported = append.prev_log_id;
+        }
+        if append.prev_log_id > self.reported {
+            self.reported(append.prev_log_id);
             return AppendStep::Confirm;
         }
-        let known = append
+
+        let held_count = append
             .entries
             .partition_point(|entry| Some(entry.log_id) <= self.held);
-        append.prev_log_id = append
-            .entries
-            .drain(..known)
-            .next_back()
-            .map(|entry| entry.log_id)
-            .or(append.prev_log_id);
+        if held_count > 0 {
+            append.prev_log_id = Some(append.entries[held_count - 1].log_id);
+            append.entries.drain(..held_count);
+        }
         AppendStep::Send
     }
 
-    /// Records an accepted append that ends at `last`. `is_reported` says whether openraft gets the reply.
-    pub(super) fn accepted(&mut self, last: Option<LogId<R>>, is_reported: bool) {
+    /// Records that the follower has accepted an append that ends at `last`.
+    pub(super) fn accepted(&mut self, last: Option<LogId<R>>) {
         self.held = self.held.max(last);
-        self.reported = self.reported.max(last.filter(|_| is_reported));
+    }
+
+    /// Records that openraft is told of a match at `last`.
+    pub(super) fn reported(&mut self, last: Option<LogId<R>>) {
+        assert!(
+            last <= self.held,
+            "openraft would commit an entry that the follower has not confirmed"
+        );
+        self.reported = self.reported.max(last);
     }
 
     /// Records that the follower lacks `entry`. If it had confirmed that entry, it has lost its log.
     pub(super) fn lacks(&mut self, entry: Option<LogId<R>>) {
         if entry <= self.held {
-            (self.held, self.reported) = (None, None);
+            self.held = None;
+            self.reported = None;
         }
     }
 }

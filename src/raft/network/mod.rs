@@ -14,7 +14,8 @@ use super::leadership::Leadership;
 use super::recent_proof::RecentProof;
 use super::snapshot::SnapshotFile;
 use super::types::{LogId, Server, Types};
-use super::{config, method, wire};
+use super::wire::{self, RaftMessage, TransferReply, TransferRequest, VoteReply, VoteRequest};
+use super::{config, method};
 use crate::model::NodeId;
 use crate::rpc::Method;
 use crate::runtime::{Runtime, watch};
@@ -30,10 +31,9 @@ use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{RPCOption, RaftNetworkFactory};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    TransferLeaderResponse, VoteResponse,
 };
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -131,70 +131,72 @@ pub(super) struct Peer<R: Runtime, P> {
 }
 
 impl<R: Runtime, P: PeerCalls> Peer<R, P> {
-    fn call<A: DeserializeOwned>(
+    /// Sends an RPC when the future is first polled, and decodes its reply.
+    fn call<A: RaftMessage>(
         &self,
-        way: &P,
+        transport: &P,
         method: Method,
         body: Bytes,
         timeout: Duration,
     ) -> impl Future<Output = Result<A, RPCError<Types<R>>>> + Send + use<A, R, P> {
-        let (way, id, known) = (way.clone(), self.id, self.addr);
+        let transport = transport.clone();
+        let id = self.id;
+        let addr = self.addr;
+
         async move {
-            let reply = way
-                .call(id, known, method, body, timeout)
-                .await
-                .map_err(rpc_error)?;
-            wire::open_reply("raft reply", &reply).map_err(|e| Unreachable::new(&e).into())
+            let response = transport.call(id, addr, method, body, timeout).await;
+            let body = response.map_err(rpc_error)?;
+
+            wire::open_reply("raft reply", &body).map_err(|error| Unreachable::new(&error).into())
         }
     }
 
     /// Sends entries or a snapshot chunk, and adapts the batch size to the result.
-    fn send_batch<A: DeserializeOwned>(
+    async fn send_batch<A: RaftMessage>(
         &self,
         method: Method,
         body: Bytes,
-        more_time: Duration,
-    ) -> impl Future<Output = Result<A, RPCError<Types<R>>>> + Send + use<A, R, P> {
-        let (batch, bytes, sent) = (self.batch.clone(), body.len(), R::now());
-        let reply = self.call(
-            &self.shared.bulk,
-            method,
-            body,
-            batch::timeout_for(bytes) + more_time,
-        );
-        let (in_transit, contacts, id) = (
-            self.shared.contacts.send(bytes),
-            self.shared.contacts.clone(),
-            self.id,
-        );
-        async move {
-            let reply = reply.await;
-            drop(in_transit);
-            if matches!(reply, Err(RPCError::Network(_))) {
-                contacts.lost_batch(id, R::boot_time());
-            }
-            batch.observe(bytes, reply.is_ok().then(|| R::now().since(sent)));
-            reply
+        extra_time: Duration,
+    ) -> Result<A, RPCError<Types<R>>> {
+        let bytes = body.len();
+        let timeout = batch::timeout_for(bytes) + extra_time;
+        let sent = R::now();
+
+        let in_transit = self.shared.contacts.send(bytes);
+        let reply = self.call(&self.shared.bulk, method, body, timeout).await;
+        drop(in_transit);
+
+        match &reply {
+            Ok(_) => self.batch.succeeded(bytes, R::now().since(sent)),
+            Err(_) => self.batch.failed(),
         }
+        if matches!(reply, Err(RPCError::Network(_))) {
+            self.shared.contacts.lost_batch(self.id, R::boot_time());
+        }
+
+        reply
     }
 
-    async fn ask<T, A>(
+    /// Sends a small request that must not queue behind entries.
+    async fn call_urgently<T, A>(
         &self,
         method: Method,
         request: &T,
         timeout: Duration,
     ) -> Result<A, RPCError<Types<R>>>
     where
-        T: Serialize + Sync,
-        A: DeserializeOwned,
+        T: RaftMessage + Sync,
+        A: RaftMessage,
     {
-        self.call(
-            &self.shared.urgent,
-            method,
-            wire::request(self.id, request),
-            timeout,
-        )
-        .await
+        let body = wire::request(self.id, request);
+        self.call(&self.shared.urgent, method, body, timeout).await
+    }
+
+    /// Called before `append` is sent. A follower may show what it commits at once, so the leader's
+    /// own reads must wait for that index from now on.
+    fn announce_commit_index(&self, append: &AppendEntriesRequest<Types<R>>) {
+        let committed = append.leader_commit.map(|id| id.index());
+        self.shared.recent_proof.announce(committed);
     }
 }
 
@@ -214,7 +216,7 @@ impl<R: Runtime, P: PeerCalls> RaftNetworkV2<Types<R>> for Peer<R, P> {
         append: AppendEntriesRequest<Types<R>>,
         _option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types<R>>, RPCError<Types<R>>> {
-        self.append(append).await
+        Ok(self.append(append).await?.into_openraft())
     }
 
     fn stream_append<'s, S>(&'s mut self, input: S, _option: RPCOption) -> Appending<'s, R>
@@ -222,32 +224,37 @@ impl<R: Runtime, P: PeerCalls> RaftNetworkV2<Types<R>> for Peer<R, P> {
         S: Stream<Item = AppendEntriesRequest<Types<R>>> + OptionalSend + Unpin + 'static,
     {
         let peer = &*self;
-        let replies: AppendReplies<'s, R> = match peer.is_for_heartbeats {
-            true => Box::pin(input.then(move |request| peer.heartbeat(request))),
-            false => Box::pin(append::stream(peer, input)),
+        let replies: AppendReplies<'s, R> = if peer.is_for_heartbeats {
+            Box::pin(input.then(move |request| peer.heartbeat(request)))
+        } else {
+            Box::pin(append::stream(peer, input))
         };
+
         Box::pin(async move { Ok(replies) })
     }
 
     async fn vote(
         &mut self,
-        ask: VoteRequest<Types<R>>,
+        request: openraft::raft::VoteRequest<Types<R>>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types<R>>, RPCError<Types<R>>> {
-        let (reply, term) = (
-            self.ask(method::VOTE, &ask, config::VOTE_TIMEOUT).await?,
-            ask.vote.leader_id.term,
-        );
+        let request = VoteRequest::from(request);
+        let reply: VoteReply<R> = self
+            .call_urgently(method::VOTE, &request, config::VOTE_TIMEOUT)
+            .await?;
+
+        let term = request.vote.leader_id.term;
         let mut shared = self
             .shared
             .shared_entries
             .lock()
             .expect("no panic while held");
-        shared.retain(|(of, _), _| *of >= term);
-        shared.extend(
-            matching::shared_entry::<R>(&ask, &reply).map(|entry| ((term, self.id), entry)),
-        );
-        Ok(reply)
+        shared.retain(|(campaign, _), _| *campaign >= term);
+        if let Some(entry) = matching::shared_entry(&request, &reply) {
+            shared.insert((term, self.id), entry);
+        }
+
+        Ok(reply.into_openraft())
     }
 
     async fn full_snapshot(
@@ -267,12 +274,16 @@ impl<R: Runtime, P: PeerCalls> RaftNetworkV2<Types<R>> for Peer<R, P> {
 
     async fn transfer_leader(
         &mut self,
-        ask: TransferLeaderRequest<Types<R>>,
+        request: TransferLeaderRequest<Types<R>>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types<R>>, RPCError<Types<R>>> {
         // Revoked here, because openraft also transfers leadership by itself when its leader loses its vote.
         self.shared.recent_proof.revoke();
-        self.ask(method::TRANSFER, &ask, config::HEARTBEAT_TIMEOUT)
-            .await
+
+        let request = TransferRequest::from(request);
+        let reply: TransferReply<R> = self
+            .call_urgently(method::TRANSFER, &request, config::HEARTBEAT_TIMEOUT)
+            .await?;
+        Ok(reply.into_openraft())
     }
 }

@@ -29,6 +29,10 @@ impl<R: Runtime> RpcPeers<R> {
             address_book,
         }
     }
+
+    fn current_addr(&self, id: NodeId, known: SocketAddr) -> SocketAddr {
+        (self.address_book)(id).unwrap_or(known)
+    }
 }
 
 impl<R: Runtime> Clone for RpcPeers<R> {
@@ -49,19 +53,18 @@ impl<R: Runtime> PeerCalls for RpcPeers<R> {
         body: Bytes,
         timeout: Duration,
     ) -> Result<Bytes, PeerError> {
-        let addr = (self.address_book)(to).unwrap_or(known);
-        self.pool
-            .call(addr, method, body, timeout)
-            .await
-            .map_err(|error| match error {
-                CallError::NotSent(_) => PeerError::Unreachable(error.to_string()),
-                CallError::Unknown(_) => PeerError::Silent(error.to_string()),
-                CallError::Refused(text) => PeerError::Refused(text),
-            })
+        let addr = self.current_addr(to, known);
+        let response = self.pool.call(addr, method, body, timeout).await;
+
+        response.map_err(|error| match error {
+            CallError::NotSent(_) => PeerError::Unreachable(error.to_string()),
+            CallError::Unknown(_) => PeerError::Silent(error.to_string()),
+            CallError::Refused(text) => PeerError::Refused(text),
+        })
     }
 
     fn connect(&self, id: NodeId, known: SocketAddr) {
-        self.pool.connect((self.address_book)(id).unwrap_or(known));
+        self.pool.connect(self.current_addr(id, known));
     }
 
     fn urgent(&self) -> RpcPeers<R> {

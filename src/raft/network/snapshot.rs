@@ -32,45 +32,47 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
             bytes,
             sum,
         };
+
         // A newer snapshot may have replaced it meanwhile. That fails this attempt, not the server.
-        let file = self
-            .shared
-            .disk
-            .open(&name)
-            .map_err(|e| unreadable::<R>(&name, &e))?;
+        let unreadable =
+            |error: io::Error| NetworkError::<Types<R>>::from_string(format!("{name}: {error}"));
+        let file = self.shared.disk.open(&name).map_err(unreadable)?;
+
+        // The first chunk is empty, and asks where to resume.
         let mut offset = 0;
         let mut length = 0;
+
         loop {
-            let part = read_part(&file, offset, length).map_err(|e| unreadable::<R>(&name, &e))?;
-            let install = if offset + length == bytes {
+            assert!(offset + length <= bytes);
+            let is_last = offset + length == bytes;
+            let extra_time = if is_last {
                 INSTALL_TIMEOUT
             } else {
                 Duration::ZERO
             };
+
+            let chunk = read_part(&file, offset, length).map_err(unreadable)?;
             let part = SnapshotPart::<R> {
                 vote,
                 offer: offer.clone(),
                 offset,
-                sum: crc32fast::hash(&part),
-                bytes: part,
+                sum: crc32fast::hash(&chunk),
+                bytes: chunk,
             };
-            match self
-                .send_batch(method::SNAPSHOT, wire::request(self.id, &part), install)
-                .await?
-            {
+            let body = wire::request(self.id, &part);
+
+            offset = match self.send_batch(method::SNAPSHOT, body, extra_time).await? {
                 PartReply::<R>::Settled(vote) => return Ok(SnapshotResponse::new(vote)),
-                PartReply::<R>::Wants(wanted) if wanted < bytes => {
-                    offset = wanted;
-                    length = bound("snapshot-part", self.batch.bytes() as u64, 2_048)
-                        .min(bytes - wanted);
-                    reached("snapshot-part", offset > 0);
-                }
-                PartReply::<R>::Wants(wanted) => {
-                    let beyond =
-                        format!("{} wants byte {wanted} of a snapshot of {bytes}", self.id);
-                    return Err(NetworkError::from_string(beyond).into());
-                }
+                PartReply::<R>::Wants(wanted) => wanted,
+            };
+            if offset >= bytes {
+                let message = format!("{} wants byte {offset} of a snapshot of {bytes}", self.id);
+                return Err(NetworkError::from_string(message).into());
             }
+
+            let max_length = bound("snapshot-part", self.batch.bytes() as u64, 2_048);
+            length = max_length.min(bytes - offset);
+            reached("snapshot-part", offset > 0);
         }
     }
 }
@@ -79,8 +81,4 @@ fn read_part(file: &impl DiskFile, offset: u64, length: u64) -> io::Result<Vec<u
     let mut part = vec![0; length as usize];
     file.read_at(offset, &mut part)?;
     Ok(part)
-}
-
-fn unreadable<R: Runtime>(name: &str, error: &io::Error) -> NetworkError<Types<R>> {
-    NetworkError::from_string(format!("{name}: {error}"))
 }

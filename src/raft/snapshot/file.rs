@@ -9,7 +9,8 @@
 //! ```
 
 use crate::model::codec::{self, CodecError};
-use crate::raft::types::{LogId, SnapshotMeta, StoredMembership};
+use crate::raft::types::SnapshotMeta;
+use crate::raft::wire::layout::SnapshotHeaderLayout;
 use crate::runtime::{DiskFile, Runtime};
 use crate::state::State;
 use std::io;
@@ -49,7 +50,7 @@ pub(super) fn write<R: Runtime>(
         offset: 0,
         sum: crc32fast::Hasher::new(),
     };
-    let header = codec::encode(VERSION, &(&meta.last_log_id, &meta.last_membership));
+    let header = codec::encode(VERSION, &SnapshotHeaderLayout::of::<R>(meta));
     let mut front = MAGIC.to_vec();
     front.extend((header.len() as u32).to_le_bytes());
     front.extend(header);
@@ -108,14 +109,18 @@ pub(super) fn parse<R: Runtime>(bytes: &[u8]) -> Result<ParsedSnapshot<R>, Snaps
     let (header, state) = rest
         .split_at_checked(length)
         .ok_or(SnapshotDamage::NotASnapshot)?;
-    let (last_log_id, last_membership): (Option<LogId<R>>, StoredMembership<R>) =
-        codec::decode("snapshot header", VERSION, header)?;
+
+    let header: SnapshotHeaderLayout = codec::decode("snapshot header", VERSION, header)?;
+    let meta = header
+        .into_meta::<R>()
+        .map_err(|error| CodecError::Malformed {
+            what: "snapshot header",
+            reason: error.to_string(),
+        })?;
     let state = State::decode(state)?;
+
     Ok(ParsedSnapshot {
-        meta: SnapshotMeta::<R> {
-            last_log_id,
-            last_membership,
-        },
+        meta,
         state,
         sum: found,
     })
@@ -219,9 +224,8 @@ mod tests {
 
     #[test]
     fn every_value_that_is_written_reads_back() {
-        crate::model::codec::samples::every_value_comes_back::<(
-            Option<LogId<Tokio>>,
-            StoredMembership<Tokio>,
-        )>("snapshot header");
+        crate::model::codec::samples::every_value_comes_back::<super::SnapshotHeaderLayout>(
+            "snapshot header",
+        );
     }
 }

@@ -3,6 +3,7 @@
 use super::file::SnapshotDamage;
 use super::store::{self, DIRECTORY, SnapshotFile, name_of};
 use crate::raft::types::{LogId, SnapshotMeta};
+use crate::raft::wire::layout;
 use crate::runtime::{Disk, DiskFile, Runtime};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -15,6 +16,7 @@ const NAME: &str = "incoming.tmp";
 #[serde(bound = "")]
 pub(in crate::raft) struct SnapshotOffer<R: Runtime> {
     /// The last entry that it covers.
+    #[serde(with = "layout")]
     pub(in crate::raft) last: Option<LogId<R>>,
     pub(in crate::raft) bytes: u64,
     /// The checksum at its end.

@@ -4,20 +4,21 @@ use super::cluster::{Cluster, SOON, tuning, value, write};
 use crate::model::NodeId;
 use crate::model::simulation::switches;
 use crate::raft::types::LogId;
-use crate::raft::{Consistency, Raft, RaftRole, TransferError, Types, Vote, method, wire};
-use crate::runtime::tokio::Tokio;
+use crate::raft::wire::{self, VoteReply, VoteRequest};
+use crate::raft::{Consistency, Raft, RaftRole, TransferError, Vote, method};
+use crate::runtime::tokio::{Tokio, virtual_time};
 use crate::runtime::{Runtime, sleep, timeout};
 use futures_util::poll;
-use openraft::raft::{VoteRequest, VoteResponse};
+
 use std::pin::pin;
 
-fn ask(term: u64, from: u64) -> VoteRequest<Types<Tokio>> {
+fn ask(term: u64, from: u64) -> VoteRequest<Tokio> {
     VoteRequest::new(Vote::<Tokio>::new(term, NodeId::from(from)), None)
 }
 
 #[test]
 fn a_restarted_server_votes_for_nobody_while_it_may_have_promised() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::of(3).await;
         let follower = cluster.follower().await;
         cluster.settle().await;
@@ -43,7 +44,7 @@ fn a_restarted_server_votes_for_nobody_while_it_may_have_promised() {
 
 #[test]
 fn without_the_fence_a_restarted_server_votes_at_once() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::of(3).await;
         let leader = cluster.leader().await;
         let follower = cluster.follower().await;
@@ -60,20 +61,19 @@ fn without_the_fence_a_restarted_server_votes_at_once() {
         cluster.network.isolate(leader);
         cluster.restart(follower).await;
         let raft = cluster.raft(follower);
-        let asked =
-            VoteRequest::<Types<Tokio>>::new(Vote::<Tokio>::new(99, NodeId::from(leader)), last);
+        let asked = VoteRequest::<Tokio>::new(Vote::<Tokio>::new(99, NodeId::from(leader)), last);
         let reply = raft
             .handle_rpc(method::VOTE, wire::request(raft.id(), &asked))
             .await
             .unwrap();
-        let reply: VoteResponse<Types<Tokio>> = wire::open_reply("vote", &reply).unwrap();
+        let reply: VoteReply<Tokio> = wire::open_reply("vote", &reply).unwrap();
         assert!(reply.vote_granted, "what the fence is there to prevent");
     });
 }
 
 #[test]
 fn a_leader_whose_entries_are_lost_gives_way_although_its_heartbeats_arrive() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(3).await;
         let old = cluster.leader().await;
         cluster.settle().await;
@@ -94,7 +94,7 @@ fn a_leader_whose_entries_are_lost_gives_way_although_its_heartbeats_arrive() {
 
 #[test]
 fn a_large_write_that_stalls_the_heartbeat_connections_causes_no_election() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(3).await;
         cluster.settle().await;
         let leader = cluster.leader().await;
@@ -120,7 +120,7 @@ fn a_large_write_that_stalls_the_heartbeat_connections_causes_no_election() {
 
 #[test]
 fn the_only_voter_is_not_fenced() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::of(1).await;
         write(cluster.raft(1), "a", "1").await.unwrap();
         cluster.restart(1).await;
@@ -132,7 +132,7 @@ fn the_only_voter_is_not_fenced() {
 
 #[test]
 fn a_cluster_whose_servers_all_restart_elects_again() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::of(3).await;
         write(cluster.raft(cluster.leader().await), "a", "1")
             .await
@@ -153,7 +153,7 @@ fn a_cluster_whose_servers_all_restart_elects_again() {
 
 #[test]
 fn leadership_goes_to_the_server_it_is_offered_to() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(3).await;
         let (leader, successor) = (cluster.leader().await, cluster.follower().await);
         cluster.settle().await;
@@ -170,7 +170,7 @@ fn leadership_goes_to_the_server_it_is_offered_to() {
 
 #[test]
 fn a_leader_is_not_offered_to_itself_nor_to_a_stranger() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(1).await;
         for target in [None, Some(NodeId::from(1)), Some(NodeId::from(7))] {
             assert_eq!(
@@ -183,7 +183,7 @@ fn a_leader_is_not_offered_to_itself_nor_to_a_stranger() {
 
 #[test]
 fn an_offer_that_comes_to_nothing_ends_and_the_cluster_goes_on() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(3).await;
         let (leader, successor) = (cluster.leader().await, cluster.follower().await);
         cluster.settle().await;
@@ -212,7 +212,7 @@ fn an_offer_that_comes_to_nothing_ends_and_the_cluster_goes_on() {
 
 #[test]
 fn an_offer_ends_although_its_caller_has_given_up() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(3).await;
         let (leader, successor) = (cluster.leader().await, cluster.follower().await);
         cluster.settle().await;
@@ -248,7 +248,7 @@ fn an_offer_ends_although_its_caller_has_given_up() {
 
 #[test]
 fn a_leader_that_gives_up_without_anyone_to_follow_can_be_elected_again() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(2).await;
         let (leader, successor) = (cluster.leader().await, cluster.follower().await);
         cluster.settle().await;
@@ -276,7 +276,7 @@ fn a_leader_that_gives_up_without_anyone_to_follow_can_be_elected_again() {
 
 #[test]
 fn a_call_meant_for_another_server_is_refused() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::empty(tuning());
         cluster.start(1).await;
         let refused = cluster
@@ -310,7 +310,7 @@ async fn leader_with_recent_proof(cluster: &Cluster) -> &Raft<Tokio> {
 
 #[test]
 fn a_leader_answers_no_read_once_it_has_offered_its_place() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(3).await;
         let raft = leader_with_recent_proof(&cluster).await;
         cluster.network.allow(method::VOTE, 0);
@@ -330,7 +330,7 @@ fn a_leader_answers_no_read_once_it_has_offered_its_place() {
 
 #[test]
 fn a_leader_answers_no_read_once_it_has_voted_for_another() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(3).await;
         let follower = cluster.follower().await;
         let raft = leader_with_recent_proof(&cluster).await;
@@ -345,7 +345,7 @@ fn a_leader_answers_no_read_once_it_has_voted_for_another() {
             .await
             .unwrap();
         assert!(
-            wire::open_reply::<VoteResponse<Types<Tokio>>>("vote", &reply)
+            wire::open_reply::<VoteReply<Tokio>>("vote", &reply)
                 .unwrap()
                 .vote_granted
         );

@@ -4,13 +4,15 @@ use super::cluster::{Cluster, SOON, tuning, write};
 use crate::model::NodeId;
 use crate::raft::snapshot::SnapshotOffer;
 use crate::raft::types::{LogEntry, LogId, Payload};
-use crate::raft::wire::{self, PartReply, SnapshotPart};
+use crate::raft::wire::{
+    self, AppendRequest, PartReply, RaftMessage, SnapshotPart, TransferRequest, VoteRequest,
+};
 use crate::raft::{Raft, Types, Vote, method};
 use crate::rpc::Method;
-use crate::runtime::tokio::Tokio;
+use crate::runtime::tokio::{Tokio, virtual_time};
 use crate::runtime::{Runtime, timeout};
 use bytes::Bytes;
-use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
+use openraft::raft::AppendEntriesRequest;
 use openraft::rt::watch::WatchReceiver as _;
 
 type Append = AppendEntriesRequest<Types<Tokio>>;
@@ -62,22 +64,30 @@ async fn term(raft: &Raft<Tokio>) -> u64 {
         .unwrap()
 }
 
-async fn refusal<T: serde::Serialize>(raft: &Raft<Tokio>, method: Method, request: &T) -> String {
+async fn refusal<T: RaftMessage>(raft: &Raft<Tokio>, method: Method, request: &T) -> String {
     raft.handle_rpc(method, wire::request(raft.id(), request))
         .await
         .expect_err("it is refused")
 }
 
+async fn append_refusal(raft: &Raft<Tokio>, append: &Append) -> String {
+    refusal(raft, method::APPEND, &AppendRequest::from(append)).await
+}
+
 #[test]
 fn a_stopped_server_answers_every_call_with_a_text() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(1).await;
         let raft = cluster.raft(1);
         raft.shutdown().await;
-        let ask = VoteRequest::<Types<Tokio>>::new(Vote::<Tokio>::new(99, NodeId::from(2)), None);
-        let transfer = TransferLeaderRequest::<Types<Tokio>>::new(elected(1, 2), raft.id(), None);
+        let ask = VoteRequest::<Tokio>::new(Vote::<Tokio>::new(99, NodeId::from(2)), None);
+        let transfer = TransferRequest::<Tokio> {
+            leader: elected(1, 2),
+            target: raft.id(),
+            last_log_id: None,
+        };
         let refusals = [
-            refusal(raft, method::APPEND, &append(None, &[])).await,
+            append_refusal(raft, &append(None, &[])).await,
             refusal(raft, method::VOTE, &ask).await,
             refusal(raft, method::PRE_VOTE, &ask).await,
             // From an old leader, and from a new one.
@@ -101,7 +111,7 @@ fn a_stopped_server_answers_every_call_with_a_text() {
 
 #[test]
 fn entries_that_do_not_follow_one_another_are_refused_and_change_nothing() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(1).await;
         let raft = cluster.raft(1);
         let before = term(raft).await;
@@ -112,7 +122,7 @@ fn entries_that_do_not_follow_one_another_are_refused_and_change_nothing() {
             append(Some(id(1, 1)), &[id(99, 2), id(99, 2)]),
             append(Some(id(2, 1)), &[id(1, 2)]),
         ] {
-            let text = refusal(raft, method::APPEND, &request).await;
+            let text = append_refusal(raft, &request).await;
             assert!(text.contains("does not follow"), "{text}");
         }
         assert_eq!(term(raft).await, before);
@@ -122,18 +132,13 @@ fn entries_that_do_not_follow_one_another_are_refused_and_change_nothing() {
 
 #[test]
 fn a_leader_is_not_believed_to_hold_entries_of_later_terms_than_its_own() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::empty(tuning());
         cluster.start(1).await;
         let raft = cluster.raft(1);
         for text in [
-            refusal(
-                raft,
-                method::APPEND,
-                &append(None, &[id(99, 0), id(100, 1)]),
-            )
-            .await,
-            refusal(raft, method::APPEND, &append(Some(id(100, 1)), &[])).await,
+            append_refusal(raft, &append(None, &[id(99, 0), id(100, 1)])).await,
+            append_refusal(raft, &append(Some(id(100, 1)), &[])).await,
             refusal(
                 raft,
                 method::SNAPSHOT,
@@ -149,15 +154,14 @@ fn a_leader_is_not_believed_to_hold_entries_of_later_terms_than_its_own() {
 
 #[test]
 fn nobody_makes_this_server_lead_by_claiming_that_it_was_elected() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let mut cluster = Cluster::empty(tuning());
         cluster.start(1).await;
         let raft = cluster.raft(1);
         let nothing = append(None, &[]);
         for vote in [elected(99, 1), Vote::<Tokio>::new(99, NodeId::from(2))] {
-            let text = refusal(
+            let text = append_refusal(
                 raft,
-                method::APPEND,
                 &Append {
                     vote,
                     ..nothing.clone()
@@ -168,7 +172,7 @@ fn nobody_makes_this_server_lead_by_claiming_that_it_was_elected() {
             let text = refusal(raft, method::SNAPSHOT, &part(vote, None)).await;
             assert!(text.contains("elected"), "{text}");
         }
-        let ask = VoteRequest::<Types<Tokio>> {
+        let ask = VoteRequest::<Tokio> {
             leadership_transfer: true,
             ..VoteRequest::new(elected(99, 1), None)
         };
@@ -183,7 +187,7 @@ fn nobody_makes_this_server_lead_by_claiming_that_it_was_elected() {
 
 #[test]
 fn a_server_that_has_the_snapshot_offered_follows_the_leader_before_it_says_so() {
-    Tokio::block_on(async {
+    virtual_time::block_on(async {
         let cluster = Cluster::of(1).await;
         let raft = cluster.raft(1);
         write(raft, "a", "1").await.unwrap();

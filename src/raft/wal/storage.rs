@@ -8,7 +8,8 @@ use super::write::Wal;
 use crate::model::simulation::{bound, is_planted, reached};
 use crate::model::{FormatLevel, codec};
 use crate::raft::log_disk::LogDisk;
-use crate::raft::types::{LogEntry, LogId, Payload, Types, Vote, needs};
+use crate::raft::types::{LogEntry, LogId, Types, Vote, needs};
+use crate::raft::wire::layout::{HasLayout, PayloadLayout};
 use crate::runtime::{Disk, Runtime};
 use futures_util::stream::{iter, try_unfold};
 use futures_util::{Stream, TryStreamExt};
@@ -77,7 +78,7 @@ fn entry_id<R: Runtime>(id: &LogId<R>) -> EntryId {
     }
 }
 
-fn invalid(error: codec::CodecError) -> io::Error {
+fn invalid(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, error)
 }
 
@@ -102,8 +103,10 @@ impl<R: Runtime, D: Disk> WalReader<R, D> {
 }
 
 fn decode<R: Runtime>(stored: StoredEntry) -> io::Result<LogEntry<R>> {
-    let payload: Payload<R> =
+    let layout: PayloadLayout =
         codec::decode("log entry", FormatLevel::NEWEST.version(), &stored.body).map_err(invalid)?;
+    let payload = layout.into_payload::<R>().map_err(invalid)?;
+
     Ok(LogEntry::<R> {
         log_id: log_id::<R>(stored.id),
         payload,
@@ -195,9 +198,11 @@ impl<R: Runtime, D: Disk> RaftLogReader<Types<R>> for WalReader<R, D> {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote<R>>> {
-        let vote = self.reader.vote();
-        vote.map(|bytes| codec::decode("vote", VERSION, &bytes).map_err(invalid))
-            .transpose()
+        let Some(bytes) = self.reader.vote() else {
+            return Ok(None);
+        };
+        let layout = codec::decode("vote", VERSION, &bytes).map_err(invalid)?;
+        Ok(Some(Vote::<R>::from_layout(layout)))
     }
 }
 
@@ -223,11 +228,14 @@ impl<R: Runtime, D: Disk> RaftLogStorage<Types<R>> for WalStorage<R, D> {
             self.wal
                 .save_vote(&codec::encode(
                     VERSION,
-                    &Vote::<R>::new(vote.leader_id.term, old.leader_id.voted_for),
+                    &Vote::<R>::new(vote.leader_id.term, old.leader_id.voted_for).to_layout(),
                 ))
                 .await?;
         }
-        Ok(self.wal.save_vote(&codec::encode(VERSION, vote)).await?)
+        Ok(self
+            .wal
+            .save_vote(&codec::encode(VERSION, &vote.to_layout()))
+            .await?)
     }
 
     async fn save_committed(&mut self, committed: Option<LogId<R>>) -> io::Result<()> {
@@ -257,7 +265,11 @@ impl<R: Runtime, D: Disk> RaftLogStorage<Types<R>> for WalStorage<R, D> {
         let drafts = entries.iter().zip(&mut lengths).map(|(entry, length)| {
             let write_body = move |out: &mut Vec<u8>| {
                 let before = out.len();
-                codec::encode_into(out, needs::<R>(&entry.payload).version(), &entry.payload);
+                codec::encode_into(
+                    out,
+                    needs::<R>(&entry.payload).version(),
+                    &PayloadLayout::of::<R>(&entry.payload),
+                );
                 *length = out.len() - before;
             };
             (entry_id::<R>(&entry.log_id()), write_body)

@@ -4,13 +4,13 @@ use super::{Appended, stream};
 use crate::model::NodeId;
 use crate::raft::tests::folder::TestDirectory;
 use crate::raft::types::{LogEntry, LogId, Payload, Types, Vote};
-use crate::raft::wire;
+use crate::raft::wire::{self, AppendReply, VoteReply, VoteRequest};
 use crate::rpc::Method;
 use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
 use bytes::Bytes;
 use futures_util::Stream;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse};
+use openraft::raft::AppendEntriesRequest;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 type Request = AppendEntriesRequest<Types<Tokio>>;
-type Reply = AppendEntriesResponse<Types<Tokio>>;
+type Reply = AppendReply<Tokio>;
 
 /// A mock follower that replies on request.
 #[derive(Clone, Default)]
@@ -35,10 +35,10 @@ impl PeerCalls for Follower {
         _: Duration,
     ) -> Result<Bytes, PeerError> {
         let (answer, reply) = oneshot::channel();
-        self.0.lock().unwrap().push((
-            wire::open_request(NodeId::from(2), "append", &body).unwrap(),
-            answer,
-        ));
+        self.0
+            .lock()
+            .unwrap()
+            .push((wire::open_append(NodeId::from(2), &body).unwrap(), answer));
         let reply = reply
             .await
             .map_err(|_| PeerError::Silent("lost".to_owned()))?;
@@ -144,11 +144,11 @@ fn entries_wait_for_the_reply_to_those_before_them() {
     let mut replies = bench.send(vec![request(0, 2), request(2, 1)]);
     assert!(poll(&mut replies).is_pending());
     assert_eq!(bench.follower.asked(), 1);
-    bench.follower.answer(0, AppendEntriesResponse::Success);
+    bench.follower.answer(0, AppendReply::Success);
     assert_eq!(matched(poll(&mut replies)), 2);
     assert!(poll(&mut replies).is_pending());
     assert_eq!(bench.follower.asked(), 1);
-    bench.follower.answer(0, AppendEntriesResponse::Success);
+    bench.follower.answer(0, AppendReply::Success);
     assert_eq!(matched(poll(&mut replies)), 3);
 }
 
@@ -162,12 +162,12 @@ fn the_news_of_a_commit_does_not_hold_entries_up() {
         2,
         "the entry went without waiting; what builds on it does wait"
     );
-    bench.follower.answer(1, AppendEntriesResponse::Success);
+    bench.follower.answer(1, AppendReply::Success);
     assert!(
         poll(&mut replies).is_pending(),
         "replies come in the order of the requests"
     );
-    bench.follower.answer(0, AppendEntriesResponse::Success);
+    bench.follower.answer(0, AppendReply::Success);
     assert_eq!(matched(poll(&mut replies)), 2);
     assert_eq!(matched(poll(&mut replies)), 3);
     assert!(poll(&mut replies).is_pending());
@@ -180,15 +180,15 @@ fn a_reply_is_not_passed_on_while_it_could_be_taken_for_the_reply_to_a_later_req
     let mut replies = bench.send(vec![request(2, 0), request(2, 0), request(2, 1)]);
     assert!(poll(&mut replies).is_pending());
     assert_eq!(bench.follower.asked(), 3);
-    bench.follower.answer(0, AppendEntriesResponse::Success);
+    bench.follower.answer(0, AppendReply::Success);
     assert!(
         poll(&mut replies).is_pending(),
         "the second ends at the same entry and may never have arrived"
     );
-    bench.follower.answer(0, AppendEntriesResponse::Success);
+    bench.follower.answer(0, AppendReply::Success);
     assert_eq!(matched(poll(&mut replies)), 2);
     assert!(poll(&mut replies).is_pending());
-    bench.follower.answer(0, AppendEntriesResponse::Success);
+    bench.follower.answer(0, AppendReply::Success);
     assert_eq!(matched(poll(&mut replies)), 3);
 }
 
@@ -197,7 +197,7 @@ fn a_lost_request_takes_the_reply_to_the_one_before_it_along() {
     let bench = Bench::new();
     let mut replies = bench.send(vec![request(2, 0), request(2, 0)]);
     assert!(poll(&mut replies).is_pending());
-    bench.follower.answer(0, AppendEntriesResponse::Success);
+    bench.follower.answer(0, AppendReply::Success);
     bench.follower.lose();
     assert!(
         matches!(poll(&mut replies), Poll::Ready(Some(Err(_)))),
@@ -222,7 +222,7 @@ fn a_refusal_ends_the_stream_after_it_was_told() {
     let bench = Bench::new();
     let mut replies = bench.send(vec![request(5, 1), request(6, 1)]);
     assert!(poll(&mut replies).is_pending());
-    bench.follower.answer(0, AppendEntriesResponse::Conflict);
+    bench.follower.answer(0, AppendReply::Conflict);
     assert!(matches!(poll(&mut replies), Poll::Ready(Some(Ok(Err(_))))));
     assert!(matches!(poll(&mut replies), Poll::Ready(None)));
 }
@@ -282,14 +282,14 @@ fn a_new_leader_asks_for_the_committed_entry_and_sends_nothing_that_the_follower
     let mut replies = step(48, 10);
     assert!(poll(&mut replies).is_pending());
     assert_eq!(sent(), [(100, 0)]);
-    bench.follower.answer(0, AppendEntriesResponse::Success);
+    bench.follower.answer(0, AppendReply::Success);
     // Only its previous entry: confirming more would count as contact and renew the lease.
     assert_eq!(matched(poll(&mut replies)), 48);
     assert_eq!((matched(poll(&mut step(88, 14))), sent()), (88, vec![]));
     let mut replies = step(88, 14);
     assert!(poll(&mut replies).is_pending());
     assert_eq!(sent(), [(100, 2)]);
-    bench.follower.answer(0, AppendEntriesResponse::Success);
+    bench.follower.answer(0, AppendReply::Success);
     assert_eq!(matched(poll(&mut replies)), 102);
 }
 
@@ -301,7 +301,11 @@ fn the_first_query_is_for_the_entry_that_this_terms_election_showed_in_both_logs
     let shared = |theirs| {
         shared_entry::<Tokio>(
             &VoteRequest::new(ours.vote, of_term(3, 90)),
-            &VoteResponse::new(ours.vote, theirs, true),
+            &VoteReply {
+                vote: ours.vote,
+                vote_granted: true,
+                last_log_id: theirs,
+            },
         )
     };
     assert_eq!(

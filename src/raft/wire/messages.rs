@@ -1,0 +1,284 @@
+//! Raft's requests and replies, and their conversions to and from openraft's.
+//!
+//! The order of fields and variants is the protocol between releases.
+
+use super::layout::{self, EntryLayout, InvalidMembership};
+use crate::model::NodeId;
+use crate::raft::snapshot::SnapshotOffer;
+use crate::raft::types::{LogId, Types, Vote};
+use crate::runtime::Runtime;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteResponse,
+};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// The body of an RPC. Only the types of this file are, so that none of openraft's is sent.
+pub(in crate::raft) trait RaftMessage: Serialize + DeserializeOwned {}
+
+impl<R: Runtime> RaftMessage for AppendRequest<'_, R> {}
+impl<R: Runtime> RaftMessage for AppendReply<R> {}
+impl<R: Runtime> RaftMessage for VoteRequest<R> {}
+impl<R: Runtime> RaftMessage for VoteReply<R> {}
+impl<R: Runtime> RaftMessage for SnapshotPart<R> {}
+impl<R: Runtime> RaftMessage for PartReply<R> {}
+impl<R: Runtime> RaftMessage for TransferRequest<R> {}
+impl<R: Runtime> RaftMessage for TransferReply<R> {}
+
+/// AppendEntries. Without entries it is a heartbeat.
+#[derive(Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(in crate::raft) struct AppendRequest<'a, R: Runtime> {
+    #[serde(with = "layout")]
+    vote: Vote<R>,
+    #[serde(with = "layout")]
+    prev_log_id: Option<LogId<R>>,
+    entries: Vec<EntryLayout<'a>>,
+    #[serde(with = "layout")]
+    leader_commit: Option<LogId<R>>,
+}
+
+impl<'a, R: Runtime> From<&'a AppendEntriesRequest<Types<R>>> for AppendRequest<'a, R> {
+    fn from(append: &'a AppendEntriesRequest<Types<R>>) -> Self {
+        AppendRequest {
+            vote: append.vote,
+            prev_log_id: append.prev_log_id,
+            entries: append.entries.iter().map(EntryLayout::of::<R>).collect(),
+            leader_commit: append.leader_commit,
+        }
+    }
+}
+
+impl<R: Runtime> AppendRequest<'_, R> {
+    pub(super) fn into_openraft(self) -> Result<AppendEntriesRequest<Types<R>>, InvalidMembership> {
+        let entries = self.entries.into_iter().map(EntryLayout::into_entry::<R>);
+
+        Ok(AppendEntriesRequest {
+            vote: self.vote,
+            prev_log_id: self.prev_log_id,
+            entries: entries.collect::<Result<_, _>>()?,
+            leader_commit: self.leader_commit,
+        })
+    }
+}
+
+/// The reply to an [`AppendRequest`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(in crate::raft) enum AppendReply<R: Runtime> {
+    /// The follower holds the request's entries and all before them.
+    Success,
+    /// It holds the entries up to this one.
+    PartialSuccess(#[serde(with = "layout")] Option<LogId<R>>),
+    /// It lacks the entry `prev_log_id`.
+    Conflict,
+    /// It has seen this newer vote.
+    HigherVote(#[serde(with = "layout")] Vote<R>),
+}
+
+impl<R: Runtime> From<AppendEntriesResponse<Types<R>>> for AppendReply<R> {
+    fn from(response: AppendEntriesResponse<Types<R>>) -> Self {
+        match response {
+            AppendEntriesResponse::Success => Self::Success,
+            AppendEntriesResponse::PartialSuccess(last) => Self::PartialSuccess(last),
+            AppendEntriesResponse::Conflict => Self::Conflict,
+            AppendEntriesResponse::HigherVote(vote) => Self::HigherVote(vote),
+        }
+    }
+}
+
+impl<R: Runtime> AppendReply<R> {
+    pub(in crate::raft) fn into_openraft(self) -> AppendEntriesResponse<Types<R>> {
+        match self {
+            Self::Success => AppendEntriesResponse::Success,
+            Self::PartialSuccess(last) => AppendEntriesResponse::PartialSuccess(last),
+            Self::Conflict => AppendEntriesResponse::Conflict,
+            Self::HigherVote(vote) => AppendEntriesResponse::HigherVote(vote),
+        }
+    }
+}
+
+/// RequestVote, or a pre-vote.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(in crate::raft) struct VoteRequest<R: Runtime> {
+    #[serde(with = "layout")]
+    pub(in crate::raft) vote: Vote<R>,
+    #[serde(with = "layout")]
+    pub(in crate::raft) last_log_id: Option<LogId<R>>,
+    /// Whether the leader asked the candidate to campaign, which releases voters from their promise.
+    pub(in crate::raft) leadership_transfer: bool,
+}
+
+impl<R: Runtime> VoteRequest<R> {
+    /// The request of an ordinary election.
+    pub(in crate::raft) fn new(vote: Vote<R>, last_log_id: Option<LogId<R>>) -> Self {
+        VoteRequest {
+            vote,
+            last_log_id,
+            leadership_transfer: false,
+        }
+    }
+
+    /// The request for openraft, with its lease check disabled. That lease is far longer than the
+    /// promise, which the caller checks instead.
+    pub(in crate::raft) fn into_openraft(self) -> openraft::raft::VoteRequest<Types<R>> {
+        openraft::raft::VoteRequest {
+            vote: self.vote,
+            last_log_id: self.last_log_id,
+            leadership_transfer: true,
+        }
+    }
+}
+
+impl<R: Runtime> From<openraft::raft::VoteRequest<Types<R>>> for VoteRequest<R> {
+    fn from(request: openraft::raft::VoteRequest<Types<R>>) -> Self {
+        VoteRequest {
+            vote: request.vote,
+            last_log_id: request.last_log_id,
+            leadership_transfer: request.leadership_transfer,
+        }
+    }
+}
+
+/// The reply to a [`VoteRequest`].
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(in crate::raft) struct VoteReply<R: Runtime> {
+    /// The voter's vote after the request.
+    #[serde(with = "layout")]
+    pub(in crate::raft) vote: Vote<R>,
+    pub(in crate::raft) vote_granted: bool,
+    /// The voter's last entry.
+    #[serde(with = "layout")]
+    pub(in crate::raft) last_log_id: Option<LogId<R>>,
+}
+
+impl<R: Runtime> From<VoteResponse<Types<R>>> for VoteReply<R> {
+    fn from(response: VoteResponse<Types<R>>) -> Self {
+        VoteReply {
+            vote: response.vote,
+            vote_granted: response.vote_granted,
+            last_log_id: response.last_log_id,
+        }
+    }
+}
+
+impl<R: Runtime> VoteReply<R> {
+    pub(in crate::raft) fn into_openraft(self) -> VoteResponse<Types<R>> {
+        VoteResponse::new(self.vote, self.last_log_id, self.vote_granted)
+    }
+}
+
+/// A snapshot chunk. An empty one asks for the offset to resume at.
+#[derive(Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(in crate::raft) struct SnapshotPart<R: Runtime> {
+    /// The sending leader.
+    #[serde(with = "layout")]
+    pub(in crate::raft) vote: Vote<R>,
+    /// The snapshot that the chunk belongs to.
+    pub(in crate::raft) offer: SnapshotOffer<R>,
+    /// The chunk's byte offset.
+    pub(in crate::raft) offset: u64,
+    /// The chunk's CRC-32.
+    pub(in crate::raft) sum: u32,
+    #[serde(with = "serde_bytes")]
+    pub(in crate::raft) bytes: Vec<u8>,
+}
+
+/// The reply to a [`SnapshotPart`].
+#[derive(Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(in crate::raft) enum PartReply<R: Runtime> {
+    /// Continue at this offset.
+    Wants(u64),
+    /// The snapshot is installed, or the receiver is past it, or follows a newer leader. Its vote
+    /// shows which.
+    Settled(#[serde(with = "layout")] Vote<R>),
+}
+
+/// Tells every voter that the leader gives way to `target`, which campaigns at once.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(in crate::raft) struct TransferRequest<R: Runtime> {
+    #[serde(with = "layout")]
+    pub(in crate::raft) leader: Vote<R>,
+    pub(in crate::raft) target: NodeId,
+    /// The leader's last entry, which the target needs to win.
+    #[serde(with = "layout")]
+    pub(in crate::raft) last_log_id: Option<LogId<R>>,
+}
+
+impl<R: Runtime> From<TransferLeaderRequest<Types<R>>> for TransferRequest<R> {
+    fn from(request: TransferLeaderRequest<Types<R>>) -> Self {
+        TransferRequest {
+            leader: *request.from_leader(),
+            target: *request.to_node_id(),
+            last_log_id: request.last_log_id().copied(),
+        }
+    }
+}
+
+impl<R: Runtime> TransferRequest<R> {
+    pub(in crate::raft) fn into_openraft(self) -> TransferLeaderRequest<Types<R>> {
+        TransferLeaderRequest::new(self.leader, self.target, self.last_log_id)
+    }
+}
+
+/// The reply to a [`TransferRequest`].
+#[derive(Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(in crate::raft) enum TransferReply<R: Runtime> {
+    Accepted,
+    Declined(TransferObstacle<R>),
+}
+
+/// Why the target of a transfer does not campaign.
+#[derive(Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(in crate::raft) enum TransferObstacle<R: Runtime> {
+    /// It no longer follows that leader.
+    VoteChanged {
+        #[serde(with = "layout")]
+        expected: Vote<R>,
+        #[serde(with = "layout")]
+        actual: Vote<R>,
+    },
+    /// Its disk lacks the leader's last entry.
+    LogNotFlushed {
+        #[serde(with = "layout")]
+        expected: Option<LogId<R>>,
+        #[serde(with = "layout")]
+        actual: Option<LogId<R>>,
+    },
+}
+
+impl<R: Runtime> From<TransferLeaderResponse<Types<R>>> for TransferReply<R> {
+    fn from(response: TransferLeaderResponse<Types<R>>) -> Self {
+        match response {
+            Ok(()) => Self::Accepted,
+            Err(TransferLeaderError::VoteChanged { expected, actual }) => {
+                Self::Declined(TransferObstacle::VoteChanged { expected, actual })
+            }
+            Err(TransferLeaderError::LogNotFlushed { expected, actual }) => {
+                Self::Declined(TransferObstacle::LogNotFlushed { expected, actual })
+            }
+        }
+    }
+}
+
+impl<R: Runtime> TransferReply<R> {
+    pub(in crate::raft) fn into_openraft(self) -> TransferLeaderResponse<Types<R>> {
+        match self {
+            Self::Accepted => Ok(()),
+            Self::Declined(TransferObstacle::VoteChanged { expected, actual }) => {
+                Err(TransferLeaderError::VoteChanged { expected, actual })
+            }
+            Self::Declined(TransferObstacle::LogNotFlushed { expected, actual }) => {
+                Err(TransferLeaderError::LogNotFlushed { expected, actual })
+            }
+        }
+    }
+}
