@@ -1,183 +1,286 @@
-//! This release reads the data of an earlier one: data directories, an archive and an export written by `fbae89b`,
-//! compared with its recorded responses.
+//! This release reads the data of every earlier one: data directories, archives and an export,
+//! compared with the responses that the earlier release gave. `tests/released/` has both.
 
 use super::{Agent, LONG, Site, eventually, text};
 use crate::http::{Request, call};
-use serde_json::{Map, Value};
-use std::path::Path;
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
 
-const RELEASE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released/fbae89b");
+const V0_1_0: &str = "fbae89b";
+const V0_2_0: &str = "5d270ed";
+const V0_3_0: &str = "56b40a3";
 
-/// Fields that change with each start of an agent.
-const NEW_IN_EACH_LIFE: [&str; 5] = [
-    "ModifyIndex",
-    "CreateIndex",
-    "LockIndex",
-    "Coord",
-    "Definition",
-];
-/// A check's status depends on how long its agent was down.
-const OF_A_CHECK: [&str; 2] = ["Status", "Output"];
+// The secrets in the stored data were made up for it, and protect nothing.
+const MANAGEMENT_TOKEN: &str = "sample-root-secret";
+const APP_TOKEN: &str = "11111111-2222-3333-4444-555555555555";
+const GOSSIP_KEY: &str = "c2FtcGxlIGtleSBvbmUgIQ==";
 
-fn without(value: Value, fields: &[&str]) -> Value {
-    match value {
-        Value::Object(pairs) => {
-            let kept = pairs
-                .into_iter()
-                .filter(|(name, _)| !fields.contains(&name.as_str()));
-            Value::Object(
-                kept.map(|(name, value)| (name, without(value, fields)))
-                    .collect(),
-            )
+const SERVER: [&str; 2] = ["-server", "-bootstrap-expect=1"];
+
+/// The data of one release, unpacked.
+struct Stored {
+    site: Site,
+    /// The recorded responses, by data directory and request.
+    record: Value,
+}
+
+impl Stored {
+    fn unpack(release: &str) -> Stored {
+        let site = Site::new("stored");
+        let stem = format!("{}/tests/released/{release}", env!("CARGO_MANIFEST_DIR"));
+
+        let mut tar = Command::new("tar");
+        tar.args(["-xzf", &format!("{stem}.tar.gz"), "-C"])
+            .arg(&site.folder);
+        assert!(tar.status().expect("tar runs").success());
+
+        let record = std::fs::read(format!("{stem}.json")).expect("the record");
+        let record = serde_json::from_slice(&record).expect("the record is JSON");
+
+        Stored { site, record }
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.site.folder.join("f").join(name)
+    }
+
+    /// Starts the node `name` on the data directory `directory`, and waits until it takes writes.
+    fn start(&self, host: u8, name: &str, directory: &str, flags: &[&str], token: &str) -> Agent {
+        let mut agent = self.site.agent(host, flags);
+        agent
+            .flags
+            .retain(|flag| !flag.starts_with("-node=") && !flag.starts_with("-data-dir="));
+        agent.flags.push(format!("-node={name}"));
+        agent
+            .flags
+            .push(format!("-data-dir={}", self.path(directory).display()));
+        agent.start();
+
+        let takes_writes = || status(&agent, "PUT", "kv/ready?cas=0", token) == Some(200);
+        eventually("it takes writes", LONG, takes_writes, || agent.said());
+        agent
+    }
+
+    /// Waits until `agent` answers as the release did from `directory`, to the `chosen` requests or
+    /// to all.
+    fn compare(&self, agent: &Agent, token: &str, directory: &str, chosen: Option<&[&str]>) {
+        let recorded = self.record[directory]
+            .as_object()
+            .expect("recorded responses");
+
+        for (name, wanted) in recorded {
+            if chosen.is_some_and(|chosen| !chosen.contains(&name.as_str())) {
+                continue;
+            }
+
+            let agrees = || answer(agent, token, name).is_some_and(|found| holds(wanted, &found));
+            let differs = || {
+                let found = answer(agent, token, name).unwrap_or_default();
+                format!(
+                    "\n{name}: stored {wanted}\nanswered {found}{}",
+                    agent.said()
+                )
+            };
+            eventually("it answers as the release did", LONG, agrees, differs);
         }
-        Value::Array(items) => Value::Array(
-            items
-                .into_iter()
-                .map(|item| without(item, fields))
-                .collect(),
-        ),
-        plain => plain,
     }
 }
 
+/// Whether `found` has all of `wanted`. The record omits the fields that change with each start, and
+/// a later release may add some.
+fn holds(wanted: &Value, found: &Value) -> bool {
+    match (wanted, found) {
+        (Value::Object(wanted), Value::Object(found)) => {
+            let has = |(name, wanted)| {
+                found
+                    .get::<String>(name)
+                    .is_some_and(|found| holds(wanted, found))
+            };
+            wanted.iter().all(has)
+        }
+        (Value::Array(wanted), Value::Array(found)) => {
+            wanted.len() == found.len() && wanted.iter().zip(found).all(|(a, b)| holds(a, b))
+        }
+        _ => wanted == found,
+    }
+}
+
+fn with_token(path: &str, token: &str) -> String {
+    let separator = if path.contains('?') { '&' } else { '?' };
+    format!("/v1/{path}{separator}token={token}")
+}
+
+fn status(agent: &Agent, method: &str, path: &str, token: &str) -> Option<u16> {
+    let answer = agent.call(method, &with_token(path, token), None, LONG);
+    Some(answer.ok()?.status)
+}
+
 /// The agent's response to the request recorded under this name.
-fn answer(agent: &Agent, name: &str) -> Option<Value> {
-    let stored = |path: &str| Some(without(agent.json(path)?, &NEW_IN_EACH_LIFE));
-    match name {
-        "kv" => {
-            let entries = agent.json("/v1/kv/?recurse")?;
-            // It only shows that the agent accepts writes.
-            Some(
-                entries
-                    .as_array()?
-                    .iter()
-                    .filter(|entry| entry["Key"] != "ready")
-                    .cloned()
-                    .collect(),
-            )
-        }
-        "services" => agent.json("/v1/catalog/services"),
-        "cache" => stored("/v1/health/service/cache"),
-        "queries" => stored("/v1/query"),
-        "sessions" => stored("/v1/session/list"),
-        "autopilot" => stored("/v1/operator/autopilot/configuration"),
-        "nodes" => {
-            let nodes = agent.json("/v1/catalog/nodes")?;
-            let mut names: Vec<String> = nodes
-                .as_array()?
+fn answer(agent: &Agent, token: &str, name: &str) -> Option<Value> {
+    let read = |path: &str| agent.json(&with_token(path, token));
+    let rows = |path: &str| serde_json::from_value::<Vec<Value>>(read(path)?).ok();
+    let column = |rows: &Value, field: &str| -> Option<Value> {
+        Some(
+            rows.as_array()?
                 .iter()
-                .filter_map(|node| Some(node["Node"].as_str()?.to_owned()))
-                .collect();
-            names.sort();
-            Some(names.into())
+                .map(|row| row[field].clone())
+                .collect(),
+        )
+    };
+
+    match name {
+        // The key `ready` only shows that the agent accepts writes.
+        "kv" => Some(
+            rows("kv/?recurse")?
+                .into_iter()
+                .filter(|entry| entry["Key"] != "ready")
+                .collect(),
+        ),
+        "keys" => Some(
+            rows("kv/?keys")?
+                .into_iter()
+                .filter(|key| key != "ready")
+                .collect(),
+        ),
+        "services" => read("catalog/services"),
+        "cache" | "db" => read(&format!("health/service/{name}")),
+        "queries" => read("query"),
+        "sessions" => read("session/list"),
+        "autopilot" => read("operator/autopilot/configuration"),
+        "nodes" => column(&read("catalog/nodes")?, "Node"),
+        "own services" => read("agent/services"),
+        "own checks" => read("agent/checks"),
+        "policy" => read("acl/policy/name/app"),
+        "role" => read("acl/role/name/apps"),
+        "auth method" => read("acl/auth-method/jobs"),
+        "binding rules" => read("acl/binding-rules"),
+        "roots" => column(&read("connect/ca/roots")?["Roots"], "RootCert"),
+        "tokens" => {
+            let mut tokens = Vec::new();
+            for listed in rows("acl/tokens")? {
+                tokens.push(read(&format!(
+                    "acl/token/{}",
+                    listed["AccessorID"].as_str()?
+                ))?);
+            }
+            tokens.retain(|token| {
+                token["SecretID"] != MANAGEMENT_TOKEN && token["SecretID"] != "anonymous"
+            });
+            tokens.sort_by_key(|token| token["AccessorID"].to_string());
+            Some(tokens.into())
         }
-        "own services" => stored("/v1/agent/services"),
-        "own checks" => Some(without(stored("/v1/agent/checks")?, &OF_A_CHECK)),
+        "gossip keys" => {
+            let rings = read("operator/keyring")?;
+            let mut keys: Vec<&String> = rings[0]["Keys"].as_object()?.keys().collect();
+            keys.sort();
+            Some(json!(keys))
+        }
+        "rights" => {
+            let paths = ["kv/app/open", "kv/app/locked", "kv/other"];
+            Some(json!(
+                paths.map(|path| status(agent, "GET", path, APP_TOKEN))
+            ))
+        }
+        "bootstrap" => Some(status(agent, "PUT", "acl/bootstrap", token)?.into()),
+        "anonymous" => Some(status(agent, "GET", "kv/ready", "anonymous")?.into()),
         other => panic!("the record has an answer that this test does not ask for: {other}"),
     }
 }
 
-/// Waits until all of these responses match those of the earlier release.
-fn same_answers(agent: &Agent, wanted: &Map<String, Value>, chosen: impl Fn(&str) -> bool) {
-    for (name, value) in wanted.iter().filter(|(name, _)| chosen(name)) {
-        let differs = || {
-            format!(
-                "\n{name}: stored {value}\nanswered {:?}{}",
-                answer(agent, name).map(|v| v.to_string()),
-                agent.said()
-            )
-        };
-        eventually(
-            "it answers as the release did",
-            LONG,
-            || answer(agent, name).as_ref() == Some(value),
-            differs,
+fn restore(agent: &Agent, token: &str, archive: &Path) {
+    let request = Request {
+        method: "PUT".to_owned(),
+        body: Some(std::fs::read(archive).expect("the archive")),
+        ..Request::get(&with_token("snapshot", token), LONG)
+    };
+
+    // The format level that an archive needs comes into force a moment after the first write.
+    let mut last = String::new();
+    let is_restored = || {
+        let restored = call(&agent.http, &request).expect("an answer");
+        last = text(&restored.body);
+        assert!(
+            restored.status == 200 || last.contains("format level"),
+            "{last}"
         );
-    }
+        restored.status == 200
+    };
+    eventually("the archive is restored", LONG, is_restored, || {
+        agent.said()
+    });
 }
 
-fn agent(site: &Site, host: u8, name: &str, folder: &Path, flags: &[&str]) -> Agent {
-    let own = [
-        format!("-node={name}"),
-        format!("-data-dir={}", folder.display()),
-    ];
-    let flags: Vec<&str> = own
-        .iter()
-        .map(String::as_str)
-        .chain(flags.iter().copied())
-        .collect();
-    let mut agent = site.agent(host, &[]);
-    agent
-        .flags
-        .retain(|flag| !flag.starts_with("-node=") && !flag.starts_with("-data-dir="));
-    agent.flags.extend(flags.into_iter().map(str::to_owned));
-    agent.started()
+/// A server and a client agent without ACLs, their archive and their export.
+fn open_cluster_opens_whole(stored: &Stored) {
+    let server = stored.start(1, "s1", "server", &SERVER, "");
+    stored.compare(&server, "", "server", None);
+
+    let join = format!("-retry-join={}", server.address);
+    let client = stored.start(2, "c1", "client", &[&join], "");
+    stored.compare(&client, "", "client", None);
+
+    let fresh = stored.start(3, "s1", "fresh", &SERVER, "");
+    restore(&fresh, "", &stored.path("backup.snap"));
+    // The rest concerns the agents of the original cluster.
+    let of_the_cluster = ["kv", "queries", "sessions", "cache", "autopilot"];
+    stored.compare(&fresh, "", "server", Some(&of_the_cluster));
+
+    let export = format!("@{}", stored.path("export.json").display());
+    let imported = fresh.command(&["kv", "import"], &[&export]);
+    assert!(imported.status.success(), "{}", text(&imported.stderr));
+}
+
+/// A server with ACLs and gossip keys, and its archive.
+fn closed_cluster_opens_whole(stored: &Stored) {
+    let encrypt = format!("-encrypt={GOSSIP_KEY}");
+    let acl = format!(
+        r#"-hcl=acl {{ enabled = true default_policy = "deny" enable_token_persistence = true
+            tokens {{ initial_management = "{MANAGEMENT_TOKEN}" }} }}"#
+    );
+    let flags = [SERVER[0], SERVER[1], &encrypt, &acl];
+
+    let server = stored.start(4, "s1", "closed", &flags, MANAGEMENT_TOKEN);
+    stored.compare(&server, MANAGEMENT_TOKEN, "closed", None);
+
+    let fresh = stored.start(5, "s1", "fresh-closed", &flags, MANAGEMENT_TOKEN);
+    restore(&fresh, MANAGEMENT_TOKEN, &stored.path("closed.snap"));
+    let of_the_cluster = ["tokens", "policy", "role", "keys", "rights", "bootstrap"];
+    stored.compare(&fresh, MANAGEMENT_TOKEN, "closed", Some(&of_the_cluster));
+}
+
+/// A server with `-secure` and an enrolled client agent, whose certificates have expired.
+fn secure_cluster_opens_whole(stored: &Stored) {
+    let token = std::fs::read_to_string(stored.path("secure-server/identity/management-token"));
+    let token = token.expect("the management token");
+    let token = token.trim();
+
+    let flags = [SERVER[0], SERVER[1], "-secure"];
+    let server = stored.start(6, "s1", "secure-server", &flags, token);
+
+    let join = format!("-retry-join={}", server.address);
+    let client = stored.start(7, "c1", "secure-client", &["-secure", &join], token);
+    stored.compare(&client, token, "secure", None);
 }
 
 #[test]
-fn what_was_stored_with_the_release_opens_whole() {
-    let site = Site::new("stored");
-    let unpacked = Command::new("tar")
-        .args(["-xzf", &format!("{RELEASE}.tar.gz"), "-C"])
-        .arg(&site.folder)
-        .status();
-    assert!(unpacked.expect("tar runs").success());
-    let record = std::fs::read(format!("{RELEASE}.json")).expect("the record");
-    let record: Value = serde_json::from_slice(&record).expect("the record is JSON");
-    let (of_server, of_client) = (
-        record["server"].as_object().unwrap(),
-        record["client"].as_object().unwrap(),
-    );
-    let stored = site.folder.join("f");
+fn what_0_1_0_stored_opens_whole() {
+    open_cluster_opens_whole(&Stored::unpack(V0_1_0));
+}
 
-    let server = agent(
-        &site,
-        1,
-        "s1",
-        &stored.join("server"),
-        &["-server", "-bootstrap-expect=1"],
-    );
-    eventually(
-        "it leads",
-        LONG,
-        || server.put("ready", ""),
-        || server.said(),
-    );
-    same_answers(&server, of_server, |_| true);
-    let client = agent(
-        &site,
-        2,
-        "c1",
-        &stored.join("client"),
-        &[&format!("-retry-join={}", server.address)],
-    );
-    same_answers(&client, of_client, |_| true);
+#[test]
+fn what_0_2_0_stored_opens_whole() {
+    let stored = Stored::unpack(V0_2_0);
 
-    let fresh = agent(
-        &site,
-        3,
-        "s1",
-        &site.folder.join("fresh"),
-        &["-server", "-bootstrap-expect=1"],
-    );
-    eventually("it leads", LONG, || fresh.put("ready", ""), || fresh.said());
-    let archive = std::fs::read(stored.join("backup.snap")).expect("the archive");
-    let restore = Request {
-        method: "PUT".to_owned(),
-        body: Some(archive),
-        ..Request::get("/v1/snapshot", Duration::from_secs(30))
-    };
-    let restored = call(&fresh.http, &restore).expect("an answer");
-    assert_eq!(restored.status, 200, "{}", text(&restored.body));
-    // The rest concerns the agents of the original cluster.
-    same_answers(&fresh, of_server, |name| {
-        ["kv", "queries", "sessions", "cache", "autopilot"].contains(&name)
-    });
-    let imported = fresh.command(
-        &["kv", "import"],
-        &[&format!("@{}", stored.join("export.json").display())],
-    );
-    assert!(imported.status.success(), "{}", text(&imported.stderr));
+    open_cluster_opens_whole(&stored);
+    closed_cluster_opens_whole(&stored);
+}
+
+#[test]
+fn what_0_3_0_stored_opens_whole() {
+    let stored = Stored::unpack(V0_3_0);
+
+    open_cluster_opens_whole(&stored);
+    closed_cluster_opens_whole(&stored);
+    secure_cluster_opens_whole(&stored);
 }

@@ -10,11 +10,7 @@ const TEST: &str = "every_value_comes_back::<";
 /// Decoding calls in these files (path and text) whose type has no round-trip test. That test covers every variant with
 /// its optional parts empty and full, so a new field or variant needs no test of its own.
 pub fn breaches(files: &[(String, String)]) -> Vec<Breach> {
-    let tested: Vec<&str> = files
-        .iter()
-        .flat_map(|(_, text)| text.split(TEST).skip(1))
-        .filter_map(quoted)
-        .collect();
+    let tested = tested_names(files);
     let mut found = Vec::new();
     for (path, text) in files {
         for what in READS
@@ -35,6 +31,27 @@ pub fn breaches(files: &[(String, String)]) -> Vec<Breach> {
         }
     }
     found
+}
+
+/// Types that have golden `samples`, but no round-trip test of that name. Renaming a test would
+/// otherwise switch its samples off.
+pub fn unread_samples(files: &[(String, String)], samples: &str) -> Vec<Breach> {
+    let tested = tested_names(files);
+    let lines = samples.lines().filter(|line| !line.starts_with('#'));
+
+    lines
+        .filter_map(|line| line.split(':').next())
+        .filter(|name| !tested.contains(name))
+        .map(|name| Breach {
+            place: "tests/released".to_owned(),
+            what: format!("no test reads the samples of \"{name}\""),
+        })
+        .collect()
+}
+
+fn tested_names(files: &[(String, String)]) -> Vec<&str> {
+    let calls = files.iter().flat_map(|(_, text)| text.split(TEST).skip(1));
+    calls.filter_map(quoted).collect()
 }
 
 /// The first text in quotation marks.

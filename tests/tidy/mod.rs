@@ -74,6 +74,11 @@ fn whatever_is_read_from_disk_or_wire_is_tried_with_all_its_values() {
         .map(|s| (s.path.clone(), source::text(&s.path)))
         .collect();
     assert_none(codecs::breaches(&files));
+
+    for release in ["fbae89b", "5d270ed", "56b40a3"] {
+        let samples = source::text(&format!("tests/released/{release}.samples"));
+        assert_none(codecs::unread_samples(&files, &samples));
+    }
 }
 
 #[test]

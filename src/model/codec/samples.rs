@@ -14,8 +14,21 @@ use serde::de::{
 use serde::{Serialize, forward_to_deserialize_any};
 use std::collections::BTreeMap;
 
-/// What the release `fbae89b` wrote of each type: a line is the type's name and a sample in hexadecimal digits.
-const RELEASED: &str = include_str!("../../../tests/released/fbae89b.samples");
+/// What each release wrote of each type: a line is the type's name and a sample in hexadecimal digits.
+const RELEASED: [(&str, &str); 3] = [
+    (
+        "0.1.0",
+        include_str!("../../../tests/released/fbae89b.samples"),
+    ),
+    (
+        "0.2.0",
+        include_str!("../../../tests/released/5d270ed.samples"),
+    ),
+    (
+        "0.3.0",
+        include_str!("../../../tests/released/56b40a3.samples"),
+    ),
+];
 /// The depth from which optional parts stay empty, since some types are recursive.
 const DEEP: usize = 24;
 /// Far more values than any type needs for all of its variants.
@@ -28,33 +41,45 @@ const TEXTS: [&str; 4] = [
     "10.0.0.1:8300",
 ];
 
-/// Checks that each value of `T` reads back as it was written, and that what `fbae89b` wrote is still read as the same.
+/// Checks that each value of `T` reads back as it was written, and that what the releases wrote is
+/// still read as the same.
 ///
-/// The samples that this prints are what the next release writes: `cargo test --lib reads_back -- --nocapture`.
+/// The samples that this prints become the golden values of the next release.
 pub(crate) fn every_value_comes_back<T: Serialize + DeserializeOwned>(name: &'static str) {
     for value in samples::<T>(name) {
-        let bytes = encode(1, &value);
-        println!("sample {name}: {}", hex(&bytes));
-        let back: T = decode(name, 1, &bytes)
-            .unwrap_or_else(|e| panic!("it does not read what it wrote: {e}: {}", hex(&bytes)));
-        assert_eq!(
-            hex(&encode(1, &back)),
-            hex(&bytes),
-            "{name} reads back as another value"
-        );
+        let sample = hex(&encode(1, &value));
+        println!("sample {name}: {sample}");
+        assert_reads_back::<T>(name, &sample, "it does not read what it wrote");
     }
-    for line in RELEASED
-        .lines()
-        .filter_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
-    {
-        let back: T = decode(name, 1, &unhex(line))
-            .unwrap_or_else(|e| panic!("what fbae89b wrote is no longer read: {e}: {line}"));
-        assert_eq!(
-            hex(&encode(1, &back)),
-            line,
-            "{name}: what fbae89b wrote reads as another value"
-        );
+
+    for (release, lines) in RELEASED {
+        let samples = lines
+            .lines()
+            .filter_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
+        for sample in samples {
+            assert_reads_back::<T>(
+                name,
+                sample,
+                &format!("it does not read what {release} wrote"),
+            );
+        }
     }
+}
+
+/// Decodes `sample`, and encodes it again in the same version.
+fn assert_reads_back<T: Serialize + DeserializeOwned>(
+    name: &'static str,
+    sample: &str,
+    failure: &str,
+) {
+    let bytes = unhex(sample);
+    let version = bytes[0];
+
+    let value: T = match decode(name, version, &bytes) {
+        Ok(value) => value,
+        Err(error) => panic!("{failure}: {error}: {sample}"),
+    };
+    assert_eq!(hex(&encode(version, &value)), sample, "{name}: {failure}");
 }
 
 fn hex(bytes: &[u8]) -> String {
