@@ -235,8 +235,14 @@ async fn put_right<D: Disk>(
                 }
             })?;
         }
-        // The records read may be unsynced, if the previous process died without a power loss.
-        for segment in segments.values() {
+
+        // The records read may be unsynced, if the previous process died without a power loss. So may
+        // the note that leads to their segment. Earlier segments are known to be durable, and syncing
+        // them too would make each start as slow as the log is long.
+        let first_unsynced = recovered
+            .unconfirmed
+            .map_or(0, |record| record.segment.saturating_sub(1));
+        for (_, segment) in segments.range(first_unsynced..) {
             segment.file.sync().await?;
         }
         disk.sync_dir(DIR).await?;

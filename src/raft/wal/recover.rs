@@ -129,7 +129,7 @@ pub struct Recovered {
 pub struct TrailingSegment {
     /// The segment's number.
     pub number: u64,
-    /// Whether it holds no record, and so can be used as a spare.
+    /// Whether it holds no record and no note, and so can be used as a spare.
     pub is_clean: bool,
 }
 
@@ -229,7 +229,10 @@ impl LogScan {
                 self.beyond.clear();
             }
             (Some(_), found) => {
-                let is_clean = self.search(&seal, records)? && found.is_none();
+                let has_no_records = self.search(&seal, records)? && found.is_none();
+                // A power loss can keep a segment's note and drop its records. As a spare it would
+                // claim a successor that may never be created.
+                let is_clean = has_no_records && !seal.has_next_note(bytes);
                 self.beyond.push(TrailingSegment { number, is_clean });
                 return Ok(Some(seal));
             }

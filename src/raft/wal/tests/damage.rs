@@ -2,7 +2,7 @@
 
 use super::disk::ModelDisk;
 use super::{OPTIONS, TestWal, append, bodies, id, open, spares};
-use crate::raft::wal::format::{HEADER, RECORDS, file_name};
+use crate::raft::wal::format::{HEADER, NEXT_NOTE, RECORDS, SegmentSeal, file_name};
 use crate::raft::wal::{OpenWalError, recover_bytes};
 use crate::runtime::Disk;
 
@@ -148,6 +148,46 @@ async fn a_log_without_its_spares_is_well() {
     let mut wal = open(&disk).await;
     let last = wal.last().unwrap().index;
     append(&mut wal, last + 1, last + 40, 1).await;
+}
+
+#[tokio::test]
+async fn a_segment_that_kept_only_its_note_is_not_used_as_a_spare() {
+    let disk = log_that_ends_in(2).await;
+
+    // The log had gone on to segment 4 when the power failed, and only this write survived.
+    disk.damage(&path(3), |bytes| {
+        let note = SegmentSeal::read(3, bytes).unwrap().next_note();
+        bytes[NEXT_NOTE as usize..][..note.len()].copy_from_slice(&note);
+    });
+
+    let mut wal = open(&disk).await;
+    while wal.active.seal.number < 3 {
+        let next = wal.last().unwrap().index + 1;
+        append(&mut wal, next, next + 1, 1).await;
+    }
+    let last = wal.last();
+    spares(&wal).await;
+    drop(wal);
+
+    // Another power loss undoes the creation of the spares.
+    let disk = disk.restart();
+    for number in [4, 5] {
+        disk.remove(&path(number)).unwrap();
+    }
+    assert_eq!(open(&disk).await.last(), last);
+}
+
+#[tokio::test]
+async fn a_long_log_opens_with_as_few_syncs_as_a_short_one() {
+    let mut syncs = Vec::new();
+    for segments in [4, 20] {
+        let disk = log_that_ends_in(segments).await;
+        let before = disk.syncs();
+        let _wal = open(&disk).await;
+        syncs.push(disk.syncs() - before);
+    }
+
+    assert!(syncs[1] <= syncs[0] + 1, "{syncs:?}");
 }
 
 #[tokio::test]
