@@ -71,6 +71,7 @@ fn node(n: usize) -> NodeSpec {
         .into(),
         address,
         meta: [("consul-network-segment".to_owned(), String::new())].into(),
+        optional: Default::default(),
     }
 }
 

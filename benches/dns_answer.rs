@@ -84,6 +84,7 @@ impl Bench {
                 address: format!("10.{}.{}.{}", n >> 16 & 255, n >> 8 & 255, n & 255),
                 tagged_addresses: [].into(),
                 meta: [("consul-network-segment".to_owned(), String::new())].into(),
+                optional: Default::default(),
             };
             let spec = ServiceSpec {
                 port: 8080,

@@ -126,6 +126,7 @@ fn instance(number: usize) -> Instance {
             ("wan_ipv4", &address),
         ]),
         meta: map(&[("consul-network-segment", ""), ("rack", "r1")]),
+        optional: Default::default(),
     };
     let service = ServiceSpec {
         tags: vec!["v1".to_owned()],

@@ -145,6 +145,7 @@ static CATALOG: LazyLock<State> = LazyLock::new(|| {
                 ("rfc1035-x".to_owned(), "y".to_owned()),
             ]
             .into(),
+            optional: Default::default(),
         };
         for (port, service) in [
             ("web", "web"),

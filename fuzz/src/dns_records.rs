@@ -34,6 +34,7 @@ pub fn run(input: &[u8]) {
         address,
         tagged_addresses: BTreeMap::new(),
         meta: [(next(), next())].into(),
+        optional: Default::default(),
     };
     let spec = ServiceSpec {
         address: own,

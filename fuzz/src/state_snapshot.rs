@@ -71,6 +71,7 @@ pub(crate) fn registration(node: &str, id: &str, name: &str) -> CatalogCommand {
         address: "10.0.0.1".to_owned(),
         tagged_addresses: [("lan".to_owned(), "10.0.0.1".to_owned())].into(),
         meta: [("rack".to_owned(), "7".to_owned())].into(),
+        optional: Default::default(),
     };
     let service = ServiceSpec {
         tags: vec!["v1".to_owned(), "v2".to_owned()],

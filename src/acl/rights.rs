@@ -6,7 +6,7 @@ use super::grant::Grant;
 use super::permission::{Access, Permission, Resource};
 use super::rules::{Disposition, Rule, RuleScope};
 use crate::config::DefaultPolicy;
-use crate::model::{AclId, Index, NodeName, Timestamp, quote};
+use crate::model::{AclId, ErrorKind, Index, NodeName, Timestamp, quote};
 use std::sync::Arc;
 
 /// Clients of Consul compare the whole message.
@@ -30,6 +30,8 @@ enum RightsHolder {
     Other(&'static str),
 }
 
+const FORBIDDEN_PREFIX: &str = "Permission denied: ";
+
 /// The reason for a 403. Clients distinguish the kinds by the prefix of the message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Denial {
@@ -45,19 +47,49 @@ pub enum Denial {
         at: Timestamp,
     },
     /// The request is not allowed, for this reason.
-    #[error("Permission denied: {0}")]
+    #[error("{FORBIDDEN_PREFIX}{0}")]
     Forbidden(String),
+    /// The token has expired, or cannot be resolved or issued. This is the whole message, often from
+    /// another agent.
+    #[error("{0}")]
+    Invalid(String),
 }
 
 impl Denial {
     /// The message for an unknown token while no management token has been created.
     pub const NOT_BOOTSTRAPPED: &str = "ACL system must be bootstrapped before making any requests that require authorization: ACL not found";
 
-    /// Whether `text` is a denial's message. RPCs carry denials as text so that every release understands them.
+    /// Whether `text` is a denial's message. That is all that Consul and releases up to 0.3.0 send.
     pub fn is_text_of(text: &str) -> bool {
-        text.starts_with("Permission denied: ")
-            || text.starts_with("ACL not found")
-            || text == Denial::NOT_BOOTSTRAPPED
+        Denial::from_older_text(text).is_some()
+    }
+
+    /// The denial that Consul or a release up to 0.3.0 means by this message.
+    pub(crate) fn from_older_text(text: &str) -> Option<Denial> {
+        if let Some(reason) = text.strip_prefix(FORBIDDEN_PREFIX) {
+            return Some(Denial::Forbidden(reason.to_owned()));
+        }
+
+        match text.strip_prefix("ACL not found") {
+            Some("") => Some(Denial::NotFound),
+            Some(_) => Some(Denial::Invalid(text.to_owned())),
+            None if text == Denial::NOT_BOOTSTRAPPED => Some(Denial::Invalid(text.to_owned())),
+            None => None,
+        }
+    }
+
+    /// The [`Denial::Forbidden`] that displays as `message`.
+    pub(crate) fn forbidden_with(message: &str) -> Denial {
+        let reason = message.strip_prefix(FORBIDDEN_PREFIX).unwrap_or(message);
+        Denial::Forbidden(reason.to_owned())
+    }
+
+    pub(crate) fn kind(&self) -> ErrorKind {
+        match self {
+            Denial::NotFound => ErrorKind::TokenNotFound,
+            Denial::Expired { .. } | Denial::Invalid(_) => ErrorKind::TokenInvalid,
+            Denial::Forbidden(_) => ErrorKind::PermissionDenied,
+        }
     }
 }
 

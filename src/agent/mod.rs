@@ -4,15 +4,21 @@
 //! `containers`, `proxy`, `http`, `dns`, `assembly`, `production`.
 
 mod assembly;
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod checks;
 mod cluster;
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod containers;
 mod dns;
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod docker;
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod gossip;
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod http;
 mod node;
 mod production;
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod proxy;
 mod support;
 mod wire;

@@ -2,7 +2,7 @@
 
 use super::document::Document;
 use super::json::{Layout, to_vec};
-use crate::model::{Datacenter, Mesh, StoredMeta, TagAuthority, field_key};
+use crate::model::{CatalogFields, Datacenter, Mesh, TagAuthority};
 use crate::state::nodes::Node;
 use crate::state::services::{Service, TaggedAddress};
 use serde::Serialize;
@@ -12,8 +12,8 @@ use std::sync::Arc;
 pub fn write_node(to: &mut Document, node: &Node, datacenter: &Datacenter) {
     write_node_fields(to, node, datacenter);
     to.raw(",\"Meta\":");
-    write_meta(to, &node.spec.meta);
-    write_optional(to, ",\"Locality\":", node.spec.meta.locality());
+    write_node_meta(to, node);
+    write_optional(to, ",\"Locality\":", node.spec.optional.locality());
     write_indexes(to, node.create_index, node.modify_index);
 }
 
@@ -32,19 +32,30 @@ fn write_node_fields(to: &mut Document, node: &Node, datacenter: &Datacenter) {
 }
 
 pub(super) fn write_node_addresses(to: &mut Document, node: &Node) {
-    match node.spec.tagged_addresses.is_empty()
-        && node.spec.meta.contains_key(field_key::EMPTY_ADDRESSES)
-    {
+    match node.spec.tagged_addresses.is_empty() && node.spec.optional.has_empty_addresses {
         true => to.raw("{}"),
         false => to.map_or_null(&node.spec.tagged_addresses),
     }
 }
 
-pub(super) fn write_meta(to: &mut Document, meta: &impl StoredMeta) {
-    if meta.is_null() {
+pub(super) fn write_node_meta(to: &mut Document, node: &Node) {
+    let pairs = node
+        .spec
+        .meta
+        .iter()
+        .map(|(key, value)| (key.as_str(), value.as_str()));
+    write_meta(to, pairs, &node.spec.optional);
+}
+
+fn write_meta<'a>(
+    to: &mut Document,
+    pairs: impl ExactSizeIterator<Item = (&'a str, &'a str)>,
+    optional: &CatalogFields,
+) {
+    if pairs.len() == 0 && !optional.has_empty_meta {
         to.raw("null")
     } else {
-        to.object(meta.user_pairs(), Document::text)
+        to.object(pairs, Document::text)
     }
 }
 
@@ -99,12 +110,12 @@ pub fn write_service(to: &mut Document, service: &Service, blank: EmptyList) {
     to.text(service.address());
     write_tagged_addresses(to, ",\"TaggedAddresses\":", service.tagged_addresses());
     to.raw(",\"Meta\":");
-    write_meta(to, service.meta());
+    write_meta(to, service.meta().iter(), service.optional());
     if service.port() != 0 {
         to.raw(",\"Port\":");
         to.number(service.port());
     }
-    write_optional(to, ",\"Ports\":", service.meta().ports());
+    write_optional(to, ",\"Ports\":", service.optional().ports());
     if !service.socket_path().is_empty() {
         to.raw(",\"SocketPath\":");
         to.text(service.socket_path());
@@ -113,7 +124,7 @@ pub fn write_service(to: &mut Document, service: &Service, blank: EmptyList) {
     write_weights(to, service);
     to.raw(",\"EnableTagOverride\":");
     to.truth(service.tag_authority() == TagAuthority::Catalog);
-    write_optional(to, ",\"Locality\":", service.meta().locality());
+    write_optional(to, ",\"Locality\":", service.optional().locality());
     to.raw(",\"Proxy\":");
     write_proxy(to, service.mesh());
     to.raw(",\"Connect\":");
@@ -172,7 +183,7 @@ pub fn write_catalog_service(
 ) {
     write_node_fields(to, node, datacenter);
     to.raw(",\"NodeMeta\":");
-    write_meta(to, &node.spec.meta);
+    write_node_meta(to, node);
     to.raw(",\"ServiceKind\":");
     to.text(service.mesh().map_or("", |mesh| &mesh.kind));
     to.raw(",\"ServiceID\":");
@@ -191,11 +202,11 @@ pub fn write_catalog_service(
     to.raw(",\"ServiceWeights\":");
     write_weights(to, service);
     to.raw(",\"ServiceMeta\":");
-    to.object(service.meta().user_pairs(), Document::text);
+    to.object(service.meta().iter(), Document::text);
     to.raw(",\"ServicePort\":");
     to.number(service.port());
-    write_optional(to, ",\"ServicePorts\":", service.meta().ports());
-    write_optional(to, ",\"ServiceLocality\":", service.meta().locality());
+    write_optional(to, ",\"ServicePorts\":", service.optional().ports());
+    write_optional(to, ",\"ServiceLocality\":", service.optional().locality());
     to.raw(",\"ServiceSocketPath\":");
     to.text(service.socket_path());
     to.raw(",\"ServiceEnableTagOverride\":");

@@ -1,6 +1,7 @@
 //! HTTP API errors.
 
 use crate::acl::Denial;
+use crate::model::ErrorKind;
 use std::borrow::Cow;
 
 /// A client agent's RPC rate limit was hit. Consul responds with 429 and no body.
@@ -14,16 +15,46 @@ pub struct ApiError {
     pub status: u16,
     /// The whole body, without a newline.
     pub text: Cow<'static, str>,
+    /// Why the cluster failed the request. `None` for an error of the HTTP layer, such as a malformed
+    /// parameter.
+    pub kind: Option<ErrorKind>,
 }
 
 impl From<Denial> for ApiError {
     fn from(denial: Denial) -> ApiError {
-        ApiError::new(403, denial.to_string())
+        ApiError::of_kind(denial.kind(), denial.to_string())
     }
 }
 
 impl ApiError {
-    /// Maps a server's error message to a status: 500, except for ACL denials and rate limiting.
+    /// The error with Consul's status for `kind`: 500, except for ACLs and rate limiting.
+    pub(crate) fn of_kind(kind: ErrorKind, text: impl Into<Cow<'static, str>>) -> ApiError {
+        let (status, text) = match kind {
+            ErrorKind::RateLimited => (429, Cow::Borrowed("")),
+            ErrorKind::AclDisabled => (401, text.into()),
+            ErrorKind::TokenNotFound | ErrorKind::TokenInvalid | ErrorKind::PermissionDenied => {
+                (403, text.into())
+            }
+            ErrorKind::Unavailable
+            | ErrorKind::UnknownOutcome
+            | ErrorKind::UnknownRemoteOutcome
+            | ErrorKind::Rejected => (500, text.into()),
+        };
+
+        ApiError {
+            status,
+            text,
+            kind: Some(kind),
+        }
+    }
+
+    /// 500: the state machine rejected a command.
+    pub(crate) fn rejected(text: String) -> ApiError {
+        ApiError::of_kind(ErrorKind::Rejected, text)
+    }
+
+    /// Maps an error message of Consul, or of a release up to 0.3.0, to a status. The agent itself goes
+    /// by [`ErrorKind`].
     pub fn of_refusal(text: String) -> ApiError {
         let status = match text.as_str() {
             RPC_RATE_EXCEEDED => return ApiError::new(429, ""),
@@ -39,6 +70,7 @@ impl ApiError {
         ApiError {
             status,
             text: text.into(),
+            kind: None,
         }
     }
 

@@ -1,9 +1,7 @@
 //! JSON encoding of the agent's local services and their health.
 
 use super::ApiError;
-use crate::model::{
-    CheckStatus, Datacenter, NamedPort, RegionAndZone, ServiceSpec, StoredMeta, quote,
-};
+use crate::model::{CheckStatus, Datacenter, NamedPort, RegionAndZone, ServiceSpec, quote};
 use crate::state::checks::Check;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -19,10 +17,10 @@ pub struct ServiceShape<'a> {
     id: &'a str,
     service: &'a str,
     tags: &'a [String],
-    meta: BTreeMap<&'a str, &'a str>,
+    meta: &'a BTreeMap<String, String>,
     port: i64,
     #[serde(skip_serializing_if = "Option::is_none")]
-    ports: Option<Vec<NamedPort>>,
+    ports: Option<&'a [NamedPort]>,
     address: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     socket_path: &'a str,
@@ -79,9 +77,9 @@ impl<'a> ServiceShape<'a> {
             id: &spec.id,
             service: &spec.name,
             tags: &spec.tags,
-            meta: spec.meta.user_pairs().collect(),
-            ports: spec.meta.ports(),
-            locality: spec.meta.locality(),
+            meta: &spec.meta,
+            ports: spec.optional.ports(),
+            locality: spec.optional.locality(),
             port: spec.port,
             address: &spec.address,
             socket_path: &spec.socket_path,

@@ -38,6 +38,7 @@ pub mod remote_exec;
 pub mod session;
 pub mod txn;
 pub mod ui;
+pub(crate) mod upgrade;
 pub mod usage;
 pub mod watch;
 

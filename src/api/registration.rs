@@ -197,7 +197,8 @@ pub fn parse_registration(body: &[u8]) -> Result<CatalogWrite, ApiError> {
         text("Datacenter")?,
     );
     let tagged_addresses = fields.text_map("TaggedAddresses").map_err(unread)?;
-    let meta = bodies::catalog_node_meta(&fields, "NodeMeta").map_err(unread)?;
+    let meta = bodies::catalog_meta(&fields, "NodeMeta").map_err(unread)?;
+    let optional = bodies::node_fields(&fields, "NodeMeta").map_err(unread)?;
     let skip = fields.switch("SkipNodeUpdate").map_err(unread)? == Some(true);
     let service = fields.given("Service").map(service).transpose()?;
     let mut checks = Vec::new();
@@ -225,6 +226,7 @@ pub fn parse_registration(body: &[u8]) -> Result<CatalogWrite, ApiError> {
         address,
         tagged_addresses,
         meta,
+        optional,
     };
     let update = if skip {
         NodeUpdate::Skip
@@ -271,7 +273,8 @@ pub(super) fn service(value: &DefinitionValue) -> Result<ServiceSpec, ApiError> 
         port: bodies::service_port(&fields).map_err(unread)?,
         socket_path: text("SocketPath")?,
         tagged_addresses: addresses(&fields)?,
-        meta: bodies::service_meta(&fields).map_err(unread)?,
+        meta: bodies::catalog_meta(&fields, "Meta").map_err(unread)?,
+        optional: bodies::service_fields(&fields).map_err(unread)?,
         weights: weights(&fields)?,
         tag_authority: match fields.switch("EnableTagOverride").map_err(unread)? {
             Some(true) => TagAuthority::Catalog,

@@ -1,6 +1,6 @@
 //! `/v1/internal/ui/`: catalog summaries for user interfaces.
 
-use super::catalog::{EmptyList, write_meta, write_node_addresses, write_service};
+use super::catalog::{EmptyList, write_node_addresses, write_node_meta, write_service};
 use super::document::Document;
 use super::health::write_check;
 use crate::model::{CatalogStatus, CheckStatus, Datacenter};
@@ -150,7 +150,7 @@ pub fn write_whole_node(
     to.raw(",\"TaggedAddresses\":");
     write_node_addresses(to, node);
     to.raw(",\"Meta\":");
-    write_meta(to, &node.spec.meta);
+    write_node_meta(to, node);
     to.raw(",\"Services\":");
     to.list(services, |to, service| {
         write_service(to, service, EmptyList::Null)

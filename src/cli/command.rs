@@ -48,12 +48,13 @@ pub(super) const GROUPS: &[(&str, &str)] = &[
     ("kv", "Reads and writes the key-value store."),
     ("migrate", "Moves a running Consul cluster to Muster."),
     ("node", "Revokes the credentials of a node."),
-    ("operator", "Manages Raft peers and autopilot."),
+    ("operator", "Manages Raft peers, autopilot and upgrades."),
     (
         "operator autopilot",
         "Shows and configures autopilot, which tracks server health.",
     ),
     ("operator raft", "Manages Raft peers and leadership."),
+    ("operator upgrade", "Shows and finalizes an upgrade."),
     ("operator usage", "Shows the size of the catalog."),
     ("services", "Registers, deregisters and inspects services."),
     (

@@ -124,6 +124,11 @@ fn read(reader: &mut SettingsReader<'_>, profile: DefaultsProfile) -> Option<Con
         discovery_max_stale: reader.span("discovery_max_stale", Duration::ZERO, Duration::ZERO),
         default_query_time: times.0,
         max_query_time: times.1,
+        upgrade_finalize_delay: reader.span(
+            "upgrade.finalize_delay",
+            Duration::from_hours(24),
+            Duration::ZERO,
+        ),
         leave_drain_time: reader.span(
             "performance.leave_drain_time",
             Duration::from_secs(5),

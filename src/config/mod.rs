@@ -166,6 +166,8 @@ pub struct Config {
     pub max_query_time: Duration,
     /// `performance.leave_drain_time`: how long a leaving agent keeps serving requests.
     pub leave_drain_time: Duration,
+    /// `upgrade.finalize_delay`: how long after the last server's upgrade the leader finalizes it.
+    pub upgrade_finalize_delay: Duration,
     /// `performance.rpc_hold_timeout`: how long a request waits for a leader.
     pub rpc_hold_timeout: Duration,
     /// `log_level`: `trace`, `debug`, `info`, `warn` or `error`, lower case.

@@ -5,7 +5,7 @@ use super::composer::ResponseBuilder;
 use super::kind::RecordType;
 use super::service::{is_wanted, takes_alias};
 use super::writer::{MessageSection, NameTarget, RecordContent};
-use crate::model::StoredMeta;
+
 use crate::state::nodes::Node;
 
 /// Answers with a node's address and its meta.
@@ -36,7 +36,7 @@ pub(super) fn answer(response: &mut ResponseBuilder<'_, '_>, node: &Node) {
         | RecordType::Https
         | RecordType::Other(_) => None,
     };
-    for (key, value) in node.spec.meta.user_pairs().filter(|_| section.is_some()) {
+    for (key, value) in node.spec.meta.iter().filter(|_| section.is_some()) {
         let written = match section {
             Some(MessageSection::Answer) => response.answer(ttl, RecordContent::Pair(key, value)),
             Some(section) => response.writer.record(

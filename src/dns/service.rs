@@ -8,7 +8,7 @@ use super::settings::DnsTtl;
 use super::svcb;
 use super::writer::{MessageSection, NameTarget, RecordContent, RecordTooLong};
 use crate::logic::query::Instance;
-use crate::model::{CheckStatus, StoredMeta};
+use crate::model::CheckStatus;
 use std::cmp::Ordering;
 use std::net::IpAddr;
 
@@ -271,7 +271,7 @@ fn place_behind(
         } else {
             NameTarget::Node(node.name.as_str())
         };
-        for (key, value) in node.meta.user_pairs() {
+        for (key, value) in &node.meta {
             match response.writer.record(
                 MessageSection::Additional,
                 owner,

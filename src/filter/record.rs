@@ -1,6 +1,6 @@
 //! The borrowed view of records that filters evaluate.
 
-use crate::model::{Pairs, StoredMeta};
+use crate::model::Pairs;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -73,7 +73,7 @@ pub trait TextMap {
 
 impl TextMap for BTreeMap<String, String> {
     fn is_empty(&self) -> bool {
-        self.user_pairs().next().is_none()
+        BTreeMap::is_empty(self)
     }
 
     fn get(&self, key: &str) -> Option<&str> {
@@ -83,7 +83,7 @@ impl TextMap for BTreeMap<String, String> {
 
 impl TextMap for Pairs {
     fn is_empty(&self) -> bool {
-        self.user_pairs().next().is_none()
+        Pairs::is_empty(self)
     }
 
     fn get(&self, key: &str) -> Option<&str> {

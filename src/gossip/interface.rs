@@ -204,6 +204,8 @@ pub enum GossipOutput {
         contacted: usize,
         /// The addresses that failed, with reasons.
         failures: Vec<(SocketAddr, String)>,
+        /// Whether one failed because another member has this node's name.
+        has_name_conflict: bool,
     },
     /// The leave is complete and has had time to propagate.
     Departed,

@@ -46,6 +46,7 @@ struct Join {
     pending: BTreeSet<SocketAddr>,
     contacted: usize,
     failures: Vec<(SocketAddr, String)>,
+    has_name_conflict: bool,
 }
 
 impl Rejoin {
@@ -120,7 +121,11 @@ impl Gossip {
         if join.pending.remove(&addr) {
             match outcome {
                 Ok(()) => join.contacted += 1,
-                Err(reason) => join.failures.push((addr, reason)),
+                Err(reason) => {
+                    // A peer's rejection carries only its message, in every version of gossip.
+                    join.has_name_conflict |= super::IdentityConflict::is_of_a_name(&reason);
+                    join.failures.push((addr, reason));
+                }
             }
         }
         self.settle_join(ticket);
@@ -139,6 +144,7 @@ impl Gossip {
             self.output(GossipOutput::Joined {
                 ticket,
                 contacted: join.contacted,
+                has_name_conflict: join.has_name_conflict,
                 failures,
             });
         }

@@ -2,7 +2,13 @@
 //!
 //! Frames, log records, snapshots and files all pass through here, so versions are rejected or upgraded in one place.
 
+mod optional_fields;
+
+pub(crate) use optional_fields::{TaggedFields, has_optional_fields, optional_fields};
+
+use super::FormatLevel;
 use bincode::Options;
+use optional_fields::LayoutScope;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -37,7 +43,7 @@ pub enum CodecError {
     },
 }
 
-fn options() -> impl Options {
+fn options() -> impl Options + Copy {
     bincode::DefaultOptions::new().with_fixint_encoding()
 }
 
@@ -46,10 +52,7 @@ fn options() -> impl Options {
 /// # Panics
 /// If `value` cannot be serialized: our own types always can, so that is a bug.
 pub fn encode_into<T: Serialize + ?Sized>(out: &mut Vec<u8>, version: u8, value: &T) {
-    out.push(version);
-    options()
-        .serialize_into(out, value)
-        .expect("our own types serialize");
+    encode_with(options(), out, version, value);
 }
 
 /// `version` and `value` as bytes.
@@ -64,10 +67,61 @@ pub fn encode<T: Serialize + ?Sized>(version: u8, value: &T) -> Vec<u8> {
 /// # Panics
 /// If `value` cannot be serialized: our own types always can, so that is a bug.
 pub fn encode_compact_into<T: Serialize + ?Sized>(out: &mut Vec<u8>, version: u8, value: &T) {
+    encode_with(bincode::DefaultOptions::new(), out, version, value);
+}
+
+/// Like [`encode_into`], but in the version of level 5 if `value` has an optional field set. Data
+/// without any stays readable by older releases.
+pub(crate) fn encode_whole_into<T: Serialize + ?Sized>(out: &mut Vec<u8>, version: u8, value: &T) {
+    encode_whole_with(options(), out, version, value);
+}
+
+/// [`encode_whole_into`] with varints.
+pub(crate) fn encode_compact_whole_into<T: Serialize + ?Sized>(
+    out: &mut Vec<u8>,
+    version: u8,
+    value: &T,
+) {
+    encode_whole_with(bincode::DefaultOptions::new(), out, version, value);
+}
+
+fn encode_whole_with<T: Serialize + ?Sized>(
+    options: impl Options + Copy,
+    out: &mut Vec<u8>,
+    version: u8,
+    value: &T,
+) {
+    let start = out.len();
+
+    let has_omitted = encode_with(options, out, version, value);
+    if has_omitted {
+        out.truncate(start);
+        encode_with(options, out, FormatLevel::OPTIONAL_FIELDS.version(), value);
+    }
+}
+
+/// Returns whether an optional field was set that `version` has no room for.
+fn encode_with<T: Serialize + ?Sized>(
+    options: impl Options,
+    out: &mut Vec<u8>,
+    version: u8,
+    value: &T,
+) -> bool {
+    let layout = LayoutScope::enter(version);
+
     out.push(version);
-    bincode::DefaultOptions::new()
+    options
         .serialize_into(out, value)
         .expect("our own types serialize");
+
+    layout.has_omitted()
+}
+
+/// The format level of encoded data, by its version byte.
+pub(crate) fn level_of(bytes: &[u8]) -> FormatLevel {
+    bytes.first().map_or(FormatLevel::FIRST, |version| {
+        FormatLevel::of_version(*version)
+    })
 }
 
 /// Reads what [`encode_compact_into`] wrote, under the rules of [`decode`].
@@ -100,6 +154,8 @@ fn decode_with<T: DeserializeOwned>(
     if found > known {
         return Err(CodecError::NewerVersion { what, found, known });
     }
+
+    let _layout = LayoutScope::enter(found);
     let limit = body.len() as u64;
     let read = options.with_limit(limit).deserialize(body);
     read.map_err(|e| CodecError::Malformed {

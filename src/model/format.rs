@@ -15,8 +15,9 @@ use std::fmt;
 /// | 2 | 0.2.0 | ACLs and RPCs that carry a token; sequential keys; the history of checks |
 /// | 3 | 0.2.0 | prefix tombstones and reaping in slices; shared large responses; federation |
 /// | 4 | 0.3.0 | auth methods; the built-in CA; fields, check types and limits of Consul after 1.10; follower reads |
+/// | 5 | 0.4.0 | optional fields of rows and errors; finalizing an upgrade |
 ///
-/// A level is frozen once a build has advertised it. New formats get the next level.
+/// A level is frozen by the release that introduces it. Until then new formats are added to it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct FormatLevel(u8);
 
@@ -37,8 +38,15 @@ impl FormatLevel {
     pub const LATER_CONSUL: FormatLevel = FormatLevel(4);
     /// Required for linearizable reads at followers.
     pub const FOLLOWER_READS: FormatLevel = FormatLevel(4);
+    /// Required for the layout with optional fields.
+    pub(crate) const OPTIONAL_FIELDS: FormatLevel = FormatLevel(5);
+    /// Required for the RPCs that show and finalize an upgrade.
+    pub(crate) const UPGRADES: FormatLevel = FormatLevel(5);
+    /// The newest level that comes into force as soon as all servers read it. In an upgraded cluster a
+    /// later one waits until the upgrade is finalized.
+    pub(crate) const LAST_IMMEDIATE: FormatLevel = FormatLevel(4);
     /// The newest level that this release reads.
-    pub const NEWEST: FormatLevel = FormatLevel(4);
+    pub const NEWEST: FormatLevel = FormatLevel(5);
     /// The gossip tag in which a server advertises its newest level. Without it, level 0 is assumed.
     pub const TAG: &str = "format";
 
@@ -62,6 +70,26 @@ impl FormatLevel {
     pub const fn of_version(version: u8) -> FormatLevel {
         FormatLevel(version.saturating_sub(1))
     }
+
+    /// The oldest release that reads this level. For a level beyond [`FormatLevel::NEWEST`] only a lower
+    /// bound is known.
+    pub(crate) const fn oldest_release(self) -> &'static str {
+        match self.0 {
+            0 => "0.1.0",
+            1..=3 => "0.2.0",
+            4 => "0.3.0",
+            5.. => "0.4.0",
+        }
+    }
+
+    /// The level to encode for a reader of this one: it has optional fields if the reader knows them.
+    pub(crate) fn layout(self) -> FormatLevel {
+        if self >= FormatLevel::OPTIONAL_FIELDS {
+            FormatLevel::OPTIONAL_FIELDS
+        } else {
+            FormatLevel::FIRST
+        }
+    }
 }
 
 impl fmt::Display for FormatLevel {
@@ -80,6 +108,18 @@ mod tests {
         for tag in [None, Some(""), Some("-1"), Some("256"), Some("new")] {
             assert_eq!(FormatLevel::of_tag(tag), FormatLevel::FIRST, "{tag:?}");
         }
+    }
+
+    #[test]
+    fn the_newest_level_belongs_to_this_release_or_an_earlier_one() {
+        let before = FormatLevel::new(FormatLevel::NEWEST.0 - 1);
+
+        assert!(FormatLevel::NEWEST.oldest_release() <= crate::VERSION);
+        assert_ne!(
+            FormatLevel::NEWEST.oldest_release(),
+            before.oldest_release(),
+            "a new level needs its release in `oldest_release`"
+        );
     }
 
     #[test]

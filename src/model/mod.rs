@@ -1,9 +1,12 @@
 //! Layer 0: the types shared by all other layers. No I/O, clock or randomness.
 
+mod catalog_fields;
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod codec;
 mod coordinate;
 mod definition;
 pub mod duration;
+mod error_kind;
 mod format;
 mod gossip_key;
 mod ids;
@@ -15,6 +18,7 @@ mod pairs;
 mod quote;
 mod secret;
 mod service;
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod simulation;
 mod status;
 mod stored_meta;
@@ -25,11 +29,15 @@ mod topic;
 mod trust;
 mod voter_sets;
 
+pub use catalog_fields::CatalogFields;
+pub(crate) use catalog_fields::{WithCatalogFields, is_reserved_key};
 pub use coordinate::{Coordinate, CoordinateError, DIMENSIONS};
 pub use definition::{
     CertificateTrust, CheckDefinition, HttpExpectation, HttpProbe, NativeProbe, Probe, ProbeTree,
     Protocol, Redirects, ServiceDefinition, Thresholds, TlsProbe, VerdictSource,
 };
+pub use error_kind::ErrorKind;
+pub(crate) use error_kind::RequestOutcome;
 pub use format::FormatLevel;
 pub use gossip_key::{GossipKey, GossipKeyError};
 pub use ids::{AclId, Datacenter, IdError, Index, NodeId, NodeName, SessionId, is_dns_label};

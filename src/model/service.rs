@@ -1,10 +1,11 @@
 //! What is registered about an instance of a service, on an agent or in the catalog.
 
-use serde::{Deserialize, Serialize};
+use super::{CatalogFields, WithCatalogFields};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 
 /// An instance of a service. Its id is unique on its node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServiceSpec {
     /// Unique on the node. Default: the name.
     pub id: String,
@@ -20,7 +21,7 @@ pub struct ServiceSpec {
     pub socket_path: String,
     /// Additional addresses by tag, such as `lan` and `wan`.
     pub tagged_addresses: BTreeMap<String, ServiceAddress>,
-    /// The user's metadata, and [further fields](super::StoredMeta).
+    /// The user's metadata.
     pub meta: BTreeMap<String, String>,
     /// Its weights in DNS responses.
     pub weights: Weights,
@@ -28,6 +29,50 @@ pub struct ServiceSpec {
     pub tag_authority: TagAuthority,
     /// Service mesh fields, stored and returned but without effect.
     pub mesh: Option<Box<Mesh>>,
+    /// `Locality`, `Ports` and other optional fields.
+    pub optional: CatalogFields,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "ServiceSpec")]
+struct ServiceSpecLayout {
+    id: String,
+    name: String,
+    tags: Vec<String>,
+    address: String,
+    port: i64,
+    socket_path: String,
+    tagged_addresses: BTreeMap<String, ServiceAddress>,
+    meta: BTreeMap<String, String>,
+    weights: Weights,
+    tag_authority: TagAuthority,
+    mesh: Option<Box<Mesh>>,
+    #[serde(default)]
+    optional: CatalogFields,
+}
+
+impl WithCatalogFields for ServiceSpec {
+    fn parts(&self) -> (&BTreeMap<String, String>, &CatalogFields) {
+        (&self.meta, &self.optional)
+    }
+
+    fn parts_mut(&mut self) -> (&mut BTreeMap<String, String>, &mut CatalogFields) {
+        (&mut self.meta, &mut self.optional)
+    }
+}
+
+impl Serialize for ServiceSpec {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        ServiceSpecLayout::serialize(&self.for_layout(), serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for ServiceSpec {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut spec = ServiceSpecLayout::deserialize(deserializer)?;
+        spec.take_reserved_keys();
+        Ok(spec)
+    }
 }
 
 impl ServiceSpec {
@@ -45,6 +90,7 @@ impl ServiceSpec {
             weights: Weights::default(),
             tag_authority: TagAuthority::Agent,
             mesh: None,
+            optional: CatalogFields::default(),
         }
     }
 }

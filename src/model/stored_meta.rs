@@ -1,14 +1,12 @@
-//! Fields of nodes and services that are stored in their metadata, under reserved keys.
-//!
-//! Rows reach client agents of older releases, which could not decode a further field. They show these keys as ordinary
-//! metadata instead.
+//! The reserved metadata keys under which releases up to 0.3.0 store the
+//! [optional fields](super::CatalogFields) of nodes and services.
 
 use super::Pairs;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Consul reserves `consul-`, so no agent accepts such keys from users.
-const PREFIX: &str = "consul-field-";
+/// Older releases hide all keys with this prefix, so registrations may not use it.
+pub(super) const PREFIX: &str = "consul-field-";
 
 /// The reserved keys.
 pub mod field_key {
@@ -52,7 +50,7 @@ impl RegionAndZone<'_> {
 }
 
 /// One of a service's `Ports`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct NamedPort {
     /// Unique within the service.
@@ -63,7 +61,7 @@ pub struct NamedPort {
     pub default: bool,
 }
 
-/// Separates the user's pairs in stored metadata from the fields beside them.
+/// Reads metadata that has reserved keys. Decoded rows have none: see [`super::CatalogFields`].
 pub trait StoredMeta {
     /// All pairs, by key.
     fn stored(&self) -> impl Iterator<Item = (&str, &str)>;

@@ -49,8 +49,8 @@ pub enum ProposeError {
     },
     /// Not every server can read this command yet. Not proposed.
     #[error(
-        "this takes format level {needed}, and level {in_force} is in force: it rises by itself once every server, failed ones too, runs a release \
-         that reads it"
+        "this takes format level {needed}, and level {in_force} is in force: upgrade every server, failed ones too, \
+         and then run 'muster operator upgrade finalize'"
     )]
     TooNew {
         /// The level the command needs.

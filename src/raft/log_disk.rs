@@ -1,5 +1,6 @@
 //! The log's disk space, and how the log shares it with snapshots.
 
+use super::active_format::ActiveFormat;
 use super::meters::SharedMeter;
 use crate::model::Index;
 use std::sync::Arc;
@@ -62,6 +63,10 @@ pub trait LogDisk: Send + Sync {
 
     /// Lets the log preallocate again, after the snapshot was written or abandoned.
     fn take_reserve_back(&self) {}
+
+    /// Tells the log which layout its entries may have. Called once, before the first append.
+    #[doc(hidden)]
+    fn follow_format(&self, _active: ActiveFormat) {}
 
     /// The latency of the log's fsyncs.
     fn syncs(&self) -> Option<&SharedMeter> {

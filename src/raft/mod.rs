@@ -1,5 +1,6 @@
 //! Layer 4: the replicated log and its state machine, built on openraft.
 
+mod active_format;
 mod async_runtime;
 mod compaction;
 mod config;
@@ -36,6 +37,7 @@ mod view;
 pub mod wal;
 mod wire;
 
+pub use active_format::ActiveFormat;
 pub use async_runtime::{RaftInstant, RaftRuntime, RaftWatch, Timeout};
 pub use errors::{
     BootstrapError, ChangeError, LeaderHint, OpenError, ProposeError, ReadError, Retry,

@@ -78,6 +78,7 @@ impl<R: Runtime> Raft<R> {
         let (machine, published) = StateMachine::restore(snapshots.clone(), newest, WAITERS);
         let machine = machine.observed_by(observer.clone());
         let meters = machine.meters();
+        setup.space.follow_format(published.active_format());
         let refused = |e: &dyn std::fmt::Display| OpenError::Refused(e.to_string());
         let openraft = config::openraft_config().map_err(|e| refused(&e))?;
         let (recent_proof, contacts) = (
@@ -95,6 +96,7 @@ impl<R: Runtime> Raft<R> {
             leadership: leadership.clone(),
             heartbeat_interval: setup.tuning.heartbeat(),
             shared_entries: Default::default(),
+            format: published.active_format(),
         }));
         let core = OpenRaft::<R>::new(setup.id, Arc::new(openraft), network, setup.log, machine)
             .await

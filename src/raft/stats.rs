@@ -189,7 +189,7 @@ mod tests {
         });
         let last_contact = |round_trip: u64, since_reply: u64| {
             let (contacts, now) = (Contacts::default(), at(1_000 + since_reply));
-            contacts.answered(1, follower, (at(1_000 - round_trip), at(1_000)));
+            contacts.answered(1, follower, at(1_000 - round_trip), at(1_000));
             let contact = contacts.of(1, now).followers[&follower];
             silence(&contact, now, Duration::from_millis(75)).as_millis()
         };

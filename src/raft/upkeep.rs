@@ -38,8 +38,8 @@ pub(super) async fn start<R: Runtime, P: PeerCalls>(
     let (urgent, bulk) = peers;
     drop(R::spawn(election::campaign_when_due(
         Arc::downgrade(&raft.0),
-        urgent,
         bulk,
+        urgent,
     )));
     drop(R::spawn(heartbeats::keep_in_contact(Arc::downgrade(
         &raft.0,

@@ -1,5 +1,6 @@
 //! Publishes the newest applied state for lock-free reads, and wakes blocking queries.
 
+use super::active_format::ActiveFormat;
 use super::feed::TouchedNumbers;
 use crate::model::simulation::is_planted;
 use crate::model::{Index, Topic, Touched};
@@ -36,18 +37,27 @@ pub(super) struct PublishedViews {
     /// The [`super::TopicFeed`]s, which their owners limit. Held while a view is published.
     followers: Mutex<Watches<(Arc<TouchedNumbers>, u64)>>,
     applied: watch::Sender<Index>,
+    format: ActiveFormat,
 }
 
 impl PublishedViews {
     /// Allows `limit` waiters.
     pub(super) fn new(view: View, limit: usize) -> PublishedViews {
         let applied = watch::channel(view.log).0;
+        let format = ActiveFormat::default();
+        format.set(view.state.format());
+
         PublishedViews {
+            format,
             view: ArcSwap::from_pointee(view),
             waiting: Mutex::new(Watches::new(limit)),
             followers: Mutex::new(Watches::new(usize::MAX)),
             applied,
         }
+    }
+
+    pub(super) fn active_format(&self) -> ActiveFormat {
+        self.format.clone()
     }
 
     pub(super) fn view(&self) -> Arc<View> {
@@ -64,7 +74,10 @@ impl PublishedViews {
         if touched.is_everything() && is_planted("silent-restore") {
             return self.publish(view, &Touched::default());
         }
-        let (view, followers) = (Arc::new(view), self.followers());
+        self.format.set(view.state.format());
+
+        let view = Arc::new(view);
+        let followers = self.followers();
         let before = self.view.swap(view.clone());
         followers
             .concerned(touched)

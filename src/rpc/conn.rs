@@ -57,7 +57,11 @@ pub(super) async fn run<R: Runtime>(queue: Arc<Queue>, side: Arc<PoolSide>, peer
     match opened {
         Ok(wire) => {
             count(&side.counters.connected);
-            queue.note(|peer| (peer.is_connected, peer.is_upgraded) = (true, wire.is_upgraded()));
+            queue.note(|peer| {
+                peer.is_connected = true;
+                peer.is_upgraded = wire.is_upgraded();
+                peer.layout = wire.peer_layout();
+            });
             let revoked = side.tls.revoked(wire.stream().issued_peer());
             let mut carrier = ConnectionDriver::<R, _>::new(&queue, &side, peer, wire);
             let cause = tokio::select! {
@@ -106,9 +110,7 @@ async fn open<R: Runtime>(
     wire.set_limit(side.limits.reply);
     match answer.kind {
         FrameKind::Hello => {
-            if Hello::names_newest_protocol(&answer.body) {
-                wire.upgrade(R::now);
-            }
+            wire.adapt_to(Hello::newest_protocol(&answer.body), R::now);
             side.hello
                 .meet(&answer.body)
                 .map(|_| wire)

@@ -15,8 +15,14 @@ use std::time::Duration;
 /// the hello.
 pub(super) const PROTOCOL: u8 = 1;
 
+/// The protocol that added the frames from [`FrameKind::Part`] on.
+pub(super) const CHUNKS_PROTOCOL: u8 = 2;
+
+/// A peer of this protocol reads bodies with optional fields. The frames are those of protocol 2.
+pub(super) const OPTIONAL_FIELDS_PROTOCOL: u8 = 3;
+
 /// The newest protocol that this release speaks.
-pub(super) const NEWEST_PROTOCOL: u8 = 2;
+pub(super) const NEWEST_PROTOCOL: u8 = 3;
 
 /// The size of a frame's header.
 pub(super) const HEADER: usize = 20;

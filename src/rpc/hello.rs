@@ -93,10 +93,10 @@ impl Hello {
         })
     }
 
-    /// Whether the sender of this hello speaks protocol 2.
-    pub(super) fn names_newest_protocol(body: &[u8]) -> bool {
+    /// The newest protocol that the sender of this hello speaks.
+    pub(super) fn newest_protocol(body: &[u8]) -> u8 {
         codec::decode::<HelloBody>("rpc hello", HELLO_VERSION, body)
-            .is_ok_and(|hello| hello.newest >= NEWEST_PROTOCOL)
+            .map_or(PROTOCOL, |hello| hello.newest)
     }
 }
 

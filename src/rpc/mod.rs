@@ -35,6 +35,7 @@ pub use limits::{FRAME_BYTES, ListenerLimits, RpcLimits, transfer_time};
 pub use pool::{CallTimeout, RpcPool};
 pub use serve::serve;
 
+use crate::model::FormatLevel;
 use crate::runtime::watch;
 use crate::tls::PublicPoint;
 use bytes::Bytes;
@@ -52,6 +53,8 @@ pub struct Caller {
     pub address: SocketAddr,
     /// Its role. With `verify_server_hostname`, its certificate proves it.
     pub role: PeerRole,
+    /// The format level whose layout it reads, by its hello.
+    pub layout: FormatLevel,
 }
 
 /// The status that a server announces to its RPC clients.

@@ -245,6 +245,12 @@ impl<R: Runtime> RpcPool<R> {
         }
     }
 
+    /// The format level whose layout `peer` reads. Only an open connection is evidence of that,
+    /// because the peer may restart with an older release.
+    pub(crate) fn layout_of(&self, peer: SocketAddr) -> crate::model::FormatLevel {
+        self.condition(peer).layout
+    }
+
     fn condition(&self, peer: SocketAddr) -> PeerCondition {
         self.shared
             .connections

@@ -39,6 +39,8 @@ pub(super) struct PeerCondition {
     pub(super) is_connected: bool,
     /// It speaks protocol 2, and so keeps handling a call beyond its timeout.
     pub(super) is_upgraded: bool,
+    /// The format level whose layout it reads.
+    pub(super) layout: crate::model::FormatLevel,
     /// It owes a reply, and has been silent for [`RpcLimits::unresponsive`].
     pub(super) is_unresponsive: bool,
     /// It has reported that it has no leader.

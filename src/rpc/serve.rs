@@ -235,6 +235,7 @@ async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
     let caller = Caller {
         address: peer,
         role: them.role,
+        layout: wire.peer_layout(),
     };
     let start = |id, method, body| {
         let handler = side.handler.clone();
@@ -337,8 +338,8 @@ async fn greet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
     wire.send(&answer).await.map_err(|e| e.to_string())?;
     if met.is_err() {
         wire.shutdown().await;
-    } else if Hello::names_newest_protocol(&first.body) {
-        wire.upgrade(R::now);
+    } else {
+        wire.adapt_to(Hello::newest_protocol(&first.body), R::now);
     }
     met
 }

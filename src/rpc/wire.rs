@@ -1,9 +1,10 @@
 //! A buffered stream of frames, with as few reads and writes as possible.
 
 use super::frame::{self, Frame, FrameError, FrameKind, HEADER};
+use super::frame::{CHUNKS_PROTOCOL, OPTIONAL_FIELDS_PROTOCOL};
 use super::limits::MIN_RATE;
 use super::parts::{self, PartReceiver, PartSender};
-use crate::model::Instant;
+use crate::model::{FormatLevel, Instant};
 use bytes::{Buf, Bytes, BytesMut};
 use std::collections::VecDeque;
 use std::future::Future;
@@ -35,6 +36,7 @@ pub(super) struct FrameStream<S> {
     unflushed: bool,
     /// The clock for sending chunks, if the peer speaks protocol 2.
     clock: Option<fn() -> Instant>,
+    peer_layout: FormatLevel,
     large_out: PartSender,
     large_in: PartReceiver,
     is_paced: bool,
@@ -53,6 +55,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
             output,
             unflushed: false,
             clock: None,
+            peer_layout: FormatLevel::FIRST,
             large_out,
             large_in,
             is_paced: true,
@@ -62,6 +65,23 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
 
     pub(super) fn stream(&self) -> &S {
         &self.stream
+    }
+
+    /// Adapts to a peer that speaks the protocols up to `newest`.
+    pub(super) fn adapt_to(&mut self, newest: u8, clock: fn() -> Instant) {
+        if newest >= CHUNKS_PROTOCOL {
+            self.upgrade(clock);
+        }
+        if newest >= OPTIONAL_FIELDS_PROTOCOL
+            && !crate::model::simulation::takes_rare_turn("older-peer", 2)
+        {
+            self.peer_layout = FormatLevel::OPTIONAL_FIELDS;
+        }
+    }
+
+    /// The format level whose layout the peer reads.
+    pub(super) fn peer_layout(&self) -> FormatLevel {
+        self.peer_layout
     }
 
     /// Switches to protocol 2.

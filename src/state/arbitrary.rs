@@ -36,6 +36,7 @@ fn a_node() -> impl Strategy<Value = NodeSpec> {
             .map(|rack| ("rack".to_owned(), rack))
             .into_iter()
             .collect(),
+        optional: Default::default(),
     })
 }
 

@@ -8,6 +8,7 @@ use super::{AppliedAt, CatalogCommand, NodeUpdate, Reply, State, WriteOrder, ses
 use crate::model::simulation::{is_planted, reached};
 use crate::model::{
     CheckStatus, FormatLevel, Index, NodeId, NodeName, ServiceSpec, Table, Topic, Touched,
+    WithCatalogFields,
 };
 use crate::state::nodes::NodeSpec;
 use std::collections::BTreeSet;
@@ -106,6 +107,8 @@ impl CatalogEdit<'_> {
         service: Option<&ServiceSpec>,
         checks: &[CheckSpec],
     ) -> Result<(), RegistrationRefusal> {
+        let node = &*node.normalized();
+
         if service.is_some_and(|service| service.id.is_empty()) {
             return Err(RegistrationRefusal::NoInstanceId);
         }
@@ -321,6 +324,8 @@ impl CatalogEdit<'_> {
     }
 
     fn put_service(&mut self, home: &Arc<NodeKey>, spec: &ServiceSpec) {
+        let spec = &*spec.normalized();
+
         let existing = self.state.services.at(&home.folded, &spec.id).cloned();
         if existing.as_ref().is_some_and(|row| row.is_as(spec)) {
             return;

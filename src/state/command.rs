@@ -286,6 +286,9 @@ pub enum Reply {
     Created(Key),
     /// The auth method or binding rule as it was written, or the token of a login.
     Auth(AuthRow),
+    /// Rejected because of a token. The leader turns it into the request's error, so it is never sent.
+    #[serde(skip)]
+    Denied(crate::acl::Denial),
 }
 
 impl Reply {
@@ -300,6 +303,7 @@ impl Reply {
             }
             Reply::Took(took) => Ok(took),
             Reply::Refused(text) | Reply::LockLost(text) => Err(text),
+            Reply::Denied(denial) => Err(denial.to_string()),
             Reply::Superseded { life } => Err(format!(
                 "the write was superseded: life {life} of its agent is over"
             )),

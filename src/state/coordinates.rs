@@ -119,6 +119,7 @@ mod tests {
                 address: "10.0.0.1".to_owned(),
                 tagged_addresses,
                 meta,
+                optional: Default::default(),
             };
             let register = CatalogCommand::Register {
                 node,

@@ -10,15 +10,17 @@ pub use super::node_key::{fold, folded};
 use super::removed_names::RemovedNames;
 use super::{IndexMarks, State};
 use crate::model::simulation::if_planted;
-use crate::model::{CheckStatus, Index, NodeId, NodeName, Table, Topic, Touched};
+use crate::model::{
+    CatalogFields, CheckStatus, Index, NodeId, NodeName, Table, Topic, Touched, WithCatalogFields,
+};
 use imbl::OrdMap;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The registered fields of a node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeSpec {
     /// Manually registered nodes may have no ID.
     pub id: Option<NodeId>,
@@ -28,8 +30,46 @@ pub struct NodeSpec {
     pub address: String,
     /// Additional addresses by tag (`lan`, `wan`, ..).
     pub tagged_addresses: BTreeMap<String, String>,
-    /// The user's metadata, and [further fields](crate::model::StoredMeta).
+    /// The user's metadata.
     pub meta: BTreeMap<String, String>,
+    /// `Locality` and other optional fields.
+    pub optional: CatalogFields,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "NodeSpec")]
+struct NodeSpecLayout {
+    id: Option<NodeId>,
+    name: NodeName,
+    address: String,
+    tagged_addresses: BTreeMap<String, String>,
+    meta: BTreeMap<String, String>,
+    #[serde(default)]
+    optional: CatalogFields,
+}
+
+impl WithCatalogFields for NodeSpec {
+    fn parts(&self) -> (&BTreeMap<String, String>, &CatalogFields) {
+        (&self.meta, &self.optional)
+    }
+
+    fn parts_mut(&mut self) -> (&mut BTreeMap<String, String>, &mut CatalogFields) {
+        (&mut self.meta, &mut self.optional)
+    }
+}
+
+impl Serialize for NodeSpec {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        NodeSpecLayout::serialize(&self.for_layout(), serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for NodeSpec {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut spec = NodeSpecLayout::deserialize(deserializer)?;
+        spec.take_reserved_keys();
+        Ok(spec)
+    }
 }
 
 /// A node in the catalog.

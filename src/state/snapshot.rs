@@ -151,6 +151,7 @@ impl State {
             .chain((self.identity.marks.0 > 0).then(Vec::new))
             .map(|rows| SnapshotSection::Identity(rows, self.identity.marks));
         framed(
+            self.format,
             format
                 .into_iter()
                 .chain(self.tables())
@@ -167,7 +168,7 @@ impl State {
 
     /// The encoding for an archive: only the tables, without cluster-specific state.
     pub fn archived(&self) -> impl Iterator<Item = Vec<u8>> + '_ {
-        framed(self.tables())
+        framed(self.format, self.tables())
     }
 
     fn tables(&self) -> impl Iterator<Item = SnapshotSection> + '_ {
@@ -333,19 +334,30 @@ impl State {
     }
 }
 
-fn framed(rows: impl Iterator<Item = SnapshotSection>) -> impl Iterator<Item = Vec<u8>> {
+/// Encodes the sections of a state whose format level is `active`.
+fn framed(
+    active: FormatLevel,
+    rows: impl Iterator<Item = SnapshotSection>,
+) -> impl Iterator<Item = Vec<u8>> {
     let mut sections = 0;
     let mut rows = rows.map(Some).chain([None]);
     std::iter::from_fn(move || {
         let section = rows.next()?.unwrap_or(SnapshotSection::End { sections });
         sections += 1;
-        Some(frame(&section))
+        Some(frame(active, &section))
     })
 }
 
-fn frame(section: &SnapshotSection) -> Vec<u8> {
+fn frame(active: FormatLevel, section: &SnapshotSection) -> Vec<u8> {
     let mut out = vec![0; 4];
-    codec::encode_compact_into(&mut out, section.needs().version(), section);
+    let version = section.needs().version();
+
+    if active >= FormatLevel::OPTIONAL_FIELDS {
+        codec::encode_compact_whole_into(&mut out, version, section);
+    } else {
+        codec::encode_compact_into(&mut out, version, section);
+    }
+
     let length = u32::try_from(out.len() - 4).expect("a section is a few rows beyond its bound");
     out[..4].copy_from_slice(&length.to_le_bytes());
     out
@@ -462,7 +474,10 @@ mod tests {
 
     #[test]
     fn a_newer_snapshot_is_refused_by_its_version() {
-        let mut bytes = frame(&SnapshotSection::End { sections: 0 });
+        let mut bytes = frame(
+            crate::model::FormatLevel::FIRST,
+            &SnapshotSection::End { sections: 0 },
+        );
         bytes[4] = super::VERSION + 1;
         assert!(
             State::decode(&bytes)
@@ -470,9 +485,10 @@ mod tests {
                 .to_string()
                 .contains("newer")
         );
-        let mut bytes = frame(&SnapshotSection::Format(
-            crate::model::FormatLevel::of_version(super::VERSION + 1),
-        ));
+        let mut bytes = frame(
+            crate::model::FormatLevel::FIRST,
+            &SnapshotSection::Format(crate::model::FormatLevel::of_version(super::VERSION + 1)),
+        );
         bytes[4] = super::VERSION;
         assert!(
             State::decode(&bytes)

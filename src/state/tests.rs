@@ -26,6 +26,7 @@ fn node(id: u128, name: &str) -> NodeSpec {
         address: "10.0.0.1".to_owned(),
         tagged_addresses: BTreeMap::new(),
         meta: BTreeMap::new(),
+        optional: Default::default(),
     }
 }
 

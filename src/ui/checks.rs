@@ -11,7 +11,7 @@ use crate::acl::Resource;
 use crate::logic::query::browse::{
     Browse, BrowseSubject, BrowsedPage, HealthGrade, ListedCheck, ListedEntity,
 };
-use crate::model::{CatalogStatus, StoredMeta, quote};
+use crate::model::{CatalogStatus, quote};
 use crate::state::checks::StatusChange;
 use maud::{Markup, html};
 
@@ -147,8 +147,15 @@ pub(super) fn node(visit: &Visit<'_>, name: &str) -> Shown {
 /// The metadata, without the keys that every agent sets.
 pub(super) fn meta(row: &ListedEntity, most: usize) -> Markup {
     let pairs: Vec<_> = row.service.as_ref().map_or_else(
-        || row.node.spec.meta.user_pairs().collect(),
-        |one| one.meta().user_pairs().collect(),
+        || {
+            row.node
+                .spec
+                .meta
+                .iter()
+                .map(|(key, value)| (key.as_str(), value.as_str()))
+                .collect()
+        },
+        |one| one.meta().iter().collect(),
     );
     let pairs: Vec<_> = pairs
         .iter()

@@ -167,7 +167,7 @@ pub(super) fn failure(visit: &Visit<'_>, error: &ApiError) -> UiResponse {
     let body = html! {
         .empty {
             p #reason { (prose(&error.text)) }
-            @if error.text.starts_with("ACL not found") { p { "The token was deleted or has expired." } }
+            @if error.kind.is_some_and(crate::model::ErrorKind::is_of_the_token) { p { "The token was deleted or has expired." } }
             @if status == 503 && visit.form.is_none() {
                 p { "The state is unknown, not empty. The page fills in as soon as it can be read." }
             }

@@ -37,10 +37,9 @@ pub(super) fn page(visit: &Visit<'_>) -> Shown {
         Some(None) => Some(FormFault::new("token", "Enter the secret of a token.")),
         Some(secret) => match settled(visit.ask(UiSource::Rights(secret.clone()), 0, true))? {
             Ok(_) => return Err(Diversion::Respond(UiResponse::Login(secret, next))),
-            Err(error) if error.text == "ACL not found" => Some(FormFault::new(
-                "token",
-                "No token has this secret. Is it an AccessorID?",
-            )),
+            Err(error) if error.kind == Some(crate::model::ErrorKind::TokenNotFound) => Some(
+                FormFault::new("token", "No token has this secret. Is it an AccessorID?"),
+            ),
             Err(error) => Some(FormFault::new("token", &error.text)),
         },
     };

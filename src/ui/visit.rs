@@ -191,7 +191,7 @@ impl UiSource {
 
 impl UiValue {
     /// Interprets a response of the API.
-    pub fn of_response(status: u16, body: &[u8]) -> UiValue {
+    pub fn of_response(status: u16, kind: Option<crate::model::ErrorKind>, body: &[u8]) -> UiValue {
         let json: Value = serde_json::from_slice(body).unwrap_or_default();
         match json["Errors"][0]["What"].as_str() {
             Some(what) => UiValue::Failed(ApiError::new(status, what.to_owned())),
@@ -200,10 +200,11 @@ impl UiValue {
             None if status == 429 => {
                 UiValue::Failed(ApiError::new(503, "The agent has exceeded limits.rpc_rate"))
             }
-            None => UiValue::Failed(ApiError::new(
+            None => UiValue::Failed(ApiError {
                 status,
-                String::from_utf8_lossy(body).into_owned(),
-            )),
+                text: String::from_utf8_lossy(body).into_owned().into(),
+                kind,
+            }),
         }
     }
 

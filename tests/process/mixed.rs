@@ -35,6 +35,10 @@ pub(super) fn old_binary() -> Option<PathBuf> {
     )
 }
 
+fn this_release() -> &'static Path {
+    Path::new(env!("CARGO_BIN_EXE_muster"))
+}
+
 /// The newest format level that this server announces.
 fn format_of(server: &Agent) -> FormatLevel {
     let mut itself = None;
@@ -171,14 +175,13 @@ fn one_server_of_the_old_release_and_two_of_this_are_restarted_in_every_order() 
             agent.program = old.clone();
         }
     });
-    cluster.other.says(
-        "doctor",
-        &[
-            "mixed releases: ",
-            " on n1, n4; ",
-            "Not checked: the agent on n1, n4: that release",
-        ],
-    );
+
+    let mut findings = vec!["mixed releases: ", " on n1, n4; "];
+    if format_of(&cluster.servers[0]) < FormatLevel::new(4) {
+        findings.push("Not checked: the agent on n1, n4: that release");
+    }
+    cluster.other.says("doctor", &findings);
+
     let load = Load::on(cluster.everyone());
     for order in ORDERS {
         order
@@ -194,33 +197,19 @@ fn a_cluster_is_upgraded_one_server_at_a_time_in_every_order() {
     for order in ORDERS {
         let mut cluster = Cluster::formed_by("upgrade", |agent| agent.program = old.clone());
         let load = Load::on(cluster.everyone());
-        let reads_newest = format_of(&cluster.servers[0]) == FormatLevel::NEWEST;
-        // A leader that is killed while it raises the level never logs that.
-        eventually(
-            "the old servers raise the level",
-            LONG,
-            || !reads_newest || is_newest_in_force(&cluster.said()),
-            || cluster.said(),
-        );
+
         for server in order {
-            assert!(
-                reads_newest || !is_newest_in_force(&cluster.said()),
-                "an old server is left{}",
-                cluster.said()
-            );
-            restart(
-                &mut cluster,
-                server,
-                Some(Path::new(env!("CARGO_BIN_EXE_muster"))),
-                &load,
-            );
+            restart(&mut cluster, server, Some(this_release()), &load);
         }
-        eventually(
-            "the format level rises",
-            LONG,
-            || is_newest_in_force(&cluster.said()),
-            || cluster.said(),
-        );
+
+        cluster.servers[0].await_level(4);
+        assert!(!is_newest_in_force(&cluster.said()), "{}", cluster.said());
+
+        cluster.servers[order[0]].says("operator upgrade finalize", &["exit 0"]);
+        for server in &cluster.servers {
+            server.await_level(5);
+        }
+
         let before = load.acknowledged();
         eventually(
             "writes go on",
@@ -230,6 +219,99 @@ fn a_cluster_is_upgraded_one_server_at_a_time_in_every_order() {
         );
         check(cluster, load);
     }
+}
+
+#[test]
+fn an_upgrade_is_rolled_back_and_repeated_under_load() {
+    let Some(old) = old_binary() else { return };
+    // Frequent snapshots, so that each release also starts from those of the other.
+    let snapshots = r#"-hcl=raft_snapshot_threshold = 20 raft_snapshot_interval = "1s" raft_trailing_logs = 10"#;
+    let mut cluster = Cluster::formed_by("rollback", |agent| {
+        agent.program = old.clone();
+        agent.flags.push(snapshots.to_owned());
+    });
+
+    // Levels up to 4 come into force at once, so there is no way back to the releases before 0.3.0.
+    if format_of(&cluster.servers[0]) < FormatLevel::new(4) {
+        return;
+    }
+
+    // `client` stays on the old release.
+    cluster.other.kill();
+    cluster.other.program = this_release().to_owned();
+    cluster.other.start();
+    cluster
+        .other
+        .until("it answers", || cluster.other.leader().is_some());
+
+    let load = Load::on(cluster.everyone());
+    let mut names = Vec::new();
+    let mut register_and_read = |cluster: &Cluster, step: &str| {
+        for (at, agent) in [&cluster.servers[0], &cluster.client, &cluster.other]
+            .into_iter()
+            .enumerate()
+        {
+            names.push(format!("{step}-{at}"));
+            agent.register_located(&format!("{step}-{at}"));
+        }
+        for name in &names {
+            cluster
+                .servers
+                .iter()
+                .for_each(|server| server.await_located(name, "stale"));
+            for query in ["", "cached"] {
+                cluster.client.await_located(name, query);
+                cluster.other.await_located(name, query);
+            }
+        }
+    };
+    let install = |cluster: &mut Cluster, program: &Path, servers: &[usize]| {
+        for server in servers {
+            restart(cluster, *server, Some(program), &load);
+        }
+    };
+
+    register_and_read(&cluster, "old");
+    install(&mut cluster, this_release(), &[0, 1]);
+    for agent in [&cluster.servers[0], &cluster.other] {
+        agent.says("operator upgrade finalize", &["upgrade n3 first", "exit 1"]);
+    }
+    cluster
+        .other
+        .says("doctor", &["waits for the upgrade of n3"]);
+
+    install(&mut cluster, this_release(), &[2]);
+    register_and_read(&cluster, "forward");
+
+    install(&mut cluster, &old, &[1, 2, 0]);
+    register_and_read(&cluster, "back");
+
+    install(&mut cluster, this_release(), &[2, 0, 1]);
+    assert!(!is_newest_in_force(&cluster.said()), "{}", cluster.said());
+    cluster.other.says("operator upgrade finalize", &["exit 0"]);
+    register_and_read(&cluster, "final");
+
+    // The old release now refuses the data, and leaves it as it is.
+    cluster.servers[0].kill();
+    cluster.servers[0].program = old.clone();
+    cluster.servers[0].start();
+    assert_eq!(
+        cluster.servers[0].ended(LONG),
+        Some(1),
+        "{}",
+        cluster.said()
+    );
+    assert!(
+        cluster.servers[0]
+            .said()
+            .contains("version 6 is newer than 5"),
+        "{}",
+        cluster.said()
+    );
+
+    cluster.servers[0].program = this_release().to_owned();
+    cluster.servers[0].start();
+    check(cluster, load);
 }
 
 #[test]

@@ -44,6 +44,7 @@ mod snapshots;
 mod stopping;
 mod stored;
 mod trust;
+mod upgrades;
 mod views;
 mod waiting;
 mod web_forms;

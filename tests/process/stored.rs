@@ -7,26 +7,26 @@ use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const V0_1_0: &str = "fbae89b";
+pub(super) const V0_1_0: &str = "fbae89b";
 const V0_2_0: &str = "5d270ed";
-const V0_3_0: &str = "56b40a3";
+pub(super) const V0_3_0: &str = "56b40a3";
 
 // The secrets in the stored data were made up for it, and protect nothing.
 const MANAGEMENT_TOKEN: &str = "sample-root-secret";
 const APP_TOKEN: &str = "11111111-2222-3333-4444-555555555555";
 const GOSSIP_KEY: &str = "c2FtcGxlIGtleSBvbmUgIQ==";
 
-const SERVER: [&str; 2] = ["-server", "-bootstrap-expect=1"];
+pub(super) const SERVER: [&str; 2] = ["-server", "-bootstrap-expect=1"];
 
 /// The data of one release, unpacked.
-struct Stored {
+pub(super) struct Stored {
     site: Site,
     /// The recorded responses, by data directory and request.
     record: Value,
 }
 
 impl Stored {
-    fn unpack(release: &str) -> Stored {
+    pub(super) fn unpack(release: &str) -> Stored {
         let site = Site::new("stored");
         let stem = format!("{}/tests/released/{release}", env!("CARGO_MANIFEST_DIR"));
 
@@ -41,12 +41,19 @@ impl Stored {
         Stored { site, record }
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(super) fn path(&self, name: &str) -> PathBuf {
         self.site.folder.join("f").join(name)
     }
 
     /// Starts the node `name` on the data directory `directory`, and waits until it takes writes.
-    fn start(&self, host: u8, name: &str, directory: &str, flags: &[&str], token: &str) -> Agent {
+    pub(super) fn start(
+        &self,
+        host: u8,
+        name: &str,
+        directory: &str,
+        flags: &[&str],
+        token: &str,
+    ) -> Agent {
         let mut agent = self.site.agent(host, flags);
         agent
             .flags
@@ -171,8 +178,9 @@ fn answer(agent: &Agent, token: &str, name: &str) -> Option<Value> {
             Some(tokens.into())
         }
         "gossip keys" => {
-            let rings = read("operator/keyring")?;
-            let mut keys: Vec<&String> = rings[0]["Keys"].as_object()?.keys().collect();
+            let rings = rows("operator/keyring")?;
+            let lan = rings.iter().find(|ring| ring["WAN"] == false)?;
+            let mut keys: Vec<&String> = lan["Keys"].as_object()?.keys().collect();
             keys.sort();
             Some(json!(keys))
         }

@@ -43,6 +43,14 @@ pub const BUGGIFY_POINTS: &[(&str, &str)] = &[
         "long-answer",
         "a response is encoded outside its connection's task",
     ),
+    (
+        "older-peer",
+        "an RPC connection uses the layout of 0.3.0, without optional fields",
+    ),
+    (
+        "pending-upgrade",
+        "the cluster starts at format level 4, and waits 12 s for the next",
+    ),
     ("reply-buffer", "RPC replies wait for buffer space"),
     ("restore-piece", "an archive is restored in several entries"),
     (
@@ -76,6 +84,11 @@ pub const BUGGIFY_POINTS: &[(&str, &str)] = &[
 
 /// Rare paths without a buggify point of their own, reached through faults or other points.
 pub const PLACES: &[(&str, &str)] = &[
+    (
+        "converted-rows",
+        "rows that all callers share are encoded again for an older one",
+    ),
+    ("finalized-upgrade", "a leader finalizes an upgrade"),
     (
         "follower-read",
         "a follower answers a linearizable read from its own state",

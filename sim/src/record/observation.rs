@@ -152,7 +152,10 @@ pub struct Tables {
 impl Applied {
     /// The catalog command, if the entry holds one that was not rejected.
     pub fn catalog(&self) -> Option<&CatalogCommand> {
-        if matches!(self.reply, Reply::Refused(_) | Reply::Superseded { .. }) {
+        if matches!(
+            self.reply,
+            Reply::Refused(_) | Reply::Denied(_) | Reply::Superseded { .. }
+        ) {
             return None;
         }
         match self.whole.as_deref()? {

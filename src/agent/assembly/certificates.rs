@@ -3,7 +3,7 @@
 use crate::agent::assembly::handle::Agent;
 use crate::agent::assembly::start::{hello_of, rpc_limits};
 use crate::agent::support::hooks::AgentHooks;
-use crate::agent::wire::{self, AgentRequest};
+use crate::agent::wire::{self};
 use crate::config::Config;
 use crate::gossip::MemberStatus;
 use crate::rpc::{CallError, Cause, RpcPool};
@@ -126,7 +126,7 @@ impl<R: Runtime> Agent<R> {
             pool.call(
                 addr,
                 wire::AGENT,
-                wire::encode_request(&AgentRequest::Peers),
+                wire::encode_peers_request(),
                 pool.limits().dial * 2,
             )
         };

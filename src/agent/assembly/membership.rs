@@ -7,7 +7,7 @@ use crate::agent::support::directory::ServerEntry;
 use crate::agent::wire::{Operation, PoolKind};
 use crate::api::operator::PeerSelector;
 use crate::config::JoinEntry;
-use crate::gossip::{IdentityConflict, Member, MemberStatus};
+use crate::gossip::{Member, MemberStatus};
 use crate::model::simulation::if_planted;
 use crate::runtime::{Runtime, UdpSocket, sleep, timeout};
 use futures_util::future::{OptionFuture, join_all};
@@ -46,9 +46,20 @@ struct JoinTargets {
 /// Why a join reached no agent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct JoinRefused(pub String);
+pub struct JoinRefused(pub String, JoinObstacle);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum JoinObstacle {
+    /// Another member has this node's name.
+    NameConflict,
+    Other,
+}
 
 impl JoinRefused {
+    pub(super) fn new(message: String) -> JoinRefused {
+        JoinRefused(message, JoinObstacle::Other)
+    }
+
     /// Whether a host refused the connection.
     fn met_closed_port(&self) -> bool {
         self.0.to_ascii_lowercase().contains("connection refused")
@@ -103,7 +114,7 @@ impl<R: Runtime> Agent<R> {
         targets: &JoinTargets,
     ) -> Result<usize, JoinRefused> {
         if targets.hosts.is_empty() {
-            return Err(JoinRefused(targets.failures.join("; ")));
+            return Err(JoinRefused::new(targets.failures.join("; ")));
         }
         targets
             .failures
@@ -171,7 +182,7 @@ impl<R: Runtime> Agent<R> {
             match self.join_targets(pool, &targets).await {
                 Ok(_) if !self.expects_more(pool, &targets) => return Ok(()),
                 Ok(_) => break,
-                Err(why) if IdentityConflict::is_of_a_name(&why.0) => {
+                Err(why) if why.1 == JoinObstacle::NameConflict => {
                     match pool == PoolKind::Lan && R::now() < end {
                         true => tracing::warn!(%why, "waiting for the node's name"),
                         false => return Err(why),
@@ -384,13 +395,19 @@ pub(crate) async fn join<R: Runtime>(
         }
     }
     if addrs.is_empty() {
-        return Err(JoinRefused(failures.join("; ")));
+        return Err(JoinRefused::new(failures.join("; ")));
     }
     let (reached, others) = pool.join_each(&addrs).await;
     if !others.reasons.is_empty() {
         failures.push(others.to_string());
     }
-    let refused = JoinRefused(failures.join("; "));
+
+    let obstacle = if others.has_name_conflict {
+        JoinObstacle::NameConflict
+    } else {
+        JoinObstacle::Other
+    };
+    let refused = JoinRefused(failures.join("; "), obstacle);
     if reached > 0 {
         Ok((reached, (!failures.is_empty()).then_some(refused)))
     } else {

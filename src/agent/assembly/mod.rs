@@ -14,8 +14,9 @@ pub(crate) mod membership;
 pub(crate) mod peer_requests;
 pub(crate) mod reload;
 pub(crate) mod start;
+pub(crate) mod upgrade;
 pub(crate) mod wan_coordinates;
-pub(crate) mod wan_pool;
+mod wan_pool;
 pub(crate) mod wan_requests;
 
 #[cfg(test)]

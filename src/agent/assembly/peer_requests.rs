@@ -4,7 +4,7 @@ use crate::agent::assembly::handle::Agent;
 use crate::agent::support::meters::AgentCount;
 use crate::agent::wire::{self, AgentRequest, AgentResponse, CallAccess, Refusal};
 use crate::logic::query::ReadOptions;
-use crate::model::Requester;
+use crate::model::{FormatLevel, Requester};
 use crate::raft::method;
 use crate::rpc::{Caller, Handler, Method, PeerRole, ServerStatus};
 use crate::runtime::{Runtime, watch};
@@ -47,9 +47,10 @@ impl<R: Runtime> Handler for Agent<R> {
                 // Counted before shutdown is checked, so that the write is either awaited or refused.
                 let _under_way = changes.then(|| self.0.changes.begin());
                 if changes && self.0.lifecycle.is_draining() {
-                    return Ok(wire::encode_response(&AgentResponse::Refused(
-                        Refusal::NotLeader(None),
-                    )));
+                    return Ok(wire::encode_response(
+                        caller.layout,
+                        &AgentResponse::Refused(Refusal::NotLeader(None)),
+                    ));
                 }
                 let response = match self.router().federation().other_datacenter(dc.as_deref()) {
                     Some(datacenter) => {
@@ -60,9 +61,7 @@ impl<R: Runtime> Handler for Agent<R> {
                     }
                     None => self.respond(requester, request).await,
                 };
-                Ok(wire::encode_response(
-                    &response.unwrap_or_else(AgentResponse::Refused),
-                ))
+                encode_for::<R>(caller, response.unwrap_or_else(AgentResponse::Refused)).await
             }
             wire::SERVER_VITALS => self.answer_vitals_rpc(body).await,
             wire::DISTANT_SERVER => Ok(self.router().distant_server().unwrap_or_default().into()),
@@ -99,6 +98,25 @@ impl<R: Runtime> Handler for Agent<R> {
     fn status(&self) -> watch::Receiver<ServerStatus> {
         self.0.status.subscribe()
     }
+}
+
+/// Encodes `response` in the layout that `caller` reads.
+async fn encode_for<R: Runtime>(
+    caller: Caller,
+    mut response: AgentResponse,
+) -> Result<Bytes, String> {
+    if caller.layout < FormatLevel::OPTIONAL_FIELDS && response.holds_optional_fields() {
+        crate::model::simulation::reached("converted-rows", true);
+
+        // The rows may be many, and this task serves all of the caller's RPCs.
+        let converting = Box::pin(R::spawn_blocking(move || {
+            response.without_optional_fields()
+        }));
+        let converted = converting.await.map_err(|error| error.to_string())?;
+        response = converted.map_err(|error| error.to_string())?;
+    }
+
+    Ok(wire::encode_response(caller.layout, &response))
 }
 
 impl<R: Runtime> Agent<R> {

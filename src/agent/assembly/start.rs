@@ -311,6 +311,11 @@ impl<R: Runtime> Agent<R> {
                 self.keep(async move { subscriptions.drop_idle_subscriptions().await });
                 let bootstrap = self.0.bootstrap.clone();
                 self.keep(async move { bootstrap.form_cluster().await });
+
+                let agent = self.clone();
+                let disk = disk.clone();
+                self.keep(async move { agent.count_down_upgrade(&disk).await });
+
                 let duties = Arc::new(LeaderDuties {
                     config: self.0.config.clone(),
                     node_id: self.node_id(),

@@ -181,7 +181,7 @@ impl<R: Runtime> Agent<R> {
     pub async fn join_wan(&self, hosts: &[String]) -> Result<usize, JoinRefused> {
         let wan = self
             .wan()
-            .ok_or_else(|| JoinRefused(self.why_no_wan().to_owned()))?;
+            .ok_or_else(|| JoinRefused::new(self.why_no_wan().to_owned()))?;
         let _ = timeout::<R, _>(CLUSTER_TIMEOUT, self.name_cluster(wan)).await;
         let (reached, others) =
             crate::agent::assembly::membership::join::<R>(wan, hosts, wan.local_addr().port())
@@ -441,8 +441,8 @@ fn wan_address(member: &Member) -> Option<SocketAddr> {
     ))
 }
 
-fn with_hint(JoinRefused(why): JoinRefused) -> JoinRefused {
-    let hint = match why.to_lowercase() {
+fn with_hint(mut refused: JoinRefused) -> JoinRefused {
+    let hint = match refused.0.to_lowercase() {
         text if text.contains("connection refused") => {
             "nothing listens there: the server is down, or it is a client agent, which has no WAN port"
         }
@@ -451,5 +451,7 @@ fn with_hint(JoinRefused(why): JoinRefused) -> JoinRefused {
         }
         _ => "",
     };
-    JoinRefused(why + hint)
+
+    refused.0.push_str(hint);
+    refused
 }

@@ -26,6 +26,8 @@ impl<R: Runtime> Router<R> {
         request: &AgentRequest,
     ) -> Result<(Method, Bytes), Refusal> {
         self.is_read_by_servers(request)?;
+
+        let layout = self.rpc_pool().layout_of(to);
         let reads_tokens = || {
             self.directory()
                 .format_at(to)
@@ -35,9 +37,9 @@ impl<R: Runtime> Router<R> {
         Ok(match *requester != Requester::Anonymous && reads_tokens() {
             true => (
                 wire::AGENT_WITH_TOKEN,
-                wire::encode_with_token(requester, request),
+                wire::encode_with_token(layout, requester, request),
             ),
-            false => (wire::AGENT, wire::encode_request(request)),
+            false => (wire::AGENT, wire::encode_request(layout, request)),
         })
     }
 

@@ -12,3 +12,4 @@ pub(crate) mod leader;
 pub(crate) mod migration;
 pub(crate) mod raft_admin;
 pub(crate) mod requests;
+mod upgrade;

@@ -90,6 +90,9 @@ impl<R: Runtime> Router<R> {
             ))),
             Operation::Identity(operation) => Box::pin(self.manage_identity(raft, operation)).await,
             Operation::Migration(operation) => self.manage_migration(raft, operation).await,
+            Operation::Upgrade(operation) => {
+                Box::pin(self.manage_upgrade_here(raft, *operation)).await
+            }
             Operation::Health => AttemptEnd::Done(Ok(AgentResponse::Health(
                 self.leader().servers_health::<R>(),
             ))),
@@ -212,11 +215,11 @@ pub(super) async fn transfer<R: Runtime>(
     match raft.transfer_leadership(target).await {
         Ok(_) => AttemptEnd::Done(Ok(AgentResponse::Operated)),
         Err(TransferError::NotLeader { .. }) => AttemptEnd::Again,
-        Err(
-            e @ (TransferError::NoCandidate
-            | TransferError::TimedOut { .. }
-            | TransferError::Stopped(_)),
-        ) => AttemptEnd::refused(Refusal::Refused(e.to_string())),
+        Err(e @ TransferError::NoCandidate) => AttemptEnd::refused(Refusal::Refused(e.to_string())),
+        // This server has stepped down, and the target may win the election.
+        Err(e @ (TransferError::TimedOut { .. } | TransferError::Stopped(_))) => {
+            AttemptEnd::refused(Refusal::Unknown(e.to_string()))
+        }
     }
 }
 

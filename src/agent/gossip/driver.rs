@@ -292,7 +292,14 @@ impl<R: Runtime> Driver<R> {
                 ticket,
                 contacted,
                 failures,
-            } => self.joined(ticket, contacted, failures),
+                has_name_conflict,
+            } => {
+                let others = JoinError {
+                    reasons: failures,
+                    has_name_conflict,
+                };
+                self.joined(ticket, contacted, others);
+            }
             GossipOutput::Fired(event) => self.notify_public(PublicPool::Event(event)),
             GossipOutput::Asked(question) => self.notify_public(PublicPool::Question(question)),
             GossipOutput::Said { ticket, by, word } => {
@@ -322,11 +329,11 @@ impl<R: Runtime> Driver<R> {
         }
     }
 
-    fn joined(&mut self, ticket: u64, contacted: usize, failures: Vec<(SocketAddr, String)>) {
+    fn joined(&mut self, ticket: u64, contacted: usize, others: JoinError) {
         // The caller of the join must see the new members.
         self.publish();
         if let Some(reply) = self.joins.remove(&ticket) {
-            let _nobody_waits = reply.send((contacted, JoinError { reasons: failures }));
+            let _nobody_waits = reply.send((contacted, others));
         }
     }
 

@@ -81,6 +81,8 @@ pub use crate::gossip::Prune;
 pub struct JoinError {
     /// Each address tried and why it failed.
     pub reasons: Vec<(SocketAddr, String)>,
+    /// Whether one failed because another member has this node's name.
+    pub has_name_conflict: bool,
 }
 
 impl std::fmt::Display for JoinError {
@@ -200,6 +202,7 @@ impl<R: Runtime> GossipPool<R> {
     pub async fn join_each(&self, addrs: &[SocketAddr]) -> (usize, JoinError) {
         let addrs = addrs.to_vec();
         let stopped = || JoinError {
+            has_name_conflict: false,
             reasons: addrs
                 .iter()
                 .map(|a| (*a, "the gossip pool is stopped".to_owned()))

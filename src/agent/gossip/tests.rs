@@ -145,9 +145,9 @@ fn a_join_that_reaches_nobody_says_why_for_every_address() {
         let a = pool("a").await;
         // A port that was just closed may still be held by a process that another test has forked.
         let closed = SocketAddr::from(([127, 0, 0, 1], 1));
-        let JoinError { reasons } = a.join(&[closed]).await.unwrap_err();
-        assert_eq!(reasons.len(), 1);
-        let text = JoinError { reasons }.to_string();
+        let error: JoinError = a.join(&[closed]).await.unwrap_err();
+        assert_eq!(error.reasons.len(), 1);
+        let text = error.to_string();
         assert!(
             text.starts_with("1 error occurred:\n\t* Failed to join"),
             "{text}"

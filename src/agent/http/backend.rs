@@ -16,6 +16,7 @@ use crate::api::migration::{MigrationOperation, MigrationStatus};
 use crate::api::monitor::{Level, Monitor};
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
 use crate::api::proxy::ProxyStatus;
+use crate::api::upgrade::{UpgradeOperation, UpgradeStatus};
 use crate::config::{AclSettings, AgentTokenKind, ChangedKeys};
 use crate::gossip::{QuestionSpec, UserEvent};
 use crate::logic::events::EventRing;
@@ -139,6 +140,19 @@ pub trait Backend: Clone + Send + Sync + 'static {
         drop((requester, operation, dc));
         std::future::ready(Err(RequestError::Refused(
             "this backend cannot migrate".to_owned(),
+        )))
+    }
+
+    /// Shows or finalizes an upgrade. Default: there can be none.
+    fn manage_upgrade(
+        &self,
+        requester: &Requester,
+        operation: UpgradeOperation,
+        dc: Option<String>,
+    ) -> impl Future<Output = Result<UpgradeStatus, RequestError>> + Send {
+        drop((requester, operation, dc));
+        std::future::ready(Err(RequestError::Refused(
+            "this backend cannot be upgraded".to_owned(),
         )))
     }
 

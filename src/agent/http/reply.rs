@@ -75,7 +75,16 @@ pub(super) fn json<T: Serialize + ?Sized>(layout: Layout, value: &T) -> HttpRepl
 /// An error response.
 pub(super) fn refusal(error: ApiError) -> HttpReply {
     let status = StatusCode::from_u16(error.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    text(status, error.text.into_owned())
+    let mut reply = text(status, error.text.into_owned());
+
+    if let Some(kind) = error.kind {
+        let outcome = hyper::header::HeaderValue::from_static(kind.outcome().as_str());
+        reply.headers_mut().insert("x-muster-outcome", outcome);
+        // For the web UI, which calls the API within the process.
+        reply.extensions_mut().insert(kind);
+    }
+
+    reply
 }
 
 /// The value of `X-Consul-Effective-Consistency`.

@@ -241,7 +241,10 @@ async fn explained<B: Backend>(backend: &B, error: ApiError) -> ApiError {
         return error;
     }
     match backend.explain_no_leader().await {
-        Some(why) => ApiError::internal(format!("{}: {why}", error.text)),
+        Some(why) => ApiError {
+            text: format!("{}: {why}", error.text).into(),
+            ..error
+        },
         None => error,
     }
 }

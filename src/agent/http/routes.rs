@@ -93,6 +93,7 @@ pub(super) enum Endpoint {
     Usage,
     Identity(IdentityRoute),
     Migration,
+    Upgrade,
     Snapshot,
     Queries,
     Query,
@@ -834,6 +835,16 @@ pub(super) static ROUTES: &[Route] = &[
         "/v1/operator/raft/transfer-leader",
         Endpoint::RaftTransferLeader,
         &[(Verb::Post, OPERATOR_WRITE)],
+    ),
+    route(
+        "/v1/operator/upgrade",
+        Endpoint::Upgrade,
+        &[(Verb::Get, OPERATOR_READ)],
+    ),
+    route(
+        "/v1/operator/upgrade/finalize",
+        Endpoint::Upgrade,
+        &[(Verb::Put, OPERATOR_WRITE)],
     ),
     route(
         "/v1/operator/usage",

@@ -410,6 +410,7 @@ mod tests {
                 address: String::new(),
                 tagged_addresses: BTreeMap::new(),
                 meta: BTreeMap::new(),
+                optional: Default::default(),
             };
             let command = CatalogCommand::Register {
                 node,

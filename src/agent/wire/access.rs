@@ -4,6 +4,7 @@ use crate::acl::{Permission, Resource};
 use crate::agent::wire::{AgentRequest, Operation};
 use crate::api::identity::IdentityOperation;
 use crate::api::migration::MigrationOperation;
+use crate::api::upgrade::UpgradeOperation;
 use crate::state::Command;
 
 /// Who may send an RPC.
@@ -40,6 +41,15 @@ impl AgentRequest {
                     CallAccess::Needs(Resource::Operator.read(), "")
                 }
                 Operation::Migration(_) => CallAccess::Needs(Resource::Acl.write(), ""),
+                Operation::Upgrade(UpgradeOperation::Status) => {
+                    CallAccess::Needs(Resource::Operator.read(), "")
+                }
+                Operation::Upgrade(UpgradeOperation::Finalize) => {
+                    CallAccess::Needs(Resource::Operator.write(), "")
+                }
+                Operation::Upgrade(UpgradeOperation::Require(_)) => {
+                    CallAccess::Needs(Resource::Acl.write(), "")
+                }
                 Operation::Replication => CallAccess::Open,
                 Operation::Health | Operation::State | Operation::Configuration => {
                     CallAccess::Needs(Resource::Operator.read(), "")

@@ -1,9 +1,10 @@
 //! The result of a request, as every part of the agent passes it on.
 
+use crate::acl::Denial;
 use crate::agent::wire::Refusal;
-use crate::api::ApiError;
+use crate::api::{ApiError, RPC_RATE_EXCEEDED};
 use crate::logic::query::{Answer, ReadMode};
-use crate::model::Index;
+use crate::model::{ErrorKind, Index};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -73,29 +74,42 @@ pub enum RequestError {
     /// The leader could not confirm that it leads.
     #[error("Not ready to serve consistent reads")]
     NotReady,
-    /// The request was sent but got no response, so it may or may not have taken effect. The text starts with `rpc
-    /// error making call: `.
+    /// The request may or may not have taken effect.
     #[error("{0}")]
     Unknown(String),
-    /// Rejected with this text, which also determines the HTTP status ([`ApiError::of_refusal`]).
+    /// The request was rejected, and a retry would be too.
     #[error("{0}")]
     Refused(String),
     /// Rejected with an explicit HTTP status.
     #[error("{0}")]
     Status(#[from] ApiError),
+    /// The request had no effect, and a retry may succeed.
+    #[error("{0}")]
+    Unavailable(String),
+    /// This client agent's RPC rate limit was reached.
+    #[error("{RPC_RATE_EXCEEDED}")]
+    RateLimited,
+    /// The request's token is invalid or lacks a permission.
+    #[error("{0}")]
+    Denied(Denial),
 }
 
 impl From<RequestError> for ApiError {
     fn from(error: RequestError) -> ApiError {
-        match error {
-            RequestError::Status(error) => error,
-            error @ (RequestError::NoLeader
+        let kind = match &error {
+            RequestError::Status(error) => return error.clone(),
+            RequestError::NoLeader
             | RequestError::NoServers
             | RequestError::NoPathToDatacenter
             | RequestError::NotReady
-            | RequestError::Unknown(_)
-            | RequestError::Refused(_)) => ApiError::of_refusal(error.to_string()),
-        }
+            | RequestError::Unavailable(_) => ErrorKind::Unavailable,
+            RequestError::RateLimited => ErrorKind::RateLimited,
+            RequestError::Unknown(_) => ErrorKind::UnknownOutcome,
+            RequestError::Refused(_) => ErrorKind::Rejected,
+            RequestError::Denied(denial) => denial.kind(),
+        };
+
+        ApiError::of_kind(kind, error.to_string())
     }
 }
 
@@ -105,9 +119,12 @@ impl From<Refusal> for RequestError {
             Refusal::NotLeader(_) | Refusal::NoLeader => RequestError::NoLeader,
             Refusal::NoServers => RequestError::NoServers,
             Refusal::NoPath => RequestError::NoPathToDatacenter,
-            Refusal::Full(text) | Refusal::Unknown(text) | Refusal::Refused(text) => {
-                RequestError::Refused(text)
-            }
+            Refusal::Full(text) => RequestError::Unavailable(text),
+            Refusal::RateLimited => RequestError::RateLimited,
+            Refusal::Unknown(text) | Refusal::UnknownRemote(text) => RequestError::Unknown(text),
+            Refusal::Refused(text) => RequestError::Refused(text),
+            Refusal::Denied(denial) => RequestError::Denied(denial),
+            Refusal::AclDisabled => ApiError::of_kind(refusal.kind(), refusal.to_string()).into(),
         }
     }
 }

@@ -5,6 +5,7 @@ mod answer;
 pub(crate) mod enrollment;
 mod federation;
 mod read_index;
+mod refusal;
 
 pub(crate) use access::CallAccess;
 pub(crate) use answer::ArchiveOffer;
@@ -13,15 +14,18 @@ pub use federation::FailoverResult;
 pub(crate) use federation::{FederationRequest, FederationResponse};
 pub(crate) use read_index::{AclEnforcement, ReadIndexRequest};
 
-use crate::acl::Denial;
+pub(crate) use refusal::OF_DATACENTER;
+pub use refusal::Refusal;
+
 use crate::api::identity::{IdentityOperation, IdentityOutcome};
 use crate::api::migration::{MigrationOperation, MigrationStatus};
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
 use crate::api::read::{ReadMode, ReadOptions};
+use crate::api::upgrade::{UpgradeOperation, UpgradeStatus};
 use crate::config::MAX_VALUE_BYTES;
 use crate::logic::expiry::RenewalResult;
 use crate::logic::query::{Answer, Query, SharedRows};
-use crate::logic::subscriptions::{self, SubscriptionReply, SubscriptionRequest};
+use crate::logic::subscriptions::{self, Delta, SubscriptionReply, SubscriptionRequest, ViewState};
 use crate::model::codec::{self, CodecError};
 use crate::model::{FormatLevel, Index, NodeId, Requester, octets};
 use crate::raft::{LeaderHint, Server};
@@ -44,10 +48,12 @@ pub(crate) const DISTANT_SERVER: Method = Method(103);
 /// Asks a server about itself, for `/v1/explain/`. Request and reply are JSON.
 pub(crate) const SERVER_VITALS: Method = Method(110);
 
-/// The newest request version. [`AgentRequest::needs`] gives the version that each request is encoded in.
-const REQUEST_VERSION: u8 = FormatLevel::NEWEST.version();
-/// The response version. It need not rise: only a new kind of request can have a new kind of response.
-const VERSION: u8 = 1;
+/// The newest version of requests and responses.
+///
+/// A request is encoded in the level that it [needs](AgentRequest::needs). A response needs none,
+/// because only a new kind of request can have a new kind of response. Both get optional fields if
+/// the peer's hello says that it reads them.
+const VERSION: u8 = FormatLevel::NEWEST.version();
 
 /// The space that a frame reserves for a request's fields besides its large one.
 const OTHER_FIELDS: usize = 64 << 10;
@@ -71,6 +77,10 @@ pub(crate) enum Relay {
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "boxing a command would cost every write an allocation"
+)]
 pub(crate) enum AgentRequest {
     Read {
         query: Query,
@@ -141,6 +151,10 @@ impl AgentRequest {
                 operation: Operation::Identity(_) | Operation::Migration(_),
                 ..
             } => FormatLevel::IDENTITY,
+            AgentRequest::Operate {
+                operation: Operation::Upgrade(_),
+                ..
+            } => FormatLevel::UPGRADES,
             AgentRequest::ReadIndex(_) => FormatLevel::FOLLOWER_READS,
             AgentRequest::OfferedRows(_) => FormatLevel::SHARED_ANSWERS,
             AgentRequest::Federation(_)
@@ -197,6 +211,8 @@ pub(crate) enum Operation {
     Identity(IdentityOperation),
     /// Manages a live migration from Consul.
     Migration(MigrationOperation),
+    /// Shows or finalizes an upgrade.
+    Upgrade(UpgradeOperation),
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -229,6 +245,7 @@ pub(crate) enum AgentResponse {
     Migration(Box<MigrationStatus>),
     /// A log position, which a restore does not shift.
     ReadIndex(Index),
+    Upgrade(UpgradeStatus),
 }
 
 impl AgentResponse {
@@ -246,6 +263,42 @@ impl AgentResponse {
         }
     }
 
+    /// Whether it holds rows that were encoded earlier, for all callers, with optional fields.
+    pub(crate) fn holds_optional_fields(&self) -> bool {
+        match self {
+            AgentResponse::OfferedRows(rows) => is_of_level_5(rows),
+            AgentResponse::Subscription(SubscriptionReply::Batch(batch)) => {
+                batch.news.iter().any(|update| match &update.verdict {
+                    ViewState::Changed(delta) | ViewState::Filtered(delta) => is_of_level_5(delta),
+                    ViewState::Refused => false,
+                })
+            }
+            _ => false,
+        }
+    }
+
+    /// Encodes those rows again, for a caller that reads no optional fields.
+    pub(crate) fn without_optional_fields(mut self) -> Result<AgentResponse, CodecError> {
+        match &mut self {
+            AgentResponse::OfferedRows(rows) => {
+                *rows = codec::encode(FormatLevel::FIRST.version(), &decode_rows(rows)?).into();
+            }
+            AgentResponse::Subscription(SubscriptionReply::Batch(batch)) => {
+                for update in &mut batch.news {
+                    if let ViewState::Changed(delta) | ViewState::Filtered(delta) =
+                        &mut update.verdict
+                        && is_of_level_5(delta)
+                    {
+                        *delta = Delta::without_optional_fields(delta)?;
+                    }
+                }
+            }
+            _ => {}
+        }
+
+        Ok(self)
+    }
+
     /// The error for a response of the wrong kind. That is the peer's bug, so it must not panic this agent.
     pub(crate) fn unexpected(&self) -> Refusal {
         tracing::error!(response = ?self, "unexpected response type from a server");
@@ -253,22 +306,24 @@ impl AgentResponse {
     }
 }
 
+fn is_of_level_5(encoded: &[u8]) -> bool {
+    codec::level_of(encoded) >= FormatLevel::OPTIONAL_FIELDS
+}
+
 pub(crate) fn encode_for_datacenter(
+    layout: FormatLevel,
     datacenter: &str,
     requester: &Requester,
     request: &AgentRequest,
 ) -> Bytes {
-    codec::encode(
-        request.needs().max(FormatLevel::FEDERATION).version(),
-        &(datacenter, requester, request),
-    )
-    .into()
+    let level = request.needs().max(FormatLevel::FEDERATION).max(layout);
+    codec::encode(level.version(), &(datacenter, requester, request)).into()
 }
 
 pub(crate) fn decode_for_datacenter(
     body: &[u8],
 ) -> Result<(String, Requester, AgentRequest), CodecError> {
-    codec::decode("request for a datacenter", REQUEST_VERSION, body)
+    codec::decode("request for a datacenter", VERSION, body)
 }
 
 /// An answer without its rows. Answers with the same rows have the same ID.
@@ -290,8 +345,11 @@ impl From<Answered> for AgentResponse {
     }
 }
 
+/// Encodes rows once for all callers. See [`AgentResponse::without_optional_fields`].
 pub(crate) fn encode_rows(rows: &SharedRows) -> Bytes {
-    codec::encode(VERSION, rows).into()
+    let mut out = Vec::new();
+    codec::encode_whole_into(&mut out, FormatLevel::FIRST.version(), rows);
+    out.into()
 }
 
 pub(crate) fn decode_rows(body: &[u8]) -> Result<SharedRows, CodecError> {
@@ -321,86 +379,59 @@ pub(crate) struct RaftPeers {
     pub index: Index,
 }
 
-/// Why a request failed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
-pub enum Refusal {
-    /// The server is not the leader. The request had no effect.
-    #[error("No cluster leader")]
-    NotLeader(Option<LeaderHint>),
-    /// No leader with a quorum was found in time. The request had no effect.
-    #[error("No cluster leader")]
-    NoLeader,
-    /// This agent knows no live server.
-    #[error("No known Consul servers")]
-    NoServers,
-    /// This agent has no route to the datacenter.
-    #[error("No path to datacenter")]
-    NoPath,
-    /// A limit was reached. The request had no effect.
-    #[error("{0}")]
-    Full(String),
-    /// The request may or may not have taken effect.
-    #[error("{0}")]
-    Unknown(String),
-    /// The request was rejected, and a retry would be too.
-    #[error("{0}")]
-    Refused(String),
-}
-
-/// Stands between a server's address and its datacenter in the error of an RPC across the WAN.
-pub(crate) const OF_DATACENTER: &str = " of datacenter ";
-
-impl Refusal {
-    /// Whether a server forwarded the request to another datacenter, and got no response.
-    pub(crate) fn is_lost_abroad(&self) -> bool {
-        matches!(self, Refusal::Unknown(text) if text.contains(OF_DATACENTER))
-    }
-
-    /// Whether the request's token is unknown or lacks a permission.
-    pub(crate) fn is_denial(&self) -> bool {
-        matches!(self, Refusal::Refused(text) if Denial::is_text_of(text))
-    }
-}
-
-impl From<Denial> for Refusal {
-    fn from(denial: Denial) -> Refusal {
-        Refusal::Refused(denial.to_string())
-    }
-}
-
-pub(crate) fn encode_with_token(requester: &Requester, request: &AgentRequest) -> Bytes {
-    codec::encode(
-        request.needs().max(FormatLevel::ACL).version(),
-        &(requester, request),
-    )
-    .into()
+pub(crate) fn encode_with_token(
+    layout: FormatLevel,
+    requester: &Requester,
+    request: &AgentRequest,
+) -> Bytes {
+    let level = request.needs().max(FormatLevel::ACL).max(layout);
+    codec::encode(level.version(), &(requester, request)).into()
 }
 
 pub(crate) fn decode_with_token(body: &[u8]) -> Result<(Requester, AgentRequest), CodecError> {
-    codec::decode("request with a token", REQUEST_VERSION, body)
+    codec::decode("request with a token", VERSION, body)
 }
 
-pub(crate) fn encode_request(request: &AgentRequest) -> Bytes {
-    codec::encode(request.needs().version(), request).into()
+pub(crate) fn encode_request(layout: FormatLevel, request: &AgentRequest) -> Bytes {
+    codec::encode(request.needs().max(layout).version(), request).into()
 }
 
-pub(crate) fn encode_response(response: &AgentResponse) -> Bytes {
-    codec::encode(VERSION, response).into()
+/// [`AgentRequest::Peers`], for a server of any release.
+pub(crate) fn encode_peers_request() -> Bytes {
+    encode_request(FormatLevel::FIRST, &AgentRequest::Peers)
+}
+
+pub(crate) fn encode_response(layout: FormatLevel, response: &AgentResponse) -> Bytes {
+    codec::encode(layout.version(), response).into()
 }
 
 pub(crate) fn decode_request(body: &[u8]) -> Result<AgentRequest, CodecError> {
-    codec::decode("agent request", REQUEST_VERSION, body)
+    codec::decode("agent request", VERSION, body)
 }
 
 pub(crate) fn decode_response(body: &[u8]) -> Result<AgentResponse, CodecError> {
-    codec::decode("agent response", VERSION, body)
+    let response = codec::decode("agent response", VERSION, body)?;
+
+    // Up to 0.3.0 the state machine's denials arrive as a reply with their message.
+    if codec::level_of(body) < FormatLevel::OPTIONAL_FIELDS
+        && let AgentResponse::Written {
+            reply: Reply::Refused(text),
+            ..
+        } = &response
+        && let denied @ Refusal::Denied(_) =
+            Refusal::Refused(text.clone()).with_kind_of_older_text()
+    {
+        return Ok(AgentResponse::Refused(denied));
+    }
+
+    Ok(response)
 }
 
 #[cfg(test)]
 mod tests {
     use super::{
-        AgentRequest, AgentResponse, Answered, Operation, REQUEST_VERSION, RaftPeers, Refusal,
-        Relay, VERSION, decode_request, decode_response, encode_request, encode_response,
+        AgentRequest, AgentResponse, Answered, Operation, RaftPeers, Refusal, Relay, VERSION,
+        decode_request, decode_response, encode_request, encode_response,
     };
     use crate::api::operator::PeerSelector;
     use crate::api::read::{ReadMode, ReadOptions};
@@ -410,8 +441,8 @@ mod tests {
         HistoryMatch, SubscriptionChanges, SubscriptionReply, SubscriptionRequest, UpdateBatch,
         ViewState, ViewUpdate, WantedView,
     };
-    use crate::model::SessionId;
     use crate::model::codec::CodecError;
+    use crate::model::{FormatLevel, SessionId};
     use crate::model::{Key, NodeId, NodeName};
     use crate::raft::{LeaderHint, Server};
     use crate::state::timers::Timer;
@@ -569,7 +600,10 @@ mod tests {
     fn requests_and_responses_arrive_as_they_were_sent() {
         for request in requests() {
             assert_eq!(
-                format!("{:?}", decode_request(&encode_request(&request)).unwrap()),
+                format!(
+                    "{:?}",
+                    decode_request(&encode_request(FormatLevel::FIRST, &request)).unwrap()
+                ),
                 format!("{request:?}")
             );
         }
@@ -577,7 +611,7 @@ mod tests {
             assert_eq!(
                 format!(
                     "{:?}",
-                    decode_response(&encode_response(&response)).unwrap()
+                    decode_response(&encode_response(FormatLevel::NEWEST, &response)).unwrap()
                 ),
                 format!("{response:?}")
             );
@@ -585,20 +619,87 @@ mod tests {
     }
 
     #[test]
+    fn only_an_older_leaders_reply_is_searched_for_a_denial() {
+        let reply = Reply::Refused("ACL not found".to_owned());
+        let sent = AgentResponse::Written { index: 9, reply };
+        let received = |layout| decode_response(&encode_response(layout, &sent)).unwrap();
+
+        assert!(matches!(
+            received(FormatLevel::FIRST),
+            AgentResponse::Refused(Refusal::Denied(_))
+        ));
+        assert!(matches!(
+            received(FormatLevel::OPTIONAL_FIELDS),
+            AgentResponse::Written { .. }
+        ));
+    }
+
+    #[test]
+    fn shared_rows_are_converted_for_an_older_caller() {
+        let mut spec = crate::model::ServiceSpec::new("web", "web");
+        spec.optional.set_locality("eu", "eu-1");
+        let node = crate::state::nodes::NodeSpec {
+            id: None,
+            name: NodeName::parse("n1").unwrap(),
+            address: String::new(),
+            tagged_addresses: Default::default(),
+            meta: Default::default(),
+            optional: Default::default(),
+        };
+        let register = crate::state::CatalogCommand::Register {
+            node,
+            update: crate::state::NodeUpdate::Apply,
+            service: Some(spec),
+            checks: Vec::new(),
+        };
+
+        let mut state = State::default();
+        state.apply(
+            1,
+            &crate::state::Stamped {
+                at: Default::default(),
+                command: Command::Catalog(register),
+            },
+        );
+        let query = Query::HealthService {
+            service: "web".to_owned(),
+            choice: RowFilter::default(),
+        };
+        let rows = query.answer(&state).rows;
+
+        let shared = AgentResponse::OfferedRows(super::encode_rows(&rows));
+        assert!(shared.holds_optional_fields());
+
+        let converted = shared.without_optional_fields().unwrap();
+        assert!(!converted.holds_optional_fields());
+        let AgentResponse::OfferedRows(bytes) = converted else {
+            panic!("{converted:?}")
+        };
+        assert_eq!(super::decode_rows(&bytes), Ok(rows));
+    }
+
+    #[test]
     fn what_a_newer_release_sends_is_refused_by_version() {
         let newer = |version: u8, bytes: &[u8]| [&[version], &bytes[1..]].concat();
-        let found = REQUEST_VERSION + 1;
-        let request = decode_request(&newer(found, &encode_request(&requests()[0]))).unwrap_err();
+        let found = VERSION + 1;
+        let request = decode_request(&newer(
+            found,
+            &encode_request(FormatLevel::FIRST, &requests()[0]),
+        ))
+        .unwrap_err();
         assert_eq!(
             request,
             CodecError::NewerVersion {
                 what: "agent request",
                 found,
-                known: REQUEST_VERSION
+                known: VERSION
             }
         );
-        let response =
-            decode_response(&newer(VERSION + 1, &encode_response(&responses()[0]))).unwrap_err();
+        let response = decode_response(&newer(
+            VERSION + 1,
+            &encode_response(FormatLevel::NEWEST, &responses()[0]),
+        ))
+        .unwrap_err();
         assert!(
             matches!(response, CodecError::NewerVersion { .. }),
             "{response}"
@@ -608,7 +709,7 @@ mod tests {
     #[test]
     fn what_is_cut_short_or_has_something_behind_it_is_refused() {
         for request in requests() {
-            let bytes = encode_request(&request);
+            let bytes = encode_request(FormatLevel::FIRST, &request);
             for length in 0..bytes.len() {
                 assert!(
                     decode_request(&bytes[..length]).is_err(),

@@ -32,6 +32,7 @@ fn node(id: Option<NodeId>, tagged: &[(&str, &str)], meta: &[(&str, &str)]) -> N
         address: "127.0.0.1".to_owned(),
         tagged_addresses: map(tagged),
         meta: map(meta),
+        optional: Default::default(),
     };
     Node {
         spec,

@@ -2,7 +2,7 @@
 
 use crate::model::{
     CertificateTrust, CheckDefinition, HttpProbe, NativeProbe, Probe, ProbeTree, Protocol,
-    Redirects, ServiceDefinition, ServiceSpec, StoredMeta, TagAuthority, TlsProbe, duration,
+    Redirects, ServiceDefinition, ServiceSpec, TagAuthority, TlsProbe, duration,
 };
 use serde_json::{Map, Value, json};
 use std::time::Duration;
@@ -23,6 +23,7 @@ pub fn service_to_json(definition: &ServiceDefinition) -> Value {
         weights,
         tag_authority,
         mesh,
+        optional,
     } = &definition.spec;
     let tagged = |(tag, at): (&String, &crate::model::ServiceAddress)| {
         (tag.clone(), json!({"Address": at.address, "Port": at.port}))
@@ -39,11 +40,11 @@ pub fn service_to_json(definition: &ServiceDefinition) -> Value {
         "TaggedAddresses",
         tagged_addresses.iter().map(tagged).collect::<FieldList>(),
     );
-    if !meta.is_null() {
-        fields.insert("Meta".to_owned(), meta.user_pairs().collect());
+    if !meta.is_empty() || optional.has_empty_meta {
+        fields.insert("Meta".to_owned(), json!(meta));
     }
-    put(&mut fields, "Ports", json!(meta.ports()));
-    put(&mut fields, "Locality", json!(meta.locality()));
+    put(&mut fields, "Ports", json!(optional.ports()));
+    put(&mut fields, "Locality", json!(optional.locality()));
     put(
         &mut fields,
         "Weights",

@@ -2,7 +2,7 @@
 
 use super::{OTHERS, OperationError, of_row, open, open_spaced, text, unsigned};
 use crate::api::registration::{self, RowKind};
-use crate::config::definition::{DefinitionValue, ObjectShape, catalog_node_meta, field};
+use crate::config::definition::{DefinitionValue, ObjectShape, catalog_meta, field, node_fields};
 use crate::model::{NodeName, quote};
 use crate::state::nodes::NodeSpec;
 use crate::state::txn::NodeRef;
@@ -79,7 +79,8 @@ pub(super) fn node(value: &DefinitionValue) -> Result<TxnOp, OperationError> {
     let row = open_spaced(fields.given("Node").unwrap_or(&blank), &NODE)?;
     let (name, address) = (text(&row, "Node")?, text(&row, "Address")?);
     let tagged_addresses = row.text_map("TaggedAddresses").map_err(super::unread)?;
-    let meta = catalog_node_meta(&row, "Meta").map_err(super::unread)?;
+    let meta = catalog_meta(&row, "Meta").map_err(super::unread)?;
+    let optional = node_fields(&row, "Meta").map_err(super::unread)?;
     let act = act(&verb, "Node", unsigned(&row, "ModifyIndex")?)?;
     let id = registration::node_id(&text(&row, "ID")?).map_err(of_row)?;
     Ok(match act {
@@ -95,6 +96,7 @@ pub(super) fn node(value: &DefinitionValue) -> Result<TxnOp, OperationError> {
                     address,
                     tagged_addresses,
                     meta,
+                    optional,
                 },
                 condition,
             })

@@ -16,6 +16,7 @@ fn node(name: &str) -> Node {
         address: "10.0.0.1".to_owned(),
         tagged_addresses: BTreeMap::new(),
         meta: BTreeMap::new(),
+        optional: Default::default(),
     };
     Node {
         spec,

@@ -2,10 +2,11 @@
 
 pub(super) mod autopilot;
 pub(super) mod raft;
+mod upgrade;
 mod usage;
 
 use super::call::{Action, CliCommand};
-use super::client::{CLIENT_FLAGS, SERVER_FLAGS};
+use super::client::{CLIENT_FLAGS, DATACENTER, SERVER_FLAGS};
 use super::report::FORMAT;
 
 pub(super) const COMMANDS: &[CliCommand] = &[
@@ -56,6 +57,22 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         example: "",
         flags: || [raft::TRANSFER_FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(raft::transfer_leader),
+    },
+    CliCommand {
+        name: "operator upgrade finalize",
+        arguments: "",
+        about: "Finalizes an upgrade. Servers cannot be rolled back afterwards.",
+        example: "",
+        flags: || [&[FORMAT], CLIENT_FLAGS, DATACENTER].concat(),
+        action: Action::Report(upgrade::finalize),
+    },
+    CliCommand {
+        name: "operator upgrade status",
+        arguments: "",
+        about: "Shows whether an upgrade is finalized, and what it waits for.",
+        example: "",
+        flags: || [&[FORMAT], CLIENT_FLAGS, DATACENTER].concat(),
+        action: Action::Report(upgrade::status),
     },
     CliCommand {
         name: "operator usage instances",

@@ -40,6 +40,8 @@ struct Keys {
 #[serde(rename_all = "PascalCase")]
 struct InspectionShape<'a> {
     meta: &'a Meta,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    oldest_release: Option<&'static str>,
     stats: Vec<TableLine<'a>>,
     #[serde(rename = "StatsKV", skip_serializing_if = "Option::is_none")]
     stats_kv: Option<Vec<TableLine<'a>>>,
@@ -146,6 +148,7 @@ fn shape<'a>(
     let stats_kv = dirs.map(|dirs| dirs.iter().map(of_dir).collect());
     InspectionShape {
         meta,
+        oldest_release: meta.oldest_release(),
         stats,
         stats_kv,
         import: None,
@@ -173,6 +176,16 @@ fn pretty(meta: &Meta, tables: &[TableSize], dirs: Option<&Vec<(String, Keys)>>)
     for (name, fact) in facts {
         writeln!(out, " {name:<12} {fact}").expect("a String takes all");
     }
+    if let Some(release) = meta.oldest_release() {
+        let level = meta.needs();
+        writeln!(
+            out,
+            " {:<12} muster {release} or later (format level {level})",
+            "Readable By"
+        )
+        .expect("a String takes all");
+    }
+
     let lines = tables
         .iter()
         .map(|table| (table.table, table.rows, table.bytes));

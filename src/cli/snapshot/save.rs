@@ -6,7 +6,7 @@ use crate::cli::call::Invocation;
 use crate::cli::client::{Client, QueryParams, unexpected};
 use crate::cli::report::{CommandResult, Report};
 use crate::logic::consul::{export, only_in_muster};
-use crate::model::Index;
+
 use crate::state::StateRows;
 use crate::state::archive::{ArchiveReader, Meta, write_encoded};
 use serde_json::Value;
@@ -54,22 +54,31 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
         &beside,
     );
     let mut lost = Vec::new();
-    let placed = fetched.and_then(|index| {
+    let placed = fetched.and_then(|meta| {
         if is_for_consul {
             lost = convert(&beside, &datacenter(call, &client)?)
                 .map_err(|e| format!("Error converting snapshot: {e}"))?;
         }
         let placed = fs::rename(&beside, file).and_then(|()| settle(file));
         placed
-            .map(|()| index)
+            .map(|()| meta)
             .map_err(|e| format!("Error renaming {beside} to {file}: {e}"))
     });
-    let index = placed.inspect_err(|_| drop(fs::remove_file(&beside)))?;
-    let lost = lost.iter().map(|line| format!("\nOnly in Muster: {line}"));
-    Ok(Report::line(format_args!(
-        "Saved and verified snapshot to index {index}{}",
-        lost.collect::<String>()
-    )))
+    let meta = placed.inspect_err(|_| drop(fs::remove_file(&beside)))?;
+
+    let mut lines = vec![format!(
+        "Saved and verified snapshot to index {}",
+        meta.index
+    )];
+    if !is_for_consul && let Some(release) = meta.oldest_release() {
+        lines.push(format!(
+            "Readable by muster {release} or later (format level {})",
+            meta.needs()
+        ));
+    }
+    lines.extend(lost.iter().map(|line| format!("Only in Muster: {line}")));
+
+    Ok(Report::line(lines.join("\n")))
 }
 
 fn datacenter(call: &Invocation<'_>, client: &Client<'_>) -> Result<String, String> {
@@ -170,8 +179,8 @@ fn with_name_parts(
     Ok(name + extension)
 }
 
-/// Downloads to the file `beside`, verifies it, and returns the snapshot's index.
-fn fetch(client: &Client<'_>, query: QueryParams, beside: &str) -> Result<Index, String> {
+/// Downloads to the file `beside`, verifies it, and returns its metadata.
+fn fetch(client: &Client<'_>, query: QueryParams, beside: &str) -> Result<Meta, String> {
     let mut out =
         create(beside).map_err(|e| format!("Error opening snapshot file: {beside}: {e}"))?;
     let wrong = |e: String| format!("Error saving snapshot: {e}");
@@ -185,7 +194,7 @@ fn fetch(client: &Client<'_>, query: QueryParams, beside: &str) -> Result<Index,
         .map_err(|e| wrong(format!("{beside}: {e}")))?;
     let (meta, ..) = check(beside, &open(beside)?, &mut |_| ())
         .map_err(|e| format!("Error verifying snapshot file: {e}"))?;
-    Ok(meta.index)
+    Ok(meta)
 }
 
 /// Creates a file with mode 0600, since snapshots contain secrets. Removes any leftover of an earlier attempt.

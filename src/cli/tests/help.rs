@@ -171,7 +171,7 @@ fn completed(line: &str) -> String {
 fn a_line_is_completed_with_what_may_stand_there() {
     for (line, words) in [
         ("muster k", "keygen keyring kv"),
-        ("/usr/bin/muster  operator ", "autopilot raft usage"),
+        ("/usr/bin/muster  operator ", "autopilot raft upgrade usage"),
         ("muster help kv g", "get"),
         ("muster kv get -re", "-recurse"),
         ("muster kv get -token x -stale --ke", "--keys"),

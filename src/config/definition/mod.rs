@@ -23,7 +23,7 @@ pub use error::{DefinitionError, MistakeKind};
 pub use fields::Dialect;
 pub(crate) use fields::{FieldSpec, Fields, ObjectShape, field};
 pub use meta::fault_of_pair;
-pub(crate) use stored_fields::{catalog_node_meta, service_meta, service_port};
+pub(crate) use stored_fields::{catalog_meta, node_fields, service_fields, service_port};
 pub(crate) use value::DefinitionValue;
 pub(super) use value::written_number;
 

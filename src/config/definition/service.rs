@@ -6,11 +6,11 @@ use super::field_names;
 use super::fields::{Dialect, Fields};
 use super::meta::{self, MetaOwner};
 use super::probe::CheckPosition;
-use super::stored_fields::{service_meta, service_port};
+use super::stored_fields::{service_fields, service_port};
 use super::value::DefinitionValue;
 use crate::model::{
-    CheckDefinition, Mesh, Probe, ServiceAddress, ServiceDefinition, ServiceSpec, TagAuthority,
-    Weights,
+    CatalogFields, CheckDefinition, Mesh, Probe, ServiceAddress, ServiceDefinition, ServiceSpec,
+    TagAuthority, Weights,
 };
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -63,6 +63,7 @@ fn spec(fields: &Fields<'_>) -> Result<ServiceSpec, DefinitionError> {
             TagAuthority::Agent
         },
         mesh: mesh(fields)?,
+        optional: CatalogFields::default(),
         name,
     };
     if spec.name.is_empty() {
@@ -77,7 +78,7 @@ fn spec(fields: &Fields<'_>) -> Result<ServiceSpec, DefinitionError> {
     if let Some(rule) = meta::broken_rules(MetaOwner::Service, &spec.meta).first() {
         return Err(fields.broken("Meta", format!("Invalid Service Meta: {rule}")));
     }
-    spec.meta = service_meta(fields)?;
+    spec.optional = service_fields(fields)?;
     add_address_by_family(&mut spec);
     Ok(spec)
 }

@@ -1,9 +1,9 @@
-//! Parses `Meta` together with the [fields that are stored in it](crate::model::StoredMeta).
+//! Parses the catalog's `Meta`, and the [optional fields](CatalogFields) of nodes and services.
 
 use super::error::DefinitionError;
 use super::field_names;
 use super::fields::Fields;
-use crate::model::{NamedPort, RegionAndZone, field_key, quote};
+use crate::model::{CatalogFields, NamedPort, is_reserved_key, quote};
 use std::collections::BTreeMap;
 
 const MAX_PORTS: usize = 256;
@@ -52,40 +52,49 @@ fn named_ports(fields: &Fields<'_>) -> Result<Vec<NamedPort>, DefinitionError> {
     Ok(ports)
 }
 
-/// The stored metadata of a service.
-pub(crate) fn service_meta(
+/// The metadata of a catalog row, from the field `name`. Unlike an agent, the catalog accepts any
+/// pair that can be stored.
+pub(crate) fn catalog_meta(
     fields: &Fields<'_>,
+    name: &'static str,
 ) -> Result<BTreeMap<String, String>, DefinitionError> {
-    let (mut meta, ports) = (with_locality(fields, "Meta")?, named_ports(fields)?);
-    if !ports.is_empty() {
-        meta.insert(
-            field_key::PORTS.to_owned(),
-            serde_json::to_string(&ports).expect("texts and numbers are JSON"),
+    let meta = fields.text_map(name)?;
+
+    if let Some(key) = meta.keys().find(|key| is_reserved_key(key)) {
+        let rule = format!(
+            "Invalid {name}: the key {} has the reserved prefix 'consul-field-': rename it, or use the fields Locality and Ports",
+            quote(key)
         );
+        return Err(fields.broken(name, rule));
     }
+
     Ok(meta)
 }
 
-/// The stored metadata of a node, whose own pairs are in the field `name`.
-pub(crate) fn catalog_node_meta(
-    fields: &Fields<'_>,
-    name: &'static str,
-) -> Result<BTreeMap<String, String>, DefinitionError> {
-    let mut meta = with_locality(fields, name)?;
-    if fields.given("TaggedAddresses").is_some() && fields.text_map("TaggedAddresses")?.is_empty() {
-        meta.insert(field_key::EMPTY_ADDRESSES.to_owned(), String::new());
-    }
-    Ok(meta)
+/// The optional fields of a service.
+pub(crate) fn service_fields(fields: &Fields<'_>) -> Result<CatalogFields, DefinitionError> {
+    let mut optional = shared_fields(fields, "Meta")?;
+    optional.ports = named_ports(fields)?.into();
+    Ok(optional)
 }
 
-fn with_locality(
+/// The optional fields of a node, whose metadata is in the field `meta`.
+pub(crate) fn node_fields(
     fields: &Fields<'_>,
-    name: &'static str,
-) -> Result<BTreeMap<String, String>, DefinitionError> {
-    let mut meta = fields.text_map(name)?;
-    if meta.is_empty() && fields.given(name).is_some() {
-        meta.insert(field_key::EMPTY_META.to_owned(), String::new());
-    }
+    meta: &'static str,
+) -> Result<CatalogFields, DefinitionError> {
+    let mut optional = shared_fields(fields, meta)?;
+    optional.has_empty_addresses = is_empty_map(fields, "TaggedAddresses")?;
+    Ok(optional)
+}
+
+fn shared_fields(
+    fields: &Fields<'_>,
+    meta: &'static str,
+) -> Result<CatalogFields, DefinitionError> {
+    let mut optional = CatalogFields::default();
+    optional.has_empty_meta = is_empty_map(fields, meta)?;
+
     if let Some(value) = fields.given("Locality") {
         let locality = Fields::open(
             value,
@@ -93,13 +102,13 @@ fn with_locality(
             fields.dialect,
             fields.path_of("Locality"),
         )?;
-        meta.extend(
-            RegionAndZone {
-                region: &locality.text("Region")?,
-                zone: &locality.text("Zone")?,
-            }
-            .pairs(),
-        );
+        optional.set_locality(&locality.text("Region")?, &locality.text("Zone")?);
     }
-    Ok(meta)
+
+    Ok(optional)
+}
+
+/// Whether the field is present, and `{}`.
+fn is_empty_map(fields: &Fields<'_>, name: &'static str) -> Result<bool, DefinitionError> {
+    Ok(fields.given(name).is_some() && fields.text_map(name)?.is_empty())
 }

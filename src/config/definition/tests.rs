@@ -8,8 +8,7 @@ use crate::config::hcl;
 use crate::config::tree::ConfigTree;
 use crate::model::{
     CertificateTrust, CheckDefinition, CheckStatus, HttpExpectation, Mesh, NativeProbe, Probe,
-    Protocol, Redirects, ServiceAddress, ServiceDefinition, StoredMeta, TagAuthority, TlsProbe,
-    Weights,
+    Protocol, Redirects, ServiceAddress, ServiceDefinition, TagAuthority, TlsProbe, Weights,
 };
 use proptest::prelude::*;
 use std::time::Duration;
@@ -516,13 +515,13 @@ fn ports_and_locality_are_kept_apart_from_the_users_metadata() {
     let newer = service(
         r#"{"Name":"w","Port":1,"Ports":[{"Name":"a","Port":2,"Default":true}],"Locality":{"Region":"r"},"Partition":"default"}"#,
     );
-    let meta = &newer.spec.meta;
+    let optional = &newer.spec.optional;
     assert_eq!(
         (
             newer.spec.port,
-            meta.ports().unwrap()[0].port,
-            meta.locality().unwrap().region,
-            meta.is_null()
+            optional.ports().unwrap()[0].port,
+            optional.locality().unwrap().region,
+            newer.spec.meta.is_empty()
         ),
         (1, 2, "r", true)
     );

@@ -915,4 +915,10 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "",
         "user name or ID that owns Unix sockets",
     ),
+    live(
+        "upgrade.finalize_delay",
+        Span,
+        "24h",
+        "how long after the last server's upgrade the leader [finalizes](upgrading.md#finalize) it",
+    ),
 ];

@@ -316,5 +316,6 @@ fn spec(name: &str, address: &str, meta: &[(&str, &str)]) -> NodeSpec {
         address: address.to_owned(),
         tagged_addresses: BTreeMap::new(),
         meta: pairs(meta),
+        optional: Default::default(),
     }
 }

@@ -120,6 +120,8 @@ pub enum SyncOutput {
         subject: WriteSubject,
         /// The servers' reason.
         reason: String,
+        /// Whether ACLs denied it.
+        is_denied: bool,
     },
 }
 

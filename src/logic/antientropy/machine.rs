@@ -62,7 +62,7 @@ pub struct AntiEntropy {
     pub(super) busy: BTreeSet<WriteSubject>,
     /// Rows written during the current fetch.
     pub(super) tainted: BTreeSet<WriteSubject>,
-    pub(super) refused: BTreeMap<WriteSubject, String>,
+    pub(super) refused: BTreeMap<WriteSubject, super::outcome::WriteRejection>,
     pub(super) deferred: DeferredWrites,
     pub(super) pace: SyncPace,
     pub(super) numbers: WriteNumbers,

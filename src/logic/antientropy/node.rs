@@ -42,6 +42,7 @@ pub fn node_spec(
         address: lan.to_string(),
         tagged_addresses: tagged.collect(),
         meta: node_meta(meta),
+        optional: Default::default(),
     }
 }
 

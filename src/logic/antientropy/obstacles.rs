@@ -2,7 +2,7 @@
 
 use super::interface::WriteSubject;
 use super::machine::AntiEntropy;
-use crate::acl::Denial;
+
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,17 +51,19 @@ impl AntiEntropy {
                 .chain(held_node)
                 .map(|id| (id, SyncObstacle::Unanswered)),
         );
-        obstacles.extend(self.refused.iter().map(|(subject, reason)| {
-            match Denial::is_text_of(reason) {
-                true => (owner(subject), SyncObstacle::Denied),
-                false => (
-                    owner(subject),
-                    SyncObstacle::Rejected(
-                        reason[..reason.floor_char_boundary(MAX_REASON_BYTES)].to_owned(),
-                    ),
-                ),
-            }
-        }));
+
+        for (subject, rejection) in &self.refused {
+            let reason = &rejection.reason;
+            let obstacle = if rejection.is_denied {
+                SyncObstacle::Denied
+            } else {
+                SyncObstacle::Rejected(
+                    reason[..reason.floor_char_boundary(MAX_REASON_BYTES)].to_owned(),
+                )
+            };
+            obstacles.insert(owner(subject), obstacle);
+        }
+
         obstacles
     }
 }

@@ -17,6 +17,13 @@ use super::plan::WritePart;
 use crate::model::Instant;
 use crate::state::checks::CheckSpec;
 
+/// Why the servers rejected a row.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct WriteRejection {
+    pub(super) reason: String,
+    pub(super) is_denied: bool,
+}
+
 impl AntiEntropy {
     pub(super) fn written(&mut self, now: Instant, write: WriteId, outcome: WriteOutcome) {
         let Some(sent) = self.under_way.remove(&write) else {
@@ -48,7 +55,14 @@ impl AntiEntropy {
         }
         match outcome {
             WriteOutcome::Done => self.done(now, sent),
-            WriteOutcome::Refused(reason) => self.refused(now, sent, reason),
+            WriteOutcome::Refused(reason) => self.refused(
+                now,
+                sent,
+                WriteRejection {
+                    reason,
+                    is_denied: false,
+                },
+            ),
             WriteOutcome::Superseded { .. } => self.superseded(now, sent),
             WriteOutcome::Denied(reason) => self.denied(now, sent, reason),
             WriteOutcome::Unknown => self.lost(now, sent),
@@ -66,7 +80,14 @@ impl AntiEntropy {
         if !has_node {
             self.pace.back_off(now, &mut self.rng);
         }
-        self.refused(now, sent, reason);
+        self.refused(
+            now,
+            sent,
+            WriteRejection {
+                reason,
+                is_denied: true,
+            },
+        );
     }
 
     fn done(&mut self, now: Instant, sent: Vec<WritePart>) {
@@ -112,7 +133,7 @@ impl AntiEntropy {
         self.due.merge(held);
     }
 
-    fn refused(&mut self, now: Instant, sent: Vec<WritePart>, reason: String) {
+    fn refused(&mut self, now: Instant, sent: Vec<WritePart>, rejection: WriteRejection) {
         if sent.iter().any(|sent| matches!(sent, WritePart::Node(_))) {
             // The name may belong to a dead node that we replace, which the leader is about to remove.
             self.pace.back_off(now, &mut self.rng);
@@ -126,14 +147,18 @@ impl AntiEntropy {
         let about = about.or_else(|| sent.last().map(WritePart::subject));
         let known = about
             .as_ref()
-            .is_some_and(|about| self.refused.get(about) == Some(&reason));
+            .is_some_and(|about| self.refused.get(about) == Some(&rejection));
         for sent in sent {
             self.doubt(&sent);
-            self.refused.insert(sent.subject(), reason.clone());
+            self.refused.insert(sent.subject(), rejection.clone());
         }
         if let Some(subject) = about.filter(|_| !known) {
-            self.outputs
-                .push_back(SyncOutput::Refused { subject, reason });
+            let WriteRejection { reason, is_denied } = rejection;
+            self.outputs.push_back(SyncOutput::Refused {
+                subject,
+                reason,
+                is_denied,
+            });
         }
     }
 

@@ -39,6 +39,24 @@ impl ClusterSnapshot {
             .unwrap_or(FormatLevel::FIRST)
     }
 
+    /// Whether a server of an older release is known, alive or not.
+    pub(crate) fn has_older_release(&self) -> bool {
+        let mut pooled = self
+            .servers
+            .values()
+            .filter_map(|server| server.pooled.as_ref());
+        pooled.any(|server| server.format < FormatLevel::NEWEST)
+    }
+
+    /// Whether all servers in the Raft configuration are alive.
+    pub(crate) fn are_all_alive(&self) -> bool {
+        let mut configured = self
+            .servers
+            .values()
+            .filter(|server| server.raft_member.is_some());
+        configured.all(ObservedServer::is_alive)
+    }
+
     /// The live servers that do not support the active level.
     pub fn outdated(&self) -> impl Iterator<Item = (NodeId, &PooledServer)> {
         let alive = self

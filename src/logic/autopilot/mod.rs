@@ -9,10 +9,12 @@ mod formats;
 mod report;
 #[cfg(test)]
 mod tests;
+mod upgrade_timer;
 mod voters;
 
 pub use cluster_snapshot::{ClusterSnapshot, ObservedServer, PooledServer, RaftMember};
 pub use report::{AutopilotReport, ServerReport};
+pub(crate) use upgrade_timer::UpgradeTimer;
 pub use voters::{CONFIRMATION, FailedVotes};
 
 use crate::gossip::MemberStatus;

@@ -3,8 +3,8 @@
 use super::record::{ConsulRow, compact};
 use crate::api::registration::stored_definition;
 use crate::model::{
-    CatalogStatus, Mesh, NamedPort, NodeId, NodeName, RegionAndZone, ServiceAddress, ServiceSpec,
-    StoredMeta, TagAuthority, Weights, field_key,
+    CatalogFields, CatalogStatus, Mesh, NamedPort, NodeId, NodeName, ServiceAddress, ServiceSpec,
+    TagAuthority, Weights,
 };
 use crate::state::NodeRows;
 use crate::state::checks::CheckSpec;
@@ -14,31 +14,29 @@ use std::collections::BTreeMap;
 
 type MetaPairs = BTreeMap<String, String>;
 
-fn read_meta(row: ConsulRow<'_>, name: &str) -> Result<MetaPairs, String> {
-    let (mut meta, locality): (MetaPairs, _) = (row.field(name)?, row.child("Locality"));
-    if row.0[name] == json!({}) {
-        meta.insert(field_key::EMPTY_META.to_owned(), String::new());
-    }
-    meta.extend(
-        RegionAndZone {
-            region: locality.text("Region")?,
-            zone: locality.text("Zone")?,
-        }
-        .pairs(),
-    );
-    Ok(meta)
+/// The metadata in the field `name`, and the optional fields that nodes and services share.
+fn read_meta(row: ConsulRow<'_>, name: &str) -> Result<(MetaPairs, CatalogFields), String> {
+    let mut meta: MetaPairs = row.field(name)?;
+    let locality = row.child("Locality");
+
+    let mut optional = CatalogFields::default();
+    optional.has_empty_meta = row.0[name] == json!({});
+    optional.set_locality(locality.text("Region")?, locality.text("Zone")?);
+    // Consul's catalog accepts these keys. The row must compare equal to its copy in ours.
+    optional.take_reserved_keys(&mut meta);
+
+    Ok((meta, optional))
 }
 
-fn meta_json(meta: &MetaPairs) -> Option<BTreeMap<&str, &str>> {
-    (!meta.is_null()).then(|| meta.user_pairs().collect())
+fn meta_json<'a>(meta: &'a MetaPairs, optional: &CatalogFields) -> Option<&'a MetaPairs> {
+    (!meta.is_empty() || optional.has_empty_meta).then_some(meta)
 }
 
 /// `meta` names the field with the node's metadata.
 pub(crate) fn read_node(row: ConsulRow<'_>, meta: &str) -> Result<NodeSpec, String> {
-    let mut meta = read_meta(row, meta)?;
-    if row.0["TaggedAddresses"] == json!({}) {
-        meta.insert(field_key::EMPTY_ADDRESSES.to_owned(), String::new());
-    }
+    let (meta, mut optional) = read_meta(row, meta)?;
+    optional.has_empty_addresses |= row.0["TaggedAddresses"] == json!({});
+
     Ok(NodeSpec {
         id: (!row.text("ID")?.is_empty())
             .then(|| row.id("ID", NodeId::parse))
@@ -47,16 +45,17 @@ pub(crate) fn read_node(row: ConsulRow<'_>, meta: &str) -> Result<NodeSpec, Stri
         address: row.field("Address")?,
         tagged_addresses: row.field("TaggedAddresses")?,
         meta,
+        optional,
     })
 }
 
 /// The node's part of a registration.
 pub(crate) fn node_json(node: &NodeSpec) -> Value {
     let addresses = Some(&node.tagged_addresses)
-        .filter(|all| !all.is_empty() || node.meta.contains_key(field_key::EMPTY_ADDRESSES));
+        .filter(|all| !all.is_empty() || node.optional.has_empty_addresses);
     compact(json!({
         "ID": node.id.map(|id| id.to_string()), "Node": node.name.as_str(), "Address": node.address, "TaggedAddresses": addresses,
-        "NodeMeta": meta_json(&node.meta), "Locality": node.meta.locality(),
+        "NodeMeta": meta_json(&node.meta, &node.optional), "Locality": node.optional.locality(),
     }))
 }
 
@@ -82,7 +81,7 @@ pub(crate) fn read_service(row: ConsulRow<'_>) -> Result<Option<ServiceSpec>, St
         passing: row.child("Weights").field("Passing")?,
         warning: row.child("Weights").field("Warning")?,
     };
-    let mut meta = read_meta(row, "Meta")?;
+    let (meta, mut optional) = read_meta(row, "Meta")?;
     let ports = row.child("Ports").each(|one| {
         Ok(NamedPort {
             name: one.field("Name")?,
@@ -91,10 +90,7 @@ pub(crate) fn read_service(row: ConsulRow<'_>) -> Result<Option<ServiceSpec>, St
         })
     })?;
     if !ports.is_empty() {
-        meta.insert(
-            field_key::PORTS.to_owned(),
-            serde_json::to_string(&ports).expect("texts and numbers are JSON"),
-        );
+        optional.ports = ports.as_slice().into();
     }
     Ok(Some(ServiceSpec {
         tags: row.field("Tags")?,
@@ -110,6 +106,7 @@ pub(crate) fn read_service(row: ConsulRow<'_>) -> Result<Option<ServiceSpec>, St
             .map(address)
             .collect::<Result<_, String>>()?,
         meta,
+        optional,
         weights: if weights.broken_rule().is_none() {
             weights
         } else {
@@ -146,7 +143,7 @@ pub(crate) fn service_json(service: &ServiceSpec) -> Value {
     compact(json!({
         "ID": service.id, "Service": service.name, "Tags": service.tags, "Address": service.address, "Port": service.port,
         "SocketPath": service.socket_path, "TaggedAddresses": (!addresses.is_empty()).then_some(addresses),
-        "Meta": meta_json(&service.meta), "Locality": service.meta.locality(),
+        "Meta": meta_json(&service.meta, &service.optional), "Locality": service.optional.locality(),
         "Weights": {"Passing": service.weights.passing, "Warning": service.weights.warning},
         "EnableTagOverride": service.tag_authority == TagAuthority::Catalog,
         "Connect": service.mesh.as_ref().map(|mesh| json!({"Native": mesh.native})),

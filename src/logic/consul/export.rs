@@ -6,7 +6,7 @@ use super::record::{ConsulRow, merged, nanos};
 use super::{acl, catalog, sessions};
 use crate::acl::PolicyTemplate;
 use crate::logic::reconcile::SERVERS;
-use crate::model::{Index, StoredMeta};
+use crate::model::Index;
 use crate::state::acl::{AclRow, AuthRow};
 use crate::state::autopilot::AutopilotRow;
 use crate::state::{NodeRows, State, StateRows};
@@ -236,7 +236,7 @@ pub fn only_in_muster(state: &State) -> Vec<String> {
         (
             "services with Ports",
             services()
-                .filter(|row| row.meta().ports().is_some())
+                .filter(|row| row.optional().ports().is_some())
                 .count(),
             "they keep only Port",
         ),

@@ -5,7 +5,7 @@ use super::{ConsulSnapshot, ImportAction, export, import_archive, import_state, 
 use crate::acl::{Resource, Rights};
 use crate::config::DefaultPolicy;
 use crate::logic::local::{RecordFolder, StoredRecord};
-use crate::model::{Datacenter, Probe, Secret, StoredMeta, Timestamp};
+use crate::model::{Datacenter, Probe, Secret, Timestamp};
 use crate::state::State;
 use crate::state::archive::ArchiveReader;
 use serde_json::{Value, json};
@@ -164,7 +164,7 @@ fn rows_of_peers_and_of_the_mesh_are_left_out_with_what_depends_on_them() {
             .services()
             .at("n", "Web")
             .unwrap()
-            .meta()
+            .optional()
             .locality()
             .unwrap()
             .zone,

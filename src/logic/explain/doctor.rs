@@ -83,6 +83,7 @@ impl Inquiry {
         self.judge_agents(agents);
         self.judge_clocks(agents);
         self.judge_members(servers);
+        self.note_upgrade(servers);
         self.judge_settings(agents);
         let services = self.judge_catalog(catalog);
         for resource in [Resource::Node, Resource::Service] {
@@ -120,6 +121,40 @@ impl Inquiry {
             ),
         };
         self.conclude(status, verdict);
+    }
+
+    /// Notes an upgrade that is not finalized, and what it waits for.
+    fn note_upgrade(&mut self, servers: &[ServerEvidence]) {
+        // The leader's count of the delay applies. A leader of an older release reports nothing.
+        let reports = servers
+            .iter()
+            .filter_map(|server| Some((server, server.vitals.as_ref()?.upgrade.as_ref()?)));
+        let best = reports.max_by_key(|(server, status)| {
+            (status.active_level, server.leader() == Some(server.id))
+        });
+        let Some((_, status)) = best else { return };
+        if status.finalized {
+            return;
+        }
+
+        let waits_for = if !status.outdated_servers.is_empty() {
+            format!("the upgrade of {}", listed(status.outdated_servers.iter()))
+        } else if !status.failed_servers.is_empty() {
+            format!(
+                "an operator, or for the return of {}",
+                listed(status.failed_servers.iter())
+            )
+        } else {
+            let left = Duration::from_secs(status.finalizes_in_seconds.unwrap_or_default());
+            format!("an operator, or for another {}", span(left))
+        };
+
+        let summary = format!(
+            "The upgrade is not finalized: format level {} waits for {waits_for}. Until then, servers can go back to {}.",
+            status.newest_level, status.oldest_release
+        );
+        self.add(Severity::Ok, "upgrade-pending", summary)
+.advise("When all servers are upgraded and you need no rollback, run 'muster operator upgrade finalize'.");
     }
 
     /// What is wrong with each agent by itself.

@@ -144,6 +144,7 @@ pub(crate) struct ServerVitals {
     pub in_contact: Vec<String>,
     /// The servers whose release cannot read the format in force.
     pub too_old: Vec<String>,
+    pub upgrade: Option<crate::api::upgrade::UpgradeStatus>,
     /// The round trip to each other server by name, or why it does not respond.
     pub links: BTreeMap<String, Result<Duration, String>>,
     /// What to do about a round trip beyond the supported one.

@@ -10,7 +10,7 @@ use crate::acl::Rights;
 use crate::health::{self, CheckResult, examine};
 use crate::model::{
     CheckDefinition, CheckStatus, NodeName, Probe, Secret, ServiceDefinition, ServiceSpec,
-    Timestamp,
+    Timestamp, WithCatalogFields,
 };
 use imbl::{OrdMap, OrdSet};
 use std::sync::Arc;
@@ -308,11 +308,13 @@ impl Local {
 
     pub(super) fn place_service(
         &mut self,
-        spec: ServiceSpec,
+        mut spec: ServiceSpec,
         token: String,
         origin: RegistrationOrigin,
         effects: &mut Effects,
     ) {
+        spec.take_reserved_keys();
+
         let id: Arc<str> = spec.id.as_str().into();
         let service = LocalService {
             spec,

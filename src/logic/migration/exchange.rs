@@ -1,5 +1,6 @@
 //! Requests to Consul's HTTP API, and its responses.
 
+use crate::acl::Denial;
 use crate::model::Index;
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
@@ -83,18 +84,35 @@ impl ConsulResponse {
         }
     }
 
-    /// The error in the words that clients match on. Those of a denial also decide the status.
+    /// The error in the words that clients match on.
     pub fn error(&self) -> String {
-        let text = String::from_utf8_lossy(&self.body[..self.body.len().min(MAX_ERROR_BYTES)]);
-        let text = text.trim().trim_start_matches("rpc error making call: ");
-        match (self.status, text.strip_prefix("Permission denied")) {
-            (403 | 404, _) if text.contains("ACL not found") => "ACL not found".to_owned(),
-            (403, Some("")) => "Permission denied: refused by Consul".to_owned(),
-            (403, rest) => format!(
-                "Permission denied: {}",
-                rest.unwrap_or(text).trim_start_matches(": ")
-            ),
-            (status, _) => format!("Consul responded with {status}: {text}"),
+        match self.denial() {
+            Some(denial) => denial.to_string(),
+            None => format!("Consul responded with {}: {}", self.status, self.message()),
         }
+    }
+
+    /// The denial that the response reports. Consul tells its kinds apart only by their messages.
+    pub fn denial(&self) -> Option<Denial> {
+        let message = self.message();
+        if matches!(self.status, 403 | 404) && message.contains("ACL not found") {
+            return Some(Denial::NotFound);
+        }
+        if self.status != 403 {
+            return None;
+        }
+
+        let reason = match message.strip_prefix("Permission denied") {
+            Some("") => "refused by Consul",
+            rest => rest.unwrap_or(&message).trim_start_matches(": "),
+        };
+        Some(Denial::Forbidden(reason.to_owned()))
+    }
+
+    fn message(&self) -> String {
+        let text = String::from_utf8_lossy(&self.body[..self.body.len().min(MAX_ERROR_BYTES)]);
+        text.trim()
+            .trim_start_matches("rpc error making call: ")
+            .to_owned()
     }
 }

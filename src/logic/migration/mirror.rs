@@ -11,7 +11,7 @@ use crate::logic::consul::catalog::{
 use crate::logic::consul::record::ConsulRow;
 use crate::logic::reconcile::SERVERS;
 use crate::model::simulation::if_planted;
-use crate::model::{Instant, NodeId, NodeName, StoredMeta, Timestamp};
+use crate::model::{CatalogFields, Instant, NodeId, NodeName, StoredMeta, Timestamp};
 use crate::state::checks::{CheckSpec, SERF_HEALTH};
 use crate::state::migration::ORIGIN_KEY;
 use crate::state::nodes::{NodeSpec, fold};
@@ -160,19 +160,10 @@ fn copy_of(rows: &NodeRows, origin: &str) -> NodeRows {
     }
     if origin == MUSTER {
         // Consul 1.7 rejects these fields.
-        copy.services
-            .values_mut()
-            .for_each(|(service, _)| service.socket_path.clear());
-        for meta in copy
-            .services
-            .values_mut()
-            .map(|(service, _)| &mut service.meta)
-            .chain([&mut copy.node.0.meta])
-        {
-            *meta = meta
-                .user_pairs()
-                .map(|(key, value)| (key.to_owned(), value.to_owned()))
-                .collect();
+        copy.node.0.optional = CatalogFields::default();
+        for (service, _) in copy.services.values_mut() {
+            service.socket_path.clear();
+            service.optional = CatalogFields::default();
         }
         copy.checks
             .values_mut()

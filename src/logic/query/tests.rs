@@ -103,6 +103,7 @@ fn a_nodes_health_is_found_without_regard_to_case_and_has_the_nodes_index() {
         address: String::new(),
         tagged_addresses: BTreeMap::new(),
         meta: BTreeMap::new(),
+        optional: Default::default(),
     };
     apply(
         &mut state,

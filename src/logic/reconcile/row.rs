@@ -42,6 +42,7 @@ pub(super) fn node(member: &Member, id: NodeId, before: Option<&NodeSpec>) -> No
             tagged_addresses: followed(&spec.tagged_addresses, &spec.address, &address),
             address,
             meta: spec.meta.clone(),
+            optional: spec.optional.clone(),
         },
         None => NodeSpec {
             id: Some(id),
@@ -49,6 +50,7 @@ pub(super) fn node(member: &Member, id: NodeId, before: Option<&NodeSpec>) -> No
             tagged_addresses: tagged_addresses(member),
             address,
             meta: node_meta(BTreeMap::new()),
+            optional: Default::default(),
         },
     }
 }

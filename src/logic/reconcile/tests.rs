@@ -161,6 +161,7 @@ impl Leader {
             address: "192.0.2.1".to_owned(),
             tagged_addresses: BTreeMap::from([("wan".to_owned(), "198.51.100.1".to_owned())]),
             meta: BTreeMap::from([("rack".to_owned(), "7".to_owned())]),
+            optional: Default::default(),
         };
         self.apply(Command::Catalog(CatalogCommand::Register {
             node,

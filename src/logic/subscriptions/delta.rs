@@ -4,6 +4,7 @@ use super::edit::{self, Edit, EditScript, ServiceName};
 use super::{MalformedUpdate, VERSION};
 use crate::acl::Grant;
 use crate::logic::query::{Answer, Instance, InstanceList, Rows};
+use crate::model::FormatLevel;
 use crate::model::codec::{self, CodecError};
 use crate::state::IndexMarks;
 use bytes::Bytes;
@@ -213,12 +214,21 @@ impl Delta {
 
     pub(super) fn encode(&self) -> Bytes {
         let mut out = Vec::new();
-        codec::encode_compact_into(&mut out, VERSION, self);
+        codec::encode_compact_whole_into(&mut out, VERSION, self);
         out.into()
     }
 
     pub(super) fn decode(bytes: &[u8]) -> Result<Delta, CodecError> {
-        codec::decode_compact("delta of a view", VERSION, bytes)
+        codec::decode_compact("delta of a view", FormatLevel::NEWEST.version(), bytes)
+    }
+
+    /// Converts an encoded delta for an agent that reads no optional fields.
+    pub(crate) fn without_optional_fields(bytes: &[u8]) -> Result<Bytes, CodecError> {
+        let delta = Delta::decode(bytes)?;
+
+        let mut out = Vec::new();
+        codec::encode_compact_into(&mut out, VERSION, &delta);
+        Ok(out.into())
     }
 }
 
@@ -230,7 +240,7 @@ fn digests<'a, T: Serialize + 'a>(salt: u64, rows: impl Iterator<Item = &'a T>) 
 /// If two releases compute digests differently, nothing matches and all rows are sent.
 fn digest<T: Serialize>(salt: u64, row: &T, scratch: &mut Vec<u8>) -> u64 {
     scratch.clear();
-    codec::encode_compact_into(scratch, VERSION, row);
+    codec::encode_compact_whole_into(scratch, VERSION, row);
     let mut hasher = DefaultHasher::new();
     // A collision would leave the agent with a wrong row. The salt limits that to one subscription.
     hasher.write_u64(salt);

@@ -40,7 +40,7 @@ pub use wire::{
 
 use std::time::Duration;
 
-/// Version of the delta encoding.
+/// Version of a delta whose rows have no optional fields.
 const VERSION: u8 = 1;
 
 /// Maximum views per agent. Reads that would need another go to the servers.

@@ -6,6 +6,7 @@
 //! break in bincode because it has no field names.
 
 use super::{decode, encode};
+use crate::model::FormatLevel;
 use serde::de::value::U32Deserializer;
 use serde::de::{
     DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, IntoDeserializer,
@@ -47,9 +48,18 @@ const TEXTS: [&str; 4] = [
 /// The samples that this prints become the golden values of the next release.
 pub(crate) fn every_value_comes_back<T: Serialize + DeserializeOwned>(name: &'static str) {
     for value in samples::<T>(name) {
-        let sample = hex(&encode(1, &value));
-        println!("sample {name}: {sample}");
-        assert_reads_back::<T>(name, &sample, "it does not read what it wrote");
+        let without_fields = encode(1, &value);
+        let with_fields = encode(FormatLevel::OPTIONAL_FIELDS.version(), &value);
+        let has_two_layouts = with_fields[1..] != without_fields[1..];
+
+        for bytes in [Some(without_fields), has_two_layouts.then_some(with_fields)]
+            .iter()
+            .flatten()
+        {
+            let sample = hex(bytes);
+            println!("sample {name}: {sample}");
+            assert_reads_back::<T>(name, &sample, "it does not read what it wrote");
+        }
     }
 
     for (release, lines) in RELEASED {

@@ -32,11 +32,11 @@ struct PreVote {
 /// The pre-vote requests in flight.
 type PreVotes = FuturesUnordered<BoxFuture<'static, PreVote>>;
 
-/// Runs until Raft stops. `urgent` carries votes, and `bulk` entries.
+/// Runs until Raft stops. `bulk` carries entries, and `urgent` votes.
 pub(in crate::raft) async fn campaign_when_due<R: Runtime, P: PeerCalls>(
     inner: Weak<RaftInner<R>>,
-    urgent: P,
     bulk: P,
+    urgent: P,
 ) -> Option<()> {
     // The task holds Raft only while it works, so that its waits do not keep Raft alive.
     let raft = || inner.upgrade().map(Raft);

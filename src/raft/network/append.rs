@@ -108,10 +108,11 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
     ) -> Result<(AppendReply<R>, Option<LogId<R>>), RPCError<Types<R>>> {
         assert_ne!(step, AppendStep::Confirm, "that step needs no RPC");
 
-        let mut body = wire::append_within(self.id, &mut append, self.batch.bytes());
+        let layout = self.shared.format.layout();
+        let mut body = wire::append(self.id, &mut append, layout, self.batch.bytes());
         if step == AppendStep::Probe && body.len() > MAX_PROBE_BYTES {
             append.entries.clear();
-            body = wire::append(self.id, &append);
+            body = wire::empty_append(self.id, &append);
         }
 
         let prev = append.prev_log_id;

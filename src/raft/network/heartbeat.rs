@@ -34,7 +34,7 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         self.announce_commit_index(&request);
 
         let term = request.vote.leader_id.term;
-        let body = wire::append(self.id, &request);
+        let body = wire::empty_append(self.id, &request);
 
         // Only this reply reaches openraft, which dates the lease from the time it was sent.
         let mut first = pin!(self.send_heartbeat(&self.shared.urgent, term, body.clone()));
@@ -49,7 +49,7 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
                     entries: Vec::new(),
                     ..request
                 };
-                self.send_duplicate(&self.shared.bulk, term, wire::append(self.id, &bare));
+                self.send_duplicate(&self.shared.bulk, term, wire::empty_append(self.id, &bare));
             }
 
             if let Ok(reply) = timeout::<R, _>(self.shared.heartbeat_interval, &mut first).await {

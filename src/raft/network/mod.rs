@@ -9,6 +9,7 @@ mod snapshot;
 
 pub use rpc::{AddressBook, RpcPeers};
 
+use super::active_format::ActiveFormat;
 use super::contacts::Contacts;
 use super::leadership::Leadership;
 use super::recent_proof::RecentProof;
@@ -93,6 +94,7 @@ pub(super) struct SharedByPeers<R: Runtime, P> {
     pub(super) contacts: Arc<Contacts>,
     pub(super) leadership: watch::Receiver<Leadership>,
     pub(super) heartbeat_interval: Duration,
+    pub(super) format: ActiveFormat,
     /// Keyed by the term of this server's last campaign and the voter. See [`matching::shared_entry`].
     pub(super) shared_entries: Mutex<BTreeMap<(u64, NodeId), LogId<R>>>,
 }

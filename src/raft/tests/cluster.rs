@@ -325,6 +325,11 @@ impl Cluster {
             .iter()
             .map(|n| self.raft(*n).watch_leadership())
             .collect();
+        // A new receiver would report an old change at once, and virtual time would never advance.
+        for watch in &mut watches {
+            drop(watch.borrow_and_update());
+        }
+
         let changes = watches.iter_mut().map(|watch| Box::pin(watch.changed()));
         // Polled, because confirming leadership changes nothing that could be watched.
         let _ = timeout::<Tokio, _>(

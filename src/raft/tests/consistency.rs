@@ -4,8 +4,8 @@ use super::cluster::{Cluster, SOON, put, tuning, value, write};
 use crate::model::simulation::switches;
 use crate::model::{Key, NodeId, Topic};
 use crate::raft::{Consistency, DiskSpace, ProposeError, RaftRole, ReadError, Retry, method};
+use crate::runtime::timeout;
 use crate::runtime::tokio::{Tokio, virtual_time};
-use crate::runtime::{Runtime, timeout};
 use std::time::Duration;
 
 #[test]

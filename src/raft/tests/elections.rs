@@ -7,7 +7,7 @@ use crate::raft::types::LogId;
 use crate::raft::wire::{self, VoteReply, VoteRequest};
 use crate::raft::{Consistency, Raft, RaftRole, TransferError, Vote, method};
 use crate::runtime::tokio::{Tokio, virtual_time};
-use crate::runtime::{Runtime, sleep, timeout};
+use crate::runtime::{sleep, timeout};
 use futures_util::poll;
 
 use std::pin::pin;

@@ -9,8 +9,8 @@ use crate::raft::wire::{
 };
 use crate::raft::{Raft, Types, Vote, method};
 use crate::rpc::Method;
+use crate::runtime::timeout;
 use crate::runtime::tokio::{Tokio, virtual_time};
-use crate::runtime::{Runtime, timeout};
 use bytes::Bytes;
 use openraft::raft::AppendEntriesRequest;
 use openraft::rt::watch::WatchReceiver as _;

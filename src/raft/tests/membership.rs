@@ -5,7 +5,7 @@ use crate::model::{NodeId, Suffrage};
 use crate::raft::types::{Membership, Payload};
 use crate::raft::{BootstrapError, ChangeError, Raft, RaftRole, Server, method};
 use crate::runtime::tokio::{Tokio, virtual_time};
-use crate::runtime::{Runtime, sleep, timeout};
+use crate::runtime::{sleep, timeout};
 use futures_util::poll;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;

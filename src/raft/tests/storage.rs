@@ -8,7 +8,7 @@ use crate::model::{FormatLevel, NodeId};
 use crate::raft::types::{LogEntry, LogId, Payload};
 use crate::raft::{DiskSpace, LogSetup, OpenError, ProposeError, Raft};
 use crate::runtime::tokio::{Tokio, virtual_time};
-use crate::runtime::{Disk, DiskFile, Runtime, timeout};
+use crate::runtime::{Disk, DiskFile, timeout};
 use crate::state::Command;
 use std::sync::Arc;
 
@@ -236,7 +236,7 @@ fn a_disk_that_fails_stops_the_log_and_is_reported_once() {
             .unwrap();
         let reported = async {
             while cluster.nodes[&1].fatal.lock().unwrap().is_empty() {
-                tokio::task::yield_now().await;
+                crate::runtime::sleep::<Tokio>(std::time::Duration::from_millis(1)).await;
             }
         };
         timeout::<Tokio, _>(SOON, reported).await.unwrap();

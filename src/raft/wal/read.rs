@@ -4,7 +4,9 @@ use super::format::{HEADER, RecordKind, file_name};
 use super::live::{EntryId, RecordLocation};
 use super::shared::{Segment, SharedLog};
 use super::spare::lend_spare;
+use crate::model::FormatLevel;
 use crate::model::Index;
+use crate::raft::ActiveFormat;
 use crate::raft::SharedMeter;
 use crate::raft::log_disk::{DiskSpace, LogDisk};
 use crate::runtime::{Disk, DiskFile, Runtime};
@@ -64,6 +66,14 @@ impl<R: Runtime, D: Disk> LogReader<R, D> {
             index,
             term: place.term,
         })
+    }
+
+    /// The format level whose layout new entries get.
+    pub(super) fn layout(&self) -> FormatLevel {
+        self.shared
+            .format
+            .get()
+            .map_or(FormatLevel::FIRST, ActiveFormat::layout)
     }
 
     /// The log's first index, or the next one if it is empty.
@@ -157,6 +167,10 @@ impl<R: Runtime, D: Disk> LogDisk for LogReader<R, D> {
 
     fn keep_room_for_snapshot(&self, last: Index, bytes: u64) {
         self.shared.state().last_snapshot = Some((last, bytes));
+    }
+
+    fn follow_format(&self, active: ActiveFormat) {
+        self.shared.format.get_or_init(|| active);
     }
 
     fn under_way(&self) -> Arc<AtomicU64> {

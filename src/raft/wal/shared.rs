@@ -3,12 +3,13 @@
 use super::errors::WalError;
 use super::format::{RECORDS, SegmentSeal};
 use super::live::LiveLog;
+use crate::raft::ActiveFormat;
 use crate::raft::SharedMeter;
 use crate::runtime::Disk;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use tokio::sync::Notify;
 
 /// The segment directory, relative to the Raft directory.
@@ -58,6 +59,8 @@ pub(super) struct SharedLog<D: Disk> {
     pub(super) refused_syncs: AtomicU64,
     /// The bytes of the proposals in flight.
     pub(super) under_way: Arc<AtomicU64>,
+    /// Unset until Raft has opened the log.
+    pub(super) format: OnceLock<ActiveFormat>,
     /// A spare was deleted to make space for a snapshot, and must not be recreated until that is written.
     pub(super) is_spare_lent: AtomicBool,
     /// Wakes the flusher.
@@ -108,6 +111,7 @@ impl<D: Disk> SharedLog<D> {
             is_sync_refused: AtomicBool::new(false),
             refused_syncs: AtomicU64::new(0),
             under_way: Arc::default(),
+            format: OnceLock::new(),
             is_spare_lent: AtomicBool::new(false),
             to_flush: Notify::new(),
             to_tidy: Notify::new(),

@@ -261,13 +261,14 @@ impl<R: Runtime, D: Disk> RaftLogStorage<Types<R>> for WalStorage<R, D> {
         I::IntoIter: OptionalSend,
     {
         let entries: Vec<LogEntry<R>> = entries.into_iter().collect();
+        let layout = self.reader.reader.layout();
         let mut lengths = vec![0; entries.len()];
         let drafts = entries.iter().zip(&mut lengths).map(|(entry, length)| {
             let write_body = move |out: &mut Vec<u8>| {
                 let before = out.len();
                 codec::encode_into(
                     out,
-                    needs::<R>(&entry.payload).version(),
+                    needs::<R>(&entry.payload).max(layout).version(),
                     &PayloadLayout::of::<R>(&entry.payload),
                 );
                 *length = out.len() - before;

@@ -11,7 +11,7 @@ use crate::raft::types::{
 use crate::runtime::Runtime;
 use crate::state::Stamped;
 use openraft::errors::MembershipError;
-use openraft::impls::leader_id_std::{CommittedLeaderId, LeaderId};
+use openraft::vote::leader_id_std::{CommittedLeaderId, LeaderId};
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::borrow::Cow;
@@ -149,6 +149,7 @@ impl MembershipLayout {
 
 /// What a log entry holds. A command is borrowed for encoding, because it may be large.
 #[derive(Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "nearly every entry is a command")]
 pub(in crate::raft) enum PayloadLayout<'a> {
     /// A new leader's no-op.
     Blank,

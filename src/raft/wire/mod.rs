@@ -83,25 +83,31 @@ pub(super) fn open_reply<T: RaftMessage>(what: &'static str, body: &[u8]) -> Res
     codec::decode(what, VERSION, body)
 }
 
-/// Encodes an append with all its entries.
-pub(super) fn append<R: Runtime>(server: NodeId, append: &AppendEntriesRequest<Types<R>>) -> Bytes {
-    let levels = append
-        .entries
-        .iter()
-        .map(|entry| needs::<R>(&entry.payload));
-    let needed = levels.max().unwrap_or_default();
-
-    request_at(needed, server, &AppendRequest::from(append))
+/// Encodes an append that has no entries, which every release reads.
+pub(super) fn empty_append<R: Runtime>(
+    server: NodeId,
+    append: &AppendEntriesRequest<Types<R>>,
+) -> Bytes {
+    assert!(append.entries.is_empty());
+    request(server, &AppendRequest::from(append))
 }
 
-/// Encodes an append, truncated to the entries that fit in `limit` bytes.
-pub(super) fn append_within<R: Runtime>(
+/// Encodes an append in the layout of the level `layout`, truncated to the entries that fit in
+/// `limit` bytes.
+pub(super) fn append<R: Runtime>(
     server: NodeId,
     request: &mut AppendEntriesRequest<Types<R>>,
+    layout: FormatLevel,
     limit: usize,
 ) -> Bytes {
     loop {
-        let body = append(server, request);
+        let levels = request
+            .entries
+            .iter()
+            .map(|entry| needs::<R>(&entry.payload).max(layout));
+        let needed = levels.max().unwrap_or_default();
+
+        let body = request_at(needed, server, &AppendRequest::from(&*request));
         let count = request.entries.len();
         if body.len() <= limit || count <= 1 {
             return body;
@@ -134,9 +140,9 @@ mod tests {
     use super::layout::{HasLayout, PayloadLayout, VoteLayout};
     use super::{
         APPEND_BYTES, Addressed, AppendReply, AppendRequest, PartReply, SnapshotPart,
-        TransferReply, TransferRequest, VoteReply, VoteRequest, append, append_within, open_append,
+        TransferReply, TransferRequest, VoteReply, VoteRequest, append, empty_append, open_append,
     };
-    use crate::model::{Key, NodeId, Timestamp};
+    use crate::model::{FormatLevel, Key, NodeId, Timestamp};
     use crate::raft::types::{LogEntry, LogId, Membership, Payload, Server, Types, Vote};
     use crate::runtime::tokio::Tokio;
     use crate::state::{Command, Condition, KvCommand, Stamped};
@@ -186,7 +192,7 @@ mod tests {
             let mut arrived = Vec::new();
             while !left.entries.is_empty() {
                 let mut part = left.clone();
-                let body = append_within(NodeId::from(2), &mut part, APPEND_BYTES);
+                let body = append(NodeId::from(2), &mut part, FormatLevel::FIRST, APPEND_BYTES);
                 prop_assert!(body.len() <= APPEND_BYTES || part.entries.len() == 1);
                 let part: Append = open_append(NodeId::from(2), &body).unwrap();
                 prop_assert!(!part.entries.is_empty());
@@ -215,7 +221,12 @@ mod tests {
         sent.prev_log_id = Some(LogId::<Tokio>::new_term_index(4, 5));
         sent.leader_commit = Some(LogId::<Tokio>::new_term_index(6, 7));
 
-        let body = append(NodeId::from(2), &sent);
+        let body = append(
+            NodeId::from(2),
+            &mut sent,
+            FormatLevel::NEWEST,
+            APPEND_BYTES,
+        );
         let received: Append = open_append(NodeId::from(2), &body).unwrap();
         assert_eq!(received.vote, sent.vote);
         assert_eq!(received.prev_log_id, sent.prev_log_id);
@@ -246,7 +257,7 @@ mod tests {
             Some((2u64, 3u64)),
         );
         assert_eq!(
-            append(NodeId::from(2), &request),
+            empty_append(NodeId::from(2), &request),
             crate::model::codec::encode(1, &released)
         );
     }

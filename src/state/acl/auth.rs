@@ -242,26 +242,40 @@ impl AclTables {
 
     /// The links of a login's token. Fails if it would have none, or at the limit of such tokens.
     pub fn admit_login(&self, login: &VerifiedLogin) -> Result<AclLinks, String> {
+        let links = self
+            .links_of_login(login)
+            .map_err(|denial| denial.to_string())?;
+        self.has_room_for_login()?;
+        Ok(links)
+    }
+
+    /// The links of a login's token. A login that would have none is denied.
+    pub(crate) fn links_of_login(&self, login: &VerifiedLogin) -> Result<AclLinks, Denial> {
         let links = self.current(&login.links);
-        if links == AclLinks::default() {
-            let why = match login.links.roles.iter().chain(&login.links.policies).next() {
-                Some(missing) => format!(
-                    "the bound role or policy {} does not exist",
-                    quote(&missing.name)
-                ),
-                None => format!(
-                    "no binding rule of auth method {} matches this bearer token",
-                    quote(&login.method)
-                ),
-            };
-            return Err(Denial::Forbidden(why).to_string());
+        if links != AclLinks::default() {
+            return Ok(links);
         }
+
+        let reason = match login.links.roles.iter().chain(&login.links.policies).next() {
+            Some(missing) => format!(
+                "the bound role or policy {} does not exist",
+                quote(&missing.name)
+            ),
+            None => format!(
+                "no binding rule of auth method {} matches this bearer token",
+                quote(&login.method)
+            ),
+        };
+        Err(Denial::Forbidden(reason))
+    }
+
+    pub(crate) fn has_room_for_login(&self) -> Result<(), String> {
         if self.auth.logins.len() >= MAX_LOGINS {
             return Err(format!(
                 "logins have created {MAX_LOGINS} tokens, the limit: delete unused ones, and set MaxTokenTTL"
             ));
         }
-        Ok(links)
+        Ok(())
     }
 
     /// Whether every rule and login has its auth method, and every login its token.
@@ -296,13 +310,10 @@ impl AclEdit<'_> {
                     self.note_auth();
                 }
             }
-            AuthCommand::Logout(secret) => {
-                _ = self.delete_token(
-                    self.tables
-                        .login_of(secret)
-                        .map_err(|denial| denial.to_string())?,
-                )
-            }
+            AuthCommand::Logout(secret) => match self.tables.login_of(secret) {
+                Ok(accessor) => _ = self.delete_token(accessor),
+                Err(denial) => return Ok(Reply::Denied(denial)),
+            },
         }
         Ok(Reply::Done)
     }
@@ -398,9 +409,16 @@ impl AclEdit<'_> {
         else {
             return Ok(Reply::Took(false));
         };
+
+        let links = match self.tables.links_of_login(login) {
+            Ok(links) => links,
+            Err(denial) => return Ok(Reply::Denied(denial)),
+        };
+        self.tables.has_room_for_login()?;
+
         let spec = TokenSpec {
             description: login.description.clone(),
-            links: self.tables.admit_login(login)?,
+            links,
             local: !method.spec.is_global(),
             expires: self.end_of(&TokenSpec::default(), method.spec.max_token_ttl)?,
             ..TokenSpec::default()

@@ -210,10 +210,10 @@ impl AclEdit<'_> {
 
     fn bootstrap(&mut self, ids: &TokenIds, reset: Option<Index>) -> Result<Reply, String> {
         match (self.tables.marks.bootstrap, reset) {
-            (done @ 1.., None) => Err(Denial::Forbidden(format!(
-                "ACL bootstrap no longer allowed (reset index: {done})"
-            ))
-            .to_string()),
+            (done @ 1.., None) => {
+                let reason = format!("ACL bootstrap no longer allowed (reset index: {done})");
+                Ok(Reply::Denied(Denial::Forbidden(reason)))
+            }
             (done @ 1.., Some(reset)) if reset != done => Err(format!(
                 "Invalid bootstrap reset index (specified {reset}, reset index: {done})"
             )),
@@ -341,9 +341,9 @@ impl AclEdit<'_> {
         ids: &TokenIds,
         description: &str,
     ) -> Result<Reply, String> {
-        let original = self
-            .living_token(original)
-            .ok_or_else(|| Denial::NotFound.to_string())?;
+        let Some(original) = self.living_token(original) else {
+            return Ok(Reply::Denied(Denial::NotFound));
+        };
         // The clone would outlive the logout and the auth method.
         if self.tables.auth.method_of(original.accessor).is_some() {
             return Err("Cannot clone a token created from an auth method".to_owned());

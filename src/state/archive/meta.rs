@@ -63,6 +63,11 @@ impl Meta {
         known(&self.format).unwrap_or_default()
     }
 
+    /// The oldest release of Muster that reads the archive. `None` for one in Consul's format.
+    pub(crate) fn oldest_release(&self) -> Option<&'static str> {
+        (!self.is_consul()).then(|| self.needs().oldest_release())
+    }
+
     /// Serializes to a document of fixed length.
     pub(super) fn document(&self) -> Vec<u8> {
         let mut document = serde_json::to_vec(self).expect("numbers and texts are JSON");

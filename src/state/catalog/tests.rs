@@ -14,6 +14,7 @@ fn node(name: &str) -> NodeSpec {
         address: "10.0.0.1".to_owned(),
         tagged_addresses,
         meta,
+        optional: Default::default(),
     }
 }
 

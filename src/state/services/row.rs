@@ -1,11 +1,12 @@
 //! A service instance as stored in the catalog. Fields common to many instances are interned.
 
 use crate::model::{
-    Index, Mesh, NodeName, Pairs, ServiceAddress, ServiceSpec, TagAuthority, Weights,
+    CatalogFields, Index, Mesh, NodeName, Pairs, ServiceAddress, ServiceSpec, TagAuthority,
+    Weights, WithCatalogFields, is_reserved_key,
 };
 use crate::state::interner::RowInterner;
 use crate::state::node_key::{NodeKey, folded_shared};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::sync::Arc;
 
 /// A service instance in the catalog. Clones share all data.
@@ -50,7 +51,8 @@ impl From<EncodedLabel> for InstanceLabel {
 }
 
 /// The fields that the instances of a service usually share.
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub(crate) struct SharedService {
     pub(in crate::state) label: Arc<InstanceLabel>,
     meta: Pairs,
@@ -58,6 +60,39 @@ pub(crate) struct SharedService {
     tag_authority: TagAuthority,
     socket_path: Box<str>,
     mesh: Option<Box<Mesh>>,
+    #[serde(default)]
+    optional: CatalogFields,
+}
+
+impl Serialize for SharedService {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if !self.optional.needs_reserved_keys() {
+            return SharedService::serialize(self, serializer);
+        }
+
+        let mut meta = self.meta.to_map();
+        meta.extend(self.optional.reserved_pairs());
+
+        let with_keys = SharedService {
+            meta: Pairs::from(&meta),
+            ..self.clone()
+        };
+        SharedService::serialize(&with_keys, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for SharedService {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut shared = SharedService::deserialize(deserializer)?;
+
+        if shared.meta.iter().any(|(key, _)| is_reserved_key(key)) {
+            let mut meta = shared.meta.to_map();
+            shared.optional.take_reserved_keys(&mut meta);
+            shared.meta = Pairs::from(&meta);
+        }
+
+        Ok(shared)
+    }
 }
 
 /// An additional address of an instance.
@@ -83,7 +118,7 @@ impl Service {
         Service::pooled(
             &mut RowInterner::default(),
             home,
-            spec,
+            &spec.normalized(),
             create_index,
             modify_index,
         )
@@ -113,6 +148,7 @@ impl Service {
             tag_authority: spec.tag_authority,
             socket_path: spec.socket_path.as_str().into(),
             mesh: spec.mesh.clone(),
+            optional: spec.optional.clone(),
         });
         let tagged = spec.tagged_addresses.iter().map(|(tag, at)| TaggedAddress {
             tag: pools.text(tag),
@@ -213,7 +249,12 @@ impl Service {
         &self.tagged_addresses
     }
 
-    /// The user's metadata, and [further fields](crate::model::StoredMeta).
+    /// `Locality`, `Ports` and other optional fields.
+    pub fn optional(&self) -> &CatalogFields {
+        &self.shape.optional
+    }
+
+    /// The user's metadata.
     pub fn meta(&self) -> &Pairs {
         &self.shape.meta
     }
@@ -268,6 +309,7 @@ impl Service {
             weights: self.shape.weights,
             tag_authority: self.shape.tag_authority,
             mesh: self.shape.mesh.clone(),
+            optional: self.shape.optional.clone(),
         }
     }
 
@@ -288,6 +330,7 @@ impl Service {
             && shape.weights == spec.weights
             && shape.tag_authority == spec.tag_authority
             && shape.mesh == spec.mesh
+            && shape.optional == spec.optional
             && self.tagged_addresses.len() == spec.tagged_addresses.len()
             && self
                 .tagged_addresses

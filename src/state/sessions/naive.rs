@@ -396,6 +396,7 @@ fn known(reply: Reply) -> Reply {
         Reply::Done
         | Reply::Took(_)
         | Reply::Refused(_)
+        | Reply::Denied(_)
         | Reply::Locked(_)
         | Reply::Superseded { .. }
         | Reply::Acl(_)
@@ -497,6 +498,7 @@ fn a_catalog_command() -> impl Strategy<Value = CatalogCommand> {
             address,
             tagged_addresses,
             meta,
+            optional: Default::default(),
         };
         CatalogCommand::Register {
             node,

@@ -47,6 +47,7 @@ impl World {
             address,
             tagged_addresses,
             meta,
+            optional: Default::default(),
         };
         let checks = check.into_iter().collect();
         self.apply(Command::Catalog(CatalogCommand::Register {

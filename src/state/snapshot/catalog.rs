@@ -321,12 +321,18 @@ mod tests {
     use std::sync::Arc;
 
     fn bytes(sections: Vec<CatalogSection>) -> Vec<u8> {
-        let end = frame(&SnapshotSection::End {
-            sections: sections.len() as u64,
+        let end = frame(
+            crate::model::FormatLevel::FIRST,
+            &SnapshotSection::End {
+                sections: sections.len() as u64,
+            },
+        );
+        let sections = sections.into_iter().map(|section| {
+            frame(
+                crate::model::FormatLevel::FIRST,
+                &SnapshotSection::Catalog(section),
+            )
         });
-        let sections = sections
-            .into_iter()
-            .map(|section| frame(&SnapshotSection::Catalog(section)));
         sections.chain([end]).collect::<Vec<_>>().concat()
     }
 
@@ -338,6 +344,7 @@ mod tests {
             address: String::new(),
             tagged_addresses,
             meta,
+            optional: Default::default(),
         };
         (
             Arc::new(Node {

@@ -79,7 +79,11 @@ pub(in crate::state) fn encode_rows(
         entry.key.len() + entry.value.len()
     })
     .map(SnapshotSection::Entries);
-    Ok(framed(entries.chain(state.tables())).collect())
+    Ok(framed(
+        crate::model::FormatLevel::FIRST,
+        entries.chain(state.tables()),
+    )
+    .collect())
 }
 
 fn catalog_sections(catalog: CatalogRows, index: Index) -> [CatalogSection; 5] {

@@ -125,6 +125,7 @@ pub(super) fn change(
             return Err(refused(command));
         }
         Reply::Refused(why) => return Err(why),
+        Reply::Denied(denial) => return Err(denial.to_string()),
     }
     match command {
         KvCommand::Put { key, .. }

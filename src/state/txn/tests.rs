@@ -81,6 +81,7 @@ fn node(text: &str, condition: Condition) -> TxnOp {
             address,
             tagged_addresses,
             meta,
+            optional: Default::default(),
         },
         condition,
     })

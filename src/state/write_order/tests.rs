@@ -25,6 +25,7 @@ fn node(id: u128, name: &str) -> NodeSpec {
         address: "10.0.0.1".to_owned(),
         tagged_addresses,
         meta,
+        optional: Default::default(),
     }
 }
 

@@ -106,7 +106,8 @@ impl ObjectKind {
             }),
             Err(error)
                 if error.status == 404
-                    || error.text == "ACL not found" && visit.rights().is_some() =>
+                    || (error.kind == Some(crate::model::ErrorKind::TokenNotFound)
+                        && visit.rights().is_some()) =>
             {
                 Ok(None)
             }

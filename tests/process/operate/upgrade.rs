@@ -98,6 +98,8 @@ fn upgraded(
         );
         reads.extend(reading.stop());
     }
+    machines.follow(&steps, 6..7);
+
     let written = load.stop();
     machines.are_whole(&HOSTS[..3]);
     for server in &HOSTS[..3] {

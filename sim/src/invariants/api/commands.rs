@@ -6,7 +6,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use muster::acl::PolicyTemplate;
 use muster::model::{
-    AclId, CheckStatus, Key, LockToken, NodeId, NodeName, Secret, ServiceSpec, SessionId, duration,
+    AclId, CatalogFields, CheckStatus, Key, LockToken, NodeId, NodeName, Secret, ServiceSpec,
+    SessionId, duration,
 };
 use muster::state::acl::{
     AclCommand, AclLink, AclLinks, AclWrite, AuthCommand, AuthMethodSpec, BindType,
@@ -328,6 +329,7 @@ fn node(row: &Value, meta: &str) -> Option<NodeSpec> {
         address,
         tagged_addresses: BTreeMap::new(),
         meta,
+        optional: CatalogFields::default(),
     })
 }
 
@@ -345,9 +347,15 @@ fn service(row: &Value) -> ServiceSpec {
         pairs(&row["Meta"]),
         text(&row["Address"]),
     );
+
+    let locality = &row["Locality"];
+    let mut optional = CatalogFields::default();
+    optional.set_locality(&text(&locality["Region"]), &text(&locality["Zone"]));
+
     ServiceSpec {
         tags,
         meta,
+        optional,
         address,
         port: row["Port"].as_i64().unwrap_or(0),
         ..ServiceSpec::new(text(&row["ID"]), text(&row["Service"]))

@@ -108,7 +108,8 @@ fn wrong_reply((before, after): (&Moment, &Moment)) -> Option<Violation> {
     let is_right = match &after.expected {
         Some(expected) => expected.is(&entry.reply),
         None => {
-            before.model.rejects(command, entry.stamp) == matches!(entry.reply, Reply::Refused(_))
+            before.model.rejects(command, entry.stamp)
+                == matches!(entry.reply, Reply::Refused(_) | Reply::Denied(_))
         }
     };
     let message = || {

@@ -254,7 +254,7 @@ fn agrees(
     };
     if entry
         .and_then(|moment| moment.entry.as_ref())
-        .is_some_and(|entry| matches!(entry.reply, Reply::Refused(_)))
+        .is_some_and(|entry| matches!(entry.reply, Reply::Refused(_) | Reply::Denied(_)))
     {
         return response.status >= 400;
     }

@@ -24,6 +24,7 @@ fn register(status: CheckStatus, serf: CheckStatus, tag: &str) -> CatalogCommand
         address: "10.0.0.11".to_owned(),
         tagged_addresses: BTreeMap::new(),
         meta: BTreeMap::new(),
+        optional: Default::default(),
     };
     let service = ServiceSpec {
         tags: vec![tag.to_owned()],

@@ -158,7 +158,7 @@ impl Expected {
             Expected::Took(true) => matches!(reply, Reply::Took(true) | Reply::Locked(_)),
             Expected::Took(false) => *reply == Reply::Took(false),
             Expected::LockLost => matches!(reply, Reply::LockLost(_)),
-            Expected::Refused => matches!(reply, Reply::Refused(_)),
+            Expected::Refused => matches!(reply, Reply::Refused(_) | Reply::Denied(_)),
             Expected::Created(key) => {
                 matches!(reply, Reply::Created(made) | Reply::Locked(LockToken { key: made, .. }) if made == key)
             }
@@ -187,7 +187,10 @@ pub fn replay_log(
 ) {
     let mut model = StateModel::default();
     for entry in entries(applied).into_values() {
-        let refused = matches!(entry.reply, Reply::Refused(_) | Reply::Superseded { .. });
+        let refused = matches!(
+            entry.reply,
+            Reply::Refused(_) | Reply::Denied(_) | Reply::Superseded { .. }
+        );
         let expected = match &entry.whole {
             Some(command) if !refused || is_known(command) => {
                 model.apply(entry.index, entry.stamp, command)

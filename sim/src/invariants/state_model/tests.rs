@@ -28,6 +28,7 @@ fn register() -> Command {
         address: "10.0.0.1".to_owned(),
         tagged_addresses: BTreeMap::new(),
         meta: BTreeMap::new(),
+        optional: Default::default(),
     };
     Command::Catalog(CatalogCommand::Register {
         node,

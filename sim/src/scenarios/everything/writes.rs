@@ -202,7 +202,14 @@ impl RandomRequest<'_> {
 
     fn service_row(&mut self) -> Value {
         let (address, tags) = (self.of(&["", "", "192.0.2.9"]), self.some(&["a", "b"], 2));
-        json!({"ID": self.instance(), "Service": self.service(), "Port": self.value(), "Tags": tags, "Address": address, "Meta": {"v": self.letter()}})
+        let mut row = json!({
+        "ID": self.instance(), "Service": self.service(), "Port": self.value(), "Tags": tags,
+        "Address": address, "Meta": {"v": self.letter()},
+        });
+        if address.is_empty() {
+            row["Locality"] = json!({"Region": "eu", "Zone": row["Meta"]["v"]});
+        }
+        row
     }
 
     fn check_row(&mut self, of: Option<&str>) -> Value {

@@ -378,7 +378,7 @@ impl GossipWorld {
                 let known = self.nodes[member].streams.contains_key(&id);
                 match &event {
                     StreamEvent::Closed { .. } | StreamEvent::Refused { .. } => {
-                        drop(self.nodes[member].streams.remove(&id))
+                        _ = self.nodes[member].streams.remove(&id);
                     }
                     StreamEvent::Opened | StreamEvent::Frame(_) if !known => return,
                     StreamEvent::Opened | StreamEvent::Frame(_) => {}

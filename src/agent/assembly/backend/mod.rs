@@ -29,6 +29,7 @@ use crate::api::operator::{
 };
 use crate::api::proxy::ProxyStatus;
 use crate::api::read::{ReadMode, ReadOptions};
+use crate::api::upgrade::{UpgradeOperation, UpgradeStatus};
 use crate::config::{AclSettings, AgentTokenKind, ChangedKeys};
 use crate::gossip::{QuestionSpec, UserEvent};
 use crate::logic::events::EventRing;
@@ -297,6 +298,18 @@ impl<R: Runtime> Backend for Agent<R> {
             AgentResponse::Migration(status) => Ok(*status),
             other => Err(unlike(&other)),
         }
+    }
+
+    async fn manage_upgrade(
+        &self,
+        requester: &Requester,
+        operation: UpgradeOperation,
+        dc: Option<String>,
+    ) -> Result<UpgradeStatus, RequestError> {
+        let router = self.router().within_rate()?;
+        Ok(router
+            .manage_upgrade(requester, operation, dc.as_deref())
+            .await?)
     }
 
     async fn explain(

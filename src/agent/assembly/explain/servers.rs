@@ -2,7 +2,7 @@
 
 use crate::acl::Resource;
 use crate::agent::assembly::handle::Agent;
-use crate::agent::wire::{self, AgentRequest, AgentResponse, RaftPeers};
+use crate::agent::wire::{self, AgentResponse, RaftPeers};
 use crate::api::explain::LoadCounters;
 use crate::api::metrics::{Metric, Reading};
 use crate::gossip::MemberStatus;
@@ -80,12 +80,7 @@ impl<R: Runtime> Agent<R> {
         }
         match wire::decode_response(
             &self
-                .call_server(
-                    to,
-                    wire::AGENT,
-                    wire::encode_request(&AgentRequest::Peers),
-                    limit,
-                )
+                .call_server(to, wire::AGENT, wire::encode_peers_request(), limit)
                 .await?,
         ) {
             Ok(AgentResponse::Peers(peers)) => Ok(peers),
@@ -434,7 +429,7 @@ impl<R: Runtime> Agent<R> {
                     vitals.fsync = Duration::try_from_secs_f64(times.quantiles[0] / 1_000.0).ok()
                 }
                 ("raft.replication.lag", Reading::Gauge(lag), Some(peer)) => {
-                    drop(vitals.lags.insert(peer.clone(), *lag as u64))
+                    vitals.lags.insert(peer.clone(), *lag as u64);
                 }
                 _ => {}
             }
@@ -461,6 +456,7 @@ impl<R: Runtime> Agent<R> {
         ServerVitals {
             load: self.load_counters(metrics),
             pending_fsync: raft.pending_fsync(),
+            upgrade: Some(self.router().upgrade_status(raft)),
             ..vitals
         }
     }

@@ -143,7 +143,7 @@ impl<R: Runtime> Agent<R> {
                 had_servers = R::now();
             }
             identity.set_cut_off(
-                matches!(read, Err(Refusal::Refused(_)))
+                matches!(read, Err(Refusal::Refused(_) | Refusal::Denied(_)))
                     || R::now().since(had_servers) >= CUT_OFF_AFTER,
             );
             let found = read.ok().map(|answered| {

@@ -69,11 +69,12 @@ impl<R: Runtime> ClusterAcl<'_, R> {
         request: &LoginRequest,
     ) -> Result<AuthCommand, Refusal> {
         let missing = || {
-            Refusal::Refused(format!(
+            let message = format!(
                 "{}: auth method {} not found",
                 Denial::NotFound,
                 quote(&request.method)
-            ))
+            );
+            Refusal::from(Denial::Invalid(message))
         };
         let spec = &acl.auth().method(&request.method).ok_or_else(missing)?.spec;
         // An archive may have brought the auth method from the primary.
@@ -85,7 +86,7 @@ impl<R: Runtime> ClusterAcl<'_, R> {
                 .identify::<R>(&request.bearer)
                 .await
                 .map_err(|error| match error {
-                    LoginError::Unavailable(why) => Refusal::Refused(why),
+                    LoginError::Unavailable(why) => Refusal::Full(why),
                     LoginError::Rejected(_) | LoginError::UnknownKey => {
                         Denial::Forbidden(error.to_string()).into()
                     }
@@ -121,7 +122,8 @@ impl<R: Runtime> ClusterAcl<'_, R> {
             description,
             links,
         };
-        acl.admit_login(&login).map_err(Refusal::Refused)?;
+        acl.links_of_login(&login)?;
+        acl.has_room_for_login().map_err(Refusal::Refused)?;
         Ok(AuthCommand::IssueToken(login))
     }
 
@@ -187,9 +189,8 @@ impl<R: Runtime> ClusterAcl<'_, R> {
                     method.and_then(|method| check_rule(spec, &MethodConfig::of(&method.spec)?));
                 checked.map_err(|why| format!("Invalid Binding Rule: {why}"))
             }
-            // ACLs were turned on after this request had skipped the verification.
-            AuthCommand::Login(_) => Err(crate::api::acl::DISABLED.to_owned()),
-            AuthCommand::DeleteMethod(_)
+            AuthCommand::Login(_)
+            | AuthCommand::DeleteMethod(_)
             | AuthCommand::DeleteRule(_)
             | AuthCommand::IssueToken(_)
             | AuthCommand::Logout(_) => Ok(()),

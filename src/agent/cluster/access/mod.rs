@@ -127,7 +127,7 @@ impl<R: Runtime> AccessControl<R> {
                 (Denial::NotFound, Query::Acl(AclQuery::Auth(_)))
                     if !state.acl().is_bootstrapped() =>
                 {
-                    Refusal::Refused(Denial::NOT_BOOTSTRAPPED.to_owned())
+                    Denial::Invalid(Denial::NOT_BOOTSTRAPPED.to_owned()).into()
                 }
                 (denial, _) => denial.into(),
             })
@@ -192,7 +192,7 @@ impl<R: Runtime> AccessContext for AccessControl<R> {
 pub(crate) fn unresolved(why: &Refusal) -> Refusal {
     const START: &str = "cannot check the ACL token: ";
     // A server may already have added the same prefix.
-    Refusal::Refused(format!(
+    Refusal::Full(format!(
         "{START}{}",
         why.to_string().trim_start_matches(START)
     ))

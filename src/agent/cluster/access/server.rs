@@ -3,7 +3,7 @@
 use super::{ClusterAcl, LEADER_TIMEOUT, unresolved};
 use crate::acl::{Denial, Rights, UnknownWords, parse_rules};
 use crate::agent::wire::Refusal;
-use crate::api::acl::DISABLED;
+
 use crate::logic::access::AccessContext;
 use crate::model::simulation::if_planted;
 use crate::model::{Index, Requester, Secret, Table, Topic, decode_text};
@@ -161,7 +161,6 @@ impl<R: Runtime> ClusterAcl<'_, R> {
                 .is_some_and(|grant| grant.accessor == accessor)
         };
         match command {
-            _ if !settings.enabled => return Err(DISABLED.to_owned()),
             AclCommand::CreateToken { .. } | AclCommand::Auth(AuthCommand::SetMethod(_))
                 if !rights.is_unrestricted() && self.has_no_acls() =>
             {

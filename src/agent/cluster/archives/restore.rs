@@ -3,6 +3,7 @@
 use super::SnapshotArchives;
 use super::temporary_files::{FileCursor, TemporaryFile};
 use crate::agent::wire::Refusal;
+use crate::api::upgrade::UpgradeOperation;
 use crate::logic::consul::{ImportAction, import_archive};
 use crate::model::simulation::{bound, reached};
 use crate::model::{FormatLevel, Index, Requester};
@@ -60,7 +61,12 @@ impl<R: Runtime> SnapshotArchives<R> {
                     .ok()
             });
         let in_force = there.map_or(self.router.format_in_force(), |server| server.format);
-        if needed > in_force {
+
+        // Servers announce the later levels long before they are in force, so the leader must be asked.
+        if needed > FormatLevel::LAST_IMMEDIATE {
+            let require = UpgradeOperation::Require(needed);
+            Box::pin(self.router.manage_upgrade(requester, require, dc)).await?;
+        } else if needed > in_force {
             let why = format!(
                 "the snapshot needs format level {needed}, and not every server reads more than {in_force}: upgrade all servers first"
             );
@@ -151,11 +157,12 @@ impl<R: Runtime> SnapshotArchives<R> {
                     });
                     return settled.map(|_| index);
                 }
-                Err(Refusal::Unknown(_) | Refusal::NoLeader | Refusal::NotLeader(_))
-                    if attempts < ATTEMPTS =>
-                {
-                    attempts += 1
-                }
+                Err(
+                    Refusal::Unknown(_)
+                    | Refusal::UnknownRemote(_)
+                    | Refusal::NoLeader
+                    | Refusal::NotLeader(_),
+                ) if attempts < ATTEMPTS => attempts += 1,
                 Err(refusal) => return Err(refusal),
             }
         }

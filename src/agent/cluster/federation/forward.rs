@@ -82,9 +82,11 @@ impl<R: Runtime> Federation<'_, R> {
             if server.format < FormatLevel::FEDERATION {
                 return Err(Refusal::NoPath);
             }
+
+            let layout = self.router.rpc_pool().layout_of(server.addr);
             let call = (
                 wire::AGENT_FOR_DATACENTER,
-                wire::encode_for_datacenter(datacenter, requester, request),
+                wire::encode_for_datacenter(layout, datacenter, requester, request),
             );
             match self
                 .router
@@ -105,7 +107,10 @@ impl<R: Runtime> Federation<'_, R> {
             | AgentRequest::Renew { .. }
             | AgentRequest::Federation(Datacenters) => (Delivery::Hedged, usual),
             AgentRequest::Operate {
-                operation: Operation::RemoveServer(_) | Operation::TransferLeader(_),
+                operation:
+                    Operation::RemoveServer(_)
+                    | Operation::TransferLeader(_)
+                    | Operation::Upgrade(crate::api::upgrade::UpgradeOperation::Finalize),
                 ..
             } => (Delivery::Once, usual * 2),
             AgentRequest::Operate { .. } => (Delivery::Hedged, usual),

@@ -173,7 +173,7 @@ impl<R: Runtime> DatacenterLinks<R> {
                 Ok(answered) => return Ok(answered),
                 Err(CallMiss::NotTaken(refusal)) => more_hopeful(last, refusal),
                 Err(CallMiss::Lost(why)) => {
-                    return Err(Refusal::Unknown(format!(
+                    return Err(Refusal::UnknownRemote(format!(
                         "{why}; the outcome is unknown, it may still take effect"
                     )));
                 }
@@ -211,7 +211,7 @@ impl<R: Runtime> DatacenterLinks<R> {
                 Some(Ok((_, AgentResponse::Refused(refusal)))) => return Err(refusal),
                 Some(Ok(answered)) => return Ok(answered),
                 Some(Err(CallMiss::NotTaken(refusal))) => more_hopeful(last, refusal),
-                Some(Err(CallMiss::Lost(why))) => more_hopeful(last, Refusal::Refused(why)),
+                Some(Err(CallMiss::Lost(why))) => more_hopeful(last, Refusal::Full(why)),
                 None => last,
             };
             if R::now() >= call.until && attempts.is_empty() {
@@ -242,7 +242,9 @@ impl<R: Runtime> DatacenterLinks<R> {
         server: RouteChoice,
     ) -> Result<(SocketAddr, AgentResponse), CallMiss> {
         let (datacenter, addr, sent) = (call.datacenter, server.addr, R::now());
-        let (method, body) = encode(call, server.format).map_err(CallMiss::NotTaken)?;
+        let pool = self.pools.load().get(datacenter).cloned();
+        let layout = pool.map_or(FormatLevel::FIRST, |pool| pool.layout_of(addr));
+        let (method, body) = encode(call, server.format, layout).map_err(CallMiss::NotTaken)?;
         let found_failed = async {
             let mut failures = self.failures.subscribe();
             // The servers behind a partition fail together. An RPC that has just moved to the next one must learn of
@@ -298,7 +300,7 @@ impl<R: Runtime> DatacenterLinks<R> {
             {
                 Err(CallMiss::NotTaken(Refusal::NotLeader(None)))
             }
-            Err(CallError::NotSent(why)) => Err(CallMiss::NotTaken(Refusal::Refused(text(&why)))),
+            Err(CallError::NotSent(why)) => Err(CallMiss::NotTaken(Refusal::Full(text(&why)))),
             Err(CallError::Unknown(why)) => Err(CallMiss::Lost(text(&why))),
         }
     }
@@ -387,7 +389,7 @@ impl<R: Runtime> DatacenterLinks<R> {
     }
 
     async fn ping(&self, server: WanServer) {
-        let (sent, body) = (R::now(), wire::encode_request(&AgentRequest::Peers));
+        let (sent, body) = (R::now(), wire::encode_peers_request());
         let limit = CallTimeout::Fixed(RpcLimits::default().silence + PING_MARGIN);
         let reply = self
             .send(
@@ -427,7 +429,12 @@ impl<R: Runtime> DatacenterLinks<R> {
     }
 }
 
-fn encode(call: &RemoteCall<'_>, format: FormatLevel) -> Result<(Method, Bytes), Refusal> {
+/// Encodes `call` for a server that announces `format`, and whose connection reads `layout`.
+fn encode(
+    call: &RemoteCall<'_>,
+    format: FormatLevel,
+    layout: FormatLevel,
+) -> Result<(Method, Bytes), Refusal> {
     let request = (call.request)(format);
     if request.needs() > format {
         let (needed, datacenter) = (request.needs(), call.datacenter);
@@ -438,10 +445,10 @@ fn encode(call: &RemoteCall<'_>, format: FormatLevel) -> Result<(Method, Bytes),
     Ok(match call.requester {
         Requester::Token(_) if format >= FormatLevel::ACL => (
             wire::AGENT_WITH_TOKEN,
-            wire::encode_with_token(call.requester, &request),
+            wire::encode_with_token(layout, call.requester, &request),
         ),
         Requester::Token(_) | Requester::Anonymous | Requester::Server => {
-            (wire::AGENT, wire::encode_request(&request))
+            (wire::AGENT, wire::encode_request(layout, &request))
         }
     })
 }
@@ -457,7 +464,7 @@ fn more_hopeful(earlier: Refusal, later: Refusal) -> Refusal {
 
 /// `last` is the error from the last server tried.
 fn no_route(datacenter: &str, why: NoRoute, last: Refusal) -> Refusal {
-    Refusal::Refused(match why {
+    Refusal::Full(match why {
         NoRoute::Unknown => return Refusal::NoPath,
         NoRoute::AllTried => return last,
         NoRoute::Down(since, why) => {

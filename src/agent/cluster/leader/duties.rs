@@ -147,10 +147,16 @@ impl<R: Runtime> TermDuties<'_, R> {
     async fn serve(&mut self, term: &mut LeaderTerm<'_, R>) {
         let mut events = self.leader.lan.events();
         let autopilot = self.leader.autopilot();
+        let formats = FormatDuty::new(&self.leader.raft.view().state);
         *self.monitor() = AutopilotMonitor {
             autopilot,
-            ..AutopilotMonitor::default()
+            formats,
+            seen: None,
         };
+
+        // Before the first reconcile: see `FormatDuty::new`.
+        self.raise_format().await;
+
         let (mut next_look, mut next_pass, mut next_gathering) =
             (R::now(), R::now(), R::now() + GATHER);
         let mut restored_at = self.leader.raft.view().state.restored_at();

@@ -1,12 +1,20 @@
 //! The leader raises the format level, and logs the servers that cannot read it.
+//!
+//! A level rises once all servers read it. Beyond [`FormatLevel::LAST_IMMEDIATE`] it also waits until
+//! the upgrade is finalized, because the previous release cannot start on its data afterwards. A new
+//! cluster has no previous release, and does not wait.
 
+use super::LeaderState;
 use super::duties::TermDuties;
 use crate::logic::autopilot::ClusterSnapshot;
-use crate::model::{FormatLevel, NodeId};
+use crate::logic::reconcile::SERVERS;
+use crate::model::simulation::{reached, takes_rare_turn};
+use crate::model::{FormatLevel, Instant, NodeId};
 use crate::raft::ProposeError;
 use crate::runtime::Runtime;
-use crate::state::Command;
+use crate::state::{Command, State};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 /// The leader's format state during one term.
 #[derive(Debug, Default)]
@@ -16,9 +24,50 @@ pub(super) struct FormatDuty {
     proposed: FormatLevel,
     /// The outdated servers that have been logged.
     reported: BTreeSet<NodeId>,
+    /// Whether no older release has ever been part of this cluster.
+    is_new_cluster: bool,
+    /// Until when an operator waits for the upgrade to be finalized.
+    finalize_until: Option<Instant>,
+}
+
+impl LeaderState {
+    /// Makes the leader finalize the upgrade at its next chance before `deadline`, in this term.
+    pub(crate) fn request_finalize(&self, deadline: Instant) {
+        let mut monitor = self.autopilot.lock().expect("no panic while held");
+        monitor.formats.finalize_until = Some(deadline);
+    }
+
+    /// What is left of `upgrade.finalize_delay` by this server's count, while it runs.
+    pub(crate) fn finalize_delay_left(&self) -> Option<Duration> {
+        *self
+            .finalize_delay_left
+            .lock()
+            .expect("no panic while held")
+    }
+
+    pub(crate) fn set_finalize_delay_left(&self, left: Option<Duration>) {
+        *self
+            .finalize_delay_left
+            .lock()
+            .expect("no panic while held") = left;
+    }
 }
 
 impl FormatDuty {
+    /// The state at the start of a term.
+    ///
+    /// A leader of this release raises the level before it registers the servers. So a catalog that
+    /// has servers at the first level is the work of 0.1.0.
+    pub(super) fn new(state: &State) -> FormatDuty {
+        let has_servers = state.services().named(SERVERS).next().is_some();
+        let is_new_cluster = state.format() == FormatLevel::FIRST && !has_servers;
+
+        FormatDuty {
+            is_new_cluster: is_new_cluster && !takes_rare_turn("pending-upgrade", 1),
+            ..FormatDuty::default()
+        }
+    }
+
     /// The outdated servers of `snapshot` that have not been logged yet. Each is logged once, until it is upgraded.
     fn newly_outdated(&mut self, snapshot: &ClusterSnapshot) -> Vec<NodeId> {
         let outdated: BTreeSet<NodeId> = snapshot.outdated().map(|(id, _)| id).collect();
@@ -35,14 +84,22 @@ impl<R: Runtime> TermDuties<'_, R> {
         self.leader.raft.view().state.format().max(proposed)
     }
 
-    /// Raises the format level to the highest that every server reads.
+    /// Raises the format level as far as all servers and the upgrade allow.
     pub(super) async fn raise_format(&self) {
         let snapshot = self.snapshot();
         self.report_outdated(&snapshot);
-        let level = snapshot.read_by_all();
-        if level <= self.leader.raft.view().state.format() {
+
+        let mut level = snapshot.read_by_all();
+        if !self.may_finalize(&snapshot) {
+            level = level.min(FormatLevel::LAST_IMMEDIATE);
+        }
+
+        let active = self.leader.raft.view().state.format();
+        if level <= active {
             return;
         }
+        reached("finalized-upgrade", active >= FormatLevel::LAST_IMMEDIATE);
+
         self.set_proposed(level);
         match self.leader.raft.propose(Command::RaiseFormat(level)).await {
             Ok(_) => {
@@ -54,6 +111,22 @@ impl<R: Runtime> TermDuties<'_, R> {
                 self.set_proposed(FormatLevel::FIRST);
             }
         }
+    }
+
+    fn may_finalize(&self, snapshot: &ClusterSnapshot) -> bool {
+        // A server that is down may be about to return with the previous release.
+        let is_delay_over = self.leader.state.finalize_delay_left() == Some(Duration::ZERO);
+        let is_due = is_delay_over && snapshot.are_all_alive();
+
+        let formats = &mut self.monitor().formats;
+        if snapshot.has_older_release() {
+            formats.is_new_cluster = false;
+        }
+        let is_requested = formats
+            .finalize_until
+            .is_some_and(|deadline| R::now() < deadline);
+
+        formats.is_new_cluster || is_requested || is_due
     }
 
     fn set_proposed(&self, level: FormatLevel) {

@@ -31,6 +31,8 @@ pub(crate) struct LeaderState {
     /// Coordinate updates that are not committed yet.
     pub coordinates: GatheredCoordinates,
     meters: LeaderMeters,
+    /// Every server keeps it current, so that it is known at the start of a term.
+    finalize_delay_left: Mutex<Option<std::time::Duration>>,
 }
 
 /// Timings of the leader's duties. Unlike the rest, they are kept across terms.

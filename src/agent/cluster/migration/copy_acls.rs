@@ -25,7 +25,7 @@ impl<R: Runtime> Migrator<R> {
             .consul
             .send(&ConsulRequest::read(fence::path(id)), Duration::ZERO)
             .await?;
-        if response.status == 404 || response.error() == "ACL not found" {
+        if response.status == 404 || response.denial() == Some(crate::acl::Denial::NotFound) {
             Ok(None)
         } else {
             response.json().map(Some)

@@ -83,8 +83,9 @@ impl<R: Runtime> Router<R> {
                 response = read => response?,
                 () = self.stopping() => return Some(Err(Refusal::NotLeader(None))),
             };
-            let answer = response
-                .and_then(|response| reads::answer(query, &response).map_err(Refusal::Refused));
+            let answer = response.and_then(|response| {
+                reads::answer(query, &response).map_err(|message| refusal(&response, message))
+            });
             Some(answer.map(|answer| Answered {
                 answer,
                 known_leader: true,
@@ -104,7 +105,7 @@ impl<R: Runtime> Router<R> {
                 Timer::Session(id) => Ok(ConsulRequest::new("PUT", format!("session/renew/{id}"))),
                 Timer::Key(_) | Timer::LockDelay(_) => Err(writes::ONLY_IN_MUSTER.to_owned()),
             };
-            let renewed = |response: ConsulResponse| match response.status {
+            let renewed = |response: &ConsulResponse| match response.status {
                 404 if response.body.starts_with(b"Session id") => Ok(RenewalResult::Gone),
                 _ => ConsulRow(&response.json()?)
                     .each(reads::read_session)?
@@ -117,7 +118,9 @@ impl<R: Runtime> Router<R> {
                 .load_full()?
                 .read(requester, request, 0, Duration::ZERO)
                 .await?;
-            Some(response.and_then(|response| renewed(response).map_err(Refusal::Refused)))
+            Some(response.and_then(|response| {
+                renewed(&response).map_err(|message| refusal(&response, message))
+            }))
         })
     }
 }
@@ -226,7 +229,7 @@ impl<R: Runtime> Migrator<R> {
                 Err(Refusal::Unknown("leadership lost, or a switch began, while Consul had the write; it may still take effect".to_owned()))
             }
             (200 | 409 | 500.., true) => response.json().and_then(|json| writes::reply(command, &json)).map_err(Refusal::Unknown),
-            (_, true) => Err(Refusal::Refused(response.error())),
+            (_, true) => Err(refusal(&response, response.error())),
         })
     }
 
@@ -276,4 +279,11 @@ impl<R: Runtime> Migrator<R> {
             Err(error @ ConsulError::NotSent(_)) => Some(Err(Refusal::Full(error.to_string()))),
         }
     }
+}
+
+/// The refusal for a response of Consul that was of no use.
+fn refusal(response: &ConsulResponse, message: String) -> Refusal {
+    response
+        .denial()
+        .map_or(Refusal::Refused(message), Refusal::Denied)
 }

@@ -6,7 +6,7 @@
 //! leader, nothing moves.
 
 use super::{AttemptEnd, Router};
-use crate::agent::wire::{self, AgentRequest, AgentResponse};
+use crate::agent::wire::{self, AgentResponse};
 use crate::raft::Raft;
 use crate::rpc::ServerStatus;
 use crate::runtime::{Runtime, sleep, timeout, watch};
@@ -189,7 +189,7 @@ impl<R: Runtime> Router<R> {
             let call = self.rpc_pool.call(
                 server,
                 wire::AGENT,
-                wire::encode_request(&AgentRequest::Peers),
+                wire::encode_peers_request(),
                 self.rpc_pool.limits().silence,
             );
             let has_leader = matches!(wire::decode_response(&call.await.ok()?), Ok(AgentResponse::Peers(peers)) if peers.leader.is_some());

@@ -1,7 +1,7 @@
 //! Explains a missing leader in errors and in the log, by counting the voters that respond.
 
 use super::Router;
-use crate::agent::wire::{self, AgentRequest};
+use crate::agent::wire::{self};
 use crate::gossip::MemberStatus;
 use crate::model::{Instant, majority};
 use crate::runtime::{Runtime, sleep, timeout};
@@ -210,12 +210,9 @@ impl<R: Runtime> Router<R> {
     }
 
     async fn is_answering(&self, addr: SocketAddr) -> bool {
-        let call = self.rpc_pool.call(
-            addr,
-            wire::AGENT,
-            wire::encode_request(&AgentRequest::Peers),
-            TIMEOUT,
-        );
+        let call = self
+            .rpc_pool
+            .call(addr, wire::AGENT, wire::encode_peers_request(), TIMEOUT);
         matches!(timeout::<R, _>(TIMEOUT, call).await, Ok(Ok(_)))
     }
 }
@@ -249,9 +246,10 @@ mod tests {
                     .0
                     .map(Bytes::from)
                     .ok_or_else(|| "unknown method".to_owned()),
-                _ => Ok(wire::encode_response(&wire::AgentResponse::Peers(
-                    wire::RaftPeers::default(),
-                ))),
+                _ => Ok(wire::encode_response(
+                    crate::model::FormatLevel::FIRST,
+                    &wire::AgentResponse::Peers(wire::RaftPeers::default()),
+                )),
             }
         }
     }

@@ -247,9 +247,9 @@ impl<R: Runtime> Router<R> {
                 }
                 Ok(AgentResponse::Refused(Refusal::NotLeader(_))) => AttemptEnd::Again,
                 Ok(AgentResponse::Refused(refusal @ (Refusal::NoLeader | Refusal::Unknown(_)))) => {
-                    // Trouble in another datacenter is no reason to leave a server. The next one would have to find
-                    // out again which datacenters are down.
-                    if method != wire::AGENT_FOR_DATACENTER && !refusal.is_lost_abroad() {
+                    // Trouble in another datacenter is no reason to leave a server. The next one would
+                    // have to find out again which datacenters are down.
+                    if method != wire::AGENT_FOR_DATACENTER {
                         self.distrust(to);
                     }
                     AttemptEnd::refused(refusal)

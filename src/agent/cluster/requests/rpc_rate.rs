@@ -3,7 +3,7 @@
 use super::Router;
 use crate::agent::support::meters::AgentCount;
 use crate::agent::wire::Refusal;
-use crate::api::RPC_RATE_EXCEEDED;
+
 use crate::config::Limits;
 use crate::logic::rate_limit::RateLimit;
 use crate::model::Instant;
@@ -54,7 +54,7 @@ impl<R: Runtime> Router<R> {
             return Ok(self);
         }
         self.meters.count(AgentCount::CallOverRate);
-        Err(Refusal::Full(RPC_RATE_EXCEEDED.to_owned()))
+        Err(Refusal::RateLimited)
     }
 
     /// Applies `limits.rpc_rate` and `limits.rpc_max_burst`, and refills the bucket.

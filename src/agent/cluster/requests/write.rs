@@ -2,7 +2,7 @@
 
 use super::lock_delay::asks_for_lock;
 use super::{AttemptEnd, Repeat, RouteTarget, Router, unexpected_response};
-use crate::acl::Rights;
+use crate::acl::{Denial, Rights};
 use crate::agent::support::leader_wait::LeaderWait;
 use crate::agent::wire::{AgentRequest, AgentResponse, Refusal, Relay};
 use crate::api::session;
@@ -18,7 +18,8 @@ use crate::state::{Command, Reply, SessionCommand, TxnOp, TxnReply};
 use std::net::SocketAddr;
 
 impl<R: Runtime> Router<R> {
-    /// Commits `command` through the leader. Any error but [`Refusal::Unknown`] means that it had no effect.
+    /// Commits `command` through the leader. An error's [outcome](Refusal::outcome) says whether it may
+    /// have had an effect.
     pub(crate) async fn write(
         &self,
         requester: &Requester,
@@ -152,8 +153,8 @@ impl<R: Runtime> Router<R> {
         mut command: Command,
         hold: &LeaderWait,
     ) -> AttemptEnd<(Index, Reply)> {
-        if let Err(why) = self.admit(&mut command, rights) {
-            return AttemptEnd::refused(Refusal::Refused(why));
+        if let Err(refusal) = self.admit(&mut command, rights) {
+            return AttemptEnd::refused(refusal);
         }
         let mut name_conflict = self.directory.refuse_taken_name(&command);
         if_planted!("taken-name" => name_conflict = None);
@@ -185,18 +186,29 @@ impl<R: Runtime> Router<R> {
 
     /// Enforces limits from the configuration. As in Consul, the leader's configuration applies, not that of the agent
     /// that received the request.
-    fn admit(&self, command: &mut Command, rights: &Rights) -> Result<(), String> {
+    fn admit(&self, command: &mut Command, rights: &Rights) -> Result<(), Refusal> {
         match command {
-            Command::Session(SessionCommand::Create { spec, .. }) => session::check_ttl(spec.ttl.as_ref(), self.config().sessions.ttl_min),
+            Command::Session(SessionCommand::Create { spec, .. }) => {
+                session::check_ttl(spec.ttl.as_ref(), self.config().sessions.ttl_min)
+                    .map_err(Refusal::Refused)
+            }
             // Such as after the loss of every Raft log.
             Command::Acl(AclCommand::Bootstrap { .. })
                 if self.config().identity.mode == IdentityMode::Secure
-                    && self.raft().is_some_and(|raft| !raft.view().state.acl().is_bootstrapped()) =>
+                    && self
+                        .raft()
+                        .is_some_and(|raft| !raft.view().state.acl().is_bootstrapped()) =>
             {
-                Err("Permission denied: a secure cluster gives no management token to its first caller: set acl.tokens.initial_management"
-                    .to_owned())
+                let reason = "a secure cluster gives no management token to its first caller: set acl.tokens.initial_management";
+                Err(Denial::Forbidden(reason.to_owned()).into())
             }
-            Command::Acl(command) => self.cluster_acl().prepare_acl_command(command, rights),
+            // With a login here, ACLs were turned on after the request had skipped its verification.
+            Command::Acl(AclCommand::Auth(AuthCommand::Login(_))) => Err(Refusal::AclDisabled),
+            Command::Acl(_) if !self.access().is_enabled() => Err(Refusal::AclDisabled),
+            Command::Acl(command) => self
+                .cluster_acl()
+                .prepare_acl_command(command, rights)
+                .map_err(Refusal::Refused),
             _ => Ok(()),
         }
     }
@@ -241,7 +253,8 @@ impl<R: Runtime> Router<R> {
     ) -> AttemptEnd<(Index, Reply)> {
         // A leader without a quorum never commits, so the wait ends with an unknown outcome.
         match raft.commit_timeout(hold.left::<R>().max(self.config().raft.election_timeout().1), raft.propose(command)).await {
-            Ok(Ok((index, reply))) => AttemptEnd::Done(Ok((index, reply))),
+            Ok(Ok((_, Reply::Denied(denial)))) => AttemptEnd::refused(denial.into()),
+Ok(Ok((index, reply))) => AttemptEnd::Done(Ok((index, reply))),
             Ok(Err(e)) => match e.retry() {
                 Retry::At(_) | Retry::Soon => AttemptEnd::Again,
                 Retry::Never => AttemptEnd::Done(Err(refusal_of(&e))),

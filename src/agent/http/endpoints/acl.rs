@@ -344,7 +344,7 @@ async fn update_token<B: Backend>(
         )),
         other => Err(other
             .settled()
-            .map_or_else(ApiError::of_refusal, |_| unexpected_response())),
+            .map_or_else(ApiError::rejected, |_| unexpected_response())),
     }
 }
 
@@ -371,7 +371,7 @@ async fn change<B: Backend>(
         Reply::Auth(row) => Ok(reply::json(call.layout, &AuthShape::Whole(&row))),
         other => Ok(reply::json(
             call.layout,
-            &other.settled().map_err(ApiError::of_refusal)?,
+            &other.settled().map_err(ApiError::rejected)?,
         )),
     }
 }
@@ -489,7 +489,7 @@ async fn why<R: Runtime, B: Backend>(call: &RequestContext<'_, B>) -> Result<Htt
         return Err(unexpected_response());
     };
     let (grant, name) = (
-        grant.map_err(ApiError::of_refusal)?,
+        grant.map_err(Denial::Invalid)?,
         call.params.value("name").unwrap_or_default(),
     );
     let explanation = Explanation::of(

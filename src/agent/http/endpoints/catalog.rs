@@ -69,7 +69,7 @@ async fn change<B: Backend>(
         .backend
         .write(call.requester, Command::Catalog(asked.command), datacenter)
         .await?;
-    outcome.settled().map_err(ApiError::internal)?;
+    outcome.settled().map_err(ApiError::rejected)?;
     Ok(reply::json(call.layout, &true))
 }
 

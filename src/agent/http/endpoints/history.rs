@@ -3,10 +3,10 @@
 use super::RequestContext;
 use super::kv::{list, one};
 use super::rows::unexpected_response;
-use crate::acl::Denial;
 use crate::agent::http::answer::Stream;
 use crate::agent::http::backend::Backend;
 use crate::agent::http::reply::{self, HttpReply};
+use crate::agent::wire::RequestError;
 use crate::api::ApiError;
 use crate::api::history::{self, HistoryRequest};
 use crate::api::kv::{self, KvRead};
@@ -235,7 +235,7 @@ impl<B: Backend> ChangeFollower<B> {
                 history::waiting("a server that lags behind")
             }
             // The client gets the error when it reconnects.
-            Err(e) if Denial::is_text_of(&e.to_string()) => return None,
+            Err(RequestError::Denied(_)) => return None,
             Err(e) => {
                 sleep::<R>(AGAIN).await;
                 history::waiting(&e.to_string())

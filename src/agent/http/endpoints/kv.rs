@@ -277,11 +277,11 @@ async fn write_back<B: Backend>(
         (_, Outcome::Locked(token)) => Ok(with_token(reply::json(call.layout, &true), &token)),
         // Consul prefixes the error of a refused session operation.
         (_, Outcome::Refused(text)) => {
-            Err(ApiError::internal(format!("raft apply failed: {text}")))
+            Err(ApiError::rejected(format!("raft apply failed: {text}")))
         }
         (_, outcome) => Ok(reply::json(
             call.layout,
-            &outcome.settled().map_err(ApiError::internal)?,
+            &outcome.settled().map_err(ApiError::rejected)?,
         )),
     }
 }

@@ -6,10 +6,10 @@
 use super::RequestContext;
 use super::history::{AGAIN, ALIVE, event_stream, never_reached};
 use super::rows::RowContext;
-use crate::acl::Denial;
 use crate::agent::http::documents::{DocumentForm, Documents};
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::{Backend, QueryAnswer};
+use crate::agent::wire::RequestError;
 use crate::api::ApiError;
 use crate::api::catalog::EmptyList;
 use crate::api::health::write_instance;
@@ -96,12 +96,12 @@ impl<B: Backend> ListFollower<B> {
                     .await
             }
         };
-        let QueryAnswer { answer, .. } = match read.map_err(|error| error.to_string()) {
+        let QueryAnswer { answer, .. } = match read {
             Ok(answered) => answered,
-            Err(denial) if Denial::is_text_of(&denial) => return None,
-            Err(why) => {
+            Err(RequestError::Denied(_)) => return None,
+            Err(error) => {
                 sleep::<R>(AGAIN).await;
-                return Some(history::waiting(&why).into());
+                return Some(history::waiting(&error.to_string()).into());
             }
         };
         let (index, mut part) = (answer.marks.index.max(1), Vec::new());

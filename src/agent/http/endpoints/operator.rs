@@ -5,10 +5,12 @@ use super::{MAX_JSON_BODY, RequestContext};
 use crate::agent::http::backend::{AnswerSource, Backend};
 use crate::agent::http::body::ApiBody;
 use crate::agent::http::reply::{self, HttpReply};
+use crate::agent::http::routes::Verb;
 use crate::api::json::to_vec;
 use crate::api::operator::{
     AutopilotShape, PeerSelector, RaftConfigurationShape, TransferLeader, parse_autopilot,
 };
+use crate::api::upgrade::UpgradeOperation;
 use crate::api::usage::UsageReport;
 use crate::api::{ApiError, number};
 use crate::logic::query::{Query, ReadMode, ReadOptions, Rows};
@@ -54,6 +56,22 @@ pub(super) async fn transfer_leader<B: Backend>(
         )
         .await?;
     Ok(reply::json(call.layout, &TransferLeader { success: true }))
+}
+
+pub(super) async fn upgrade<B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
+    let operation = if call.verb == Verb::Get {
+        UpgradeOperation::Status
+    } else {
+        UpgradeOperation::Finalize
+    };
+
+    let status = call
+        .backend
+        .manage_upgrade(call.requester, operation, call.dc())
+        .await?;
+    Ok(reply::json(call.layout, &status))
 }
 
 pub(super) async fn autopilot_configuration<B: Backend>(
@@ -107,7 +125,7 @@ pub(super) async fn set_autopilot<R: Runtime, B: Backend>(
         .await?;
     Ok(reply::json(
         call.layout,
-        &outcome.settled().map_err(ApiError::internal)?,
+        &outcome.settled().map_err(ApiError::rejected)?,
     ))
 }
 

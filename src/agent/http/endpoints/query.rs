@@ -124,7 +124,7 @@ async fn create<R: Runtime, B: Backend>(
             .1,
         id,
     )
-    .map_err(ApiError::internal)?;
+    .map_err(ApiError::rejected)?;
     Ok(reply::json(call.layout, &CreatedQuery { id }))
 }
 
@@ -156,7 +156,7 @@ async fn change<B: Backend>(
         .backend
         .write(call.requester, Command::Query(command), call.dc())
         .await?;
-    outcome.settled().map(drop).map_err(ApiError::internal)
+    outcome.settled().map(drop).map_err(ApiError::rejected)
 }
 
 /// Executing a query never blocks, because the result depends on more than the replicated state.

@@ -66,7 +66,7 @@ async fn create<R: Runtime, B: Backend>(
         )
         .await?;
     let id = created_id(outcome, id.to_string())
-        .map_err(|why| ApiError::internal(format!("apply failed: {why}")))?;
+        .map_err(|why| ApiError::rejected(format!("apply failed: {why}")))?;
     Ok(reply::json(call.layout, &CreatedSession { id }))
 }
 
@@ -83,7 +83,7 @@ async fn destroy<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, 
         .await?;
     Ok(reply::json(
         call.layout,
-        &outcome.settled().map_err(ApiError::internal)?,
+        &outcome.settled().map_err(ApiError::rejected)?,
     ))
 }
 

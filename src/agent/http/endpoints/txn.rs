@@ -48,7 +48,8 @@ async fn change<R: Runtime, B: Backend>(
         .await?
     {
         (_, Outcome::Txn(reply)) => document::<R, B>(call, reply, None).await,
-        (_, Outcome::Refused(text) | Outcome::LockLost(text)) => Err(ApiError::internal(text)),
+        (_, Outcome::Refused(text) | Outcome::LockLost(text)) => Err(ApiError::rejected(text)),
+        (_, Outcome::Denied(denial)) => Err(denial.into()),
         (
             _,
             Outcome::Done

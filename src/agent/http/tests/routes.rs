@@ -254,6 +254,7 @@ fn nodes_and_their_health_are_listed() {
             address: "10.0.0.1".to_owned(),
             tagged_addresses: map,
             meta: BTreeMap::new(),
+            optional: Default::default(),
         };
         served
             .backend

@@ -1,14 +1,14 @@
 //! Fetches one value for a page.
 
 use super::WebVisitor;
-use crate::acl::{Denial, Rights};
+use crate::acl::Rights;
 use crate::agent::http::body::ApiBody;
 use crate::agent::http::routes::{RoutePattern, find};
 use crate::agent::http::{RequestError, browser};
 use crate::api::ApiError;
 use crate::config::AgentTokenKind;
 use crate::logic::query::{Query, ReadMode, ReadOptions, Rows};
-use crate::model::{Index, Requester, Secret, Timestamp};
+use crate::model::{ErrorKind, Index, Requester, Secret, Timestamp};
 use crate::ui::{LeaderOutage, UiCall, UiNeed, UiSource, UiValue};
 use http_body_util::BodyExt;
 use std::collections::VecDeque;
@@ -185,12 +185,15 @@ impl WebVisitor {
             .await
             .into_parts();
         let Ok(body) = body.collect().await;
+        let kind = reply.extensions.get::<ErrorKind>().copied();
         let index = browser::header(&reply.headers, "x-consul-index")
             .and_then(|index| index.parse().ok())
             .unwrap_or(0);
         Ok((
-            self.compute(move || UiValue::of_response(reply.status.as_u16(), &body.to_bytes()))
-                .await?,
+            self.compute(move || {
+                UiValue::of_response(reply.status.as_u16(), kind, &body.to_bytes())
+            })
+            .await?,
             index,
         ))
     }
@@ -232,9 +235,7 @@ impl WebVisitor {
             Some(Err(error @ RequestError::NoPathToDatacenter)) => {
                 return Err(ApiError::new(404, error.to_string()));
             }
-            Some(Err(RequestError::Refused(text)))
-                if text == crate::api::RPC_RATE_EXCEEDED || Denial::is_text_of(&text) =>
-            {
+            Some(Err(RequestError::RateLimited | RequestError::Denied(_))) => {
                 return Ok(None);
             }
             Some(Err(_)) | None => {}

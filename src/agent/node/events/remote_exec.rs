@@ -240,6 +240,7 @@ impl<R: Runtime> RemoteJobs<R> {
                     Refusal::NoLeader
                     | Refusal::NotLeader(_)
                     | Refusal::Unknown(_)
+                    | Refusal::UnknownRemote(_)
                     | Refusal::Full(_),
                 ) if attempts < ATTEMPTS => attempts += 1,
                 Err(refusal) => return Err(format!("{name} cannot be written: {refusal}")),

@@ -2,7 +2,7 @@
 
 use super::records::file_of;
 use super::runs::{MAX_CONNECTIONS, MAX_PROGRAMS, RunStart, RunningChecks};
-use crate::acl::Denial;
+
 use crate::acl::Rights;
 use crate::config::CheckTuning;
 use crate::health::{self, CheckId, CheckResult, Checks, RunNumber};
@@ -324,12 +324,18 @@ impl<T> LocalCore<T> {
                     self.local.take_tags(&service, tags);
                     retagged = true;
                 }
-                antientropy::SyncOutput::Refused { subject, reason }
-                    if Denial::is_text_of(&reason) =>
-                {
+                antientropy::SyncOutput::Refused {
+                    subject,
+                    reason,
+                    is_denied: true,
+                } => {
                     tracing::warn!(%subject, reason, "registration blocked by ACLs: it needs a token that may write it (docs/acl.md)");
                 }
-                antientropy::SyncOutput::Refused { subject, reason } => {
+                antientropy::SyncOutput::Refused {
+                    subject,
+                    reason,
+                    is_denied: false,
+                } => {
                     tracing::warn!(%subject, reason, "anti-entropy: the catalog rejects a local registration");
                 }
             }

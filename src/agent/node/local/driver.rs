@@ -4,6 +4,7 @@ use super::core::CatalogRequest;
 use super::tokens::RegisteredTokens;
 use super::write_failures::row_of;
 use super::{LocalAgent, records};
+use crate::acl::Denial;
 use crate::agent::cluster::requests::Router;
 use crate::agent::gossip::{GossipPool, PoolNotice};
 use crate::agent::support::lifecycle::Lifecycle;
@@ -281,7 +282,7 @@ impl<R: Runtime> RegistrationDriver<R> {
                 other => return other,
             }
         }
-        Err(Refusal::Refused(denials.join("; ")))
+        Err(Denial::Invalid(denials.join("; ")).into())
     }
 
     /// This node's rows in the catalog. `None` if the read fails.

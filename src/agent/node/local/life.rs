@@ -44,6 +44,11 @@ async fn keep<D: Disk>(disk: &D, life: u64) {
 }
 
 impl<R: Runtime> LocalAgent<R> {
+    /// The counter as it is on disk.
+    pub(crate) async fn life(&self) -> u64 {
+        *self.0.life.lock().await
+    }
+
     /// Persists `life` before anything is written under it, so that the next restart gets a higher one. It also
     /// replaces a number that the catalog rejected as too high.
     pub(super) async fn keep_life(&self, life: u64) {

@@ -105,7 +105,8 @@ fn own_node(config: &Config, node_id: NodeId, meta: &BTreeMap<String, String>) -
         config.advertise_addr_wan,
         meta.clone(),
     );
-    node.meta.extend(config.locality.clone());
+    node.optional
+        .take_reserved_keys(&mut config.locality.clone());
     node.tagged_addresses
         .extend(config.tagged_addresses.clone());
     node

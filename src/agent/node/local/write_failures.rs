@@ -30,7 +30,7 @@ impl WriteFailures {
             Refusal::NotLeader(_) | Refusal::NoLeader | Refusal::NoServers | Refusal::NoPath => {
                 return false;
             }
-            Refusal::Full(reason) | Refusal::Unknown(reason) | Refusal::Refused(reason) => reason,
+            other => other.to_string(),
         };
         if self.rows.len() >= MAX_ROWS && !self.rows.contains_key(row) {
             return false;
@@ -42,11 +42,8 @@ impl WriteFailures {
                 reason: String::new(),
                 times: 0,
             });
-        if failure.reason != *reason {
-            *failure = WriteFailure {
-                reason: reason.clone(),
-                times: 0,
-            };
+        if failure.reason != reason {
+            *failure = WriteFailure { reason, times: 0 };
         }
         failure.times = failure.times.saturating_add(1);
         failure.times == TELL_AT

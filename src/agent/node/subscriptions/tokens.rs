@@ -150,7 +150,7 @@ impl<R: Runtime> Subscriptions<R> {
         let Rows::Grant(grant) = answer.rows.into_rows() else {
             return Err(Refusal::Unknown("answer of another kind".to_owned()));
         };
-        let grant = grant.map_err(Refusal::Refused)?;
+        let grant = grant.map_err(crate::acl::Denial::Invalid)?;
         // The subscription's server may not have the token yet. This makes it catch up first.
         self.cache.saw(answer.marks.index);
         let view = self.cache.want(R::boot_time(), &query);

@@ -11,7 +11,9 @@ fn told(begin: Instant, (at, output): &(Instant, SyncOutput)) -> String {
         SyncOutput::Fetch(fetch) => format!("fetch {}", fetch.0),
         SyncOutput::Write { write, command, .. } => format!("write {}: {}", write.0, said(command)),
         SyncOutput::TakeTags { service, tags } => format!("{service} has the tags {tags:?}"),
-        SyncOutput::Refused { subject, reason } => format!("{subject} is refused: {reason}"),
+        SyncOutput::Refused {
+            subject, reason, ..
+        } => format!("{subject} is refused: {reason}"),
     };
     format!("{:>8.3}  {what}", at.since(begin).as_secs_f64())
 }

@@ -8,7 +8,7 @@ use super::{
 use crate::acl::{Resource, Rights};
 use crate::config::nearest;
 use crate::logic::query::catalog::seats;
-use crate::model::StoredMeta;
+
 use crate::state::checks::Check;
 use crate::state::nodes::{Node, fold, folded};
 use crate::state::services::Service;
@@ -114,10 +114,7 @@ impl GradedEntity<'_> {
             }
             None => {
                 word.is_in("name:", node.name.as_str())
-                    || node
-                        .meta
-                        .user_pairs()
-                        .any(|(_, value)| word.is_in("tag:", value))
+                    || node.meta.values().any(|value| word.is_in("tag:", value))
             }
         };
         is_in_row

@@ -23,6 +23,7 @@ fn node() -> Node {
         address: "10.0.0.1".to_owned(),
         tagged_addresses: pairs(&[("lan", "10.0.0.1")]),
         meta: pairs(&[("rack", "7"), ("empty", "")]),
+        optional: Default::default(),
     };
     Node {
         spec,

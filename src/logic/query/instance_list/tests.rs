@@ -14,6 +14,7 @@ fn instance(number: usize) -> Instance {
         address: String::new(),
         tagged_addresses: [].into(),
         meta: [].into(),
+        optional: Default::default(),
     };
     Instance {
         node: Arc::new(Node {

@@ -29,6 +29,7 @@ impl World {
                 address: format!("10.0.0.{number}"),
                 tagged_addresses: BTreeMap::new(),
                 meta: [("number".to_owned(), number.to_string())].into(),
+                optional: Default::default(),
             };
             let meta = [("tag".to_owned(), (*tag).to_owned())].into();
             let service = ServiceSpec {

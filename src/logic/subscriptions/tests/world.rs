@@ -103,6 +103,7 @@ fn node_spec(node: usize) -> NodeSpec {
         address: format!("10.0.0.{node}"),
         tagged_addresses: BTreeMap::new(),
         meta,
+        optional: Default::default(),
     }
 }
 

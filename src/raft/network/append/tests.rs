@@ -99,6 +99,7 @@ impl Bench {
             leadership: crate::runtime::watch::channel(crate::raft::Leadership::UNKNOWN).1,
             heartbeat_interval: Duration::from_millis(75),
             shared_entries: Mutex::default(),
+            format: Default::default(),
         });
         let peer = Peer {
             id: NodeId::from(2),

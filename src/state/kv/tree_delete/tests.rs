@@ -32,6 +32,7 @@ impl Store {
             address: "10.0.0.1".into(),
             tagged_addresses: [].into(),
             meta: [].into(),
+            optional: Default::default(),
         };
         store.apply(Command::Catalog(CatalogCommand::Register {
             node,

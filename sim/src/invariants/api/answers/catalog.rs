@@ -120,7 +120,10 @@ impl<'a> ModelInstance<'a> {
             meta,
             ..
         } = self.spec;
-        let row = json!({"ID": id, "Service": name, "Tags": tags, "Address": address, "Port": port, "Meta": meta});
+        let mut row = json!({"ID": id, "Service": name, "Tags": tags, "Address": address, "Port": port, "Meta": meta});
+        if let Some(locality) = self.spec.optional.locality() {
+            row["Locality"] = json!({"Region": locality.region, "Zone": locality.zone});
+        }
         with_version(row, self.node.versions.services[id])
     }
 

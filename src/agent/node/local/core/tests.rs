@@ -56,6 +56,7 @@ impl World {
             address: "10.0.0.1".to_owned(),
             tagged_addresses: empty(),
             meta: empty(),
+            optional: Default::default(),
         };
         let now = StepTime {
             at: Instant::ZERO + seconds(100),

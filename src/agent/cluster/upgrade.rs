@@ -1,0 +1,157 @@
+//! Shows and finalizes an upgrade. The leader's loop raises the level (`leader/formats.rs`).
+
+use crate::agent::cluster::requests::{AttemptEnd, Router};
+use crate::agent::wire::{AgentResponse, Operation, Refusal};
+use crate::api::upgrade::{UpgradeOperation, UpgradeStatus};
+use crate::gossip::MemberStatus;
+use crate::model::{FormatLevel, Requester};
+use crate::raft::{Consistency, Raft};
+use crate::runtime::{Runtime, sleep};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// How long `finalize` waits for the leader's loop and for the commit.
+const FINALIZE_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+impl<R: Runtime> Router<R> {
+    /// Executes `operation` on the leader of the datacenter `dc`.
+    pub(crate) async fn manage_upgrade(
+        &self,
+        requester: &Requester,
+        operation: UpgradeOperation,
+        dc: Option<&str>,
+    ) -> Result<UpgradeStatus, Refusal> {
+        // The leader may be one of the outdated servers, which do not know the request.
+        let is_local = self.federation().other_datacenter(dc).is_none();
+        let outdated = self.servers_announcing_less();
+        if is_local && !outdated.is_empty() && self.format_in_force() < FormatLevel::UPGRADES {
+            return match (operation, self.raft()) {
+                (UpgradeOperation::Status, Some(raft)) => Ok(self.upgrade_status(raft)),
+                _ => Err(upgrade_first(&outdated)),
+            };
+        }
+
+        let federation = self.federation();
+        match federation
+            .operate_in(dc, requester, Operation::Upgrade(operation))
+            .await?
+        {
+            AgentResponse::Upgrade(status) => Ok(status),
+            other => Err(other.unexpected()),
+        }
+    }
+
+    /// The leader's side of [`Router::manage_upgrade`].
+    pub(super) async fn manage_upgrade_here(
+        &self,
+        raft: &Raft<R>,
+        operation: UpgradeOperation,
+    ) -> AttemptEnd<AgentResponse> {
+        // An earlier leader may have raised the level, or a later one.
+        let confirmed = raft
+            .read_view_within(self.config().rpc_hold_timeout, Consistency::Default)
+            .await;
+        let Ok(Ok(active)) = confirmed.map(|view| view.map(|view| view.state.format())) else {
+            return AttemptEnd::Again;
+        };
+
+        match operation {
+            UpgradeOperation::Finalize if active < FormatLevel::NEWEST => self.finalize(raft).await,
+            // The first leader is about to raise it.
+            UpgradeOperation::Require(_) if active == FormatLevel::FIRST => AttemptEnd::Again,
+            UpgradeOperation::Require(needed) if active < needed => {
+                let message = format!(
+                    "the snapshot needs format level {needed}, and level {active} is in force: run 'muster operator upgrade finalize' first"
+                );
+                AttemptEnd::refused(Refusal::Refused(message))
+            }
+            _ => AttemptEnd::Done(Ok(AgentResponse::Upgrade(self.upgrade_status(raft)))),
+        }
+    }
+
+    async fn finalize(&self, raft: &Raft<R>) -> AttemptEnd<AgentResponse> {
+        let term = raft.leadership().term;
+        let deadline = R::now() + FINALIZE_TIMEOUT;
+
+        loop {
+            let status = self.upgrade_status(raft);
+            if status.finalized {
+                return AttemptEnd::Done(Ok(AgentResponse::Upgrade(status)));
+            }
+            if !status.outdated_servers.is_empty() {
+                return AttemptEnd::refused(upgrade_first(&status.outdated_servers));
+            }
+
+            let leadership = raft.leadership();
+            if !leadership.is_us() || leadership.term != term || R::now() >= deadline {
+                let message = "the upgrade was not finalized in time, and may still be: see 'muster operator upgrade status'";
+                return AttemptEnd::refused(Refusal::Unknown(message.to_owned()));
+            }
+
+            // Renewed at every poll, so that it lapses when the caller gives up.
+            self.leader()
+                .request_finalize(R::now() + POLL_INTERVAL * 10);
+            sleep::<R>(POLL_INTERVAL).await;
+        }
+    }
+
+    /// The status as this server knows it.
+    pub(crate) fn upgrade_status(&self, raft: &Raft<R>) -> UpgradeStatus {
+        let active_level = raft.view().state.format();
+        let finalized = active_level >= FormatLevel::NEWEST;
+
+        let known = self.directory().all();
+        let mut outdated: BTreeSet<String> = self.servers_announcing_less().into_iter().collect();
+        let mut failed_servers = Vec::new();
+
+        for (id, configured) in &raft.configuration().servers {
+            let name = configured.server.name.to_string();
+            match known.iter().find(|server| server.id == *id) {
+                Some(server) if server.format < FormatLevel::NEWEST => _ = outdated.insert(name),
+                Some(server) if !server.is_alive() => failed_servers.push(name),
+                Some(_) => {}
+                None => _ = outdated.insert(name),
+            }
+        }
+        failed_servers.sort();
+
+        let is_counting = !finalized && outdated.is_empty();
+        let left = if is_counting {
+            self.leader().finalize_delay_left()
+        } else {
+            None
+        };
+
+        UpgradeStatus {
+            finalized,
+            active_level,
+            newest_level: FormatLevel::NEWEST,
+            oldest_release: active_level.oldest_release().to_owned(),
+            outdated_servers: outdated.into_iter().collect(),
+            failed_servers,
+            finalizes_in_seconds: left.map(|left| left.as_secs()),
+        }
+    }
+
+    /// The servers in the pool that announce an older level than the newest.
+    pub(crate) fn servers_announcing_less(&self) -> Vec<String> {
+        let servers = self.directory().all();
+
+        servers
+            .iter()
+            .filter(|server| {
+                server.status != MemberStatus::Left && server.format < FormatLevel::NEWEST
+            })
+            .map(|server| server.name.to_string())
+            .collect()
+    }
+}
+
+fn upgrade_first(outdated: &[String]) -> Refusal {
+    Refusal::Refused(format!(
+        "not every server reads format level {}: upgrade {} first. Remove a server that is gone for good with 'muster force-leave'",
+        FormatLevel::NEWEST,
+        outdated.join(", ")
+    ))
+}

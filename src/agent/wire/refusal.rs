@@ -1,0 +1,244 @@
+//! Why a request to a server failed, in memory and in a response.
+
+use crate::acl::Denial;
+use crate::api::{RPC_RATE_EXCEEDED, acl};
+use crate::model::codec::optional_fields;
+use crate::model::{ErrorKind, RequestOutcome};
+use crate::raft::LeaderHint;
+use serde::{Deserialize, Serialize};
+
+/// Stands between a server's address and its datacenter in the error of an RPC across the WAN. Older
+/// agents recognize [`Refusal::UnknownRemote`] by it.
+pub(crate) const OF_DATACENTER: &str = " of datacenter ";
+
+/// Why a request failed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[serde(from = "RefusalLayout", into = "RefusalLayout")]
+pub enum Refusal {
+    /// The server is not the leader. The request had no effect.
+    #[error("No cluster leader")]
+    NotLeader(Option<LeaderHint>),
+    /// No leader with a quorum was found in time. The request had no effect.
+    #[error("No cluster leader")]
+    NoLeader,
+    /// This agent knows no live server.
+    #[error("No known Consul servers")]
+    NoServers,
+    /// This agent has no route to the datacenter.
+    #[error("No path to datacenter")]
+    NoPath,
+    /// A limit was reached, or something that the request needs is unavailable. It had no effect.
+    #[error("{0}")]
+    Full(String),
+    /// The request may or may not have taken effect.
+    #[error("{0}")]
+    Unknown(String),
+    /// The request was rejected, and a retry would be too.
+    #[error("{0}")]
+    Refused(String),
+    /// The request's token is invalid or lacks a permission.
+    #[error("{0}")]
+    Denied(Denial),
+    /// The request needs ACLs, which are disabled on the server.
+    #[error("{}", acl::DISABLED)]
+    AclDisabled,
+    /// This client agent's RPC rate limit was reached. The request had no effect.
+    #[error("{RPC_RATE_EXCEEDED}")]
+    RateLimited,
+    /// A server forwarded the request to another datacenter, and got no response. It may or may not
+    /// have taken effect.
+    #[error("{0}")]
+    UnknownRemote(String),
+}
+
+impl Refusal {
+    pub(crate) fn kind(&self) -> ErrorKind {
+        match self {
+            Refusal::NotLeader(_)
+            | Refusal::NoLeader
+            | Refusal::NoServers
+            | Refusal::NoPath
+            | Refusal::Full(_) => ErrorKind::Unavailable,
+            Refusal::RateLimited => ErrorKind::RateLimited,
+            Refusal::Unknown(_) => ErrorKind::UnknownOutcome,
+            Refusal::UnknownRemote(_) => ErrorKind::UnknownRemoteOutcome,
+            Refusal::Refused(_) => ErrorKind::Rejected,
+            Refusal::AclDisabled => ErrorKind::AclDisabled,
+            Refusal::Denied(denial) => denial.kind(),
+        }
+    }
+
+    pub(crate) fn outcome(&self) -> RequestOutcome {
+        self.kind().outcome()
+    }
+
+    /// Whether the request's token is invalid or lacks a permission.
+    pub(crate) fn is_denial(&self) -> bool {
+        matches!(self, Refusal::Denied(_))
+    }
+
+    fn of_kind(kind: ErrorKind, message: String) -> Refusal {
+        match kind {
+            ErrorKind::Unavailable => Refusal::Full(message),
+            ErrorKind::RateLimited => Refusal::RateLimited,
+            ErrorKind::UnknownOutcome => Refusal::Unknown(message),
+            ErrorKind::UnknownRemoteOutcome => Refusal::UnknownRemote(message),
+            ErrorKind::Rejected => Refusal::Refused(message),
+            ErrorKind::AclDisabled => Refusal::AclDisabled,
+            ErrorKind::TokenNotFound => Refusal::Denied(Denial::NotFound),
+            ErrorKind::TokenInvalid => Refusal::Denied(Denial::Invalid(message)),
+            ErrorKind::PermissionDenied => Refusal::Denied(Denial::forbidden_with(&message)),
+        }
+    }
+
+    /// Recovers the kind of an error from a release up to 0.3.0, which sends only the outcome and
+    /// the message. Nothing else in the agent looks at a refusal's message.
+    pub(super) fn with_kind_of_older_text(self) -> Refusal {
+        match self {
+            Refusal::Refused(text) if text == acl::DISABLED => Refusal::AclDisabled,
+            Refusal::Refused(text) => match Denial::from_older_text(&text) {
+                Some(denial) => Refusal::Denied(denial),
+                None => Refusal::Refused(text),
+            },
+            Refusal::Unknown(text) if text.contains(OF_DATACENTER) => Refusal::UnknownRemote(text),
+            other => other,
+        }
+    }
+}
+
+impl From<Denial> for Refusal {
+    fn from(denial: Denial) -> Refusal {
+        Refusal::Denied(denial)
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct RefusalLayout {
+    base: BaseRefusal,
+    #[serde(default)]
+    optional: RefusalFields,
+}
+
+/// The refusals that every release reads.
+#[derive(Serialize, Deserialize)]
+enum BaseRefusal {
+    NotLeader(Option<LeaderHint>),
+    NoLeader,
+    NoServers,
+    NoPath,
+    NoEffect(String),
+    Unknown(String),
+    Rejected(String),
+}
+
+optional_fields! {
+    struct RefusalFields {
+        /// An [`ErrorKind`]'s code. Only an older release omits it.
+        1 => kind: Option<u16>,
+    }
+}
+
+impl From<Refusal> for RefusalLayout {
+    fn from(refusal: Refusal) -> RefusalLayout {
+        let base = match (&refusal, refusal.outcome()) {
+            (Refusal::NotLeader(hint), _) => BaseRefusal::NotLeader(*hint),
+            (Refusal::NoLeader, _) => BaseRefusal::NoLeader,
+            (Refusal::NoServers, _) => BaseRefusal::NoServers,
+            (Refusal::NoPath, _) => BaseRefusal::NoPath,
+            (_, RequestOutcome::NoEffect) => BaseRefusal::NoEffect(refusal.to_string()),
+            (_, RequestOutcome::Unknown) => BaseRefusal::Unknown(refusal.to_string()),
+            (_, RequestOutcome::Rejected) => BaseRefusal::Rejected(refusal.to_string()),
+        };
+
+        RefusalLayout {
+            base,
+            optional: RefusalFields {
+                kind: Some(refusal.kind().code()),
+            },
+        }
+    }
+}
+
+impl From<RefusalLayout> for Refusal {
+    fn from(RefusalLayout { base, optional }: RefusalLayout) -> Refusal {
+        let (base_kind, message) = match base {
+            BaseRefusal::NotLeader(hint) => return Refusal::NotLeader(hint),
+            BaseRefusal::NoLeader => return Refusal::NoLeader,
+            BaseRefusal::NoServers => return Refusal::NoServers,
+            BaseRefusal::NoPath => return Refusal::NoPath,
+            BaseRefusal::NoEffect(message) => (ErrorKind::Unavailable, message),
+            BaseRefusal::Unknown(message) => (ErrorKind::UnknownOutcome, message),
+            BaseRefusal::Rejected(message) => (ErrorKind::Rejected, message),
+        };
+
+        match optional.kind {
+            Some(code) => Refusal::of_kind(ErrorKind::of_code(code).unwrap_or(base_kind), message),
+            None => Refusal::of_kind(base_kind, message).with_kind_of_older_text(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{BaseRefusal, Denial, Refusal, RefusalFields, RefusalLayout};
+    use crate::model::FormatLevel;
+    use crate::model::codec::{decode, encode};
+    use serde::Serialize;
+
+    fn received(layout: FormatLevel, sent: &impl Serialize) -> Refusal {
+        let what = "refusal";
+        decode(what, layout.version(), &encode(layout.version(), sent)).unwrap()
+    }
+
+    #[test]
+    fn every_kind_arrives_in_both_layouts() {
+        let refusals = [
+            Refusal::NotLeader(None),
+            Refusal::NoPath,
+            Refusal::Full("busy".to_owned()),
+            Refusal::Unknown("lost".to_owned()),
+            Refusal::UnknownRemote("server 10.0.0.1:8300 of datacenter dc2: lost".to_owned()),
+            Refusal::Refused("no".to_owned()),
+            Refusal::AclDisabled,
+            Denial::NotFound.into(),
+            Denial::Invalid("ACL not found: it has expired".to_owned()).into(),
+            Denial::Invalid(Denial::NOT_BOOTSTRAPPED.to_owned()).into(),
+            Denial::Forbidden("it lacks key:write".to_owned()).into(),
+        ];
+
+        for refusal in refusals {
+            assert_eq!(received(FormatLevel::FIRST, &refusal), refusal);
+            assert_eq!(received(FormatLevel::OPTIONAL_FIELDS, &refusal), refusal);
+        }
+    }
+
+    #[test]
+    fn at_level_5_the_message_decides_nothing() {
+        let refusals = [
+            Refusal::Refused("Permission denied: says a key's name".to_owned()),
+            Refusal::Refused("ACL not found".to_owned()),
+            Refusal::Refused("ACL support disabled".to_owned()),
+            Refusal::Unknown("the leader of datacenter dc1 is gone".to_owned()),
+            Refusal::UnknownRemote("reworded".to_owned()),
+            Denial::Invalid("reworded".to_owned()).into(),
+            Refusal::RateLimited,
+        ];
+
+        for refusal in refusals {
+            assert_eq!(received(FormatLevel::OPTIONAL_FIELDS, &refusal), refusal);
+        }
+    }
+
+    #[test]
+    fn a_kind_of_a_newer_release_keeps_its_outcome() {
+        let sent = RefusalLayout {
+            base: BaseRefusal::Unknown("why".to_owned()),
+            optional: RefusalFields { kind: Some(999) },
+        };
+
+        assert_eq!(
+            received(FormatLevel::OPTIONAL_FIELDS, &sent),
+            Refusal::Unknown("why".to_owned())
+        );
+    }
+}

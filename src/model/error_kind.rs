@@ -1,0 +1,92 @@
+//! The kinds of errors, by which statuses and retries are decided. An error's message is only for
+//! people, and for Consul's clients.
+
+/// Why a request failed.
+///
+/// The numbers are sent between agents. An agent that does not know one falls back to the
+/// request's outcome, so a kind can be added without a format level.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// The request had no effect, and a retry may succeed: there was no leader, or a limit was
+    /// reached.
+    Unavailable = 1,
+    /// The request may or may not have taken effect.
+    UnknownOutcome = 2,
+    /// The request had no effect, and a retry would fail too.
+    Rejected = 3,
+    /// A client agent's RPC rate limit was reached.
+    RateLimited = 4,
+    /// The outcome is unknown because another datacenter did not respond.
+    UnknownRemoteOutcome = 5,
+    /// The request needs ACLs, which are disabled.
+    AclDisabled = 6,
+    /// No token has this secret.
+    TokenNotFound = 7,
+    /// The token has expired, or cannot be resolved or issued.
+    TokenInvalid = 8,
+    /// The token lacks a permission.
+    PermissionDenied = 9,
+}
+
+/// What became of a request that failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum RequestOutcome {
+    /// It is safe to retry, and that may succeed.
+    NoEffect,
+    /// It may still take effect.
+    Unknown,
+    /// It had no effect, and fails again until the cause is removed.
+    Rejected,
+}
+
+impl ErrorKind {
+    const ALL: [ErrorKind; 9] = [
+        ErrorKind::Unavailable,
+        ErrorKind::UnknownOutcome,
+        ErrorKind::Rejected,
+        ErrorKind::RateLimited,
+        ErrorKind::UnknownRemoteOutcome,
+        ErrorKind::AclDisabled,
+        ErrorKind::TokenNotFound,
+        ErrorKind::TokenInvalid,
+        ErrorKind::PermissionDenied,
+    ];
+
+    pub(crate) fn code(self) -> u16 {
+        self as u16
+    }
+
+    /// `None` for the kind of a newer release.
+    pub(crate) fn of_code(code: u16) -> Option<ErrorKind> {
+        ErrorKind::ALL.into_iter().find(|kind| kind.code() == code)
+    }
+
+    pub(crate) fn outcome(self) -> RequestOutcome {
+        match self {
+            ErrorKind::Unavailable | ErrorKind::RateLimited => RequestOutcome::NoEffect,
+            ErrorKind::UnknownOutcome | ErrorKind::UnknownRemoteOutcome => RequestOutcome::Unknown,
+            ErrorKind::Rejected
+            | ErrorKind::AclDisabled
+            | ErrorKind::TokenNotFound
+            | ErrorKind::TokenInvalid
+            | ErrorKind::PermissionDenied => RequestOutcome::Rejected,
+        }
+    }
+
+    /// Whether the request's token is at fault, and not its permissions.
+    pub(crate) fn is_of_the_token(self) -> bool {
+        matches!(self, ErrorKind::TokenNotFound | ErrorKind::TokenInvalid)
+    }
+}
+
+impl RequestOutcome {
+    /// The value of the header `X-Muster-Outcome`.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            RequestOutcome::NoEffect => "no-effect",
+            RequestOutcome::Unknown => "unknown",
+            RequestOutcome::Rejected => "rejected",
+        }
+    }
+}
