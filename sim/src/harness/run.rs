@@ -199,7 +199,10 @@ where
                     (w.trace.is_full, w.journals_requests) = (options.traces, options.requests)
                 });
                 world::with(|w| w.timeline = options.timeline.then(Timeline::default));
-                scenario().await
+
+                let value = scenario().await;
+                audit_raft();
+                value
             })
         }));
         // Taken only now, because tasks that were ready when the scenario ended still ran.
@@ -211,6 +214,14 @@ where
     });
     drop(PANIC.take());
     simulated
+}
+
+/// Checks Raft's invariants on every cluster that the run has had.
+fn audit_raft() {
+    let audit = world::with(|w| std::mem::take(&mut w.raft_audit));
+    let violations = crate::invariants::raft::audit(audit);
+
+    world::with(|w| w.failures.extend(violations));
 }
 
 /// Drops the remaining tasks. Tasks that wait for each other form reference cycles and would leak megabytes per run.

@@ -89,6 +89,16 @@ pub fn note(text: String) {
     world::with(|w| w.note(Topic::Script, text));
 }
 
+/// Declares that the script breaks `assumption` from now on, which excuses the invariants that need it.
+pub fn break_assumption(assumption: crate::record::RaftAssumption) {
+    note(format!(
+        "the script breaks Raft's assumption {assumption:?}"
+    ));
+
+    let now = world::now();
+    world::with(|w| w.raft_audit.broken.push((assumption, now)));
+}
+
 /// Retries a request for up to 30 s until it returns 200, and returns its JSON body.
 pub async fn insist(
     agent: HostId,

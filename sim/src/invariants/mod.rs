@@ -27,10 +27,11 @@ mod new_disk;
 mod one_log;
 mod one_vote;
 mod quorum_margin;
+pub mod raft;
 mod reference;
 mod rows;
 mod server_observer;
-pub(crate) mod snapshot_equality;
+mod snapshot_equality;
 mod stale;
 pub mod state_model;
 mod steady_leader;
@@ -104,25 +105,14 @@ impl CheckResult {
     }
 }
 
-/// Checks the Raft, KV and recovery invariants, and linearizability.
+/// Checks the KV and recovery invariants, those that need the injected faults, and linearizability.
+/// [`raft::audit`] has Raft's.
 pub fn check(record: &Record, history: &History) -> CheckResult {
     let reference = Reference::of(&record.applied);
     let mut violations = Vec::new();
-    violations.extend(election::violations(&record.roles));
-    violations.extend(one_vote::violations(&record.votes));
-    violations.extend(one_log::violations(&record.applied, &record.installed));
     violations.extend(reference.disagreements(&record.applied));
-    violations.extend(completeness::violations(&record.roles, &record.applied));
-    violations.extend(monotonic::violations(&record.gauges, &record.wipes));
-    violations.extend(durable_quorum::violations(record));
-    violations.extend(commit_stays::violations(record));
-    violations.extend(voter_changes::violations(record));
     violations.extend(quorum_margin::violations(record));
-    violations.extend(snapshot_equality::violations(record));
     violations.extend(steady_leader::violations(record));
-    violations.extend(durable_vote::violations(record));
-    violations.extend(failed_sync::violations(&record.disks));
-    violations.extend(new_disk::violations(record));
     violations.extend(blocking::restore::violations(record));
     violations.extend(stale::violations(history, record, &reference));
     let shapes = record.malformed.iter().map(|m| Violation {

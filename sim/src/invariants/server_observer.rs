@@ -24,7 +24,10 @@ pub struct ServerObserver {
     host: HostId,
     process: u64,
     disk: u32,
+    /// The scenario's record.
     records: Records,
+    /// This process's part of the [audit](crate::record::RaftAudit).
+    audited: Records,
     /// As of the last entry.
     rows: Arc<Mutex<Rows>>,
 }
@@ -42,9 +45,14 @@ impl ServerObserver {
     pub fn take(host: HostId, records: &Records) -> ServerObserver {
         let (process, at) = world::with(|w| (w.host(host).process, w.now()));
         records.with(|r| r.boots.push(Boot { at, agent: host }));
+
+        let audited = Records::default();
+        world::with(|w| w.raft_audit.processes.push(audited.clone()));
+
         ServerObserver {
             host,
             process,
+            audited,
             disk: world::with(|w| w.host(host).disk),
             records: records.clone(),
             rows: Arc::default(),
@@ -53,9 +61,14 @@ impl ServerObserver {
 
     /// Records the server's node ID.
     pub fn of_server(self, id: NodeId) -> ServerObserver {
-        self.records
-            .with(|r| r.identities.insert((self.host, self.disk), id));
+        self.record(|r| _ = r.identities.insert((self.host, self.disk), id));
         self
+    }
+
+    /// Makes an observation in both records.
+    fn record(&self, observe: impl Fn(&mut Record)) {
+        self.records.with(&observe);
+        self.audited.with(&observe);
     }
 
     fn check_rows(&self, index: Index, command: &Command, state: &State) {
@@ -178,18 +191,18 @@ impl ServerObserver {
         }
         self.check_configuration(configuration.index, stats.snapshot_index);
         let last = (stats.last_log_term, stats.last_log_index);
-        self.records.with(|r| {
-            r.gauges.push(gauge);
-            if leads {
-                *led = stats.term;
-                r.roles.push(RoleChange {
-                    at,
-                    server: self.host,
-                    term: stats.term,
-                    last,
-                });
-            }
-        });
+
+        self.record(|r| r.gauges.push(gauge));
+        if leads {
+            *led = stats.term;
+            let role = RoleChange {
+                at,
+                server: self.host,
+                term: stats.term,
+                last,
+            };
+            self.record(|r| r.roles.push(role));
+        }
     }
 }
 
@@ -210,15 +223,17 @@ impl Observer for ServerObserver {
         changes
             .into_iter()
             .for_each(|stamped| self.check_rows(entry.index, &stamped.command, entry.state));
-        if changes
-            .is_some_and(|stamped| matches!(stamped.command, Command::Acl(_) | Command::Restore(_)))
-        {
-            self.records.with(|r| {
-                _ = r
-                    .acls
-                    .entry(entry.index)
-                    .or_insert_with(|| acl_rows(entry.state))
-            });
+        if changes.is_some_and(|stamped| {
+            matches!(
+                stamped.command,
+                Command::Acl(_)
+                    | Command::Restore(_)
+                    | Command::Identity(_)
+                    | Command::Migration(_)
+            )
+        }) {
+            let rows = acl_rows(entry.state);
+            self.record(|r| _ = r.acls.entry(entry.index).or_insert_with(|| rows.clone()));
         }
         let whole = changes.map(|stamped| Arc::new(stamped.command.clone()));
         let state = entry.index.is_multiple_of(DIGEST_EVERY).then(|| {
@@ -247,12 +262,11 @@ impl Observer for ServerObserver {
         if let Some(catalog) = applied.catalog() {
             trace_line(server, format_args!("applied {index} {catalog:?}"));
         }
-        self.records.with(|r| r.applied.push(applied));
+        self.record(|r| r.applied.push(applied.clone()));
     }
 
     fn configured(&self, index: Index, voters: &[BTreeSet<NodeId>]) {
-        self.records
-            .with(|r| r.voters.insert(index, voters.to_vec()));
+        self.record(|r| _ = r.voters.insert(index, voters.to_vec()));
         self.note_change(index, voters);
     }
 
@@ -264,8 +278,7 @@ impl Observer for ServerObserver {
                 format!("{} loads a snapshot of index {index}", self.host),
             )
         });
-        self.records
-            .with(|r| r.loaded.push((now(), self.host, index, state.clone())));
+        self.record(|r| r.loaded.push((now(), self.host, index, state.clone())));
         let installed = Installed {
             at: now(),
             server: self.host,
@@ -274,7 +287,7 @@ impl Observer for ServerObserver {
             term,
             state: digest(&state.encode()),
         };
-        self.records.with(|r| r.installed.push(installed));
+        self.record(|r| r.installed.push(installed));
     }
 
     fn snapshotting(&self, index: Index, configuration: Index) {
@@ -288,7 +301,7 @@ impl Observer for ServerObserver {
                 format!("{} grants its vote in term {term}", self.host),
             )
         });
-        self.records.with(|r| {
+        self.record(|r| {
             r.votes.push(Granted {
                 at: now(),
                 voter: self.host,

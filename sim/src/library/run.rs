@@ -116,8 +116,12 @@ fn simulate(simulation: Simulation, plan: Plan, options: ViewOptions, pulse: Arc
             ..Findings::default()
         })
     });
-    // Muster's own invariants presume the simulator's workloads, and count a program's logged error as a violation.
-    finished.footprint.failures.clear();
+    // Muster's other invariants presume the simulator's workloads, and count a program's logged error
+    // as a violation.
+    finished
+        .footprint
+        .failures
+        .retain(|violation| crate::invariants::raft::holds_for_any_workload(violation.id));
     Report::new(plan, finished)
 }
 

@@ -84,12 +84,14 @@ async fn simulate() -> Result<u64, String> {
             operator.converge().await?;
         }
     }
-    // Recovery rewrites the log, so Raft's invariants end here.
+    // The recovery rewrites the log that these checks replay.
     for violation in
         crate::invariants::check(&world::with(|w| w.seen.take()), &History::default()).violations
     {
         world::with(|w| w.fail(violation.id, violation.message));
     }
+
+    crate::harness::script::break_assumption(crate::record::RaftAssumption::NoForcedRecovery);
     operator.recover()?;
     operator.converge().await.map(|()| STEPS)
 }

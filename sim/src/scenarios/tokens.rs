@@ -4,7 +4,7 @@
 use crate::harness::script::{configure, cut, heal, insist, request};
 use crate::harness::workload::{Connection, Reply};
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::invariants::snapshot_equality;
+
 use crate::plan::{FaultKind, FaultProfile, Plan, ScenarioOverrides};
 use crate::record::{HostId, Prng, Violation};
 use crate::world::runtime::KernelWait;
@@ -192,9 +192,7 @@ pub async fn tokens(plan: Arc<Plan>) -> Findings {
     shared
         .counts
         .insert("snapshots", record.loaded.len() as u64);
-    shared
-        .violations
-        .extend(snapshot_equality::violations(&record));
+
     Findings {
         violations: shared.violations.clone(),
         counts: shared.counts.clone(),

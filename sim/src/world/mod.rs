@@ -24,7 +24,9 @@ pub use network::{FIRST_RETRANSMISSION, Network, NetworkConfig};
 
 use crate::checker::Nanos;
 use crate::record::trace::Trace;
-use crate::record::{Entry, HostId, InjectedFault, Prng, Records, SUPERVISOR, Violation};
+use crate::record::{
+    Entry, HostId, InjectedFault, Prng, RaftAudit, Records, SUPERVISOR, Violation,
+};
 use crate::world::runtime::disk::DiskState;
 use crate::world::runtime::meter;
 use crate::world::runtime::tcp::Connections;
@@ -57,6 +59,8 @@ pub struct World {
     pub seen: Records,
     /// The observations of servers of other datacenters, whose logs are not that of `seen`.
     pub seen_elsewhere: BTreeMap<HostId, Records>,
+    /// The observations that Raft's invariants check.
+    pub raft_audit: RaftAudit,
     /// The faults injected so far.
     pub injected: Vec<InjectedFault>,
     /// The human-readable event log.
@@ -111,6 +115,7 @@ pub fn begin(seed: u64, text: Option<Box<dyn Write + Send>>) {
         connections: Connections::default(),
         failures: Vec::new(),
         seen: Records::default(),
+        raft_audit: RaftAudit::default(),
         seen_elsewhere: BTreeMap::new(),
         injected: Vec::new(),
         journal: Vec::new(),
@@ -271,7 +276,7 @@ impl World {
     /// Gives a host whose process is dead an empty disk.
     pub fn replace_disk(&mut self, host_id: HostId) {
         let (rng, at) = (Prng::new(self.seed, "disk", host_id.0.into()), self.now());
-        self.seen.with(|record| record.wipes.push((at, host_id)));
+        self.raft_audit.wipes.push((at, host_id));
         let host = self.host(host_id);
         host.disk += 1;
         let old = std::mem::replace(

@@ -70,7 +70,11 @@ fn checked(change: impl FnOnce(&mut Record)) -> Vec<&'static str> {
         ..Record::default()
     };
     change(&mut record);
-    ids(&check(&record, &History::default()).violations)
+
+    let mut found = super::raft::violations(&record);
+    found.extend(check(&record, &History::default()).violations);
+    found.sort_by_key(|violation| violation.at);
+    ids(&found)
 }
 
 fn found(value: &str, modify: u64, create: u64) -> Option<Found> {

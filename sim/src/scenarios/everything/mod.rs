@@ -119,9 +119,6 @@ async fn observe(plan: Arc<Plan>) -> Observed {
     await_sync(&cluster, &primary, &log).await;
 
     let mut record = world::with(|w| w.seen.take());
-    record
-        .disks
-        .retain(|event| datacenter_of(event.server) == PRIMARY);
     record.recovery = Some(recovery);
     let others = world::with(|w| {
         w.seen_elsewhere

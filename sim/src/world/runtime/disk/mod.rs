@@ -294,7 +294,7 @@ impl SimFile {
                 file,
                 what,
             });
-        w.seen.with(|record| record.disks.extend(events));
+        w.raft_audit.disks.extend(events);
     }
 
     fn entry(&self, kind: &'static str, number: u64) -> Entry {
