@@ -1,29 +1,40 @@
 //! Muster: service discovery, health checking, configuration and coordination in one binary.
 //!
-//! The layers, from the bottom (see `ARCHITECTURE.md`): [`model`], [`config`], [`acl`]; the sans-IO state machines
-//! [`gossip`], [`health`], [`state`] and [`watch`], and [`filter`]; [`api`]; [`logic`] and [`dns`]; [`runtime`],
-//! [`tls`], [`rpc`] and [`raft`]; [`agent`]; [`cli`]. A layer imports only lower ones.
+//! Use [`cli::run`] for the whole program, or [`agent`], [`config`], [`runtime`] and the types of
+//! [`model`] to embed an agent.
 //!
-//! Other crates are meant to use [`cli::run`] for the whole program, [`agent`], [`config`] and [`runtime`] to embed an
-//! agent, and the types of [`model`]. The other modules are public for the simulator, benchmarks and fuzz targets.
+//! Further modules are public for the simulator, the benchmarks and the fuzz targets, and are hidden
+//! here. `ARCHITECTURE.md` describes them.
 
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod acl;
 pub mod agent;
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod api;
 pub mod cli;
 pub mod config;
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod dns;
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod filter;
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod gossip;
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod health;
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod logic;
 pub mod model;
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod raft;
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod rpc;
 pub mod runtime;
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod state;
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod tls;
 mod ui;
+#[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod watch;
 
 #[cfg(test)]
