@@ -1,6 +1,6 @@
 //! F6: a vote is durable before it is granted, and term and candidate are written atomically.
 
-use crate::record::observation::OnDisk;
+use crate::record::observation::{DiskEvent, OnDisk};
 use crate::record::{Record, Violation};
 use std::collections::BTreeMap;
 
@@ -38,6 +38,37 @@ pub(super) fn violations(record: &Record) -> Vec<Violation> {
             });
         }
     }
+
+    // A candidate's vote for itself is sent to nobody. With one server it is the only vote.
+    for role in &record.roles {
+        let is_own_vote = |event: &&DiskEvent| {
+            let owner = record.identities.get(&(event.server, event.disk));
+            event.server == role.server
+                && owner.is_some_and(|id| event.what == OnDisk::Vote(role.term, *id))
+        };
+        let is_observed = record
+            .identities
+            .keys()
+            .any(|(server, _)| *server == role.server);
+        let was_durable = votes
+            .iter()
+            .copied()
+            .filter(is_own_vote)
+            .any(|event| event.at <= role.at);
+
+        if is_observed && !was_durable {
+            let message = format!(
+                "{} led term {} before its own vote was on its disk",
+                role.server, role.term
+            );
+            found.push(Violation {
+                id: ID,
+                message,
+                at: role.at,
+            });
+        }
+    }
+
     // Two writes would first pair the new term with the old candidate.
     let mut first = BTreeMap::new();
     for event in &votes {

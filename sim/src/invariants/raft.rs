@@ -56,13 +56,13 @@ pub(super) fn violations(record: &Record) -> Vec<Violation> {
 #[cfg(test)]
 mod tests {
     use super::audit;
-    use crate::record::observation::{Installed, RoleChange};
+    use crate::record::observation::{DiskEvent, Installed, OnDisk, RoleChange};
     use crate::record::{HostId, RaftAssumption, RaftAudit, Records};
     use muster::model::NodeId;
 
     /// The server `host`, which has these voters, leads term 1, and has its own state at index 8.
     fn leader(host: u8, voters: &[u128]) -> Records {
-        let server = HostId(host.into());
+        let server = HostId(host);
         let at = u64::from(host);
 
         let records = Records::default();
@@ -93,8 +93,18 @@ mod tests {
     }
 
     fn ids(processes: Vec<Records>, broken: Vec<(RaftAssumption, u64)>) -> Vec<&'static str> {
+        let own_vote = |host: u8| DiskEvent {
+            at: 0,
+            server: HostId(host),
+            disk: 0,
+            process: 0,
+            file: 1,
+            what: OnDisk::Vote(1, NodeId::from_u128(host.into())),
+        };
+
         let found = audit(RaftAudit {
             processes,
+            disks: (1..=4).map(own_vote).collect(),
             broken,
             ..RaftAudit::default()
         });

@@ -30,6 +30,17 @@ fn on_disk(server: u8, second: u64, what: OnDisk) -> DiskEvent {
     }
 }
 
+/// Records these leaders, each with a durable vote for itself.
+fn elect(record: &mut Record, roles: Vec<RoleChange>) {
+    for role in &roles {
+        let HostId(server) = role.server;
+        record
+            .disks
+            .push(on_disk(server, 0, OnDisk::Vote(role.term, id(server))));
+    }
+    record.roles = roles;
+}
+
 /// Servers 1 to 3 vote and 4 does not. Entries 5 to 8 are on the disks of `holders` when they are applied.
 fn held_by(holders: &[u8], change: impl FnOnce(&mut Record)) -> Vec<&'static str> {
     checked(|record| {
@@ -84,8 +95,10 @@ fn a_commit_of_an_older_terms_entry_by_count_is_wrong() {
         last,
     };
     assert_eq!(
-        held_by(&[1, 2], |record| record.roles =
-            vec![leads(1, 8, 3, (1, 8)), leads(3, 9, 4, (2, 7))]),
+        held_by(&[1, 2], |record| elect(
+            record,
+            vec![leads(1, 8, 3, (1, 8)), leads(3, 9, 4, (2, 7))]
+        )),
         ["R4-leader-completeness"]
     );
 }
@@ -153,6 +166,27 @@ fn a_vote_has_to_be_durable_first_and_together_with_its_term() {
             vec!["F6-vote-is-durable"]
         ]
     );
+}
+
+#[test]
+fn a_leaders_vote_for_itself_has_to_be_durable_first() {
+    let leads_after = |synced, candidate| {
+        held_by(&[1, 2], |record| {
+            record
+                .disks
+                .push(on_disk(1, synced, OnDisk::Vote(2, id(candidate))));
+            record.roles.push(RoleChange {
+                at: 9 * SECOND,
+                server: HostId(1),
+                term: 2,
+                last: (1, 8),
+            });
+        })
+    };
+
+    assert_eq!(leads_after(9, 1), RIGHT);
+    assert_eq!(leads_after(10, 1), ["F6-vote-is-durable"]);
+    assert_eq!(leads_after(9, 2), ["F6-vote-is-durable"]);
 }
 
 #[test]

@@ -129,11 +129,15 @@ mod tests {
         let names = |calls: &[&str]| -> BTreeSet<&str> {
             let asked = calls.iter().flat_map(|call| {
                 product
-                    .split(&format!("{call}(\""))
+                    .split(&format!("{call}("))
                     .skip(1)
                     .collect::<Vec<_>>()
             });
-            asked.filter_map(|rest| rest.split('"').next()).collect()
+
+            // rustfmt may put the name on a line of its own.
+            asked
+                .filter_map(|rest| rest.trim_start().strip_prefix('"')?.split('"').next())
+                .collect()
         };
         let unlisted = &names(&["if_planted!", "is_planted", "is_planted_every"])
             - &ALL
@@ -147,7 +151,13 @@ mod tests {
             BUGGIFY_POINTS.iter().map(|(name, _)| *name).collect()
         );
         assert_eq!(
-            names(&[" reached", "!reached", "is_at_bound", "takes_rare_turn"]),
+            names(&[
+                " reached",
+                "!reached",
+                "::reached",
+                "is_at_bound",
+                "takes_rare_turn"
+            ]),
             BUGGIFY_POINTS
                 .iter()
                 .chain(PLACES)
