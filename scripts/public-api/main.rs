@@ -1,7 +1,7 @@
 //! Prints a line for each public item in rustdoc's JSON files, for `.ci/api` to compare.
 
 use regex::Regex;
-use serde_json::Value;
+use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::error::Error;
 
@@ -9,17 +9,30 @@ fn main() -> Result<(), Box<dyn Error>> {
     let normalizer = Normalizer::new()?;
 
     for path in std::env::args().skip(1) {
-        let required = required_methods(&path)?;
-        let api = public_api::Builder::from_rustdoc_json(&path).omit_blanket_impls(true).build()?;
+        let document: Value = serde_json::from_slice(&std::fs::read(&path)?)?;
+        let index = document["index"].as_object().ok_or("no index")?;
+        let required = required_methods(index);
+        let implemented = implemented_methods(index);
+
+        let api = public_api::Builder::from_rustdoc_json(&path)
+            .omit_blanket_impls(true)
+            .build()?;
 
         for item in api.items() {
+            let id = u64::from(item.id().0);
+            if implemented.contains(&id) {
+                continue;
+            }
+
             let line = item.to_string();
             let Some(normalized) = normalizer.apply(&line) else {
                 continue;
             };
             println!("{normalized}");
 
-            if required.contains(&u64::from(item.id().0)) && let Some(own_path) = normalizer.path.find(&line) {
+            if required.contains(&id)
+                && let Some(own_path) = normalizer.path.find(&line)
+            {
                 println!("required {}", own_path.as_str());
             }
         }
@@ -29,12 +42,31 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 /// The IDs of the trait methods that have no default.
-fn required_methods(path: &str) -> Result<BTreeSet<u64>, Box<dyn Error>> {
-    let document: Value = serde_json::from_slice(&std::fs::read(path)?)?;
-    let items = document["index"].as_object().ok_or("no index")?.values();
+fn required_methods(index: &Map<String, Value>) -> BTreeSet<u64> {
+    index
+        .values()
+        .filter(|item| item["inner"]["function"]["has_body"] == false)
+        .filter_map(|item| item["id"].as_u64())
+        .collect()
+}
 
-    let required = items.filter(|item| item["inner"]["function"]["has_body"] == false);
-    Ok(required.filter_map(|item| item["id"].as_u64()).collect())
+/// The IDs of the methods in trait impls. The trait fixes their signatures, so the line of the impl
+/// says all, whether it is derived or written by hand.
+fn implemented_methods(index: &Map<String, Value>) -> BTreeSet<u64> {
+    let is_function = |id: &u64| {
+        let item = index.get(&id.to_string());
+        item.is_some_and(|item| item["inner"]["function"].is_object())
+    };
+
+    index
+        .values()
+        .map(|item| &item["inner"]["impl"])
+        .filter(|block| block["trait"].is_object())
+        .filter_map(|block| block["items"].as_array())
+        .flatten()
+        .filter_map(Value::as_u64)
+        .filter(is_function)
+        .collect()
 }
 
 /// Removes from a line what a user of the item cannot notice.
@@ -63,12 +95,24 @@ impl Normalizer {
         // An item is listed under its public path. The types that it mentions appear under the path
         // of their definition, which changes when they move.
         let is_impl = line.starts_with("impl");
-        let own_path = if is_impl { line.rfind(" for ").map(|at| at + " for ".len()) } else { self.path.find(line).map(|found| found.start()) };
+        let own_path = if is_impl {
+            line.rfind(" for ").map(|at| at + " for ".len())
+        } else {
+            self.path.find(line).map(|found| found.start())
+        };
         let shortened = self.path.replace_all(line, |found: &regex::Captures<'_>| {
             let whole = found.get(0).expect("the match itself");
-            if Some(whole.start()) == own_path { whole.as_str().to_owned() } else { found[1].to_owned() }
+            if Some(whole.start()) == own_path {
+                whole.as_str().to_owned()
+            } else {
+                found[1].to_owned()
+            }
         });
 
-        Some(self.parameter_name.replace_all(&shortened, "$1").into_owned())
+        Some(
+            self.parameter_name
+                .replace_all(&shortened, "$1")
+                .into_owned(),
+        )
     }
 }
