@@ -86,6 +86,10 @@ impl TwoClusters {
         old[0].until("web is healthy", || {
             old[0].resolves("web.service.consul", 1).1
         });
+        // A session needs this check. The leader registers it, possibly after the agent's services.
+        old[0].until("the host has its serfHealth check", || {
+            old[0].has("/v1/health/node/n5", "serfHealth")
+        });
         TwoClusters {
             app: host.token(APP_RULES).secret,
             old,
