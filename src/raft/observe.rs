@@ -33,6 +33,10 @@ pub trait Observer: Send + Sync {
     /// A snapshot of `index` is taken or installed, and the state machine has the voters of entry `configuration`.
     fn snapshotting(&self, _index: Index, _configuration: Index) {}
 
+    /// The agent has recorded an incident.
+    #[doc(hidden)]
+    fn incident(&self, _kind: crate::model::IncidentKind) {}
+
     /// This server is about to grant its vote to `candidate` in `term`.
     fn voted(&self, term: u64, candidate: NodeId);
 }

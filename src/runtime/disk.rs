@@ -78,6 +78,21 @@ pub fn is_no_room(error: &io::Error) -> bool {
     )
 }
 
+/// Whether a read failed because of the medium, as at a bad sector, and not for lack of a permission or a resource.
+pub(crate) fn is_media_error(error: &io::Error) -> bool {
+    use rustix::io::Errno;
+
+    match Errno::from_io_error(error) {
+        Some(errno) => [Errno::IO, Errno::BADMSG, Errno::UCLEAN, Errno::NODATA].contains(&errno),
+        None => {
+            matches!(
+                error.kind(),
+                io::ErrorKind::Other | io::ErrorKind::UnexpectedEof
+            ) || error.kind() == Errno::IO.kind()
+        }
+    }
+}
+
 /// Replaces `name` atomically and durably: writes a temporary file, syncs it, renames it and syncs the directory.
 pub async fn replace_file<D: Disk>(disk: &D, name: &str, bytes: &[u8]) -> io::Result<()> {
     let beside = format!("{name}.tmp");

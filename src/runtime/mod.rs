@@ -10,6 +10,7 @@
 
 mod command;
 mod disk;
+mod incidents;
 mod net;
 mod open_files;
 mod own_wakes;
@@ -22,7 +23,9 @@ pub mod tokio;
 pub mod watch;
 
 pub use command::{ProgramEnd, ProgramOutcome, ProgramSpec, shell};
+pub(crate) use disk::is_media_error;
 pub use disk::{Disk, DiskFile, FileSyncer, is_no_room, replace_file};
+pub(crate) use incidents::Incidents;
 pub use net::{TcpListener, TcpStream, UdpSocket, os_text};
 pub use open_files::OpenFiles;
 pub use own_wakes::absorb_own_wakes;

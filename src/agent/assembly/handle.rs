@@ -28,6 +28,7 @@ use crate::model::{FormatLevel, NodeId};
 use crate::raft::Raft;
 use crate::rpc;
 use crate::rpc::ServerStatus;
+use crate::runtime::Incidents;
 use crate::runtime::{Runtime, watch};
 use crate::tls::AgentTls;
 use arc_swap::ArcSwap;
@@ -84,6 +85,7 @@ pub(crate) struct AgentInner<R: Runtime> {
     pub surveys: tokio::sync::Semaphore,
     pub rpc_limits: rpc::ListenerLimits,
     pub hooks: AgentHooks,
+    pub incidents: Incidents,
     pub rpc_served: Arc<rpc::Counters>,
     /// In-flight writes forwarded by other agents.
     pub changes: ChangesUnderWay,

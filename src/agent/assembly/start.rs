@@ -40,7 +40,7 @@ use crate::model::{NodeId, NodeName};
 use crate::raft::wal::{Options, Wal, WalStorage};
 use crate::raft::{self, Consistency, Raft, RpcPeers};
 use crate::rpc;
-use crate::runtime::{Disk, Runtime};
+use crate::runtime::{Disk, Incidents, Runtime};
 use crate::tls::AgentTls;
 use arc_swap::ArcSwap;
 use futures_util::TryFutureExt;
@@ -101,6 +101,7 @@ async fn assemble<R: Runtime>(
         .iter()
         .try_for_each(|identity| identity.install(&tls))
         .map_err(StartError::Identity)?;
+    let incidents = Incidents::new::<R>();
     let listeners = Listeners::<R>::open(&config).await?;
     let dns = Arc::new(dns::SharedDns::new::<R>(&config)?);
     let hello = hello_of(&config);
@@ -163,6 +164,7 @@ async fn assemble<R: Runtime>(
         dns,
         reloads: certificates.into(),
         hooks,
+        incidents,
         rpc_served: Arc::default(),
         changes: ChangesUnderWay::default(),
         status: crate::runtime::watch::channel(rpc::ServerStatus::CutOff).0,

@@ -397,6 +397,18 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
     ),
     ("http.connections", Gauge, "", "Open HTTP connections."),
     (
+        "integrity.incidents",
+        Counter,
+        "kind",
+        "Detections and repairs of damaged data, foreign clusters and clones.",
+    ),
+    (
+        "integrity.unresolved",
+        Gauge,
+        "",
+        "Kinds of integrity incidents that still last on this agent.",
+    ),
+    (
         "kvs.apply",
         Summary,
         "",

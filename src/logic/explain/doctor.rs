@@ -80,6 +80,7 @@ impl Inquiry {
                     .advise("Restore the missing servers before you restart any other."),
             };
         }
+        self.judge_incidents(servers, agents);
         self.judge_agents(agents);
         self.judge_clocks(agents);
         self.judge_members(servers);

@@ -6,6 +6,7 @@
 mod checks;
 mod dns;
 mod doctor;
+mod incidents;
 mod leader;
 mod lock;
 mod node;

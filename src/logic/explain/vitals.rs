@@ -3,6 +3,7 @@
 use crate::api::explain::LoadCounters;
 use crate::config::{AclSettings, Config, DefaultPolicy};
 use crate::logic::antientropy::SyncObstacle;
+use crate::model::IncidentReport;
 use crate::model::{Timestamp, duration};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -27,6 +28,8 @@ pub(crate) struct AgentVitals {
     pub unsynced: Vec<UnsyncedRow>,
     /// The number of registered instances that did not fit.
     pub more_unsynced: usize,
+    /// The most important ones, without details.
+    pub incidents: Vec<IncidentReport>,
 }
 
 /// A registration that differs from its row in the catalog.
@@ -150,6 +153,7 @@ pub(crate) struct ServerVitals {
     /// What to do about a round trip beyond the supported one.
     pub link_advice: Option<String>,
     pub load: LoadCounters,
+    pub incidents: Vec<IncidentReport>,
     pub lock: Option<LockTimers>,
     /// When each check of a node last changed its status.
     pub changed: BTreeMap<String, Timestamp>,

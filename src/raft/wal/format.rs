@@ -172,6 +172,31 @@ impl SegmentSeal {
         }
     }
 
+    /// A seal that opens the records of a segment whose header is damaged.
+    ///
+    /// A CRC is linear, so the first record's checksum determines 32 bits that act like the lost secret. The second record
+    /// confirms them.
+    pub(super) fn reconstruct(number: u64, bytes: &[u8]) -> Option<SegmentSeal> {
+        let records = bytes.get(RECORDS as usize..)?;
+        let (_, length) = claim(records)?;
+        let (first, rest) = records.split_at(HEADER + length);
+        let sum_with = |secret| SegmentSeal { number, secret }.checksum(&first[4..]);
+
+        // Gaussian elimination. A row has a change of the checksum in its high half, and its cause in the low half.
+        let reduce =
+            |row: u64, basis: &[u64]| basis.iter().fold(row, |row, other| row.min(row ^ other));
+        let mut basis = Vec::new();
+        for bit in 0..32 {
+            let change = sum_with(1 << bit) ^ sum_with(0);
+            basis.push(reduce(u64::from(change) << 32 | 1 << bit, &basis));
+        }
+        let wanted = u32_at(first, 0) ^ sum_with(0);
+        let secret = reduce(u64::from(wanted) << 32, &basis);
+
+        let seal = SegmentSeal { number, secret };
+        seal.open(rest).map(|_| seal)
+    }
+
     /// Everything before the records: the header and notes of a file of `length` bytes whose next segment is unused.
     pub fn front(&self, length: u64) -> Vec<u8> {
         let mut out = self.header().to_vec();

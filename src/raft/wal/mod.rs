@@ -19,6 +19,7 @@ mod recover;
 mod shared;
 mod spare;
 mod storage;
+mod survey;
 #[cfg(test)]
 mod tests;
 mod write;
@@ -30,4 +31,6 @@ pub use open::{Options, SEGMENT_BYTES};
 pub use read::{LogReader, StoredEntry};
 pub use recover::{LogDamage, Recovered, recover_bytes};
 pub use storage::WalStorage;
+pub(in crate::raft) use storage::decode as decode_entry;
+pub(crate) use survey::{LogSurvey, survey};
 pub use write::Wal;

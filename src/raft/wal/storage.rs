@@ -102,7 +102,7 @@ impl<R: Runtime, D: Disk> WalReader<R, D> {
     }
 }
 
-fn decode<R: Runtime>(stored: StoredEntry) -> io::Result<LogEntry<R>> {
+pub(in crate::raft) fn decode<R: Runtime>(stored: StoredEntry) -> io::Result<LogEntry<R>> {
     let layout: PayloadLayout =
         codec::decode("log entry", FormatLevel::NEWEST.version(), &stored.body).map_err(invalid)?;
     let payload = layout.into_payload::<R>().map_err(invalid)?;

@@ -3,6 +3,7 @@
 use crate::agent::assembly::handle::Agent;
 use crate::api::metrics::{Metric, Reading};
 use crate::gossip::MemberStatus;
+use crate::model::IncidentKind;
 use crate::runtime::Runtime;
 use crate::state::State;
 
@@ -13,6 +14,7 @@ impl<R: Runtime> Agent<R> {
         metrics.extend(self.own_metrics());
         metrics.extend(self.call_metrics());
         metrics.extend(self.gossip_metrics());
+        metrics.extend(self.incident_metrics());
         metrics.extend(self.registration_metrics());
         metrics.extend(self.0.dns.metrics());
         if let Some(raft) = self.raft() {
@@ -89,6 +91,20 @@ impl<R: Runtime> Agent<R> {
             Metric::gauge("federation.reachable", f64::from(other.is_reachable))
                 .labelled("datacenter", other.name)
         }));
+        metrics
+    }
+
+    /// Every kind is reported from the start, because an alert on a counter misses the first value of a new series.
+    fn incident_metrics(&self) -> Vec<Metric> {
+        let reports = self.0.incidents.reports();
+        let open = reports.iter().filter(|report| report.is_open).count();
+
+        let mut metrics = vec![Metric::gauge("integrity.unresolved", open as f64)];
+        for kind in IncidentKind::ALL {
+            let report = reports.iter().find(|report| report.code == kind.code());
+            let count = report.map_or(0, |report| report.count);
+            metrics.push(Metric::total("integrity.incidents", count).labelled("kind", kind.code()));
+        }
         metrics
     }
 

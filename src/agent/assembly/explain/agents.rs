@@ -20,6 +20,7 @@ const ATTEMPTS: usize = 2;
 const TIMEOUT_INTERVALS: u32 = 6;
 /// More never fit into a response.
 const MAX_ROWS: usize = 24;
+const MAX_INCIDENTS: usize = 3;
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -190,7 +191,15 @@ impl<R: Runtime> Agent<R> {
             .data_dir
             .as_ref()
             .and_then(|_| (self.0.hooks.host)().disk);
+
+        let mut incidents = self.0.incidents.reports();
+        incidents.truncate(MAX_INCIDENTS);
+        for incident in &mut incidents {
+            incident.detail.clear();
+        }
+
         AgentVitals {
+            incidents,
             expiry: [tls.expires(), tls.ca_expires()],
             overdue: self
                 .0

@@ -1,0 +1,105 @@
+//! Threats to a cluster's integrity that an agent has detected or repaired.
+
+use serde::{Deserialize, Serialize};
+
+macro_rules! incident_kinds {
+    ($($name:ident $code:literal: $summary:literal, $advice:expr;)*) => {
+        /// What an agent has detected or repaired.
+        #[doc(hidden)]
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum IncidentKind {
+            $(#[doc = $summary] $name,)*
+        }
+
+        impl IncidentKind {
+            pub(crate) const ALL: &[IncidentKind] = &[$(IncidentKind::$name,)*];
+
+            /// Its name in logs, in metrics and in the findings of `doctor`.
+            pub const fn code(self) -> &'static str {
+                match self {
+                    $(IncidentKind::$name => $code,)*
+                }
+            }
+
+            /// What happened, as a phrase that follows the agent's name.
+            pub(crate) const fn summary(self) -> &'static str {
+                match self {
+                    $(IncidentKind::$name => $summary,)*
+                }
+            }
+
+            /// What the operator should do.
+            pub(crate) const fn advice(self) -> &'static str {
+                match self {
+                    $(IncidentKind::$name => $advice,)*
+                }
+            }
+        }
+    };
+}
+
+const CHECK_DISK: &str = "Check this host's disk, and run 'muster operator raft verify'.";
+const CHECK_MEMORY: &str = "Check this host's memory. After the repair, raft/evidence in its data_dir shows the difference.";
+
+incident_kinds! {
+    ForeignCluster "foreign-cluster":
+        "refused an agent of another cluster",
+        "Correct that agent's join addresses, and give each cluster its own gossip key.";
+    ClusterChanged "cluster-changed":
+        "moved to another cluster",
+        "If the servers were not rebuilt on purpose, correct this agent's retry_join.";
+    BootstrapSkipped "bootstrap-skipped":
+        "joined an existing cluster instead of bootstrapping",
+        "Remove bootstrap, or set bootstrap_expect to the number of servers.";
+    CloneRefused "clone-refused":
+        "refused a clone of a live node",
+        "Stop the clone, and give it its own node name and a new data_dir.";
+    CorruptFrame "corrupt-frame":
+        "rejected an RPC frame with a wrong checksum",
+        "Check the network cards and switches between the two agents.";
+    CorruptEntry "corrupt-entry":
+        "rejected a log entry that differs from what was proposed",
+        "Check the memory of this host and of the leader.";
+    LogReverted "log-reverted":
+        "lost log entries that it had acknowledged",
+        "It votes again once it has caught up. Find out whether its disk was restored from a copy, or ignores fsync.";
+    LogContradicted "log-contradicted":
+        "holds committed writes that the leader lacks, and has stopped replicating",
+        "Stop it, and save those writes with 'muster operator raft salvage'. Then start it with a new data_dir, and keep the old one.";
+    LogDamaged "log-damaged":
+        "found damage in its write-ahead log",
+        CHECK_DISK;
+    LogRepaired "log-repaired":
+        "repaired its write-ahead log",
+        CHECK_DISK;
+    SnapshotDamaged "snapshot-damaged":
+        "found a damaged snapshot",
+        CHECK_DISK;
+    SnapshotRepaired "snapshot-repaired":
+        "replaced a damaged snapshot",
+        CHECK_DISK;
+    StateMismatch "state-mismatch":
+        "found that the servers' states differ, and does not repair that",
+        "Run 'muster operator raft verify', and see docs/integrity.md.";
+    StateDiverged "state-diverged":
+        "found that its state differs from the majority's",
+        CHECK_MEMORY;
+    StateRepaired "state-repaired":
+        "replaced its state by that of another server",
+        CHECK_MEMORY;
+}
+
+/// The incidents of one kind since an agent started. It travels as JSON.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct IncidentReport {
+    /// See [`IncidentKind::code`]. A later release may know more kinds.
+    pub code: String,
+    pub count: u64,
+    /// Seconds since the last one.
+    pub age: u64,
+    /// Whether the last one still lasts.
+    pub is_open: bool,
+    /// The particulars of the last one.
+    pub detail: String,
+}
