@@ -40,6 +40,8 @@ impl FormatLevel {
     pub const FOLLOWER_READS: FormatLevel = FormatLevel(4);
     /// Required for the layout with optional fields.
     pub(crate) const OPTIONAL_FIELDS: FormatLevel = FormatLevel(5);
+    /// Required for a restore to take the current locks into account.
+    pub(crate) const FENCED_RESTORES: FormatLevel = FormatLevel(5);
     /// Required for the RPCs that show and finalize an upgrade.
     pub(crate) const UPGRADES: FormatLevel = FormatLevel(5);
     /// The newest level that comes into force as soon as all servers read it. In an upgraded cluster a

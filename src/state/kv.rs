@@ -42,6 +42,9 @@ pub struct Kv {
     pub(super) index: Index,
     /// The highest index among reaped tombstones.
     pub(super) reaped: Index,
+    /// The index of the last restore in place, or 0. An older key may have had fencing tokens that
+    /// its entry knows nothing of.
+    pub(super) rolled_back_at: Index,
     pub(super) history: History,
 }
 
@@ -280,6 +283,13 @@ impl Kv {
         touched: &mut Touched,
     ) {
         let (key, create_index) = match self.entries.get(write.key) {
+            // An acquisition, whose token must be higher than those that the restore has undone.
+            Some(entry)
+                if entry.create_index < self.rolled_back_at
+                    && hold.lock_index > entry.lock_index() =>
+            {
+                (entry.key.clone(), index)
+            }
             Some(entry) => (entry.key.clone(), entry.create_index),
             None => (write.key.clone(), index),
         };

@@ -327,7 +327,8 @@ impl State {
             acl,
             ..self.clone()
         };
-        self.replace(log, at.at, restore, merged, touched)
+        // Consul's locks are current, so nothing is rolled back.
+        self.replace(log, at.at, restore, merged, false, touched)
             .settled()?;
         let at = AppliedAt {
             index: self.restored_at(),

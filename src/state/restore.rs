@@ -4,9 +4,12 @@
 //! piece is loaded into a staging state, and the last command swaps that in. Indexes stay monotonic: restored rows keep
 //! theirs, and if those are higher than this cluster's, its indexes jump past them.
 
+mod locks;
+
 use super::snapshot::{Loader, SnapshotOrigin};
 use super::{AppliedAt, Reply, State, identity};
-use crate::model::{Index, Timestamp, Touched, octets};
+use crate::model::codec::optional_fields;
+use crate::model::{FormatLevel, Index, Timestamp, Touched, octets};
 use bytes::Bytes;
 use imbl::Vector;
 use serde::{Deserialize, Serialize};
@@ -60,6 +63,15 @@ pub(super) struct Lineage {
     pub(super) restored_at: Index,
     /// ID of that restore.
     pub(super) last: u128,
+    #[serde(default)]
+    optional: LineageFields,
+}
+
+optional_fields! {
+    struct LineageFields {
+        /// Whether that restore replaced a state that may have had locks: see [`locks`].
+        1 => is_in_place: bool,
+    }
 }
 
 /// A restore in progress.
@@ -148,11 +160,14 @@ impl State {
             RestoreCommand::Commit { restore } if self.lineage.last == *restore => {
                 Reply::Took(true)
             }
-            RestoreCommand::Commit { restore } => self
-                .take_staged(*restore)
-                .map_or_else(Reply::Refused, |state| {
-                    self.replace(log, at, *restore, state, touched)
-                }),
+            RestoreCommand::Commit { restore } => {
+                self.take_staged(*restore)
+                    .map_or_else(Reply::Refused, |state| {
+                        let is_in_place = self.format >= FormatLevel::FENCED_RESTORES
+                            && locks::may_have_had_locks(self);
+                        self.replace(log, at, *restore, state, is_in_place, touched)
+                    })
+            }
             RestoreCommand::Forget { restore } => Reply::Took(
                 self.restoring
                     .take_if(|on| on.restore == *restore)
@@ -194,12 +209,24 @@ impl State {
         }
     }
 
+    /// Sets the lineage, and what the tables derive from it.
+    pub(super) fn set_lineage(&mut self, lineage: Lineage) {
+        self.timers.reset_at(lineage.restored_at);
+        self.kv.rolled_back_at = if lineage.optional.is_in_place {
+            lineage.restored_at
+        } else {
+            0
+        };
+        self.lineage = lineage;
+    }
+
     pub(super) fn replace(
         &mut self,
         log: Index,
         now: Timestamp,
         restore: u128,
         mut state: State,
+        is_in_place: bool,
         touched: &mut Touched,
     ) -> Reply {
         let last = state.last_change();
@@ -209,26 +236,28 @@ impl State {
             ));
         }
         let at = self.index_of(log).max(last + 1);
-        state.lineage = Lineage {
+        state.set_lineage(Lineage {
             ahead: at - log,
             restored_at: at,
             last: restore,
+            optional: LineageFields { is_in_place },
+        });
+
+        let applied = AppliedAt {
+            index: at,
+            at: now,
+            format: self.format,
         };
+        if is_in_place {
+            locks::carry_over(self, &mut state, applied, touched);
+        }
         state.kv.history.begin_at(at);
-        state.timers.reset_at(at);
+
         // The format level describes this cluster's servers, not the restored data.
         state.format = self.format;
         state.cluster = self.cluster;
-        identity::carry_over(
-            self,
-            &mut state,
-            AppliedAt {
-                index: at,
-                at: now,
-                format: self.format,
-            },
-            touched,
-        );
+        identity::carry_over(self, &mut state, applied, touched);
+
         *self = state;
         touched.add_everything();
         Reply::Took(true)

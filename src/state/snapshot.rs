@@ -273,8 +273,7 @@ impl State {
                 Ok(())
             }
             SnapshotSection::Lineage(lineage) => {
-                self.timers.reset_at(lineage.restored_at);
-                self.lineage = lineage;
+                self.set_lineage(lineage);
                 Ok(())
             }
             SnapshotSection::Restoring(restore, bytes, at) => {

@@ -37,6 +37,7 @@ mod proxy;
 mod rebuilt;
 mod refusals;
 mod registrations;
+mod restore_in_place;
 mod running;
 mod skips;
 mod slow_link;

@@ -59,7 +59,7 @@ impl<R: Runtime> Agent<R> {
         self.0.identity.as_ref()?.root_in_use()
     }
 
-    async fn announce_tags(&self, member_tags: &MemberTags) {
+    pub(super) async fn announce_tags(&self, member_tags: &MemberTags) {
         let acl = AclSettings::clone(&self.router().access().settings());
         let mut config = Config {
             acl,
@@ -68,7 +68,7 @@ impl<R: Runtime> Agent<R> {
         };
         config.identity.root_in_use = self.root_in_use();
         let tags = Agent::<R>::tags(&config, self.node_id());
-        self.lan().set_tags(tags.clone()).await;
+        self.lan().set_tags(self.with_restore_tag(&tags)).await;
         if let Some(wan) = self.wan() {
             wan.set_tags(self.wan_tags(&tags)).await;
         }

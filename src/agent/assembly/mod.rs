@@ -13,6 +13,7 @@ pub(crate) mod member_tags;
 pub(crate) mod membership;
 pub(crate) mod peer_requests;
 pub(crate) mod reload;
+mod restore_notice;
 pub(crate) mod start;
 pub(crate) mod upgrade;
 pub(crate) mod wan_coordinates;

@@ -318,6 +318,9 @@ impl<R: Runtime> Agent<R> {
                 let disk = disk.clone();
                 self.keep(async move { agent.count_down_upgrade(&disk).await });
 
+                let agent = self.clone();
+                self.keep(async move { agent.announce_restores().await });
+
                 let duties = Arc::new(LeaderDuties {
                     config: self.0.config.clone(),
                     node_id: self.node_id(),

@@ -128,6 +128,36 @@ impl Kv {
         true
     }
 
+    /// Raises each key's lock index to the one that it has in `old`, which a restore replaces.
+    pub(in crate::state) fn raise_lock_indexes(
+        &mut self,
+        old: &Kv,
+        index: Index,
+        timers: &mut Timers,
+        touched: &mut Touched,
+    ) {
+        for newer in old.entries.values().filter(|entry| entry.lock_index() > 0) {
+            let restored = self.entries.get(&newer.key);
+            let Some(behind) = restored.filter(|it| it.lock_index() < newer.lock_index()) else {
+                continue;
+            };
+            assert!(
+                behind.session().is_none(),
+                "a lock that survives has the same token in both states"
+            );
+
+            let mut entry = Entry::clone(behind);
+            entry.hold.get_or_insert_default().lock_index = newer.lock_index();
+            entry.modify_index = index;
+
+            if let Some(ttl) = entry.ttl() {
+                timers.set(Timer::Key(entry.key.clone()), ttl, index, touched);
+            }
+            self.entries.insert(Arc::new(entry));
+            self.index = index;
+        }
+    }
+
     /// Releases the locks on these keys. Like any change, this restarts their TTLs.
     pub(in crate::state) fn release_all<'a>(
         &mut self,

@@ -43,7 +43,7 @@ fn state(last: u64) -> State {
 }
 
 /// The commands that restore `from`, in pieces of `size` bytes.
-fn steps(restore: u128, from: &State, size: usize) -> Vec<Command> {
+pub(super) fn steps(restore: u128, from: &State, size: usize) -> Vec<Command> {
     let bytes: Vec<u8> = from.archived().flatten().collect();
     let begin = RestoreCommand::Begin {
         restore,
@@ -66,7 +66,7 @@ fn steps(restore: u128, from: &State, size: usize) -> Vec<Command> {
 }
 
 /// Whether both have the same tables.
-fn same_tables(one: &State, other: &State) -> bool {
+pub(super) fn same_tables(one: &State, other: &State) -> bool {
     one.archived().eq(other.archived())
 }
 

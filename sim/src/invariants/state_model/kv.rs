@@ -187,7 +187,13 @@ impl StateModel {
         if holder.is_some() {
             self.write(index, write);
         } else {
+            let existing = self.rows.get(write.key);
+            let is_renewed = existing.is_some_and(|row| self.restores.renews(row.created));
+
             let row = self.put(index, write);
+            if is_renewed {
+                row.created = index;
+            }
             (row.holder, row.locks) = (Some(session), row.locks + 1);
         }
         Expected::Took(true)

@@ -347,13 +347,13 @@ impl StateModel {
             Command::Catalog(command) | Command::Ordered { command, .. } => {
                 self.change_catalog(index, command)
             }
+            Command::RaiseFormat(level) => self.restores.format = self.restores.format.max(*level),
             Command::Locate(located) => located.iter().for_each(|one| self.locate(one)),
             Command::Query(command) => self.change_query(index, command),
             Command::Acl(command) => Arc::make_mut(&mut self.acl).apply(index, now, command),
             Command::Nothing
             | Command::Identity(_)
             | Command::Migration(_)
-            | Command::RaiseFormat(_)
             | Command::NameCluster(_) => {}
         }
         None

@@ -2,13 +2,15 @@
 
 use super::{AclModel, Expected, Row, RowVersion, StateModel, Versioned};
 use crate::record::trace::digest;
-use muster::model::{Index, Key};
+use muster::model::{FormatLevel, Index, Key, SessionId};
 use muster::state::kv::Entry;
 use muster::state::queries::PreparedQuery;
-use muster::state::sessions::Session;
-use muster::state::timers::Timer;
+use muster::state::sessions::{Behavior, MAX_LOCK_DELAY, Session};
+use muster::state::timers::{Span, Timer};
 use muster::state::{RestoreCommand, State};
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Restores {
@@ -19,6 +21,11 @@ pub(super) struct Restores {
     ahead: Index,
     /// The index at which it completed.
     at: Index,
+    /// Whether it was a restore in place.
+    was_in_place: bool,
+    pub(super) format: FormatLevel,
+    /// Whether the cluster has had a session or a restore. Otherwise it is new.
+    pub(super) is_used: bool,
 }
 
 impl Restores {
@@ -30,6 +37,11 @@ impl Restores {
     /// The effective start of a timer: a restore restarts all timers.
     pub(super) fn counts_from(&self, since: Index) -> Index {
         since.max(self.at)
+    }
+
+    /// Whether a key with this `CreateIndex` gets a new one when it is next locked.
+    pub(super) fn renews(&self, created: Index) -> bool {
+        self.was_in_place && created < self.at
     }
 
     fn is_under_way(&self, restore: u128) -> bool {
@@ -92,15 +104,91 @@ impl StateModel {
             return Expected::Refused;
         };
         let at = self.index_of(log).max(state.last_change() + 1);
-        *self = StateModel::of(&state);
+        let old = std::mem::replace(self, StateModel::of(&state));
         self.restores = Restores {
             under_way: None,
             last: restore,
             ahead: at - log,
             at,
+            was_in_place: old.restores.is_used && old.restores.format >= FormatLevel::new(5),
+            format: old.restores.format,
+            is_used: true,
         };
+        if self.restores.was_in_place {
+            self.delay_freed_locks(&old, at);
+            self.free_lost_locks(&old, at);
+        }
         self.replaced = Some((at, digest(bytes)));
         Expected::Took(true)
+    }
+
+    /// The lock-delay that `key` is under, or that it gets because `other` lacks its lock.
+    fn delay_owed(&self, other: &StateModel, key: &Key) -> Duration {
+        if let Some((id, _)) = self.delayed.iter().find(|(_, keys)| keys.contains(key)) {
+            return self.timers[&Timer::LockDelay(*id)].length;
+        }
+
+        let lock = |model: &StateModel| {
+            let row = model.rows.get(key)?;
+            Some((row.holder?, row.created, row.locks))
+        };
+        match lock(self) {
+            Some((holder, ..)) if lock(self) != lock(other) => {
+                self.sessions[&holder].spec.lock_delay.min(MAX_LOCK_DELAY)
+            }
+            _ => Duration::ZERO,
+        }
+    }
+
+    /// The leader names a lock-delay when it ends it, so the model must number them as servers do.
+    fn delay_freed_locks(&mut self, old: &StateModel, at: Index) {
+        let keys = [old, &*self]
+            .into_iter()
+            .flat_map(|model| model.rows.keys().chain(model.delayed.values().flatten()));
+        let longest = |key| old.delay_owed(self, key).max(self.delay_owed(old, key));
+        let owed: BTreeSet<(Duration, Key)> = keys
+            .map(|key| (longest(key), key.clone()))
+            .filter(|(length, _)| !length.is_zero())
+            .collect();
+        let owed = Vec::from_iter(owed);
+
+        self.delayed.clear();
+        self.timers
+            .retain(|timer, _| !matches!(timer, Timer::LockDelay(_)));
+
+        let groups = owed
+            .chunk_by(|one, next| one.0 == next.0)
+            .flat_map(|group| group.chunks(1_024));
+        for (number, group) in (u128::from(at) << 64..).zip(groups) {
+            let id = SessionId::from_u128(number);
+            let span = Span {
+                length: group[0].0,
+                since: at,
+            };
+
+            self.delayed
+                .insert(id, group.iter().map(|(_, key)| key.clone()).collect());
+            self.timers.insert(Timer::LockDelay(id), span);
+        }
+    }
+
+    fn free_lost_locks(&mut self, old: &StateModel, at: Index) {
+        for token in self.tokens().difference(&old.tokens()) {
+            match self.sessions[&token.session].spec.behavior {
+                Behavior::Release => self.release(at, &token.key),
+                Behavior::Delete => self.delete(&token.key),
+            }
+        }
+
+        for (key, newer) in &old.rows {
+            if let Some(row) = self.rows.get_mut(key)
+                && row.locks < newer.locks
+            {
+                row.locks = newer.locks;
+                self.release(at, key);
+            }
+        }
+        self.touched.clear();
     }
 
     /// The model of a product state, such as an archive's.

@@ -12,6 +12,7 @@ impl StateModel {
     pub(super) fn session(&mut self, index: Index, command: &SessionCommand) {
         match command {
             SessionCommand::Create { id, spec } => {
+                self.restores.is_used = true;
                 if let Some(ttl) = spec.ttl.as_ref().filter(|ttl| !ttl.length.is_zero()) {
                     self.timers.insert(
                         Timer::Session(*id),
@@ -71,7 +72,7 @@ impl StateModel {
     }
 
     /// Like every change, a release restarts the key's TTL.
-    fn release(&mut self, index: Index, key: &Key) {
+    pub(super) fn release(&mut self, index: Index, key: &Key) {
         if let Some(row) = self.rows.get_mut(key) {
             (row.holder, row.modified) = (None, index);
             self.touched.insert(key.clone());

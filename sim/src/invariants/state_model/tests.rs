@@ -42,6 +42,8 @@ fn register() -> Command {
 struct Commands {
     rng: Prng,
     restores: u128,
+    /// The state before the last restore.
+    saved: Option<State>,
 }
 
 impl Commands {
@@ -218,9 +220,11 @@ impl Commands {
         }
     }
 
-    /// Restores the state onto itself, sometimes with a repeated piece or an abort.
+    /// Restores an earlier state, sometimes with a repeated piece or an abort.
     fn restore(&mut self, state: &State) -> Vec<Command> {
         self.restores += 1;
+        let saved = self.saved.replace(state.clone());
+        let state = saved.as_ref().unwrap_or(state);
         let (restore, bytes) = (self.restores, state.archived().collect::<Vec<_>>().concat());
         let cut = self.rng.below(bytes.len() as u64) as usize;
         let piece = |offset: usize, end: usize| RestoreCommand::Piece {
@@ -257,8 +261,12 @@ fn story(seed: u64) -> (Vec<Applied>, Vec<State>) {
     let mut commands = Commands {
         rng: Prng::new(seed, "board", 0),
         restores: 0,
+        saved: None,
     };
     let mut coming = vec![register()];
+    if seed.is_multiple_of(2) {
+        coming.push(Command::RaiseFormat(muster::model::FormatLevel::NEWEST));
+    }
     while applied.len() < 300 {
         for command in std::mem::take(&mut coming) {
             let index = applied.len() as Index + 1;

@@ -80,6 +80,11 @@ impl<R: Runtime> SnapshotArchives<R> {
         {
             Ok(index) => {
                 tracing::info!(id = meta.id, index, "the snapshot is restored");
+                if in_force < FormatLevel::FENCED_RESTORES {
+                    tracing::warn!(
+                        "the upgrade is not finalized, so the archive's locks and fencing tokens are valid again: restart the programs that hold locks"
+                    );
+                }
                 Ok(())
             }
             Err(refusal) => {

@@ -1,0 +1,258 @@
+use crate::model::{FormatLevel, Index, Key, LockToken, NodeName, SessionId, Timestamp};
+use crate::state::nodes::NodeSpec;
+use crate::state::restore::tests::{same_tables, steps};
+use crate::state::sessions::{Behavior, SessionSpec};
+use crate::state::timers::{Expiry, Timer, since};
+use crate::state::{
+    CatalogCommand, Command, KvCommand, NodeUpdate, Reply, SessionCommand, Stamped, State,
+};
+use bytes::Bytes;
+use proptest::prelude::proptest;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+struct LockingCluster {
+    state: State,
+    log: Index,
+}
+
+impl LockingCluster {
+    fn at(level: FormatLevel) -> LockingCluster {
+        let mut cluster = LockingCluster {
+            state: State::default(),
+            log: 0,
+        };
+        let node = NodeSpec {
+            id: None,
+            name: NodeName::parse("n").unwrap(),
+            address: "10.0.0.1".to_owned(),
+            tagged_addresses: Default::default(),
+            meta: Default::default(),
+            optional: Default::default(),
+        };
+
+        cluster.apply(Command::RaiseFormat(level));
+        cluster.apply(Command::Catalog(CatalogCommand::Register {
+            node,
+            update: NodeUpdate::Apply,
+            service: None,
+            checks: Vec::new(),
+        }));
+        cluster
+    }
+
+    /// Also checks that a server which starts from a snapshot gets the same result.
+    fn apply(&mut self, command: Command) -> Reply {
+        self.log += 1;
+        let stamped = Stamped {
+            at: Timestamp::default(),
+            command,
+        };
+
+        let mut restarted = State::decode(&self.state.encode()).unwrap();
+        restarted.apply(self.log, &stamped);
+        let (reply, _) = self.state.apply(self.log, &stamped);
+
+        self.state.check_invariants();
+        assert_eq!(restarted, self.state);
+        reply
+    }
+
+    /// The session's lock-delay has as many seconds as its number.
+    fn create(&mut self, session: u8, behavior: Behavior) {
+        let spec = SessionSpec {
+            name: String::new(),
+            node: NodeName::parse("n").unwrap(),
+            lock_delay: Duration::from_secs(session.into()),
+            behavior,
+            ttl: None,
+            node_checks: Vec::new(),
+            service_checks: Vec::new(),
+        };
+        let id = id(session);
+        self.apply(Command::Session(SessionCommand::Create { id, spec }));
+    }
+
+    fn destroy(&mut self, session: u8) {
+        let id = id(session);
+        self.apply(Command::Session(SessionCommand::Destroy { id }));
+    }
+
+    /// Creates the session if it is missing.
+    fn lock(&mut self, key: &str, session: u8) -> Option<LockToken> {
+        self.create(session, Behavior::Release);
+        let lock = KvCommand::Lock {
+            key: Key::from(key),
+            value: Bytes::new(),
+            flags: 0,
+            session: id(session),
+        };
+
+        match self.apply(Command::Kv(lock)) {
+            Reply::Locked(token) => Some(token),
+            _ => None,
+        }
+    }
+
+    fn unlock(&mut self, key: &str, session: u8) {
+        self.apply(Command::Kv(KvCommand::Unlock {
+            key: Key::from(key),
+            value: Bytes::new(),
+            flags: 0,
+            session: id(session),
+        }));
+    }
+
+    fn restore(&mut self, archive: &State) {
+        for step in steps(self.log.into(), archive, 100_000) {
+            assert_eq!(self.apply(step), Reply::Took(true));
+        }
+    }
+
+    fn delay_seconds(&self, key: &str) -> Option<u64> {
+        let timer = Timer::LockDelay(self.state.sessions().delayed(key.as_bytes())?);
+        Some(self.state.timers().rows()[&timer].length.as_secs())
+    }
+
+    fn end_delays(&mut self) {
+        let timers = self.state.timers().rows().iter();
+        let expired = timers.map(|(timer, span)| Expiry {
+            timer: timer.clone(),
+            since: since(*span, self.state.restored_at()),
+        });
+        self.apply(Command::Expire(expired.collect()));
+    }
+}
+
+fn id(session: u8) -> SessionId {
+    SessionId::from_u128(session.into())
+}
+
+fn is_valid(state: &State, token: &LockToken) -> bool {
+    state.kv().check_token(token).is_ok()
+}
+
+#[test]
+fn a_freed_lock_gets_the_longest_delay_of_its_holders() {
+    let mut cluster = LockingCluster::at(FormatLevel::NEWEST);
+    let kept = cluster.lock("kept", 1).unwrap();
+    cluster.lock("released", 1);
+    cluster.lock("handed-over", 1);
+    let archive = cluster.state.clone();
+
+    cluster.unlock("released", 1);
+    cluster.unlock("handed-over", 1);
+    cluster.lock("handed-over", 2);
+    cluster.lock("young", 200);
+    cluster.lock("delayed", 4);
+    cluster.destroy(4);
+    cluster.restore(&archive);
+
+    let keys = ["kept", "released", "handed-over", "young", "delayed"];
+    assert_eq!(
+        keys.map(|key| cluster.delay_seconds(key)),
+        [None, Some(1), Some(2), Some(60), Some(4)]
+    );
+    assert_eq!(cluster.lock("kept", 1), Some(kept));
+    assert_eq!(cluster.lock("young", 5), None);
+
+    // The session's own lock-delay must not displace one that the restore started.
+    cluster.destroy(1);
+    cluster.end_delays();
+    assert_eq!(
+        keys.map(|key| cluster.lock(key, 5).unwrap().lock_index),
+        [2, 2, 3, 1, 1]
+    );
+}
+
+#[test]
+fn an_ephemeral_key_does_not_return_without_its_lock() {
+    let mut cluster = LockingCluster::at(FormatLevel::NEWEST);
+    cluster.create(1, Behavior::Delete);
+    cluster.lock("member", 1);
+    let archive = cluster.state.clone();
+
+    cluster.destroy(1);
+    cluster.restore(&archive);
+
+    assert_eq!(cluster.state.kv().get(b"member"), None);
+}
+
+#[test]
+fn a_new_cluster_takes_the_locks_once_and_keeps_its_id() {
+    let mut lost = LockingCluster::at(FormatLevel::NEWEST);
+    lost.apply(Command::NameCluster(1));
+    let token = lost.lock("job", 1).unwrap();
+
+    let mut new = LockingCluster::at(FormatLevel::NEWEST);
+    new.apply(Command::NameCluster(2));
+    new.restore(&lost.state);
+    assert!(is_valid(&new.state, &token));
+    assert!(same_tables(&new.state, &lost.state));
+    assert_eq!(new.state.cluster(), Some(2));
+
+    new.restore(&State::default());
+    new.restore(&lost.state);
+    assert!(!is_valid(&new.state, &token));
+}
+
+#[test]
+fn below_level_5_a_restore_is_applied_as_by_older_servers() {
+    let mut cluster = LockingCluster::at(FormatLevel::LAST_IMMEDIATE);
+    let first = cluster.lock("job", 1).unwrap();
+    let archive = cluster.state.clone();
+
+    cluster.unlock("job", 1);
+    cluster.lock("job", 2);
+    cluster.restore(&archive);
+    assert!(same_tables(&cluster.state, &archive));
+
+    cluster.unlock("job", 1);
+    let next = cluster.lock("job", 2).unwrap();
+    assert_eq!(
+        (next.create_index, next.lock_index),
+        (first.create_index, 2)
+    );
+}
+
+proptest! {
+    #[test]
+    fn no_token_returns_and_each_new_one_is_higher(
+        moves in proptest::collection::vec((0..10, 0..2_usize, 0..3_u8), 0..60)
+    ) {
+        let mut cluster = LockingCluster::at(FormatLevel::NEWEST);
+        let mut archives = [cluster.state.clone(), cluster.state.clone()];
+        let mut issued = Vec::new();
+        let mut highest = BTreeMap::new();
+
+        for (kind, place, session) in moves {
+            let key = ["a", "b"][place];
+            let before = cluster.state.clone();
+
+            match kind {
+                0..3 => {
+                    if let Some(token) = cluster.lock(key, session)
+                        && !is_valid(&before, &token)
+                    {
+                        let rank = (token.create_index, token.lock_index);
+                        let earlier = highest.insert(key, rank);
+                        assert!(earlier < Some(rank), "{rank:?} follows {earlier:?}");
+                        issued.push(token);
+                    }
+                }
+                3 => cluster.unlock(key, session),
+                4 => cluster.destroy(session),
+                5 => _ = cluster.apply(Command::Kv(KvCommand::DeleteTree { prefix: key.into() })),
+                6 | 7 => cluster.end_delays(),
+                8 => archives[place] = before,
+                _ => {
+                    cluster.restore(&archives[place]);
+                    for token in &issued {
+                        let in_both = is_valid(&before, token) && is_valid(&archives[place], token);
+                        assert_eq!(is_valid(&cluster.state, token), in_both, "{token}");
+                    }
+                }
+            }
+        }
+    }
+}
