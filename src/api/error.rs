@@ -38,6 +38,8 @@ impl ApiError {
             ErrorKind::Unavailable
             | ErrorKind::UnknownOutcome
             | ErrorKind::UnknownRemoteOutcome
+            | ErrorKind::SessionNotFound
+            | ErrorKind::MembersUnreached
             | ErrorKind::Rejected => (500, text.into()),
         };
 

@@ -3,6 +3,7 @@
 use super::https::Https;
 use super::upload::FileBody;
 use crate::api::lock::TOKEN_HEADER;
+use crate::model::ErrorKind;
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{Runtime, os_text, timeout};
 use crate::tls::{handshake_text, is_of_tls};
@@ -90,11 +91,24 @@ pub struct HttpResponse {
     pub index: Option<u64>,
     /// The fencing token of the lock that was just taken.
     pub lock_token: Option<String>,
+    /// `X-Muster-Error`, which Consul and releases up to 0.3.0 do not send.
+    pub error_name: Option<String>,
     /// The whole body.
     pub body: Vec<u8>,
 }
 
 impl HttpResponse {
+    /// Why the request failed. The message counts only if the agent names no kind.
+    pub(super) fn error_kind(&self) -> Option<ErrorKind> {
+        match &self.error_name {
+            Some(name) => ErrorKind::of_name(name),
+            None if self.status >= 500 => {
+                ErrorKind::of_older_text(&String::from_utf8_lossy(&self.body))
+            }
+            None => None,
+        }
+    }
+
     /// A response from this head, with an empty body.
     fn headed(head: &::http::response::Parts) -> HttpResponse {
         let text = |name: &str| head.headers.get(name).and_then(|value| value.to_str().ok());
@@ -102,6 +116,7 @@ impl HttpResponse {
         HttpResponse {
             status: head.status.as_u16(),
             index,
+            error_name: text(ErrorKind::HEADER).map(str::to_owned),
             lock_token: text(TOKEN_HEADER).map(str::to_owned),
             body: Vec::new(),
         }
@@ -380,11 +395,12 @@ mod tests {
     #[test]
     fn a_request_and_its_answer_cross_a_real_socket() {
         let (response, request) = exchange(
-            b"HTTP/1.1 200 OK\r\nX-Consul-Index: 7\r\nX-Muster-Lock-Token: t\r\nTransfer-Encoding: chunked\r\n\r\n4\r\ntrue\r\n1\r\n\n\r\n0\r\n\r\n",
+            b"HTTP/1.1 200 OK\r\nX-Consul-Index: 7\r\nX-Muster-Lock-Token: t\r\nX-Muster-Error: e\r\nTransfer-Encoding: chunked\r\n\r\n4\r\ntrue\r\n1\r\n\n\r\n0\r\n\r\n",
         );
         let expected = HttpResponse {
             status: 200,
             index: Some(7),
+            error_name: Some("e".to_owned()),
             lock_token: Some("t".to_owned()),
             body: b"true\n".to_vec(),
         };

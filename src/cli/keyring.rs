@@ -4,7 +4,7 @@ use super::args::{Args, ArgsError, FlagSpec, switch, value};
 use super::call::Invocation;
 use super::client::{CLIENT_FLAGS, Client, QueryParams, decoded, unexpected};
 use super::report::{CommandResult, FORMAT, OutputFormat, Report};
-use crate::model::GossipKey;
+use crate::model::{ErrorKind, GossipKey};
 use crate::runtime::{Runtime, tokio::Tokio};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -231,24 +231,24 @@ fn rotation_step(
     loop {
         // Checked on both sides of the request, because a member may fail or come back meanwhile.
         let mut why = failed_members(&client)?;
+        let mut may_pass = true;
+
         if why.is_none() {
             let response = client.send(method, PATH, query(&call.args), body.clone())?;
-            why = if response.status == 200 {
-                failed_members(&client)?
+            if response.status == 200 {
+                why = failed_members(&client)?;
             } else {
-                Some(unexpected(&response))
-            };
+                why = Some(unexpected(&response));
+                may_pass = response.error_kind() == Some(ErrorKind::MembersUnreached);
+            }
             if why.is_none() {
                 return Ok(response.body.to_vec());
             }
         }
+
         let why = why.unwrap_or_default();
-        // The second is also said of a member that joins during the request.
-        let may_pass = ["no answer", "could decrypt"]
-            .iter()
-            .any(|part| why.contains(part))
-            && Tokio::now() < deadline;
         if !may_pass
+            || Tokio::now() >= deadline
             || call
                 .env
                 .pause(RETRY_PAUSE, &format!("Waiting to {what}: {why}"))

@@ -2,6 +2,7 @@
 
 use super::client::{QueryParams, unanswered, unexpected};
 use super::http::{HttpAddress, HttpRequest, HttpResponse, round_trip, stream};
+use crate::model::ErrorKind;
 use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
 use std::io;
@@ -141,7 +142,7 @@ impl RemoteAgent {
 fn classify(response: HttpResponse) -> Result<HttpResponse, RemoteError> {
     match response.status {
         200 | 404 => Ok(response),
-        500.. if String::from_utf8_lossy(&response.body).contains("invalid session") => {
+        _ if response.error_kind() == Some(ErrorKind::SessionNotFound) => {
             Err(RemoteError::SessionGone)
         }
         429 | 500.. => Err(RemoteError::Passing(unexpected(&response))),
@@ -158,6 +159,24 @@ pub(super) fn took_effect(response: &HttpResponse) -> bool {
 mod tests {
     use super::{RemoteError, classify};
     use crate::cli::http::HttpResponse;
+
+    #[test]
+    fn a_named_kind_overrules_the_message() {
+        let is_gone = |name: &str, body: &str| {
+            let response = HttpResponse {
+                status: 500,
+                error_name: Some(name.to_owned()),
+                body: body.as_bytes().to_vec(),
+                ..HttpResponse::default()
+            };
+            classify(response) == Err(RemoteError::SessionGone)
+        };
+
+        assert!(is_gone("session-not-found", "reworded"));
+        for name in ["unavailable", "other", "of-a-newer-release"] {
+            assert!(!is_gone(name, "key \"invalid session\""), "{name}");
+        }
+    }
 
     #[test]
     fn what_an_answer_means_depends_on_its_status_and_on_lost_sessions() {

@@ -27,6 +27,11 @@ pub enum ErrorKind {
     TokenInvalid = 8,
     /// The token lacks a permission.
     PermissionDenied = 9,
+    /// The session that should acquire a lock does not exist.
+    SessionNotFound = 10,
+    /// A keyring request did not reach every member. The others have executed it, and it can be
+    /// repeated.
+    MembersUnreached = 11,
 }
 
 /// What became of a request that failed.
@@ -41,7 +46,10 @@ pub(crate) enum RequestOutcome {
 }
 
 impl ErrorKind {
-    const ALL: [ErrorKind; 9] = [
+    /// The response header that [names](ErrorKind::name) the kind.
+    pub(crate) const HEADER: &str = "x-muster-error";
+
+    const ALL: [ErrorKind; 11] = [
         ErrorKind::Unavailable,
         ErrorKind::UnknownOutcome,
         ErrorKind::Rejected,
@@ -51,6 +59,8 @@ impl ErrorKind {
         ErrorKind::TokenNotFound,
         ErrorKind::TokenInvalid,
         ErrorKind::PermissionDenied,
+        ErrorKind::SessionNotFound,
+        ErrorKind::MembersUnreached,
     ];
 
     pub(crate) fn code(self) -> u16 {
@@ -62,11 +72,47 @@ impl ErrorKind {
         ErrorKind::ALL.into_iter().find(|kind| kind.code() == code)
     }
 
+    /// The kind's name over HTTP.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            ErrorKind::Unavailable => "unavailable",
+            ErrorKind::UnknownOutcome => "unknown-outcome",
+            ErrorKind::Rejected => "rejected",
+            ErrorKind::RateLimited => "rate-limited",
+            ErrorKind::UnknownRemoteOutcome => "unknown-remote-outcome",
+            ErrorKind::AclDisabled => "acl-disabled",
+            ErrorKind::TokenNotFound => "token-not-found",
+            ErrorKind::TokenInvalid => "token-invalid",
+            ErrorKind::PermissionDenied => "permission-denied",
+            ErrorKind::SessionNotFound => "session-not-found",
+            ErrorKind::MembersUnreached => "members-unreached",
+        }
+    }
+
+    /// `None` for the kind of a newer release.
+    pub(crate) fn of_name(name: &str) -> Option<ErrorKind> {
+        ErrorKind::ALL.into_iter().find(|kind| kind.name() == name)
+    }
+
+    /// The kinds that Consul and releases up to 0.3.0 tell from other failures only by the message.
+    pub(crate) fn of_older_text(message: &str) -> Option<ErrorKind> {
+        if message.contains("invalid session") {
+            return Some(ErrorKind::SessionNotFound);
+        }
+        if message.contains("no answer") || message.contains("could decrypt") {
+            return Some(ErrorKind::MembersUnreached);
+        }
+        None
+    }
+
     pub(crate) fn outcome(self) -> RequestOutcome {
         match self {
             ErrorKind::Unavailable | ErrorKind::RateLimited => RequestOutcome::NoEffect,
-            ErrorKind::UnknownOutcome | ErrorKind::UnknownRemoteOutcome => RequestOutcome::Unknown,
+            ErrorKind::UnknownOutcome
+            | ErrorKind::UnknownRemoteOutcome
+            | ErrorKind::MembersUnreached => RequestOutcome::Unknown,
             ErrorKind::Rejected
+            | ErrorKind::SessionNotFound
             | ErrorKind::AclDisabled
             | ErrorKind::TokenNotFound
             | ErrorKind::TokenInvalid

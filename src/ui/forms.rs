@@ -6,6 +6,7 @@ use super::{Screen, Shown, redirect};
 use crate::acl::Permission;
 use crate::api::ApiError;
 use crate::api::params::Params;
+use crate::model::RequestOutcome;
 use maud::{Markup, html};
 use serde_json::Value;
 
@@ -130,16 +131,11 @@ impl<'a> FormBuilder<'a> {
     }
 }
 
-/// Whether a failed write may still have taken effect. As for any client of the API, only the text tells.
+/// Whether a failed write may still have taken effect.
 pub(super) fn is_unknown(error: &ApiError) -> bool {
-    let signs = [
-        "rpc error making call",
-        "may still take effect",
-        "before the outcome was known",
-        "has stopped",
-        "take over in time",
-    ];
-    error.status >= 500 && signs.iter().any(|sign| error.text.contains(sign))
+    error
+        .kind
+        .is_some_and(|kind| kind.outcome() == RequestOutcome::Unknown)
 }
 
 /// Makes the write of a posted form, and goes to `then` with the notice `done`. Otherwise returns the form to show.

@@ -70,7 +70,7 @@ proptest! {
             UiSource::Rights(_) => UiValue::Rights(Rights::UNRESTRICTED),
             UiSource::Query(query) => UiValue::Rows(query.answer(&state).rows),
             _ if answers => UiValue::Json(false.into()),
-            _ => UiValue::Failed(ApiError::internal("<x> may still take effect")),
+            _ => UiValue::Failed(ApiError::of_kind(crate::model::ErrorKind::UnknownOutcome, "<x>")),
         };
         for target in targets {
             let (request, mut values) = (UiRequest { target, form: form.clone(), has_acls: true, ..UiRequest::default() }, UiValues::new());

@@ -269,6 +269,16 @@ fn a_failed_write_names_its_outcome() {
         "no-effect"
     );
 
+    let nobody = "11111111-2222-3333-4444-555555555555";
+    for agent in cluster.servers.iter().chain([&cluster.client]) {
+        let answer = agent.ask("", &format!("PUT /v1/kv/a?acquire={nobody}"), "");
+        assert_eq!(answer.header("X-Muster-Error"), Some("session-not-found"));
+        assert_eq!(
+            text(&answer.body),
+            format!("raft apply failed: invalid session \"{nobody}\"")
+        );
+    }
+
     // The leader appends the write before it notices that its followers are frozen, or it refuses it.
     let leader = cluster.leader();
     for (_, follower) in cluster

@@ -9,7 +9,7 @@ use crate::agent::wire::{AgentResponse, FederationRequest, FederationResponse, R
 use crate::api::keyring::{KeyringCall, KeyringRequest, RingReport};
 use crate::gossip::{MAX_SAID, Scope, UserEvent};
 use crate::logic::federation::KnownDatacenter;
-use crate::model::Requester;
+use crate::model::{RequestOutcome, Requester};
 use crate::runtime::Runtime;
 use futures_util::future::{join, join_all};
 
@@ -129,6 +129,7 @@ impl<R: Runtime> Agent<R> {
         let others = others.map(|KnownDatacenter { name, .. }| async move {
             let failed = |why: Refusal| RingReport {
                 members: 1,
+                unreached: Some(usize::from(why.outcome() == RequestOutcome::Unknown)),
                 errors: [(wan.local().name().clone(), why.to_string())].into(),
                 ..RingReport::default()
             };
@@ -180,7 +181,7 @@ impl<R: Runtime> Agent<R> {
             AgentResponse::Federation(FederationResponse::Keyring(sealed)) => wan
                 .encryption()
                 .open_secret(&sealed)
-                .and_then(|report| serde_json::from_slice(&report).ok())
+                .and_then(|report| RingReport::decode(&report))
                 .ok_or_else(no_key),
             other => Err(other.unexpected()),
         }

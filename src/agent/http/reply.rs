@@ -5,6 +5,7 @@ use super::{CacheStatus, QueryAnswer, QueryBackend};
 use crate::api::ApiError;
 use crate::api::json::{Layout, to_vec};
 use crate::api::read::ReadMode;
+use crate::model::ErrorKind;
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::header::{AGE, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
@@ -76,6 +77,12 @@ pub(super) fn json<T: Serialize + ?Sized>(layout: Layout, value: &T) -> HttpRepl
 pub(super) fn refusal(error: ApiError) -> HttpReply {
     let status = StatusCode::from_u16(error.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let mut reply = text(status, error.text.into_owned());
+
+    // Without the header a client would take this for an older agent, and read the message.
+    let name = error.kind.map_or("other", ErrorKind::name);
+    reply
+        .headers_mut()
+        .insert(ErrorKind::HEADER, HeaderValue::from_static(name));
 
     if let Some(kind) = error.kind {
         let outcome = hyper::header::HeaderValue::from_static(kind.outcome().as_str());

@@ -32,6 +32,7 @@ pub(crate) async fn ask_ring<R: Runtime>(pool: &GossipPool<R>, call: &KeyringCal
         let own = pool.local().name().clone();
         return RingReport {
             members: 1,
+            unreached: Some(0),
             errors: [(own, why.to_owned())].into(),
             ..RingReport::default()
         };
@@ -64,6 +65,9 @@ pub(crate) async fn ask_ring<R: Runtime>(pool: &GossipPool<R>, call: &KeyringCal
             );
         }
     }
+    // These also include members that joined during the request.
+    report.unreached = Some(report.errors.len());
+
     for (member, answer) in message.answers {
         let opened = pool
             .encryption()

@@ -412,16 +412,21 @@ pub(crate) fn decode_request(body: &[u8]) -> Result<AgentRequest, CodecError> {
 pub(crate) fn decode_response(body: &[u8]) -> Result<AgentResponse, CodecError> {
     let response = codec::decode("agent response", VERSION, body)?;
 
-    // Up to 0.3.0 the state machine's denials arrive as a reply with their message.
+    // Up to 0.3.0 denials and missing sessions arrive as a reply with their message.
     if codec::level_of(body) < FormatLevel::OPTIONAL_FIELDS
         && let AgentResponse::Written {
             reply: Reply::Refused(text),
             ..
         } = &response
-        && let denied @ Refusal::Denied(_) =
-            Refusal::Refused(text.clone()).with_kind_of_older_text()
     {
-        return Ok(AgentResponse::Refused(denied));
+        match Refusal::Refused(text.clone()).with_kind_of_older_text() {
+            denied @ Refusal::Denied(_) => return Ok(AgentResponse::Refused(denied)),
+            // Only a lock's begins with these words. That of a prepared query stays a reply.
+            Refusal::NoSession(reason) if reason.starts_with("invalid session") => {
+                return Ok(AgentResponse::Refused(Refusal::no_session(&reason)));
+            }
+            _ => {}
+        }
     }
 
     Ok(response)

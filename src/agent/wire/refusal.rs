@@ -49,9 +49,17 @@ pub enum Refusal {
     /// have taken effect.
     #[error("{0}")]
     UnknownRemote(String),
+    /// The session that should acquire a lock does not exist.
+    #[error("{0}")]
+    NoSession(String),
 }
 
 impl Refusal {
+    /// The state machine's rejection of a lock, with the prefix that Consul gives it.
+    pub(crate) fn no_session(reason: &str) -> Refusal {
+        Refusal::NoSession(format!("raft apply failed: {reason}"))
+    }
+
     pub(crate) fn kind(&self) -> ErrorKind {
         match self {
             Refusal::NotLeader(_)
@@ -63,6 +71,7 @@ impl Refusal {
             Refusal::Unknown(_) => ErrorKind::UnknownOutcome,
             Refusal::UnknownRemote(_) => ErrorKind::UnknownRemoteOutcome,
             Refusal::Refused(_) => ErrorKind::Rejected,
+            Refusal::NoSession(_) => ErrorKind::SessionNotFound,
             Refusal::AclDisabled => ErrorKind::AclDisabled,
             Refusal::Denied(denial) => denial.kind(),
         }
@@ -81,7 +90,8 @@ impl Refusal {
         match kind {
             ErrorKind::Unavailable => Refusal::Full(message),
             ErrorKind::RateLimited => Refusal::RateLimited,
-            ErrorKind::UnknownOutcome => Refusal::Unknown(message),
+            ErrorKind::SessionNotFound => Refusal::NoSession(message),
+            ErrorKind::UnknownOutcome | ErrorKind::MembersUnreached => Refusal::Unknown(message),
             ErrorKind::UnknownRemoteOutcome => Refusal::UnknownRemote(message),
             ErrorKind::Rejected => Refusal::Refused(message),
             ErrorKind::AclDisabled => Refusal::AclDisabled,
@@ -94,10 +104,16 @@ impl Refusal {
     /// Recovers the kind of an error from a release up to 0.3.0, which sends only the outcome and
     /// the message. Nothing else in the agent looks at a refusal's message.
     pub(super) fn with_kind_of_older_text(self) -> Refusal {
+        let names_no_session =
+            |text: &str| ErrorKind::of_older_text(text) == Some(ErrorKind::SessionNotFound);
+
         match self {
             Refusal::Refused(text) if text == acl::DISABLED => Refusal::AclDisabled,
+            // During a migration, Consul's rejection arrives as an unknown outcome.
+            Refusal::Unknown(text) if names_no_session(&text) => Refusal::NoSession(text),
             Refusal::Refused(text) => match Denial::from_older_text(&text) {
                 Some(denial) => Refusal::Denied(denial),
+                None if names_no_session(&text) => Refusal::NoSession(text),
                 None => Refusal::Refused(text),
             },
             Refusal::Unknown(text) if text.contains(OF_DATACENTER) => Refusal::UnknownRemote(text),
@@ -199,6 +215,7 @@ mod tests {
             Refusal::Unknown("lost".to_owned()),
             Refusal::UnknownRemote("server 10.0.0.1:8300 of datacenter dc2: lost".to_owned()),
             Refusal::Refused("no".to_owned()),
+            Refusal::no_session("invalid session \"x\""),
             Refusal::AclDisabled,
             Denial::NotFound.into(),
             Denial::Invalid("ACL not found: it has expired".to_owned()).into(),
@@ -220,6 +237,8 @@ mod tests {
             Refusal::Refused("ACL support disabled".to_owned()),
             Refusal::Unknown("the leader of datacenter dc1 is gone".to_owned()),
             Refusal::UnknownRemote("reworded".to_owned()),
+            Refusal::no_session("reworded"),
+            Refusal::Refused("invalid session".to_owned()),
             Denial::Invalid("reworded".to_owned()).into(),
             Refusal::RateLimited,
         ];

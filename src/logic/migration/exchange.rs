@@ -1,7 +1,7 @@
 //! Requests to Consul's HTTP API, and its responses.
 
 use crate::acl::Denial;
-use crate::model::Index;
+use crate::model::{ErrorKind, Index};
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde_json::Value;
@@ -107,6 +107,11 @@ impl ConsulResponse {
             rest => rest.unwrap_or(&message).trim_start_matches(": "),
         };
         Some(Denial::Forbidden(reason.to_owned()))
+    }
+
+    /// Whether the response reports that the request's session does not exist.
+    pub fn lacks_session(&self) -> bool {
+        ErrorKind::of_older_text(&self.message()) == Some(ErrorKind::SessionNotFound)
     }
 
     fn message(&self) -> String {

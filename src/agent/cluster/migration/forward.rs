@@ -228,6 +228,7 @@ impl<R: Runtime> Migrator<R> {
             (_, false) => {
                 Err(Refusal::Unknown("leadership lost, or a switch began, while Consul had the write; it may still take effect".to_owned()))
             }
+            (500, true) if response.lacks_session() => Err(Refusal::NoSession(response.error())),
             (200 | 409 | 500.., true) => response.json().and_then(|json| writes::reply(command, &json)).map_err(Refusal::Unknown),
             (_, true) => Err(refusal(&response, response.error())),
         })

@@ -10,11 +10,11 @@ use crate::config::IdentityMode;
 use crate::logic::access::{WriteDenial, authorize_write, filter_txn, hide_txn_reads};
 use crate::logic::migration::writes::is_forwarded;
 use crate::model::simulation::if_planted;
-use crate::model::{FormatLevel, Index, Requester};
+use crate::model::{FormatLevel, Index, Requester, SessionId};
 use crate::raft::{Consistency, ProposeError, Raft, Retry};
 use crate::runtime::Runtime;
 use crate::state::acl::{AclCommand, AuthCommand};
-use crate::state::{Command, Reply, SessionCommand, TxnOp, TxnReply};
+use crate::state::{Command, KvCommand, Reply, SessionCommand, State, TxnOp, TxnReply};
 use std::net::SocketAddr;
 
 impl<R: Runtime> Router<R> {
@@ -173,8 +173,14 @@ impl<R: Runtime> Router<R> {
             command,
             Command::Acl(AclCommand::Bootstrap { reset: Some(_), .. })
         );
+        let acquirer = acquiring_session(&command);
         let mut end = self.propose(raft, command, hold).await;
         match &mut end {
+            AttemptEnd::Done(Ok((_, Reply::Refused(reason))))
+                if acquirer.is_some_and(|id| lacks_session(&raft.view().state, id)) =>
+            {
+                return AttemptEnd::refused(Refusal::no_session(reason));
+            }
             AttemptEnd::Done(Ok((_, Reply::Txn(reply)))) => _ = filter_txn(reply, rights),
             AttemptEnd::Done(Ok((_, Reply::Acl(_)))) if uses_reset_file => {
                 self.cluster_acl().remove_reset_file()
@@ -264,6 +270,26 @@ Ok(Ok((index, reply))) => AttemptEnd::Done(Ok((index, reply))),
             )),
         }
     }
+}
+
+/// The session for which `command` acquires a lock. A transaction reports its errors in its reply.
+fn acquiring_session(command: &Command) -> Option<SessionId> {
+    let (Command::Kv(write)
+    | Command::Fenced { then: write, .. }
+    | Command::Sequence { write, .. }) = command
+    else {
+        return None;
+    };
+
+    match write {
+        KvCommand::Lock { session, .. } => Some(*session),
+        _ => None,
+    }
+}
+
+/// During a migration only Consul knows.
+fn lacks_session(state: &State, id: SessionId) -> bool {
+    !state.is_following() && state.sessions().get(id).is_none()
 }
 
 fn refusal_of(e: &ProposeError) -> Refusal {

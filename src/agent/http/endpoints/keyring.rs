@@ -30,8 +30,8 @@ pub(super) async fn keyring<R: Runtime, B: Backend>(
         call.backend.datacenter().as_str(),
     )?;
     let rings = call.backend.keyring(call.requester, asked.clone()).await?;
-    if let Some(complaint) = keyring::complaint(&rings) {
-        return Err(ApiError::internal(complaint));
+    if let Some(failure) = keyring::failure(&rings) {
+        return Err(failure);
     }
     match asked.request {
         KeyringRequest::List => Ok(reply::json(

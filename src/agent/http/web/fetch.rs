@@ -97,14 +97,17 @@ impl WebVisitor {
             TIMEOUT
         } + if index > 0 { WAIT } else { Duration::ZERO };
         let silence = if need.source.is_write() {
-            "No answer came in time; it may still take effect"
+            ApiError {
+                kind: Some(ErrorKind::UnknownOutcome),
+                ..ApiError::new(504, "No answer came in time; it may still take effect")
+            }
         } else {
-            "No server answered in time"
+            ApiError::new(504, "No server answered in time")
         };
         let fetched = self
             .within(limit, self.read(need, options))
             .await
-            .unwrap_or_else(|| Err(ApiError::new(504, silence)));
+            .unwrap_or(Err(silence));
         let (value, index) = fetched.unwrap_or_else(|error| (UiValue::Failed(error), 0));
         let value = Arc::new(value);
         (self.remember(need, &value).await.unwrap_or(value), index)
