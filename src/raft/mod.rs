@@ -24,6 +24,7 @@ mod propose;
 mod raft_requests;
 mod read;
 mod recent_proof;
+pub(crate) mod salvage;
 mod setup;
 mod snapshot;
 mod state_machine;

@@ -327,7 +327,7 @@ pub struct TokioDisk {
 }
 
 /// The file whose `flock` marks the directory as in use.
-const LOCK_FILE: &str = ".lock";
+pub(crate) const LOCK_FILE: &str = ".lock";
 
 impl Disk for TokioDisk {
     type File = Arc<File>;

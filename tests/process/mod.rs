@@ -39,6 +39,7 @@ mod refusals;
 mod registrations;
 mod restore_in_place;
 mod running;
+mod salvage;
 mod skips;
 mod slow_link;
 mod snapshots;

@@ -2,6 +2,7 @@
 
 pub(super) mod autopilot;
 pub(super) mod raft;
+mod salvage;
 mod upgrade;
 mod usage;
 
@@ -49,6 +50,14 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         example: "-address=10.0.0.3:8300",
         flags: || [raft::REMOVE_FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(raft::remove_peer),
+    },
+    CliCommand {
+        name: "operator raft salvage",
+        arguments: "FILE",
+        about: "Makes a snapshot file from the data directories of stopped servers.",
+        example: "-data-dir=/var/lib/muster salvaged.snap",
+        flags: || salvage::FLAGS.to_vec(),
+        action: Action::Report(salvage::run),
     },
     CliCommand {
         name: "operator raft transfer-leader",

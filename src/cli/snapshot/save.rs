@@ -7,8 +7,8 @@ use crate::cli::client::{Client, QueryParams, unexpected};
 use crate::cli::report::{CommandResult, Report};
 use crate::logic::consul::{export, only_in_muster};
 
-use crate::state::StateRows;
 use crate::state::archive::{ArchiveReader, Meta, write_encoded};
+use crate::state::{State, StateRows};
 use serde_json::Value;
 use std::fs::{self, File};
 use std::io;
@@ -79,6 +79,28 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     lines.extend(lost.iter().map(|line| format!("Only in Muster: {line}")));
 
     Ok(Report::line(lines.join("\n")))
+}
+
+/// Writes the archive of `state` with the same care.
+pub(crate) fn write_archive(file: &str, state: &State, meta: Meta) -> Result<(), String> {
+    let beside = format!("{file}.unverified");
+    let failed = |error: io::Error| format!("{file}: {error}");
+
+    let place = || {
+        let out = create(&beside).map_err(failed)?;
+        write_encoded(&out, state.archived(), meta).map_err(failed)?;
+        out.sync_all().map_err(failed)?;
+
+        check(&beside, &open(&beside)?, &mut |_| ())?;
+        fs::rename(&beside, file).map_err(failed)?;
+        settle(file).map_err(failed)
+    };
+
+    let placed = place();
+    if placed.is_err() {
+        let _ = fs::remove_file(&beside);
+    }
+    placed
 }
 
 fn datacenter(call: &Invocation<'_>, client: &Client<'_>) -> Result<String, String> {

@@ -90,7 +90,9 @@ pub(in crate::raft) struct ParsedSnapshot<R: Runtime> {
 }
 
 /// Parses and verifies the output of [`write`].
-pub(super) fn parse<R: Runtime>(bytes: &[u8]) -> Result<ParsedSnapshot<R>, SnapshotDamage> {
+pub(in crate::raft) fn parse<R: Runtime>(
+    bytes: &[u8],
+) -> Result<ParsedSnapshot<R>, SnapshotDamage> {
     if bytes.len() < MIN_FILE_BYTES || !bytes.starts_with(MAGIC) {
         return Err(SnapshotDamage::NotASnapshot);
     }

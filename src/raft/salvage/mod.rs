@@ -1,0 +1,196 @@
+//! Rebuilds the replicated state from the directories of stopped servers, and changes none of them.
+//!
+//! The newest readable snapshot of any directory is the base. The entries after it come from
+//! whichever log has them intact (`merge.rs`). Entries that are not known to be committed are
+//! applied too: a log learns of a commit only with its next record, so the last acknowledged
+//! writes are always among them.
+
+mod merge;
+mod remains;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use remains::ServerRemains;
+
+use crate::model::{Index, NodeId, Timestamp};
+use crate::raft::wal::EntryId;
+use crate::raft::{Membership, Payload};
+use crate::runtime::Runtime;
+use crate::state::State;
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::{fmt, io};
+
+/// What to do at an entry that no directory has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum GapPolicy {
+    /// The result is a state that the log led to.
+    Stop,
+    /// The result has more writes, and may be a state that never existed.
+    Skip,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SalvageError {
+    #[error("{directory}: {source}")]
+    Unreadable {
+        directory: String,
+        source: io::Error,
+    },
+    #[error("{0} and {1} belong to different clusters: salvage each by itself")]
+    DifferentClusters(String, String),
+    #[error(
+        "{one} and {other} disagree on entry {index}, so they do not share one history: salvage each by itself"
+    )]
+    DifferentEntries {
+        one: String,
+        other: String,
+        index: Index,
+    },
+}
+
+/// Consecutive log indexes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct EntryRange {
+    pub first: Index,
+    pub last: Index,
+}
+
+impl fmt::Display for EntryRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.first == self.last {
+            write!(f, "{}", self.first)
+        } else {
+            write!(f, "{} to {}", self.first, self.last)
+        }
+    }
+}
+
+/// What a salvaged state consists of. The names of the fields are those of the JSON.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct SalvageAccount {
+    /// The last entry of the snapshot that is the base.
+    pub snapshot_index: Option<Index>,
+    pub applied: Vec<EntryRange>,
+    /// Applied, but not known to be committed.
+    pub unconfirmed: Vec<EntryRange>,
+    pub missing: Vec<EntryRange>,
+    /// Intact, but after a gap.
+    pub left_out: Vec<EntryRange>,
+    /// Whether a majority of the voters' logs were read to their end. Otherwise later entries may
+    /// have been committed.
+    pub has_majority: bool,
+    pub damage: Vec<String>,
+}
+
+#[derive(Default)]
+pub(crate) struct SalvagedState {
+    pub state: State,
+    /// The last entry in the state. `None` if nothing could be used.
+    pub last: Option<EntryId>,
+    /// When the last applied command was proposed.
+    pub last_write: Option<Timestamp>,
+    pub account: SalvageAccount,
+}
+
+/// Combines what the servers of one cluster have left.
+pub(crate) fn salvage<R: Runtime>(
+    servers: &[ServerRemains<R>],
+    gaps: GapPolicy,
+) -> Result<SalvagedState, SalvageError> {
+    check_one_cluster(servers)?;
+
+    let mut salvaged = SalvagedState::default();
+    let account = &mut salvaged.account;
+    let mut membership = None;
+
+    let snapshots = servers.iter().filter_map(|server| server.snapshot.as_ref());
+    if let Some(base) = snapshots.max_by_key(|snapshot| snapshot.last) {
+        salvaged.state = base.state.clone();
+        salvaged.last = Some(base.last);
+        account.snapshot_index = Some(base.last.index);
+        membership = Some(&base.membership);
+    }
+
+    let committed = servers
+        .iter()
+        .map(ServerRemains::committed)
+        .max()
+        .unwrap_or(0);
+    let mut next = salvaged.last.map_or(0, |last| last.index + 1);
+
+    for (id, payload) in merge::one_history(servers, next)? {
+        add_range(&mut account.missing, next, id.index);
+        next = id.index + 1;
+
+        if let Payload::<R>::Membership(changed) = payload {
+            membership = Some(changed);
+        }
+        if gaps == GapPolicy::Stop && !account.missing.is_empty() {
+            add_range(&mut account.left_out, id.index, next);
+            continue;
+        }
+
+        if let Payload::<R>::Normal(stamped) = payload {
+            salvaged.state.apply(id.index, stamped);
+            salvaged.last_write = Some(stamped.at);
+        }
+        salvaged.last = Some(id);
+
+        add_range(&mut account.applied, id.index, next);
+        if id.index >= committed {
+            add_range(&mut account.unconfirmed, id.index, next);
+        }
+    }
+    add_range(&mut account.missing, next, committed);
+
+    account.has_majority = membership.is_some_and(|voters| has_majority(servers, voters));
+    for server in servers {
+        let named = server
+            .damage
+            .iter()
+            .map(|damage| format!("{}: {damage}", server.directory));
+        account.damage.extend(named);
+    }
+
+    Ok(salvaged)
+}
+
+/// Appends the indexes from `first` to before `end`, if there are any.
+fn add_range(ranges: &mut Vec<EntryRange>, first: Index, end: Index) {
+    if first >= end {
+        return;
+    }
+
+    let last = end - 1;
+    match ranges.last_mut() {
+        Some(range) if range.last + 1 == first => range.last = last,
+        _ => ranges.push(EntryRange { first, last }),
+    }
+}
+
+fn check_one_cluster<R: Runtime>(servers: &[ServerRemains<R>]) -> Result<(), SalvageError> {
+    let mut named = servers
+        .iter()
+        .filter_map(|server| Some((server.cluster()?, &server.directory)));
+
+    if let Some((cluster, one)) = named.next()
+        && let Some((_, other)) = named.find(|(other, _)| *other != cluster)
+    {
+        return Err(SalvageError::DifferentClusters(one.clone(), other.clone()));
+    }
+    Ok(())
+}
+
+fn has_majority<R: Runtime>(servers: &[ServerRemains<R>], membership: &Membership) -> bool {
+    let whole: BTreeSet<NodeId> = servers
+        .iter()
+        .filter(|server| !server.is_end_lost)
+        .filter_map(|server| server.id)
+        .collect();
+
+    let mut voter_sets = membership.get_joint_config().iter();
+    voter_sets.all(|voters| voters.intersection(&whole).count() * 2 > voters.len())
+}
