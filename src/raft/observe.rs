@@ -24,6 +24,10 @@ pub trait Observer: Send + Sync {
     /// An entry was applied.
     fn applied(&self, entry: AppliedEntry<'_>);
 
+    /// Lets the simulator corrupt the state that the command at `index` has just produced, as faulty memory would.
+    #[doc(hidden)]
+    fn alter(&self, _index: Index, _command: &Stamped, _state: &mut State) {}
+
     /// The entry at `index` sets these voters. Called before [`applied`](Observer::applied).
     fn configured(&self, index: Index, voters: &[BTreeSet<NodeId>]);
 

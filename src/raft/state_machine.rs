@@ -89,6 +89,9 @@ impl<R: Runtime> StateMachine<R> {
             Payload::<R>::Normal(stamped) => {
                 let (reply, changed) = self.state.apply(index, &stamped);
                 touched.merge(changed);
+                if let Some(observer) = &self.observer {
+                    observer.alter(index, &stamped, &mut self.state);
+                }
                 self.observed(term, index, Some(&stamped), reply)
             }
             Payload::<R>::Membership(membership) => {

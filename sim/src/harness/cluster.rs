@@ -1,7 +1,7 @@
 //! The agents of a run: starts them, restarts them when they exit, and gives access to them.
 
 use crate::harness::Nodes;
-use crate::harness::fault::Faults;
+use crate::harness::fault::{Faults, damage, outsiders};
 use crate::harness::run::current_plan;
 use crate::invariants::leftovers;
 use crate::plan::Plan;
@@ -123,16 +123,19 @@ impl<A: Agent> Cluster<A> {
                 crate::harness::script::configure(*host, key, value.clone())
             });
         }
-        for host in plan.agents() {
+        let own = plan.agents().into_iter().map(|host| {
             let role = if plan.servers.contains(&host) {
                 Role::Server
             } else {
                 Role::Client
             };
+            (host, role, plan.servers.clone())
+        });
+        for (host, role, servers) in own.chain(outsiders::agents(plan)) {
             let member = Member {
                 host,
                 role,
-                servers: plan.servers.clone(),
+                servers,
                 exits: exits.clone(),
             };
             let (running, sidecar, all) = (running.clone(), sidecar.clone(), nodes.clone());
@@ -149,6 +152,7 @@ impl<A: Agent> Cluster<A> {
                 }
             });
         }
+        outsiders::prepare(&nodes, plan);
         for host in &plan.users {
             nodes.add_idle(*host);
         }
@@ -251,7 +255,10 @@ async fn live<A: Agent>(
     let host = member.host;
     let agent = match A::start(member.clone()).await {
         Ok(agent) => agent,
-        Err(e) => return member.exit(&format!("did not start: {e}")),
+        Err(e) => {
+            damage::restore_named_files(host, &e.to_string());
+            return member.exit(&format!("did not start: {e}"));
+        }
     };
     let process = world::with(|w| w.host(host).process);
     running

@@ -160,6 +160,13 @@ impl Nodes {
         }
     }
 
+    /// Cuts a host's power, and cancels the restart of a process that has exited by itself.
+    pub fn switch_off(&self, host: HostId) {
+        self.kill(host, Crash::Power);
+        self.change(host, |node| node.holds = 0);
+        world::with(|w| w.host(host).is_stopping = false);
+    }
+
     fn kill(&self, host: HostId, crash: Crash) {
         // Resume first: madsim drops a paused node's ready tasks under a lock that their destructors may need.
         self.thaw(host);

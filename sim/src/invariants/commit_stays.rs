@@ -11,6 +11,11 @@ pub(super) fn violations(record: &Record) -> Option<Violation> {
     for event in &record.disks {
         let (log, seen) = logs.entry((event.server, event.disk)).or_default();
         let dropped = match event.what {
+            OnDisk::Reverted => {
+                log.clear();
+                seen.clear();
+                continue;
+            }
             // Startup rewrites the last records.
             what if !seen.insert(what) => continue,
             OnDisk::Entry(_, index, term) => {
@@ -18,7 +23,7 @@ pub(super) fn violations(record: &Record) -> Option<Violation> {
                 continue;
             }
             OnDisk::Truncate(_, from) => log.split_off(&from),
-            OnDisk::Vote(..) | OnDisk::FailedSync => continue,
+            OnDisk::Vote(..) | OnDisk::FailedSync | OnDisk::DamagedSnapshot => continue,
         };
         let covered = record
             .installed

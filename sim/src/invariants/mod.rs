@@ -5,6 +5,7 @@
 //! responses. [`check`] runs both.
 
 pub mod agent_model;
+pub(crate) mod altered_state;
 pub mod api;
 mod blocking;
 pub mod catalog;

@@ -36,7 +36,7 @@ pub(super) fn violations(applied: &[Applied], installed: &[Installed]) -> Vec<Vi
             server: snapshot.server,
             term: snapshot.term,
             command: None,
-            state: Some(snapshot.state),
+            state: snapshot.state,
         };
         if let Some((id, what)) = compare(&mut log, snapshot.index, first) {
             found.push(Violation {

@@ -41,7 +41,7 @@ pub(super) fn violations(record: &Record) -> Vec<Violation> {
     found.extend(voter_changes::violations(record));
 
     found.extend(one_log::violations(&record.applied, &record.installed));
-    found.extend(monotonic::violations(&record.gauges, &record.wipes));
+    found.extend(monotonic::violations(record));
     found.extend(snapshot_equality::violations(record));
 
     found.extend(durable_quorum::violations(record));
@@ -86,7 +86,7 @@ mod tests {
                 process: 0,
                 index: 8,
                 term: 1,
-                state: at.into(),
+                state: Some(at.into()),
             });
         });
         records

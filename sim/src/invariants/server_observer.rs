@@ -1,5 +1,6 @@
 //! Observes a simulated server from inside, and records what it does.
 
+use super::altered_state::{self, Alteration};
 use super::rows::Rows;
 use super::snapshot_equality::acl_rows;
 use crate::checker::Nanos;
@@ -13,7 +14,7 @@ use crate::world::{self, Archives, Topic};
 use muster::model::{Index, NodeId, codec};
 use muster::raft::{AppliedEntry, Observer, Raft, RaftRole};
 use muster::runtime::timeout;
-use muster::state::{CatalogCommand, Command, KvCommand, State};
+use muster::state::{CatalogCommand, Command, KvCommand, Stamped, State};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -30,6 +31,7 @@ pub struct ServerObserver {
     audited: Records,
     /// As of the last entry.
     rows: Arc<Mutex<Rows>>,
+    alteration: Arc<Mutex<Alteration>>,
 }
 
 /// Larger catalogs are benchmarks, in which checking the rows after each entry would dominate the time.
@@ -56,11 +58,25 @@ impl ServerObserver {
             disk: world::with(|w| w.host(host).disk),
             records: records.clone(),
             rows: Arc::default(),
+            alteration: Arc::default(),
         }
     }
 
     /// Records the server's node ID.
     pub fn of_server(self, id: NodeId) -> ServerObserver {
+        let known = self
+            .records
+            .with(|r| r.identities.get(&(self.host, self.disk)).copied());
+        world::with(|w| {
+            let is_damaged = w.damage.files.iter().any(|file| file.host == self.host);
+            if is_damaged && let Some(known) = known.filter(|known| *known != id) {
+                w.fail(
+                    "F13-starts-after-damage",
+                    format!("{} was server {known}, and starts as {id}", self.host),
+                );
+            }
+        });
+
         self.record(|r| _ = r.identities.insert((self.host, self.disk), id));
         self
     }
@@ -236,7 +252,8 @@ impl Observer for ServerObserver {
             self.record(|r| _ = r.acls.entry(entry.index).or_insert_with(|| rows.clone()));
         }
         let whole = changes.map(|stamped| Arc::new(stamped.command.clone()));
-        let state = entry.index.is_multiple_of(DIGEST_EVERY).then(|| {
+        let is_genuine = altered_state::follow(self.host, entry.state);
+        let state = (is_genuine && entry.index.is_multiple_of(DIGEST_EVERY)).then(|| {
             entry.state.check_invariants();
             digest(&entry.state.encode())
         });
@@ -265,6 +282,11 @@ impl Observer for ServerObserver {
         self.record(|r| r.applied.push(applied.clone()));
     }
 
+    fn alter(&self, index: Index, command: &Stamped, state: &mut State) {
+        let mut alteration = self.alteration.lock().expect("no panic while held");
+        alteration.offer(self.host, index, command, state);
+    }
+
     fn configured(&self, index: Index, voters: &[BTreeSet<NodeId>]) {
         self.record(|r| _ = r.voters.insert(index, voters.to_vec()));
         self.note_change(index, voters);
@@ -278,14 +300,17 @@ impl Observer for ServerObserver {
                 format!("{} loads a snapshot of index {index}", self.host),
             )
         });
-        self.record(|r| r.loaded.push((now(), self.host, index, state.clone())));
+        let is_genuine = altered_state::follow(self.host, state);
+        if is_genuine {
+            self.record(|r| r.loaded.push((now(), self.host, index, state.clone())));
+        }
         let installed = Installed {
             at: now(),
             server: self.host,
             process: self.process,
             index,
             term,
-            state: digest(&state.encode()),
+            state: is_genuine.then(|| digest(&state.encode())),
         };
         self.record(|r| r.installed.push(installed));
     }

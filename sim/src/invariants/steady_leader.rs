@@ -26,7 +26,11 @@ pub(super) fn violations(record: &Record) -> Option<Violation> {
                 .iter()
                 .any(|injected| injected.fault.removes_voter())
                 && record.servers().len() >= 3;
-            (is_one_deaf && is_whole && !hosts.contains(&old.server)).then(|| {
+            // A leader steps down when it finds its damage, which may be long after the fault.
+            let is_intact = !injected
+                .iter()
+                .any(|injected| injected.fault.leaves_damage() && injected.from <= new.at);
+            (is_one_deaf && is_whole && is_intact && !hosts.contains(&old.server)).then(|| {
                 let message = format!(
                     "{} was elected for term {}, although nothing troubled the leader {}",
                     new.server, new.term, old.server

@@ -117,11 +117,16 @@ impl Simulation {
                 "a simulation must have a `host` or `finally`, and at most {MAX_HOSTS} hosts"
             ));
         }
-        if let Some(kind) = self
-            .faults
-            .iter()
-            .find(|kind| FaultKind::MEMBERSHIP.contains(kind) || **kind == FaultKind::Crowd)
-        {
+        if let Some(kind) = self.faults.iter().find(|kind| {
+            [
+                FaultKind::MEMBERSHIP,
+                FaultKind::DAMAGE,
+                FaultKind::OUTSIDERS,
+            ]
+            .concat()
+            .contains(kind)
+                || **kind == FaultKind::Crowd
+        }) {
             return Err(format!(
                 "`faults` has {kind:?}, which only the simulator's own scenarios draw"
             ));

@@ -1,7 +1,7 @@
 //! Kinds of faults, and how each is generated from a seed.
 
 use crate::plan::{Plan, ScheduledFault};
-use crate::record::fault::{Crowd, Traffic};
+use crate::record::fault::{CloneEnd, Crowd, DataFile, Encounter, Traffic};
 use crate::record::syntax::words;
 use crate::record::{Crash, Fault, FaultTarget, HostId, Prng};
 use std::ops::Range;
@@ -92,6 +92,20 @@ pub enum FaultKind {
     Removal,
     /// An operator changes autopilot's settings.
     Autopilot,
+    /// Bits flip in TCP streams between agents.
+    StreamCorruption,
+    /// A disk returns to an earlier copy.
+    Revert,
+    /// A bit of a file flips.
+    Rot,
+    /// A sector of a file cannot be read.
+    ReadErrors,
+    /// A server's state differs from the others'.
+    Divergence,
+    /// A copy of a host runs beside the original.
+    Clone,
+    /// A second cluster with the same datacenter name comes within reach.
+    SecondCluster,
 }
 
 words!(FaultKind, "a kind of fault";
@@ -103,6 +117,8 @@ words!(FaultKind, "a kind of fault";
     "slow-cpu" => SlowCpu, "descriptors" => Descriptors, "late-start" => LateStart, "crash-loop" => CrashLoop,
     "disk-errors" => DiskErrors, "slow-disk" => SlowDisk, "transfer" => Transfer, "reload" => Reload, "high-drift" => HighDrift,
     "crowd" => Crowd, "leave" => Leave, "wipe" => Wipe, "rename" => Rename, "removal" => Removal, "autopilot" => Autopilot,
+    "stream-corruption" => StreamCorruption, "revert" => Revert, "rot" => Rot, "read-errors" => ReadErrors,
+    "divergence" => Divergence, "clone" => Clone, "second-cluster" => SecondCluster,
 );
 
 /// Durations in milliseconds: of partitions, of process faults, of degradations, and of instantaneous faults.
@@ -163,6 +179,16 @@ impl FaultKind {
         FaultKind::Removal,
         FaultKind::Autopilot,
     ];
+    /// Faults that damage data on the wire, on a disk or in memory.
+    pub const DAMAGE: &[FaultKind] = &[
+        FaultKind::StreamCorruption,
+        FaultKind::Revert,
+        FaultKind::Rot,
+        FaultKind::ReadErrors,
+        FaultKind::Divergence,
+    ];
+    /// Faults that bring agents which do not belong to the cluster.
+    pub const OUTSIDERS: &[FaultKind] = &[FaultKind::Clone, FaultKind::SecondCluster];
 
     /// Generates a fault of this kind on the hosts of `plan`, starting at `at`.
     pub fn generate(self, plan: &Plan, at: Duration, rng: &mut Prng) -> Vec<ScheduledFault> {
@@ -187,6 +213,9 @@ impl FaultKind {
                 dice.repeated(Fault::Crash(FaultTarget::At(agent), Crash::Process), 2..400)
             }
             FaultKind::Swizzle => dice.swizzle(),
+            FaultKind::Revert => dice.reverted_disk(),
+            FaultKind::Rot => dice.spoiled_files(Fault::Rot),
+            FaultKind::ReadErrors => dice.spoiled_files(Fault::BadSector),
             FaultKind::PowerLoss if dice.rng.chance(400_000) => dice.loss_of_unsynced(),
             FaultKind::LateStart => {
                 vec![ScheduledFault {
@@ -300,6 +329,17 @@ impl FaultGenerator<'_> {
             FaultKind::Echo => (SPELL, vec![Fault::Echo(self.number(5_000..500_000))]),
             FaultKind::Reordering => (SPELL, vec![Fault::Reorder(self.number(5_000..300_000))]),
             FaultKind::Corruption => (SPELL, vec![Fault::Corrupt(self.number(5_000..200_000))]),
+            FaultKind::StreamCorruption => (CUT, vec![Fault::FlipBits(self.number(1_000..50_000))]),
+            FaultKind::SecondCluster => (
+                MOMENT,
+                vec![
+                    Fault::Meet(agent, Encounter::TheirJoin),
+                    Fault::Meet(server, Encounter::OurJoin),
+                    Fault::Meet(agent, Encounter::ClientJoin),
+                    Fault::Meet(server, Encounter::RetryJoin),
+                    Fault::Meet(server, Encounter::ReusedAddress),
+                ],
+            ),
             FaultKind::Delay => {
                 let from = self.rng.millis(5..60);
                 (CUT, vec![Fault::Slow(from..from + self.rng.millis(5..150))])
@@ -389,6 +429,20 @@ impl FaultGenerator<'_> {
             FaultKind::SlowDisk => (
                 SPELL,
                 vec![Fault::SlowDisk(target, self.rng.millis(20..1_000))],
+            ),
+            FaultKind::Divergence => (
+                CUT,
+                vec![
+                    Fault::AlterState(FaultTarget::At(server)),
+                    Fault::AlterState(FaultTarget::AtLeaderOr(server)),
+                ],
+            ),
+            FaultKind::Clone => (
+                SPELL,
+                vec![
+                    Fault::CloneHost(agent, CloneEnd::Crash),
+                    Fault::CloneHost(agent, CloneEnd::Leave),
+                ],
             ),
             FaultKind::Transfer => (MOMENT, vec![Fault::TransferLeader(agent)]),
             FaultKind::Reload => (MOMENT, vec![Fault::Reload(target)]),
@@ -486,6 +540,58 @@ impl FaultGenerator<'_> {
                 fault: Fault::Crash(self.target, Crash::Power),
             },
         ]
+    }
+
+    /// A disk is copied, and some time later returns to that copy.
+    fn reverted_disk(&mut self) -> Vec<ScheduledFault> {
+        let host = *self.rng.pick(&[self.server, self.agent]);
+        vec![
+            ScheduledFault {
+                at: self.at,
+                lasts: self.rng.millis(MOMENT),
+                fault: Fault::CopyDisk(host),
+            },
+            ScheduledFault {
+                at: self.at + self.rng.millis(CUT),
+                lasts: self.rng.millis(DOWN),
+                fault: Fault::RevertDisk(host),
+            },
+        ]
+    }
+
+    /// Damages one agent, or every server in a place of its own. Half of the time they are down meanwhile.
+    fn spoiled_files(
+        &mut self,
+        spoil: fn(FaultTarget, DataFile, u32) -> Fault,
+    ) -> Vec<ScheduledFault> {
+        let file = self.rng.weighted([
+            (3, DataFile::Log),
+            (2, DataFile::Snapshot),
+            (2, DataFile::Other),
+        ]);
+        let hosts = match file {
+            DataFile::Other => vec![self.agent],
+            _ if self.rng.chance(250_000) => self.shuffled(self.plan.servers.clone()),
+            _ => vec![self.server],
+        };
+        let is_at_rest = self.rng.chance(500_000);
+
+        let mut faults = Vec::new();
+        for target in hosts.into_iter().map(FaultTarget::At) {
+            if is_at_rest {
+                faults.push(ScheduledFault {
+                    at: self.at,
+                    lasts: self.rng.millis(DOWN),
+                    fault: Fault::Crash(target, *self.rng.pick(&[Crash::Process, Crash::Power])),
+                });
+            }
+            faults.push(ScheduledFault {
+                at: self.at + Duration::from_millis(DOWN.start / 2),
+                lasts: self.rng.millis(MOMENT),
+                fault: spoil(target, file, self.number(0..1_000_000)),
+            });
+        }
+        faults
     }
 
     fn swizzle(&mut self) -> Vec<ScheduledFault> {

@@ -200,6 +200,7 @@ impl Plan {
             }
         }
         self.scheduled_faults.sort_by_key(|scheduled| scheduled.at);
+        self.keep_originals_answering();
     }
 
     /// A cluster that loses one server's disk, and another server's disk or vote, may lose its quorum for good.

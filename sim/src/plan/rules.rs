@@ -2,6 +2,8 @@
 
 use super::{FaultProfile, Job, Op, Plan, Program, ScheduledFault, Step};
 use crate::plan::catalog::Probe;
+use crate::plan::outsiders::RESERVED;
+use crate::record::fault::Encounter;
 use crate::record::{Fault, HostId, PlanSyntax};
 use crate::world::LinkConfig;
 use std::ops::RangeInclusive;
@@ -80,6 +82,7 @@ pub(super) fn scheduled_fault(
 ) -> Result<(), String> {
     let is_checked = match scheduled_fault.fault {
         Fault::Wipe(_) | Fault::Rename(_) | Fault::Crowd(..) => profile.jobs == ["user"],
+        ref fault if fault.leaves_damage() || fault.brings_outsiders() => profile.jobs == ["user"],
         ref fault => {
             !fault.removes_voter() || profile.jobs == ["user"] || profile.jobs == ["client"]
         }
@@ -89,6 +92,16 @@ pub(super) fn scheduled_fault(
             "{:?} needs the scenario chaos or turnover: {} cannot check it",
             scheduled_fault.fault.word(),
             plan.scenario
+        ));
+    }
+    if scheduled_fault.fault.brings_outsiders()
+        && let Some(host) = machines(plan).iter().find(|host| RESERVED.contains(host))
+    {
+        return Err(format!(
+            "{host} must have another number: {:?} uses {} to {}",
+            scheduled_fault.fault.word(),
+            RESERVED.start(),
+            RESERVED.end()
         ));
     }
     // The library's programs are written in Rust, and faults strike their hosts too.
@@ -109,6 +122,7 @@ pub(super) fn scheduled_fault(
         | Fault::Duplicate(ppm)
         | Fault::Reorder(ppm)
         | Fault::Echo(ppm)
+        | Fault::FlipBits(ppm)
         | Fault::Corrupt(ppm) => within("the share", ppm, 0..=1_000_000),
         Fault::SyncErrors(_, ppm) | Fault::WriteErrors(_, ppm) => {
             within("the share", ppm, 0..=1_000_000)
@@ -118,6 +132,7 @@ pub(super) fn scheduled_fault(
         Fault::WallStep(_, millis) => within("the step", millis, -86_400_000..=86_400_000),
         Fault::Bandwidth(bytes) => within("the bandwidth", bytes, 1_000..=u32::MAX),
         Fault::SlowCpu(_, times) => within("the factor", times, 2..=1_000),
+        Fault::Meet(host, Encounter::OurJoin) => among("servers", &[host], &plan.servers),
         Fault::Crowd(size, ..) => within("the crowd", size, 1..=20_000),
         _ => Ok(()),
     }

@@ -129,6 +129,22 @@ pub enum Fault {
     Autopilot(HostId, Duration),
     /// This many abusive clients load an agent.
     Crowd(u32, Crowd, FaultTarget),
+    /// A share of the TCP segments between agents has a bit flipped.
+    FlipBits(u32),
+    /// A copy of the host's disk is put aside, as by a snapshot of its volume.
+    CopyDisk(HostId),
+    /// The host loses power, and restarts from the last copy of its disk.
+    RevertDisk(HostId),
+    /// A bit of a file flips. The number selects the place.
+    Rot(FaultTarget, DataFile, u32),
+    /// A sector of a file cannot be read until it is overwritten. The number selects the place.
+    BadSector(FaultTarget, DataFile, u32),
+    /// With the next write of a key, the server's state gains a key that is in no log.
+    AlterState(FaultTarget),
+    /// A copy of the host runs at another address.
+    CloneHost(HostId, CloneEnd),
+    /// A second cluster with the same datacenter name and secrets comes into contact with this agent.
+    Meet(HostId, Encounter),
 }
 
 words!(Fault, "a fault";
@@ -146,6 +162,9 @@ words!(Fault, "a fault";
     "slow-disk" => SlowDisk(target, longest), "stall-disk" => StallDisk(target), "transfer-leader" => TransferLeader(via),
     "reload" => Reload(target), "force-leave" => ForceLeave(host "via", via), "remove-peer" => RemovePeer(host "via", via),
     "autopilot" => Autopilot(via, time "stabilization"), "crowd" => Crowd(size, crowd "at", target),
+    "flip-bits" => FlipBits(share "ppm"), "copy-disk" => CopyDisk(host), "revert-disk" => RevertDisk(host),
+    "rot" => Rot(target, file "place", place), "bad-sector" => BadSector(target, file "place", place),
+    "alter-state" => AlterState(target), "clone" => CloneHost(host "until", end), "meet" => Meet(host "by", encounter),
 );
 words!(Crash, "a kind of crash"; "process" => Process, "power" => Power);
 words!(Traffic, "a kind of traffic"; "udp" => Udp, "syn" => Syn, "port" => Port(port));
@@ -191,7 +210,21 @@ impl Fault {
                     | Fault::Reorder(_)
                     | Fault::Reload(_)
                     | Fault::Autopilot(..)
+                    | Fault::CopyDisk(_)
             )
+    }
+
+    /// Whether its effect outlasts it, until the agent has found and repaired the damage.
+    pub fn leaves_damage(&self) -> bool {
+        matches!(
+            self,
+            Fault::RevertDisk(_) | Fault::Rot(..) | Fault::BadSector(..) | Fault::AlterState(_)
+        )
+    }
+
+    /// Whether it brings hosts that the plan does not name.
+    pub fn brings_outsiders(&self) -> bool {
+        matches!(self, Fault::CloneHost(..) | Fault::Meet(..))
     }
 
     /// Whether an affected server stops being a voter.
@@ -247,6 +280,50 @@ pub enum Crash {
     /// The host loses power. Peers are not notified, and unsynced writes are lost, kept or torn.
     Power,
 }
+
+/// A class of files in a data directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DataFile {
+    /// The segments of Raft's log.
+    Log,
+    /// Raft's snapshots.
+    Snapshot,
+    /// All other files.
+    Other,
+}
+
+words!(DataFile, "a kind of file"; "log" => Log, "snapshot" => Snapshot, "other" => Other);
+
+/// How the clone of a host goes away.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CloneEnd {
+    /// It loses power.
+    Crash,
+    /// It announces that its node leaves the cluster.
+    Leave,
+}
+
+words!(CloneEnd, "the end of a clone"; "crash" => Crash, "leave" => Leave);
+
+/// How two clusters come into contact. The last three move a client agent from its cluster to the other.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Encounter {
+    /// An operator tells a server of the second cluster to join ours.
+    TheirJoin,
+    /// An operator tells a server of ours to join the second cluster.
+    OurJoin,
+    /// An operator tells the client agent to join.
+    ClientJoin,
+    /// The client agent restarts with another `retry_join`.
+    RetryJoin,
+    /// The client agent dies, and a new one gets its address.
+    ReusedAddress,
+}
+
+words!(Encounter, "a kind of encounter";
+    "their-join" => TheirJoin, "our-join" => OurJoin, "client-join" => ClientJoin, "retry-join" => RetryJoin,
+    "reused-address" => ReusedAddress,
+);
 
 /// A class of traffic that a firewall can block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

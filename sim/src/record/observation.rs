@@ -194,8 +194,8 @@ pub struct Installed {
     pub index: Index,
     /// That entry's term.
     pub term: u64,
-    /// Digest of the state.
-    pub state: u128,
+    /// Digest of the state; `None` if a fault has altered it.
+    pub state: Option<u128>,
 }
 
 /// A sample of a server's Raft progress.
@@ -349,7 +349,7 @@ pub struct DiskEvent {
     pub what: OnDisk,
 }
 
-/// The effect of an `fsync` of the log.
+/// The effect of an `fsync` of the log, or of a fault that undoes one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum OnDisk {
     /// The record with this sequence holds the entry of this index and term.
@@ -360,4 +360,8 @@ pub enum OnDisk {
     Vote(u64, NodeId),
     /// The sync failed.
     FailedSync,
+    /// A fault took durable records from the end of the log.
+    Reverted,
+    /// A fault damaged a snapshot.
+    DamagedSnapshot,
 }

@@ -9,6 +9,7 @@ use crate::invariants::{self, CheckResult};
 use crate::plan::{FaultKind, FaultProfile, Plan};
 use crate::record::observation::LivenessProbe;
 use crate::record::{Prng, Violation};
+use crate::scenarios::integrity;
 use crate::scenarios::joining::is_one_cluster;
 use crate::world;
 use crate::world::runtime::disk::FsyncMode;
@@ -82,8 +83,9 @@ pub async fn chaos(plan: Arc<Plan>) -> Findings {
     }
     let recorder = HistoryRecorder::new();
     let users = workload::start(&cluster.nodes, &plan, &recorder);
-    cluster.inject_faults(&plan).await;
+    integrity::watching_outsiders(&cluster, &plan, cluster.inject_faults(&plan)).await;
     await_returns(&cluster, &plan).await;
+    integrity::await_repairs(&cluster, &plan).await;
     let recovery = settle(&cluster, &plan, || prove(&cluster.nodes, &plan, &recorder)).await;
     for user in users {
         user.await.expect("users' hosts have no faults");
@@ -94,6 +96,7 @@ pub async fn chaos(plan: Arc<Plan>) -> Findings {
     let checked = invariants::check(&record, &history);
 
     let mut counts = counts(&history.operations, &record.roles.len(), &plan);
+    counts.extend(integrity::counts());
     counts.insert("operations", history.operations.len() as u64);
     counts.insert("undecided-keys", checked.report.undecided.len() as u64);
     Findings {

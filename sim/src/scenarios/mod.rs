@@ -16,6 +16,7 @@ pub mod fresh_proof;
 pub mod gossip_scale;
 pub mod hello;
 pub mod in_doubt;
+pub mod integrity;
 pub mod joining;
 pub mod locks;
 pub mod migrate;
@@ -106,6 +107,8 @@ pub const ALL: &[Scenario] = &[
     with_profile("chaos-suspend", &chaos::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
         .with_overrides(ScenarioOverrides::only(&[FaultKind::Suspension, FaultKind::Partition, FaultKind::Delay]))
         .about("chaos with suspended hosts, partitions and a slow network"),
+    with_profile("integrity", &integrity::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
+        .about("chaos with rot, bad sectors, old disks, flipped bits, altered states, clones and a second cluster: nothing may be lost"),
     with_profile("tokens", &tokens::PROFILE, |plan| Box::pin(tokens::tokens(plan)))
         .with_overrides(tokens::OVERRIDES)
         .about("ACL bootstrap, token creation and revocation under faults: one management token, and none accepted past its limit"),
@@ -178,6 +181,8 @@ pub const ALL: &[Scenario] = &[
     with_script("replaced-log", |_| Box::pin(disks::replaced_log()))
         .with_overrides(ScenarioOverrides { logs: Logs::Short, ..ScenarioOverrides::NONE })
         .about("a deposed leader loses power just as a snapshot replaces its uncommitted entries: it must start again"),
+    with_script("reverted-voter", |_| Box::pin(disks::reverted_voter()))
+        .about("a follower returns to an old disk, and the leader dies once it has noticed: no server without the writes may be elected"),
     with_script("thresholds", |_| Box::pin(services::thresholds()))
         .about("a check with thresholds flaps, then stays critical until its instance is deregistered"),
     with_script("stale-dns", |_| Box::pin(services::stale_dns()))

@@ -70,9 +70,11 @@ impl Subscriber for Capture {
                 w.trace
                     .print(now, host_id.0, format_args!("log {}", text.0));
             }
+            let has_cause = w.damage.troubled.contains(&host_id);
             let host = w.host(host_id);
             // The agent's own log omits echoed errors.
             let is_excused = host.has_met_failure
+                || has_cause
                 || [ECHOED_ERRORS, LATE_HEARTBEATS]
                     .iter()
                     .any(|target| metadata.target().starts_with(target));

@@ -5,6 +5,7 @@
 //! and virtual time. Everything that waits for a time is an [`Event`] here.
 
 mod clock;
+pub mod damage;
 mod events;
 mod host;
 mod journal;
@@ -63,6 +64,8 @@ pub struct World {
     pub raft_audit: RaftAudit,
     /// The faults injected so far.
     pub injected: Vec<InjectedFault>,
+    /// What those faults have done to files and states.
+    pub damage: damage::DamageLedger,
     /// The human-readable event log.
     pub journal: Vec<JournalEntry>,
     /// Whether the journal includes client requests.
@@ -118,6 +121,7 @@ pub fn begin(seed: u64, text: Option<Box<dyn Write + Send>>) {
         raft_audit: RaftAudit::default(),
         seen_elsewhere: BTreeMap::new(),
         injected: Vec::new(),
+        damage: damage::DamageLedger::default(),
         journal: Vec::new(),
         journals_requests: false,
         left_out: BTreeSet::new(),

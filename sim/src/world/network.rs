@@ -22,6 +22,8 @@ pub struct NetworkConfig {
     pub echoes: u32,
     /// Datagrams of gossip that have a bit flipped.
     pub corruption: u32,
+    /// TCP segments between agents that have a bit flipped.
+    pub stream_corruption: u32,
     /// The mean of an exponential delay.
     pub jitter: Duration,
     /// The maximum of a heavy-tailed delay.
@@ -286,6 +288,16 @@ impl Network {
         let (Link { datagrams: rng, .. }, config) = self.way(from, to);
         if !bytes.is_empty() && rng.chance(config.corruption) {
             bytes[rng.below(bytes.len() as u64) as usize] ^= 1 << rng.below(8);
+        }
+    }
+
+    /// Flips a bit of a TCP segment, at the configured rate.
+    pub fn corrupt_segment(&mut self, from: HostId, to: HostId, bytes: &mut bytes::Bytes) {
+        let (Link { segments: rng, .. }, config) = self.way(from, to);
+        if from != to && !bytes.is_empty() && rng.chance(config.stream_corruption) {
+            let mut flipped = bytes.to_vec();
+            flipped[rng.below(bytes.len() as u64) as usize] ^= 1 << rng.below(8);
+            *bytes = flipped.into();
         }
     }
 

@@ -1,14 +1,17 @@
 //! Injects and heals faults.
 
 mod crowd;
+pub(crate) mod damage;
 mod operator;
+pub(crate) mod outsiders;
 #[cfg(test)]
 mod tests;
 
 use crate::harness::Nodes;
 use crate::harness::run::current_plan;
+use crate::record::fault::CloneEnd;
 use crate::record::{Crash, Entry, Fault, HostId, InjectedFault, PlanSyntax};
-use crate::world::runtime::disk::DiskConfig;
+use crate::world::runtime::disk::{DiskConfig, Flaw};
 use crate::world::runtime::{JoinHandle, KernelWait, tcp};
 use crate::world::{self, NetworkConfig, Topic, now};
 use muster::agent::ShutdownMode;
@@ -29,6 +32,9 @@ enum Undo {
     Drift(HostId),
     Space(HostId),
     Abort(Vec<JoinHandle<()>>),
+    Revert(HostId),
+    SpareState,
+    EndClone(HostId, CloneEnd),
     Nothing,
 }
 
@@ -152,6 +158,26 @@ impl Faults {
             Fault::WallStep(_, millis) => self.nodes.step_wall(host, millis * 1_000_000),
             Fault::Reset(_) => world::with(|w| tcp::reset_all(w, host, true)),
             Fault::HalfOpen(_) => world::with(|w| tcp::reset_all(w, host, false)),
+            Fault::CopyDisk(_) => damage::copy_disk(host),
+            Fault::RevertDisk(_) => {
+                self.nodes.crash(host, Crash::Power);
+                return Undo::Revert(host);
+            }
+            Fault::Rot(_, file, place) => {
+                let flaw = Flaw::FlippedBit((place % 8) as u8);
+                damage::spoil(&self.nodes, host, file, place, flaw);
+            }
+            Fault::BadSector(_, file, place) => {
+                damage::spoil(&self.nodes, host, file, place, Flaw::BadSector)
+            }
+            Fault::AlterState(_) => {
+                damage::alter_state(host);
+                return Undo::SpareState;
+            }
+            Fault::CloneHost(_, end) => {
+                return Undo::EndClone(outsiders::start_clone(&self.nodes, host), end);
+            }
+            Fault::Meet(_, encounter) => outsiders::meet(&self.nodes, host, encounter, number),
             _ => operator::act(fault, host),
         }
         Undo::Nothing
@@ -187,6 +213,14 @@ impl Faults {
             Undo::Space(host) if is_under(host, &["fill-disk"]) => {}
             Undo::Space(host) => set_capacity(host, |_| DiskConfig::default().capacity),
             Undo::Abort(tasks) => tasks.iter().for_each(JoinHandle::abort),
+            Undo::Revert(host) => {
+                damage::revert_disk(host);
+                if !is_under(host, DEATHS) {
+                    self.nodes.restart(host);
+                }
+            }
+            Undo::SpareState => world::with(|w| w.damage.to_alter = None),
+            Undo::EndClone(clone, end) => outsiders::end_clone(&self.nodes, clone, end),
             Undo::Nothing => {}
         }
     }
@@ -237,7 +271,7 @@ impl Faults {
 }
 
 /// The faults under which a node stays dead.
-pub const DEATHS: &[&str] = &["crash", "blackout", "wipe", "rename"];
+pub const DEATHS: &[&str] = &["crash", "blackout", "wipe", "rename", "revert-disk"];
 
 /// Whether one of these faults is active on the host. Of overlapping faults, only the last to end undoes the effect.
 pub fn is_under(host: HostId, faults: &[&str]) -> bool {
@@ -276,6 +310,7 @@ fn worsen(config: &mut NetworkConfig, InjectedFault { fault, hosts, .. }: &Injec
         Fault::Echo(ppm) => config.echoes = config.echoes.max(ppm),
         Fault::Reorder(ppm) => config.reordering = config.reordering.max(ppm),
         Fault::Corrupt(ppm) => config.corruption = config.corruption.max(ppm),
+        Fault::FlipBits(ppm) => config.stream_corruption = config.stream_corruption.max(ppm),
         Fault::Slow(ref latency) if latency.end > config.latency.end => {
             config.latency = latency.clone()
         }

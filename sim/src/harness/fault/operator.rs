@@ -42,6 +42,16 @@ pub(super) fn act(fault: &Fault, host: HostId) {
         }
         _ => return,
     };
+    send(via, method, path, body);
+}
+
+/// Tells the agent `via` to join `other`.
+pub(super) fn join(via: HostId, other: HostId) {
+    let path = format!("/v1/agent/join/{}", other.ip());
+    send(via, Method::PUT, path, String::new());
+}
+
+fn send(via: HostId, method: Method, path: String, body: String) {
     drop(JoinHandle::spawn(async move {
         drop(
             Connection::new(via)

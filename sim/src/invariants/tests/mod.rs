@@ -150,9 +150,12 @@ fn another_command_term_or_state_at_an_index_is_found() {
         term: 1,
         state,
     };
-    assert_eq!(checked(|r| r.installed = vec![snapshot(8_001)]), [""; 0]);
     assert_eq!(
-        checked(|r| r.installed = vec![snapshot(8_002)]),
+        checked(|r| r.installed = vec![snapshot(Some(8_001))]),
+        [""; 0]
+    );
+    assert_eq!(
+        checked(|r| r.installed = vec![snapshot(Some(8_002))]),
         ["R5-state-machine-safety"]
     );
 }
@@ -167,7 +170,7 @@ fn an_entry_left_out_is_found_unless_a_snapshot_brought_it() {
         process: 0,
         index: 6,
         term: 1,
-        state: 6_001,
+        state: Some(6_001),
     };
     let brought = |r: &mut Record| {
         skip(r);

@@ -2,7 +2,8 @@
 
 use super::content::Content;
 use crate::record::Prng;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 /// An inode number.
 pub type InodeId = u64;
@@ -19,6 +20,33 @@ pub enum FsyncMode {
     Lying,
 }
 
+/// A defect of the medium. It lasts until its place is overwritten.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Flaw {
+    /// This bit of a byte has flipped.
+    FlippedBit(u8),
+    /// Reads of the sector fail with EIO.
+    BadSector,
+}
+
+impl Flaw {
+    /// The bytes that it spoils if it lies at `offset`.
+    pub fn extent(self, offset: u64) -> Range<u64> {
+        let size = match self {
+            Flaw::FlippedBit(_) => 1,
+            Flaw::BadSector => SECTOR,
+        };
+        let start = offset / size * size;
+        start..start + size
+    }
+
+    /// Whether, lying at `offset`, it spoils any of `bytes`.
+    pub fn touches(self, offset: u64, bytes: &Range<u64>) -> bool {
+        let extent = self.extent(offset);
+        extent.start.max(bytes.start) < extent.end.min(bytes.end)
+    }
+}
+
 #[derive(Debug, Clone)]
 enum FileChange {
     Write(u64, Vec<u8>),
@@ -32,6 +60,8 @@ pub struct Inode {
     pub visible: Content,
     /// Open handles.
     pub handles: u32,
+    /// Its defects, by offset.
+    pub flaws: BTreeMap<u64, Flaw>,
     durable: Content,
     unsynced: VecDeque<FileChange>,
     settled: u64,
@@ -51,10 +81,43 @@ impl Inode {
 
     /// Writes; visible at once.
     pub fn write(&mut self, offset: u64, bytes: &[u8]) {
+        let written = offset..offset + bytes.len() as u64;
+        self.flaws.retain(|at, flaw| !flaw.touches(*at, &written));
+
         self.visible.write(offset, bytes);
         self.reserved = self.reserved.max(offset + bytes.len() as u64);
         self.unsynced
             .push_back(FileChange::Write(offset, bytes.to_vec()));
+    }
+
+    /// Adds a defect. It shows at once, as if the page cache had dropped the page.
+    pub fn spoil(&mut self, offset: u64, flaw: Flaw) {
+        self.flaws.insert(offset, flaw);
+
+        if let Flaw::FlippedBit(bit) = flaw {
+            for content in [&mut self.visible, &mut self.durable] {
+                let mut byte = [0];
+                if content.read(offset, &mut byte).is_ok() {
+                    content.write(offset, &[byte[0] ^ (1 << bit)]);
+                }
+            }
+        }
+    }
+
+    /// Removes all defects, as if the file were restored from a backup.
+    pub fn mend(&mut self) {
+        for (offset, flaw) in self.flaws.clone() {
+            // A second flip undoes the first.
+            self.spoil(offset, flaw);
+        }
+        self.flaws.clear();
+    }
+
+    /// Whether a read of `bytes` meets a bad sector.
+    pub fn is_unreadable(&self, bytes: &Range<u64>) -> bool {
+        self.flaws
+            .iter()
+            .any(|(at, flaw)| *flaw == Flaw::BadSector && flaw.touches(*at, bytes))
     }
 
     /// Reserves space, and grows to it.
@@ -68,6 +131,7 @@ impl Inode {
 
     /// Truncates or extends the file. An extension takes no space until it is written.
     pub fn set_size(&mut self, size: u64) {
+        self.flaws.retain(|at, _| *at < size);
         self.visible.set_size(size);
         self.reserved = self.reserved.min(size);
         self.unsynced.push_back(FileChange::Resize(size));
@@ -163,7 +227,7 @@ fn tear(content: &mut Content, change: FileChange, rng: &mut Prng) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Inode, Prng};
+    use super::{Flaw, Inode, Prng};
 
     fn all(inode: &Inode) -> Vec<u8> {
         let mut bytes = vec![0; inode.visible.size() as usize];
@@ -208,6 +272,28 @@ mod tests {
             kept > 10 && dropped > 10 && torn > 10,
             "{kept} {dropped} {torn}"
         );
+    }
+
+    #[test]
+    fn flaws_outlast_a_power_loss_and_end_when_they_are_overwritten_or_mended() {
+        let mut inode = Inode::default();
+        inode.write(0, &[0; 2000]);
+        inode.settle(inode.written());
+
+        inode.spoil(7, Flaw::FlippedBit(2));
+        inode.spoil(600, Flaw::BadSector);
+        inode.lose_power(&mut Prng::new(1, "test", 0));
+        assert_eq!(all(&inode)[7], 4);
+        assert_eq!(
+            [0..512, 0..513, 1023..1024, 1024..2000].map(|bytes| inode.is_unreadable(&bytes)),
+            [false, true, true, false]
+        );
+
+        inode.write(512, &[0; 512]);
+        assert!(!inode.is_unreadable(&(0..2000)));
+
+        inode.mend();
+        assert_eq!(all(&inode), [0; 2000]);
     }
 
     #[test]

@@ -6,7 +6,7 @@ mod names;
 mod state;
 mod wal;
 
-pub use inode::FsyncMode;
+pub use inode::{Flaw, FsyncMode};
 pub use state::{DiskConfig, DiskState};
 
 use super::KernelWait;
@@ -18,6 +18,7 @@ use inode::{Inode, InodeId};
 use muster::runtime::{Disk, DiskFile};
 use names::DirEntry;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -85,6 +86,24 @@ fn writable(w: &mut World, host_id: HostId, process: u64) -> io::Result<&mut Dis
         (_, true) => Err(failure(w, host_id, IO_ERROR)),
         _ => disk_state(w, host_id, process),
     }
+}
+
+/// EIO, if a bad sector lies among these bytes of a file.
+fn check_sectors(
+    host_id: HostId,
+    process: u64,
+    inode: InodeId,
+    bytes: Range<u64>,
+) -> io::Result<()> {
+    world::with(|w| {
+        if disk_state(w, host_id, process)?
+            .inode(inode)?
+            .is_unreadable(&bytes)
+        {
+            return Err(failure(w, host_id, IO_ERROR));
+        }
+        Ok(())
+    })
 }
 
 /// Whether this is an agent's temporary file. Only the status of checks is written without a sync.
@@ -180,7 +199,10 @@ impl Disk for SimDisk {
     }
 
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
-        self.look(|disk_state| disk_state.content(&self.path(name)))
+        let path = self.path(name);
+        let inode = self.look(|disk_state| disk_state.names.file(&path))?;
+        check_sectors(self.host_id, self.process, inode, 0..u64::MAX)?;
+        self.look(|disk_state| disk_state.content(&path))
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<String>> {
@@ -308,6 +330,8 @@ impl DiskFile for SimFile {
     }
 
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
+        let bytes = offset..offset.saturating_add(buf.len() as u64);
+        check_sectors(self.host_id, self.process, self.inode, bytes)?;
         self.with(|disk_state, inode| disk_state.inode(inode)?.visible.read(offset, buf))
     }
 

@@ -104,6 +104,15 @@ impl Names {
             .collect()
     }
 
+    /// The paths of all files, sorted.
+    pub fn paths(&self) -> Vec<String> {
+        let files = self
+            .visible
+            .iter()
+            .filter(|(_, named)| named.inode().is_some());
+        files.map(|(path, _)| path.clone()).collect()
+    }
+
     /// Names a new file.
     pub fn create(&mut self, path: &str, inode: InodeId) -> io::Result<()> {
         self.need_folder(path)?;

@@ -1,6 +1,6 @@
 //! One host's disk: its files, its capacity, its faults.
 
-use super::inode::{FsyncMode, Inode, InodeId};
+use super::inode::{Flaw, FsyncMode, Inode, InodeId};
 use super::names::Names;
 use crate::record::Prng;
 use std::collections::BTreeMap;
@@ -135,6 +135,40 @@ impl DiskState {
         inode.write(offset, bytes);
         inode.settle(inode.written());
         Ok(())
+    }
+
+    /// The paths of all files, sorted.
+    pub fn paths(&self) -> Vec<String> {
+        self.names.paths()
+    }
+
+    /// Gives a file a defect.
+    pub fn spoil(&mut self, path: &str, offset: u64, flaw: Flaw) -> io::Result<()> {
+        self.inode_mut(self.names.file(path)?)?.spoil(offset, flaw);
+        Ok(())
+    }
+
+    /// Removes the defects of a file.
+    pub fn mend(&mut self, path: &str) -> io::Result<()> {
+        self.inode_mut(self.names.file(path)?)?.mend();
+        Ok(())
+    }
+
+    /// The offsets of a file's defects. A missing file has none.
+    pub fn flaws(&self, path: &str) -> Vec<u64> {
+        let inode = self.names.file(path).and_then(|id| self.inode(id));
+        inode.map_or_else(
+            |_| Vec::new(),
+            |inode| inode.flaws.keys().copied().collect(),
+        )
+    }
+
+    /// A crash-consistent copy on healthy hardware, as a snapshot of the volume would be.
+    pub fn image(&self) -> DiskState {
+        let mut image = self.clone();
+        image.hardware = DiskConfig::default();
+        image.lose_power();
+        image
     }
 
     /// Writes a file durably, as an operator does while the process is down.

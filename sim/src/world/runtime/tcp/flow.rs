@@ -10,6 +10,8 @@ use std::time::Duration;
 
 /// Longest retransmission timeout, as Linux's TCP_RTO_MAX.
 const MAX_BACKOFF: Duration = Duration::from_secs(120);
+/// RPC and gossip. HTTP and DNS have no checksums of their own, so a corrupted message there would be no bug.
+const PORTS_BETWEEN_AGENTS: [u16; 3] = [8300, 8301, 8302];
 
 /// Sends `segment` from one side. If it does not get through, [`retransmit`] resends it.
 pub(super) fn send(w: &mut World, id: ConnectionId, from: SideOf, segment: Segment) {
@@ -35,7 +37,7 @@ fn gets_through(w: &mut World, id: ConnectionId, from: HostId, to: HostId) -> bo
     w.reaches(from, to) && !w.network.blocks(from, to, Traffic::Port(port))
 }
 
-fn fly(w: &mut World, id: ConnectionId, from: SideOf, segment: Segment) {
+fn fly(w: &mut World, id: ConnectionId, from: SideOf, mut segment: Segment) {
     let now = w.now();
     let Some((me, peer)) = w.connections.find(id).map(|c| c.way(from)) else {
         return;
@@ -51,7 +53,10 @@ fn fly(w: &mut World, id: ConnectionId, from: SideOf, segment: Segment) {
         side.latest_arrival,
         connection.side(SideOf::Acceptor).addr.port(),
     );
-    if let Segment::Content(bytes, _) = &segment {
+    if let Segment::Content(bytes, _) = &mut segment {
+        if PORTS_BETWEEN_AGENTS.contains(&port) {
+            w.network.corrupt_segment(me, peer, bytes);
+        }
         crate::world::timeline::message(w, (me, peer), port, bytes.len(), Some(at));
         if w.network.link(me, peer).is_some() {
             w.schedule(
