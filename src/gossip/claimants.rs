@@ -6,6 +6,7 @@
 //! and its host then refuses the connection, the claimant is contacted and gets the name. Without that proof the name
 //! is released after `dead_node_reclaim`, as in Consul.
 
+use super::IdentityConflict;
 use super::machine::Gossip;
 use super::member::Profile;
 use super::packet::{Alive, ClaimKind, Rumor};
@@ -43,6 +44,8 @@ struct Claimant {
     heard: Instant,
     holder: SocketAddr,
     holder_status: HolderStatus,
+    /// Whether it has contacted this member itself. A rumor may be about an address that is long gone.
+    is_direct: bool,
     asked: Option<Instant>,
     /// When the claim is next checked.
     due: Option<Instant>,
@@ -82,6 +85,13 @@ impl Claimants {
         )
     }
 
+    /// Notes that the claimant itself has asked to join.
+    pub fn note_direct(&mut self, profile: &Profile) {
+        if let Some(claimant) = self.0.get_mut(&(profile.name.clone(), profile.addr)) {
+            claimant.is_direct = true;
+        }
+    }
+
     /// Drops claims that were granted or have expired.
     fn forget(&mut self, now: Instant, holders: impl Fn(&NodeName) -> Option<SocketAddr>) {
         self.0.retain(|(name, addr), claimant| {
@@ -112,6 +122,7 @@ impl Gossip {
             heard: now,
             holder,
             holder_status: HolderStatus::Unknown,
+            is_direct: false,
             asked: None,
             due: None,
         };
@@ -169,6 +180,7 @@ impl Gossip {
                 && slot.profile.name != key.0
         });
         if followed {
+            self.holder_is_silent(now, &key.0, profile.addr);
             return self.holder_is_gone(now, &key.0, profile.addr);
         }
         self.dial(
@@ -184,6 +196,31 @@ impl Gossip {
     fn call_back(&mut self, now: Instant, alive: &Alive) {
         self.contradict(now, &alive.profile);
         self.dial(alive.profile.addr, StreamPurpose::Rejoin);
+    }
+
+    /// Handles a holder that did not answer at `addr`. A claimant with its node ID is the same node, which has moved.
+    pub(super) fn holder_is_silent(&mut self, now: Instant, name: &NodeName, addr: SocketAddr) {
+        let Some(node) = self.member(name).and_then(|holder| holder.profile.id()) else {
+            return;
+        };
+        let same_node = self.claimants.of(name).filter(|claimant| {
+            claimant.holder == addr && claimant.alive.profile.id() == Some(node)
+        });
+        let Some(claimant) = same_node.max_by_key(|claimant| claimant.heard) else {
+            return;
+        };
+
+        claimant.holder_status = HolderStatus::Gone(now);
+        let is_waiting = claimant.is_direct;
+        let alive = claimant.alive.clone();
+
+        let may_move = self
+            .table
+            .find(name)
+            .is_some_and(|id| self.may_take_over(now, id, &alive));
+        if may_move && self.handle_alive(now, alive.clone(), None).is_ok() && is_waiting {
+            self.call_back(now, &alive);
+        }
     }
 
     /// Handles a refused connection to `addr`, the address of the member `name`.
@@ -228,6 +265,8 @@ impl Gossip {
             profile: self.table[id].profile.clone(),
             incarnation: self.table[id].incarnation,
         });
+        let node = self.table[id].profile.id();
+        let mut clones = Vec::new();
         let mut claims = Vec::new();
         for claimant in self
             .claimants
@@ -236,6 +275,17 @@ impl Gossip {
         {
             claimant.holder_status = HolderStatus::Lives;
             claims.push(claimant.alive.clone());
+            if claimant.is_direct && node.is_some() && claimant.alive.profile.id() == node {
+                clones.push(claimant.alive.profile.addr);
+            }
+        }
+        for claimant in clones {
+            let conflict = IdentityConflict::Cloned {
+                name: name.clone(),
+                holder: addr,
+                claimant,
+            };
+            self.report(now, &conflict.into());
         }
         for alive in claims
             .into_iter()

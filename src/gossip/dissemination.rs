@@ -2,7 +2,7 @@
 //! while any are queued.
 
 use super::broadcasts::{Queued, retransmit_limit};
-use super::envelope::{CHECKSUM_BYTES, add_checksum};
+use super::envelope::{LABEL_BYTES, add_checksum, add_label};
 use super::frame::LastingCondition;
 use super::machine::{Gossip, GossipOutput};
 use super::packet::{Alive, Claim, ClaimKind, PacketBuilder, ProbeMessage, Rumor, encode_rumor};
@@ -129,7 +129,7 @@ impl Gossip {
             .setup
             .tuning
             .udp_buffer
-            .saturating_sub(ENCRYPTION_OVERHEAD + CHECKSUM_BYTES);
+            .saturating_sub(ENCRYPTION_OVERHEAD + LABEL_BYTES);
         self.broadcasts.fill(&mut packet, budget, limit, reported);
         // Events use the space that membership updates leave.
         if has_events {
@@ -142,7 +142,10 @@ impl Gossip {
             return;
         }
         let mut bytes = packet.finish();
-        if self.table.all_read_checksums() && !is_planted("unchecked-gossip") {
+        let is_checked = !is_planted("unchecked-gossip");
+        if is_checked && self.cluster.is_some() && self.table.reads_labels_at(to) {
+            bytes = add_label(self.cluster, &bytes);
+        } else if is_checked && self.table.all_read_checksums() {
             bytes = add_checksum(&bytes);
         }
         self.stats.datagrams_sent += 1;

@@ -1,5 +1,5 @@
-//! The outer layer of datagrams and frames: uncompressed or LZ4, with a limit on the decompressed size. A datagram may
-//! be prefixed with a checksum.
+//! The outer layer of datagrams and frames: uncompressed or LZ4, with a limit on the decompressed size. It may be
+//! prefixed with a checksum, or with a label: a checksum and the ID of the sender's cluster.
 
 /// Shorter contents are not worth compressing.
 const WORTH_COMPRESSING: usize = 256;
@@ -9,8 +9,18 @@ const LZ4: u8 = 1;
 /// Differs from every other marker in at least two bits, so that one bit flip cannot disable verification.
 const CHECKED: u8 = 0x0c;
 
-/// Checksum overhead: the marker and a little-endian CRC-32.
-pub(super) const CHECKSUM_BYTES: usize = 5;
+/// The same for a label.
+const LABELLED: u8 = 0x33;
+
+/// A label's size: the marker, a CRC-32 and a cluster ID, little-endian. ID 0 stands for none.
+pub(super) const LABEL_BYTES: usize = 13;
+
+/// What a message says about its sender.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct SenderLabel {
+    /// `None` until the sender belongs to a cluster.
+    pub cluster: Option<u64>,
+}
 
 /// Why an envelope could not be decoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -56,6 +66,32 @@ pub(super) fn verify_checksum(datagram: &[u8]) -> Result<&[u8], EnvelopeError> {
     } else {
         Err(EnvelopeError::Checksum)
     }
+}
+
+/// Prefixes the output of [`wrap`] with a label.
+pub(super) fn add_label(cluster: Option<u64>, wrapped: &[u8]) -> Vec<u8> {
+    let id = cluster.unwrap_or(0).to_le_bytes();
+    let mut sum = crc32fast::Hasher::new();
+    sum.update(&id);
+    sum.update(wrapped);
+
+    [&[LABELLED][..], &sum.finalize().to_le_bytes(), &id, wrapped].concat()
+}
+
+/// Verifies and strips the label or the checksum, if there is one.
+pub(super) fn take_label(message: &[u8]) -> Result<(Option<SenderLabel>, &[u8]), EnvelopeError> {
+    let Some(labelled) = message.strip_prefix(&[LABELLED]) else {
+        return Ok((None, verify_checksum(message)?));
+    };
+
+    let (sum, checked) = labelled.split_first_chunk().ok_or(EnvelopeError::Unknown)?;
+    if crc32fast::hash(checked) != u32::from_le_bytes(*sum) {
+        return Err(EnvelopeError::Checksum);
+    }
+
+    let (id, wrapped) = checked.split_first_chunk().ok_or(EnvelopeError::Unknown)?;
+    let cluster = Some(u64::from_le_bytes(*id)).filter(|id| *id != 0);
+    Ok((Some(SenderLabel { cluster }), wrapped))
 }
 
 /// Wraps `content`, compressed if that is shorter.

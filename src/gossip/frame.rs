@@ -8,6 +8,7 @@ use super::packet::{DecodeError, check_incarnation, read};
 use super::user_event::UserEvent;
 use crate::model::{NodeName, codec};
 use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// Maximum decompressed frame size. [`SyncFrame::Rows`] is split to fit; the digests of a full table fit in one.
@@ -58,6 +59,25 @@ pub enum SyncFrame {
     },
     /// Events that the dialer lacks, sent before the response to a [`SyncOpening`].
     Told(MissingEvents),
+    /// Asks for an [`Introduction`](SyncFrame::Introduction), across clusters too. This and the following frames
+    /// always have a label.
+    Identify,
+    /// Also the response to an opening without a label from a dialer that reads labels, which then repeats it with one.
+    Introduction {
+        /// The listener.
+        profile: Arc<Profile>,
+        /// Whether it is or knows a live server of its cluster.
+        has_server: bool,
+    },
+    /// A ping that tells a node from its clone.
+    PingOriginal {
+        /// The intended recipient.
+        to: NodeName,
+        /// The address that it must advertise.
+        addr: SocketAddr,
+        /// For how many milliseconds it must have been running.
+        min_uptime: u64,
+    },
 }
 
 /// Summary of the user events that a member has seen.
@@ -152,7 +172,8 @@ pub struct MemberRow {
 
 /// Reads one frame. Never panics; bounded by [`MAX_FRAME`].
 pub fn decode(bytes: &[u8]) -> Result<SyncFrame, DecodeError> {
-    let frame = envelope::unwrap(bytes, MAX_FRAME, |content| {
+    let (_, wrapped) = envelope::take_label(bytes)?;
+    let frame = envelope::unwrap(wrapped, MAX_FRAME, |content| {
         read::<SyncFrame>("gossip frame", content)
     })??;
     let rows = match &frame {
@@ -169,12 +190,26 @@ pub fn decode(bytes: &[u8]) -> Result<SyncFrame, DecodeError> {
         | SyncFrame::Same
         | SyncFrame::Refused { .. }
         | SyncFrame::Buckets { .. }
+        | SyncFrame::Identify
+        | SyncFrame::Introduction { .. }
+        | SyncFrame::PingOriginal { .. }
         | SyncFrame::Told(_) => &[],
     };
     rows.iter()
         .map(|row| row.incarnation)
         .try_for_each(check_incarnation)?;
     Ok(frame)
+}
+
+/// Encodes `frame` for a peer that reads labels.
+pub(crate) fn encode_labelled(cluster: Option<u64>, frame: &SyncFrame) -> Vec<u8> {
+    envelope::add_label(cluster, &encode(frame))
+}
+
+/// The cluster that an encoded frame's label names.
+pub(crate) fn cluster_of(bytes: &[u8]) -> Option<u64> {
+    let (label, _) = envelope::take_label(bytes).ok()?;
+    label?.cluster
 }
 
 /// Encodes `frame` for the wire.

@@ -161,6 +161,10 @@ pub enum GossipInput {
         /// The response or acknowledgement.
         word: QuestionReply,
     },
+    /// This agent belongs to the cluster with this ID. Servers of other clusters are dropped.
+    SetCluster(u64),
+    /// Leave the pool, forget its members, and belong to this cluster, or to the next one that is joined.
+    SwitchCluster(Option<u64>),
 }
 
 /// An action for the driver, or a notification for the agent.

@@ -3,7 +3,9 @@
 use super::awareness::Awareness;
 use super::broadcasts::Broadcasts;
 use super::claimants::Claimants;
+use super::clones::CloneCheck;
 use super::dissemination::ReplyLimit;
+use super::envelope::{EnvelopeError, take_label};
 use super::frame::LastingCondition;
 use super::intents::Intents;
 pub use super::interface::{
@@ -88,6 +90,11 @@ pub struct Gossip {
     pub(super) rejoin: Rejoin,
     pub(super) claimants: Claimants,
     pub(super) known_clusters: super::ClustersByServer,
+    /// The cluster of this LAN pool, once it is known.
+    pub(super) cluster: Option<u64>,
+    /// Members of the previous cluster whose messages have no label to reject them by.
+    pub(super) former_members: BTreeMap<SocketAddr, NodeName>,
+    pub(super) clone_check: CloneCheck,
     pub(super) intents: Intents,
     pub(super) departure: LeaveProgress,
     pub(super) reply_limit: ReplyLimit,
@@ -148,6 +155,9 @@ impl Gossip {
             rejoin: Rejoin::default(),
             claimants: Claimants::default(),
             known_clusters: BTreeMap::new(),
+            cluster: None,
+            former_members: BTreeMap::new(),
+            clone_check: CloneCheck::new(now),
             intents: Intents::default(),
             departure: LeaveProgress::Member,
             reply_limit: ReplyLimit::default(),
@@ -233,7 +243,16 @@ impl Gossip {
     fn receive(&mut self, now: Instant, from: SocketAddr, bytes: &[u8]) {
         self.stats.datagrams_received += 1;
         self.stats.datagram_bytes_received += bytes.len() as u64;
-        match packet::decode(bytes) {
+
+        let (label, wrapped) = match take_label(bytes) {
+            Ok(parts) => parts,
+            Err(error) => return self.count_bad_envelope(error),
+        };
+        if self.is_clone() || !self.admits_datagram(now, from, label) {
+            return;
+        }
+
+        match packet::decode(wrapped) {
             Err(_counted) => self.stats.malformed += 1,
             Ok(mut packet) => {
                 // Handle the events of one packet in Lamport order. The sort is stable for the other messages.
@@ -254,15 +273,32 @@ impl Gossip {
         match event {
             StreamEvent::Opened => self.stream_opened(now, id),
             StreamEvent::Refused { reason } => self.stream_refused(now, id, &reason),
-            StreamEvent::Closed { reason } => self.stream_closed(id, &reason),
-            StreamEvent::Frame(bytes) => match frame::decode(&bytes) {
-                Ok(frame) => self.stream_frame(now, id, frame),
-                Err(error) => {
-                    self.stats.malformed += 1;
-                    self.abandon_stream(id, &error.to_string());
-                }
-            },
+            StreamEvent::Closed { reason } => self.stream_lost(now, id, &reason),
+            StreamEvent::Frame(bytes) => self.receive_frame(now, id, &bytes),
         }
+    }
+
+    fn receive_frame(&mut self, now: Instant, id: StreamId, bytes: &[u8]) {
+        let (label, wrapped) = match take_label(bytes) {
+            Ok(parts) => parts,
+            Err(error) => {
+                self.count_bad_envelope(error);
+                return self.abandon_stream(id, &error.to_string());
+            }
+        };
+
+        match frame::decode(wrapped) {
+            Ok(frame) => self.screen_frame(now, id, label, frame),
+            Err(error) => {
+                self.stats.malformed += 1;
+                self.abandon_stream(id, &error.to_string());
+            }
+        }
+    }
+
+    fn count_bad_envelope(&mut self, error: EnvelopeError) {
+        self.stats.malformed += 1;
+        self.stats.corrupt += u64::from(error == EnvelopeError::Checksum);
     }
 
     /// Detects a local stall (stopped, starved or frozen process) from a very late wake-up. Peers could not be heard
@@ -326,6 +362,7 @@ impl Gossip {
         if self.timers.reconnect <= now {
             let interval = self.setup.tuning.probe_interval * RECONNECT_PROBES;
             self.timers.reconnect = now + interval.mul_f64(self.rng.random_range(0.8..1.0));
+            self.recheck_original(now);
             self.reconnect(now);
         }
         if self.rejoin.next_first_dials.is_some_and(|at| at <= now) {
@@ -362,6 +399,8 @@ impl Machine for Gossip {
             GossipInput::Fire { event } => self.fire(now, event),
             GossipInput::Ask { ticket, id, ask } => self.start_query(now, ticket, id, ask),
             GossipInput::Say { question, word } => self.say(&question, word),
+            GossipInput::SetCluster(cluster) => self.set_cluster(now, cluster),
+            GossipInput::SwitchCluster(cluster) => self.switch_cluster(now, cluster),
         }
         self.finish_queries(now);
         // The input may have ended the wait (no peers left), so advance the leave now and not on the next timer.

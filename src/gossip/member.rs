@@ -79,9 +79,16 @@ pub struct Versions {
 
 impl Versions {
     /// The versions of this release. Versions 1 and 2 were never released.
-    pub const OURS: Versions = Versions { min: 3, max: 4 };
+    pub const OURS: Versions = Versions { min: 3, max: 5 };
     /// The first version that reads datagrams with a checksum. It changes only the envelope: the content stays at 3.
     pub const CHECKSUMS: u8 = 4;
+
+    /// The first version that reads labels: the sender's cluster and a checksum, on datagrams and frames.
+    pub(crate) const LABELS: u8 = 5;
+
+    pub(crate) fn reads_labels(self) -> bool {
+        self.max >= Versions::LABELS
+    }
 
     /// The newest version that both sides support, if any.
     pub fn newest_shared(self, other: Versions) -> Option<u8> {
@@ -267,6 +274,35 @@ pub enum IdentityConflict {
         holder: NodeName,
         /// The rejected name.
         claimant: NodeName,
+    },
+    /// An agent of another cluster with the same datacenter name.
+    #[error(
+        "{peer} belongs to cluster {theirs:016x} and '{name}' to cluster {ours:016x}, and clusters do not merge: correct the join \
+         address, or `muster force-leave` the failed member that had it. To change its cluster, run `muster join` on a client \
+         agent, or start a server with an empty data_dir"
+    )]
+    Cluster {
+        /// The other agent's name or address.
+        peer: String,
+        /// Its cluster's ID.
+        theirs: u64,
+        /// The agent that rejects it.
+        name: NodeName,
+        /// That agent's cluster's ID.
+        ours: u64,
+    },
+    /// Two processes run on copies of one data directory.
+    #[error(
+        "node name {name} is taken: the node still answers at {holder}, so its clone at {claimant} is kept out; stop the clone, \
+         or give it an empty data_dir and a name of its own"
+    )]
+    Cloned {
+        /// The name of both.
+        name: NodeName,
+        /// The original's address.
+        holder: SocketAddr,
+        /// The clone's address.
+        claimant: SocketAddr,
     },
 }
 

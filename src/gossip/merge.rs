@@ -53,6 +53,7 @@ impl Gossip {
         alive: Alive,
         from: Option<SocketAddr>,
     ) -> Result<(), JoinRefusal> {
+        let cluster = alive.profile.cluster();
         match self.table.find(&alive.profile.name) {
             // An echo of our own message, or another node using our name.
             Some(SlotId::SELF) => self.handle_own_alive(now, alive, from),
@@ -64,7 +65,11 @@ impl Gossip {
                 self.vet(&alive.profile)?;
                 self.admit(now, alive)
             }
-        }
+        }?;
+
+        // Agents of an older release pass on a server's tags, but no label.
+        self.adopt_cluster(cluster);
+        Ok(())
     }
 
     /// Checks the pool's admission rules, apart from name conflicts.
@@ -79,6 +84,9 @@ impl Gossip {
                     datacenter: theirs.to_owned(),
                 });
             }
+        }
+        if let Some(conflict) = self.cluster_conflict(profile.cluster(), &profile.name) {
+            return Err(conflict.into());
         }
         if Versions::OURS.newest_shared(profile.versions).is_none() {
             return Err(JoinRefusal::Versions {
@@ -216,7 +224,8 @@ impl Gossip {
     }
 
     /// Whether another process may take the name: the holder has left, is proven dead ([`super::claimants`]), has been
-    /// failed long enough, or is the same node ID at a new address with a higher incarnation.
+    /// failed long enough, or is the same node ID at a new address with a higher incarnation and no longer answers
+    /// at the old one ([`super::clones`]).
     pub(super) fn may_take_over(&self, now: Instant, id: SlotId, alive: &Alive) -> bool {
         let slot = &self.table[id];
         let same_node = alive
@@ -234,7 +243,12 @@ impl Gossip {
                     || now.since(slot.since) >= self.setup.tuning.dead_node_reclaim
             }
             LastingCondition::Here | LastingCondition::Leaving => {
-                same_node && alive.incarnation > slot.incarnation
+                // An older release cannot say whether it is the claimant, reached by its former address.
+                let has_moved = !slot.profile.versions.reads_labels()
+                    || self
+                        .claimants
+                        .outlived(&alive.profile, slot.profile.addr, slot.since);
+                same_node && alive.incarnation > slot.incarnation && has_moved
             }
         }
     }
@@ -619,7 +633,7 @@ impl Gossip {
         }
     }
 
-    fn unfile(&mut self, id: SlotId) {
+    pub(super) fn unfile(&mut self, id: SlotId) {
         if let Some(suspicion) = &self.table[id].suspicion {
             self.suspicions.remove(&(suspicion.deadline(), id));
         }

@@ -7,6 +7,8 @@
 mod awareness;
 mod broadcasts;
 mod claimants;
+mod clones;
+mod cluster;
 mod difference;
 mod dissemination;
 mod envelope;
@@ -40,6 +42,7 @@ mod user_event;
 mod vivaldi;
 mod wan;
 
+pub(crate) use cluster::EPOCH_TAG;
 pub use envelope::EnvelopeError;
 pub use keyring::{
     Keyring, KeyringChange, KeyringError, MAX_KEYS, SealNonce, UnopenedError, is_sealed,

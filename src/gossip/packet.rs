@@ -171,7 +171,7 @@ pub enum DecodeError {
 /// Decodes one datagram. Never panics and never allocates more than [`MAX_CONTENT`] and a multiple of the actual
 /// content.
 pub fn decode(datagram: &[u8]) -> Result<Packet, DecodeError> {
-    let wrapped = envelope::verify_checksum(datagram)?;
+    let (_, wrapped) = envelope::take_label(datagram)?;
     let packet = envelope::unwrap(wrapped, MAX_CONTENT, |content| {
         read::<Packet>("gossip packet", content)
     })??;

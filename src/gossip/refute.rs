@@ -51,6 +51,9 @@ impl Gossip {
                 .id()
                 .is_some_and(|id| alive.profile.id() == Some(id));
             let (name, holder, claimant) = (profile.name.clone(), profile.addr, alive.profile.addr);
+            if same_node {
+                self.look_for_original(now, &alive.profile);
+            }
             // Refute our own old address once. A live duplicate with our ID must not start an endless incarnation race.
             if same_node
                 && alive.incarnation >= own

@@ -50,6 +50,16 @@ struct Join {
 }
 
 impl Rejoin {
+    /// Stops dialling a remembered address.
+    pub fn give_up(&mut self, addr: SocketAddr) {
+        self.remembered.remove(&addr);
+    }
+
+    /// Stops dialling all of them.
+    pub fn give_up_all(&mut self) {
+        self.remembered.clear();
+    }
+
     /// Whether to refute another node with our name and ID: at most once per `pause`.
     pub fn may_outdo(&mut self, now: Instant, pause: Duration) -> bool {
         let allowed = self.outdone.is_none_or(|last| now.since(last) >= pause);
@@ -84,6 +94,8 @@ impl Gossip {
         for (n, addr) in wanted.iter().enumerate() {
             let refused = if !self.departure.takes_part() {
                 "this agent is leaving".to_owned()
+            } else if let Some(conflict) = self.clone_conflict() {
+                conflict.to_string()
             } else if self.rejoin.joins.len() >= MAX_JOINS {
                 format!("{MAX_JOINS} joins are under way: try again later")
             } else if n >= MAX_JOIN_ADDRS {

@@ -25,6 +25,8 @@ pub struct Stats {
     pub frame_bytes_sent: u64,
     /// Datagrams and frames that could not be decoded; dropped.
     pub malformed: u64,
+    /// Those of them with a wrong checksum.
+    pub corrupt: u64,
     /// Messages ignored as invalid: wrong datacenter or version, conflicts, implausible numbers.
     pub refused: u64,
     /// Probes started.

@@ -13,14 +13,18 @@
 //! | `Rows` | receives | sends, `Owed` | members newer at the listener, and names of those newer at the dialer |
 //! | `Rows` | sends, done | receives, done | the requested members |
 //!
+//! A dialer that joins does not know the listener's release, so its opening has no label. If both read labels, the
+//! listener ignores that opening and sends an `Introduction`, and the dialer repeats the opening with a label.
+//!
 //! Example: one of 1,000 members is newer at the dialer. That costs 64 fingerprints, about 16 digests and one row.
 
 use super::difference::TableDifference;
+use super::envelope::SenderLabel;
 use super::frame::{self, BucketDigests, MemberRow, SyncFrame, SyncOpening};
 use super::machine::{Gossip, GossipOutput, StreamId};
 use super::member::{MAX_TAG_BYTES, Profile, Versions};
 use super::probe::AckPath;
-use super::table::{BUCKETS, MAX_MEMBERS};
+use super::table::{BUCKETS, MAX_MEMBERS, SlotId};
 use crate::model::{Instant, NodeName};
 use rand::RngExt;
 use std::collections::{BTreeMap, VecDeque};
@@ -77,6 +81,8 @@ pub(super) enum StreamPurpose {
     FallbackPing { seq: u32, to: NodeName },
     /// Checking whether the holder of a contested name is still there.
     AskHolder { name: NodeName, addr: SocketAddr },
+    /// Checking whether this agent is a clone of the one at `addr`.
+    AskOriginal { addr: SocketAddr },
 }
 
 /// A stream's position in the protocol.
@@ -102,6 +108,8 @@ enum SyncStage {
 struct SyncSession {
     purpose: Option<StreamPurpose>,
     stage: SyncStage,
+    /// Whether the peer reads labels.
+    is_labelled: bool,
 }
 
 /// The open streams.
@@ -251,13 +259,23 @@ impl Gossip {
         let id = StreamId::Dialed(self.syncs.dialed);
         self.stats.syncs += u64::from(!matches!(
             purpose,
-            StreamPurpose::FallbackPing { .. } | StreamPurpose::AskHolder { .. }
+            StreamPurpose::FallbackPing { .. }
+                | StreamPurpose::AskHolder { .. }
+                | StreamPurpose::AskOriginal { .. }
         ));
+        let is_labelled = match purpose {
+            StreamPurpose::Join { .. } | StreamPurpose::Rejoin => false,
+            StreamPurpose::AskOriginal { .. } => true,
+            StreamPurpose::Sync
+            | StreamPurpose::FallbackPing { .. }
+            | StreamPurpose::AskHolder { .. } => self.table.reads_labels_at(to),
+        };
         self.syncs.sessions.insert(
             id,
             SyncSession {
                 purpose: Some(purpose),
                 stage: SyncStage::Dialing,
+                is_labelled,
             },
         );
         self.output(GossipOutput::Dial { id, to });
@@ -276,7 +294,7 @@ impl Gossip {
 
     pub(super) fn stream_opened(&mut self, now: Instant, id: StreamId) {
         match id {
-            StreamId::Accepted(_) if self.syncs.accepted >= MAX_ACCEPTED => {
+            StreamId::Accepted(_) if self.syncs.accepted >= MAX_ACCEPTED || self.is_clone() => {
                 self.stats.streams_refused += 1;
                 self.output(GossipOutput::StreamClose { id });
             }
@@ -286,6 +304,7 @@ impl Gossip {
                     SyncSession {
                         purpose: None,
                         stage: SyncStage::Accepted,
+                        is_labelled: false,
                     },
                 );
                 assert!(twice.is_none(), "the driver numbers streams");
@@ -312,6 +331,14 @@ impl Gossip {
             lore: self.lore(now),
         };
         let frame = match &session.purpose {
+            Some(StreamPurpose::AskOriginal { addr }) => self.ping_for_original(now, *addr),
+            Some(StreamPurpose::AskHolder { name, addr }) if session.is_labelled => {
+                SyncFrame::PingOriginal {
+                    to: name.clone(),
+                    addr: *addr,
+                    min_uptime: 0,
+                }
+            }
             Some(
                 StreamPurpose::FallbackPing { to, .. } | StreamPurpose::AskHolder { name: to, .. },
             ) => SyncFrame::Ping { to: to.clone() },
@@ -332,7 +359,7 @@ impl Gossip {
             .sessions
             .get(&id)
             .and_then(|session| session.purpose.clone());
-        self.stream_closed(id, reason);
+        self.stream_lost(now, id, reason);
         // A refused connection proves that the process is gone, so its name may be reassigned. A timeout could be a
         // partition.
         if let Some(StreamPurpose::AskHolder { name, addr }) = purpose {
@@ -340,9 +367,20 @@ impl Gossip {
         }
     }
 
-    pub(super) fn stream_closed(&mut self, id: StreamId, reason: &str) {
-        if let Some(session) = self.syncs.remove(id) {
-            self.conclude(session, Err(reason));
+    /// Handles a stream that failed, or that the peer closed early.
+    pub(super) fn stream_lost(&mut self, now: Instant, id: StreamId, reason: &str) {
+        let Some(session) = self.syncs.remove(id) else {
+            return;
+        };
+        if let Some(StreamPurpose::AskHolder { name, addr }) = &session.purpose {
+            self.holder_is_silent(now, name, *addr);
+        }
+        self.conclude(session, Err(reason));
+    }
+
+    pub(super) fn abandon_all_streams(&mut self, reason: &str) {
+        while let Some((&id, _)) = self.syncs.sessions.first_key_value() {
+            self.abandon_stream(id, reason);
         }
     }
 
@@ -369,12 +407,22 @@ impl Gossip {
                 self.join_outcome(ticket, addr, outcome.map_err(str::to_owned));
             }
             Some(StreamPurpose::Sync | StreamPurpose::Rejoin) => self.stats.syncs_failed += failed,
-            Some(StreamPurpose::FallbackPing { .. } | StreamPurpose::AskHolder { .. }) | None => {}
+            Some(
+                StreamPurpose::FallbackPing { .. }
+                | StreamPurpose::AskHolder { .. }
+                | StreamPurpose::AskOriginal { .. },
+            )
+            | None => {}
         }
     }
 
     pub(super) fn send_frame(&mut self, id: StreamId, frame: &SyncFrame) {
-        let bytes = frame::encode(frame);
+        let session = self.syncs.sessions.get(&id);
+        let bytes = if session.is_some_and(|session| session.is_labelled) {
+            frame::encode_labelled(self.cluster, frame)
+        } else {
+            frame::encode(frame)
+        };
         self.stats.frames_sent += 1;
         self.stats.frame_bytes_sent += bytes.len() as u64;
         self.output(GossipOutput::StreamSend {
@@ -383,7 +431,75 @@ impl Gossip {
         });
     }
 
-    pub(super) fn stream_frame(&mut self, now: Instant, id: StreamId, frame: SyncFrame) {
+    /// Settles which cluster the peer belongs to, before any of its frames can change the table.
+    pub(super) fn screen_frame(
+        &mut self,
+        now: Instant,
+        id: StreamId,
+        label: Option<SenderLabel>,
+        frame: SyncFrame,
+    ) {
+        let Some(session) = self.syncs.sessions.get_mut(&id) else {
+            return;
+        };
+        let is_first = session.stage == SyncStage::Accepted;
+        let is_join = matches!(session.purpose, Some(StreamPurpose::Join { .. }));
+        let awaits_introduction =
+            !session.is_labelled && matches!(session.stage, SyncStage::Asked { .. });
+        let offers_labels = matches!(&frame, SyncFrame::Open(open) if open.offers_labels());
+        session.is_labelled |= label.is_some() || offers_labels;
+
+        let theirs = label.and_then(|label| label.cluster);
+        if let Some(reason) = self.reason_to_refuse(now, label, &frame) {
+            self.send_frame(
+                id,
+                &SyncFrame::Refused {
+                    reason: reason.clone(),
+                },
+            );
+            return self.abandon_stream(id, &reason);
+        }
+
+        match frame {
+            SyncFrame::Identify if is_first => {
+                self.send_frame(id, &self.introduction());
+                self.finish(id);
+            }
+            SyncFrame::Open(_) if is_first && offers_labels && label.is_none() => {
+                self.send_frame(id, &self.introduction())
+            }
+            SyncFrame::Introduction { profile, .. } if awaits_introduction => {
+                if !is_join && theirs.is_none() && !self.may_recruit(&profile) {
+                    return self.abandon_stream(id, "another node has this address now");
+                }
+                self.adopt_cluster_of(&profile, theirs);
+                self.ask(now, id);
+            }
+            SyncFrame::Open(ref open) => {
+                if let Some(profile) = self.dialer_of(open) {
+                    self.adopt_cluster_of(&profile, theirs);
+                } else if self.cluster.is_none() && theirs.is_some() {
+                    // It may be meant for a previous owner of this address. The dialer comes back with its row if not.
+                    self.send_frame(id, &self.introduction());
+                    return self.finish(id);
+                }
+                self.stream_frame(now, id, frame);
+            }
+            SyncFrame::Introduction { profile, .. } => {
+                self.finish(id);
+                if self.may_recruit(&profile) {
+                    self.dial(profile.addr, StreamPurpose::Rejoin);
+                }
+            }
+            SyncFrame::Buckets { .. } => {
+                self.adopt_cluster(theirs);
+                self.stream_frame(now, id, frame);
+            }
+            frame => self.stream_frame(now, id, frame),
+        }
+    }
+
+    fn stream_frame(&mut self, now: Instant, id: StreamId, frame: SyncFrame) {
         let Some(session) = self.syncs.sessions.get(&id) else {
             return;
         };
@@ -396,7 +512,27 @@ impl Gossip {
                 }
                 self.finish(id);
             }
+            (
+                SyncStage::Accepted,
+                SyncFrame::PingOriginal {
+                    to,
+                    addr,
+                    min_uptime,
+                },
+            ) => {
+                if to == self.setup.name
+                    && addr == self.setup.addr
+                    && self.uptime_millis(now) >= min_uptime
+                {
+                    self.send_frame(id, &SyncFrame::Ack);
+                }
+                self.finish(id);
+            }
             (SyncStage::Asked { .. }, SyncFrame::Ack) => match purpose {
+                Some(StreamPurpose::AskOriginal { addr }) => {
+                    self.finish(id);
+                    self.original_answers(now, addr);
+                }
                 Some(StreamPurpose::FallbackPing { seq, .. }) => {
                     self.finish(id);
                     self.handle_ack(now, seq, AckPath::Tcp);
@@ -486,12 +622,17 @@ impl Gossip {
                 if own.profile.name == self.setup.name
                     && !own.profile.same_place(&self.table.own().profile) =>
             {
+                if own.profile.id() == self.table.own().profile.id() {
+                    // A clone stands back once it knows where its original is.
+                    self.correct(now, SlotId::SELF, own.profile.addr);
+                }
                 Some(format!("node name {} is this agent's own", self.setup.name))
             }
             (Some(own), Some(_)) => {
                 self.handle_row(now, own.clone(), &open.from)
                     .err()
                     .map(|refusal| {
+                        self.claimants.note_direct(&own.profile);
                         self.report(now, &refusal);
                         self.reason_for_joiner(refusal)
                     })

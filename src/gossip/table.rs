@@ -6,6 +6,7 @@ use super::member::{Doubt, Member, MemberStatus, Profile, Versions};
 use super::suspicion::Suspicion;
 use crate::model::{Instant, NodeId, NodeName, codec};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -192,6 +193,8 @@ pub(super) struct MemberTable {
     failed: usize,
     /// How many members would drop a datagram with a checksum.
     older: usize,
+    /// How many would drop one with a label.
+    unlabelled: usize,
     sums: [u64; BUCKETS],
     revision: u64,
     lasting: u64,
@@ -231,6 +234,7 @@ impl MemberTable {
             gone,
             failed: 0,
             older: 0,
+            unlabelled: 0,
             sums,
             revision: 0,
             lasting: 0,
@@ -278,6 +282,21 @@ impl MemberTable {
 
     pub fn failed_count(&self) -> usize {
         self.failed
+    }
+
+    /// The member at `addr`, preferably one that is not dead. It scans the table.
+    pub fn find_addr(&self, addr: SocketAddr) -> Option<&MemberSlot> {
+        self.iter()
+            .filter(|slot| slot.profile.addr == addr)
+            .max_by_key(|slot| slot.life != Liveness::Dead)
+    }
+
+    /// Whether the agent at `addr` reads labels. An unknown one is taken to, if all members do.
+    pub fn reads_labels_at(&self, addr: SocketAddr) -> bool {
+        self.unlabelled == 0
+            || self
+                .find_addr(addr)
+                .is_some_and(|slot| slot.profile.versions.reads_labels())
     }
 
     pub fn all_read_checksums(&self) -> bool {
@@ -350,6 +369,7 @@ impl MemberTable {
         }
         self.sums[bucket_of(name_hash)] = self.sums[bucket_of(name_hash)].wrapping_add(slot.sum());
         self.older += usize::from(slot.is_older());
+        self.unlabelled += usize::from(!slot.profile.versions.reads_labels());
         self.claim_id(&slot.profile, id);
         self.slots[id.at()] = Some(slot);
         self.by_name.insert(name_hash, id);
@@ -372,6 +392,7 @@ impl MemberTable {
         let sum = &mut self.sums[bucket_of(slot.name_hash)];
         *sum = sum.wrapping_sub(slot.sum());
         self.older -= usize::from(slot.is_older());
+        self.unlabelled -= usize::from(!slot.profile.versions.reads_labels());
         self.by_name.remove(&slot.name_hash);
         self.release_id(&slot.profile, id);
         self.free.push(id);
@@ -403,6 +424,8 @@ impl MemberTable {
         let total = &mut self.sums[bucket_of(self[id].name_hash)];
         *total = total.wrapping_sub(sum).wrapping_add(new_sum);
         if !Arc::ptr_eq(&profile, &new_profile) {
+            self.unlabelled -= usize::from(!profile.versions.reads_labels());
+            self.unlabelled += usize::from(!new_profile.versions.reads_labels());
             self.release_id(&profile, id);
             self.claim_id(&new_profile, id);
         }

@@ -7,7 +7,7 @@ use crate::config::Network;
 use crate::model::NodeName;
 use std::collections::BTreeMap;
 
-/// The tag in which a member of the WAN pool names its cluster. It has none until that cluster has had a leader.
+/// The tag in which a server names its cluster, in both pools. It has none until that cluster has had a leader.
 pub const CLUSTER_TAG: &str = "dc_id";
 
 /// The cluster of each server, by its name in the WAN pool.
@@ -22,7 +22,7 @@ fn datacenter_in(name: &NodeName) -> Option<&str> {
 
 impl Profile {
     /// Whether this is a server's profile in the WAN pool, and not in its LAN pool.
-    pub(super) fn is_of_wan(&self) -> bool {
+    pub(crate) fn is_of_wan(&self) -> bool {
         let has_port = self
             .tags
             .get("wan_join_port")

@@ -48,6 +48,9 @@ incident_kinds! {
     ClusterChanged "cluster-changed":
         "moved to another cluster",
         "If the servers were not rebuilt on purpose, correct this agent's retry_join.";
+    MissedRecovery "missed-recovery":
+        "kept a server that missed a recovery from leading",
+        "Start the recovered servers. If they are gone for good, recover with peers.json again.";
     BootstrapSkipped "bootstrap-skipped":
         "joined an existing cluster instead of bootstrapping",
         "Remove bootstrap, or set bootstrap_expect to the number of servers.";
@@ -55,7 +58,7 @@ incident_kinds! {
         "refused a clone of a live node",
         "Stop the clone, and give it its own node name and a new data_dir.";
     CorruptFrame "corrupt-frame":
-        "rejected an RPC frame with a wrong checksum",
+        "rejected an RPC frame or a gossip message with a wrong checksum",
         "Check the network cards and switches between the two agents.";
     CorruptEntry "corrupt-entry":
         "rejected a log entry that differs from what was proposed",

@@ -19,7 +19,7 @@ mod meters;
 pub mod method;
 mod network;
 mod observe;
-mod peers_file;
+pub(crate) mod peers_file;
 mod propose;
 mod raft_requests;
 mod read;

@@ -1,7 +1,9 @@
 //! The client's task for one connection: dial, handshake, then send requests and receive replies until it ends.
 
+use super::checksum::{checked_hello, verify_hello};
 use super::counters::{Counters, count};
 use super::frame::{Frame, FrameKind};
+use super::guard::{ClusterGuard, ClusterMark, PeerCredentials};
 use super::hello::{self, Hello};
 use super::queue::{Queue, TakenCall};
 use super::wire::FrameStream;
@@ -31,6 +33,7 @@ const MAX_ROUND_TRIPS: usize = 64;
 /// State shared by all connections of a pool.
 pub(super) struct PoolSide {
     pub(super) hello: Hello,
+    pub(super) guard: Arc<ClusterGuard>,
     pub(super) limits: RpcLimits,
     pub(super) tls: Arc<AgentTls>,
     pub(super) counters: Counters,
@@ -50,6 +53,7 @@ impl PoolSide {
 }
 
 pub(super) async fn run<R: Runtime>(queue: Arc<Queue>, side: Arc<PoolSide>, peer: SocketAddr) {
+    let mut departures = side.guard.watch_departures();
     let opened = match timeout::<R, _>(side.limits.dial, open::<R>(&side, peer)).await {
         Ok(opened) => opened,
         Err(elapsed) => Err(Cause::Dial(elapsed.to_string())),
@@ -67,6 +71,7 @@ pub(super) async fn run<R: Runtime>(queue: Arc<Queue>, side: Arc<PoolSide>, peer
             let cause = tokio::select! {
                 biased;
                 why = revoked => Cause::Tls(why),
+                _ = departures.changed() => Cause::Closed,
                 cause = std::future::poll_fn(|cx| carrier.poll(cx)) => cause,
             };
             let unfinished: BTreeSet<u64> = carrier.wire.large_out().unfinished().collect();
@@ -103,14 +108,18 @@ async fn open<R: Runtime>(
         true => Cause::Tls(handshake_text(&e)),
         false => Cause::Dial(e.to_string()),
     };
-    wire.send(&Frame::plain(FrameKind::Hello, 0, side.hello.encode()))
+    wire.send(&checked_hello(side.hello.encode()))
         .await
         .map_err(lost)?;
     let answer = wire.receive().await.map_err(lost)?;
     wire.set_limit(side.limits.reply);
     match answer.kind {
         FrameKind::Hello => {
-            wire.adapt_to(Hello::newest_protocol(&answer.body), R::now);
+            let is_checked = verify_hello(&answer).map_err(|error| {
+                side.guard.note_frame_error(peer, error);
+                Cause::Dial(error.to_string())
+            })?;
+            wire.adapt_to_hello(&answer.body, is_checked, R::now);
             side.hello
                 .meet(&answer.body)
                 .map(|_| wire)
@@ -139,6 +148,8 @@ struct ConnectionDriver<'a, R: Runtime, S> {
     has_given_up: bool,
     /// Whether calls are held back until the peer responds.
     is_probing: bool,
+    /// The cluster in the credentials that were sent last.
+    announced: Option<ClusterMark>,
     heard: Instant,
     /// When a call was sent on an idle connection. The peer answers at once, if only with a keepalive.
     pinged: Option<Instant>,
@@ -160,6 +171,7 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
             owed_since: None,
             has_given_up: false,
             is_probing: false,
+            announced: None,
             heard: used,
             pinged: None,
             used,
@@ -227,6 +239,13 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
         }
         let wire = &mut self.wire;
         let taken = self.queue.take(cx, now, |frame| {
+            let cluster = self.side.guard.cluster();
+            if wire.reads_credentials()
+                && self.announced.replace(cluster) != Some(cluster)
+                && let Some(credentials) = self.side.guard.credentials(cluster)
+            {
+                wire.push(&credentials);
+            }
             if frame.kind == FrameKind::Cancel {
                 wire.withdraw(frame.id);
             }
@@ -268,7 +287,10 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
             match self.wire.next() {
                 Ok(Some(frame)) => self.receive_frame(frame)?,
                 Ok(None) => break,
-                Err(e) => return Err(self.malformed(e.to_string())),
+                Err(e) => {
+                    self.side.guard.note_frame_error(self.peer, e);
+                    return Err(self.malformed(e.to_string()));
+                }
             }
         }
         let is_transferring =
@@ -289,6 +311,15 @@ impl<'a, R: Runtime, S: AsyncRead + AsyncWrite + Unpin> ConnectionDriver<'a, R, 
             FrameKind::Busy => self
                 .queue
                 .answer(frame.id, Err(CallError::NotSent(Cause::Busy))),
+            FrameKind::Rejected => self.queue.answer(
+                frame.id,
+                Err(CallError::NotSent(Cause::Hello(text(&frame.body)))),
+            ),
+            FrameKind::Credentials => {
+                let server = PeerCredentials::decode(&frame.body)
+                    .map_err(|e| self.malformed(e.to_string()))?;
+                self.side.guard.witness(server.cluster);
+            }
             FrameKind::Alive => {}
             FrameKind::CutOff | FrameKind::Serving => {
                 self.queue

@@ -6,6 +6,8 @@
 //! caller's remaining timeout in milliseconds. Unused fields are zero.
 //!
 //! The kinds from [`FrameKind::Part`] on are sent only to a peer whose hello names protocol 2. The header is the same.
+//! Those from [`FrameKind::Credentials`] on need protocol 3, in which a frame without TLS follows its checksums
+//! (`checksum.rs`).
 
 use super::Method;
 use bytes::{Buf, Bytes, BytesMut};
@@ -18,7 +20,7 @@ pub(super) const PROTOCOL: u8 = 1;
 /// The protocol that added the frames from [`FrameKind::Part`] on.
 pub(super) const CHUNKS_PROTOCOL: u8 = 2;
 
-/// A peer of this protocol reads bodies with optional fields. The frames are those of protocol 2.
+/// A peer of this protocol reads bodies with optional fields, checksums and credentials.
 pub(super) const OPTIONAL_FIELDS_PROTOCOL: u8 = 3;
 
 /// The newest protocol that this release speaks.
@@ -58,17 +60,33 @@ pub enum FrameKind {
     /// The server's last frame. The body lists the IDs of the unanswered calls that it has started; it started no
     /// others.
     GoAway,
+    /// The sender's cluster and node. It holds for the frames that follow.
+    Credentials,
+    /// The call was not started, because of the caller's credentials. The body says why.
+    Rejected,
 }
 
 impl FrameKind {
-    const ALL: [FrameKind; 12] = {
+    const ALL: [FrameKind; 14] = {
         use FrameKind::{
-            Alive, Busy, Cancel, CutOff, GoAway, Hello, Part, PartRead, Refusal, Reply, Request,
-            Serving,
+            Alive, Busy, Cancel, Credentials, CutOff, GoAway, Hello, Part, PartRead, Refusal,
+            Rejected, Reply, Request, Serving,
         };
         [
-            Hello, Request, Reply, Refusal, Cancel, Alive, Busy, Part, PartRead, CutOff, Serving,
+            Hello,
+            Request,
+            Reply,
+            Refusal,
+            Cancel,
+            Alive,
+            Busy,
+            Part,
+            PartRead,
+            CutOff,
+            Serving,
             GoAway,
+            Credentials,
+            Rejected,
         ]
     };
 
@@ -112,6 +130,9 @@ pub enum FrameError {
     /// The frame type is unknown.
     #[error("frame kind {0} is unknown")]
     Kind(u8),
+    /// The frame was damaged in transit.
+    #[error("a frame has a wrong checksum")]
+    Checksum,
 }
 
 impl Frame {

@@ -8,11 +8,13 @@
 //! Bodies are opaque bytes here; the module that owns a [`Method`] defines them. The wire format is in `frame.rs`, and
 //! the handshake in [`Hello`].
 
+mod checksum;
 mod conn;
 mod counters;
 mod enrollment;
 mod error;
 mod frame;
+mod guard;
 mod hello;
 mod limits;
 mod parts;
@@ -30,10 +32,12 @@ pub use counters::{CounterValues, Counters};
 pub use enrollment::enroll;
 pub use error::{CallError, Cause};
 pub use frame::{Frame, FrameError, FrameKind, read_frame};
+pub(crate) use guard::{ClusterGuard, ClusterMark, NodeClaim};
 pub use hello::{Hello, PeerRole};
 pub use limits::{FRAME_BYTES, ListenerLimits, RpcLimits, transfer_time};
 pub use pool::{CallTimeout, RpcPool};
 pub use serve::serve;
+pub(crate) use serve::serve_guarded;
 
 use crate::model::FormatLevel;
 use crate::runtime::watch;

@@ -2,9 +2,11 @@
 
 use super::conn::{self, PoolSide};
 use super::counters::{CounterValues, count};
+use super::guard::ClusterGuard;
 use super::queue::{Call, PeerCondition, Queue};
 use super::{CallError, Cause, Hello, Method, PeerRole, RpcLimits};
 use crate::model::Datacenter;
+use crate::runtime::Incidents;
 use crate::runtime::{Runtime, timeout, watch};
 use crate::tls::AgentTls;
 use bytes::Bytes;
@@ -63,8 +65,20 @@ impl<R> Clone for RpcPool<R> {
 impl<R: Runtime> RpcPool<R> {
     /// An empty pool that identifies itself as `hello` and uses `tls`.
     pub fn new(hello: Hello, limits: RpcLimits, tls: Arc<AgentTls>) -> RpcPool<R> {
+        let guard = ClusterGuard::anonymous(Incidents::new::<R>());
+        RpcPool::guarded(hello, limits, tls, Arc::new(guard))
+    }
+
+    /// The same, with the credentials of `guard`.
+    pub(crate) fn guarded(
+        hello: Hello,
+        limits: RpcLimits,
+        tls: Arc<AgentTls>,
+        guard: Arc<ClusterGuard>,
+    ) -> RpcPool<R> {
         let (counters, round_trips) = Default::default();
         RpcPool::on(Arc::new(PoolSide {
+            guard,
             hello,
             limits,
             tls,
@@ -72,6 +86,10 @@ impl<R: Runtime> RpcPool<R> {
             round_trips,
             statuses: watch::channel(()).0,
         }))
+    }
+
+    pub(crate) fn guard(&self) -> &Arc<ClusterGuard> {
+        &self.shared.side.guard
     }
 
     fn on(side: Arc<PoolSide>) -> RpcPool<R> {
@@ -92,7 +110,7 @@ impl<R: Runtime> RpcPool<R> {
     /// A pool for another datacenter's servers, to which this agent acts as a client agent.
     pub fn to_datacenter(&self, datacenter: Datacenter, limits: RpcLimits) -> RpcPool<R> {
         let side = &self.shared.side;
-        RpcPool::new(
+        RpcPool::guarded(
             Hello {
                 role: PeerRole::Client,
                 datacenter,
@@ -100,6 +118,7 @@ impl<R: Runtime> RpcPool<R> {
             },
             limits,
             side.tls.clone(),
+            Arc::new(ClusterGuard::anonymous(side.guard.incidents().clone())),
         )
     }
 
@@ -139,6 +158,9 @@ impl<R: Runtime> RpcPool<R> {
                 length: body.len(),
                 limit: limits.frame,
             }));
+        }
+        if let Err(refusal) = self.guard().check_outgoing(method) {
+            return Err(CallError::NotSent(Cause::Dial(refusal.to_string())));
         }
         let until = R::now() + time_limit;
         let mut call = loop {

@@ -1,12 +1,15 @@
 //! The RPC server. One task per connection drives its reads, handlers and writes.
 
+use super::checksum::{checked_hello, verify_hello};
 use super::counters::{Counters, count};
 use super::enrollment::PendingEnrollment;
 use super::frame::{Frame, FrameKind};
+use super::guard::ClusterGuard;
 use super::hello::{self, Hello};
 use super::serving::Serving;
 use super::wire::FrameStream;
 use super::{Caller, Handler, ListenerLimits, PeerRole, ServerStatus};
+use crate::runtime::Incidents;
 use crate::runtime::{
     OpenFiles, Runtime, TcpListener, TcpStream, absorb_own_wakes, sleep, timeout,
 };
@@ -29,6 +32,7 @@ const MAX_KEPT_PLACES: usize = 256;
 
 /// State shared by all connections of a listener.
 struct ListenerSide<H> {
+    guard: Arc<ClusterGuard>,
     hello: Hello,
     handler: H,
     limits: ListenerLimits,
@@ -64,8 +68,22 @@ pub async fn serve<R: Runtime, H: Handler>(
     (limits, tls): (impl Into<ListenerLimits>, Arc<AgentTls>),
     counters: Arc<Counters>,
 ) {
+    let guard = Arc::new(ClusterGuard::anonymous(Incidents::new::<R>()));
+    serve_guarded::<R, H>(listener, hello, handler, (limits, tls), counters, guard).await;
+}
+
+/// [`serve`], for the requests that `guard` admits.
+pub(crate) async fn serve_guarded<R: Runtime, H: Handler>(
+    listener: R::TcpListener,
+    hello: Hello,
+    handler: H,
+    (limits, tls): (impl Into<ListenerLimits>, Arc<AgentTls>),
+    counters: Arc<Counters>,
+    guard: Arc<ClusterGuard>,
+) {
     let kept = KeptPlaces::new(R::open_files());
     let side = Arc::new(ListenerSide {
+        guard,
         hello,
         handler,
         limits: limits.into(),
@@ -213,7 +231,7 @@ async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
     let side = &*place.side;
     let limits = side.limits.current();
     let (mut wire, them, _place_of_client_agent) =
-        match timeout::<R, _>(limits.handshake, meet::<R, H, S>(side, stream, kept)).await {
+        match timeout::<R, _>(limits.handshake, meet::<R, H, S>(side, stream, peer, kept)).await {
             Ok(Ok(AcceptedPeer::Enrolling(request, _place))) => {
                 return Box::pin(request.answer::<R>(&side.handler, peer)).await;
             }
@@ -242,7 +260,8 @@ async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
         async move { (id, handler.handle(caller, method, body).await) }
     };
     let revoked = side.tls.revoked(wire.stream().issued_peer());
-    let mut serving = Serving::<R, _, _, _>::new(wire, start, &limits, &side.counters);
+    let mut serving =
+        Serving::<R, _, _, _>::new(wire, start, &limits, &side.counters, &side.guard, peer);
     let why = tokio::select! {
         biased;
         why = revoked => why,
@@ -269,6 +288,7 @@ enum AcceptedPeer<S> {
 async fn meet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
     side: &ListenerSide<H>,
     stream: S,
+    peer: SocketAddr,
     kept: Option<OwnedSemaphorePermit>,
 ) -> Result<AcceptedPeer<S>, String> {
     let (stream, admission) = side
@@ -283,7 +303,7 @@ async fn meet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
         ));
     }
     let mut wire = FrameStream::new(stream, hello::MAX_HELLO_BYTES);
-    let (them, place) = greet::<R, H, _>(side, &mut wire, kept, admission).await?;
+    let (them, place) = greet::<R, H, _>(side, &mut wire, peer, kept, admission).await?;
     Ok(AcceptedPeer::Agent(wire, them, place))
 }
 
@@ -291,7 +311,8 @@ async fn meet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
 /// error is the reason for rejecting it.
 async fn greet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
     side: &ListenerSide<H>,
-    wire: &mut FrameStream<S>,
+    wire: &mut FrameStream<MaybeTls<S>>,
+    peer: SocketAddr,
     kept: Option<OwnedSemaphorePermit>,
     admission: PeerAdmission,
 ) -> Result<(Hello, Option<OwnedSemaphorePermit>), String> {
@@ -301,6 +322,12 @@ async fn greet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
         }
         e.to_string()
     })?;
+    let is_checked = first.kind == FrameKind::Hello
+        && verify_hello(&first).map_err(|error| {
+            count(&side.counters.malformed);
+            side.guard.note_frame_error(peer, error);
+            error.to_string()
+        })?;
     let met = match first.kind {
         FrameKind::Hello if admission == PeerAdmission::Nobody => Err(PLAINTEXT.to_owned()),
         FrameKind::Hello if admission == PeerAdmission::Revoked => {
@@ -332,14 +359,14 @@ async fn greet<R: Runtime, H, S: AsyncRead + AsyncWrite + Unpin>(
         met => met,
     };
     let answer = match &met {
-        Ok(_) => Frame::plain(FrameKind::Hello, 0, side.hello.encode()),
+        Ok(_) => checked_hello(side.hello.encode()),
         Err(text) => Frame::plain(FrameKind::Refusal, 0, text.clone().into()),
     };
     wire.send(&answer).await.map_err(|e| e.to_string())?;
     if met.is_err() {
         wire.shutdown().await;
     } else {
-        wire.adapt_to(Hello::newest_protocol(&first.body), R::now);
+        wire.adapt_to_hello(&first.body, is_checked, R::now);
     }
     met
 }

@@ -2,6 +2,7 @@
 
 use super::counters::{Counters, count};
 use super::frame::{Frame, FrameKind};
+use super::guard::{ClusterGuard, PeerCredentials};
 use super::wire::FrameStream;
 use super::{Method, RpcLimits, ServerStatus};
 use crate::model::Instant;
@@ -12,6 +13,7 @@ use futures_util::future::{AbortHandle, Abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -40,6 +42,10 @@ pub(super) struct Serving<'a, R: Runtime, S, B, F> {
     begin: B,
     limits: &'a RpcLimits,
     counters: &'a Counters,
+    guard: &'a ClusterGuard,
+    peer: SocketAddr,
+    /// The last ones that the peer has sent.
+    credentials: Option<PeerCredentials>,
     running: FuturesUnordered<Abortable<F>>,
     in_flight: BTreeMap<u64, RequestInProgress>,
     /// The number of blocking queries in flight, and the bytes of all bodies.
@@ -85,6 +91,8 @@ where
         begin: B,
         limits: &'a RpcLimits,
         counters: &'a Counters,
+        guard: &'a ClusterGuard,
+        peer: SocketAddr,
     ) -> Self {
         let now = R::now();
         let armed = now + limits.idle * 2;
@@ -93,6 +101,9 @@ where
             begin,
             limits,
             counters,
+            guard,
+            peer,
+            credentials: None,
             running: FuturesUnordered::new(),
             in_flight: BTreeMap::new(),
             waits: 0,
@@ -289,7 +300,10 @@ where
             match self.wire.next() {
                 Ok(Some(frame)) => self.receive_frame(frame)?,
                 Ok(None) => return self.wire.check_rate(self.heard),
-                Err(e) => return Err(self.malformed(e.to_string())),
+                Err(e) => {
+                    self.guard.note_frame_error(self.peer, e);
+                    return Err(self.malformed(e.to_string()));
+                }
             }
         }
         Ok(())
@@ -298,6 +312,12 @@ where
     fn receive_frame(&mut self, frame: Frame) -> Result<(), String> {
         match frame.kind {
             FrameKind::Request => self.receive_request(frame),
+            FrameKind::Credentials => {
+                let credentials = PeerCredentials::decode(&frame.body)
+                    .map_err(|e| self.malformed(e.to_string()))?;
+                self.credentials = Some(credentials);
+                Ok(())
+            }
             FrameKind::Cancel => {
                 self.owes_sign = true;
                 self.wire.withdraw(frame.id);
@@ -324,6 +344,20 @@ where
             return Err(self.malformed(format!("request id {id} is in use")));
         }
         count(&self.counters.requests);
+        if let Some(caller) = &self.credentials
+            && let Err(refusal) = self.guard.check_incoming(method, caller)
+        {
+            // Ours tell a server that it has missed a recovery.
+            if let Some(ours) = self.guard.credentials(self.guard.cluster()) {
+                self.push(&ours);
+            }
+            self.push(&Frame::plain(
+                FrameKind::Rejected,
+                id,
+                refusal.to_string().into(),
+            ));
+            return Ok(());
+        }
         let timeout = Duration::from_millis(timeout.into());
         let weight = if timeout > self.limits.long_wait {
             RequestWeight::Wait

@@ -1,10 +1,13 @@
 //! A buffered stream of frames, with as few reads and writes as possible.
 
+use super::Hello;
+use super::checksum::{CHECKSUMS, CheckedReader, checksums};
 use super::frame::{self, Frame, FrameError, FrameKind, HEADER};
 use super::frame::{CHUNKS_PROTOCOL, OPTIONAL_FIELDS_PROTOCOL};
 use super::limits::MIN_RATE;
 use super::parts::{self, PartReceiver, PartSender};
 use crate::model::{FormatLevel, Instant};
+use crate::tls::MaybeTls;
 use bytes::{Buf, Bytes, BytesMut};
 use std::collections::VecDeque;
 use std::future::Future;
@@ -37,6 +40,9 @@ pub(super) struct FrameStream<S> {
     /// The clock for sending chunks, if the peer speaks protocol 2.
     clock: Option<fn() -> Instant>,
     peer_layout: FormatLevel,
+    reads_credentials: bool,
+    /// Set if frames have checksums.
+    checked: Option<CheckedReader>,
     large_out: PartSender,
     large_in: PartReceiver,
     is_paced: bool,
@@ -56,6 +62,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
             unflushed: false,
             clock: None,
             peer_layout: FormatLevel::FIRST,
+            reads_credentials: false,
+            checked: None,
             large_out,
             large_in,
             is_paced: true,
@@ -77,6 +85,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         {
             self.peer_layout = FormatLevel::OPTIONAL_FIELDS;
         }
+    }
+
+    /// Whether the peer reads [`FrameKind::Credentials`].
+    pub(super) fn reads_credentials(&self) -> bool {
+        self.reads_credentials
     }
 
     /// The format level whose layout the peer reads.
@@ -197,9 +210,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
         }
     }
 
+    fn read_frame(&mut self) -> Result<Option<Frame>, FrameError> {
+        match &mut self.checked {
+            Some(checked) => checked.read(&mut self.input, self.limit),
+            None => frame::read_frame(&mut self.input, self.limit),
+        }
+    }
+
     /// The next complete frame among the bytes read.
     pub(super) fn next(&mut self) -> Result<Option<Frame>, FrameError> {
-        while let Some(frame) = frame::read_frame(&mut self.input, self.limit)? {
+        while let Some(frame) = self.read_frame()? {
             if let (FrameKind::PartRead, Some(clock)) = (frame.kind, self.clock) {
                 self.large_out.acknowledged(clock());
                 continue;
@@ -252,18 +272,44 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<S> {
     }
 }
 
+impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<MaybeTls<S>> {
+    /// Adapts to the peer's verified hello, once ours is written.
+    pub(super) fn adapt_to_hello(&mut self, body: &[u8], is_checked: bool, clock: fn() -> Instant) {
+        let newest = Hello::newest_protocol(body);
+        if !is_checked {
+            // Every hello of a later protocol has a checksum.
+            return self.adapt_to(newest.min(CHUNKS_PROTOCOL), clock);
+        }
+
+        self.adapt_to(newest, clock);
+        self.reads_credentials = true;
+        if matches!(self.stream, MaybeTls::Plain(_)) {
+            self.checked = Some(CheckedReader::default());
+            self.output.has_checksums = true;
+        }
+    }
+}
+
 /// The output queue: small frames packed in one buffer, large bodies by reference.
 #[derive(Default)]
 struct OutgoingBytes {
     whole: VecDeque<Bytes>,
     tail: BytesMut,
     remaining: usize,
+    has_checksums: bool,
 }
 
 impl OutgoingBytes {
     fn push(&mut self, frame: &Frame) {
+        let header = frame.header();
+        if self.has_checksums {
+            self.remaining += CHECKSUMS;
+            self.tail
+                .extend_from_slice(&checksums(&header, &frame.body));
+        }
+
         self.remaining += HEADER + frame.body.len();
-        self.tail.extend_from_slice(&frame.header());
+        self.tail.extend_from_slice(&header);
         if frame.body.len() < COPY_BELOW {
             self.tail.extend_from_slice(&frame.body);
         } else {

@@ -8,6 +8,7 @@
 //! tokio I/O traits and `tokio::select! { biased; .. }`. Not allowed: `tokio::sync::watch` and `broadcast` (their wake
 //! order depends on process-wide state), unbiased `select!`, std's clocks, threads, and `HashMap` iteration.
 
+pub(crate) mod checked_file;
 mod command;
 mod disk;
 mod incidents;

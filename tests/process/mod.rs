@@ -1,6 +1,7 @@
 //! Each test's agents have their own loopback network, so that all keep the default ports.
 
 mod acl;
+mod apart;
 mod auto_join;
 mod certificates;
 mod cluster;

@@ -1,6 +1,7 @@
 //! The running agent: its parts and its shutdown.
 
 use crate::agent::assembly::certificates::CertificatesDigest;
+use crate::agent::assembly::cluster_choice::ClusterChoice;
 use crate::agent::assembly::identity::AgentIdentity;
 use crate::agent::assembly::member_tags::MemberTagState;
 use crate::agent::assembly::wan_pool::WanMemory;
@@ -61,6 +62,9 @@ pub(crate) struct AgentInner<R: Runtime> {
     pub lan: GossipPool<R>,
     pub wan: Option<GossipPool<R>>,
     pub wan_memory: WanMemory<R>,
+    pub cluster_choice: ClusterChoice,
+    /// Held while the member list is passed on to the directory.
+    pub learning: Mutex<()>,
     pub proxies: ConfiguredProxies,
     /// Serves requests here or forwards them to another server.
     pub router: Arc<Router<R>>,

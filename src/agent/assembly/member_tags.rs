@@ -1,5 +1,6 @@
 //! Changes this agent's member tags at run time.
 
+use crate::agent::assembly::cluster_mark::with_cluster_tags;
 use crate::agent::assembly::handle::Agent;
 use crate::agent::cluster::identity_admin::ROOT_TAG;
 use crate::config::{AclSettings, Config};
@@ -55,6 +56,12 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
+    /// Tells the pool this server's cluster and epoch.
+    pub(super) async fn announce_cluster(&self) {
+        let state = self.0.member_tags.lock().await;
+        self.announce_tags(&state.current).await;
+    }
+
     fn root_in_use(&self) -> Option<String> {
         self.0.identity.as_ref()?.root_in_use()
     }
@@ -68,7 +75,8 @@ impl<R: Runtime> Agent<R> {
         };
         config.identity.root_in_use = self.root_in_use();
         let tags = Agent::<R>::tags(&config, self.node_id());
-        self.lan().set_tags(self.with_restore_tag(&tags)).await;
+        let of_lan = with_cluster_tags(tags.clone(), &config, self.guard().cluster());
+        self.lan().set_tags(self.with_restore_tag(&of_lan)).await;
         if let Some(wan) = self.wan() {
             wan.set_tags(self.wan_tags(&tags)).await;
         }

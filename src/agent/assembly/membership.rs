@@ -1,13 +1,13 @@
 //! Join, leave and force-leave.
 
+use crate::agent::assembly::cluster_choice::JoinOrigin;
 use crate::agent::assembly::discover::hosts_of;
 use crate::agent::assembly::handle::Agent;
 use crate::agent::gossip::GossipPool;
-use crate::agent::support::directory::ServerEntry;
 use crate::agent::wire::{Operation, PoolKind};
 use crate::api::operator::PeerSelector;
 use crate::config::JoinEntry;
-use crate::gossip::{Member, MemberStatus};
+use crate::gossip::MemberStatus;
 use crate::model::simulation::if_planted;
 use crate::runtime::{Runtime, UdpSocket, sleep, timeout};
 use futures_util::future::{OptionFuture, join_all};
@@ -52,6 +52,8 @@ pub struct JoinRefused(pub String, JoinObstacle);
 enum JoinObstacle {
     /// Another member has this node's name.
     NameConflict,
+    /// The agents there have not formed their cluster yet.
+    NoClusterYet,
     Other,
 }
 
@@ -68,11 +70,59 @@ impl JoinRefused {
 
 impl<R: Runtime> Agent<R> {
     /// Joins the LAN pool through any of `hosts` (`host` or `host:port`). Returns how many answered.
+    ///
+    /// A client agent leaves its cluster if they belong to another.
     pub async fn join_lan(&self, hosts: &[String]) -> Result<usize, JoinRefused> {
-        let port = self.config().listen.serf_lan.port();
-        join::<R>(self.lan(), hosts, port)
-            .await
-            .map(|(reached, _)| reached)
+        self.join_lan_for(JoinOrigin::Operator, hosts).await
+    }
+
+    async fn join_lan_for(
+        &self,
+        origin: JoinOrigin,
+        hosts: &[String],
+    ) -> Result<usize, JoinRefused> {
+        let (addrs, failures) =
+            resolve_all::<R>(hosts, self.config().listen.serf_lan.port()).await?;
+        let chosen = Box::pin(self.choose_cluster(addrs.clone(), origin)).await;
+
+        let joined = join_addrs(self.lan(), &chosen, failures).await;
+        self.learn_members();
+
+        match joined {
+            Ok((reached, _)) => {
+                self.remember_join(origin);
+                Ok(reached)
+            }
+            Err(why) => Err(match addrs.iter().find(|addr| !chosen.contains(addr)) {
+                Some(addr) => JoinRefused(
+                    format!(
+                        "{addr} belongs to no cluster yet, and this agent does: it waits until {addr} has a leader"
+                    ),
+                    JoinObstacle::NoClusterYet,
+                ),
+                None => why,
+            }),
+        }
+    }
+
+    /// Lets the bootstrap go ahead, unless the join has found a cluster and has not got in yet.
+    fn note_join_tried(&self, joined: &Result<usize, JoinRefused>) {
+        let knows_its_servers = self
+            .lan()
+            .members()
+            .iter()
+            .any(|member| member.profile.may_hold_log());
+        let is_outside = self.lan().cluster().is_some() && !knows_its_servers;
+        let waits_for_name = joined
+            .as_ref()
+            .is_err_and(|why| why.1 == JoinObstacle::NameConflict);
+
+        // A successful join may have met only the client agents of a lost cluster, so it does not prolong the wait.
+        if joined.is_err() || !is_outside {
+            self.0
+                .bootstrap
+                .set_join_pending(is_outside || waits_for_name);
+        }
     }
 
     /// The hosts that the configured `entries` stand for. Joins over HTTP never come here: `exec=` runs commands.
@@ -121,7 +171,8 @@ impl<R: Runtime> Agent<R> {
             .iter()
             .for_each(|why| tracing::warn!(why, "cannot discover agents to join"));
         if pool == PoolKind::Lan {
-            self.join_lan(&targets.hosts).await
+            self.join_lan_for(JoinOrigin::Configuration, &targets.hosts)
+                .await
         } else {
             self.join_wan(&targets.hosts).await
         }
@@ -179,9 +230,15 @@ impl<R: Runtime> Agent<R> {
         let targets = self.look_up(entries).await;
         let end = R::now() + NAME_TIMEOUT;
         loop {
-            match self.join_targets(pool, &targets).await {
+            let joined = self.join_targets(pool, &targets).await;
+            if pool == PoolKind::Lan && self.config().retry_join.is_empty() {
+                self.note_join_tried(&joined);
+            }
+
+            match joined {
                 Ok(_) if !self.expects_more(pool, &targets) => return Ok(()),
                 Ok(_) => break,
+                Err(why) if why.1 == JoinObstacle::NoClusterYet => break,
                 Err(why) if why.1 == JoinObstacle::NameConflict => {
                     match pool == PoolKind::Lan && R::now() < end {
                         true => tracing::warn!(%why, "waiting for the node's name"),
@@ -215,7 +272,7 @@ impl<R: Runtime> Agent<R> {
             PoolKind::Wan => (&wan.retry_join, wan.retry_max, "_wan"),
         };
         match (self.join_with_retries(pool, entries, attempts).await, pool) {
-            (true, PoolKind::Lan) => self.join_when_stranded().await,
+            (true, PoolKind::Lan) => self.join_when_stranded(entries).await,
             (true, PoolKind::Wan) => self.warn_if_still_alone(),
             (false, _) => {
                 tracing::error!(
@@ -241,7 +298,16 @@ impl<R: Runtime> Agent<R> {
         let (mut attempt, mut pause, began) = (1_u32, FIRST_RETRY.min(interval), R::now());
         loop {
             let targets = self.look_up(entries).await;
-            match self.join_targets(pool, &targets).await {
+            let joined = self.join_targets(pool, &targets).await;
+            if pool == PoolKind::Lan {
+                self.note_join_tried(&joined);
+            }
+
+            match joined {
+                Err(why) if why.1 == JoinObstacle::NoClusterYet => {
+                    max = 0;
+                    tracing::info!(%why, again_in = ?pause, "not joining yet");
+                }
                 Ok(_) if self.expects_more(pool, &targets) => {
                     max = 0;
                     tracing::debug!(again_in = ?pause, "discovered only this agent itself");
@@ -278,25 +344,37 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    /// Makes a client agent run `retry_join` again whenever all its servers have left. Gossip redials only failed
-    /// members, and a server that left remembers no members, so they would never reconnect.
-    async fn join_when_stranded(&self) {
-        let config = self.config();
-        let serves = |member: &Member| {
-            member.status != MemberStatus::Left
-                && ServerEntry::of(member, &config.datacenter).is_some()
-        };
+    /// Makes an agent without a log join `entries` again whenever it has no live server. Gossip redials only the addresses
+    /// of failed members, and never another cluster, so it would find no servers that left or were replaced.
+    pub(super) async fn join_when_stranded(&self, entries: &[String]) {
         if_planted!("stranded-client" => return);
-        while self.raft().is_none() {
-            sleep::<R>(config.retry_interval.max(FIRST_RETRY)).await;
-            if self.lan().local().status == MemberStatus::Alive
-                && !self.lan().members().iter().any(serves)
-            {
-                let reached = self.join_entries(PoolKind::Lan, &config.retry_join).await;
+        let longest = self.config().retry_interval.max(FIRST_RETRY);
+        let is_stranded =
+            || self.lan().local().status == MemberStatus::Alive && !self.has_live_server();
+        let mut pause = FIRST_RETRY;
+
+        loop {
+            // With jitter, because all agents lose their servers together.
+            sleep::<R>(pause.mul_f64(0.5 + (R::random() % 512) as f64 / 1024.0)).await;
+            if self.holds_log().await {
+                return;
+            }
+
+            if is_stranded() {
+                let reached = self.join_entries(PoolKind::Lan, entries).await;
                 tracing::info!(
                     ?reached,
-                    "no server is left in the pool: tried retry_join again"
+                    "no live server is in the pool: tried the join addresses again"
                 );
+                pause = (pause * 2).min(longest);
+            }
+
+            let mut events = self.lan().events();
+            while !is_stranded() {
+                pause = FIRST_RETRY;
+                if events.next().await.is_none() || self.holds_log().await {
+                    return;
+                }
             }
         }
     }
@@ -387,6 +465,15 @@ pub(crate) async fn join<R: Runtime>(
     hosts: &[String],
     port: u16,
 ) -> Result<(usize, Option<JoinRefused>), JoinRefused> {
+    let (addrs, failures) = resolve_all::<R>(hosts, port).await?;
+    join_addrs(pool, &addrs, failures).await
+}
+
+/// The addresses of `hosts`, and the errors of those that have none. Fails if none has any.
+async fn resolve_all<R: Runtime>(
+    hosts: &[String],
+    port: u16,
+) -> Result<(Vec<SocketAddr>, Vec<String>), JoinRefused> {
     let (mut addrs, mut failures) = (Vec::new(), Vec::new());
     for host in hosts {
         match addresses_of::<R>(host, port).await {
@@ -397,7 +484,15 @@ pub(crate) async fn join<R: Runtime>(
     if addrs.is_empty() {
         return Err(JoinRefused::new(failures.join("; ")));
     }
-    let (reached, others) = pool.join_each(&addrs).await;
+    Ok((addrs, failures))
+}
+
+async fn join_addrs<R: Runtime>(
+    pool: &GossipPool<R>,
+    addrs: &[SocketAddr],
+    mut failures: Vec<String>,
+) -> Result<(usize, Option<JoinRefused>), JoinRefused> {
+    let (reached, others) = pool.join_each(addrs).await;
     if !others.reasons.is_empty() {
         failures.push(others.to_string());
     }

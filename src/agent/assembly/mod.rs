@@ -4,6 +4,8 @@ pub(crate) mod access_control;
 pub(crate) mod backend;
 pub(crate) mod certificates;
 pub(crate) mod check_start;
+mod cluster_choice;
+mod cluster_mark;
 mod discover;
 mod explain;
 pub(crate) mod handle;

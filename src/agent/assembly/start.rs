@@ -1,6 +1,8 @@
 //! Agent startup: identity, sockets and the Raft log, then the background tasks.
 
 use crate::agent::assembly::certificates::{CertificatesDigest, load_certificates};
+use crate::agent::assembly::cluster_choice::ClusterChoice;
+use crate::agent::assembly::cluster_mark::{open_guard, settle_guard, with_cluster_tags};
 use crate::agent::assembly::handle::{Agent, AgentInner, ShutdownMode};
 use crate::agent::assembly::identity::AgentIdentity;
 use crate::agent::assembly::listeners::Listeners;
@@ -105,19 +107,40 @@ async fn assemble<R: Runtime>(
     let listeners = Listeners::<R>::open(&config).await?;
     let dns = Arc::new(dns::SharedDns::new::<R>(&config)?);
     let hello = hello_of(&config);
-    let calls = rpc::RpcPool::<R>::new(hello.clone(), rpc_limits(&config), tls.clone());
     let directory = Arc::new(Directory::new(R::random()));
+    let guard = open_guard(
+        &config,
+        node_id,
+        &disk,
+        directory.clone(),
+        incidents.clone(),
+    );
+    let calls = rpc::RpcPool::<R>::guarded(
+        hello.clone(),
+        rpc_limits(&config),
+        tls.clone(),
+        guard.clone(),
+    );
     // Raft starts before gossip: an agent announced as a server must be able to serve.
     let raft = match config.server {
         true => Some(open_raft::<R>(&config, node_id, &path, &calls, &directory, &hooks).await?),
         false => None,
     };
+    let cluster_choice = ClusterChoice::open(&config, &disk);
+    match &raft {
+        Some(raft) => settle_guard(&guard, raft, &disk).await,
+        None => guard.set_cluster(rpc::ClusterMark {
+            id: cluster_choice.cluster(),
+            epoch: 0,
+        }),
+    }
     let ((public, events), (of_wan, heard_in_wan)) =
         (UserEventStore::new(), mpsc::channel(WAN_EVENTS));
-    let (lan, wan) = match start_gossip::<R>(&config, node_id, &disk, [public, of_wan]).await {
-        Ok(pools) => pools,
-        Err(e) => return Err(give_up(raft, e).await),
-    };
+    let (lan, wan) =
+        match start_gossip::<R>(&config, node_id, &disk, &guard, [public, of_wan]).await {
+            Ok(pools) => pools,
+            Err(e) => return Err(give_up(raft, e).await),
+        };
     let (config, lifecycle, leader) = (
         Arc::new(config),
         Lifecycle::new(),
@@ -154,6 +177,8 @@ async fn assemble<R: Runtime>(
         wan,
         proxies: ConfiguredProxies::default(),
         wan_memory: WanMemory::open(disk.clone()),
+        cluster_choice,
+        learning: Mutex::default(),
         subscriptions,
         local,
         events,
@@ -207,12 +232,13 @@ impl<R: Runtime> Agent<R> {
         self.start_identity();
         if let Some(listener) = listeners.rpc {
             let served = self.0.rpc_served.clone();
-            let serving = rpc::serve::<R, _>(
+            let serving = rpc::serve_guarded::<R, _>(
                 listener,
                 hello,
                 self.clone(),
                 (self.0.rpc_limits.clone(), self.0.tls.clone()),
                 served,
+                self.guard().clone(),
             );
             *self.0.rpc_server.lock().expect("no panic while held") = Some(R::spawn(serving));
         }
@@ -307,12 +333,17 @@ impl<R: Runtime> Agent<R> {
             None => {
                 self.keep(async move { subscriptions.keep_views_current().await });
                 self.keep(async move { router.follow_the_leader().await });
+
+                let agent = self.clone();
+                let disk = disk.clone();
+                self.keep(async move { agent.0.cluster_choice.persist::<R>(&disk).await });
+                let agent = self.clone();
+                self.keep(async move { agent.watch_former_clusters().await });
             }
             Some(raft) => {
                 self.start_routing(raft);
                 self.keep(async move { subscriptions.drop_idle_subscriptions().await });
-                let bootstrap = self.0.bootstrap.clone();
-                self.keep(async move { bootstrap.form_cluster().await });
+                self.start_bootstrap(raft, disk);
 
                 let agent = self.clone();
                 let disk = disk.clone();
@@ -343,8 +374,24 @@ impl<R: Runtime> Agent<R> {
         if !self.config().retry_join.is_empty() {
             let agent = self.clone();
             self.keep(async move { agent.retry_join(PoolKind::Lan).await });
+        } else if !self.config().start_join.is_empty() {
+            let agent = self.clone();
+            self.keep(async move { agent.join_when_stranded(&agent.config().start_join).await });
         }
         Ok(())
+    }
+
+    /// Starts a server's tasks that form its cluster and name it.
+    fn start_bootstrap(&self, raft: &Raft<R>, disk: &R::Disk) {
+        let config = self.config();
+        let bootstrap = self.0.bootstrap.clone();
+        bootstrap.set_join_pending(!config.start_join.is_empty() || !config.retry_join.is_empty());
+        self.keep(async move { bootstrap.form_cluster().await });
+
+        let agent = self.clone();
+        let raft = raft.clone();
+        let disk = disk.clone();
+        self.keep(async move { agent.keep_cluster_mark(&raft, &disk).await });
     }
 
     /// Starts a server's tasks for follower reads and detours.
@@ -385,12 +432,15 @@ impl<R: Runtime> Agent<R> {
     /// Keeps the server directory in sync with gossip.
     async fn follow_members(&self) {
         let mut events = self.lan().events();
+        let mut cluster = self.lan().watch_cluster();
         loop {
-            self.router()
-                .directory()
-                .learn(self.lan().members(), &self.config().datacenter);
-            if events.next().await.is_none() {
-                return;
+            self.learn_members();
+            self.remember_cluster();
+
+            tokio::select! {
+                biased;
+                Ok(()) = cluster.changed() => {}
+                notice = events.next() => if notice.is_none() { return },
             }
         }
     }
@@ -445,6 +495,7 @@ async fn start_gossip<R: Runtime>(
     config: &Config,
     node_id: NodeId,
     disk: &R::Disk,
+    guard: &rpc::ClusterGuard,
     [public, of_wan]: [mpsc::Sender<gossip::PublicPool>; 2],
 ) -> Result<GossipPools<R>, StartError> {
     let rejoin_after_leave = if config.rejoin_after_leave {
@@ -474,21 +525,21 @@ async fn start_gossip<R: Runtime>(
     let keys = keyring::<R>(config, disk, LAN_KEYRING).await?;
     let mut lan = setup(
         config.node_name.clone(),
-        tags.clone(),
+        with_cluster_tags(tags.clone(), config, guard.cluster()),
         bind,
         "serf/local.snapshot",
         keys,
     );
     lan.public = Some(public);
     if_planted!("free-names" => lan.tuning.dead_node_reclaim = Duration::ZERO);
-    let lan = gossip::start(lan).await;
+    let lan = gossip::start_in_cluster(lan, guard.cluster().id, guard.incidents().clone()).await;
     let lan = lan.map_err(|source| StartError::Port {
         addr: bind,
         what: "LAN gossip",
         setting: "-serf-lan-port or ports.serf_lan",
         source,
     })?;
-    match start_wan::<R>(config, disk, of_wan, |name, bind, keys| {
+    match start_wan::<R>(config, disk, guard, of_wan, |name, bind, keys| {
         setup(name, tags, bind, "serf/remote.snapshot", keys)
     })
     .await
@@ -505,6 +556,7 @@ async fn start_gossip<R: Runtime>(
 async fn start_wan<R: Runtime>(
     config: &Config,
     disk: &R::Disk,
+    guard: &rpc::ClusterGuard,
     public: mpsc::Sender<gossip::PublicPool>,
     setup: impl FnOnce(NodeName, SocketAddr, PoolEncryption<R>) -> gossip::PoolSetup<R>,
 ) -> Result<Option<gossip::GossipPool<R>>, StartError> {
@@ -523,7 +575,10 @@ async fn start_wan<R: Runtime>(
         setting: "-serf-wan-port or ports.serf_wan",
         source,
     };
-    gossip::start(wan).await.map(Some).map_err(refused)
+    gossip::start_in_cluster(wan, None, guard.incidents().clone())
+        .await
+        .map(Some)
+        .map_err(refused)
 }
 
 /// The keyring of one pool, stored in `file`.

@@ -4,6 +4,8 @@
 //! Servers without `bootstrap_expect` count towards the number and grant claims, but never propose. So one server with
 //! `-bootstrap-expect=3` and two with `-join` form a cluster, as in Consul.
 //!
+//! A server first tries its join addresses, and forms no cluster while any live server holds a log.
+//!
 //! Gossip alone cannot decide: with more servers than expected, two of them may see different sets. So a set needs a
 //! claim from each of its servers (`claim`). Two sets that both win are disjoint, and so were never seen as one
 //! cluster.
@@ -16,16 +18,20 @@ use self::claim::ClaimWrites;
 use crate::agent::cluster::requests::{AttemptEnd, Repeat, Router};
 use crate::agent::support::directory::ServerEntry;
 use crate::agent::wire::{AgentRequest, AgentResponse};
+use crate::gossip::MemberStatus;
 use crate::model::simulation::is_planted;
-use crate::model::{NodeId, NodeName};
+use crate::model::{IncidentKind, Instant, NodeId, NodeName};
 use crate::raft::{BootstrapError, Server};
 use crate::runtime::{Runtime, sleep};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RPC_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The longest wait for a join's outcome, beyond `retry_interval`.
+const JOIN_WAIT: Duration = Duration::from_secs(60);
 
 /// This server's part in cluster bootstrap.
 pub(crate) struct Bootstrap<R: Runtime> {
@@ -35,6 +41,8 @@ pub(crate) struct Bootstrap<R: Runtime> {
     disk: R::Disk,
     /// Held while a claim request is decided.
     claims: tokio::sync::Mutex<ClaimWrites>,
+    /// Since when a join has been awaited.
+    joining_since: Mutex<Option<Instant>>,
 }
 
 impl<R: Runtime> Bootstrap<R> {
@@ -44,7 +52,19 @@ impl<R: Runtime> Bootstrap<R> {
             node_id,
             disk,
             claims: tokio::sync::Mutex::default(),
+            joining_since: Mutex::default(),
         }
+    }
+
+    /// Holds the bootstrap back while a join is pending: it has not been tried, or has found a cluster and must be repeated.
+    pub(crate) fn set_join_pending(&self, is_pending: bool) {
+        *self.joining_since.lock().expect("no panic while held") = is_pending.then(R::now);
+    }
+
+    fn is_join_pending(&self) -> bool {
+        let limit = JOIN_WAIT + self.router.config().retry_interval;
+        let since = *self.joining_since.lock().expect("no panic while held");
+        since.is_some_and(|since| R::now().since(since) < limit)
     }
 
     /// Waits for the expected servers and bootstraps the cluster, unless this server already belongs to one or is added
@@ -61,12 +81,13 @@ impl<R: Runtime> Bootstrap<R> {
         loop {
             match raft.is_bootstrapped().await {
                 Ok(false) => {}
+                Ok(true) if expect == 1 && obstacle.is_some() => return self.report_skipped(),
                 Ok(true) => return,
                 // Raft logs an unexpected stop itself.
                 Err(BootstrapError::Stopped(_)) => return,
                 Err(e) => return tracing::error!(error = %e, "cannot form a cluster"),
             }
-            match self.gather(expect).await {
+            match self.gather(expect, obstacle.as_ref()).await {
                 Ok(servers) => match raft.bootstrap(servers.clone()).await {
                     Ok(()) => return tracing::info!(servers = servers.len(), "formed the cluster"),
                     Err(BootstrapError::AlreadyMember | BootstrapError::Stopped(_)) => return,
@@ -83,8 +104,21 @@ impl<R: Runtime> Bootstrap<R> {
     }
 
     /// The initial servers, once all of them have agreed.
-    async fn gather(&self, expect: u32) -> Result<BTreeMap<NodeId, Server>, BootstrapObstacle> {
+    async fn gather(
+        &self,
+        expect: u32,
+        last: Option<&BootstrapObstacle>,
+    ) -> Result<BTreeMap<NodeId, Server>, BootstrapObstacle> {
+        // Read first: a join that ends later may find servers that `known` lacks.
+        let is_join_pending = self.is_join_pending();
         let known = self.router.directory().all();
+        if expect == 1 {
+            self.check_alone(&known, last).await?;
+        }
+        if is_join_pending {
+            return Err(BootstrapObstacle::Joining);
+        }
+
         let founders = match founders(&known, self.node_id, expect) {
             Err(BootstrapObstacle::TooFew { .. }) if is_planted("early-founders") => known
                 .iter()
@@ -92,7 +126,7 @@ impl<R: Runtime> Bootstrap<R> {
                 .collect(),
             found => found?,
         };
-        self.check_free(&founders).await?;
+        self.check_free(&known).await?;
         self.claim_all(&founders).await?;
         Ok(founders
             .into_iter()
@@ -108,9 +142,49 @@ impl<R: Runtime> Bootstrap<R> {
             .collect())
     }
 
-    /// Checks that none of the others already belongs to a cluster.
-    async fn check_free(&self, founders: &[&ServerEntry]) -> Result<(), BootstrapObstacle> {
-        for server in founders.iter().filter(|server| server.id != self.node_id) {
+    /// Checks that a server which would bootstrap by itself has found no cluster. One that it has found still counts when
+    /// its server fails, which may be a partition.
+    async fn check_alone(
+        &self,
+        known: &[ServerEntry],
+        last: Option<&BootstrapObstacle>,
+    ) -> Result<(), BootstrapObstacle> {
+        if let Some(found @ BootstrapObstacle::ClusterExists { server }) = last
+            && known
+                .iter()
+                .any(|other| other.name == *server && other.status == MemberStatus::Failed)
+        {
+            return Err(found.clone());
+        }
+
+        match (self.check_free(known).await, last) {
+            (Err(_), Some(found @ BootstrapObstacle::ClusterExists { server }))
+                if known
+                    .iter()
+                    .any(|other| other.name == *server && other.is_alive()) =>
+            {
+                Err(found.clone())
+            }
+            (checked, _) => checked,
+        }
+    }
+
+    /// Reports that this server was set up to bootstrap by itself, but has joined a cluster.
+    fn report_skipped(&self) {
+        let detail = "with bootstrap_expect = 1 and no data, it would have formed a second cluster if the others had been unreachable";
+        self.router
+            .rpc_pool()
+            .guard()
+            .incidents()
+            .record(IncidentKind::BootstrapSkipped, detail);
+    }
+
+    /// Checks that no other live server already belongs to a cluster.
+    async fn check_free(&self, known: &[ServerEntry]) -> Result<(), BootstrapObstacle> {
+        for server in known
+            .iter()
+            .filter(|server| server.id != self.node_id && server.is_alive())
+        {
             match self
                 .router
                 .ask(
@@ -204,6 +278,8 @@ fn founders(
 /// Why an attempt to bootstrap failed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum BootstrapObstacle {
+    /// The join addresses may still lead to a cluster.
+    Joining,
     TooFew {
         here: usize,
         expect: u32,
@@ -235,6 +311,9 @@ impl BootstrapObstacle {
         match self {
             BootstrapObstacle::TooFew { here, expect } => {
                 tracing::info!(here, expect, "waiting for servers to form a cluster with")
+            }
+            BootstrapObstacle::Joining => {
+                tracing::info!("trying the join addresses before forming a cluster")
             }
             BootstrapObstacle::NotOurs => tracing::info!(
                 "enough servers are here: waiting for the first of them to form the cluster"

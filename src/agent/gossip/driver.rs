@@ -5,9 +5,11 @@ use super::pool::{JoinError, PoolCommand, PublicPool, PublishedPool, UnknownMemb
 use super::query_replies::ReplySender;
 use super::streams::{OUTGOING, SlowPeer, StreamContext, StreamNotice, StreamWriter, dial};
 use super::wire::send_datagram;
+use crate::gossip::IdentityConflict;
 use crate::gossip::{
     EventKind, Gossip, GossipInput, GossipOutput, MemberEvent, Stats, StreamEvent, StreamId,
 };
+use crate::model::IncidentKind;
 use crate::model::simulation::audit;
 use crate::model::{Instant, Machine};
 use crate::runtime::Runtime;
@@ -213,6 +215,16 @@ impl<R: Runtime> Driver<R> {
                 self.publish();
                 let _nobody_waits = reply.send(());
             }
+            PoolCommand::SetCluster { cluster, reply } => {
+                self.feed(GossipInput::SetCluster(cluster)).await;
+                self.publish();
+                let _nobody_waits = reply.send(());
+            }
+            PoolCommand::SwitchCluster { cluster, reply } => {
+                self.feed(GossipInput::SwitchCluster(cluster)).await;
+                self.publish();
+                let _nobody_waits = reply.send(());
+            }
             PoolCommand::StopDelivery { reply } => {
                 self.public = None;
                 let _nobody_waits = reply.send(());
@@ -285,9 +297,7 @@ impl<R: Runtime> Driver<R> {
             }
             GossipOutput::StreamClose { id } => drop(self.streams.remove(&id)),
             GossipOutput::Event(event) => self.events.push(event),
-            GossipOutput::Conflict(conflict) => {
-                tracing::warn!(%conflict, "gossip: member rejected")
-            }
+            GossipOutput::Conflict(conflict) => self.report(&conflict),
             GossipOutput::Joined {
                 ticket,
                 contacted,
@@ -320,6 +330,19 @@ impl<R: Runtime> Driver<R> {
         }
     }
 
+    fn report(&self, conflict: &IdentityConflict) {
+        let kind = match conflict {
+            IdentityConflict::Cluster { .. } => IncidentKind::ForeignCluster,
+            IdentityConflict::Cloned { .. } => IncidentKind::CloneRefused,
+            IdentityConflict::Name { .. }
+            | IdentityConflict::Datacenter { .. }
+            | IdentityConflict::Id { .. } => {
+                return tracing::warn!(%conflict, "gossip: member rejected");
+            }
+        };
+        self.published.incidents.record(kind, conflict);
+    }
+
     /// Gossip never waits for the agent. If its queue is full, the event is dropped and counted.
     fn notify_public(&self, what: PublicPool) {
         if let Some(public) = &self.public
@@ -339,6 +362,11 @@ impl<R: Runtime> Driver<R> {
 
     /// Publishes the member list, then the events about it.
     fn publish(&mut self) {
+        let cluster = self.machine.cluster();
+        self.published
+            .cluster
+            .send_if_modified(|known| std::mem::replace(known, cluster) != cluster);
+
         let (now, revision) = (R::now(), Some(self.machine.revision()));
         let changed = revision != self.revision;
         if changed {
@@ -361,6 +389,15 @@ impl<R: Runtime> Driver<R> {
                 streams_overrun: counted(&self.published.streams_overrun),
                 ..self.machine.stats()
             };
+            if stats.corrupt > self.published.stats.load().corrupt {
+                let detail = format!(
+                    "gossip has dropped {} messages with a wrong checksum",
+                    stats.corrupt
+                );
+                self.published
+                    .incidents
+                    .record(IncidentKind::CorruptFrame, detail);
+            }
             self.published.stats.store(stats.into());
         }
         for event in std::mem::take(&mut self.events) {

@@ -5,6 +5,7 @@ mod encryption;
 mod event_clock_file;
 mod event_relay;
 mod events;
+mod identify;
 mod member_counts;
 mod member_file;
 mod member_memory;
@@ -19,6 +20,8 @@ mod wire;
 
 pub use encryption::{KeyringChangeError, PoolEncryption, parse_ring};
 pub use events::{EventReader, PoolNotice};
+pub(crate) use identify::IdentifiedAgent;
 pub use pool::{GossipPool, JoinError, Prune, PublicPool, UnknownMember};
 pub use query_replies::{QueryReplies, QueryReply};
+pub(crate) use start::start_in_cluster;
 pub use start::{PoolSetup, RejoinAfterLeave, start};

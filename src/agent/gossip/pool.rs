@@ -9,7 +9,7 @@ use crate::gossip::{
     ClustersByServer, Member, Question, QuestionReply, QuestionSpec, Stats, Tags, UserEvent,
 };
 use crate::model::{Coordinate, NodeName};
-use crate::runtime::Runtime;
+use crate::runtime::{Incidents, Runtime, watch};
 use arc_swap::ArcSwap;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -40,6 +40,14 @@ pub(super) enum PoolCommand {
     },
     SetTags {
         tags: Tags,
+        reply: oneshot::Sender<()>,
+    },
+    SetCluster {
+        cluster: u64,
+        reply: oneshot::Sender<()>,
+    },
+    SwitchCluster {
+        cluster: Option<u64>,
         reply: oneshot::Sender<()>,
     },
     StopDelivery {
@@ -116,6 +124,8 @@ pub(super) struct PublishedPool {
     pub members: ArcSwap<Vec<Member>>,
     pub local: ArcSwap<Member>,
     pub stats: ArcSwap<Stats>,
+    pub cluster: watch::Sender<Option<u64>>,
+    pub incidents: Incidents,
     /// Datagrams dropped because the driver's queue was full.
     pub dropped: std::sync::atomic::AtomicU64,
     /// User events and queries dropped because the agent's queue was full.
@@ -239,6 +249,29 @@ impl<R: Runtime> GossipPool<R> {
     pub async fn set_known_clusters(&self, clusters: ClustersByServer) {
         let _moot_if_stopped = self
             .ask(|reply| PoolCommand::KnownClusters { clusters, reply })
+            .await;
+    }
+
+    /// The cluster of this LAN pool, once it is known.
+    pub(crate) fn cluster(&self) -> Option<u64> {
+        *self.published.cluster.borrow()
+    }
+
+    pub(crate) fn watch_cluster(&self) -> watch::Receiver<Option<u64>> {
+        self.published.cluster.subscribe()
+    }
+
+    /// Sets the cluster whose log this server holds.
+    pub(crate) async fn set_cluster(&self, cluster: u64) {
+        let _moot_if_stopped = self
+            .ask(|reply| PoolCommand::SetCluster { cluster, reply })
+            .await;
+    }
+
+    /// Leaves the pool and forgets its members, in order to join `cluster`.
+    pub(crate) async fn switch_cluster(&self, cluster: Option<u64>) {
+        let _moot_if_stopped = self
+            .ask(|reply| PoolCommand::SwitchCluster { cluster, reply })
             .await;
     }
 

@@ -13,6 +13,7 @@ use super::wire::{MAX_DATAGRAM, receive_datagram};
 use crate::config::GossipTuning;
 use crate::gossip::{self, Clocks, Gossip, GossipInput, RejoinKind, Tags};
 use crate::model::{Datacenter, Machine, NodeName};
+use crate::runtime::{Incidents, watch};
 use crate::runtime::{Runtime, TcpListener, sleep};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -80,6 +81,15 @@ pub struct PoolSetup<R: Runtime> {
 
 /// Binds the sockets and spawns the pool's tasks. Errors name the socket or file at fault.
 pub async fn start<R: Runtime>(setup: PoolSetup<R>) -> io::Result<GossipPool<R>> {
+    start_in_cluster(setup, None, Incidents::new::<R>()).await
+}
+
+/// [`start`], for an agent that may already belong to a cluster.
+pub(crate) async fn start_in_cluster<R: Runtime>(
+    setup: PoolSetup<R>,
+    cluster: Option<u64>,
+    incidents: Incidents,
+) -> io::Result<GossipPool<R>> {
     let (listener, udp) = bind::<R>(setup.bind).await?;
     let addr = listener.local_addr()?;
     let (member_file, memory) = match setup.memory.clone() {
@@ -99,11 +109,16 @@ pub async fn start<R: Runtime>(setup: PoolSetup<R>) -> io::Result<GossipPool<R>>
             addrs: memory.members.values().copied().collect(),
         },
     );
+    if let Some(cluster) = cluster {
+        machine.handle(R::now(), GossipInput::SetCluster(cluster));
+    }
     assert!(machine.poll_output().is_none(), "remembering says nothing");
     let published = Arc::new(PublishedPool {
         members: ArcSwap::from_pointee(machine.members().collect()),
         local: ArcSwap::from_pointee(machine.local()),
         stats: ArcSwap::from_pointee(machine.stats()),
+        cluster: watch::channel(cluster).0,
+        incidents,
         dropped: AtomicU64::new(0),
         unheard: AtomicU64::new(0),
         words_lost: AtomicU64::new(0),

@@ -476,7 +476,7 @@ fn a_stream_whose_peer_does_not_read_is_given_up_and_counted() {
             root: 0,
             lore: EventSummary::default(),
         };
-        let open = StreamEvent::Frame(frame::encode(&SyncFrame::Open(open)).into());
+        let open = StreamEvent::Frame(frame::encode_labelled(None, &SyncFrame::Open(open)).into());
         driver
             .feed(GossipInput::Stream {
                 id,

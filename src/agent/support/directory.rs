@@ -3,6 +3,7 @@
 use crate::gossip::{Member, MemberStatus};
 use crate::logic::server_tags::ServerTags;
 use crate::model::{Datacenter, FormatLevel, NodeId, NodeName};
+use crate::rpc::NodeClaim;
 use crate::state::{CatalogCommand, Command, Reply};
 use arc_swap::ArcSwap;
 use std::net::SocketAddr;
@@ -96,6 +97,24 @@ impl Directory {
             .filter(|member| member.status != MemberStatus::Left)?
             .profile
             .id()
+    }
+
+    /// Another address at which the node that `claim` names is alive. A server is found under any name.
+    pub fn rival_of(&self, claim: &NodeClaim) -> Option<SocketAddr> {
+        let servers = self.servers.load();
+        let server = servers
+            .iter()
+            .find(|server| server.id == claim.id && server.is_alive());
+        let name = server.map_or(&claim.name, |server| &server.name);
+
+        let members = self.members.load();
+        let holder = &members[members
+            .binary_search_by(|member| member.name().cmp(name))
+            .ok()?];
+        let is_rival = holder.addr() != claim.addr
+            && holder.status == MemberStatus::Alive
+            && holder.profile.id() == Some(claim.id);
+        is_rival.then(|| holder.addr())
     }
 
     /// All known servers, including failed and left ones, sorted by name.

@@ -222,3 +222,81 @@ fn a_pod_may_come_back_at_its_old_address() {
             .and_then(|id| crate::model::NodeId::parse(id).ok())
     );
 }
+
+/// Starts member 15 on a copy of the data directory of member 5.
+fn start_copy(net: &mut Net) {
+    let copy = GossipSetup {
+        addr: addr(15),
+        incarnation: 1,
+        ..setup(5)
+    };
+    net.machines.insert(15, Gossip::new(net.now, copy));
+    net.try_to_join(15);
+}
+
+#[test]
+fn a_node_that_moved_is_admitted_once_its_old_address_does_not_answer() {
+    for refuses in [true, false] {
+        let mut net = Net::formed(5);
+        net.kill(5);
+        if !refuses {
+            net.vacant.clear();
+        }
+
+        start_copy(&mut net);
+        net.run_for(secs(1));
+        assert_eq!(net.place_of(5), [(addr(15), MemberStatus::Alive)]);
+        assert_eq!(net.status(15, 1), MemberStatus::Alive);
+    }
+}
+
+#[test]
+fn a_clone_stands_back_until_its_original_has_been_gone_for_a_minute() {
+    let mut net = Net::formed(5);
+    net.run_for(secs(5));
+    start_copy(&mut net);
+    net.run_for(secs(90));
+    assert_eq!(net.place_of(5), [(addr(5), MemberStatus::Alive)]);
+    assert!(
+        !net.events
+            .iter()
+            .any(|(_, _, event)| event.member.addr() == addr(15))
+    );
+
+    // A member that has just started does not know the original.
+    net.machines.insert(6, Gossip::new(net.now, setup(6)));
+    net.input(
+        15,
+        GossipInput::Join {
+            ticket: 2,
+            addrs: vec![addr(6)],
+        },
+    );
+    net.run_for(secs(1));
+    assert_eq!(net.status(6, 5), MemberStatus::None);
+
+    net.kill(5);
+    for (wait, place) in [
+        (30, (addr(5), MemberStatus::Failed)),
+        (45, (addr(15), MemberStatus::Alive)),
+    ] {
+        net.run_for(secs(wait));
+        net.try_to_join(15);
+        net.run_for(secs(3));
+        assert_eq!(net.place_of(5), [place]);
+    }
+}
+
+#[test]
+fn an_original_that_was_cut_off_gets_its_place_back_from_its_clone() {
+    let mut net = Net::formed(5);
+    net.run_for(secs(5));
+    start_copy(&mut net);
+    net.cut_off(5);
+    net.run_for(secs(20));
+    assert_eq!(net.place_of(5), [(addr(15), MemberStatus::Alive)]);
+
+    net.heal();
+    net.run_for(secs(60));
+    assert_eq!(net.place_of(5), [(addr(5), MemberStatus::Alive)]);
+}

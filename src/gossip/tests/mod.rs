@@ -1,6 +1,7 @@
 //! Tests that step complete gossip state machines.
 
 mod claimants;
+mod clusters;
 mod events;
 mod leaving;
 mod net;

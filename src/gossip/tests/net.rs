@@ -476,6 +476,9 @@ fn in_words(packet: &Packet) -> String {
 fn frame_in_words(frame: &SyncFrame) -> String {
     match frame {
         SyncFrame::Ping { to } => format!("are you {to}?"),
+        SyncFrame::Identify => "who are you?".to_owned(),
+        SyncFrame::Introduction { profile, .. } => format!("I am {}", profile.name),
+        SyncFrame::PingOriginal { to, addr, .. } => format!("are you {to} at {addr}?"),
         SyncFrame::Ack => "I am".to_owned(),
         SyncFrame::Open(open) => format!(
             "let us compare{}",

@@ -386,8 +386,12 @@ fn a_name_may_be_taken_over_from_the_left_at_once_and_from_the_failed_after_a_wh
 }
 
 #[test]
-fn a_node_that_moved_keeps_its_name_under_a_new_address() {
-    let mut machine = machine_among(1, &[2]);
+fn a_node_of_an_older_release_that_moved_keeps_its_name_under_a_new_address() {
+    let mut machine = machine_among(1, &[]);
+    let mut older = Profile::clone(&profile(2));
+    older.versions.max = 4;
+    machine.acquaint(start(), [(older.into(), 0)]);
+
     let text = tell(
         &mut machine,
         start(),

@@ -202,7 +202,17 @@ fn frames_of_a_sync(differ: impl FnOnce(&mut Gossip)) -> Vec<SyncFrame> {
         GossipOutput::StreamSend { frame, .. } => Some(frame::decode(frame).unwrap()),
         _ => None,
     });
-    sent.collect()
+
+    let mut frames: Vec<_> = sent.collect();
+    let sync = frames.split_off(2);
+    assert!(
+        matches!(
+            frames[..],
+            [SyncFrame::Open(_), SyncFrame::Introduction { .. }]
+        ),
+        "a join first agrees on labels: {frames:?}"
+    );
+    sync
 }
 
 #[test]
@@ -403,7 +413,7 @@ fn syncs_beyond_those_answered_at_once_wait_their_turn() {
         on_stream(
             &mut machine,
             n,
-            StreamEvent::Frame(frame::encode(&open).into()),
+            StreamEvent::Frame(frame::encode_labelled(None, &open).into()),
         );
     }
     let closed = || StreamEvent::Closed {

@@ -8,6 +8,10 @@
 //! - The snapshot of a newer log is ahead in both term and index, so it wins the election.
 //! - The first election needs every listed voter, so that one with a newer log cannot arrive late. This is expressed as
 //!   a joint configuration, which the leader completes like any unfinished change.
+//!
+//! A recovery also starts a new *epoch*, whose servers take no Raft RPC from those of an earlier one. An epoch is a
+//! range of terms: the survivors' votes move into the next range, so every later entry carries the epoch to the servers
+//! that join, in a form that all releases store.
 
 mod list;
 #[cfg(test)]
@@ -17,6 +21,8 @@ use super::errors::OpenError;
 use super::snapshot::SnapshotStore;
 use super::types::{LogId, Payload, SnapshotMeta, StoredMembership, Types, Vote};
 use crate::model::NodeId;
+use crate::rpc::ClusterMark;
+use crate::runtime::checked_file;
 use crate::runtime::{Disk, Runtime};
 use crate::state::State;
 use list::SurvivorList;
@@ -31,6 +37,24 @@ const NAME: &str = "peers.json";
 const TERMS_SKIPPED: u64 = 1_000;
 /// Indexes skipped per term: more than a log of an older term can exceed one of a newer term by.
 const INDEXES_SKIPPED: u64 = 1_000_000;
+
+/// More elections than a cluster ever holds.
+const TERMS_PER_EPOCH: u64 = 1_000_000_000;
+
+/// The server's [`ClusterMark`], in the Raft directory. It is known from here while the log cannot be read, and between
+/// a recovery and its first election.
+pub(crate) const CLUSTER_FILE: &str = "cluster";
+
+/// The epoch that `term` belongs to.
+pub(crate) fn epoch_of(term: u64) -> u64 {
+    term / TERMS_PER_EPOCH
+}
+
+/// The term of a survivor's vote, from the terms of its recovered snapshot and of its last vote. The snapshot stays in
+/// the old epoch, so a repeated recovery reaches the same new one.
+fn recovered_term(snapshot: u64, voted: u64) -> u64 {
+    (snapshot + TERMS_PER_EPOCH).max(voted + 1)
+}
 
 /// A state with its snapshot metadata.
 type CoveredState<R> = (SnapshotMeta<R>, State);
@@ -141,7 +165,7 @@ fn recovered<R: Runtime>(
         true => last,
         false => LogId::<R>::new_term_index(
             term + TERMS_SKIPPED,
-            last.index() + (term + 1) * INDEXES_SKIPPED,
+            last.index() + (term % TERMS_PER_EPOCH + 1) * INDEXES_SKIPPED,
         ),
     };
     Ok((
@@ -168,12 +192,16 @@ async fn keep<R: Runtime, L: RaftLogStorage<Types<R>>>(
         .read_vote()
         .await?
         .map_or(0, |vote| vote.leader_id.term);
-    log.save_vote(&Vote::<R>::new(
-        end.committed_leader_id().term.max(voted + 1),
-        id,
-    ))
-    .await?;
+    let term = recovered_term(end.committed_leader_id().term, voted);
+    log.save_vote(&Vote::<R>::new(term, id)).await?;
+
+    let cluster = ClusterMark {
+        id: state.cluster(),
+        epoch: epoch_of(term),
+    };
     snapshots.save(meta, state).await?;
+    checked_file::write(snapshots.disk(), CLUSTER_FILE, &cluster).await?;
+
     let purged = log.get_log_state().await?.last_purged_log_id;
     if purged != Some(end) {
         log.truncate_after(purged).await?;

@@ -1,6 +1,6 @@
 //! Parsing of the file, and the snapshot positions for different logs. Process tests cover whole recoveries.
 
-use super::{SurvivorList, recovered};
+use super::{SurvivorList, epoch_of, recovered, recovered_term};
 use crate::model::{NodeId, NodeName, VoterSets};
 use crate::raft::types::{LogId, Membership, Server, SnapshotMeta, StoredMembership};
 use crate::runtime::tokio::Tokio;
@@ -145,4 +145,19 @@ fn what_is_wrong_with_a_file_is_named() {
             .unwrap_err()
             .contains("no data to recover")
     );
+}
+
+#[test]
+fn all_survivors_reach_the_next_epoch_however_often_they_repeat_the_recovery() {
+    let first = recovered_term(1_005, 5);
+    let lagging = recovered_term(1_002, 4_000);
+    let repeated = recovered_term(1_005, first);
+    assert_eq!([first, lagging, repeated].map(epoch_of), [1, 1, 1]);
+
+    let (end, _) = recovered::<Tokio>(&log_until(first + 1, 900), &list(&[1])).unwrap();
+    assert_eq!(
+        epoch_of(recovered_term(end.committed_leader_id().term, first + 1)),
+        2
+    );
+    assert!(end.index() < 1 << 32, "indexes do not grow with the epoch");
 }

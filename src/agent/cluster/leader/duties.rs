@@ -156,6 +156,8 @@ impl<R: Runtime> TermDuties<'_, R> {
 
         // Before the first reconcile: see `FormatDuty::new`.
         self.raise_format().await;
+        // Before any server is added, so that one with the log of another cluster is told apart.
+        self.name_cluster().await;
 
         let (mut next_look, mut next_pass, mut next_gathering) =
             (R::now(), R::now(), R::now() + GATHER);
@@ -241,7 +243,7 @@ impl<R: Runtime> TermDuties<'_, R> {
         }
     }
 
-    /// Commits the cluster ID, which distinguishes this cluster from others in the WAN pool.
+    /// Commits the cluster ID, which distinguishes this cluster from others with its datacenter name.
     async fn name_cluster(&self) {
         let lacks_id =
             |state: &State| state.cluster().is_none() && state.format() >= FormatLevel::FEDERATION;

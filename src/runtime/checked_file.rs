@@ -1,0 +1,41 @@
+//! Small files with one value and its checksum.
+
+use super::{Disk, replace_file};
+use crate::model::codec;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::io;
+
+const VERSION: u8 = 1;
+
+/// The value in the file, or the default if the file is missing or damaged. For values that can be learned again.
+pub(crate) fn read_or_default<T: DeserializeOwned + Default>(
+    disk: &impl Disk,
+    name: &'static str,
+) -> T {
+    match disk.read(name).and_then(|bytes| parse(name, &bytes)) {
+        Ok(value) => value,
+        Err(error) => {
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(file = name, %error, "ignoring a file that cannot be read; it is written again");
+            }
+            T::default()
+        }
+    }
+}
+
+fn parse<T: DeserializeOwned>(name: &'static str, bytes: &[u8]) -> io::Result<T> {
+    match bytes.split_last_chunk() {
+        Some((body, sum)) if crc32fast::hash(body) == u32::from_le_bytes(*sum) => {
+            codec::decode(name, VERSION, body).map_err(io::Error::other)
+        }
+        Some(_) | None => Err(io::Error::other("wrong checksum")),
+    }
+}
+
+/// Replaces the file atomically and durably.
+pub(crate) async fn write(disk: &impl Disk, name: &str, value: &impl Serialize) -> io::Result<()> {
+    let mut bytes = codec::encode(VERSION, value);
+    bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+    replace_file(disk, name, &bytes).await
+}
