@@ -180,8 +180,8 @@ impl Gossip {
         }
     }
 
-    /// Whether an agent without a cluster, found at a member's address, is brought into this one. Only a server does that
-    /// for a rebuilt node: the client agents of a lost cluster must not claim the servers that replace it.
+    /// Whether an agent without a cluster, found at a member's address, is brought into this one. Only a server does
+    /// that for a rebuilt node: the client agents of a lost cluster must not claim the servers that replace it.
     pub(super) fn may_recruit(&self, found: &Profile) -> bool {
         if self.cluster.is_none() {
             return true;

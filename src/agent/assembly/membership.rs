@@ -344,8 +344,8 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    /// Makes an agent without a log join `entries` again whenever it has no live server. Gossip redials only the addresses
-    /// of failed members, and never another cluster, so it would find no servers that left or were replaced.
+    /// Makes an agent without a log join `entries` again whenever it has no live server. Gossip redials only the
+    /// addresses of failed members, and never another cluster, so it would find no servers that left or were replaced.
     pub(super) async fn join_when_stranded(&self, entries: &[String]) {
         if_planted!("stranded-client" => return);
         let longest = self.config().retry_interval.max(FIRST_RETRY);

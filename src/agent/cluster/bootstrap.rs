@@ -56,7 +56,8 @@ impl<R: Runtime> Bootstrap<R> {
         }
     }
 
-    /// Holds the bootstrap back while a join is pending: it has not been tried, or has found a cluster and must be repeated.
+    /// Holds the bootstrap back while a join is pending: it has not been tried, or has found a cluster and must be
+    /// repeated.
     pub(crate) fn set_join_pending(&self, is_pending: bool) {
         *self.joining_since.lock().expect("no panic while held") = is_pending.then(R::now);
     }
@@ -142,8 +143,8 @@ impl<R: Runtime> Bootstrap<R> {
             .collect())
     }
 
-    /// Checks that a server which would bootstrap by itself has found no cluster. One that it has found still counts when
-    /// its server fails, which may be a partition.
+    /// Checks that a server which would bootstrap by itself has found no cluster. One that it has found still counts
+    /// when its server fails, which may be a partition.
     async fn check_alone(
         &self,
         known: &[ServerEntry],
