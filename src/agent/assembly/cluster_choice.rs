@@ -9,7 +9,7 @@ use crate::agent::assembly::handle::Agent;
 use crate::agent::gossip::IdentifiedAgent;
 use crate::agent::wire::{self, AgentResponse};
 use crate::config::Config;
-use crate::gossip::MemberStatus;
+use crate::gossip::{Doubt, Member, MemberStatus};
 use crate::model::IncidentKind;
 use crate::runtime::{Disk, Runtime, checked_file, sleep};
 use futures_util::{StreamExt, stream};
@@ -130,6 +130,28 @@ fn serves(agent: &IdentifiedAgent, cluster: u64) -> bool {
     agent.cluster == Some(cluster) && agent.has_server
 }
 
+/// Whether the servers among `members` are dead, given that only `strangers` answer at their addresses.
+///
+/// An agent that reaches nobody doubts itself, and takes over a minute to declare five servers failed. So once one has
+/// failed, it is enough that the others are suspected.
+fn are_servers_dead(members: &[Member], strangers: &[IdentifiedAgent]) -> bool {
+    let servers = || {
+        members
+            .iter()
+            .filter(|member| member.profile.may_hold_log())
+    };
+    let has_one_failed = servers().any(|server| server.status == MemberStatus::Failed);
+
+    servers()
+        .filter(|server| server.status == MemberStatus::Alive)
+        .all(|server| {
+            let is_replaced = strangers
+                .iter()
+                .any(|stranger| stranger.addr == server.addr());
+            is_replaced || (has_one_failed && server.doubt == Doubt::Suspected)
+        })
+}
+
 impl<R: Runtime> Agent<R> {
     /// Notes the pool's cluster and its servers.
     pub(super) fn remember_cluster(&self) {
@@ -184,11 +206,12 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    /// Whether gossip knows a live server of this agent's cluster, or any live server before there is a cluster.
+    /// Whether gossip knows a live and unsuspected server of this agent's cluster, or any before there is a cluster.
     pub(super) fn has_live_server(&self) -> bool {
         let has_cluster = self.lan().cluster().is_some();
         self.lan().members().iter().any(|member| {
             member.status == MemberStatus::Alive
+                && member.doubt == Doubt::Trusted
                 && member.profile.is_server()
                 && (!has_cluster || member.profile.may_hold_log())
         })
@@ -253,7 +276,7 @@ impl<R: Runtime> Agent<R> {
         let current = history.current?;
         let answers = self.identify_until_served(&current.servers, ours).await;
         let survivor = answers.iter().find(|agent| serves(agent, ours));
-        if survivor.is_some() || self.has_live_server() {
+        if survivor.is_some() || !are_servers_dead(&self.lan().members(), &answers) {
             return survivor.map(|agent| agent.addr);
         }
 
@@ -404,6 +427,47 @@ impl<R: Runtime> Agent<R> {
 
 #[cfg(test)]
 mod tests {
+    use super::{Doubt, IdentifiedAgent, Member, MemberStatus, are_servers_dead};
+    use crate::gossip::{CLUSTER_TAG, Profile, Tags, Versions};
+    use crate::model::NodeName;
+
+    fn server(host: u8, status: MemberStatus, doubt: Doubt) -> Member {
+        let tags = [("role", "consul"), (CLUSTER_TAG, "a")]
+            .map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let profile = Profile {
+            name: NodeName::parse(&format!("s{host}")).unwrap(),
+            addr: ([10, 0, 0, host], 8301).into(),
+            tags: Tags::parse(tags.into()).unwrap(),
+            versions: Versions::OURS,
+        };
+        Member {
+            profile: profile.into(),
+            status,
+            doubt,
+            incarnation: 0,
+        }
+    }
+
+    #[test]
+    fn a_suspected_server_counts_as_dead_only_beside_a_failed_one_or_if_it_is_replaced() {
+        let servers = [
+            server(1, MemberStatus::Alive, Doubt::Suspected),
+            server(2, MemberStatus::Failed, Doubt::Trusted),
+            server(3, MemberStatus::Alive, Doubt::Trusted),
+        ];
+        let stranger = IdentifiedAgent {
+            addr: servers[0].addr(),
+            profile: servers[0].profile.clone(),
+            cluster: Some(0xb),
+            has_server: true,
+        };
+
+        assert!(!are_servers_dead(&servers[..1], &[]));
+        assert!(are_servers_dead(&servers[..1], &[stranger]));
+        assert!(are_servers_dead(&servers[..2], &[]));
+        assert!(!are_servers_dead(&servers, &[]));
+    }
+
     #[test]
     fn every_value_that_is_written_reads_back() {
         crate::model::codec::samples::every_value_comes_back::<super::ClusterHistory>(

@@ -23,6 +23,9 @@ const STOP_TRANSFER_TIMEOUT: Duration = Duration::from_secs(8);
 /// Backoff after the first failed join. It doubles up to `retry_interval`.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 
+/// How often an agent looks whether it still has a server. A suspicion causes no event to wait for.
+const STRANDED_POLL: Duration = Duration::from_secs(3);
+
 /// Grace period after startup in which a join target that is not listening yet causes no warning.
 const OTHERS_START: Duration = Duration::from_secs(30);
 
@@ -351,7 +354,8 @@ impl<R: Runtime> Agent<R> {
         let longest = self.config().retry_interval.max(FIRST_RETRY);
         let is_stranded =
             || self.lan().local().status == MemberStatus::Alive && !self.has_live_server();
-        let mut pause = FIRST_RETRY;
+        let shortest = STRANDED_POLL.min(longest);
+        let mut pause = shortest;
 
         loop {
             // With jitter, because all agents lose their servers together.
@@ -367,14 +371,8 @@ impl<R: Runtime> Agent<R> {
                     "no live server is in the pool: tried the join addresses again"
                 );
                 pause = (pause * 2).min(longest);
-            }
-
-            let mut events = self.lan().events();
-            while !is_stranded() {
-                pause = FIRST_RETRY;
-                if events.next().await.is_none() || self.holds_log().await {
-                    return;
-                }
+            } else {
+                pause = shortest;
             }
         }
     }
