@@ -57,13 +57,9 @@ impl Alteration {
             condition: Condition::Always,
         };
         let command = Command::Txn([TxnOp::Kv(write.clone()), TxnOp::Kv(phantom)].into());
-        altered.apply(
-            index,
-            &Stamped {
-                at: stamped.at,
-                command,
-            },
-        );
+        let mut both = stamped.clone();
+        both.command = command;
+        altered.apply(index, &both);
         assert!(is_altered(&altered), "unconditional writes succeed");
 
         *state = altered;

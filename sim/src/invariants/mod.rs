@@ -16,6 +16,7 @@ mod durable_quorum;
 mod durable_vote;
 mod election;
 mod failed_sync;
+mod false_alarm;
 pub mod federation;
 mod final_state;
 pub mod leftovers;

@@ -1,6 +1,7 @@
 //! Observes a simulated server from inside, and records what it does.
 
 use super::altered_state::{self, Alteration};
+use super::false_alarm;
 use super::rows::Rows;
 use super::snapshot_equality::acl_rows;
 use crate::checker::Nanos;
@@ -11,7 +12,7 @@ use crate::record::trace::digest;
 use crate::record::{HostId, Record, Records};
 use crate::world::runtime::Sim;
 use crate::world::{self, Archives, Topic};
-use muster::model::{Index, NodeId, codec};
+use muster::model::{IncidentKind, Index, NodeId, codec};
 use muster::raft::{AppliedEntry, Observer, Raft, RaftRole};
 use muster::runtime::timeout;
 use muster::state::{CatalogCommand, Command, KvCommand, Stamped, State};
@@ -313,6 +314,17 @@ impl Observer for ServerObserver {
             state: is_genuine.then(|| digest(&state.encode())),
         };
         self.record(|r| r.installed.push(installed));
+    }
+
+    fn incident(&self, kind: IncidentKind) {
+        let text = format!("{} reports {}", self.host, kind.code());
+
+        world::try_with(|w| {
+            if !false_alarm::is_explained(&w.damage, self.host, kind) {
+                w.fail(false_alarm::ID, format!("{text}, which no fault explains"));
+            }
+            w.note(Topic::Cluster, text);
+        });
     }
 
     fn snapshotting(&self, index: Index, configuration: Index) {

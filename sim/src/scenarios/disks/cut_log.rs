@@ -51,6 +51,7 @@ async fn harm_log(
         .nodes
         .crash(SERVER, *rng.pick(&[Crash::Process, Crash::Power]));
     let (how, cut) = world::with(|w| harm(w.host(SERVER), &mut rng));
+    world::with(|w| w.damage.troubled.insert(SERVER));
     crate::harness::script::note(format!("the log of {SERVER} is {how} at offset {cut}"));
     cluster.nodes.restart(SERVER);
     KernelWait::after(STARTS_WITHIN).await;
