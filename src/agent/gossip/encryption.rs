@@ -1,5 +1,6 @@
 //! Gossip encryption: a pool's keyring, its file, and logging of messages that cannot be decrypted.
 
+use crate::agent::support::file_sum;
 use crate::config::GossipEncryption;
 use crate::gossip::{Keyring, KeyringChange, KeyringError, SealNonce, UnopenedError, is_sealed};
 use crate::model::simulation::is_planted;
@@ -64,7 +65,7 @@ impl<R: Runtime> PoolEncryption<R> {
     ) -> io::Result<PoolEncryption<R>> {
         let file = file.filter(|_| setup.keyring_file);
         let kept = match &file {
-            Some((disk, name)) => read_ring(disk, name)?,
+            Some((disk, name)) => read_ring(disk, name).await?,
             None => None,
         };
         let ring = match (kept, &setup.key) {
@@ -221,12 +222,16 @@ fn nonce<R: Runtime>() -> SealNonce {
 }
 
 /// Reads a keyring file in Consul's format: a JSON array of base64 keys, the primary first.
-fn read_ring<D: Disk>(disk: &D, name: &str) -> io::Result<Option<Keyring>> {
+async fn read_ring<D: Disk>(disk: &D, name: &str) -> io::Result<Option<Keyring>> {
     let bytes = match disk.read(name) {
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(named(&error, name)),
     };
+    file_sum::verify(disk, name, &bytes)
+        .await
+        .map_err(|error| named(&error, name))?;
+
     parse_ring(&bytes).map(Some).map_err(|why| {
         io::Error::new(
             io::ErrorKind::InvalidData,
@@ -267,7 +272,9 @@ async fn write_ring<D: Disk>(disk: &D, name: &str, ring: &Keyring) -> io::Result
             disk.sync_dir("").await?;
         }
     }
-    replace_file(disk, name, &text).await
+    replace_file(disk, name, &text).await?;
+    file_sum::remember(disk, name, &text).await;
+    Ok(())
 }
 
 fn named(error: &io::Error, name: &str) -> io::Error {

@@ -7,7 +7,7 @@
 use crate::gossip::Clocks;
 use crate::model::codec;
 use crate::model::simulation::is_planted;
-use crate::runtime::{Disk, DiskFile};
+use crate::runtime::{Disk, DiskFile, is_media_error};
 use std::io;
 
 /// The version of the slot format.
@@ -38,6 +38,10 @@ impl<D: Disk> ClockFile<D> {
                     clocks: Clocks::default(),
                     turn: 0,
                 });
+            }
+            Err(error) if is_media_error(&error) => {
+                tracing::warn!(file = name, %error, "cannot read the gossip clocks; recent events may be delivered again");
+                Vec::new()
             }
             Err(error) => return Err(error),
         };

@@ -6,7 +6,7 @@ use super::pool::PublishedPool;
 use crate::gossip::MemberStatus;
 use crate::logic::consul::is_member_file;
 use crate::model::simulation::is_planted;
-use crate::runtime::{Disk, DiskFile, Runtime, replace_file, sleep};
+use crate::runtime::{Disk, DiskFile, Runtime, is_media_error, replace_file, sleep};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,6 +55,10 @@ impl<D: Disk> MemberFileWriter<D> {
             }
             Ok(bytes) => MemberFile::read(&bytes),
             Err(error) if error.kind() == io::ErrorKind::NotFound => MemberFile::default(),
+            Err(error) if is_media_error(&error) => {
+                tracing::warn!(file = name, %error, "cannot read the gossip snapshot; starting without known members");
+                MemberFile::default()
+            }
             Err(error) => return Err(error),
         };
         Ok((

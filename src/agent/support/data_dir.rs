@@ -1,5 +1,6 @@
 //! The data directory: its lock, its layout version and the node ID.
 
+use super::file_sum;
 use crate::config::Config;
 use crate::model::NodeId;
 use crate::runtime::{Disk, Runtime, replace_file};
@@ -86,6 +87,16 @@ pub enum DataDirError {
         /// The error from the operating system.
         source: io::Error,
     },
+    /// The file with the node ID is damaged.
+    #[error(
+        "data_dir: {file}: {source}: restore it from a backup, or write into it the id that `muster catalog nodes -detailed` shows for this node"
+    )]
+    IdDamaged {
+        /// The file's path.
+        file: PathBuf,
+        /// What is wrong with it.
+        source: io::Error,
+    },
 }
 
 /// A locked data directory, with its node ID.
@@ -122,6 +133,13 @@ pub async fn open<R: Runtime>(
         })?),
         None => None,
     };
+    if let Some(kept) = kept
+        && let Err(source) =
+            file_sum::verify(&disk, NODE_ID_FILE, kept.to_string().as_bytes()).await
+    {
+        return Err(DataDirError::IdDamaged { file, source });
+    }
+
     let node_id = match (kept, config.node_id) {
         (Some(kept), Some(configured)) if kept != configured => {
             return Err(DataDirError::IdChanged {
@@ -143,6 +161,7 @@ pub async fn open<R: Runtime>(
             replace_file(&disk, NODE_ID_FILE, id.to_string().as_bytes())
                 .await
                 .map_err(io_error)?;
+            file_sum::remember(&disk, NODE_ID_FILE, id.to_string().as_bytes()).await;
             id
         }
     };
@@ -210,7 +229,7 @@ fn read_line<D: Disk>(disk: &D, name: &str) -> io::Result<Option<String>> {
     match disk.read(name) {
         Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).trim().to_owned())),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(e) => Err(e),
+        Err(e) => Err(io::Error::new(e.kind(), format!("cannot read {name}: {e}"))),
     }
 }
 

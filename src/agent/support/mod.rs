@@ -5,6 +5,7 @@ pub(crate) mod connections;
 pub(crate) mod data_dir;
 pub(crate) mod definition_warnings;
 pub(crate) mod directory;
+pub(crate) mod file_sum;
 pub(crate) mod hooks;
 pub(crate) mod host_stats;
 pub(crate) mod leader_wait;

@@ -38,7 +38,9 @@ fn read_own<D: Disk>(
     for folder in RecordFolder::ALL {
         for name in disk.list(folder.path())? {
             let path = format!("{}/{name}", folder.path());
-            let bytes = disk.read(&path)?;
+            let bytes = disk
+                .read(&path)
+                .map_err(|error| io::Error::new(error.kind(), format!("{path}: {error}")))?;
             if is_consuls(&name, &bytes) {
                 consuls.extend(
                     (!name.ends_with("tmp")).then_some((RecordFile { folder, name }, bytes)),

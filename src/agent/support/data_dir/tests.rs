@@ -160,3 +160,26 @@ fn consuls_log_stops_neither_a_client_agent_nor_a_server_with_a_log_of_its_own()
     place.write("raft/wal/0000000000000001.wal", "");
     assert_eq!(place.opened(None).unwrap(), id);
 }
+
+#[test]
+fn a_flipped_bit_in_the_id_is_refused_and_a_replaced_id_is_accepted() {
+    let id = |end: &str| format!("11111111-2222-4333-8444-5555555555{end}");
+    let place = Place::new();
+    let open_with = |end: &str| {
+        place.write(NODE_ID_FILE, &id(end));
+        place.opened(None).map(|id| id.to_string())
+    };
+    place.opened(NodeId::parse(&id("00")).ok()).unwrap();
+
+    assert!(matches!(
+        open_with("01"),
+        Err(DataDirError::IdDamaged { .. })
+    ));
+    assert_eq!(open_with("00").unwrap(), id("00"));
+
+    assert_eq!(open_with("77").unwrap(), id("77"));
+    assert!(open_with("76").is_err());
+
+    std::fs::remove_file(place.0.join("node-id.sum")).unwrap();
+    assert_eq!(open_with("76").unwrap(), id("76"));
+}
