@@ -37,8 +37,11 @@ pub(super) async fn take_up<R: Runtime>(
     let mut gone: BTreeMap<String, (u32, String)> = known.unwrap_or_default();
     let (mut taken, mut changes) = (BTreeMap::new(), Vec::new());
     // Every run of Consul changes this file.
-    let members =
-        records::existing(disk, "serf/local.snapshot")?.filter(|bytes| is_member_file(bytes));
+    let members = if files.is_empty() {
+        None
+    } else {
+        records::existing(disk, "serf/local.snapshot")?.filter(|bytes| is_member_file(bytes))
+    };
     let last_run = crc32fast::hash(&members.unwrap_or_default());
     for (RecordFile { folder, name }, bytes) in files {
         let (path, sum) = (

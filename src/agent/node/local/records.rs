@@ -175,7 +175,7 @@ pub(super) fn existing<D: Disk>(disk: &D, path: &str) -> io::Result<Option<Vec<u
     match disk.read(path) {
         Ok(bytes) => Ok(Some(bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error),
+        Err(error) => Err(io::Error::new(error.kind(), format!("{path}: {error}"))),
     }
 }
 
