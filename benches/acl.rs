@@ -116,6 +116,7 @@ fn filled(secrets: &[String]) -> State {
             .apply(
                 index,
                 &Stamped {
+                    checksum: None,
                     at: Timestamp::default(),
                     command,
                 },

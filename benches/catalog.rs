@@ -148,6 +148,7 @@ impl Catalog {
             .apply(
                 self.index,
                 &Stamped {
+                    checksum: None,
                     at: Timestamp::default(),
                     command: Command::Catalog(command),
                 },

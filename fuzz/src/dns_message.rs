@@ -180,6 +180,7 @@ static CATALOG: LazyLock<State> = LazyLock::new(|| {
             state.apply(
                 index,
                 &Stamped {
+                    checksum: None,
                     at: Timestamp::default(),
                     command: Command::Catalog(command),
                 },

@@ -253,6 +253,8 @@ pub struct RaftTuning {
     pub snapshot_interval: Duration,
     /// `raft_trailing_logs`: entries retained after a snapshot, for followers that lag.
     pub trailing_logs: u64,
+    /// `raft_state_repair`: whether a server whose state differs from the majority's replaces it.
+    pub repairs_state: bool,
 }
 
 impl RaftTuning {

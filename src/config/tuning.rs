@@ -150,6 +150,7 @@ pub(super) fn raft(reader: &mut SettingsReader<'_>) -> RaftTuning {
             interval
         },
         trailing_logs: u64::from(reader.count_or_default("raft_trailing_logs", 10_240)),
+        repairs_state: reader.switch("raft_state_repair", true),
     }
 }
 

@@ -167,6 +167,7 @@ impl CompactionState {
 
 /// Takes a snapshot if one is due. The entry threshold applies only if `counts` is set.
 async fn look<R: Runtime>(inner: &Arc<RaftInner<R>>, counts: bool) -> Result<(), Fatal<Types<R>>> {
+    let _files = inner.integrity.files.lock().await;
     let threshold = counts.then_some(inner.compaction.load().snapshot_threshold);
     let mut standing = CompactionState::of(inner);
     if inner.space.space() == DiskSpace::Short && !is_planted("entries-only") {
@@ -217,6 +218,21 @@ pub(super) async fn compact<R: Runtime>(
     purge(inner, standing, trailing).await?;
     inner.space.take_reserve_back();
     Ok(())
+}
+
+/// Purges the log up to `last` if that is applied, after a snapshot if one is needed. It keeps nothing for followers.
+pub(super) async fn purge_through<R: Runtime>(
+    inner: &Arc<RaftInner<R>>,
+    last: Index,
+) -> Result<(), Fatal<Types<R>>> {
+    let standing = CompactionState::of(inner);
+    if standing.applied < last {
+        return Ok(());
+    }
+    if standing.snapshot < last && fits(inner, standing).await {
+        compact(inner, standing.snapshot).await?;
+    }
+    inner.core.trigger().purge_log(last).await
 }
 
 /// Frees the trailing log kept for followers, and the previous snapshot.

@@ -57,6 +57,8 @@ pub(super) fn openraft_config() -> Result<openraft::Config, openraft::ConfigErro
         // A restarted leader may have lost the tail of its log, and must not write different entries there in the same
         // term.
         enable_leader_restore: Some(false),
+        // A follower that has lost entries gets them again. `integrity` keeps it out of elections meanwhile.
+        allow_log_reversion: Some(true),
         ..openraft::Config::default()
     };
     if_planted!("leader-restore" => config.enable_leader_restore = Some(true));

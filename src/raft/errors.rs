@@ -196,7 +196,7 @@ pub enum OpenError {
     /// There is a gap between the newest valid snapshot and the start of the log.
     #[error(
         "{dir}: the log begins after index {purged}, but the newest snapshot that can be read ends at {snapshot} ({broken}). \
-         Restore the snapshot file from a backup, or remove this server's data directory and let it join again as a new server"
+         Keep this data directory: 'muster operator raft salvage' saves what it still holds. See docs/integrity.md"
     )]
     SnapshotMissing {
         /// The snapshot directory.

@@ -7,6 +7,7 @@ use super::errors::{LeaderHint, ReadError};
 use super::feed::{TopicFeed, TouchedNumbers};
 use super::fence::VoteFence;
 use super::freshness::LogCurrency;
+use super::integrity::Integrity;
 use super::leadership::{Leadership, RaftRole};
 use super::log_disk::{DiskSpace, LogDisk};
 use super::meters::RaftMeters;
@@ -56,7 +57,7 @@ pub(super) struct RaftInner<R: Runtime> {
     pub(super) core: OpenRaft<R>,
     pub(super) id: NodeId,
     pub(super) tuning: RaftTuning,
-    /// The settings of the last reload. Only those for compaction are read from here.
+    /// The settings of the last reload. Only those for compaction and repair are read from here.
     pub(super) compaction: ArcSwap<RaftTuning>,
     pub(super) published: Arc<PublishedViews>,
     pub(super) proposals: Arc<Semaphore>,
@@ -90,6 +91,7 @@ pub(super) struct RaftInner<R: Runtime> {
     /// Set before openraft is asked to stop.
     pub(super) closing: AtomicBool,
     pub(super) meters: Arc<RaftMeters>,
+    pub(super) integrity: Arc<Integrity<R>>,
     pub(super) observer: Option<Arc<dyn Observer>>,
 }
 
@@ -182,6 +184,10 @@ impl<R: Runtime> Raft<R> {
     /// openraft, and default reads reuse it briefly.
     pub async fn read_view(&self, consistency: Consistency) -> Result<Arc<View>, ReadError> {
         if_planted!("unproven-reads" => return Ok(self.view()));
+        if self.is_quarantined() {
+            return Err(ReadError::Unsettled);
+        }
+
         let index = match consistency {
             Consistency::Default => {
                 let recent = self.0.recent_proof.at(R::boot_time());

@@ -106,7 +106,7 @@ fn publish(flag: &watch::Sender<bool>, value: bool) {
 
 impl<R: Runtime> Raft<R> {
     /// Publishes whether this server is cut off, and whether it lags. Returns the former.
-    fn publish_leader_contact(&self) -> bool {
+    pub(super) fn publish_leader_contact(&self) -> bool {
         let silence = self.leader_silence();
         let staleness = self.last_contact();
 

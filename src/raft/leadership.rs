@@ -97,7 +97,13 @@ impl<R: Runtime> Raft<R> {
 
     /// How long ago this server was known to hold everything that its leader had committed; `None` if never. On a
     /// leader it is zero with a quorum, and otherwise the time since it had one.
+    ///
+    /// It is also `None` while this server's state is known to be wrong, which is worse than any staleness.
     pub fn last_contact(&self) -> Option<Duration> {
+        self.log_staleness().filter(|_| !self.is_quarantined())
+    }
+
+    pub(super) fn log_staleness(&self) -> Option<Duration> {
         self.silence(&self.0.freshness.as_of)
     }
 

@@ -12,3 +12,6 @@ pub const PRE_VOTE: Method = Method(3);
 pub const SNAPSHOT: Method = Method(4);
 /// Leadership transfer (Ongaro's dissertation, section 3.10).
 pub const TRANSFER: Method = Method(5);
+
+/// State hashes, scrubs, and the repair of damaged files from other servers.
+pub(crate) const INTEGRITY: Method = Method(6);

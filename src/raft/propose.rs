@@ -1,5 +1,6 @@
 //! Proposing commands.
 
+use super::entry_checksum::checksum_of;
 use super::errors::ProposeError;
 use super::handle::{Raft, hint};
 use super::log_disk::DiskSpace;
@@ -46,6 +47,13 @@ impl<R: Runtime> Raft<R> {
         {
             return Err(ProposeError::Unsettled);
         }
+        // The reply would come from the wrong state. A checkpoint is how the quarantine ends.
+        if self.is_quarantined()
+            && self.leadership().is_us()
+            && !matches!(command, Command::Nothing)
+        {
+            return Err(ProposeError::Unsettled);
+        }
         let answers_early = is_planted("early-acknowledgement")
             && matches!(
                 command,
@@ -62,10 +70,16 @@ impl<R: Runtime> Raft<R> {
             .map_err(|_| ProposeError::Busy { limit: PROPOSALS })?;
         let _under_way = ProposalInFlight::begin(&self.0.under_way, &command);
         let (kind, began) = (MeteredCommand::of(&command), R::now());
-        let stamped = Stamped {
+
+        let mut stamped = Stamped {
             at: R::wall(),
             command,
+            checksum: None,
         };
+        if self.0.published.format() >= FormatLevel::OPTIONAL_FIELDS {
+            stamped.checksum = Some(checksum_of(&stamped));
+        }
+
         let (answer, outcome) = oneshot::channel();
         let sent = self
             .0

@@ -1,5 +1,6 @@
 //! Handles Raft's RPCs from other servers.
 
+use super::entry_checksum;
 use super::handle::Raft;
 use super::leadership::RaftRole;
 use super::log_disk::DiskSpace;
@@ -10,6 +11,7 @@ use super::wire::{
     self, AppendReply, PartReply, RaftMessage, SnapshotPart, TransferReply, TransferRequest,
     VoteReply, VoteRequest,
 };
+use crate::model::IncidentKind;
 use crate::rpc::Method;
 use crate::runtime::{Runtime, is_no_room};
 use bytes::Bytes;
@@ -40,6 +42,8 @@ impl<R: Runtime> Raft<R> {
             return Err("this server's log has stopped".to_owned());
         }
 
+        self.0.integrity.check_participation()?;
+
         match method {
             method::APPEND => {
                 let request = wire::open_append(me, &body).map_err(text)?;
@@ -61,6 +65,7 @@ impl<R: Runtime> Raft<R> {
                 let request = wire::open_request(me, "transfer", &body).map_err(text)?;
                 encode(self.follow_transfer(request).await)
             }
+            method::INTEGRITY => self.handle_integrity_rpc(&body).await,
             Method(other) => Err(format!("method {other} is not one of Raft's")),
         }
     }
@@ -80,6 +85,31 @@ impl<R: Runtime> Raft<R> {
     ) -> Result<AppendReply<R>, String> {
         self.is_of_a_leader(&append.vote)?;
         are_in_a_row::<R>(&append)?;
+        if let Some(entry) = append
+            .entries
+            .iter()
+            .find(|entry| !entry_checksum::is_intact::<R>(entry))
+        {
+            let detail = format!(
+                "entry {} from server {} has a wrong checksum",
+                entry.log_id.index(),
+                append.vote.leader_id.voted_for
+            );
+            self.0
+                .integrity
+                .incidents
+                .record(IncidentKind::CorruptEntry, &detail);
+            return Err(detail);
+        }
+
+        let entries = append.entries.iter().map(|entry| entry.log_id);
+        let shown = entries
+            .chain(append.prev_log_id)
+            .chain(append.leader_commit);
+        if let Some(committed) = self.contradicted_by(shown) {
+            self.leave_unless_deposed(&append.vote, committed).await?;
+        }
+
         if !append.entries.is_empty() && self.has_no_room_for(bytes) {
             return Err("no space left on the disk that holds this server's log: it takes no entries until there is".to_owned());
         }
@@ -98,6 +128,7 @@ impl<R: Runtime> Raft<R> {
 
     async fn vote(&self, request: VoteRequest<R>) -> Result<VoteReply<R>, String> {
         is_of_a_candidate::<R>(&request)?;
+        self.0.integrity.check_vote(request.last_log_id)?;
         if self.0.fence.stands() && !request.leadership_transfer {
             return Err("this server has just started and votes for nobody yet".to_owned());
         }
@@ -117,6 +148,7 @@ impl<R: Runtime> Raft<R> {
 
     async fn pre_vote(&self, request: VoteRequest<R>) -> Result<VoteReply<R>, String> {
         is_of_a_candidate::<R>(&request)?;
+        self.0.integrity.check_vote(request.last_log_id)?;
         if self.0.fence.stands() {
             return Err("this server has just started and votes for nobody yet".to_owned());
         }
@@ -127,6 +159,10 @@ impl<R: Runtime> Raft<R> {
         &self,
         request: TransferRequest<R>,
     ) -> Result<TransferReply<R>, String> {
+        if request.target == self.0.id && !self.0.integrity.may_campaign() {
+            return Err("this server has lost acknowledged entries, and cannot lead".to_owned());
+        }
+
         self.0.election.lock().await.forget_leader();
 
         let response = self
@@ -143,6 +179,9 @@ impl<R: Runtime> Raft<R> {
         }
         self.is_of_a_leader(&part.vote)?;
         is_in_its_log::<R>(&part.vote, part.offer.last)?;
+        if let Some(committed) = self.contradicted_by(part.offer.last.into_iter()) {
+            self.leave_unless_deposed(&part.vote, committed).await?;
+        }
         let newest: Vote<R> = self.0.core.metrics().borrow_watched().vote;
         if part.vote.partial_cmp(&newest).is_none_or(Ordering::is_lt) {
             return Ok(PartReply::Settled(newest));

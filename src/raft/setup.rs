@@ -5,6 +5,7 @@ use super::election::ElectionTimer;
 use super::errors::OpenError;
 use super::fence::VoteFence;
 use super::handle::{OpenRaft, Raft, RaftInner};
+use super::integrity::{Integrity, PeerClient, Safeguards, ServerStanding};
 use super::leadership::Leadership;
 use super::log_disk::LogDisk;
 use super::network::{PeerCalls, PeerNetwork, SharedByPeers};
@@ -17,6 +18,7 @@ use super::{config, peers_file, upkeep};
 use crate::config::RaftTuning;
 use crate::model::NodeId;
 use crate::model::simulation::if_planted;
+use crate::runtime::Incidents;
 use crate::runtime::{Runtime, watch};
 use crate::state::State;
 use arc_swap::ArcSwap;
@@ -66,17 +68,51 @@ impl<R: Runtime> Raft<R> {
 
     /// [`open`](Raft::open), with an observer.
     pub async fn open_observed<L, P>(
-        mut setup: LogSetup<R, L, P>,
+        setup: LogSetup<R, L, P>,
         observer: Option<Arc<dyn Observer>>,
     ) -> Result<Raft<R>, OpenError>
     where
         L: RaftLogStorage<Types<R>>,
         P: PeerCalls,
     {
-        let (snapshots, newest) = recover(&mut setup).await?;
+        let safeguards = Safeguards {
+            observer,
+            incidents: Incidents::new::<R>(),
+            wal: None,
+        };
+        Raft::open_guarded(setup, safeguards).await
+    }
+
+    /// [`open`](Raft::open), as an agent does it.
+    pub(crate) async fn open_guarded<L, P>(
+        mut setup: LogSetup<R, L, P>,
+        safeguards: Safeguards<R>,
+    ) -> Result<Raft<R>, OpenError>
+    where
+        L: RaftLogStorage<Types<R>>,
+        P: PeerCalls,
+    {
+        let (snapshots, newest) = recover(&mut setup, &safeguards.incidents).await?;
+        let standing = read_standing(&mut setup)
+            .await
+            .map_err(|source| OpenError::Disk {
+                what: "reading raft/standing".to_owned(),
+                source,
+            })?;
+        let observer = safeguards.observer.clone();
+        let peers = PeerClient::new(setup.peers.clone());
+        let integrity = Arc::new(Integrity::new(
+            safeguards,
+            peers,
+            setup.disk.clone(),
+            standing,
+        ));
+
         let snapshots = Arc::new(snapshots);
         let (machine, published) = StateMachine::restore(snapshots.clone(), newest, WAITERS);
-        let machine = machine.observed_by(observer.clone());
+        let machine = machine
+            .observed_by(observer.clone())
+            .verified_by(integrity.clone());
         let meters = machine.meters();
         setup.space.follow_format(published.active_format());
         let refused = |e: &dyn std::fmt::Display| OpenError::Refused(e.to_string());
@@ -96,6 +132,7 @@ impl<R: Runtime> Raft<R> {
             leadership: leadership.clone(),
             heartbeat_interval: setup.tuning.heartbeat(),
             shared_entries: Default::default(),
+            integrity: integrity.clone(),
             format: published.active_format(),
         }));
         let core = OpenRaft::<R>::new(setup.id, Arc::new(openraft), network, setup.log, machine)
@@ -131,6 +168,7 @@ impl<R: Runtime> Raft<R> {
             offered: AtomicU64::new(0),
             closing: AtomicBool::new(false),
             meters,
+            integrity,
             observer,
         }));
         upkeep::start(&raft, (urgent, setup.peers), leading, setup.on_fatal)
@@ -140,9 +178,17 @@ impl<R: Runtime> Raft<R> {
     }
 }
 
+async fn read_standing<R: Runtime, L: RaftLogStorage<Types<R>>, P>(
+    setup: &mut LogSetup<R, L, P>,
+) -> io::Result<ServerStanding> {
+    let vote = setup.log.get_log_reader().await.read_vote().await?;
+    ServerStanding::load(&setup.disk, vote.map_or(0, |vote| vote.leader_id.term))
+}
+
 /// Reads the newest snapshot, and reconciles the log with it and with `peers.json`.
 async fn recover<R, L, P>(
     setup: &mut LogSetup<R, L, P>,
+    incidents: &Incidents,
 ) -> Result<(SnapshotStore<R>, Option<(SnapshotMeta<R>, State)>), OpenError>
 where
     R: Runtime,
@@ -161,6 +207,7 @@ where
         .await
         .map_err(disk_failed("reading the log"))?;
     let purged = log.last_purged_log_id.map_or(0, |id| id.index());
+    recovery.report(incidents);
     reaches(purged, &recovery)?;
     let mut snapshot = recovery
         .newest
@@ -210,16 +257,13 @@ where
     log.purge(snapshot).await
 }
 
-/// Checks that there is no gap between snapshot and log. Unreadable snapshots are reported either way.
+/// Checks that there is no gap between snapshot and log.
 fn reaches<R: Runtime>(purged: u64, recovery: &SnapshotRecovery<R>) -> Result<(), OpenError> {
     let snapshot = recovery
         .newest
         .as_ref()
         .and_then(|(meta, _)| meta.last_log_id.as_ref())
         .map_or(0, |id| id.index());
-    for (name, damage) in &recovery.broken {
-        tracing::warn!(file = name, error = %damage, "set a snapshot aside that cannot be read");
-    }
     if snapshot >= purged {
         return Ok(());
     }

@@ -1,5 +1,6 @@
 //! Applies committed entries to the state, and publishes views of it.
 
+use super::integrity::Integrity;
 use super::meters::RaftMeters;
 use super::observe::{AppliedEntry, Observer};
 use super::snapshot::{SnapshotFile, SnapshotStore, final_name};
@@ -8,6 +9,7 @@ use super::view::{PublishedViews, View};
 use crate::model::simulation::{is_at_bound, reached, takes_rare_turn};
 use crate::model::{Index, Touched};
 use crate::runtime::{Disk, Runtime, is_no_room, sleep};
+use crate::state::Command;
 use crate::state::{Reply, Stamped, State};
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftStateMachine, Snapshot};
@@ -30,6 +32,7 @@ pub struct StateMachine<R: Runtime> {
     snapshots: Arc<SnapshotStore<R>>,
     meters: Arc<RaftMeters>,
     observer: Option<Arc<dyn Observer>>,
+    integrity: Option<Arc<Integrity<R>>>,
 }
 
 impl<R: Runtime> StateMachine<R> {
@@ -60,6 +63,7 @@ impl<R: Runtime> StateMachine<R> {
                 snapshots,
                 meters: Arc::default(),
                 observer: None,
+                integrity: None,
             },
             published,
         )
@@ -74,6 +78,32 @@ impl<R: Runtime> StateMachine<R> {
         self.observer = observer;
         self.observe_installed();
         self
+    }
+
+    /// Reports checkpoints and new states to `integrity`.
+    pub(super) fn verified_by(mut self, integrity: Arc<Integrity<R>>) -> StateMachine<R> {
+        self.integrity = Some(integrity);
+        self
+    }
+
+    pub(super) fn applied_index(&self) -> Index {
+        index_of::<R>(&self.last)
+    }
+
+    /// What a snapshot taken now would hold.
+    pub(super) fn contents(&self) -> (SnapshotMeta<R>, State) {
+        (self.meta(), self.state.clone())
+    }
+
+    /// Publishes `state` as that of the last applied entry. Returns the previous state.
+    pub(super) fn replace_state(&mut self, state: State) -> State {
+        let previous = std::mem::replace(&mut self.state, state);
+        self.observe_installed();
+        self.published.republish(self.view());
+        if let Some(integrity) = &self.integrity {
+            integrity.note_new_state();
+        }
+        previous
     }
 
     fn apply_entry(&mut self, entry: LogEntry<R>, touched: &mut Touched) -> Reply {
@@ -91,6 +121,9 @@ impl<R: Runtime> StateMachine<R> {
                 touched.merge(changed);
                 if let Some(observer) = &self.observer {
                     observer.alter(index, &stamped, &mut self.state);
+                }
+                if let (Command::Nothing, Some(integrity)) = (&stamped.command, &self.integrity) {
+                    integrity.keep_checkpoint(index, &self.state);
                 }
                 self.observed(term, index, Some(&stamped), reply)
             }
@@ -260,12 +293,10 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
             sleep::<R>(NO_SPACE_BACKOFF).await;
         }
         reached("snapshot-installed", true);
-        self.state = state;
         self.last = meta.last_log_id;
         self.membership = meta.last_membership.clone();
-        self.observe_installed();
+        self.replace_state(state);
         self.observe_snapshot();
-        self.published.republish(self.view());
         Ok(())
     }
 

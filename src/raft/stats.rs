@@ -2,6 +2,7 @@
 
 use super::contacts::Contact;
 use super::handle::Raft;
+use super::integrity::LogPoint;
 use super::leadership::RaftRole;
 use super::types::{LogId, Server};
 use crate::model::{Index, Instant, NodeId, Suffrage, VoterSets};
@@ -44,6 +45,8 @@ pub struct PeerProgress {
     pub matched: Option<Index>,
     /// How long ago it last answered a heartbeat; `None` if it never has.
     pub last_contact: Option<Duration>,
+    /// Whether it lacks entries that it had acknowledged, or its state differs from the majority's.
+    pub is_impaired: bool,
 }
 
 /// This server's Raft statistics. Terms and indexes are 0 before the first.
@@ -150,6 +153,7 @@ impl<R: Runtime> Raft<R> {
                     PeerProgress {
                         matched: at.as_ref().map(|at| at.index()),
                         last_contact: contact(id),
+                        is_impaired: self.0.integrity.is_impaired(*id, at.map(LogPoint::of::<R>)),
                     },
                 )
             })

@@ -122,16 +122,11 @@ impl<R: Runtime> Raft<R> {
         if let Some(wanted) = wanted {
             return others.contains(&wanted).then_some(wanted);
         }
-        let metrics = self.0.core.data_metrics();
-        let metrics = metrics.borrow_watched();
-        let matched = |id: &NodeId| {
-            metrics
-                .replication
-                .as_ref()
-                .and_then(|all| all.get(id)?.as_ref().map(|at| at.index()))
-        };
+
+        let peers = self.peers();
+        let fitness = |id: &NodeId| peers.get(id).map(|peer| (!peer.is_impaired, peer.matched));
         // On a tie, the first.
-        others.into_iter().rev().max_by_key(matched)
+        others.into_iter().rev().max_by_key(fitness)
     }
 
     /// Transfers leadership in the background, because this server's disk is full.

@@ -90,6 +90,9 @@ pub type Payload<R> = alias::PayloadOf<Types<R>>;
 pub(super) fn needs<R: crate::runtime::Runtime>(payload: &Payload<R>) -> FormatLevel {
     match payload {
         Payload::<R>::Blank | Payload::<R>::Membership(_) => FormatLevel::FIRST,
+        Payload::<R>::Normal(stamped) if stamped.checksum.is_some() => {
+            stamped.command.needs().max(FormatLevel::OPTIONAL_FIELDS)
+        }
         Payload::<R>::Normal(stamped) => stamped.command.needs(),
     }
 }

@@ -21,6 +21,7 @@ pub(super) async fn start<R: Runtime, P: PeerCalls>(
     if raft.free_if_alone().await? {
         raft.0.election.lock().await.expire(R::boot_time());
     }
+    super::integrity::start(&raft.0, on_fatal.clone());
     let (core, meters, inner) = (
         raft.0.core.clone(),
         raft.0.meters.clone(),

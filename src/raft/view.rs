@@ -60,6 +60,10 @@ impl PublishedViews {
         self.format.clone()
     }
 
+    pub(super) fn format(&self) -> crate::model::FormatLevel {
+        self.view.load().state.format()
+    }
+
     pub(super) fn view(&self) -> Arc<View> {
         self.view.load_full()
     }

@@ -65,6 +65,10 @@ pub trait DiskFile: Send + Sync + 'static {
     fn allocate(&self, size: u64) -> io::Result<()>;
     /// Truncates or extends the file to `size` bytes.
     fn set_size(&self, size: u64) -> io::Result<()>;
+    /// Drops the first `_length` bytes from the page cache, so that the next read reaches the device. Default: nothing.
+    #[doc(hidden)]
+    fn evict(&self, _length: u64) {}
+
     /// Makes all earlier writes durable (fdatasync). After an error the contents are unknown, so do not retry.
     fn sync(&self) -> impl Future<Output = io::Result<()>> + Send;
 }

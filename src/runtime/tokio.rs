@@ -457,6 +457,16 @@ impl DiskFile for Arc<File> {
         self.set_len(size)
     }
 
+    fn evict(&self, length: u64) {
+        // Only advice: without it the read is served from the cache.
+        let _ = rustix::fs::fadvise(
+            &**self,
+            0,
+            std::num::NonZeroU64::new(length),
+            rustix::fs::Advice::DontNeed,
+        );
+    }
+
     async fn sync(&self) -> io::Result<()> {
         let file = self.clone();
         Tokio::spawn_blocking(move || file.sync_data()).await?

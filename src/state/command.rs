@@ -26,6 +26,9 @@ pub struct Stamped {
     pub at: Timestamp,
     /// The change to apply.
     pub command: Command,
+    /// The proposer's checksum of the other fields. The log entry carries it beside them.
+    #[serde(skip)]
+    pub checksum: Option<u32>,
 }
 
 /// One change to the replicated state.

@@ -99,6 +99,7 @@ mod tests {
             .apply(
                 index,
                 &Stamped {
+                    checksum: None,
                     at: Timestamp::default(),
                     command,
                 },

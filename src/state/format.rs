@@ -147,6 +147,7 @@ mod tests {
             state.apply(
                 index,
                 &Stamped {
+                    checksum: None,
                     at: Timestamp::default(),
                     command,
                 },

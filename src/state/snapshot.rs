@@ -423,6 +423,7 @@ mod tests {
             state.apply(
                 index,
                 &Stamped {
+                    checksum: None,
                     at: Timestamp::default(),
                     command,
                 },

@@ -12,6 +12,7 @@ fn apply(state: &mut State, index: Index, command: CatalogCommand) -> (Reply, Ve
     let (reply, touched) = state.apply(
         index,
         &Stamped {
+            checksum: None,
             at: Timestamp::default(),
             command: Command::Catalog(command),
         },
@@ -243,6 +244,7 @@ fn autopilots_settings_are_set_on_condition() {
         let (reply, touched) = state.apply(
             index,
             &Stamped {
+                checksum: None,
                 at: Timestamp::default(),
                 command: Command::Autopilot {
                     settings,
@@ -294,7 +296,7 @@ proptest! {
         let mut seconds = 0;
         for (index, (command, passed)) in (1..).zip(commands) {
             seconds += passed;
-            let stamped = Stamped { at: Timestamp::from_unix_nanos(seconds * 1_000_000_000), command };
+            let stamped = Stamped { checksum: None, at: Timestamp::from_unix_nanos(seconds * 1_000_000_000), command };
             let done = one.apply(index, &stamped);
             // The other server restarts from a snapshot before every command.
             other = State::decode(&other.encode()).unwrap();

@@ -20,12 +20,7 @@ pub(super) struct Listeners<R: Runtime> {
 impl<R: Runtime> Listeners<R> {
     /// Binds all configured ports, or none.
     pub async fn open(config: &Config) -> Result<Listeners<R>, StartError> {
-        let rpc = match config.listen.rpc {
-            Some(addr) if config.server => Some(
-                listen::<R>(addr, "RPC between servers", "-server-port or ports.server").await?,
-            ),
-            Some(_) | None => None,
-        };
+        let rpc = listen_for_rpc::<R>(config).await?;
         let http = listen_for_clients::<R>(&config.listen.http, "HTTP", "-http-port or ports.http")
             .await?;
         let mut http_sockets = Vec::new();
@@ -53,6 +48,17 @@ impl<R: Runtime> Listeners<R> {
             proxies,
         })
     }
+}
+
+pub(super) async fn listen_for_rpc<R: Runtime>(
+    config: &Config,
+) -> Result<Option<R::TcpListener>, StartError> {
+    Ok(match config.listen.rpc {
+        Some(addr) if config.server => {
+            Some(listen::<R>(addr, "RPC between servers", "-server-port or ports.server").await?)
+        }
+        Some(_) | None => None,
+    })
 }
 
 async fn listen_for_clients<R: Runtime>(

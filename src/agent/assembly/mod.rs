@@ -14,6 +14,7 @@ mod listeners;
 pub(crate) mod member_tags;
 pub(crate) mod membership;
 pub(crate) mod peer_requests;
+mod raft_start;
 pub(crate) mod reload;
 mod restore_notice;
 pub(crate) mod start;

@@ -70,6 +70,7 @@ impl<R: Runtime> Handler for Agent<R> {
             | method::PRE_VOTE
             | method::SNAPSHOT
             | method::TRANSFER
+            | method::INTEGRITY
                 if caller.role != PeerRole::Server =>
             {
                 Err(SERVERS_ONLY.to_owned())
@@ -78,7 +79,8 @@ impl<R: Runtime> Handler for Agent<R> {
             | method::VOTE
             | method::PRE_VOTE
             | method::SNAPSHOT
-            | method::TRANSFER => match self.raft() {
+            | method::TRANSFER
+            | method::INTEGRITY => match self.raft() {
                 Some(raft) => raft.handle_rpc(asked, body).await,
                 None => Err("not a server".to_owned()),
             },

@@ -7,12 +7,13 @@ use crate::agent::assembly::handle::{Agent, AgentInner, ShutdownMode};
 use crate::agent::assembly::identity::AgentIdentity;
 use crate::agent::assembly::listeners::Listeners;
 use crate::agent::assembly::member_tags::MemberTagState;
+use crate::agent::assembly::raft_start::RaftStart;
 use crate::agent::assembly::reload::log_warnings;
 use crate::agent::assembly::wan_pool::WanMemory;
 use crate::agent::checks::ProbeSetting;
 use crate::agent::cluster::access::AccessControl;
 use crate::agent::cluster::archives::{SnapshotArchives, TemporaryFiles};
-use crate::agent::cluster::bootstrap::{Bootstrap, CLAIM_NAME, check_claim};
+use crate::agent::cluster::bootstrap::{Bootstrap, check_claim};
 use crate::agent::cluster::coordinates::send_coordinates;
 use crate::agent::cluster::leader::{LeaderDuties, LeaderState};
 use crate::agent::cluster::requests::Router;
@@ -39,15 +40,14 @@ use crate::logic::registrar::{HostScripts, RegistrarOptions};
 use crate::logic::watches::check_filters;
 use crate::model::simulation::if_planted;
 use crate::model::{NodeId, NodeName};
-use crate::raft::wal::{Options, Wal, WalStorage};
-use crate::raft::{self, Consistency, Raft, RpcPeers};
+use crate::raft::{Consistency, Raft};
 use crate::rpc;
-use crate::runtime::{Disk, Incidents, Runtime};
+use crate::runtime::{Incidents, Runtime};
 use crate::tls::AgentTls;
 use arc_swap::ArcSwap;
 use futures_util::TryFutureExt;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -122,10 +122,16 @@ async fn assemble<R: Runtime>(
         guard.clone(),
     );
     // Raft starts before gossip: an agent announced as a server must be able to serve.
-    let raft = match config.server {
-        true => Some(open_raft::<R>(&config, node_id, &path, &calls, &directory, &hooks).await?),
-        false => None,
+    let raft_start = RaftStart {
+        config: &config,
+        id: node_id,
+        hooks: &hooks,
+        calls: &calls,
+        directory: &directory,
+        tls: &tls,
+        incidents: &incidents,
     };
+    let (raft, listeners) = Box::pin(raft_start.open(&path, listeners)).await?;
     let cluster_choice = ClusterChoice::open(&config, &disk);
     match &raft {
         Some(raft) => settle_guard(&guard, raft, &disk).await,
@@ -627,62 +633,5 @@ pub(crate) fn rpc_limits(config: &Config) -> rpc::RpcLimits {
         handshake: config.limits.rpc_handshake_timeout,
         unresponsive: scaled(usual.unresponsive),
         ..usual
-    }
-}
-
-/// Server addresses from gossip, which learns of a new address before the Raft configuration does.
-fn address_book(directory: &Arc<Directory>) -> raft::AddressBook {
-    let directory = directory.clone();
-    Arc::new(move |id| directory.find(id).map(|server| server.addr))
-}
-
-async fn open_raft<R: Runtime>(
-    config: &Config,
-    id: NodeId,
-    data_dir: &Path,
-    calls: &rpc::RpcPool<R>,
-    directory: &Arc<Directory>,
-    hooks: &AgentHooks,
-) -> Result<Raft<R>, StartError> {
-    let path = data_dir.join("raft");
-    let disk = R::disk(&path).map_err(|source| StartError::RaftFolder { path, source })?;
-    log_is_there(&disk)?;
-    let options = Options::default();
-    let wal = Wal::<R>::open(disk.clone(), options).await?;
-    let log = WalStorage::new(wal);
-    let space = log.log_disk();
-    let setup = raft::LogSetup {
-        id,
-        tuning: config.raft.clone(),
-        disk,
-        log,
-        peers: RpcPeers::new(calls.clone(), address_book(directory)),
-        space,
-        on_fatal: hooks.on_fatal.clone(),
-    };
-    Ok(Raft::open_observed(setup, hooks.observer.as_ref().map(|observer| observer(id))).await?)
-}
-
-/// Refuses a data directory that has a claim or snapshot but no Raft log. Without its votes and entries this server
-/// could vote twice in a term, or lead without writes that it acknowledged. The log's first segment is durable before
-/// any claim or snapshot is written.
-fn log_is_there<D: Disk>(disk: &D) -> Result<(), StartError> {
-    let missing = |source| StartError::RaftFolder {
-        path: "raft".into(),
-        source,
-    };
-    let (log, snapshots) = (
-        disk.list("wal").map_err(missing)?,
-        disk.list("snapshots").map_err(missing)?,
-    );
-    let claimed = disk
-        .list("")
-        .map_err(missing)?
-        .iter()
-        .any(|name| name == CLAIM_NAME);
-    if log.is_empty() && (claimed || !snapshots.is_empty()) {
-        Err(StartError::LogGone)
-    } else {
-        Ok(())
     }
 }

@@ -81,8 +81,8 @@ pub enum StartError {
     Wal(#[from] OpenWalError),
     /// The write-ahead log is missing, but the rest of the server's data is there.
     #[error(
-        "raft/wal is missing or empty, but raft holds a snapshot or a bootstrap claim made with it: restore the folder from a backup, or remove \
-         this server's whole data_dir and let it join again as a new server"
+        "raft/wal is missing or empty, but raft holds a snapshot or a bootstrap claim made with it: put the folder back. If it is lost and the \
+         other servers have a leader, start this one with a new data_dir and keep the old one. Otherwise see 'muster operator raft salvage'"
     )]
     LogGone,
     /// The bootstrap claim cannot be read.

@@ -662,6 +662,7 @@ mod tests {
         state.apply(
             1,
             &crate::state::Stamped {
+                checksum: None,
                 at: Default::default(),
                 command: Command::Catalog(register),
             },

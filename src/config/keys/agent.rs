@@ -326,6 +326,12 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "number of new log entries that triggers a snapshot",
     ),
     live(
+        "raft_state_repair",
+        Bool,
+        "true",
+        "replace this server's state if it differs from the majority's; otherwise only raise an alarm",
+    ),
+    live(
         "raft_trailing_logs",
         Int,
         "10240",

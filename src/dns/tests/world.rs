@@ -149,6 +149,7 @@ impl World {
         self.state.apply(
             self.index,
             &Stamped {
+                checksum: None,
                 at: Timestamp::default(),
                 command: Command::Query(QueryCommand::Create { id, query }),
             },
@@ -166,6 +167,7 @@ impl World {
         self.state.apply(
             self.index,
             &Stamped {
+                checksum: None,
                 at: Timestamp::default(),
                 command: Command::Catalog(command),
             },

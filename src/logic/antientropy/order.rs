@@ -110,6 +110,7 @@ mod tests {
                 check: "c".to_owned(),
             };
             let stamped = Stamped {
+                checksum: None,
                 at: Timestamp::default(),
                 command: Command::Ordered { order, command },
             };

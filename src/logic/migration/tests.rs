@@ -15,6 +15,7 @@ fn apply(state: &mut State, command: Command) -> bool {
         .apply(
             state.last_change() + 1,
             &Stamped {
+                checksum: None,
                 at: Timestamp::from_unix_nanos(0),
                 command,
             },

@@ -89,6 +89,7 @@ impl Leader {
         let (reply, _) = self.state.apply(
             self.index,
             &Stamped {
+                checksum: None,
                 at: Timestamp::default(),
                 command,
             },

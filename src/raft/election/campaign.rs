@@ -86,7 +86,10 @@ impl<R: Runtime> Raft<R> {
         }
 
         let own = self.candidacy().await?;
-        let may_campaign = own.may_campaign && !own.is_leader && !self.0.fence.stands();
+        let may_campaign = own.may_campaign
+            && !own.is_leader
+            && !self.0.fence.stands()
+            && self.0.integrity.may_campaign();
 
         let mut timer = self.0.election.lock().await;
         let Some(round) = timer.time_out(R::boot_time(), may_campaign, R::random()) else {

@@ -71,7 +71,8 @@ impl<R: Runtime> Raft<R> {
         let vote = append.vote;
         let last = wire::last_of::<R>(&append);
         let is_heartbeat = append.entries.is_empty();
-        let committed = append.leader_commit.map(|id| id.index());
+        let leader_commit = append.leader_commit;
+        let committed = leader_commit.map(|id| id.index());
 
         let promised = self.promise(&vote).await;
         let mut pending = pin!(self.0.core.append_entries(append));
@@ -97,6 +98,7 @@ impl<R: Runtime> Raft<R> {
 
             let held_index = held.map_or(0, |id| id.index());
             self.0.freshness.note(R::boot_time(), held_index, committed);
+            self.0.integrity.note_held(&vote, held, leader_commit);
         }
 
         Ok(reply)

@@ -266,6 +266,7 @@ mod tests {
             snapshot_threshold: 1,
             snapshot_interval: Duration::ZERO,
             trailing_logs: 0,
+            repairs_state: true,
         };
         ElectionTimer::new(tuning, at(0), 0)
     }

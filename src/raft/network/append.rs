@@ -10,6 +10,7 @@
 
 use super::matching::{AppendStep, Matching};
 use super::{Peer, PeerCalls};
+use super::{PeerError, rpc_error};
 use crate::model::Instant;
 use crate::model::simulation::takes_rare_turn;
 use crate::raft::method;
@@ -56,6 +57,9 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         let peer = self.clone();
         async move {
             let requested = wire::last_of::<R>(&append);
+            peer.check_readable(&append)?;
+            let reversions = peer.shared.integrity.reversions_of(peer.id);
+            peer.matching().follow_reversions(reversions);
             peer.probe_likely_match(&append).await?;
 
             let step = peer.matching().step(&mut append);
@@ -75,6 +79,22 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
             }
             Ok(AppendReply::Success)
         }
+    }
+
+    /// Fails if `append` is empty because the next entry is damaged here. openraft purges no entry that a stream is
+    /// about to send, so only an error lets a snapshot take its place.
+    fn check_readable(
+        &self,
+        append: &AppendEntriesRequest<Types<R>>,
+    ) -> Result<(), RPCError<Types<R>>> {
+        let next = append.prev_log_id.map_or(0, |id| id.index() + 1);
+        let wal = self.shared.integrity.wal.as_ref();
+        if append.entries.is_empty() && wal.is_some_and(|wal| wal.is_unreadable(next)) {
+            return Err(rpc_error(PeerError::Unreachable(format!(
+                "entry {next} is damaged"
+            ))));
+        }
+        Ok(())
     }
 
     /// Sends an empty append at the entry that the follower probably ends with, once in a term.
@@ -124,7 +144,16 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
             .await?;
         match reply {
             AppendReply::Success => self.matching().accepted(last),
-            AppendReply::Conflict => self.matching().lacks(prev),
+            AppendReply::Conflict => {
+                let lost = self.matching().lost_with(prev);
+                if let Some(last) = lost {
+                    self.report_loss(last).await?;
+                    // The append may have been shortened by what the follower had, so the reply is not one to openraft's.
+                    return Err(rpc_error(PeerError::Refused(
+                        "it has lost entries".to_owned(),
+                    )));
+                }
+            }
             AppendReply::PartialSuccess(_) | AppendReply::HigherVote(_) => {}
         }
 

@@ -54,7 +54,12 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
 
             if let Ok(reply) = timeout::<R, _>(self.shared.heartbeat_interval, &mut first).await {
                 let prev = request.prev_log_id;
-                return Ok(reply?.into_openraft().into_stream_result(prev, prev));
+                let reply = reply?;
+                // A heartbeat names the last entry that the follower has acknowledged.
+                if let (AppendReply::Conflict, Some(acknowledged)) = (reply, prev) {
+                    self.report_loss(acknowledged).await?;
+                }
+                return Ok(reply.into_openraft().into_stream_result(prev, prev));
             }
 
             self.send_duplicate(&self.shared.urgent, term, body.clone());

@@ -16,6 +16,7 @@ pub(super) struct Matching<R: Runtime> {
     /// The match index reported to openraft.
     reported: Option<LogId<R>>,
     has_guessed: bool,
+    reversions: u64,
 }
 
 impl<R: Runtime> Default for Matching<R> {
@@ -24,6 +25,7 @@ impl<R: Runtime> Default for Matching<R> {
             held: None,
             reported: None,
             has_guessed: false,
+            reversions: 0,
         }
     }
 }
@@ -111,11 +113,18 @@ impl<R: Runtime> Matching<R> {
         self.reported = self.reported.max(last);
     }
 
-    /// Records that the follower lacks `entry`. If it had confirmed that entry, it has lost its log.
-    pub(super) fn lacks(&mut self, entry: Option<LogId<R>>) {
-        if entry <= self.held {
-            self.held = None;
-            self.reported = None;
+    /// What the follower has lost if it lacks `entry`: all that it had confirmed, if that includes `entry`.
+    pub(super) fn lost_with(&self, entry: Option<LogId<R>>) -> Option<LogId<R>> {
+        self.held.filter(|_| entry <= self.held)
+    }
+
+    /// Forgets what the follower has confirmed, if the count of its losses has changed. Heartbeats find losses too.
+    pub(super) fn follow_reversions(&mut self, reversions: u64) {
+        if self.reversions != reversions {
+            *self = Matching {
+                reversions,
+                ..Matching::default()
+            };
         }
     }
 }

@@ -11,6 +11,7 @@ pub use rpc::{AddressBook, RpcPeers};
 
 use super::active_format::ActiveFormat;
 use super::contacts::Contacts;
+use super::integrity::Integrity;
 use super::leadership::Leadership;
 use super::recent_proof::RecentProof;
 use super::snapshot::SnapshotFile;
@@ -95,6 +96,7 @@ pub(super) struct SharedByPeers<R: Runtime, P> {
     pub(super) leadership: watch::Receiver<Leadership>,
     pub(super) heartbeat_interval: Duration,
     pub(super) format: ActiveFormat,
+    pub(super) integrity: Arc<Integrity<R>>,
     /// Keyed by the term of this server's last campaign and the voter. See [`matching::shared_entry`].
     pub(super) shared_entries: Mutex<BTreeMap<(u64, NodeId), LogId<R>>>,
 }
@@ -192,6 +194,13 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
     {
         let body = wire::request(self.id, request);
         self.call(&self.shared.urgent, method, body, timeout).await
+    }
+
+    /// Tells the follower that it has lost acknowledged entries up to `last`. Boxed, because it is rare.
+    async fn report_loss(&self, last: LogId<R>) -> Result<(), RPCError<Types<R>>> {
+        Box::pin(self.shared.integrity.report_loss(self.id, self.addr, last))
+            .await
+            .map_err(rpc_error)
     }
 
     /// Called before `append` is sent. A follower may show what it commits at once, so the leader's

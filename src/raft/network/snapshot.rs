@@ -9,6 +9,7 @@ use crate::raft::wire::{self, PartReply, SnapshotPart};
 use crate::runtime::{Disk, DiskFile, Runtime};
 use openraft::alias::SnapshotOf;
 use openraft::errors::{NetworkError, StreamingError};
+use openraft::errors::{RPCError, Unreachable};
 use openraft::raft::SnapshotResponse;
 use std::io;
 use std::time::Duration;
@@ -24,6 +25,11 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         vote: Vote<R>,
         snapshot: SnapshotOf<Types<R>, SnapshotFile>,
     ) -> Result<SnapshotResponse<Types<R>>, StreamingError<Types<R>>> {
+        let integrity = &self.shared.integrity;
+        if integrity.is_quarantined() {
+            return Err(Unreachable::from_string("this server's state is quarantined").into());
+        }
+
         let SnapshotFile {
             name, bytes, sum, ..
         } = snapshot.snapshot;
@@ -34,8 +40,10 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         };
 
         // A newer snapshot may have replaced it meanwhile. That fails this attempt, not the server.
-        let unreadable =
-            |error: io::Error| NetworkError::<Types<R>>::from_string(format!("{name}: {error}"));
+        let unreadable = |error: io::Error| {
+            integrity.scrub_due.notify_one();
+            Unreachable::<Types<R>>::from_string(format!("{name}: {error}"))
+        };
         let file = self.shared.disk.open(&name).map_err(unreadable)?;
 
         // The first chunk is empty, and asks where to resume.
@@ -61,7 +69,14 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
             };
             let body = wire::request(self.id, &part);
 
-            offset = match self.send_batch(method::SNAPSHOT, body, extra_time).await? {
+            let reply = self.send_batch(method::SNAPSHOT, body, extra_time).await;
+            // The receiver verifies the whole file at its end, and the fault may be in this server's copy.
+            if is_last && let Err(RPCError::Unreachable(error)) = &reply {
+                tracing::warn!(server = %self.id, %error, "a follower did not accept the snapshot {name}");
+                integrity.scrub_due.notify_one();
+            }
+
+            offset = match reply? {
                 PartReply::<R>::Settled(vote) => return Ok(SnapshotResponse::new(vote)),
                 PartReply::<R>::Wants(wanted) => wanted,
             };

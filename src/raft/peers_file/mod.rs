@@ -89,6 +89,11 @@ pub(super) async fn obey<R: Runtime, L: RaftLogStorage<Types<R>>>(
         keep(id, log, snapshots, end, (meta.clone(), state.clone()))
             .await
             .map_err(failed)?;
+        // The operator has chosen what this server holds, whatever it lacks.
+        super::integrity::ServerStanding::default()
+            .store(disk)
+            .await
+            .map_err(failed)?;
         tracing::warn!(servers = %listed, "recovered with raft/{NAME}: a leader is elected once all its voters run");
         Some((meta, state))
     } else {

@@ -9,6 +9,7 @@
 //! ```
 
 use crate::model::codec::{self, CodecError};
+use crate::raft::types::Membership;
 use crate::raft::types::SnapshotMeta;
 use crate::raft::wire::layout::SnapshotHeaderLayout;
 use crate::runtime::{DiskFile, Runtime};
@@ -19,6 +20,8 @@ const MAGIC: &[u8; 8] = b"MUSTSNAP";
 const VERSION: u8 = 1;
 /// Magic, length and checksum.
 const MIN_FILE_BYTES: usize = 16;
+/// How much of a file is in memory while it is verified.
+const VERIFY_BYTES: u64 = 1 << 20;
 
 /// Why a snapshot file is unusable.
 #[derive(Debug, thiserror::Error)]
@@ -34,6 +37,9 @@ pub(in crate::raft) enum SnapshotDamage {
         /// The checksum of its contents.
         computed: u32,
     },
+    /// The disk fails to read it.
+    #[error(transparent)]
+    Unreadable(#[from] io::Error),
     /// It cannot be decoded: another release wrote it, or there is a bug.
     #[error(transparent)]
     Codec(#[from] CodecError),
@@ -128,6 +134,51 @@ pub(in crate::raft) fn parse<R: Runtime>(
     })
 }
 
+/// Reads a file from the device and checks its checksum, without decoding it. Returns its length.
+pub(super) fn verify(file: &impl DiskFile) -> Result<u64, SnapshotDamage> {
+    let size = file.size()?;
+    if size < MIN_FILE_BYTES as u64 {
+        return Err(SnapshotDamage::NotASnapshot);
+    }
+    file.evict(size);
+
+    let end = size - 4;
+    let mut sum = crc32fast::Hasher::new();
+    let mut chunk = Vec::new();
+    for offset in (0..end).step_by(VERIFY_BYTES as usize) {
+        chunk.resize(VERIFY_BYTES.min(end - offset) as usize, 0);
+        file.read_at(offset, &mut chunk)?;
+        sum.update(&chunk);
+    }
+
+    let mut trailer = [0; 4];
+    file.read_at(end, &mut trailer)?;
+    let found = u32::from_le_bytes(trailer);
+    let computed = sum.finalize();
+    if found != computed {
+        return Err(SnapshotDamage::Checksum { found, computed });
+    }
+    Ok(size)
+}
+
+/// The configuration in the header of a file that may be damaged.
+pub(super) fn unverified_membership<R: Runtime>(file: &impl DiskFile) -> Option<Membership> {
+    let mut length = [0; 4];
+    file.read_at(MAGIC.len() as u64, &mut length).ok()?;
+    let mut header = vec![0; VERIFY_BYTES.min(u32::from_le_bytes(length).into()) as usize];
+    file.read_at(MAGIC.len() as u64 + 4, &mut header).ok()?;
+
+    let header: SnapshotHeaderLayout = codec::decode("snapshot header", VERSION, &header).ok()?;
+    Some(
+        header
+            .into_meta::<R>()
+            .ok()?
+            .last_membership
+            .membership()
+            .clone(),
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use super::{SnapshotDamage, parse, write};
@@ -154,6 +205,7 @@ mod tests {
             state.apply(
                 index,
                 &Stamped {
+                    checksum: None,
                     at: Timestamp::from_unix_nanos(1),
                     command: Command::Kv(put),
                 },

@@ -7,4 +7,4 @@ mod store;
 pub(super) use file::{length_of, parse};
 pub(super) use incoming::{IncomingSnapshot, PartOutcome, SnapshotOffer, final_name};
 pub use store::SnapshotFile;
-pub(super) use store::{DIRECTORY, SnapshotRecovery, SnapshotStore};
+pub(super) use store::{DIRECTORY, SnapshotRecovery, SnapshotStore, name_at};

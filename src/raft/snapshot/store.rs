@@ -1,11 +1,15 @@
 //! The snapshot directory. Files are written under a temporary name and renamed, and the newest two are kept.
 
 use super::file::{self, ParsedSnapshot, SnapshotDamage};
+use crate::model::IncidentKind;
 use crate::model::codec::CodecError;
 use crate::model::simulation::is_planted;
+use crate::raft::types::Membership;
 use crate::raft::types::{LogId, SnapshotMeta};
 use crate::runtime::{Disk, DiskFile, Runtime};
+use crate::runtime::{Incidents, is_media_error};
 use crate::state::State;
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Mutex;
 
@@ -45,6 +49,17 @@ pub(in crate::raft) struct SnapshotRecovery<R: Runtime> {
     pub(in crate::raft) broken: Vec<(String, SnapshotDamage)>,
 }
 
+impl<R: Runtime> SnapshotRecovery<R> {
+    pub(in crate::raft) fn report(&self, incidents: &Incidents) {
+        for (name, damage) in &self.broken {
+            incidents.record(
+                IncidentKind::SnapshotDamaged,
+                format!("raft/{name}: {damage}"),
+            );
+        }
+    }
+}
+
 impl<R: Runtime> SnapshotStore<R> {
     /// Opens the directory and reads the newest intact snapshot. Temporary files are removed, and corrupt ones are
     /// renamed and reported.
@@ -79,6 +94,10 @@ impl<R: Runtime> SnapshotStore<R> {
                     // The file is intact and the only copy, so it stays in place for a release that can read it.
                     Err(damage @ SnapshotDamage::Codec(CodecError::NewerVersion { .. })) => {
                         return Err(unreadable(&path, &damage));
+                    }
+                    // The next read may succeed.
+                    Err(damage @ SnapshotDamage::Unreadable(_)) => {
+                        recovery.broken.push((path, damage))
                     }
                     Err(damage) => {
                         disk.rename(&path, &format!("{path}{BROKEN}"))?;
@@ -170,6 +189,78 @@ impl<R: Runtime> SnapshotStore<R> {
         Ok(snapshot)
     }
 
+    /// Moves a verified download into the store.
+    pub(in crate::raft) async fn adopt_received(
+        &self,
+        meta: SnapshotMeta<R>,
+        received: SnapshotFile,
+    ) -> io::Result<SnapshotFile> {
+        let file = self.disk.open(&received.name)?;
+        let kept = SnapshotFile {
+            name: name_of::<R>(&meta),
+            state: None,
+            ..received
+        };
+        self.adopt(&received.name, &file, meta, kept).await
+    }
+
+    /// Verifies all snapshots. Returns the bytes read, and the damaged files. It blocks.
+    pub(in crate::raft) fn scrub(&self) -> io::Result<(u64, Vec<(String, SnapshotDamage)>)> {
+        let mut names = self.names_with(SUFFIX)?;
+        names.extend(self.current().map(|(_, file)| file.name));
+
+        let mut bytes = 0;
+        let mut damaged = Vec::new();
+        for name in names {
+            let verified = match self.disk.open(&name) {
+                Ok(file) => file::verify(&file),
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                Err(error) if self.is_current(&name) => Err(error.into()),
+                // A newer one has replaced it meanwhile.
+                Err(_) => continue,
+            };
+            match verified {
+                Ok(length) => bytes += length,
+                Err(damage) => damaged.push((name, damage)),
+            }
+        }
+        Ok((bytes, damaged))
+    }
+
+    /// The configuration in the newest file, even a damaged one. It is good only for finding other servers.
+    pub(in crate::raft) fn unverified_membership(&self) -> Option<Membership> {
+        let names = self.names_with("").unwrap_or_default();
+        let mut files = names
+            .iter()
+            .rev()
+            .filter_map(|name| self.disk.open(name).ok());
+        files.find_map(|file| file::unverified_membership::<R>(&file))
+    }
+
+    /// Removes a file, unless it is the snapshot in use.
+    pub(in crate::raft) fn discard(&self, name: &str) -> io::Result<()> {
+        if self.is_current(name) {
+            return Ok(());
+        }
+        match self.disk.remove(name) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
+    }
+
+    fn is_current(&self, name: &str) -> bool {
+        self.current().is_some_and(|(_, file)| file.name == name)
+    }
+
+    fn names_with(&self, suffix: &str) -> io::Result<BTreeSet<String>> {
+        let names = self
+            .disk
+            .list(DIRECTORY)?
+            .into_iter()
+            .filter(|name| name.ends_with(suffix));
+        Ok(names.map(|name| format!("{DIRECTORY}/{name}")).collect())
+    }
+
     /// The state in the file `name`.
     pub(in crate::raft) async fn read(&self, name: &str) -> io::Result<State> {
         match check::<R>(&self.disk, name).await? {
@@ -192,10 +283,10 @@ impl<R: Runtime> SnapshotStore<R> {
     }
 
     fn keep_newest(&self, count: usize) -> io::Result<()> {
-        let names = self.disk.list(DIRECTORY)?;
-        let snapshots: Vec<&String> = names.iter().filter(|name| name.ends_with(SUFFIX)).collect();
-        for name in &snapshots[..snapshots.len().saturating_sub(count)] {
-            self.disk.remove(&format!("{DIRECTORY}/{name}"))?;
+        for suffix in [SUFFIX, BROKEN] {
+            for name in self.names_with(suffix)?.iter().rev().skip(count) {
+                self.discard(name)?;
+            }
         }
         Ok(())
     }
@@ -212,7 +303,10 @@ async fn read_back<R: Runtime>(
 ) -> io::Result<Result<(ParsedSnapshot<R>, u64), SnapshotDamage>> {
     let (disk, path) = (disk.clone(), path.to_owned());
     R::spawn_blocking(move || {
-        let bytes = disk.read(&path)?;
+        let bytes = match disk.read(&path) {
+            Err(error) if is_media_error(&error) => return Ok(Err(error.into())),
+            read => read?,
+        };
         Ok(file::parse::<R>(&bytes).map(|parsed| (parsed, bytes.len() as u64)))
     })
     .await?
@@ -231,5 +325,10 @@ pub(super) fn name_of<R: Runtime>(meta: &SnapshotMeta<R>) -> String {
     let (index, term) = meta.last_log_id.as_ref().map_or((0, 0), |id: &LogId<R>| {
         (id.index(), id.committed_leader_id().term)
     });
+    name_at(index, term)
+}
+
+/// The name of the snapshot that ends at this entry.
+pub(in crate::raft) fn name_at(index: u64, term: u64) -> String {
     format!("{DIRECTORY}/{index:020}-{term:020}{SUFFIX}")
 }

@@ -6,6 +6,7 @@ mod consistency;
 mod elections;
 pub(in crate::raft) mod folder;
 mod inbound;
+mod integrity;
 mod membership;
 pub(in crate::raft) mod memory_log;
 mod over_rpc;

@@ -16,8 +16,8 @@ pub enum OpenWalError {
     },
     /// The log is corrupt.
     #[error(
-        "write-ahead log: {0}. Nothing was changed. If this server's data cannot be restored from a copy of its disk, remove it from the \
-         cluster, empty its data directory and let it join again: the other servers have what it had"
+        "write-ahead log: {0}. Nothing was changed. Keep this data directory: 'muster operator raft salvage' saves what it \
+         still holds. See docs/integrity.md"
     )]
     Damaged(#[from] LogDamage),
 }

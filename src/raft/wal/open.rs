@@ -3,11 +3,13 @@
 use super::errors::OpenWalError;
 use super::flush::flush_until_closed;
 use super::format::{HEADER, NEXT_NOTE, RECORDS, SegmentSeal, file_name, number_of};
+use super::recover::LogDamage;
 use super::recover::{LogScan, Recovered};
 use super::shared::{DIR, LogState, Segment, SharedLog, path};
 use super::spare::{IN_THE_MAKING, SPARES, make, tidy_until_closed};
 use super::write::Wal;
 use crate::model::simulation::{bound, if_planted, is_planted, reached};
+use crate::runtime::is_media_error;
 use crate::runtime::{Disk, DiskFile, Runtime, is_no_room};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -47,7 +49,7 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
     /// Opens or creates the log in the directory `wal` of `disk`.
     ///
     /// # Errors
-    /// A corrupt log is neither opened nor changed: see [`LogDamage`](super::LogDamage).
+    /// A corrupt log is neither opened nor changed: see [`LogDamage`].
     pub async fn open(disk: D, options: Options) -> Result<Wal<R, D>, OpenWalError> {
         disk.create_dir(DIR)
             .map_err(disk_error("creating its directory"))?;
@@ -132,7 +134,16 @@ fn read_all<D: Disk>(disk: &D, options: &Options) -> Result<FoundSegments<D::Fil
     for number in current {
         let name = path(&file_name(number));
         if_planted!("any-length" => disk.open(&name).and_then(|file| file.allocate(options.segment_bytes)).map_err(disk_error(&name))?);
-        let bytes = disk.read(&name).map_err(disk_error(&name))?;
+        let bytes = match disk.read(&name) {
+            Err(error) if is_media_error(&error) => {
+                return Err(LogDamage::Unreadable {
+                    file: file_name(number),
+                    error: error.to_string(),
+                }
+                .into());
+            }
+            read => read.map_err(disk_error(&name))?,
+        };
         let Some(seal) = scan.segment(number, &bytes)? else {
             continue;
         };

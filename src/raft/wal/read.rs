@@ -29,7 +29,7 @@ pub struct StoredEntry {
 
 /// A read handle to the log, cheap to clone.
 pub struct LogReader<R: Runtime, D: Disk = <R as Runtime>::Disk> {
-    shared: Arc<SharedLog<D>>,
+    pub(super) shared: Arc<SharedLog<D>>,
     runtime: PhantomData<R>,
 }
 

@@ -46,6 +46,11 @@ impl<E: Clone> LogTail<E> {
         }
     }
 
+    /// The cached indexes.
+    pub(super) fn range(&self) -> Range<u64> {
+        self.first..self.first + self.entries.len() as u64
+    }
+
     fn pop_front(&mut self) {
         if let Some((_, bytes)) = self.entries.pop_front() {
             self.bytes -= bytes;

@@ -4,7 +4,7 @@
 //!
 //! - The next segment starts with the expected sequence number: the previous one was full, and replay continues there.
 //! - A later valid record marks the missing one as durable: this is *corruption*. An acknowledged write is gone, so the
-//!   server must not start.
+//!   log must not open until it is repaired.
 //! - Neither: the missing record was unsynced when all surviving ones were written. This is a *torn tail*. It was never
 //!   acknowledged, and is wiped before the next write.
 //!
@@ -60,6 +60,14 @@ pub enum LogDamage {
         /// The rule that the record breaks.
         law: &'static str,
     },
+    /// The disk fails to read a segment.
+    #[error("{file}: {error}")]
+    Unreadable {
+        /// The segment's file name.
+        file: String,
+        /// The error from the operating system.
+        error: String,
+    },
     /// A segment is truncated.
     #[error(
         "{file}: it ends at offset {length} but was made {made} bytes long: what stood behind that offset is gone"
@@ -90,6 +98,19 @@ pub enum LogDamage {
         /// The file that is missing.
         file: String,
     },
+}
+
+impl LogDamage {
+    /// Whether the log is intact, and only this release cannot read it.
+    pub(crate) fn is_of_newer_release(&self) -> bool {
+        matches!(
+            self,
+            LogDamage::Header {
+                error: HeaderError::NewerVersion(_),
+                ..
+            }
+        )
+    }
 }
 
 /// The position of a record.
@@ -187,12 +208,7 @@ impl LogScan {
     pub fn segment(&mut self, number: u64, bytes: &[u8]) -> Result<Option<SegmentSeal>, LogDamage> {
         let seal = match self.front(number, bytes) {
             Ok(seal) => seal,
-            Err(
-                newer @ LogDamage::Header {
-                    error: HeaderError::NewerVersion(_),
-                    ..
-                },
-            ) => return Err(newer),
+            Err(newer) if newer.is_of_newer_release() => return Err(newer),
             Err(_) if self.next_segment == NextSegment::Unused => {
                 self.beyond.push(TrailingSegment {
                     number,

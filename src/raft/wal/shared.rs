@@ -49,6 +49,8 @@ pub(super) struct SharedLog<D: Disk> {
     pub(super) state: Mutex<LogState<D::File>>,
     /// Last sequence known durable.
     pub(super) durable: AtomicU64,
+    /// Segments up to this one may have bad sectors, and are not recycled.
+    pub(super) last_damaged: AtomicU64,
     /// A spare could not be created: the disk is full, or the rest is reserved for a snapshot.
     pub(super) is_short: AtomicBool,
     /// The writer is blocked by a full disk.
@@ -105,6 +107,7 @@ impl<D: Disk> SharedLog<D> {
         SharedLog {
             disk,
             durable: AtomicU64::new(state.written),
+            last_damaged: AtomicU64::new(0),
             state: Mutex::new(state),
             is_short: AtomicBool::new(false),
             is_blocked: AtomicBool::new(false),

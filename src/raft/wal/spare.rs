@@ -75,10 +75,14 @@ async fn tidy<D: Disk, R: Runtime>(shared: &SharedLog<D>, segment_bytes: u64) ->
             .rev()
             .collect::<Vec<u64>>()
     };
-    let mut old = next_spare(shared).and_then(|_| unneeded.pop());
+    let last_damaged = shared.last_damaged.load(Ordering::Acquire);
+    let mut old = unneeded.pop_if(|number| *number > last_damaged && next_spare(shared).is_some());
     // Before creating anything, because these may be what fills the disk.
     for number in unneeded {
-        shared.disk.remove(&path(&file_name(number)))?;
+        match shared.disk.remove(&path(&file_name(number))) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            removed => removed?,
+        }
     }
     while let Some(number) = next_spare(shared) {
         let is_new = old.is_none();

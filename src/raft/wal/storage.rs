@@ -2,14 +2,17 @@
 
 use super::errors::WalError;
 use super::live::EntryId;
+use super::patches::LogPatches;
 use super::read::{LogReader, StoredEntry};
 use super::recent_entries::LogTail;
 use super::write::Wal;
 use crate::model::simulation::{bound, is_planted, reached};
 use crate::model::{FormatLevel, codec};
+use crate::raft::entry_checksum;
 use crate::raft::log_disk::LogDisk;
 use crate::raft::types::{LogEntry, LogId, Types, Vote, needs};
 use crate::raft::wire::layout::{HasLayout, PayloadLayout};
+use crate::runtime::sleep;
 use crate::runtime::{Disk, Runtime};
 use futures_util::stream::{iter, try_unfold};
 use futures_util::{Stream, TryStreamExt};
@@ -19,7 +22,9 @@ use openraft::{OptionalSend, RaftLogReader};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 /// Newest version of a vote's body.
 const VERSION: u8 = 1;
@@ -29,16 +34,20 @@ const READ_BYTES: usize = 1 << 20;
 
 /// Entries per read when applying, which limits the memory of a replay.
 const READ_ENTRIES: u64 = 4096;
+/// How often the state machine tries a damaged entry again.
+const PATCH_POLL: Duration = Duration::from_millis(200);
 
 /// openraft's log storage on a [`Wal`]. The newest entries are read from memory, decoded.
 pub struct WalStorage<R: Runtime, D: Disk = <R as Runtime>::Disk> {
-    wal: Wal<R, D>,
-    reader: WalReader<R, D>,
+    /// Shared with the scrub, which locks it only for a moment.
+    pub(super) wal: Arc<tokio::sync::Mutex<Wal<R, D>>>,
+    pub(super) reader: WalReader<R, D>,
 }
 
 /// Reads the log for replication and for the state machine.
 pub struct WalReader<R: Runtime, D: Disk = <R as Runtime>::Disk> {
-    reader: LogReader<R, D>,
+    pub(super) reader: LogReader<R, D>,
+    pub(super) patches: Arc<LogPatches>,
     tail: Arc<Mutex<LogTail<LogEntry<R>>>>,
 }
 
@@ -47,6 +56,7 @@ impl<R: Runtime, D: Disk> Clone for WalReader<R, D> {
         WalReader {
             reader: self.reader.clone(),
             tail: self.tail.clone(),
+            patches: self.patches.clone(),
         }
     }
 }
@@ -57,13 +67,17 @@ impl<R: Runtime, D: Disk> WalStorage<R, D> {
         let reader = WalReader {
             reader: wal.reader(),
             tail: Arc::default(),
+            patches: Arc::default(),
         };
-        WalStorage { wal, reader }
+        WalStorage {
+            wal: Arc::new(wal.into()),
+            reader,
+        }
     }
 
     /// A handle to the log's disk space.
     pub fn log_disk(&self) -> Arc<dyn LogDisk> {
-        Arc::new(self.wal.reader())
+        Arc::new(self.reader.reader.clone())
     }
 }
 
@@ -83,8 +97,23 @@ fn invalid(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
 }
 
 impl<R: Runtime, D: Disk> WalReader<R, D> {
-    fn tail(&self) -> MutexGuard<'_, LogTail<LogEntry<R>>> {
+    pub(super) fn tail(&self) -> MutexGuard<'_, LogTail<LogEntry<R>>> {
         self.tail.lock().expect("no panic while held")
+    }
+
+    /// Like [`read`](Self::read), but ends before a damaged entry that is being fetched.
+    async fn read_available(
+        &self,
+        range: Range<u64>,
+        bound: usize,
+    ) -> io::Result<Vec<LogEntry<R>>> {
+        match self.read(range.clone(), bound).await {
+            Err(_) if self.patches.is_served.load(Ordering::Acquire) => {
+                let entries = Box::pin(self.read_around_damage(range, bound)).await;
+                entries.into_iter().map(decode::<R>).collect()
+            }
+            read => read,
+        }
     }
 
     async fn read(&self, range: Range<u64>, bound: usize) -> io::Result<Vec<LogEntry<R>>> {
@@ -113,6 +142,25 @@ pub(in crate::raft) fn decode<R: Runtime>(stored: StoredEntry) -> io::Result<Log
     })
 }
 
+/// Appends the body of an entry's record, in the layout of the level `layout` or a later one.
+pub(super) fn encode_entry<R: Runtime>(
+    out: &mut Vec<u8>,
+    entry: &LogEntry<R>,
+    layout: FormatLevel,
+) {
+    let version = needs::<R>(&entry.payload).max(layout).version();
+    codec::encode_into(out, version, &PayloadLayout::of::<R>(&entry.payload));
+}
+
+pub(in crate::raft) fn encode_vote<R: Runtime>(vote: &Vote<R>) -> Vec<u8> {
+    codec::encode(VERSION, &vote.to_layout())
+}
+
+pub(in crate::raft) fn decode_vote<R: Runtime>(bytes: &[u8]) -> io::Result<Vote<R>> {
+    let layout = codec::decode("vote", VERSION, bytes).map_err(invalid)?;
+    Ok(Vote::<R>::from_layout(layout))
+}
+
 fn bounds(range: &impl RangeBounds<u64>) -> Range<u64> {
     let start = match range.start_bound() {
         Bound::Included(&start) => start,
@@ -135,12 +183,16 @@ impl<R: Runtime, D: Disk> WalReader<R, D> {
         if left.is_empty() {
             return Ok(Vec::new());
         }
-        let part = self
-            .read(
-                left.start..left.end.min(left.start + READ_ENTRIES),
-                READ_BYTES,
-            )
-            .await?;
+
+        let range = left.start..left.end.min(left.start + READ_ENTRIES);
+        let mut part = self.read_available(range.clone(), READ_BYTES).await?;
+        let is_awaited =
+            |index| self.reader.id(index).is_some() && !self.reader.shared.state().closed;
+        while part.is_empty() && is_awaited(left.start) {
+            sleep::<R>(PATCH_POLL).await;
+            part = self.read_available(range.clone(), READ_BYTES).await?;
+        }
+
         // A hole must not be mistaken for the end, or later entries would never be applied.
         if part.is_empty()
             && self
@@ -191,7 +243,7 @@ impl<R: Runtime, D: Disk> RaftLogReader<Types<R>> for WalReader<R, D> {
         end: u64,
     ) -> io::Result<Vec<LogEntry<R>>> {
         let entries = self
-            .read(start..end, bound("append-bytes", READ_BYTES, 2_048))
+            .read_available(start..end, bound("append-bytes", READ_BYTES, 2_048))
             .await?;
         reached("append-bytes", start + (entries.len() as u64) < end);
         Ok(entries)
@@ -201,8 +253,7 @@ impl<R: Runtime, D: Disk> RaftLogReader<Types<R>> for WalReader<R, D> {
         let Some(bytes) = self.reader.vote() else {
             return Ok(None);
         };
-        let layout = codec::decode("vote", VERSION, &bytes).map_err(invalid)?;
-        Ok(Some(Vote::<R>::from_layout(layout)))
+        decode_vote::<R>(&bytes).map(Some)
     }
 }
 
@@ -210,7 +261,9 @@ impl<R: Runtime, D: Disk> RaftLogStorage<Types<R>> for WalStorage<R, D> {
     type LogReader = WalReader<R, D>;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types<R>>> {
-        let (purged, last) = (self.wal.purged(), self.wal.last());
+        let wal = self.wal.lock().await;
+        let purged = wal.purged();
+        let last = wal.last();
         Ok(LogState {
             last_purged_log_id: purged.map(log_id::<R>),
             last_log_id: last.map(log_id::<R>),
@@ -226,6 +279,8 @@ impl<R: Runtime, D: Disk> RaftLogStorage<Types<R>> for WalStorage<R, D> {
             && let Some(old) = self.reader.read_vote().await?
         {
             self.wal
+                .lock()
+                .await
                 .save_vote(&codec::encode(
                     VERSION,
                     &Vote::<R>::new(vote.leader_id.term, old.leader_id.voted_for).to_layout(),
@@ -234,13 +289,15 @@ impl<R: Runtime, D: Disk> RaftLogStorage<Types<R>> for WalStorage<R, D> {
         }
         Ok(self
             .wal
-            .save_vote(&codec::encode(VERSION, &vote.to_layout()))
+            .lock()
+            .await
+            .save_vote(&encode_vote::<R>(vote))
             .await?)
     }
 
     async fn save_committed(&mut self, committed: Option<LogId<R>>) -> io::Result<()> {
         if let Some(id) = committed {
-            self.wal.note_committed(id.index() + 1);
+            self.wal.lock().await.note_committed(id.index() + 1);
         }
         Ok(())
     }
@@ -249,6 +306,8 @@ impl<R: Runtime, D: Disk> RaftLogStorage<Types<R>> for WalStorage<R, D> {
         // For purged entries the snapshot has the commit index.
         let last = self
             .wal
+            .lock()
+            .await
             .committed()
             .checked_sub(1)
             .and_then(|index| self.reader.reader.id(index));
@@ -266,11 +325,7 @@ impl<R: Runtime, D: Disk> RaftLogStorage<Types<R>> for WalStorage<R, D> {
         let drafts = entries.iter().zip(&mut lengths).map(|(entry, length)| {
             let write_body = move |out: &mut Vec<u8>| {
                 let before = out.len();
-                codec::encode_into(
-                    out,
-                    needs::<R>(&entry.payload).max(layout).version(),
-                    &PayloadLayout::of::<R>(&entry.payload),
-                );
+                encode_entry::<R>(out, entry, layout);
                 *length = out.len() - before;
             };
             (entry_id::<R>(&entry.log_id()), write_body)
@@ -278,7 +333,11 @@ impl<R: Runtime, D: Disk> RaftLogStorage<Types<R>> for WalStorage<R, D> {
         let done = move |outcome: Result<(), WalError>| {
             flushed.io_completed(outcome.map_err(io::Error::from))
         };
-        self.wal.append(drafts, Box::new(done)).await?;
+        self.wal
+            .lock()
+            .await
+            .append_verified(drafts, entry_checksum::is_body_intact, Box::new(done))
+            .await?;
         let mut tail = self.reader.tail();
         for (entry, length) in entries.into_iter().zip(lengths) {
             tail.push(entry.log_id.index, entry, length);
@@ -289,13 +348,13 @@ impl<R: Runtime, D: Disk> RaftLogStorage<Types<R>> for WalStorage<R, D> {
     async fn truncate_after(&mut self, last: Option<LogId<R>>) -> io::Result<()> {
         let from = last.map_or(0, |id| id.index() + 1);
         reached("log-truncated", true);
-        self.wal.truncate_from(from).await?;
+        self.wal.lock().await.truncate_from(from).await?;
         self.reader.tail().truncate_from(from);
         Ok(())
     }
 
     async fn purge(&mut self, last: LogId<R>) -> io::Result<()> {
-        self.wal.purge(entry_id::<R>(&last)).await?;
+        self.wal.lock().await.purge(entry_id::<R>(&last)).await?;
         self.reader.tail().purge(last.index);
         Ok(())
     }

@@ -88,9 +88,31 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         I: IntoIterator<Item = (EntryId, F)>,
         F: FnOnce(&mut Vec<u8>),
     {
-        let mut drafts = Vec::new();
+        self.append_verified(entries, |_| true, done).await
+    }
+
+    /// [`append`](Wal::append), but the log fails instead of writing a body that is not intact.
+    pub(super) async fn append_verified<I, F>(
+        &mut self,
+        entries: I,
+        is_intact: fn(&[u8]) -> bool,
+        done: DurabilityNotice,
+    ) -> Result<(), WalError>
+    where
+        I: IntoIterator<Item = (EntryId, F)>,
+        F: FnOnce(&mut Vec<u8>),
+    {
+        let mut drafts: Vec<RecordDraft> = Vec::new();
         for (id, write_body) in entries {
+            let start = drafts.last().map_or(0, |draft| draft.end);
             self.draft(&mut drafts, RecordKind::Entry, id, write_body);
+            if !is_intact(&self.buffer[start + HEADER..]) {
+                let changed =
+                    io::Error::other("it has changed in this host's memory since it was proposed");
+                return Err(self
+                    .shared
+                    .fail(format!("appending entry {}", id.index), &changed));
+            }
         }
         self.write(&drafts, Some(done)).await
     }
@@ -151,6 +173,12 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         let mut drafts = Vec::new();
         self.draft(&mut drafts, RecordKind::Purge, last, |_| ());
         self.write(&drafts, None).await?;
+        self.give_back_segments();
+        Ok(())
+    }
+
+    /// Lets the segments before the first entry be freed, once all that is written is durable.
+    pub(super) fn give_back_segments(&self) {
         let mut state = self.shared.state();
         let below = state
             .live
@@ -160,7 +188,6 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         state.given_back = Some((below, self.sequence - 1));
         // It may already be durable, and there may be no further write for a long time.
         self.shared.to_tidy.notify_one();
-        Ok(())
     }
 
     fn draft(
@@ -396,7 +423,7 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
 
     /// Rolls over to the spare segment, waiting for it if needed, and starts it with a checkpoint. The next record has
     /// `length` bytes. The buffer is kept.
-    async fn turn_over(&mut self, length: u64) -> Result<(), WalError> {
+    pub(super) async fn turn_over(&mut self, length: u64) -> Result<(), WalError> {
         reached("log-segment", true);
         let batch = std::mem::take(&mut self.buffer);
         let next = self.take_spare().await?;

@@ -149,19 +149,26 @@ impl MembershipLayout {
 
 /// What a log entry holds. A command is borrowed for encoding, because it may be large.
 #[derive(Serialize, Deserialize)]
-#[expect(clippy::large_enum_variant, reason = "nearly every entry is a command")]
 pub(in crate::raft) enum PayloadLayout<'a> {
     /// A new leader's no-op.
     Blank,
     Command(Cow<'a, Stamped>),
     Membership(MembershipLayout),
+    /// A command with its proposer's checksum.
+    CheckedCommand(Cow<'a, Stamped>, u32),
 }
+
+/// How an encoded [`PayloadLayout::CheckedCommand`] begins.
+pub(in crate::raft) const CHECKED_COMMAND_TAG: [u8; 4] = 3u32.to_le_bytes();
 
 impl<'a> PayloadLayout<'a> {
     pub(in crate::raft) fn of<R: Runtime>(payload: &'a Payload<R>) -> PayloadLayout<'a> {
         match payload {
             Payload::<R>::Blank => PayloadLayout::Blank,
-            Payload::<R>::Normal(stamped) => PayloadLayout::Command(Cow::Borrowed(stamped)),
+            Payload::<R>::Normal(stamped) => match stamped.checksum {
+                Some(sum) => PayloadLayout::CheckedCommand(Cow::Borrowed(stamped), sum),
+                None => PayloadLayout::Command(Cow::Borrowed(stamped)),
+            },
             Payload::<R>::Membership(membership) => {
                 PayloadLayout::Membership(MembershipLayout::of(membership))
             }
@@ -172,6 +179,10 @@ impl<'a> PayloadLayout<'a> {
         Ok(match self {
             PayloadLayout::Blank => Payload::<R>::Blank,
             PayloadLayout::Command(stamped) => Payload::<R>::Normal(stamped.into_owned()),
+            PayloadLayout::CheckedCommand(stamped, sum) => Payload::<R>::Normal(Stamped {
+                checksum: Some(sum),
+                ..stamped.into_owned()
+            }),
             PayloadLayout::Membership(layout) => {
                 Payload::<R>::Membership(layout.into_membership()?)
             }

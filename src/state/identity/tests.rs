@@ -14,7 +14,14 @@ const CA_KEY: [u8; 32] = [0xc4; 32];
 
 fn apply(state: &mut State, command: Command) -> Result<(), String> {
     let done = state
-        .apply(state.last_change() + 1, &Stamped { at: NOW, command })
+        .apply(
+            state.last_change() + 1,
+            &Stamped {
+                checksum: None,
+                at: NOW,
+                command,
+            },
+        )
         .0
         .settled()
         .map(drop);

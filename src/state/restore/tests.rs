@@ -22,6 +22,7 @@ fn apply(state: &mut State, log: u64, command: Command) -> Reply {
         .apply(
             log,
             &Stamped {
+                checksum: None,
                 at: Timestamp::from_unix_nanos(log),
                 command,
             },
@@ -243,7 +244,14 @@ fn one_that_nobody_goes_on_with_is_due_to_be_forgotten() {
         restore: 7,
         bytes: 100,
     });
-    current.apply(4, &Stamped { at, command: begin });
+    current.apply(
+        4,
+        &Stamped {
+            checksum: None,
+            at,
+            command: begin,
+        },
+    );
     let later =
         |by: Duration| Timestamp::from_unix_nanos(at.as_unix_nanos() + by.as_nanos() as u64);
     assert_eq!(current.abandoned_restore(later(STAGING_TIMEOUT)), None);

@@ -597,6 +597,7 @@ impl Pair {
         self.index += 1;
         let (before, rows_before) = (self.state.clone(), rows(&self.state));
         let stamped = Stamped {
+            checksum: None,
             at: Timestamp::from_unix_nanos(self.index),
             command,
         };

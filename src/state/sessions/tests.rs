@@ -31,6 +31,7 @@ impl World {
             .apply(
                 self.index,
                 &Stamped {
+                    checksum: None,
                     at: Timestamp::default(),
                     command,
                 },

@@ -413,6 +413,7 @@ mod tests {
             state.apply(
                 index,
                 &Stamped {
+                    checksum: None,
                     at: Timestamp::default(),
                     command: Command::Catalog(command),
                 },

@@ -139,7 +139,7 @@ mod tests {
         fn a_state_reads_back_however_its_bytes_are_cut(commands in proptest::collection::vec(a_command(), 0..40), size in 1usize..300) {
             let mut state = State::default();
             for (index, command) in (1..).zip(commands) {
-                state.apply(index, &Stamped { at: Timestamp::from_unix_nanos(index), command });
+                state.apply(index, &Stamped { checksum: None, at: Timestamp::from_unix_nanos(index), command });
             }
             let bytes: Vec<u8> = state.archived().flatten().collect();
             let mut loader = Loader::new(SnapshotOrigin::Archive);

@@ -62,6 +62,7 @@ impl Store {
             .apply(
                 self.index,
                 &Stamped {
+                    checksum: None,
                     at: Timestamp::default(),
                     command,
                 },

@@ -160,6 +160,7 @@ pub(super) fn missed_changes(record: &Record, queries: &[Query]) -> Vec<Violatio
             let (_, touched) = state.apply(
                 log,
                 &Stamped {
+                    checksum: None,
                     at: entry.stamp,
                     command: command.clone(),
                 },

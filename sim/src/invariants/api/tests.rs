@@ -58,6 +58,7 @@ impl Story {
         let (reply, _) = self.state.apply(
             index,
             &Stamped {
+                checksum: None,
                 at: stamp,
                 command: command.clone(),
             },

@@ -156,6 +156,10 @@ impl<R: Runtime> SnapshotArchives<R> {
             ..ReadOptions::default()
         };
         let answered = Box::pin(self.router.read(&Query::LastChange, &options, None)).await?;
+        if raft.is_quarantined() {
+            return Err(Refusal::Refused("this server's state differs from the cluster's: save the snapshot at another server, and run 'muster doctor'".to_owned()));
+        }
+
         let caught_up = raft.caught_up(answered.answer.marks.index);
         let view = match timeout::<R, _>(self.router.config().rpc_hold_timeout, caught_up).await {
             Ok(Ok(view)) => view,

@@ -384,7 +384,10 @@ impl<R: Runtime> TermDuties<'_, R> {
                 matched: if ours {
                     Some(stats.last_log_index)
                 } else {
-                    progress.and_then(|peer| peer.matched)
+                    // Without a match index it is unhealthy.
+                    progress
+                        .filter(|peer| !peer.is_impaired)
+                        .and_then(|peer| peer.matched)
                 },
             }
         });

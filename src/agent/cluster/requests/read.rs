@@ -162,9 +162,9 @@ impl<R: Runtime> Router<R> {
     fn read_source(&self, query: &Query, mode: ReadMode) -> ReadSource {
         let last_contact = match mode {
             ReadMode::Stale { .. }
-                if self
-                    .raft()
-                    .is_some_and(|raft| is_consuls(query, &raft.view())) =>
+                if self.raft().is_some_and(|raft| {
+                    raft.is_quarantined() || is_consuls(query, &raft.view())
+                }) =>
             {
                 return ReadSource::LeaderInstead;
             }
@@ -434,7 +434,7 @@ impl<R: Runtime> Router<R> {
             (Wait::new(options.min_index), false, None, None);
         let mut _held_list = None;
         loop {
-            if is_consuls(query, &view) {
+            if raft.is_quarantined() || is_consuls(query, &view) {
                 return Err(Refusal::NotLeader(None));
             }
             {

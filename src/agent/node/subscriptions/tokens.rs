@@ -64,6 +64,9 @@ impl<R: Runtime> Subscriptions<R> {
     pub(crate) fn cached_rights(&self, requester: &Requester) -> Option<Result<Rights, Refusal>> {
         let access = self.router.access();
         if let Some(raft) = self.router.raft() {
+            if raft.is_quarantined() {
+                return access.fixed_rights(requester).ok().map(Ok);
+            }
             return self.router.cluster_acl().cached_rights(raft, requester);
         }
         let secret = match access.fixed_rights(requester) {
@@ -92,6 +95,10 @@ impl<R: Runtime> Subscriptions<R> {
     pub(crate) async fn rights(&self, requester: &Requester) -> Result<Rights, Refusal> {
         match (self.cached_rights(requester), self.router.raft()) {
             (Some(rights), _) => rights,
+            (None, Some(raft)) if raft.is_quarantined() => {
+                Box::pin(self.resolve_uncached(requester.secret().unwrap_or(Secret::anonymous())))
+                    .await
+            }
             (None, Some(raft)) => Box::pin(self.router.cluster_acl().rights(raft, requester)).await,
             (None, None) => {
                 Box::pin(self.resolve(requester.secret().unwrap_or(Secret::anonymous()))).await
@@ -139,20 +146,41 @@ impl<R: Runtime> Subscriptions<R> {
         }
     }
 
-    async fn ask_about(&self, secret: &Secret, mode: ReadMode) -> Result<Rights, Refusal> {
-        let (query, asked) = (self.view_of(secret), R::boot_time());
+    /// Resolves a token at the leader, for a server that cannot trust its own state.
+    async fn resolve_uncached(&self, secret: &Secret) -> Result<Rights, Refusal> {
+        let (grant, _) = self.read_grant(secret, ReadMode::Default).await?;
+        let rights = Rights::of(grant, self.router.access().settings().default_policy);
+        Ok(rights.unexpired(R::wall)?)
+    }
+
+    /// A token's policies, and the index of their last change.
+    async fn read_grant(
+        &self,
+        secret: &Secret,
+        mode: ReadMode,
+    ) -> Result<(Arc<Grant>, Index), Refusal> {
         let options = ReadOptions {
             mode,
             requester: Requester::Token(secret.clone()),
             ..ReadOptions::default()
         };
-        let answer = self.router.read(&query, &options, None).await?.answer;
+        let answer = self
+            .router
+            .read(&self.view_of(secret), &options, None)
+            .await?
+            .answer;
         let Rows::Grant(grant) = answer.rows.into_rows() else {
             return Err(Refusal::Unknown("answer of another kind".to_owned()));
         };
         let grant = grant.map_err(crate::acl::Denial::Invalid)?;
+        Ok((grant, answer.marks.index))
+    }
+
+    async fn ask_about(&self, secret: &Secret, mode: ReadMode) -> Result<Rights, Refusal> {
+        let (query, asked) = (self.view_of(secret), R::boot_time());
+        let (grant, index) = self.read_grant(secret, mode).await?;
         // The subscription's server may not have the token yet. This makes it catch up first.
-        self.cache.saw(answer.marks.index);
+        self.cache.saw(index);
         let view = self.cache.want(R::boot_time(), &query);
         let mut tokens = self.known_tokens();
         let compiled = tokens.remove(secret.digest()).and_then(|old| old.compiled);
@@ -166,7 +194,7 @@ impl<R: Runtime> Subscriptions<R> {
         let token = KnownToken {
             told: (
                 grant.clone(),
-                answer.marks.index,
+                index,
                 (mode == ReadMode::Default).then_some(asked),
             ),
             view,

@@ -57,6 +57,7 @@ impl World {
         self.state.apply(
             self.index,
             &Stamped {
+                checksum: None,
                 at: Timestamp::default(),
                 command,
             },

@@ -161,6 +161,7 @@ impl Change {
                 state.apply(
                     index,
                     &Stamped {
+                        checksum: None,
                         at: Timestamp::default(),
                         command: Command::Kv(put),
                     },
@@ -171,6 +172,7 @@ impl Change {
         state.apply(
             index,
             &Stamped {
+                checksum: None,
                 at: Timestamp::default(),
                 command: Command::Catalog(command),
             },

@@ -2,10 +2,12 @@ use super::super::matching::shared_entry;
 use super::super::{Peer, PeerCalls, PeerError, SharedByPeers};
 use super::{Appended, stream};
 use crate::model::NodeId;
+use crate::raft::integrity::{Integrity, PeerClient, Safeguards};
 use crate::raft::tests::folder::TestDirectory;
 use crate::raft::types::{LogEntry, LogId, Payload, Types, Vote};
 use crate::raft::wire::{self, AppendReply, VoteReply, VoteRequest};
 use crate::rpc::Method;
+use crate::runtime::Incidents;
 use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
 use bytes::Bytes;
@@ -90,7 +92,19 @@ impl Bench {
     fn new() -> Bench {
         let (follower, folder) = (Follower::default(), TestDirectory::new());
         let addr = SocketAddr::from(([127, 0, 0, 1], 1));
+        let safeguards = Safeguards {
+            observer: None,
+            incidents: Incidents::new::<Tokio>(),
+            wal: None,
+        };
+        let peers = PeerClient::new(follower.clone());
         let shared = Arc::new(SharedByPeers {
+            integrity: Arc::new(Integrity::new(
+                safeguards,
+                peers,
+                folder.disk(),
+                Default::default(),
+            )),
             bulk: follower.clone(),
             urgent: follower.clone(),
             disk: folder.disk(),

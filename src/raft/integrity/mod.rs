@@ -1,0 +1,155 @@
+//! Defences for the case that a disk, a machine or an operator breaks Raft's assumptions.
+//!
+//! | fault | found by | remedy |
+//! |---|---|---|
+//! | a follower lost acknowledged entries | its leader | `reversion`: no vote until it has them again |
+//! | the leader lacks committed entries | a server that has them | `reversion`: that server stops replicating |
+//! | a state differs | `comparison` | `state_repair` |
+//! | a file of a running server rots | `scrub`, or a read | `scrub` |
+//! | the files do not open | startup | `rebuild` |
+
+mod comparison;
+mod evidence;
+mod messages;
+mod outline;
+mod peers;
+mod rebuild;
+mod rebuild_plan;
+mod reversion;
+mod scrub;
+mod serve;
+mod standing;
+mod state_repair;
+
+pub(super) use outline::{LogOutline, LogPoint};
+pub(super) use peers::PeerClient;
+pub(crate) use rebuild::{LogRebuild, RebuildError};
+pub(super) use standing::ServerStanding;
+
+use super::handle::{Raft, RaftInner};
+use super::leadership::RaftRole;
+use super::observe::Observer;
+use super::setup::OnFatal;
+use super::wal::WalHandle;
+use crate::model::{Index, Instant, NodeId};
+use crate::runtime::{Incidents, Runtime};
+use crate::state::State;
+use futures_util::FutureExt;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
+use tokio::sync::Notify;
+
+/// What the defences need besides a [`LogSetup`](super::LogSetup).
+pub(crate) struct Safeguards<R: Runtime> {
+    pub observer: Option<Arc<dyn Observer>>,
+    pub incidents: Incidents,
+    /// Without it the log is not scrubbed, and a state that differs is not repaired.
+    pub wal: Option<WalHandle<R>>,
+}
+
+/// The defences' state, shared by the Raft handle, the network and the state machine.
+pub(super) struct Integrity<R: Runtime> {
+    pub(super) incidents: Incidents,
+    pub(super) wal: Option<WalHandle<R>>,
+    peers: PeerClient,
+    disk: R::Disk,
+    notes: Mutex<IntegrityNotes>,
+    /// A copy of [`ServerStanding::is_quarantined`] that reads can check without a lock.
+    is_quarantined: AtomicBool,
+    /// The standing that is on disk.
+    saved: tokio::sync::Mutex<ServerStanding>,
+    /// Held while snapshots are written or the log is purged.
+    pub(super) files: tokio::sync::Mutex<()>,
+    /// Held during a comparison of all states.
+    comparing: tokio::sync::Mutex<()>,
+    /// Held during a scrub and its repairs.
+    damage: tokio::sync::Mutex<scrub::FileDamage>,
+    /// Wakes the task that acts on the notes.
+    noted: Notify,
+    pub(super) scrub_due: Notify,
+}
+
+#[derive(Default)]
+struct IntegrityNotes {
+    standing: ServerStanding,
+    /// Whether so many voters have lost entries that the others are no quorum.
+    is_deadlocked: bool,
+    /// The state at the last checkpoint entry, until it is hashed.
+    checkpoint: Option<(Index, Instant, State)>,
+    last_hash: Option<comparison::KeptHash>,
+    /// Whether the leader has been asked to compare the state since it was last replaced.
+    is_announced: bool,
+    repair: state_repair::RepairProgress,
+    /// On the leader: a server has asked for a comparison.
+    is_comparison_wanted: bool,
+    /// On the leader: how often each follower was found to have lost entries, and up to which.
+    reverted: BTreeMap<NodeId, (u64, LogPoint)>,
+    /// On the leader: the servers whose state was not in use at the last comparison.
+    quarantined: BTreeSet<NodeId>,
+}
+
+impl<R: Runtime> Integrity<R> {
+    pub(super) fn new(
+        safeguards: Safeguards<R>,
+        peers: PeerClient,
+        disk: R::Disk,
+        standing: ServerStanding,
+    ) -> Integrity<R> {
+        let integrity = Integrity {
+            incidents: safeguards.incidents,
+            wal: safeguards.wal,
+            peers,
+            disk,
+            notes: Mutex::default(),
+            is_quarantined: AtomicBool::new(false),
+            saved: standing.into(),
+            files: Default::default(),
+            comparing: Default::default(),
+            damage: Default::default(),
+            noted: Notify::new(),
+            scrub_due: Notify::new(),
+        };
+        integrity.change_standing(|own| *own = standing);
+        integrity
+    }
+
+    /// Whether this server must not answer from its state, nor pass it on.
+    pub(super) fn is_quarantined(&self) -> bool {
+        self.is_quarantined.load(Ordering::Acquire)
+    }
+
+    /// On the leader: whether a follower that holds the log up to `matched` is unfit to lead.
+    pub(super) fn is_impaired(&self, follower: NodeId, matched: Option<LogPoint>) -> bool {
+        let notes = self.notes();
+        let lost = notes.reverted.get(&follower).map(|(_, last)| *last);
+        matched < lost || notes.quarantined.contains(&follower)
+    }
+
+    fn notes(&self) -> MutexGuard<'_, IntegrityNotes> {
+        self.notes.lock().expect("no panic while held")
+    }
+}
+
+/// Runs the defences' background work until Raft stops.
+pub(super) fn start<R: Runtime>(inner: &Arc<RaftInner<R>>, on_fatal: OnFatal) {
+    let mut leadership = inner.leadership.clone();
+    let states = comparison::watch_states(Arc::downgrade(inner)).boxed();
+    let files = scrub::scrub_periodically(Arc::downgrade(inner)).boxed();
+    let entries = scrub::fetch_unreadable_entries(Arc::downgrade(inner), on_fatal).boxed();
+
+    drop(R::spawn(async move {
+        tokio::select! {
+            biased;
+            _ = leadership.wait_for(|now| now.role == RaftRole::Stopped) => {}
+            _ = futures_util::future::join3(states, files, entries) => {}
+        }
+    }));
+}
+
+impl<R: Runtime> Raft<R> {
+    /// Whether this server's state is known to be wrong. Nothing may then be answered from its views.
+    pub(crate) fn is_quarantined(&self) -> bool {
+        self.0.integrity.is_quarantined()
+    }
+}

@@ -1,0 +1,273 @@
+//! Access to an open log beside openraft's: scrubbing it, reading around damage, and retiring damaged segments.
+
+use super::format::{HEADER, RECORDS, SegmentSeal, file_name};
+use super::live::EntryId;
+use super::read::StoredEntry;
+use super::shared::{SharedLog, path};
+use super::storage::{WalReader, WalStorage};
+use super::write::Wal;
+use crate::raft::entry_checksum;
+use crate::raft::integrity::{LogOutline, LogPoint};
+use crate::runtime::{Disk, DiskFile, Runtime, is_media_error, sleep};
+use std::io;
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// A handle that does not keep the log open.
+#[derive(Clone)]
+pub(crate) struct WalHandle<R: Runtime> {
+    writer: Weak<tokio::sync::Mutex<Wal<R>>>,
+    reader: WalReader<R>,
+}
+
+/// The result of a scrub.
+#[derive(Default)]
+pub(in crate::raft) struct ScrubbedLog {
+    pub bytes: u64,
+    /// The last segment that may be damaged, and what is wrong.
+    pub damage: Option<(u64, String)>,
+    /// An entry that had changed in memory. The cache has been emptied.
+    pub corrupt_in_cache: Option<u64>,
+}
+
+/// How far the removal of segments has come.
+pub(in crate::raft) enum Retirement {
+    /// They hold the entries up to this index.
+    NeedsPurge(u64),
+    Pending,
+    Done,
+}
+
+impl<R: Runtime> WalStorage<R> {
+    pub(crate) fn handle(&self) -> WalHandle<R> {
+        WalHandle {
+            writer: Arc::downgrade(&self.wal),
+            reader: self.reader.clone(),
+        }
+    }
+}
+
+impl<R: Runtime> WalHandle<R> {
+    fn shared(&self) -> &Arc<SharedLog<R::Disk>> {
+        &self.reader.reader.shared
+    }
+
+    fn writer(&self) -> io::Result<Arc<tokio::sync::Mutex<Wal<R>>>> {
+        self.writer
+            .upgrade()
+            .ok_or_else(|| io::Error::other("the log is closed"))
+    }
+
+    /// Waits until the background tasks of a log that nobody else holds have left its files alone.
+    pub(crate) async fn closed(self) {
+        while Arc::strong_count(self.shared()) > 1 {
+            sleep::<R>(Duration::from_millis(10)).await;
+        }
+    }
+
+    pub(in crate::raft) fn outline(&self) -> LogOutline {
+        let state = self.shared().state();
+        let point = |index| {
+            Some(LogPoint {
+                term: state.live.place(index)?.term,
+                index,
+            })
+        };
+        let purged = state.live.purged.map(LogPoint::from);
+        state.live.range().filter_map(point).chain(purged).collect()
+    }
+
+    /// About `bound` bytes of entries from the start of `range`, as far as they can be read.
+    pub(in crate::raft) async fn intact_entries(
+        &self,
+        range: Range<u64>,
+        bound: usize,
+    ) -> Vec<StoredEntry> {
+        match self.reader.reader.read(range.clone(), bound).await {
+            Ok(entries) => entries,
+            Err(_) => self.reader.read_around_damage(range, bound).await,
+        }
+    }
+
+    pub(in crate::raft) fn is_unreadable(&self, index: u64) -> bool {
+        self.reader.is_unreadable(index)
+    }
+
+    /// Waits until readers lack entries. From the first call on they wait for a [`patch`](Self::patch), and do not fail.
+    pub(in crate::raft) async fn unreadable_entries(&self) -> Vec<EntryId> {
+        let patches = &self.reader.patches;
+        patches.is_served.store(true, Ordering::Release);
+        loop {
+            self.drop_unneeded_patches();
+            let wanted: Vec<_> = patches
+                .bodies()
+                .iter()
+                .filter(|(_, body)| body.is_none())
+                .map(|(id, _)| *id)
+                .collect();
+            if !wanted.is_empty() {
+                return wanted;
+            }
+            patches.wanted.notified().await;
+        }
+    }
+
+    /// Supplies copies of entries.
+    pub(in crate::raft) fn patch(&self, entries: Vec<StoredEntry>) {
+        let bodies = entries
+            .into_iter()
+            .map(|entry| (entry.id, Some(entry.body)));
+        self.reader.patches.bodies().extend(bodies);
+    }
+
+    fn drop_unneeded_patches(&self) {
+        self.reader
+            .patches
+            .bodies()
+            .retain(|id, _| self.reader.reader.id(id.index) == Some(*id));
+    }
+
+    /// Takes the next step to remove the segments up to `last`. They are deleted, never recycled.
+    pub(in crate::raft) async fn retire_through(&self, last: u64) -> io::Result<Retirement> {
+        let writer = self.writer()?;
+        let mut wal = writer.lock().await;
+        self.shared().last_damaged.fetch_max(last, Ordering::AcqRel);
+
+        if wal.active.seal.number <= last {
+            // On a full disk the spare is needed for the purge that frees it.
+            if !wal.has_room() {
+                return Ok(Retirement::Pending);
+            }
+            wal.turn_over(0).await?;
+        }
+        wal.give_back_segments();
+        self.drop_unneeded_patches();
+
+        let state = self.shared().state();
+        let is_in_them = |index: &u64| {
+            state
+                .live
+                .place(*index)
+                .is_some_and(|place| place.segment <= last)
+        };
+        Ok(match state.live.range().rfind(is_in_them) {
+            Some(index) => Retirement::NeedsPurge(index),
+            None if state.segments.range(..=last).next().is_some() => Retirement::Pending,
+            None => Retirement::Done,
+        })
+    }
+
+    /// Verifies every durable record, as the next start would.
+    pub(in crate::raft) async fn scrub(&self) -> io::Result<ScrubbedLog> {
+        // Read first, so that every record up to it lies before the writer's position.
+        let durable = self.shared().durable.load(Ordering::Acquire);
+        let writer = self.writer()?;
+        let wal = writer.lock().await;
+        let end = (wal.active.seal.number, wal.offset);
+        drop(wal);
+        drop(writer);
+
+        let handle = self.clone();
+        R::spawn_blocking(move || {
+            let mut scrubbed = handle.scrub_segments(end, durable)?;
+            scrubbed.corrupt_in_cache = handle.scrub_cache();
+            Ok(scrubbed)
+        })
+        .await?
+    }
+
+    fn scrub_segments(
+        &self,
+        (active, offset): (u64, u64),
+        durable: u64,
+    ) -> io::Result<ScrubbedLog> {
+        let shared = self.shared();
+        let segments: Vec<_> = shared
+            .state()
+            .segments
+            .range(..=active)
+            .map(|(_, segment)| (segment.seal, segment.size))
+            .collect();
+        let mut scrubbed = ScrubbedLog::default();
+
+        // From the newest down, because only the next segment tells where the records of one must end.
+        let mut end = durable + 1;
+        for (seal, size) in segments.into_iter().rev() {
+            let length = if seal.number == active { offset } else { size };
+            scrubbed.bytes += length;
+
+            let fault = match read_segment(&shared.disk, seal, size, length) {
+                Ok(bytes) => match verify_records(seal, &bytes, end) {
+                    Ok(first) => {
+                        end = end.min(first);
+                        continue;
+                    }
+                    Err(offset) => format!("the record at offset {offset} is damaged"),
+                },
+                Err(error) if is_media_error(&error) || error.kind() == io::ErrorKind::NotFound => {
+                    error.to_string()
+                }
+                Err(error) => return Err(error),
+            };
+
+            // It may have been purged during the read.
+            if shared.state().segments.contains_key(&seal.number) {
+                scrubbed.damage = Some((
+                    seal.number,
+                    format!("raft/{}: {fault}", path(&file_name(seal.number))),
+                ));
+            }
+            break;
+        }
+        Ok(scrubbed)
+    }
+
+    /// Followers would reject a cached entry that has changed each time it is sent, although the disk has it intact.
+    fn scrub_cache(&self) -> Option<u64> {
+        let cached = self.reader.tail().range();
+        let is_corrupt = |index: &u64| {
+            let entries = self.reader.tail().read(*index..index + 1, 0);
+            !entries.iter().flatten().all(entry_checksum::is_intact::<R>)
+        };
+        let corrupt = cached.into_iter().find(is_corrupt)?;
+        self.reader.tail().purge(u64::MAX);
+        Some(corrupt)
+    }
+}
+
+/// Reads the first `length` bytes from the device. It opens the file by name, to notice one that was deleted.
+fn read_segment(
+    disk: &impl Disk,
+    seal: SegmentSeal,
+    size: u64,
+    length: u64,
+) -> io::Result<Vec<u8>> {
+    let file = disk.open(&path(&file_name(seal.number)))?;
+    if file.size()? < size {
+        return Err(io::Error::other("its end is cut off"));
+    }
+
+    let mut bytes = vec![0; length as usize];
+    file.evict(length);
+    file.read_at(0, &mut bytes)?;
+    if SegmentSeal::read(seal.number, &bytes) != Ok(seal) {
+        return Err(io::Error::other("the header is damaged"));
+    }
+    Ok(bytes)
+}
+
+/// Checks a segment's records below the sequence `end`. Returns the first one's sequence, or the offset of a bad one.
+fn verify_records(seal: SegmentSeal, bytes: &[u8], end: u64) -> Result<u64, usize> {
+    let mut offset = RECORDS as usize;
+    let (first, _) = seal.open(&bytes[offset..]).ok_or(offset)?;
+    for sequence in first.sequence..end {
+        let (_, length) = seal
+            .open(&bytes[offset..])
+            .filter(|(record, _)| record.sequence == sequence)
+            .ok_or(offset)?;
+        offset += HEADER + length;
+    }
+    Ok(first.sequence)
+}
