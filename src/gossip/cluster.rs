@@ -16,6 +16,7 @@ use super::recent::RecentEvents;
 use super::table::{LeaveIntent, Liveness, SlotId};
 use super::wan::CLUSTER_TAG;
 use crate::model::Instant;
+use crate::model::simulation::if_planted;
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -65,6 +66,7 @@ impl Gossip {
         theirs: Option<u64>,
         peer: &dyn Display,
     ) -> Option<IdentityConflict> {
+        if_planted!("any-cluster" => return None);
         let ours = self.cluster?;
         let theirs = theirs.filter(|theirs| *theirs != ours)?;
         Some(IdentityConflict::Cluster {

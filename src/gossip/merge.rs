@@ -243,6 +243,7 @@ impl Gossip {
                     || now.since(slot.since) >= self.setup.tuning.dead_node_reclaim
             }
             LastingCondition::Here | LastingCondition::Leaving => {
+                if_planted!("unasked-original" => return same_node);
                 // An older release cannot say whether it is the claimant, reached by its former address.
                 let has_moved = !slot.profile.versions.reads_labels()
                     || self

@@ -6,6 +6,7 @@
 //! its checksum is in header fields that they ignore.
 
 use super::frame::{self, Frame, FrameError, FrameKind, HEADER};
+use crate::model::simulation::if_planted;
 use bytes::{Buf, Bytes, BytesMut};
 
 /// The size of a frame's checksums.
@@ -67,6 +68,7 @@ impl CheckedReader {
         let Some(frame) = frame::read_frame(input, limit)? else {
             return Ok(None);
         };
+        if_planted!("unchecked-frames" => self.body_sum = Some(crc32fast::hash(&frame.body)));
         if self.body_sum.take() != Some(crc32fast::hash(&frame.body)) {
             return Err(FrameError::Checksum);
         }

@@ -11,6 +11,7 @@
 use super::Integrity;
 use super::messages::{IntegrityRequest, LogReport};
 use super::outline::LogPoint;
+use crate::model::simulation::if_planted;
 use crate::model::{Index, NodeId};
 use crate::raft::handle::Raft;
 use crate::raft::network::PeerError;
@@ -116,6 +117,7 @@ impl<R: Runtime> Integrity<R> {
 
 impl<R: Runtime> Raft<R> {
     pub(super) async fn accept_loss(&self, last: LogPoint) -> io::Result<()> {
+        if_planted!("forgotten-loss" => return Ok(()));
         // The notice may arrive after the entries.
         let own = self.0.core.data_metrics().borrow_watched().last_log;
         if own.map(LogPoint::of::<R>) >= Some(last) {

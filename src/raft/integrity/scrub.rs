@@ -4,6 +4,7 @@
 //! writes beside a damaged record: it takes a new snapshot, and purges the damaged segments. Only an entry that is yet
 //! to be applied or replicated is fetched from another server.
 
+use crate::model::simulation::if_planted;
 use crate::model::{IncidentKind, Instant};
 use crate::raft::compaction;
 use crate::raft::handle::{Raft, RaftInner};
@@ -90,6 +91,7 @@ impl<R: Runtime> Raft<R> {
 
     /// Reads the snapshots and the log, and adds to `damage`. Returns the bytes read.
     async fn scrub(&self, damage: &mut FileDamage) -> io::Result<u64> {
+        if_planted!("no-scrub" => return Ok(0));
         let integrity = &self.0.integrity;
         let snapshots = self.0.snapshots.clone();
         let (mut bytes, damaged) = R::spawn_blocking(move || snapshots.scrub()).await??;

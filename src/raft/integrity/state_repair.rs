@@ -7,6 +7,7 @@
 
 use super::evidence;
 use super::messages::{RepairReadiness, StateHash};
+use crate::model::simulation::if_planted;
 use crate::model::{IncidentKind, Index, Instant, NodeId};
 use crate::raft::handle::Raft;
 use crate::raft::types::Payload;
@@ -57,6 +58,7 @@ impl<R: Runtime> Raft<R> {
     }
 
     pub(super) fn accept_divergence(&self, hash: StateHash, donor: Option<NodeId>) {
+        if_planted!("ignored-divergence" => return);
         if !self.has_reported(hash) {
             return;
         }

@@ -5,7 +5,7 @@ use crate::plan::fault_kind::FaultKind::{
     Clock, Clog, DiskErrors, DiskFull, Freeze, PowerLoss, ProcessCrash, Protocol, Rename, Reset,
     Transfer,
 };
-use crate::plan::{Logs, ScenarioOverrides};
+use crate::plan::{FaultKind, Logs, ScenarioOverrides};
 
 /// Each with its name, its scenario, the invariants that must detect it, and the seed limit.
 pub const ALL: &[Planted] = &[
@@ -172,6 +172,23 @@ pub const ALL: &[Planted] = &[
         .about("servers that return at new addresses redial known client agents only at random"),
     planted("forgotten-server-answer", "catalog", &["C7-index-rises"], 0)
         .about("a client agent forgets a response that bypassed its cache, and later returns a lower index"),
+    planted("any-cluster", "integrity", &["J6-clusters-stay-apart"], 10)
+        .only(&[FaultKind::SecondCluster])
+        .about("gossip ignores the cluster's ID, so two pools with one datacenter name merge"),
+    planted("unasked-original", "integrity", &["J7-clone-takes-nothing"], 10)
+        .only(&[FaultKind::Clone])
+        .about("a node ID at a new address takes over, although the node still answers at its old one"),
+    planted("unchecked-frames", "integrity", &["R18-no-false-alarm", "R3-log-matching", "K1-linearizable", "M1-no-panic"], 10)
+        .only(&[FaultKind::StreamCorruption])
+        .about("the checksum of an RPC frame's body is not verified"),
+    planted("forgotten-loss", "reverted-voter", &["F14-reverted-voter-abstains"], 5)
+        .about("a server votes although its leader has told it that it lost acknowledged entries"),
+    planted("no-scrub", "integrity", &["F12-damage-is-repaired"], 20)
+        .only(&[FaultKind::Rot])
+        .about("a running server never reads its files, so rot stays until it restarts"),
+    planted("ignored-divergence", "integrity", &["F12-damage-is-repaired"], 10)
+        .only(&[FaultKind::Divergence])
+        .about("a server keeps a state that differs from the majority's"),
 ];
 
 /// Faults that older plan files may plant, but that violate no invariant: `late-failure-news` costs at most 250 ms of
