@@ -28,7 +28,12 @@ pub const PROFILE: FaultProfile = FaultProfile {
     afterwards: Duration::from_secs(8),
     clients: 0,
     pause: 500..5_000,
-    kinds: &[FaultKind::COMMON, FaultKind::SELDOM, FaultKind::ROUGH],
+    kinds: &[
+        FaultKind::COMMON,
+        FaultKind::SELDOM,
+        FaultKind::ROUGH,
+        FaultKind::DAMAGE,
+    ],
     jobs: &["user"],
     prefix: workload::PREFIX,
     finish: |plan, _| {
