@@ -198,7 +198,7 @@ fn a_server_whose_identity_or_log_is_gone_does_not_start_as_another() {
     fs::write(folder.join("node-id"), id).expect("written");
     let (log, away) = (folder.join("raft/wal"), site.folder.join("away"));
     fs::rename(&log, &away).expect("moved");
-    assert_says(&refusal(&agent), &["raft/wal", "missing", "join again"]);
+    assert_says(&refusal(&agent), &["raft/wal", "missing", "new data_dir"]);
     fs::remove_dir(&log).ok();
     fs::rename(&away, &log).expect("moved back");
     let claim = fs::read(folder.join("raft/claim")).expect("a claim");
