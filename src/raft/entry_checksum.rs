@@ -1,7 +1,7 @@
 //! The checksum that goes with a command from its proposer to every disk.
 //!
-//! Frames and log records have checksums of their own, but each is computed anew from whatever is in memory. This one is
-//! computed once, so it also covers the time in between. Entries have it from format level 5 on.
+//! Frames and log records have checksums of their own, but each is computed anew from whatever is in memory. This one
+//! is computed once, so it also covers the time in between. Entries have it from format level 5 on.
 
 use super::types::{LogEntry, Payload};
 use super::wire::layout::CHECKED_COMMAND_TAG;

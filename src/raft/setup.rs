@@ -5,7 +5,7 @@ use super::election::ElectionTimer;
 use super::errors::OpenError;
 use super::fence::VoteFence;
 use super::handle::{OpenRaft, Raft, RaftInner};
-use super::integrity::{Integrity, PeerClient, Safeguards, ServerStanding};
+use super::integrity::{Integrity, PeerClient, ReplicaStanding, Safeguards};
 use super::leadership::Leadership;
 use super::log_disk::LogDisk;
 use super::network::{PeerCalls, PeerNetwork, SharedByPeers};
@@ -180,9 +180,9 @@ impl<R: Runtime> Raft<R> {
 
 async fn read_standing<R: Runtime, L: RaftLogStorage<Types<R>>, P>(
     setup: &mut LogSetup<R, L, P>,
-) -> io::Result<ServerStanding> {
+) -> io::Result<ReplicaStanding> {
     let vote = setup.log.get_log_reader().await.read_vote().await?;
-    ServerStanding::load(&setup.disk, vote.map_or(0, |vote| vote.leader_id.term))
+    ReplicaStanding::load(&setup.disk, vote.map_or(0, |vote| vote.leader_id.term))
 }
 
 /// Reads the newest snapshot, and reconciles the log with it and with `peers.json`.

@@ -1,7 +1,7 @@
 //! Kinds of faults, and how each is generated from a seed.
 
 use crate::plan::{Plan, ScheduledFault};
-use crate::record::fault::{CloneEnd, Crowd, DataFile, Encounter, Traffic};
+use crate::record::fault::{CloneEnd, Crowd, Encounter, RottingFile, Traffic};
 use crate::record::syntax::words;
 use crate::record::{Crash, Fault, FaultTarget, HostId, Prng};
 use std::ops::Range;
@@ -562,15 +562,15 @@ impl FaultGenerator<'_> {
     /// Damages one agent, or every server in a place of its own. Half of the time they are down meanwhile.
     fn spoiled_files(
         &mut self,
-        spoil: fn(FaultTarget, DataFile, u32) -> Fault,
+        spoil: fn(FaultTarget, RottingFile, u32) -> Fault,
     ) -> Vec<ScheduledFault> {
         let file = self.rng.weighted([
-            (3, DataFile::Log),
-            (2, DataFile::Snapshot),
-            (2, DataFile::Other),
+            (3, RottingFile::Log),
+            (2, RottingFile::Snapshot),
+            (2, RottingFile::Other),
         ]);
         let hosts = match file {
-            DataFile::Other => vec![self.agent],
+            RottingFile::Other => vec![self.agent],
             _ if self.rng.chance(250_000) => self.shuffled(self.plan.servers.clone()),
             _ => vec![self.server],
         };

@@ -136,9 +136,9 @@ pub enum Fault {
     /// The host loses power, and restarts from the last copy of its disk.
     RevertDisk(HostId),
     /// A bit of a file flips. The number selects the place.
-    Rot(FaultTarget, DataFile, u32),
+    Rot(FaultTarget, RottingFile, u32),
     /// A sector of a file cannot be read until it is overwritten. The number selects the place.
-    BadSector(FaultTarget, DataFile, u32),
+    BadSector(FaultTarget, RottingFile, u32),
     /// With the next write of a key, the server's state gains a key that is in no log.
     AlterState(FaultTarget),
     /// A copy of the host runs at another address.
@@ -283,7 +283,7 @@ pub enum Crash {
 
 /// A class of files in a data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DataFile {
+pub enum RottingFile {
     /// The segments of Raft's log.
     Log,
     /// Raft's snapshots.
@@ -292,7 +292,7 @@ pub enum DataFile {
     Other,
 }
 
-words!(DataFile, "a kind of file"; "log" => Log, "snapshot" => Snapshot, "other" => Other);
+words!(RottingFile, "a kind of file"; "log" => Log, "snapshot" => Snapshot, "other" => Other);
 
 /// How the clone of a host goes away.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,7 +4,7 @@
 use super::World;
 use super::runtime::disk::DiskState;
 use crate::record::HostId;
-use crate::record::fault::DataFile;
+use crate::record::fault::RottingFile;
 use crate::record::observation::{DiskEvent, OnDisk};
 use muster::model::Index;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,7 @@ pub struct SpoiledFile {
     /// The host of the file.
     pub host: HostId,
     /// The class of the file.
-    pub kind: DataFile,
+    pub kind: RottingFile,
     /// Its path on the disk.
     pub path: String,
     /// Where the defect lies.

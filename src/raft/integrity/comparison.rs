@@ -1,8 +1,8 @@
 //! The leader compares a hash of every server's state.
 //!
 //! The hashes must be of one index. In an idle cluster that is the last one. In a busy one the servers have moved on
-//! when they are asked, so the leader proposes a *checkpoint*: the no-op command, which every release reads. Each server
-//! keeps the state at that entry until it has hashed it. States are immutable, so nothing waits for the hash.
+//! when they are asked, so the leader proposes a *checkpoint*: the no-op command, which every release reads. Each
+//! server keeps the state at that entry until it has hashed it. States are immutable, so nothing waits for the hash.
 
 use super::Integrity;
 use super::messages::{HashReply, IntegrityRequest, RepairReadiness, StateHash};

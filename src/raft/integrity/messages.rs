@@ -129,12 +129,12 @@ pub(super) fn open_reply<T: DeserializeOwned>(body: &[u8]) -> Result<T, codec::C
 mod tests {
     use super::*;
     use crate::model::codec::samples::every_value_comes_back;
-    use crate::raft::integrity::ServerStanding;
+    use crate::raft::integrity::ReplicaStanding;
 
     #[test]
     fn every_value_that_is_written_reads_back() {
         every_value_comes_back::<(Option<NodeId>, IntegrityRequest)>("integrity request");
         every_value_comes_back::<(LogReport, HashReply)>("integrity reply");
-        every_value_comes_back::<ServerStanding>("standing");
+        every_value_comes_back::<ReplicaStanding>("standing");
     }
 }

@@ -24,7 +24,7 @@ mod state_repair;
 pub(super) use outline::{LogOutline, LogPoint};
 pub(super) use peers::PeerClient;
 pub(crate) use rebuild::{LogRebuild, RebuildError};
-pub(super) use standing::ServerStanding;
+pub(super) use standing::ReplicaStanding;
 
 use super::handle::{Raft, RaftInner};
 use super::leadership::RaftRole;
@@ -55,10 +55,10 @@ pub(super) struct Integrity<R: Runtime> {
     peers: PeerClient,
     disk: R::Disk,
     notes: Mutex<IntegrityNotes>,
-    /// A copy of [`ServerStanding::is_quarantined`] that reads can check without a lock.
+    /// A copy of [`ReplicaStanding::is_quarantined`] that reads can check without a lock.
     is_quarantined: AtomicBool,
     /// The standing that is on disk.
-    saved: tokio::sync::Mutex<ServerStanding>,
+    saved: tokio::sync::Mutex<ReplicaStanding>,
     /// Held while snapshots are written or the log is purged.
     pub(super) files: tokio::sync::Mutex<()>,
     /// Held during a comparison of all states.
@@ -72,7 +72,7 @@ pub(super) struct Integrity<R: Runtime> {
 
 #[derive(Default)]
 struct IntegrityNotes {
-    standing: ServerStanding,
+    standing: ReplicaStanding,
     /// Whether so many voters have lost entries that the others are no quorum.
     is_deadlocked: bool,
     /// The state at the last checkpoint entry, until it is hashed.
@@ -94,7 +94,7 @@ impl<R: Runtime> Integrity<R> {
         safeguards: Safeguards<R>,
         peers: PeerClient,
         disk: R::Disk,
-        standing: ServerStanding,
+        standing: ReplicaStanding,
     ) -> Integrity<R> {
         let integrity = Integrity {
             incidents: safeguards.incidents,

@@ -74,8 +74,8 @@ impl LogOutline {
 
     /// Adds what another log shows about this one, whose end stays as it is.
     ///
-    /// One leader wrote all entries of a term. So two logs that both have some are equal up to the first of them (Raft's
-    /// log matching property).
+    /// One leader wrote all entries of a term. So two logs that both have some are equal up to the first of them
+    /// (Raft's log matching property).
     pub(super) fn learn_from(&mut self, other: &LogOutline) {
         let Some(&shared) = self.0.keys().rfind(|term| other.0.contains_key(term)) else {
             return;

@@ -9,7 +9,7 @@ use super::outline::{LogOutline, LogPoint};
 use super::peers::PeerClient;
 use super::rebuild_plan::RebuildPlan;
 use super::serve::{chunk_reply, entries_reply, offer_reply};
-use super::standing::ServerStanding;
+use super::standing::ReplicaStanding;
 use crate::model::{IncidentKind, Index, NodeId};
 use crate::raft::config::VOTE_TIMEOUT;
 use crate::raft::network::PeerCalls;
@@ -55,7 +55,7 @@ pub(crate) struct LogRebuild<R: Runtime> {
     id: NodeId,
     survey: LogSurvey,
     vote: Option<Vote<R>>,
-    standing: ServerStanding,
+    standing: ReplicaStanding,
     /// The last intact configuration entry.
     configuration: ReportedConfiguration,
     snapshots: SnapshotStore<R>,
@@ -93,7 +93,7 @@ impl<R: Runtime> LogRebuild<R> {
             .map(wal::decode_vote::<R>)
             .transpose()?;
         let standing =
-            ServerStanding::load(snapshots.disk(), vote.map_or(0, |vote| vote.leader_id.term))?;
+            ReplicaStanding::load(snapshots.disk(), vote.map_or(0, |vote| vote.leader_id.term))?;
 
         let mut configuration = ReportedConfiguration::default();
         for entry in survey.entries.values().rev() {

@@ -1,8 +1,8 @@
 //! Which log and which vote a damaged server may take in place of its own.
 //!
-//! The server has made promises: it holds the entries that it acknowledged, and it votes once in a term. A log keeps the
-//! first if it has every committed entry that the old one had. By the argument for Raft's election restriction, three
-//! logs do:
+//! The server has made promises: it holds the entries that it acknowledged, and it votes once in a term. A log keeps
+//! the first if it has every committed entry that the old one had. By the argument for Raft's election restriction,
+//! three logs do:
 //!
 //! - its own, with the holes filled;
 //! - any log whose end is at least as new as that of its own;

@@ -130,8 +130,8 @@ impl<R: Runtime> Raft<R> {
         self.0.integrity.save_standing().await
     }
 
-    /// The last entry committed here, if a log with the entries `shown` cannot hold it. openraft does not check that: it
-    /// assumes that all logs match up to its commit index.
+    /// The last entry committed here, if a log with the entries `shown` cannot hold it. openraft does not check that:
+    /// it assumes that all logs match up to its commit index.
     pub(in crate::raft) fn contradicted_by(
         &self,
         mut shown: impl Iterator<Item = LogId<R>>,

@@ -14,7 +14,7 @@ const VERSION: u8 = 1;
 
 /// The default is a server in good standing.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::raft) struct ServerStanding {
+pub(in crate::raft) struct ReplicaStanding {
     /// It has lost acknowledged entries up to this one. An index of [`Index::MAX`] stands for an unknown one.
     pub(super) lost: Option<LogPoint>,
     /// It has committed this entry, and a later leader lacks it.
@@ -23,17 +23,17 @@ pub(in crate::raft) struct ServerStanding {
     pub(super) diverged: Option<Index>,
 }
 
-impl ServerStanding {
+impl ReplicaStanding {
     pub(super) fn is_quarantined(&self) -> bool {
         self.contradicted.is_some() || self.diverged.is_some()
     }
 
     /// Reads the standing of a server whose vote is of `term`.
-    pub(in crate::raft) fn load(disk: &impl Disk, term: u64) -> io::Result<ServerStanding> {
+    pub(in crate::raft) fn load(disk: &impl Disk, term: u64) -> io::Result<ReplicaStanding> {
         let bytes = match disk.read(FILE) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Ok(ServerStanding::default());
+                return Ok(ReplicaStanding::default());
             }
             Err(error) if is_media_error(&error) => Vec::new(),
             Err(error) => return Err(error),
@@ -47,17 +47,17 @@ impl ServerStanding {
         }
 
         // The other two faults are found again. A loss is not, once its leader is gone.
-        Ok(ServerStanding {
+        Ok(ReplicaStanding {
             lost: Some(LogPoint {
                 term,
                 index: Index::MAX,
             }),
-            ..ServerStanding::default()
+            ..ReplicaStanding::default()
         })
     }
 
     pub(in crate::raft) async fn store(&self, disk: &impl Disk) -> io::Result<()> {
-        if *self == ServerStanding::default() {
+        if *self == ReplicaStanding::default() {
             return match disk.remove(FILE) {
                 Ok(()) => disk.sync_dir("").await,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -72,12 +72,12 @@ impl ServerStanding {
 }
 
 impl<R: Runtime> Integrity<R> {
-    pub(super) fn standing(&self) -> ServerStanding {
+    pub(super) fn standing(&self) -> ReplicaStanding {
         self.notes().standing
     }
 
     /// Changes the standing with immediate effect, and reports that. The background task saves it.
-    pub(super) fn change_standing(&self, change: impl FnOnce(&mut ServerStanding)) {
+    pub(super) fn change_standing(&self, change: impl FnOnce(&mut ReplicaStanding)) {
         let mut notes = self.notes();
         change(&mut notes.standing);
         let standing = notes.standing;

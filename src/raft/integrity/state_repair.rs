@@ -1,9 +1,9 @@
 //! Replaces a state that differs from the majority's.
 //!
 //! The server is *quarantined*: it answers nothing from its state and does not lead. Its log and its vote are not in
-//! doubt, so it goes on replicating and voting, and a false alarm costs no quorum. It fetches a snapshot, replays its own
-//! log on that, and swaps the result in between two entries. openraft sees nothing of it. The quarantine ends only when
-//! a later comparison agrees.
+//! doubt, so it goes on replicating and voting, and a false alarm costs no quorum. It fetches a snapshot, replays its
+//! own log on that, and swaps the result in between two entries. openraft sees nothing of it. The quarantine ends only
+//! when a later comparison agrees.
 
 use super::evidence;
 use super::messages::{RepairReadiness, StateHash};

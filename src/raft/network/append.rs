@@ -148,7 +148,8 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
                 let lost = self.matching().lost_with(prev);
                 if let Some(last) = lost {
                     self.report_loss(last).await?;
-                    // The append may have been shortened by what the follower had, so the reply is not one to openraft's.
+                    // The append may have been shortened by what the follower had, so the reply is not one to
+                    // openraft's.
                     return Err(rpc_error(PeerError::Refused(
                         "it has lost entries".to_owned(),
                     )));

@@ -90,7 +90,7 @@ pub(super) async fn obey<R: Runtime, L: RaftLogStorage<Types<R>>>(
             .await
             .map_err(failed)?;
         // The operator has chosen what this server holds, whatever it lacks.
-        super::integrity::ServerStanding::default()
+        super::integrity::ReplicaStanding::default()
             .store(disk)
             .await
             .map_err(failed)?;

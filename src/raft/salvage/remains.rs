@@ -146,6 +146,7 @@ impl<R: Runtime> ServerRemains<R> {
         in_snapshot.or_else(|| {
             committed.find_map(|(_, (_, payload))| match payload {
                 Payload::<R>::Normal(Stamped {
+                    checksum: None,
                     command: Command::NameCluster(id),
                     ..
                 }) => Some(*id),

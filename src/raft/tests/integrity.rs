@@ -24,14 +24,14 @@ use std::time::Duration;
 const A_WHILE: Duration = Duration::from_secs(20);
 
 #[derive(Clone)]
-enum Process {
+enum ServerPhase {
     Rebuilding(Arc<LogRebuild<Tokio>>),
     Running(Raft<Tokio>),
 }
 
 #[derive(Default)]
 struct Links {
-    processes: BTreeMap<SocketAddr, Process>,
+    processes: BTreeMap<SocketAddr, ServerPhase>,
     /// Servers that get no append with a [`marked`] value.
     starved: BTreeSet<SocketAddr>,
     /// Whether the next such append arrives with a flipped bit.
@@ -63,13 +63,13 @@ impl PeerCalls for Transport {
         };
 
         let handling = match process.ok_or(PeerError::Unreachable("down".to_owned()))? {
-            Process::Running(raft) => {
+            ServerPhase::Running(raft) => {
                 async move { raft.handle_rpc(method, body.into()).await }.boxed()
             }
-            Process::Rebuilding(rebuild) if method == method::INTEGRITY => {
+            ServerPhase::Rebuilding(rebuild) if method == method::INTEGRITY => {
                 async move { rebuild.handle_rpc(&body).await }.boxed()
             }
-            Process::Rebuilding(_) => return Err(PeerError::Refused("rebuilding".to_owned())),
+            ServerPhase::Rebuilding(_) => return Err(PeerError::Refused("rebuilding".to_owned())),
         };
         Tokio::spawn(handling)
             .await
@@ -151,7 +151,7 @@ impl Servers {
                     wal: Some(wal.clone()),
                 };
                 match Raft::open_guarded(setup, safeguards).await {
-                    Ok(raft) => return self.run(n, Process::Running(raft)),
+                    Ok(raft) => return self.run(n, ServerPhase::Running(raft)),
                     Err(_) => wal.closed().await,
                 }
             }
@@ -163,8 +163,10 @@ impl Servers {
                 self.incidents[n].clone(),
             );
             let rebuild = Arc::new(rebuild.await.unwrap());
-            self.run(n, Process::Rebuilding(rebuild.clone()));
-            rebuild.run(|| async { Vec::new() }.boxed()).await.unwrap();
+            self.run(n, ServerPhase::Rebuilding(rebuild.clone()));
+            // The only configuration entry may be the damaged one.
+            let join_addresses = || async { (1..=3).map(addr).collect() }.boxed();
+            rebuild.run(join_addresses).await.unwrap();
         }
         panic!("a rebuilt log does not open");
     }
@@ -173,7 +175,7 @@ impl Servers {
         self.transport.0.lock().unwrap()
     }
 
-    fn run(&self, n: usize, process: Process) {
+    fn run(&self, n: usize, process: ServerPhase) {
         self.links().processes.insert(addr(n as u64 + 1), process);
     }
 
@@ -189,8 +191,8 @@ impl Servers {
 
     fn running(&self, n: usize) -> Option<Raft<Tokio>> {
         match self.links().processes.get(&addr(n as u64 + 1))? {
-            Process::Running(raft) => Some(raft.clone()),
-            Process::Rebuilding(_) => None,
+            ServerPhase::Running(raft) => Some(raft.clone()),
+            ServerPhase::Rebuilding(_) => None,
         }
     }
 

@@ -103,7 +103,7 @@ fn a_log_whose_beginning_is_in_no_readable_snapshot_refuses_to_open_and_names_th
         assert!(matches!(refused, OpenError::SnapshotMissing { .. }));
         let text = refused.to_string();
         assert!(
-            text.contains(&newest) && text.contains("checksum") && text.contains("backup"),
+            text.contains(&newest) && text.contains("checksum") && text.contains("salvage"),
             "{text}"
         );
     });

@@ -174,8 +174,8 @@ impl SegmentSeal {
 
     /// A seal that opens the records of a segment whose header is damaged.
     ///
-    /// A CRC is linear, so the first record's checksum determines 32 bits that act like the lost secret. The second record
-    /// confirms them.
+    /// A CRC is linear, so the first record's checksum determines 32 bits that act like the lost secret. The second
+    /// record confirms them.
     pub(super) fn reconstruct(number: u64, bytes: &[u8]) -> Option<SegmentSeal> {
         let records = bytes.get(RECORDS as usize..)?;
         let (_, length) = claim(records)?;

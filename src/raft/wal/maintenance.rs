@@ -95,7 +95,8 @@ impl<R: Runtime> WalHandle<R> {
         self.reader.is_unreadable(index)
     }
 
-    /// Waits until readers lack entries. From the first call on they wait for a [`patch`](Self::patch), and do not fail.
+    /// Waits until readers lack entries. From the first call on they wait for a [`patch`](Self::patch), and do not
+    /// fail.
     pub(in crate::raft) async fn unreadable_entries(&self) -> Vec<EntryId> {
         let patches = &self.reader.patches;
         patches.is_served.store(true, Ordering::Release);

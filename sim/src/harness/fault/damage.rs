@@ -7,7 +7,7 @@
 use crate::harness::Nodes;
 use crate::harness::nodes::Condition;
 use crate::harness::run::current_plan;
-use crate::record::fault::DataFile;
+use crate::record::fault::RottingFile;
 use crate::record::observation::OnDisk;
 use crate::record::{HostId, Prng};
 use crate::world::damage::SpoiledFile;
@@ -100,14 +100,14 @@ pub(super) fn alter_state(host: HostId) {
 }
 
 /// Puts `flaw` into a file of this kind, at the place that `number` selects.
-pub(super) fn spoil(nodes: &Nodes, host: HostId, kind: DataFile, number: u32, flaw: Flaw) {
+pub(super) fn spoil(nodes: &Nodes, host: HostId, kind: RottingFile, number: u32, flaw: Flaw) {
     let is_down = nodes.condition(host) == Condition::Dead;
     let mut rng = Prng::new(number.into(), "place", 0);
 
     attempt(host, |w| {
         let place = match kind {
-            DataFile::Log => place_in_log(w, host, flaw, &mut rng),
-            DataFile::Snapshot | DataFile::Other => place_in_file(w, host, kind, &mut rng),
+            RottingFile::Log => place_in_log(w, host, flaw, &mut rng),
+            RottingFile::Snapshot | RottingFile::Other => place_in_file(w, host, kind, &mut rng),
         };
         let Place {
             path,
@@ -133,7 +133,7 @@ pub(super) fn spoil(nodes: &Nodes, host: HostId, kind: DataFile, number: u32, fl
         if is_in_tail {
             w.note_loss(host, OnDisk::Reverted);
         }
-        if kind == DataFile::Snapshot {
+        if kind == RottingFile::Snapshot {
             w.note_loss(host, OnDisk::DamagedSnapshot);
         }
 
@@ -164,7 +164,7 @@ pub(super) fn spoil(nodes: &Nodes, host: HostId, kind: DataFile, number: u32, fl
 /// The log and the snapshots are left to the cluster.
 pub(crate) fn restore_named_files(host: HostId, error: &str) {
     world::with(|w| {
-        for path in paths(w, host, DataFile::Other) {
+        for path in paths(w, host, RottingFile::Other) {
             let disk = &mut w.host(host).disk_state;
             if error.contains(path.trim_start_matches("data/")) && !disk.flaws(&path).is_empty() {
                 disk.mend(&path).expect("it was listed");
@@ -245,26 +245,26 @@ fn give_up(w: &mut World, host: HostId, entries: RangeInclusive<Index>) -> Resul
     Ok(())
 }
 
-fn kind_of(path: &str) -> DataFile {
+fn kind_of(path: &str) -> RottingFile {
     if path.starts_with("data/raft/wal/") {
-        DataFile::Log
+        RottingFile::Log
     } else if path.starts_with("data/raft/snapshots/") {
-        DataFile::Snapshot
+        RottingFile::Snapshot
     } else {
-        DataFile::Other
+        RottingFile::Other
     }
 }
 
-fn paths(w: &World, host: HostId, kind: DataFile) -> Vec<String> {
+fn paths(w: &World, host: HostId, kind: RottingFile) -> Vec<String> {
     let mut paths = w.hosts[&host].disk_state.paths();
     paths.retain(|path| kind_of(path) == kind && !path.ends_with(".tmp"));
     paths
 }
 
-fn place_in_file(w: &World, host: HostId, kind: DataFile, rng: &mut Prng) -> Option<Place> {
+fn place_in_file(w: &World, host: HostId, kind: RottingFile, rng: &mut Prng) -> Option<Place> {
     let paths = paths(w, host, kind);
     let newest = paths.last()?;
-    let path = if kind == DataFile::Snapshot && rng.chance(500_000) {
+    let path = if kind == RottingFile::Snapshot && rng.chance(500_000) {
         newest
     } else {
         rng.pick(&paths)
@@ -353,7 +353,7 @@ fn last_confirmed(w: &World, host: HostId, records: &[LogRecord]) -> u64 {
 fn log_records(w: &World, host: HostId) -> Vec<LogRecord> {
     let mut records: Vec<LogRecord> = Vec::new();
 
-    for path in paths(w, host, DataFile::Log) {
+    for path in paths(w, host, RottingFile::Log) {
         let content = w.hosts[&host]
             .disk_state
             .content(&path)

@@ -5,7 +5,7 @@ use crate::harness::script::eventually;
 use crate::harness::{Cluster, RealAgent};
 use crate::invariants::altered_state::is_altered;
 use crate::plan::Plan;
-use crate::record::fault::DataFile;
+use crate::record::fault::RottingFile;
 use crate::record::{Crash, Fault, HostId};
 use crate::scenarios::joining::is_one_cluster;
 use crate::world;
@@ -93,9 +93,11 @@ fn check_whole(cluster: &Cluster<RealAgent>, plan: &Plan) -> Result<(), String> 
 /// A server needs its newest snapshot, and the entries after it.
 fn check_files(host: HostId, snapshot: Index) -> Result<(), String> {
     let is_needed = |file: &SpoiledFile| match file.kind {
-        DataFile::Log => file.last_entry > Some(snapshot),
-        DataFile::Snapshot => file.last_entry == Some(snapshot) && file.path.ends_with(".snapshot"),
-        DataFile::Other => false,
+        RottingFile::Log => file.last_entry > Some(snapshot),
+        RottingFile::Snapshot => {
+            file.last_entry == Some(snapshot) && file.path.ends_with(".snapshot")
+        }
+        RottingFile::Other => false,
     };
 
     world::with(|w| {

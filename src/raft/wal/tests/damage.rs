@@ -33,7 +33,7 @@ async fn damage_before_the_last_batch_is_refused_by_file_and_offset() {
         RECORDS as usize + HEADER
     );
     assert!(text.contains(&expected), "{text}");
-    assert!(text.contains("remove it from the cluster"), "{text}");
+    assert!(text.contains("Keep this data directory"), "{text}");
 }
 
 #[tokio::test]

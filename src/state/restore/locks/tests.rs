@@ -45,6 +45,7 @@ impl LockingCluster {
     fn apply(&mut self, command: Command) -> Reply {
         self.log += 1;
         let stamped = Stamped {
+            checksum: None,
             at: Timestamp::default(),
             command,
         };
