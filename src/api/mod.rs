@@ -40,6 +40,7 @@ pub mod txn;
 pub mod ui;
 pub(crate) mod upgrade;
 pub mod usage;
+pub mod verification;
 pub mod watch;
 
 pub use base64::from_base64;

@@ -42,7 +42,7 @@ impl FormatLevel {
     pub(crate) const OPTIONAL_FIELDS: FormatLevel = FormatLevel(5);
     /// Required for a restore to take the current locks into account.
     pub(crate) const FENCED_RESTORES: FormatLevel = FormatLevel(5);
-    /// Required for the RPCs that show and finalize an upgrade.
+    /// Required for the RPCs that show and finalize an upgrade, and that verify the servers.
     pub(crate) const UPGRADES: FormatLevel = FormatLevel(5);
     /// The newest level that comes into force as soon as all servers read it. In an upgraded cluster a
     /// later one waits until the upgrade is finalized.

@@ -48,6 +48,7 @@ mod stopping;
 mod stored;
 mod trust;
 mod upgrades;
+mod verify;
 mod views;
 mod waiting;
 mod web_forms;

@@ -8,7 +8,7 @@ use crate::agent::wire::{
     AgentRequest, AgentResponse, FederationResponse, Operation, RaftPeers, Refusal, Relay,
 };
 use crate::api::operator::{PeerSelector, RaftConfiguration, RaftServer};
-use crate::model::{NodeId, Requester, Suffrage};
+use crate::model::{FormatLevel, NodeId, Requester, Suffrage, Verification};
 use crate::raft::{ChangeError, Raft, TransferError};
 use crate::runtime::{Runtime, sleep, timeout};
 use std::time::Duration;
@@ -40,7 +40,7 @@ impl<R: Runtime> Router<R> {
                         addr,
                         &request,
                         Repeat::OnlyIfNotSent,
-                        self.config().rpc_hold_timeout * 2,
+                        self.config().rpc_hold_timeout * 2 + operation.extra_time(),
                     )
                     .await
                 }
@@ -64,6 +64,32 @@ impl<R: Runtime> Router<R> {
                 AttemptEnd::Done(done) => return done,
                 AttemptEnd::Again => self.hold(&mut hold, relay).await?,
             }
+        }
+    }
+
+    /// Has the leader of the datacenter `dc` verify all its servers.
+    pub(crate) async fn verify_servers(
+        &self,
+        requester: &Requester,
+        dc: Option<&str>,
+    ) -> Result<Verification, Refusal> {
+        let federation = self.federation();
+        let is_local = federation.other_datacenter(dc).is_none();
+
+        let outdated = self.servers_announcing_less();
+        if is_local && !outdated.is_empty() && self.format_in_force() < FormatLevel::UPGRADES {
+            return Err(Refusal::Refused(format!(
+                "servers before 0.4.0 cannot be verified: upgrade {} first",
+                outdated.join(", ")
+            )));
+        }
+
+        match federation
+            .operate_in(dc, requester, Operation::Verify)
+            .await?
+        {
+            AgentResponse::Verified(verification) => Ok(verification),
+            other => Err(other.unexpected()),
         }
     }
 
@@ -92,6 +118,10 @@ impl<R: Runtime> Router<R> {
             Operation::Migration(operation) => self.manage_migration(raft, operation).await,
             Operation::Upgrade(operation) => {
                 Box::pin(self.manage_upgrade_here(raft, *operation)).await
+            }
+            Operation::Verify => {
+                let verification = Box::pin(raft.verify_cluster()).await;
+                AttemptEnd::Done(Ok(AgentResponse::Verified(verification)))
             }
             Operation::Health => AttemptEnd::Done(Ok(AgentResponse::Health(
                 self.leader().servers_health::<R>(),

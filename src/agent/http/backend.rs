@@ -17,6 +17,7 @@ use crate::api::monitor::{Level, Monitor};
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
 use crate::api::proxy::ProxyStatus;
 use crate::api::upgrade::{UpgradeOperation, UpgradeStatus};
+use crate::api::verification::VerificationReport;
 use crate::config::{AclSettings, AgentTokenKind, ChangedKeys};
 use crate::gossip::{QuestionSpec, UserEvent};
 use crate::logic::events::EventRing;
@@ -140,6 +141,18 @@ pub trait Backend: Clone + Send + Sync + 'static {
         drop((requester, operation, dc));
         std::future::ready(Err(RequestError::Refused(
             "this backend cannot migrate".to_owned(),
+        )))
+    }
+
+    /// Has every server check its files, and compares their states. Default: it cannot.
+    fn verify_servers(
+        &self,
+        requester: &Requester,
+        dc: Option<String>,
+    ) -> impl Future<Output = Result<VerificationReport, RequestError>> + Send {
+        drop((requester, dc));
+        std::future::ready(Err(RequestError::Refused(
+            "this backend cannot be verified".to_owned(),
         )))
     }
 

@@ -86,6 +86,7 @@ pub(super) enum Endpoint {
     RaftConfiguration,
     RaftPeer,
     RaftTransferLeader,
+    RaftVerify,
     AutopilotConfiguration,
     AutopilotHealth,
     Keyring,
@@ -835,6 +836,11 @@ pub(super) static ROUTES: &[Route] = &[
         "/v1/operator/raft/transfer-leader",
         Endpoint::RaftTransferLeader,
         &[(Verb::Post, OPERATOR_WRITE)],
+    ),
+    route(
+        "/v1/operator/raft/verify",
+        Endpoint::RaftVerify,
+        &[(Verb::Put, OPERATOR_WRITE)],
     ),
     route(
         "/v1/operator/upgrade",

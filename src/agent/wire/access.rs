@@ -54,7 +54,7 @@ impl AgentRequest {
                 Operation::Health | Operation::State | Operation::Configuration => {
                     CallAccess::Needs(Resource::Operator.read(), "")
                 }
-                Operation::RemoveServer(_) | Operation::TransferLeader(_) => {
+                Operation::RemoveServer(_) | Operation::TransferLeader(_) | Operation::Verify => {
                     CallAccess::Needs(Resource::Operator.write(), "")
                 }
                 Operation::Identity(IdentityOperation::ListJoinTokens) => {

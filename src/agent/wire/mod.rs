@@ -27,7 +27,7 @@ use crate::logic::expiry::RenewalResult;
 use crate::logic::query::{Answer, Query, SharedRows};
 use crate::logic::subscriptions::{self, Delta, SubscriptionReply, SubscriptionRequest, ViewState};
 use crate::model::codec::{self, CodecError};
-use crate::model::{FormatLevel, Index, NodeId, Requester, octets};
+use crate::model::{FormatLevel, Index, NodeId, Requester, Verification, octets};
 use crate::raft::{LeaderHint, Server};
 use crate::rpc::{FRAME_BYTES, Method};
 use crate::state::coordinates::Located;
@@ -152,7 +152,7 @@ impl AgentRequest {
                 ..
             } => FormatLevel::IDENTITY,
             AgentRequest::Operate {
-                operation: Operation::Upgrade(_),
+                operation: Operation::Upgrade(_) | Operation::Verify,
                 ..
             } => FormatLevel::UPGRADES,
             AgentRequest::ReadIndex(_) => FormatLevel::FOLLOWER_READS,
@@ -213,6 +213,18 @@ pub(crate) enum Operation {
     Migration(MigrationOperation),
     /// Shows or finalizes an upgrade.
     Upgrade(UpgradeOperation),
+    /// Has every server check its files, and compares their states.
+    Verify,
+}
+
+impl Operation {
+    /// How long the leader may work on it beyond the usual timeout.
+    pub(crate) fn extra_time(&self) -> Duration {
+        match self {
+            Operation::Verify => Duration::from_secs(75),
+            _ => Duration::ZERO,
+        }
+    }
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -246,6 +258,7 @@ pub(crate) enum AgentResponse {
     /// A log position, which a restore does not shift.
     ReadIndex(Index),
     Upgrade(UpgradeStatus),
+    Verified(Verification),
 }
 
 impl AgentResponse {

@@ -5,6 +5,7 @@ pub(super) mod raft;
 mod salvage;
 mod upgrade;
 mod usage;
+mod verify;
 
 use super::call::{Action, CliCommand};
 use super::client::{CLIENT_FLAGS, DATACENTER, SERVER_FLAGS};
@@ -66,6 +67,14 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         example: "",
         flags: || [raft::TRANSFER_FLAGS, CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(raft::transfer_leader),
+    },
+    CliCommand {
+        name: "operator raft verify",
+        arguments: "",
+        about: "Checks the files of all servers, and compares their states.",
+        example: "",
+        flags: || [&[FORMAT], CLIENT_FLAGS, DATACENTER].concat(),
+        action: Action::Report(verify::run),
     },
     CliCommand {
         name: "operator upgrade finalize",

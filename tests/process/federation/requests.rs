@@ -30,6 +30,10 @@ fn one_join_lets_every_agent_use_the_other_datacenter() {
     assert_eq!(printed(client, "catalog datacenters", &[]), "dc1\ndc2\n");
     has(&printed(&far, "members", &["-wan"]), "n2.dc1");
     has(
+        &printed(client, "operator raft verify", &["-datacenter=dc2"]),
+        "n9 ",
+    );
+    has(
         &printed(client, "kv put", &["-datacenter=dc2", "k", "1"]),
         "Success",
     );

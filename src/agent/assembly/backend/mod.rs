@@ -30,6 +30,7 @@ use crate::api::operator::{
 use crate::api::proxy::ProxyStatus;
 use crate::api::read::{ReadMode, ReadOptions};
 use crate::api::upgrade::{UpgradeOperation, UpgradeStatus};
+use crate::api::verification::VerificationReport;
 use crate::config::{AclSettings, AgentTokenKind, ChangedKeys};
 use crate::gossip::{QuestionSpec, UserEvent};
 use crate::logic::events::EventRing;
@@ -298,6 +299,16 @@ impl<R: Runtime> Backend for Agent<R> {
             AgentResponse::Migration(status) => Ok(*status),
             other => Err(unlike(&other)),
         }
+    }
+
+    async fn verify_servers(
+        &self,
+        requester: &Requester,
+        dc: Option<String>,
+    ) -> Result<VerificationReport, RequestError> {
+        let router = self.router().within_rate()?;
+        let verification = router.verify_servers(requester, dc.as_deref()).await?;
+        Ok(VerificationReport::of(verification))
     }
 
     async fn manage_upgrade(

@@ -113,6 +113,10 @@ impl<R: Runtime> Federation<'_, R> {
                     | Operation::Upgrade(crate::api::upgrade::UpgradeOperation::Finalize),
                 ..
             } => (Delivery::Once, usual * 2),
+            AgentRequest::Operate {
+                operation: operation @ Operation::Verify,
+                ..
+            } => (Delivery::InTurn, usual * 2 + operation.extra_time()),
             AgentRequest::Operate { .. } => (Delivery::Hedged, usual),
             AgentRequest::SaveSnapshot { .. }
             | AgentRequest::Federation(FailOver { .. } | AclChanges(_)) => {

@@ -173,6 +173,7 @@ async fn answer_other<R: Runtime, B: Backend>(
         Endpoint::ConfigEntries => absent::config_entries(call),
         Endpoint::RaftConfiguration => operator::raft_configuration(call).await,
         Endpoint::RaftPeer => operator::remove_peer(call).await,
+        Endpoint::RaftVerify => Box::pin(operator::verify(call)).await,
         Endpoint::RaftTransferLeader => operator::transfer_leader(call).await,
         Endpoint::AutopilotConfiguration if call.verb == Verb::Get => {
             operator::autopilot_configuration(call).await

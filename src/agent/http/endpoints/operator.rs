@@ -58,6 +58,16 @@ pub(super) async fn transfer_leader<B: Backend>(
     Ok(reply::json(call.layout, &TransferLeader { success: true }))
 }
 
+pub(super) async fn verify<B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
+    let report = call
+        .backend
+        .verify_servers(call.requester, call.dc())
+        .await?;
+    Ok(reply::json(call.layout, &report))
+}
+
 pub(super) async fn upgrade<B: Backend>(
     call: &RequestContext<'_, B>,
 ) -> Result<HttpReply, ApiError> {
