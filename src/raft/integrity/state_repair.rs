@@ -98,7 +98,9 @@ impl<R: Runtime> Raft<R> {
         if integrity.standing().diverged.is_none() {
             return;
         }
-        if self.repair_readiness() == RepairReadiness::Disabled {
+        // A state that differs because its log does is not wrong: it has the last copy of some writes.
+        let has_own_history = integrity.standing().contradicted.is_some();
+        if has_own_history || self.repair_readiness() == RepairReadiness::Disabled {
             return self.end_quarantine();
         }
 
@@ -173,6 +175,12 @@ impl<R: Runtime> Raft<R> {
 
         // openraft's snapshot must never be ahead of its state machine.
         self.applied_soon(index).await?;
+        if self.contradicted_by(meta.last_log_id.into_iter()).is_some() {
+            return Err(io::Error::other(
+                "its snapshot lacks entries that are committed here",
+            ));
+        }
+
         self.0.snapshots.adopt_received(meta, file).await?;
         self.0.snapshots.drop_older()?;
         Ok((index, state))
