@@ -1,6 +1,6 @@
 //! The checksum that goes with a command from its proposer to every disk.
 //!
-//! Frames and log records have checksums of their own, but each is computed anew from whatever is in memory. This one
+//! Frames and log records have checksums of their own, but each is recomputed from whatever is in memory. This one
 //! is computed once, so it also covers the time in between. Entries have it from format level 5 on.
 
 use super::types::{LogEntry, Payload};
