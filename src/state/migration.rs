@@ -5,6 +5,7 @@
 
 use super::acl::{AclCommand, AclRow, AclRowId};
 use super::nodes::NodeSpec;
+use super::restore::ReplacementKind;
 use super::{
     AppliedAt, CatalogCommand, Command, QueryCommand, State, TxnOp, catalog, queries, sessions,
 };
@@ -328,8 +329,15 @@ impl State {
             ..self.clone()
         };
         // Consul's locks are current, so nothing is rolled back.
-        self.replace(log, at.at, restore, merged, false, touched)
-            .settled()?;
+        self.replace(
+            log,
+            at.at,
+            restore,
+            merged,
+            ReplacementKind::Verbatim,
+            touched,
+        )
+        .settled()?;
         let at = AppliedAt {
             index: self.restored_at(),
             ..at

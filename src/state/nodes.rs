@@ -416,6 +416,26 @@ fn claim(
     })
 }
 
+/// Gives the node with the lowercase name `folded` an ID that no node has. It keeps its other rows.
+pub(super) fn change_id(
+    state: &mut State,
+    index: Index,
+    folded: &str,
+    id: NodeId,
+    touched: &mut Touched,
+) {
+    assert!(state.nodes.with_id(id).is_none(), "IDs are unique");
+    let Some(slot) = state.nodes.rows.get(folded).cloned() else {
+        return;
+    };
+
+    let mut spec = slot.row.spec.clone();
+    if let Some(former) = spec.id.replace(id) {
+        state.nodes.names.remove(&former);
+    }
+    write(state, index, Some(&slot), spec, touched);
+}
+
 /// Writes a node's row and returns its key. If the key changed, the caller moves the node's other rows.
 pub(super) fn write(
     state: &mut State,

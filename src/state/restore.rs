@@ -74,6 +74,15 @@ optional_fields! {
     }
 }
 
+/// How a state that replaces another treats locks: see [`locks`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ReplacementKind {
+    /// It changes none, as in a migration, or while older servers apply the same entry.
+    Verbatim,
+    NewCluster,
+    InPlace,
+}
+
 /// A restore in progress.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct RestoreInProgress {
@@ -163,9 +172,8 @@ impl State {
             RestoreCommand::Commit { restore } => {
                 self.take_staged(*restore)
                     .map_or_else(Reply::Refused, |state| {
-                        let is_in_place = self.format >= FormatLevel::FENCED_RESTORES
-                            && locks::may_have_had_locks(self);
-                        self.replace(log, at, *restore, state, is_in_place, touched)
+                        let kind = self.kind_of_restore();
+                        self.replace(log, at, *restore, state, kind, touched)
                     })
             }
             RestoreCommand::Forget { restore } => Reply::Took(
@@ -173,6 +181,16 @@ impl State {
                     .take_if(|on| on.restore == *restore)
                     .is_some(),
             ),
+        }
+    }
+
+    fn kind_of_restore(&self) -> ReplacementKind {
+        if self.format < FormatLevel::FENCED_RESTORES {
+            ReplacementKind::Verbatim
+        } else if locks::may_have_had_locks(self) {
+            ReplacementKind::InPlace
+        } else {
+            ReplacementKind::NewCluster
         }
     }
 
@@ -226,7 +244,7 @@ impl State {
         now: Timestamp,
         restore: u128,
         mut state: State,
-        is_in_place: bool,
+        kind: ReplacementKind,
         touched: &mut Touched,
     ) -> Reply {
         let last = state.last_change();
@@ -240,7 +258,9 @@ impl State {
             ahead: at - log,
             restored_at: at,
             last: restore,
-            optional: LineageFields { is_in_place },
+            optional: LineageFields {
+                is_in_place: kind == ReplacementKind::InPlace,
+            },
         });
 
         let applied = AppliedAt {
@@ -248,8 +268,12 @@ impl State {
             at: now,
             format: self.format,
         };
-        if is_in_place {
-            locks::carry_over(self, &mut state, applied, touched);
+        match kind {
+            ReplacementKind::Verbatim => {}
+            ReplacementKind::NewCluster => {
+                locks::adopt_rebuilt_nodes(self, &mut state, at, touched)
+            }
+            ReplacementKind::InPlace => locks::carry_over(self, &mut state, applied, touched),
         }
         state.kv.history.begin_at(at);
 

@@ -128,6 +128,24 @@ impl Kv {
         true
     }
 
+    /// Gives the lock on `key` a token above all earlier ones, also those of `old`, which a restore replaces.
+    pub(in crate::state) fn renew_token(
+        &mut self,
+        key: &Key,
+        old: &Kv,
+        index: Index,
+        timers: &mut Timers,
+        touched: &mut Touched,
+    ) {
+        let mut entry = Entry::clone(self.entries.get(key).expect("the key is locked"));
+        let replaced = old.get(key).map_or(0, |newer| newer.lock_index());
+        let lock_index = entry.lock_index().max(replaced) + 1;
+
+        entry.hold.get_or_insert_default().lock_index = lock_index;
+        entry.create_index = index;
+        self.put_restored(entry, index, timers, touched);
+    }
+
     /// Raises each key's lock index to the one that it has in `old`, which a restore replaces.
     pub(in crate::state) fn raise_lock_indexes(
         &mut self,
@@ -148,14 +166,25 @@ impl Kv {
 
             let mut entry = Entry::clone(behind);
             entry.hold.get_or_insert_default().lock_index = newer.lock_index();
-            entry.modify_index = index;
-
-            if let Some(ttl) = entry.ttl() {
-                timers.set(Timer::Key(entry.key.clone()), ttl, index, touched);
-            }
-            self.entries.insert(Arc::new(entry));
-            self.index = index;
+            self.put_restored(entry, index, timers, touched);
         }
+    }
+
+    /// Stores an entry that a restore has changed. The history begins after it.
+    fn put_restored(
+        &mut self,
+        mut entry: Entry,
+        index: Index,
+        timers: &mut Timers,
+        touched: &mut Touched,
+    ) {
+        entry.modify_index = index;
+        if let Some(ttl) = entry.ttl() {
+            timers.set(Timer::Key(entry.key.clone()), ttl, index, touched);
+        }
+
+        self.entries.insert(Arc::new(entry));
+        self.index = index;
     }
 
     /// Releases the locks on these keys. Like any change, this restarts their TTLs.

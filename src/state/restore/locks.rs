@@ -1,19 +1,24 @@
-//! What a restore in place does to locks.
+//! What a restore does to locks.
 //!
-//! Clients and the resources that they guard are not restored, so a lock must not go back in time
-//! with its key:
+//! Clients and the resources that they guard are not restored, so in a restore in place a token
+//! must not go back in time with its key:
 //!
-//! - A lock survives only if both states hold it under the same token.
+//! - A token stays valid only if it is valid in both states.
+//! - The archive's holder gets its lock back under a new token, as Consul's clients expect, unless
+//!   another session may still be acting on that lock: it holds it, or its lock-delay runs.
 //! - Every other lock of either state is freed as if its session had ended, with its lock-delay.
 //! - No `LockIndex` decreases. That of a key which was deleted meanwhile is unknown, so the next
 //!   acquisition also renews the key's `CreateIndex` (`Kv::put`).
+//!
+//! A new cluster knows only the archive, and keeps its locks and tokens.
 
 use crate::model::{Index, Key, SessionId, Touched};
 use crate::state::kv::{Entry, LinkedTables};
+use crate::state::nodes;
 use crate::state::sessions::{self, Behavior, LockDelays, MAX_LOCK_DELAY, SessionSpec};
 use crate::state::timers::Timer;
 use crate::state::{AppliedAt, State};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A lock-delay is one row of a snapshot, whose size this bounds.
@@ -29,14 +34,58 @@ pub(super) fn may_have_had_locks(state: &State) -> bool {
 
 /// Changes the locks of `restored`, which is about to replace `old`.
 pub(super) fn carry_over(old: &State, restored: &mut State, at: AppliedAt, touched: &mut Touched) {
-    let delays = lock_delays(old, restored);
+    let returned: BTreeSet<Key> = locks_only_in(restored, old)
+        .filter(|(entry, _)| is_uncontested(old, entry))
+        .map(|(entry, _)| entry.key.clone())
+        .collect();
 
-    free_lost_locks(old, restored, at, touched);
+    let mut delays = lock_delays(old, restored);
+    delays.retain(|key, _| !returned.contains(key));
+
+    free_lost_locks(old, restored, &returned, at, touched);
     replace_lock_delays(restored, delays, at.index, touched);
 
+    let timers = &mut restored.timers;
+    for key in &returned {
+        restored
+            .kv
+            .renew_token(key, &old.kv, at.index, timers, touched);
+    }
     restored
         .kv
-        .raise_lock_indexes(&old.kv, at.index, &mut restored.timers, touched);
+        .raise_lock_indexes(&old.kv, at.index, timers, touched);
+}
+
+/// Gives each archived node that has sessions the ID that its name has in the `new` cluster.
+///
+/// A rebuilt server keeps its name and draws another ID. The leader would take the archived node
+/// for one that was replaced, and remove it with its sessions.
+pub(super) fn adopt_rebuilt_nodes(
+    new: &State,
+    restored: &mut State,
+    index: Index,
+    touched: &mut Touched,
+) {
+    let names: BTreeSet<_> = restored
+        .sessions
+        .iter()
+        .map(|session| nodes::fold(session.spec.node.as_str()))
+        .collect();
+
+    for name in names {
+        if let Some(id) = new.nodes.at(&name).and_then(|node| node.spec.id)
+            && restored.nodes.with_id(id).is_none()
+        {
+            nodes::change_id(restored, index, &name, id, touched);
+        }
+    }
+}
+
+/// Whether no session but the holder of `archived` has a claim to its lock in `old`.
+fn is_uncontested(old: &State, archived: &Entry) -> bool {
+    let holder = old.kv.get(&archived.key).and_then(|entry| entry.session());
+    let claimant = holder.or_else(|| old.sessions.delayed(&archived.key));
+    claimant.is_none() || claimant == archived.session()
 }
 
 /// The locks of `state` that `other` does not hold under the same token, with their sessions.
@@ -80,11 +129,20 @@ fn lock_delays(old: &State, restored: &State) -> BTreeMap<Key, Duration> {
     delays
 }
 
-fn free_lost_locks(old: &State, restored: &mut State, at: AppliedAt, touched: &mut Touched) {
+fn free_lost_locks(
+    old: &State,
+    restored: &mut State,
+    returned: &BTreeSet<Key>,
+    at: AppliedAt,
+    touched: &mut Touched,
+) {
     let mut released = Vec::new();
     let mut deleted = Vec::new();
 
     for (entry, session) in locks_only_in(restored, old) {
+        if returned.contains(&entry.key) {
+            continue;
+        }
         match session.behavior {
             Behavior::Release => released.extend(entry.token()),
             // An ephemeral key without a holder would stay forever.

@@ -116,7 +116,9 @@ impl StateModel {
         };
         if self.restores.was_in_place {
             self.delay_freed_locks(&old, at);
-            self.free_lost_locks(&old, at);
+            self.settle_lost_locks(&old, at);
+        } else if old.restores.format >= FormatLevel::new(5) {
+            self.adopt_rebuilt_nodes(&old, at);
         }
         self.replaced = Some((at, digest(bytes)));
         Expected::Took(true)
@@ -140,6 +142,18 @@ impl StateModel {
         }
     }
 
+    /// Whether the archive's holder of `key` is the only session with a claim to it in `old`.
+    fn keeps_holder(&self, old: &StateModel, key: &Key) -> bool {
+        let Some(archived) = self.rows.get(key).and_then(|row| row.holder) else {
+            return false;
+        };
+
+        let holder = old.rows.get(key).and_then(|row| row.holder);
+        let delaying = old.delayed.iter().filter(|(_, keys)| keys.contains(key));
+        let mut claimants = delaying.map(|(session, _)| *session).chain(holder);
+        claimants.all(|session| session == archived)
+    }
+
     /// The leader names a lock-delay when it ends it, so the model must number them as servers do.
     fn delay_freed_locks(&mut self, old: &StateModel, at: Index) {
         let keys = [old, &*self]
@@ -147,6 +161,7 @@ impl StateModel {
             .flat_map(|model| model.rows.keys().chain(model.delayed.values().flatten()));
         let longest = |key| old.delay_owed(self, key).max(self.delay_owed(old, key));
         let owed: BTreeSet<(Duration, Key)> = keys
+            .filter(|key| !self.keeps_holder(old, key))
             .map(|key| (longest(key), key.clone()))
             .filter(|(length, _)| !length.is_zero())
             .collect();
@@ -172,8 +187,19 @@ impl StateModel {
         }
     }
 
-    fn free_lost_locks(&mut self, old: &StateModel, at: Index) {
+    fn settle_lost_locks(&mut self, old: &StateModel, at: Index) {
         for token in self.tokens().difference(&old.tokens()) {
+            if self.keeps_holder(old, &token.key) {
+                // It is released and acquired in one step.
+                self.release(at, &token.key);
+                let replaced = old.rows.get(&token.key).map_or(0, |row| row.locks);
+                let row = self.rows.get_mut(&token.key).expect("it was locked");
+                row.holder = Some(token.session);
+                row.created = at;
+                row.locks = row.locks.max(replaced) + 1;
+                continue;
+            }
+
             match self.sessions[&token.session].spec.behavior {
                 Behavior::Release => self.release(at, &token.key),
                 Behavior::Delete => self.delete(&token.key),
@@ -189,6 +215,27 @@ impl StateModel {
             }
         }
         self.touched.clear();
+    }
+
+    fn adopt_rebuilt_nodes(&mut self, new: &StateModel, at: Index) {
+        let sessions = self.sessions.values();
+        let names: BTreeSet<_> = sessions
+            .map(|session| session.spec.node.as_str().to_lowercase())
+            .collect();
+
+        for name in names {
+            let Some(id) = new.catalog.nodes.get(&name).and_then(|it| it.node.id) else {
+                continue;
+            };
+            if self.catalog.nodes.values().any(|it| it.node.id == Some(id)) {
+                continue;
+            }
+
+            let node = self.catalog.nodes.get_mut(&name).expect("it has a session");
+            Arc::make_mut(node).node.id = Some(id);
+            let versions = self.versions.get_mut(&name).expect("it is registered");
+            Arc::make_mut(versions).node.modified = at;
+        }
     }
 
     /// The model of a product state, such as an archive's.

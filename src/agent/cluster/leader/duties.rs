@@ -168,10 +168,7 @@ impl<R: Runtime> TermDuties<'_, R> {
                 &mut restored_at,
                 self.leader.raft.view().state.restored_at(),
             );
-            if restored_at != restored_before {
-                next_pass = next_pass.min(next_look);
-            }
-            if R::now() >= next_pass {
+            if R::now() >= next_pass || restored_at != restored_before {
                 next_pass = match self.pass().await {
                     ProposalProgress::All => self.reconciler.next_pass(R::now()),
                     ProposalProgress::Partly => R::now() + AGAIN,
@@ -196,7 +193,6 @@ impl<R: Runtime> TermDuties<'_, R> {
                 biased;
                 () = term.news() => if term.is_over() { return },
                 news = hear(&mut events) => match news {
-                    Some(PoolNews::Of(members)) if self.is_own_update(&members) => next_pass = next_pass.min(next_look),
                     Some(PoolNews::Of(members)) => {
                         next_look = R::now();
                         let again = match self.act_on(&members).await {
@@ -211,13 +207,6 @@ impl<R: Runtime> TermDuties<'_, R> {
                 () = R::sleep_until(next_look.min(next_pass).min(next_gathering)) => {}
             }
         }
-    }
-
-    /// Whether only this leader's own tags have changed, as when it announces a restore. That is not urgent.
-    fn is_own_update(&self, members: &BTreeMap<NodeName, MemberEvent>) -> bool {
-        members.iter().all(|(name, event)| {
-            *name == self.leader.config.node_name && event.kind == crate::gossip::EventKind::Updated
-        })
     }
 
     pub(super) fn monitor(&self) -> MutexGuard<'_, AutopilotMonitor> {

@@ -1,4 +1,4 @@
-use crate::model::{FormatLevel, Index, Key, LockToken, NodeName, SessionId, Timestamp};
+use crate::model::{FormatLevel, Index, Key, LockToken, NodeId, NodeName, SessionId, Timestamp};
 use crate::state::nodes::NodeSpec;
 use crate::state::restore::tests::{same_tables, steps};
 use crate::state::sessions::{Behavior, SessionSpec};
@@ -18,12 +18,16 @@ struct LockingCluster {
 
 impl LockingCluster {
     fn at(level: FormatLevel) -> LockingCluster {
+        LockingCluster::with_node(level, None)
+    }
+
+    fn with_node(level: FormatLevel, id: Option<NodeId>) -> LockingCluster {
         let mut cluster = LockingCluster {
             state: State::default(),
             log: 0,
         };
         let node = NodeSpec {
-            id: None,
+            id,
             name: NodeName::parse("n").unwrap(),
             address: "10.0.0.1".to_owned(),
             tagged_addresses: Default::default(),
@@ -152,7 +156,7 @@ fn a_freed_lock_gets_the_longest_delay_of_its_holders() {
     let keys = ["kept", "released", "handed-over", "young", "delayed"];
     assert_eq!(
         keys.map(|key| cluster.delay_seconds(key)),
-        [None, Some(1), Some(2), Some(60), Some(4)]
+        [None, None, Some(2), Some(60), Some(4)]
     );
     assert_eq!(cluster.lock("kept", 1), Some(kept));
     assert_eq!(cluster.lock("young", 5), None);
@@ -162,7 +166,7 @@ fn a_freed_lock_gets_the_longest_delay_of_its_holders() {
     cluster.end_delays();
     assert_eq!(
         keys.map(|key| cluster.lock(key, 5).unwrap().lock_index),
-        [2, 2, 3, 1, 1]
+        [2, 3, 3, 1, 1]
     );
 }
 
@@ -173,10 +177,56 @@ fn an_ephemeral_key_does_not_return_without_its_lock() {
     cluster.lock("member", 1);
     let archive = cluster.state.clone();
 
-    cluster.destroy(1);
+    cluster.unlock("member", 1);
+    cluster.lock("member", 2);
     cluster.restore(&archive);
 
     assert_eq!(cluster.state.kv().get(b"member"), None);
+}
+
+#[test]
+fn the_archives_holder_returns_under_a_new_token_unless_another_may_still_act() {
+    let mut cluster = LockingCluster::at(FormatLevel::NEWEST);
+    let keys = ["own-delay", "released", "other-delay"];
+    let archived = keys.map(|key| cluster.lock(key, 1).unwrap());
+    let archive = cluster.state.clone();
+
+    for (key, session) in [("released", 2), ("other-delay", 3)] {
+        cluster.unlock(key, 1);
+        cluster.lock(key, session);
+    }
+    cluster.unlock("released", 2);
+    cluster.destroy(3);
+    cluster.destroy(1);
+    cluster.restore(&archive);
+
+    let holders = keys.map(|key| cluster.state.kv().get(key.as_bytes()).unwrap().session());
+    assert_eq!(holders, [Some(id(1)), Some(id(1)), None]);
+    assert_eq!(
+        keys.map(|key| cluster.delay_seconds(key)),
+        [None, None, Some(3)]
+    );
+    assert!(!archived.iter().any(|token| is_valid(&cluster.state, token)));
+
+    let renewed = cluster.lock("released", 1).unwrap();
+    assert_eq!(
+        (renewed.create_index, renewed.lock_index),
+        (cluster.state.restored_at(), 3)
+    );
+}
+
+#[test]
+fn a_rebuilt_node_of_a_new_cluster_takes_over_the_sessions_of_its_name() {
+    let [former, rebuilt] = [1, 2].map(NodeId::from_u128);
+    let mut lost = LockingCluster::with_node(FormatLevel::NEWEST, Some(former));
+    let token = lost.lock("job", 1).unwrap();
+
+    let mut new = LockingCluster::with_node(FormatLevel::NEWEST, Some(rebuilt));
+    new.restore(&lost.state);
+
+    assert!(is_valid(&new.state, &token));
+    assert_eq!(new.state.nodes().get("n").unwrap().spec.id, Some(rebuilt));
+    assert_eq!(new.state.nodes().with_id(former), None);
 }
 
 #[test]
@@ -251,6 +301,16 @@ proptest! {
                     for token in &issued {
                         let in_both = is_valid(&before, token) && is_valid(&archives[place], token);
                         assert_eq!(is_valid(&cluster.state, token), in_both, "{token}");
+                    }
+
+                    for key in ["a", "b"] {
+                        if let Some(token) = cluster.state.kv().get(key.as_bytes()).and_then(|it| it.token())
+                            && !is_valid(&before, &token)
+                        {
+                            let rank = (token.create_index, token.lock_index);
+                            assert!(highest.insert(key, rank) < Some(rank), "{token}");
+                            issued.push(token);
+                        }
                     }
                 }
             }
