@@ -148,7 +148,7 @@ impl Gossip {
                 }
                 return None;
             }
-            SyncFrame::Refused { .. } => return None,
+            SyncFrame::Refused { .. } | SyncFrame::NameTaken { .. } => return None,
             SyncFrame::Open(open) => {
                 let conflict = self.cluster_conflict(theirs, &format_args!("'{}'", open.from))?;
                 // A wrong datacenter is the better explanation.

@@ -78,6 +78,11 @@ pub enum SyncFrame {
         /// For how many milliseconds it must have been running.
         min_uptime: u64,
     },
+    /// The dialer is rejected because another member has its name, which may soon be free.
+    NameTaken {
+        /// Why, for the operator.
+        reason: String,
+    },
 }
 
 /// Summary of the user events that a member has seen.
@@ -189,6 +194,7 @@ pub fn decode(bytes: &[u8]) -> Result<SyncFrame, DecodeError> {
         | SyncFrame::Ack
         | SyncFrame::Same
         | SyncFrame::Refused { .. }
+        | SyncFrame::NameTaken { .. }
         | SyncFrame::Buckets { .. }
         | SyncFrame::Identify
         | SyncFrame::Introduction { .. }

@@ -307,7 +307,7 @@ pub enum IdentityConflict {
 }
 
 impl IdentityConflict {
-    /// Whether a rejection received from another member reports a name conflict.
+    /// Whether the rejection by a member of release 0.3.0 or earlier reports a name conflict.
     pub fn is_of_a_name(reason: &str) -> bool {
         reason.contains("node name ") && reason.contains(" is taken: ")
     }

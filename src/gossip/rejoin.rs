@@ -60,6 +60,13 @@ impl Rejoin {
         self.remembered.clear();
     }
 
+    /// Notes that a member has rejected a join because the name is taken.
+    pub fn note_name_conflict(&mut self, ticket: u64) {
+        if let Some(join) = self.joins.get_mut(&ticket) {
+            join.has_name_conflict = true;
+        }
+    }
+
     /// Whether to refute another node with our name and ID: at most once per `pause`.
     pub fn may_outdo(&mut self, now: Instant, pause: Duration) -> bool {
         let allowed = self.outdone.is_none_or(|last| now.since(last) >= pause);
@@ -133,11 +140,7 @@ impl Gossip {
         if join.pending.remove(&addr) {
             match outcome {
                 Ok(()) => join.contacted += 1,
-                Err(reason) => {
-                    // A peer's rejection carries only its message, in every version of gossip.
-                    join.has_name_conflict |= super::IdentityConflict::is_of_a_name(&reason);
-                    join.failures.push((addr, reason));
-                }
+                Err(reason) => join.failures.push((addr, reason)),
             }
         }
         self.settle_join(ticket);

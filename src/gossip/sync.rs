@@ -22,7 +22,7 @@ use super::difference::TableDifference;
 use super::envelope::SenderLabel;
 use super::frame::{self, BucketDigests, MemberRow, SyncFrame, SyncOpening};
 use super::machine::{Gossip, GossipOutput, StreamId};
-use super::member::{MAX_TAG_BYTES, Profile, Versions};
+use super::member::{IdentityConflict, JoinRefusal, MAX_TAG_BYTES, Profile, Versions};
 use super::probe::AckPath;
 use super::table::{BUCKETS, MAX_MEMBERS, SlotId};
 use crate::model::{Instant, NodeName};
@@ -491,6 +491,12 @@ impl Gossip {
                     self.dial(profile.addr, StreamPurpose::Rejoin);
                 }
             }
+            // Up to release 0.3.0 only the text says so.
+            SyncFrame::Refused { reason }
+                if label.is_none() && IdentityConflict::is_of_a_name(&reason) =>
+            {
+                self.stream_frame(now, id, SyncFrame::NameTaken { reason });
+            }
             SyncFrame::Buckets { .. } => {
                 self.adopt_cluster(theirs);
                 self.stream_frame(now, id, frame);
@@ -559,6 +565,12 @@ impl Gossip {
             (SyncStage::Asked { .. }, SyncFrame::Refused { reason }) => {
                 self.abandon_stream(id, &reason)
             }
+            (SyncStage::Asked { .. }, SyncFrame::NameTaken { reason }) => {
+                if let Some(StreamPurpose::Join { ticket, .. }) = purpose {
+                    self.rejoin.note_name_conflict(ticket);
+                }
+                self.abandon_stream(id, &reason)
+            }
             (SyncStage::Asked { .. }, SyncFrame::Buckets { from, sums })
                 if sums.len() == BUCKETS =>
             {
@@ -615,9 +627,12 @@ impl Gossip {
     fn handle_open(&mut self, now: Instant, id: StreamId, open: SyncOpening) {
         let newcomer = self.is_newcomer();
         // `own` is set only on a join. A plain sync can be rejected only for its version.
+        let refused = |reason: &str| SyncFrame::Refused {
+            reason: reason.to_owned(),
+        };
         let refusal = match (&open.own, Versions::OURS.newest_shared(open.versions)) {
-            (_, None) => Some("the gossip protocol versions do not meet".to_owned()),
-            _ if !self.departure.takes_part() => Some("this agent is leaving".to_owned()),
+            (_, None) => Some(refused("the gossip protocol versions do not meet")),
+            _ if !self.departure.takes_part() => Some(refused("this agent is leaving")),
             (Some(own), _)
                 if own.profile.name == self.setup.name
                     && !own.profile.same_place(&self.table.own().profile) =>
@@ -626,23 +641,17 @@ impl Gossip {
                     // A clone stands back once it knows where its original is.
                     self.correct(now, SlotId::SELF, own.profile.addr);
                 }
-                Some(format!("node name {} is this agent's own", self.setup.name))
+                let reason = format!("node name {} is this agent's own", self.setup.name);
+                Some(refused(&reason))
             }
-            (Some(own), Some(_)) => {
-                self.handle_row(now, own.clone(), &open.from)
-                    .err()
-                    .map(|refusal| {
-                        self.claimants.note_direct(&own.profile);
-                        self.report(now, &refusal);
-                        self.reason_for_joiner(refusal)
-                    })
-            }
+            (Some(own), Some(_)) => self.admit_joiner(now, own, &open).err(),
             (None, Some(_)) => None,
         };
-        if let Some(reason) = refusal {
-            self.send_frame(id, &SyncFrame::Refused { reason });
+        if let Some(refusal) = refusal {
+            self.send_frame(id, &refusal);
             return self.finish(id);
         }
+
         // Send events first: a dialer that receives `Same` closes the stream and would miss them.
         self.handle_event_summary(now, id, &open.from, &open.lore, newcomer);
         if open.root == self.table.root() {
@@ -653,6 +662,31 @@ impl Gossip {
             .advance(id, SyncStage::Offered { peer: open.from });
         let (from, sums) = (self.setup.name.clone(), self.table.sums().to_vec());
         self.send_frame(id, &SyncFrame::Buckets { from, sums });
+    }
+
+    /// Takes the row of a member that joins. The error is the frame that rejects it.
+    fn admit_joiner(
+        &mut self,
+        now: Instant,
+        own: &MemberRow,
+        open: &SyncOpening,
+    ) -> Result<(), SyncFrame> {
+        let Err(refusal) = self.handle_row(now, own.clone(), &open.from) else {
+            return Ok(());
+        };
+        self.claimants.note_direct(&own.profile);
+        self.report(now, &refusal);
+
+        let is_name_taken = matches!(
+            refusal,
+            JoinRefusal::Conflict(IdentityConflict::Name { .. } | IdentityConflict::Cloned { .. })
+        );
+        let reason = self.reason_for_joiner(refusal);
+        if is_name_taken && open.offers_labels() {
+            Err(SyncFrame::NameTaken { reason })
+        } else {
+            Err(SyncFrame::Refused { reason })
+        }
     }
 
     fn compare_buckets(&mut self, id: StreamId, peer: NodeName, sums: &[u64]) {
