@@ -109,6 +109,7 @@ impl<R: Runtime> Raft<R> {
         if let Some(committed) = self.contradicted_by(shown) {
             self.leave_unless_deposed(&append.vote, committed).await?;
         }
+        self.leave_if_term_repeats(&append.vote).await?;
 
         if !append.entries.is_empty() && self.has_no_room_for(bytes) {
             return Err("no space left on the disk that holds this server's log: it takes no entries until there is".to_owned());
@@ -182,6 +183,7 @@ impl<R: Runtime> Raft<R> {
         if let Some(committed) = self.contradicted_by(part.offer.last.into_iter()) {
             self.leave_unless_deposed(&part.vote, committed).await?;
         }
+        self.leave_if_term_repeats(&part.vote).await?;
         let newest: Vote<R> = self.0.core.metrics().borrow_watched().vote;
         if part.vote.partial_cmp(&newest).is_none_or(Ordering::is_lt) {
             return Ok(PartReply::Settled(newest));

@@ -30,6 +30,9 @@ const NOTICE_INTERVAL: Duration = Duration::from_secs(15);
 /// The pause before a snapshot that could not be fetched is tried again.
 const SNAPSHOT_PAUSE: Duration = Duration::from_secs(3);
 
+/// Whom a server counts as having voted for if that vote is lost.
+pub(super) const UNKNOWN_CANDIDATE: NodeId = NodeId::from_u128(0);
+
 /// Why a rebuild has ended without a log.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RebuildError {
@@ -317,7 +320,7 @@ impl<R: Runtime> LogRebuild<R> {
         match self.vote {
             Some(vote) if vote.leader_id.term >= term => wal::encode_vote::<R>(&vote),
             None if term == 0 => Vec::new(),
-            Some(_) | None => wal::encode_vote::<R>(&Vote::<R>::new(term, self.id)),
+            Some(_) | None => wal::encode_vote::<R>(&Vote::<R>::new(term, UNKNOWN_CANDIDATE)),
         }
     }
 

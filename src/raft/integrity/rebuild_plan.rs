@@ -9,7 +9,7 @@
 //! - the newest log among *witnesses*: other servers with complete logs, of which every quorum contains one.
 //!
 //! Without one of these an entry may be committed and gone, and the server waits. For a lost vote it takes one for
-//! itself in the highest term that the witnesses know, so that it grants no other in a term that has had a leader.
+//! nobody in the highest term that the witnesses know, so that it grants no other in a term that has had a leader.
 
 use super::messages::LogReport;
 use super::outline::{LogOutline, LogPoint};

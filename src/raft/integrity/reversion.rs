@@ -7,10 +7,14 @@
 //!
 //! If no leader noticed, such an election can happen. A server that has committed the missing entries then holds their
 //! last copy. It cannot undo them, and must not apply the new leader's on top. So it leaves Raft and keeps its files.
+//!
+//! A disk that went back has also forgotten its votes, so that election can even repeat a term. The entries of its two
+//! leaders then have equal IDs, and only the votes tell them apart.
 
 use super::Integrity;
 use super::messages::{IntegrityRequest, LogReport};
 use super::outline::LogPoint;
+use super::rebuild::UNKNOWN_CANDIDATE;
 use crate::model::simulation::if_planted;
 use crate::model::{Index, NodeId};
 use crate::raft::handle::Raft;
@@ -148,6 +152,33 @@ impl<R: Runtime> Raft<R> {
             .then_some(committed)
     }
 
+    /// Stops replicating if this server has entries from another leader of `leader`'s term.
+    pub(in crate::raft) async fn leave_if_term_repeats(
+        &self,
+        leader: &Vote<R>,
+    ) -> Result<(), String> {
+        let leader = leader.leader_id;
+        let is_for_rival = move |own: &Vote<R>| {
+            own.leader_id.term == leader.term
+                && ![leader.voted_for, UNKNOWN_CANDIDATE].contains(&own.leader_id.voted_for)
+        };
+        if !is_for_rival(&self.0.core.server_metrics().borrow_watched().vote) {
+            return Ok(());
+        }
+
+        // Usually this server has only voted for a loser. The metrics may lag, so the core decides.
+        let inspected = self.inspect_core(move |state| {
+            let last = state.log_ids.last().copied();
+            last.filter(|_| is_for_rival(state.vote_ref()))
+        });
+        let last = inspected.await.map_err(|error| error.to_string())?;
+
+        match last.map(LogPoint::of::<R>) {
+            Some(last) if last.term == leader.term => self.leave_raft(last),
+            Some(_) | None => Ok(()),
+        }
+    }
+
     /// Stops replicating, because `leader` lacks the entry `committed`. The error is the reply to it.
     pub(in crate::raft) async fn leave_unless_deposed(
         &self,
@@ -160,6 +191,10 @@ impl<R: Runtime> Raft<R> {
             return Ok(());
         }
 
+        self.leave_raft(committed)
+    }
+
+    fn leave_raft(&self, committed: LogPoint) -> Result<(), String> {
         self.0
             .integrity
             .change_standing(|standing| standing.contradicted = Some(committed));

@@ -368,6 +368,36 @@ fn a_server_keeps_committed_entries_that_a_new_leader_lacks() {
 }
 
 #[test]
+fn a_server_keeps_its_entries_from_a_second_leader_of_their_term() {
+    block_on(async {
+        let servers = Servers::new().await;
+        let image = servers.files(0, "wal");
+        servers.stop(&[2]).await;
+        let successor = Some(NodeId::from(2));
+        servers
+            .raft(0)
+            .transfer_leadership(successor)
+            .await
+            .unwrap();
+        servers.write(1..5).await;
+
+        // The first server forgets its vote, and helps to repeat that term.
+        servers.stop(&[0, 1]).await;
+        servers.restore_log(0, &image);
+        servers.start(&[0, 2]).await;
+        servers.write(10..20).await;
+
+        servers.start(&[1]).await;
+        servers.sees(1, IncidentKind::LogContradicted).await;
+
+        // Several comparisons find that its state differs, and none may replace it.
+        sleep::<Tokio>(Duration::from_secs(120)).await;
+        assert_eq!(value(&servers.raft(1), "3"), Some(marked(3)));
+        assert_eq!(value(&servers.raft(1), "19"), None);
+    });
+}
+
+#[test]
 fn an_entry_that_changes_after_its_proposal_is_sent_again() {
     block_on(async {
         let servers = Servers::new().await;

@@ -175,6 +175,22 @@ async fn a_failed_sync_is_told_to_all_and_never_tried_again() {
 }
 
 #[tokio::test]
+async fn an_entry_that_is_not_intact_fails_the_log_and_is_not_written() {
+    let disk = ModelDisk::new();
+    let mut wal = open(&disk).await;
+    append(&mut wal, 0, 1, 1).await;
+
+    let entry = (id(1, 1), |body: &mut Vec<u8>| body.extend(b"changed"));
+    let refused = wal
+        .append_verified([entry], |body| body != b"changed", Box::new(drop))
+        .await;
+
+    let error = refused.unwrap_err().to_string();
+    assert!(error.contains("appending entry 1"), "{error}");
+    assert!(wal.append_bodies(&[(id(1, 1), b"never")]).await.is_err());
+}
+
+#[tokio::test]
 async fn appends_under_way_share_a_sync() {
     let disk = ModelDisk::new();
     let mut wal = open(&disk).await;
