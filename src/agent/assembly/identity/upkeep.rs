@@ -54,10 +54,13 @@ impl<R: Runtime> Agent<R> {
                 let view = raft.view();
                 (view.index, view.state.identity().ca().cloned())
             };
-            if let Some(ca) = ca.filter(|ca| {
-                ca.trust
+            // A repair of the state would not take a wrong CA out of the credentials again.
+            if let Some(ca) = ca
+                && !raft.is_quarantined()
+                && ca
+                    .trust
                     .supersedes(identity.credentials.load().trust.as_deref())
-            }) {
+            {
                 identity
                     .update(&self.0.tls, |credentials| {
                         credentials.follow(ca.trust, Some(ca.key))

@@ -118,6 +118,11 @@ impl<R: Runtime> ClusterAcl<'_, R> {
                 caught_up.ok().and_then(Result::ok).ok_or_else(|| {
                     Refusal::Refused("this server is too far behind the leader".to_owned())
                 })?;
+
+                // The caller is about to answer from this server's state.
+                if raft.is_quarantined() {
+                    return Err(Refusal::NotLeader(None));
+                }
             }
             self.router
                 .access()

@@ -49,10 +49,23 @@ impl<R: Runtime> Router<R> {
             () = sleep::<R>(backoff) => {}
             () = self.stopping() => {}
         }
-        Ok(self
-            .answer_as(&options.requester, query, &raft.view(), ReadPurpose::Once)
-            .await?
-            .0)
+        self.answer_now(raft, query, options).await
+    }
+
+    async fn answer_now(
+        &self,
+        raft: &Raft<R>,
+        query: &Query,
+        options: &ReadOptions,
+    ) -> Result<Answer, Refusal> {
+        // A quarantine may have begun during the wait.
+        if raft.is_quarantined() {
+            return Err(Refusal::NotLeader(None));
+        }
+
+        let view = raft.view();
+        let answering = self.answer_as(&options.requester, query, &view, ReadPurpose::Once);
+        Ok(answering.await?.0)
     }
 
     /// Answers a stale read whose index is ahead of this server.
@@ -73,10 +86,7 @@ impl<R: Runtime> Router<R> {
                 self.answer_or_wait_until(raft, view, ViewProof::None, query, options, until)
                     .await
             }
-            Some(IndexLookup::Nowhere) | None => Ok(self
-                .answer_as(&options.requester, query, &raft.view(), ReadPurpose::Once)
-                .await?
-                .0),
+            Some(IndexLookup::Nowhere) | None => self.answer_now(raft, query, options).await,
         }
     }
 
