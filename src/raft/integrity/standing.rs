@@ -28,6 +28,10 @@ impl ReplicaStanding {
         self.contradicted.is_some() || self.diverged.is_some()
     }
 
+    pub(in crate::raft) fn has_diverged(&self) -> bool {
+        self.diverged.is_some()
+    }
+
     /// Reads the standing of a server whose vote is of `term`.
     pub(in crate::raft) fn load(disk: &impl Disk, term: u64) -> io::Result<ReplicaStanding> {
         let bytes = match disk.read(FILE) {

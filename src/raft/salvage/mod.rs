@@ -106,8 +106,10 @@ pub(crate) fn salvage<R: Runtime>(
     let account = &mut salvaged.account;
     let mut membership = None;
 
-    let snapshots = servers.iter().filter_map(|server| server.snapshot.as_ref());
-    if let Some(base) = snapshots.max_by_key(|snapshot| snapshot.last) {
+    let snapshots = servers
+        .iter()
+        .filter_map(|server| Some((!server.has_diverged, server.snapshot.as_ref()?)));
+    if let Some((_, base)) = snapshots.max_by_key(|(is_sound, it)| (*is_sound, it.last)) {
         salvaged.state = base.state.clone();
         salvaged.last = Some(base.last);
         account.snapshot_index = Some(base.last.index);

@@ -2,6 +2,7 @@
 
 use super::SalvageError;
 use crate::model::{Index, NodeId};
+use crate::raft::integrity::ReplicaStanding;
 use crate::raft::snapshot::{self, parse};
 use crate::raft::wal::{EntryId, decode_entry, survey};
 use crate::raft::{Membership, Payload};
@@ -25,6 +26,8 @@ pub(crate) struct ServerRemains<R: Runtime> {
     /// The first index that the log does not know to be committed.
     pub(super) log_committed: Index,
     pub(super) is_end_lost: bool,
+    /// Whether the server's state was found to differ from the majority's, as its snapshots then may.
+    pub(super) has_diverged: bool,
     pub(super) damage: Vec<String>,
 }
 
@@ -54,6 +57,13 @@ impl<R: Runtime> ServerRemains<R> {
 
         remains.read_log(disk).map_err(unreadable)?;
         remains.read_snapshots(disk).map_err(unreadable)?;
+
+        let standing = ReplicaStanding::load(disk, 0).map_err(unreadable)?;
+        remains.has_diverged = standing.has_diverged();
+        if remains.has_diverged {
+            let warning = "its state differed from the majority's, so its snapshot is used only if there is no other";
+            remains.damage.push(warning.to_owned());
+        }
         Ok(remains)
     }
 
@@ -146,7 +156,6 @@ impl<R: Runtime> ServerRemains<R> {
         in_snapshot.or_else(|| {
             committed.find_map(|(_, (_, payload))| match payload {
                 Payload::<R>::Normal(Stamped {
-                    checksum: None,
                     command: Command::NameCluster(id),
                     ..
                 }) => Some(*id),

@@ -31,7 +31,7 @@ fn log(terms: &str, committed: Index) -> ServerRemains<Tokio> {
 
 fn proposal(nanos: u64, command: Command) -> Payload<Tokio> {
     Payload::<Tokio>::Normal(Stamped {
-        checksum: None,
+        checksum: Some(0),
         at: Timestamp::from_unix_nanos(nanos),
         command,
     })
@@ -155,4 +155,28 @@ fn different_histories_are_not_mixed() {
         error([1, 2].map(|id| with(0, Command::NameCluster(id)))),
         Some(SalvageError::DifferentClusters(..))
     ));
+}
+
+#[test]
+fn the_snapshot_of_a_server_whose_state_differed_is_the_last_choice() {
+    let with_snapshot = |index| {
+        let mut remains = log("1111", 4);
+        remains.snapshot = Some(IntactSnapshot {
+            last: EntryId { index, term: 1 },
+            membership: Default::default(),
+            state: Default::default(),
+        });
+        remains
+    };
+    let mut servers = [with_snapshot(3), with_snapshot(1)];
+    servers[0].has_diverged = true;
+
+    let base = |servers| {
+        salvage(servers, GapPolicy::Stop)
+            .unwrap()
+            .account
+            .snapshot_index
+    };
+    assert_eq!(base(&servers), Some(1));
+    assert_eq!(base(&servers[..1]), Some(3));
 }
