@@ -26,6 +26,8 @@ pub(super) struct CloneCheck {
     asked: Option<Instant>,
     /// The original's address and its last answer, while this agent is a clone.
     original: Option<(SocketAddr, Instant)>,
+    /// The members that it knew before it stood back. None of them knows its address any more.
+    former_members: Vec<SocketAddr>,
 }
 
 impl CloneCheck {
@@ -34,6 +36,7 @@ impl CloneCheck {
             started,
             asked: None,
             original: None,
+            former_members: Vec::new(),
         }
     }
 }
@@ -93,6 +96,13 @@ impl Gossip {
         self.clone_check.original = Some((addr, now));
         let conflict = self.clone_conflict().expect("the original is known");
 
+        let known = self
+            .table
+            .live()
+            .iter()
+            .map(|id| self.table[*id].profile.addr);
+        self.clone_check.former_members.extend(known);
+
         self.forget_pool(now, &conflict.to_string());
         self.report(now, &conflict.into());
     }
@@ -107,6 +117,8 @@ impl Gossip {
             self.dial(addr, StreamPurpose::AskOriginal { addr });
         } else {
             self.clone_check.original = None;
+            let members = std::mem::take(&mut self.clone_check.former_members);
+            self.remember(now, &members);
         }
     }
 }

@@ -299,4 +299,9 @@ fn an_original_that_was_cut_off_gets_its_place_back_from_its_clone() {
     net.heal();
     net.run_for(secs(60));
     assert_eq!(net.place_of(5), [(addr(5), MemberStatus::Alive)]);
+
+    // The operator keeps the clone, which nobody asks to join.
+    net.kill(5);
+    net.run_for(secs(120));
+    assert_eq!(net.place_of(5), [(addr(15), MemberStatus::Alive)]);
 }
