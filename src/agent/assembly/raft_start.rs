@@ -3,8 +3,9 @@
 use super::discover::hosts_of;
 use super::listeners::{Listeners, listen_for_rpc};
 use super::membership::addresses_of;
-use super::start::{hello_of, rpc_limits};
+use super::start::{LAN_MEMBERS, hello_of, rpc_limits};
 use crate::agent::cluster::bootstrap::CLAIM_NAME;
+use crate::agent::gossip::remembered_members;
 use crate::agent::support::directory::Directory;
 use crate::agent::support::hooks::AgentHooks;
 use crate::agent::support::start_error::StartError;
@@ -26,13 +27,14 @@ use std::sync::Arc;
 
 /// A disk that spoils this many repairs in a row is not worth another.
 const MAX_REBUILDS: usize = 3;
-/// The most join addresses that are asked whether they are a server's.
+/// The most addresses that are asked whether they are a server's.
 const MAX_GUESSES: usize = 64;
 
 /// The parts of a starting agent that Raft needs.
 pub(super) struct RaftStart<'a, R: Runtime> {
     pub config: &'a Config,
     pub id: NodeId,
+    pub data_dir: &'a R::Disk,
     pub hooks: &'a AgentHooks,
     pub calls: &'a rpc::RpcPool<R>,
     pub directory: &'a Arc<Directory>,
@@ -163,7 +165,7 @@ impl<R: Runtime> RaftStart<'_, R> {
         tokio::join!(biased; rebuilding, serving).0
     }
 
-    /// The join addresses, with this server's own RPC port.
+    /// The join addresses and the members from before the restart, with this server's own RPC port.
     async fn guess_servers(&self) -> Vec<SocketAddr> {
         let Some(port) = self.config.listen.rpc.map(|own| own.port()) else {
             return Vec::new();
@@ -183,6 +185,15 @@ impl<R: Runtime> RaftStart<'_, R> {
                 guesses.extend(found.iter().map(|addr| SocketAddr::new(addr.ip(), port)));
             }
         }
+
+        // The file does not say which of them are servers, so each call begins at another one.
+        let mut members = remembered_members(self.data_dir, LAN_MEMBERS);
+        if members.len() > MAX_GUESSES {
+            let first = R::random() as usize % members.len();
+            members.rotate_left(first);
+        }
+        guesses.extend(members.iter().map(|addr| SocketAddr::new(addr.ip(), port)));
+
         guesses.retain(|addr| addr.ip() != self.config.advertise_addr);
         guesses.truncate(MAX_GUESSES);
         guesses

@@ -59,6 +59,7 @@ const DRAIN: Duration = Duration::from_secs(5);
 /// Queue length for events and queries of the WAN pool.
 const WAN_EVENTS: usize = 16;
 
+pub(super) const LAN_MEMBERS: &str = "serf/local.snapshot";
 pub(super) const LAN_KEYRING: &str = "serf/local.keyring";
 pub(super) const WAN_KEYRING: &str = "serf/remote.keyring";
 
@@ -125,6 +126,7 @@ async fn assemble<R: Runtime>(
     let raft_start = RaftStart {
         config: &config,
         id: node_id,
+        data_dir: &disk,
         hooks: &hooks,
         calls: &calls,
         directory: &directory,
@@ -533,7 +535,7 @@ async fn start_gossip<R: Runtime>(
         config.node_name.clone(),
         with_cluster_tags(tags.clone(), config, guard.cluster()),
         bind,
-        "serf/local.snapshot",
+        LAN_MEMBERS,
         keys,
     );
     lan.public = Some(public);

@@ -8,6 +8,7 @@ use crate::logic::consul::is_member_file;
 use crate::model::simulation::is_planted;
 use crate::runtime::{Disk, DiskFile, Runtime, is_media_error, replace_file, sleep};
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -126,6 +127,14 @@ impl<D: Disk> MemberFileWriter<D> {
         self.length = Some(length + bytes.len() as u64);
         self.written = next;
         Ok(())
+    }
+}
+
+/// The gossip addresses in the file `name`, or none if it cannot be read.
+pub(crate) fn remembered_members(disk: &impl Disk, name: &str) -> Vec<SocketAddr> {
+    match MemberFileWriter::open(disk.clone(), name.to_owned()) {
+        Ok((_, file)) => file.members.into_values().collect(),
+        Err(_) => Vec::new(),
     }
 }
 

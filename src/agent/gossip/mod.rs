@@ -21,6 +21,7 @@ mod wire;
 pub use encryption::{KeyringChangeError, PoolEncryption, parse_ring};
 pub use events::{EventReader, PoolNotice};
 pub(crate) use identify::IdentifiedAgent;
+pub(crate) use member_file::remembered_members;
 pub use pool::{GossipPool, JoinError, Prune, PublicPool, UnknownMember};
 pub use query_replies::{QueryReplies, QueryReply};
 pub(crate) use start::start_in_cluster;
