@@ -392,11 +392,18 @@ impl SubscribedViews {
         Ok(batch.subscription)
     }
 
+    /// Notes that the subscription was live until `now`. What its server has missed keeps growing without a leader.
+    fn note_live_until(&mut self, now: Instant) {
+        if !self.contact.known_leader {
+            self.contact.last_contact += now.since(self.contact.at);
+        }
+        self.contact.at = now;
+    }
+
     /// Handles a lost subscription: starts another after a backoff.
     fn fail(&mut self, now: Instant) {
         if let SubscriptionLink::Asking { id: Some(_) } = self.link {
-            // The data was current until just now.
-            self.contact.at = now;
+            self.note_live_until(now);
         }
         self.failures += 1;
         self.changing = false;
@@ -432,7 +439,7 @@ impl SubscribedViews {
         match self.link {
             SubscriptionLink::Asking { id: Some(_) }
             | SubscriptionLink::Resting { id: Some(_), .. } => {
-                self.contact.at = now;
+                self.note_live_until(now);
                 self.reset(now);
             }
             SubscriptionLink::Asking { id: None }

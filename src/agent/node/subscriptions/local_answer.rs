@@ -80,19 +80,20 @@ impl<R: Runtime> Subscriptions<R> {
             CachedView::Awaited | CachedView::Refused => return None,
         };
         let freshness = self.cache.freshness(time);
-        let unvouched = if freshness.contact.known_leader {
+        let age = if freshness.is_current {
             Duration::ZERO
         } else {
-            freshness.contact.last_contact
+            freshness.behind
         };
+
         Some(LocalAnswer {
             answer: if is_whole_view {
                 held
             } else {
                 Arc::new(query.narrow(&held))
             },
-            behind: freshness.contact.last_contact + time.now.since(freshness.contact.at),
-            age: freshness.age + unvouched,
+            behind: freshness.behind,
+            age,
         })
     }
 }

@@ -55,7 +55,7 @@ impl<R: Runtime> Subscriptions<R> {
             return !self.router.keeps_up(raft);
         }
         let freshness = self.cache.freshness(CopyTime::read::<R>());
-        self.held() > 0 && (!freshness.age.is_zero() || !freshness.contact.known_leader)
+        self.held() > 0 && !freshness.is_current
     }
 
     /// The verdicts to overlay on the answer to `query`, if there is an outage.

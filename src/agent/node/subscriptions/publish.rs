@@ -71,7 +71,7 @@ impl<R: Runtime> Subscriptions<R> {
         // This is how a client agent learns that its tokens are unconfirmed.
         let last_contact = last_contact.max(unconfirmed.unwrap_or_default());
         poll.answer(R::now());
-        let known_leader = self.router.keeps_up(raft);
+        let known_leader = self.router.keeps_up(raft) && !*raft.watch_cut_off().borrow();
         SubscriptionReply::Batch(UpdateBatch {
             subscription: id,
             index: found.index,
@@ -124,7 +124,13 @@ impl<R: Runtime> Subscriptions<R> {
     ) -> Option<(PublishedChange, Option<Duration>)> {
         let until = R::now() + HEARTBEAT;
         let mut access_news = self.router.access().news();
+        let mut cut_off = raft.watch_cut_off();
         loop {
+            // The agent takes silence to mean that its server has a leader, or still has none.
+            if poll.subscription.note_cut_off(*cut_off.borrow_and_update()) {
+                timing = BatchTiming::Now;
+            }
+
             // Read before the view, so that the view is at least as new.
             let unconfirmed = self.router.cluster_acl().unconfirmed_for();
             let found = served.look(&poll.subscription, raft, self.router.access());
@@ -137,6 +143,7 @@ impl<R: Runtime> Subscriptions<R> {
             let reason = tokio::select! {
                 biased;
                 _ = access_news.changed() => WakeReason::ByChange,
+                Ok(()) = cut_off.changed() => WakeReason::ByChange,
                 reason = self.await_change(poll, until) => reason,
             };
             match reason {
@@ -153,12 +160,13 @@ impl<R: Runtime> Subscriptions<R> {
     /// Waits for a change, then briefly for more to batch with it.
     async fn await_change(&self, poll: &WaitingPoll<'_>, until: Instant) -> WakeReason {
         tokio::select! {
-                    biased;
-                    () = R::sleep_until(until) => return WakeReason::ByTime,
-        () = poll.subscription.touched.any() => {}
-                    () = poll.subscription.changed() => return WakeReason::ByChange,
-                    () = self.router.stopping() => return WakeReason::Stopping,
-                }
+            biased;
+            () = R::sleep_until(until) => return WakeReason::ByTime,
+            () = poll.subscription.touched.any() => {}
+            () = poll.subscription.changed() => return WakeReason::ByChange,
+            () = self.router.stopping() => return WakeReason::Stopping,
+        }
+
         // Example: a deployment changes 50 checks within 8 ms. This delay makes them one batch instead of 50.
         let backoff =
             MIN_BATCH_INTERVAL.saturating_sub(R::now().since(poll.subscription.answered()));

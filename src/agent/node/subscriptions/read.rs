@@ -285,7 +285,7 @@ impl<R: Runtime> Subscriptions<R> {
         let is_outdated = copies.index_to_tell(&view, answer.marks).is_none();
         let held = HeldFreshness {
             is_outdated,
-            ..freshness_of(copies.freshness(time), time, options.min_index, awaited)
+            ..freshness_of(copies.freshness(time), options.min_index, awaited)
         };
         if let ControlFlow::Break(answered) = self.settle(query, options, policy, held).await? {
             return Ok(answered);
@@ -347,21 +347,18 @@ impl<R: Runtime> Subscriptions<R> {
         answer: Answer,
         awaited: bool,
     ) -> QueryAnswer {
-        let CacheFreshness { age, contact, .. } = copies.freshness(CopyTime::read::<R>());
+        let freshness = copies.freshness(CopyTime::read::<R>());
         let origin = if awaited {
             CacheStatus::Fetched
         } else {
-            CacheStatus::Held { age }
+            CacheStatus::Held { age: freshness.age }
         };
 
-        let last_contact = contact.last_contact + age;
-        // An old confirmation says nothing about the current leader.
-        let known_leader = contact.known_leader && age.is_zero();
         QueryAnswer {
             has_own_verdicts: false,
             answer,
-            known_leader,
-            last_contact,
+            known_leader: freshness.is_current,
+            last_contact: freshness.last_contact(),
             mode: ReadMode::Stale { max_age: None },
             origin,
             query_backend: self.query_backend(query, options),
@@ -458,20 +455,14 @@ fn held(copy: CachedView) -> Option<Arc<Answer>> {
     }
 }
 
-/// A cached view's freshness at `time`. One fetched for this read is fresh, however old the last contact was before.
-fn freshness_of(
-    freshness: CacheFreshness,
-    time: CopyTime,
-    min_index: Index,
-    fetched: bool,
-) -> HeldFreshness {
-    let (age, behind) = match fetched {
-        true => (Duration::ZERO, Duration::ZERO),
-        false => (
-            freshness.age,
-            freshness.contact.last_contact + time.now.since(freshness.contact.at),
-        ),
+/// A cached view's freshness for one read. One that was fetched for it is as fresh as its server.
+fn freshness_of(freshness: CacheFreshness, min_index: Index, fetched: bool) -> HeldFreshness {
+    let (age, behind) = if fetched {
+        (Duration::ZERO, freshness.server_lag)
+    } else {
+        (freshness.age, freshness.behind)
     };
+
     // An empty state reports index 1.
     let client_index = if min_index > freshness.reached.max(1) {
         ClientIndex::Unclear

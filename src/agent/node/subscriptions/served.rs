@@ -36,6 +36,8 @@ pub(super) struct Subscription {
     last_heard: Mutex<LastHeard>,
     /// Whether its agent knows that the leader has not confirmed this server's state.
     told_unconfirmed: AtomicBool,
+    /// Whether its agent knows that this server is cut off from the leader.
+    told_cut_off: AtomicBool,
 }
 
 /// Tracks which views of a subscription must be evaluated again.
@@ -185,6 +187,11 @@ impl Subscription {
     /// Records whether this server's state is unconfirmed. Returns whether the agent must be told.
     pub(super) fn note_unconfirmed(&self, unconfirmed: bool) -> bool {
         self.told_unconfirmed.swap(unconfirmed, Ordering::Relaxed) != unconfirmed
+    }
+
+    /// Records whether this server is cut off. Returns whether the agent must be told.
+    pub(super) fn note_cut_off(&self, is_cut_off: bool) -> bool {
+        self.told_cut_off.swap(is_cut_off, Ordering::Relaxed) != is_cut_off
     }
 
     /// When its last batch was sent.

@@ -3,8 +3,7 @@
 use crate::config::CacheTuning;
 use crate::logic::query::{Answer, Query};
 use crate::logic::subscriptions::{
-    LastContact, SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionRequest,
-    SubscriptionTuning,
+    SubscribedViews, SubscriberInput, SubscriberOutput, SubscriptionRequest, SubscriptionTuning,
 };
 use crate::model::simulation::audit;
 use crate::model::{Deadline, Index, Instant, Machine};
@@ -62,13 +61,30 @@ impl CopyTime {
     }
 }
 
+/// How old the cached views are. Every header and every decision derives from it.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct CacheFreshness {
-    /// How long ago a server last confirmed the cache.
+    /// How long ago a server last confirmed the cache; zero while the subscription is live.
     pub(super) age: Duration,
-    pub(super) contact: LastContact,
+    /// An upper bound on how far the cache is behind the leader: what the last batch proves.
+    pub(super) behind: Duration,
+    /// The lag that the server reported in that batch.
+    pub(super) server_lag: Duration,
+    /// Whether the subscription is live, at a server that has a leader.
+    pub(super) is_current: bool,
     /// The highest index that the cluster is known to have reached.
     pub(super) reached: Index,
+}
+
+impl CacheFreshness {
+    /// `X-Consul-LastContact`. A server sends a batch when it loses its leader, so until then its silence is no lag.
+    pub(super) fn last_contact(&self) -> Duration {
+        if self.is_current {
+            self.server_lag
+        } else {
+            self.behind
+        }
+    }
 }
 
 pub(super) struct SubscriptionCache {
@@ -249,7 +265,9 @@ impl SubscriptionCache {
         };
         CacheFreshness {
             age,
-            contact,
+            behind: contact.last_contact + time.now.since(contact.at),
+            server_lag: contact.last_contact,
+            is_current: contact.known_leader && age.is_zero(),
             reached: core.views.seen().max(self.seen()),
         }
     }

@@ -229,18 +229,14 @@ impl<R: Runtime> Subscriptions<R> {
             (token.view, token.wanted) =
                 (self.cache.want(time.now, &self.view_of(secret)), time.now);
         }
-        let is_followed = pushed.is_some()
-            && freshness.age.is_zero()
-            && freshness.contact.last_contact < CONFIRMED_FOR;
-        let silence = if freshness.age.is_zero() {
-            time.now.since(freshness.contact.at)
-        } else {
-            freshness.age + UNNOTICED
-        };
-        let behind = if pushed.is_some() {
-            freshness.contact.last_contact + silence
-        } else {
+        let is_followed =
+            pushed.is_some() && freshness.age.is_zero() && freshness.server_lag < CONFIRMED_FOR;
+        let behind = if pushed.is_none() {
             Duration::MAX
+        } else if freshness.age.is_zero() {
+            freshness.behind
+        } else {
+            freshness.behind + UNNOTICED
         };
         let rights = token.rights(pushed.unwrap_or(told), access.settings().default_policy);
         if is_followed && !access.confirmation.subscription_may_lag(time.now)
