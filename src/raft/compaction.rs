@@ -6,13 +6,16 @@
 //! lagging followers. Write amplification is then at most 2x, however large the state. A log below [`MIN_LOG_BYTES`] is
 //! left alone.
 //!
+//! A follower that is sent a snapshot needs all entries after it, however many snapshots the leader takes meanwhile.
+//! Without them it would get one snapshot after another. They are kept up to [`CATCH_UP_FACTOR`] times those bytes.
+//!
 //! On a small disk the log must leave space for the next snapshot, because only a snapshot frees the log's space. That
 //! snapshot is at most as large as the last one plus the log since. This much is kept free: the log refuses writes at
 //! that point ([`DiskSpace::Short`]) until the snapshot, which started earlier, is done. If another process fills the
 //! disk, space is freed in this order: the log that the last snapshot covers, the previous snapshot, and a preallocated
 //! segment.
 
-use super::handle::RaftInner;
+use super::handle::{Raft, RaftInner};
 use super::log_disk::{DiskSpace, kept_free};
 use super::snapshot;
 use super::types::{LogId, Types};
@@ -38,6 +41,12 @@ const _: () = assert!(
     HEAD_START >= 2 * SEGMENT_BYTES,
     "the log can grow by a segment, and the snapshot with it, before the log has to stop"
 );
+
+/// How much more log is kept for a follower that catches up from a snapshot. One that needs more receives the state
+/// far more slowly than clients write, and would never catch up.
+const CATCH_UP_FACTOR: u64 = 4;
+/// No log is kept for a follower that has answered no heartbeat for this long.
+const MAX_FOLLOWER_SILENCE: Duration = Duration::from_secs(30);
 
 /// The poll interval while the disk is full.
 const SHORT_PAUSE: Duration = Duration::from_secs(1);
@@ -153,6 +162,11 @@ impl CompactionState {
         }
     }
 
+    /// The same for a follower that catches up from a snapshot.
+    fn catch_up_bytes(&self) -> u64 {
+        (self.trailing_bytes() * CATCH_UP_FACTOR).min(self.free / 4)
+    }
+
     fn is_due(&self, threshold: Option<u64>, space: DiskSpace) -> bool {
         let entries = self.entries();
         let by_entries = threshold.is_some_and(|threshold| entries >= threshold);
@@ -215,7 +229,10 @@ pub(super) async fn compact<R: Runtime>(
     let standing = CompactionState::of(inner);
     let mut trailing = standing.trailing_bytes();
     if_planted!("entries-only" => trailing = u64::MAX);
-    purge(inner, standing, trailing).await?;
+    if let Some(last) = last_to_purge(inner, standing, trailing) {
+        let last = spare_catch_ups(inner, last, standing.catch_up_bytes());
+        inner.core.trigger().purge_log(last).await?;
+    }
     inner.space.take_reserve_back();
     Ok(())
 }
@@ -243,24 +260,62 @@ async fn make_room<R: Runtime>(
     if let Err(error) = inner.snapshots.drop_older() {
         tracing::warn!(%error, "an old snapshot cannot be removed to make room");
     }
-    purge(inner, standing, 0).await
+    match last_to_purge(inner, standing, 0) {
+        Some(last) => inner.core.trigger().purge_log(last).await,
+        None => Ok(()),
+    }
 }
 
-/// Purges the log up to the newest snapshot. It keeps the last `trailing` bytes or `raft_trailing_logs` entries,
-/// whichever is less.
-async fn purge<R: Runtime>(
+/// How far to purge the log that the newest snapshot covers. The last `trailing` bytes or `raft_trailing_logs` entries
+/// stay, whichever is less.
+fn last_to_purge<R: Runtime>(
     inner: &RaftInner<R>,
     standing: CompactionState,
     trailing: u64,
-) -> Result<(), Fatal<Types<R>>> {
+) -> Option<Index> {
     let by_bytes = inner.space.last_to_purge(standing.snapshot, trailing);
     let by_entries = standing
         .snapshot
         .checked_sub(inner.compaction.load().trailing_logs);
-    match by_bytes.max(by_entries) {
-        Some(last) => inner.core.trigger().purge_log(last).await,
-        None => Ok(()),
+    by_bytes.max(by_entries)
+}
+
+/// Lowers `last` so that the followers which catch up from a snapshot find their next entries, if those after theirs
+/// take at most `max_bytes`.
+fn spare_catch_ups<R: Runtime>(inner: &Arc<RaftInner<R>>, last: Index, max_bytes: u64) -> Index {
+    let raft = Raft(inner.clone());
+    let leadership = raft.leadership();
+    if !leadership.is_us() {
+        return last;
     }
+
+    let peers = raft.peers();
+    let mut spared = last;
+    let mut contacts = inner.contacts.of(leadership.term, R::boot_time());
+
+    contacts.catch_ups.snapshots.retain(|follower, snapshot| {
+        let Some(peer) = peers.get(follower) else {
+            return false;
+        };
+        let held = peer.matched.unwrap_or(0).max(*snapshot);
+        let is_answering = peer.last_contact.is_some_and(|age| age < MAX_FOLLOWER_SILENCE);
+        if peer.matched >= Some(last) || !is_answering {
+            return false;
+        }
+
+        if inner.space.bytes_after(held) > max_bytes {
+            tracing::warn!(
+                server = %follower,
+                max_bytes,
+                "a follower is too slow to catch up from its snapshot, and will need another: check its link and its disk"
+            );
+            return false;
+        }
+
+        spared = spared.min(held);
+        true
+    });
+    spared
 }
 
 /// Whether a snapshot of the current state fits on the disk. One that does not would pin that state in memory until it

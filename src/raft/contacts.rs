@@ -4,6 +4,7 @@
 //! trips ago even on a healthy link, so it cannot distinguish a distant follower from a lost one. Safety does not
 //! depend on this module.
 
+use super::catch_up::CatchUps;
 use crate::model::{Instant, NodeId, VoterSets};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -45,6 +46,7 @@ pub(super) struct TermContacts {
     /// The term and the start of its last campaign.
     campaigned: Option<(u64, Instant)>,
     pub(super) followers: BTreeMap<NodeId, Contact>,
+    pub(super) catch_ups: CatchUps,
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -2,6 +2,7 @@
 
 mod active_format;
 mod async_runtime;
+mod catch_up;
 mod compaction;
 mod config;
 mod contacts;

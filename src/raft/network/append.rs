@@ -311,7 +311,18 @@ where
         let prev = request.prev_log_id;
         let last = wire::last_of::<R>(&request);
 
+        let peer = self.peer.clone();
+        let term = request.vote.leader_id.term;
+
         let finished = self.peer.append(request).map(move |response| {
+            match &response {
+                Ok(AppendReply::Success | AppendReply::PartialSuccess(_)) => {
+                    peer.note_outcome(term, Ok(()));
+                }
+                Ok(AppendReply::Conflict | AppendReply::HigherVote(_)) => {}
+                Err(error) => peer.note_outcome(term, Err(error)),
+            }
+
             let is_complete = match response {
                 Ok(AppendReply::Success) => true,
                 Ok(AppendReply::PartialSuccess(held)) => held == last,

@@ -37,6 +37,7 @@ use openraft::raft::{
 };
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -203,6 +204,16 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
             .map_err(rpc_error)
     }
 
+    /// Notes whether entries or a snapshot of `term` have reached the follower.
+    fn note_outcome(&self, term: u64, outcome: Result<(), &dyn Display>) {
+        let now = R::boot_time();
+        let catch_ups = &mut self.shared.contacts.of(term, now).catch_ups;
+        match outcome {
+            Ok(()) => catch_ups.succeeded(self.id),
+            Err(error) => _ = catch_ups.failed(self.id, now, error),
+        }
+    }
+
     /// Called before `append` is sent. A follower may show what it commits at once, so the leader's
     /// own reads must wait for that index from now on.
     fn announce_commit_index(&self, append: &AppendEntriesRequest<Types<R>>) {
@@ -276,11 +287,17 @@ impl<R: Runtime, P: PeerCalls> RaftNetworkV2<Types<R>> for Peer<R, P> {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types<R>>, StreamingError<Types<R>>> {
         let cancel = pin!(cancel);
-        tokio::select! {
+        let sent = tokio::select! {
             biased;
-            closed = cancel => Err(closed.into()),
+            closed = cancel => return Err(closed.into()),
             sent = self.send_snapshot(vote, snapshot) => sent,
+        };
+
+        match &sent {
+            Ok(_) => self.note_outcome(vote.leader_id.term, Ok(())),
+            Err(error) => self.note_outcome(vote.leader_id.term, Err(error)),
         }
+        sent
     }
 
     async fn transfer_leader(

@@ -46,6 +46,16 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
         };
         let file = self.shared.disk.open(&name).map_err(unreadable)?;
 
+        // From now on compaction keeps the entries that follow it.
+        let last = offer.last.map_or(0, |last| last.index());
+        let term = vote.leader_id.term;
+        self.shared
+            .contacts
+            .of(term, R::boot_time())
+            .catch_ups
+            .snapshots
+            .insert(self.id, last);
+
         // The first chunk is empty, and asks where to resume.
         let mut offset = 0;
         let mut length = 0;
