@@ -43,6 +43,7 @@ struct TermCounts {
     /// The commit index at the last heartbeat.
     committed: Option<Index>,
     round_trips_due: Option<Instant>,
+    has_ended_backoff: bool,
 }
 
 /// Runs until Raft stops.
@@ -127,10 +128,22 @@ impl<R: Runtime> Raft<R> {
 
         self.0.core.trigger().heartbeat().await.ok()?;
         self.warn_of_long_round_trips(counts);
+        self.end_election_backoff(counts);
 
         self.step_down_if_removed(counts).await?;
         self.check_quorum(leadership, counts).await?;
         self.step_down_if_stuck(leadership, counts).await
+    }
+
+    /// A winner hears no leader, which is what ends a follower's backoff. Its next election would wait ever longer.
+    fn end_election_backoff(&self, counts: &mut TermCounts) {
+        if !counts.has_ended_backoff
+            && self.hears_quorum()
+            && let Ok(mut timer) = self.0.election.try_lock()
+        {
+            timer.end_backoff();
+            counts.has_ended_backoff = true;
+        }
     }
 
     /// Steps down when no quorum has answered for [`MAX_UNANSWERED`] heartbeats.

@@ -26,7 +26,7 @@ pub(in crate::raft) struct ElectionTimer<R: Runtime> {
     deadline: Instant,
     /// The random part of the timeout.
     spread: Duration,
-    /// Votes cast since a leader was last heard.
+    /// Votes cast since there last was a working leader.
     elections: u32,
     round: Option<PreVoteRound>,
     rounds: u64,
@@ -112,12 +112,17 @@ impl<R: Runtime> ElectionTimer<R> {
 
         self.promised_until = now + config::lease(&self.tuning);
 
-        self.voting_until = Instant::ZERO;
-        self.elections = 0;
-        self.has_yielded = false;
+        self.end_backoff();
         self.restart(now);
 
         self.epoch
+    }
+
+    /// Forgets earlier elections, because one has produced a working leader. That may be this server.
+    pub(in crate::raft) fn end_backoff(&mut self) {
+        self.voting_until = Instant::ZERO;
+        self.elections = 0;
+        self.has_yielded = false;
     }
 
     pub(super) fn has_promised(&self, now: Instant) -> bool {
