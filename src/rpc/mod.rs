@@ -8,6 +8,7 @@
 //! Bodies are opaque bytes here; the module that owns a [`Method`] defines them. The wire format is in `frame.rs`, and
 //! the handshake in [`Hello`].
 
+mod backpressure;
 mod checksum;
 mod conn;
 mod counters;
@@ -28,6 +29,7 @@ pub mod suite;
 mod tests;
 mod wire;
 
+pub(crate) use backpressure::room_for_reply;
 pub use counters::{CounterValues, Counters};
 pub use enrollment::enroll;
 pub use error::{CallError, Cause};

@@ -257,7 +257,10 @@ async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
     };
     let start = |id, method, body| {
         let handler = side.handler.clone();
-        async move { (id, handler.handle(caller, method, body).await) }
+        async move {
+            super::room_for_reply().await;
+            (id, handler.handle(caller, method, body).await)
+        }
     };
     let revoked = side.tls.revoked(wire.stream().issued_peer());
     let mut serving =

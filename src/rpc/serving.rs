@@ -1,5 +1,6 @@
 //! Serves one accepted connection. A single task reads requests, drives their handlers and writes the replies.
 
+use super::backpressure::ReplyGate;
 use super::counters::{Counters, count};
 use super::frame::{Frame, FrameKind};
 use super::guard::{ClusterGuard, PeerCredentials};
@@ -15,11 +16,12 @@ use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Backpressure: with more bytes of replies queued, no handler is polled and nothing is read.
+/// Backpressure: with more bytes of replies queued, handlers [pause](super::backpressure) and nothing is read.
 const REPLIES: usize = 1 << 20;
 
 /// Replies built before they are written and the task yields. One change may wake 100,000 handlers, and neither the
@@ -47,6 +49,7 @@ pub(super) struct Serving<'a, R: Runtime, S, B, F> {
     /// The last ones that the peer has sent.
     credentials: Option<PeerCredentials>,
     running: FuturesUnordered<Abortable<F>>,
+    gate: Arc<ReplyGate>,
     in_flight: BTreeMap<u64, RequestInProgress>,
     /// The number of blocking queries in flight, and the bytes of all bodies.
     waits: usize,
@@ -105,6 +108,7 @@ where
             peer,
             credentials: None,
             running: FuturesUnordered::new(),
+            gate: Arc::default(),
             in_flight: BTreeMap::new(),
             waits: 0,
             bytes: 0,
@@ -201,14 +205,20 @@ where
     /// Polls the woken handlers and queues their replies. Returns whether more may be ready.
     fn drive_handlers(&mut self, cx: &mut Context<'_>) -> bool {
         for _ in 0..MAX_REPLIES_IN_A_ROW {
-            if self.is_stuck() {
-                return false;
-            }
-            match self.running.poll_next_unpin(cx) {
+            let is_stuck = self.is_stuck();
+            let polled = self
+                .gate
+                .scope(is_stuck, || self.running.poll_next_unpin(cx));
+
+            match polled {
                 Poll::Ready(Some(Ok((id, outcome)))) => self.reply(id, outcome),
                 // An aborted handler was accounted for when it was cancelled.
                 Poll::Ready(Some(Err(_))) => {}
-                Poll::Ready(None) | Poll::Pending => return false,
+                Poll::Ready(None) | Poll::Pending => {
+                    if is_stuck || !self.gate.resume_one() {
+                        return false;
+                    }
+                }
             }
         }
         true

@@ -121,6 +121,67 @@ async fn a_peer_that_reads_nothing_costs_a_bounded_amount_of_replies_and_then_it
     assert!((4..200).contains(&made), "{made} of 1000 replies were made");
 }
 
+/// Takes turns at one permit, and then replies with 256 KiB.
+#[derive(Clone)]
+struct TakingTurns {
+    permit: Arc<tokio::sync::Semaphore>,
+    waiting: crate::runtime::watch::Sender<usize>,
+}
+
+impl Handler for TakingTurns {
+    async fn handle(&self, _: Caller, _: Method, _: Bytes) -> Result<Bytes, String> {
+        self.waiting.send_if_modified(|waiting| {
+            *waiting += 1;
+            true
+        });
+        drop(self.permit.acquire().await);
+
+        super::room_for_reply().await;
+        Ok(vec![0; 256 << 10].into())
+    }
+}
+
+#[tokio::test]
+async fn the_handlers_of_a_peer_that_reads_nothing_keep_no_permit_from_others() {
+    const REQUESTS: usize = 500;
+
+    let listener = Tokio::tcp_listen(SocketAddr::new(HOST, 0)).await.unwrap();
+    let addr = TcpListener::local_addr(&listener).unwrap();
+    let permit = Arc::new(tokio::sync::Semaphore::new(0));
+    let (waiting, mut counted) = crate::runtime::watch::channel(0);
+    let handler = TakingTurns {
+        permit: permit.clone(),
+        waiting,
+    };
+    let _server = Tokio::spawn(serve::<Tokio, _>(
+        listener,
+        hello(),
+        handler,
+        (RpcLimits::default(), Arc::default()),
+        Arc::default(),
+    ));
+
+    let mut slow = FrameStream::new(Tokio::tcp_connect(addr).await.unwrap(), 1 << 20);
+    slow.push(&Frame::plain(FrameKind::Hello, 0, hello().encode()));
+    for id in 1..=REQUESTS as u64 {
+        slow.push(&Frame {
+            kind: FrameKind::Request,
+            method: Method(1),
+            id,
+            patience: 9000,
+            body: Bytes::new(),
+        });
+    }
+    slow.flush().await.unwrap();
+    counted.wait_for(|count| *count == REQUESTS).await.unwrap();
+
+    // The semaphore is fair, so this call is served only after all of the slow peer's have had their turn.
+    permit.add_permits(1);
+    let pool = RpcPool::<Tokio>::new(hello(), RpcLimits::default(), Arc::default());
+    let reply = pool.call(addr, Method(1), Bytes::new(), Duration::from_secs(9));
+    assert_eq!(reply.await.unwrap().len(), 256 << 10);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_outcome_of_a_peer_that_dies_under_load_is_told() {
     let (pool, counters) = (

@@ -6,7 +6,7 @@ use crate::agent::wire::{self, AgentRequest, AgentResponse, CallAccess, Refusal}
 use crate::logic::query::ReadOptions;
 use crate::model::{FormatLevel, Requester};
 use crate::raft::method;
-use crate::rpc::{Caller, Handler, Method, PeerRole, ServerStatus};
+use crate::rpc::{Caller, Handler, Method, PeerRole, ServerStatus, room_for_reply};
 use crate::runtime::{Runtime, watch};
 use crate::tls::PublicPoint;
 use bytes::Bytes;
@@ -118,6 +118,7 @@ async fn encode_for<R: Runtime>(
         response = converted.map_err(|error| error.to_string())?;
     }
 
+    room_for_reply().await;
     Ok(wire::encode_response(caller.layout, &response))
 }
 

@@ -13,6 +13,7 @@ use crate::logic::query::{
 use crate::model::simulation::{if_planted, is_planted, takes_rare_turn};
 use crate::model::{FormatLevel, Instant, Requester, Topic};
 use crate::raft::{Consistency, Raft, ReadError, Retry, View};
+use crate::rpc::room_for_reply;
 use crate::runtime::{Runtime, sleep};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -480,6 +481,9 @@ impl<R: Runtime> Router<R> {
                     () = self.stopping() => None,
                     () = self.must_move(raft, proof) => return Err(Refusal::NotLeader(None)),
             };
+            // One change may wake 100,000 queries of an agent that reads slowly.
+            room_for_reply().await;
+
             is_over = woken_by.is_none();
             // All queries woken by one change use the same view, and so share their answer.
             view = woken_by
