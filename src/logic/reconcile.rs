@@ -3,8 +3,8 @@
 //!
 //! Member events are handled immediately. A full pass, on election and every [`PASS_INTERVAL`], repairs anything
 //! missed. Nodes without `serfHealth` are external and left alone. No node is marked failed while the leader itself may
-//! be partitioned ([`PoolView`]). A node is removed only after a leave, a force-leave or a reap. All deadlines restart
-//! with a new leader.
+//! be partitioned ([`PoolView`]), or while its agent sends heartbeats over RPC. A node is removed only after a
+//! leave, a force-leave or a reap. All deadlines restart with a new leader.
 
 mod pool_view;
 mod row;
@@ -29,6 +29,10 @@ pub const PASS_INTERVAL: Duration = Duration::from_secs(60);
 /// know every member yet; they rejoin within 30 s.
 pub const ABSENCE: Duration = Duration::from_secs(90);
 
+/// How long the pool must be connected before the other servers are asked to confirm a failure. By then a live agent
+/// that has lost all servers has found one for its heartbeats.
+const CONFIRM_AFTER: Duration = Duration::from_secs(6);
+
 /// The leader's identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeaderNode {
@@ -52,6 +56,12 @@ pub struct Reconciler {
     pool: usize,
     /// Whether a failure is being withheld because it is not trusted yet.
     withheld: bool,
+    /// Those of the withheld failures whose agents would send heartbeats if they were alive.
+    unconfirmed: BTreeSet<NodeId>,
+    /// The failures that the other servers have confirmed for the next pass.
+    confirmed: BTreeSet<NodeId>,
+    /// The nodes whose agents send heartbeats.
+    reachable: BTreeSet<NodeId>,
     /// Nodes that should be members and are not, and since when. At most one for each node of the catalog.
     absent: BTreeMap<NodeName, Instant>,
 }
@@ -67,8 +77,43 @@ impl Reconciler {
             majority: MajoritySince::None,
             pool: 0,
             withheld: false,
+            unconfirmed: BTreeSet::new(),
+            confirmed: BTreeSet::new(),
+            reachable: BTreeSet::new(),
             absent: BTreeMap::new(),
         }
+    }
+
+    /// Sets the nodes that count as alive, whatever gossip says.
+    pub(crate) fn set_reachable(&mut self, nodes: BTreeSet<NodeId>) {
+        self.reachable = nodes;
+    }
+
+    /// The failed members that the other servers should be asked about.
+    pub(crate) fn to_confirm(&self, now: Instant) -> BTreeSet<NodeId> {
+        let is_due = self
+            .majority
+            .lasts(CONFIRM_AFTER)
+            .is_some_and(|at| at <= now);
+        if is_due && self.death_doubt == DeathDoubt::Kept {
+            self.unconfirmed.clone()
+        } else {
+            BTreeSet::new()
+        }
+    }
+
+    /// Makes the next pass trust the failures of these nodes.
+    pub(crate) fn set_confirmed(&mut self, nodes: BTreeSet<NodeId>) {
+        self.confirmed = nodes;
+    }
+
+    /// Whether a decision depends on heartbeats that may stop, or on a confirmation.
+    pub(crate) fn awaits_evidence(&self) -> bool {
+        !self.reachable.is_empty() || !self.unconfirmed.is_empty()
+    }
+
+    fn is_reachable(&self, node: Option<NodeId>) -> bool {
+        node.is_some_and(|node| self.reachable.contains(&node))
     }
 
     fn look(&mut self, now: Instant, members: usize, pool_view: PoolView) {
@@ -142,6 +187,7 @@ impl Reconciler {
     ) -> Vec<Command> {
         self.look(now, members.len(), pool_view);
         self.withheld = false;
+        self.unconfirmed.clear();
         let ids: BTreeSet<NodeId> = members
             .iter()
             .filter_map(|member| member.profile.id())
@@ -152,6 +198,8 @@ impl Reconciler {
                 .extend(replaced(member, &ids, state).filter(|_| pool_view != PoolView::CutOff));
             commands.extend(self.member(now, member, &[], state));
         }
+        self.confirmed.clear();
+
         if pool_view == PoolView::CutOff {
             self.absent.clear();
             return commands;
@@ -164,6 +212,7 @@ impl Reconciler {
             let name = node.spec.name.as_str();
             !known.contains(&fold(name))
                 && node.spec.id != Some(self.own.id)
+                && !node.spec.id.is_some_and(|id| self.reachable.contains(&id))
                 && state.checks().get(name, SERF_HEALTH).is_some()
         };
         let before = std::mem::take(&mut self.absent);
@@ -196,6 +245,9 @@ impl Reconciler {
     ) -> Option<Command> {
         match member.status {
             MemberStatus::Alive => self.alive(member, state),
+            MemberStatus::Failed if self.is_reachable(member.profile.id()) => {
+                self.alive(member, state)
+            }
             MemberStatus::Failed => self.failed(now, member, by, state),
             MemberStatus::Left => self.departed(member, state),
             MemberStatus::None | MemberStatus::Leaving => None,
@@ -261,8 +313,13 @@ impl Reconciler {
         {
             return None;
         }
-        if !self.believes(now, by) {
+        let is_confirmed = node.spec.id.is_some_and(|id| self.confirmed.contains(&id));
+        if !is_confirmed && !self.believes(now, by) {
             self.withheld = true;
+            // An older release sends no heartbeats, so its silence proves nothing.
+            if member.profile.versions.reads_labels() {
+                self.unconfirmed.extend(node.spec.id);
+            }
             return None;
         }
         let (node, update) = (node.spec.clone(), NodeUpdate::Skip);
@@ -283,7 +340,10 @@ impl Reconciler {
     /// one the node must also be missing for [`ABSENCE`].
     fn forgotten(&self, now: Instant, event: &MemberEvent, state: &State) -> Option<Command> {
         let expired = event.by.is_empty() && event.member.status == MemberStatus::Failed;
-        if expired && (now.since(self.began) < ABSENCE || !self.believes(now, &[])) {
+        let may_live = now.since(self.began) < ABSENCE
+            || !self.believes(now, &[])
+            || self.is_reachable(event.member.profile.id());
+        if expired && may_live {
             return None;
         }
         self.departed(&event.member, state)

@@ -57,6 +57,9 @@ incident_kinds! {
     CloneRefused "clone-refused":
         "refused a clone of a live node",
         "Stop the clone, and give it its own node name and a new data_dir.";
+    GossipBlocked "gossip-blocked":
+        "keeps nodes whose RPCs arrive although their gossip does not",
+        "Open the gossip port (8301 by default) for TCP and UDP between all agents, and check that they share a gossip key.";
     CorruptFrame "corrupt-frame":
         "rejected an RPC frame or a gossip message with a wrong checksum",
         "Check the network cards and switches between the two agents.";

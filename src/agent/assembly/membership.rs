@@ -352,8 +352,11 @@ impl<R: Runtime> Agent<R> {
     pub(super) async fn join_when_stranded(&self, entries: &[String]) {
         if_planted!("stranded-client" => return);
         let longest = self.config().retry_interval.max(FIRST_RETRY);
-        let is_stranded =
-            || self.lan().local().status == MemberStatus::Alive && !self.has_live_server();
+        let is_stranded = || {
+            self.lan().local().status == MemberStatus::Alive
+                && !self.has_live_server()
+                && self.router().directory().answering().is_none()
+        };
         let shortest = STRANDED_POLL.min(longest);
         let mut pause = shortest;
 

@@ -9,6 +9,7 @@ mod cluster_mark;
 mod discover;
 mod explain;
 pub(crate) mod handle;
+mod heartbeats;
 pub(crate) mod identity;
 mod listeners;
 pub(crate) mod member_tags;

@@ -2,7 +2,7 @@
 
 use crate::agent::assembly::handle::Agent;
 use crate::agent::support::meters::AgentCount;
-use crate::agent::wire::{self, AgentRequest, AgentResponse, CallAccess, Refusal};
+use crate::agent::wire::{self, AgentRequest, AgentResponse, CallAccess, Refusal, liveness};
 use crate::logic::query::ReadOptions;
 use crate::model::{FormatLevel, Requester};
 use crate::raft::method;
@@ -64,6 +64,10 @@ impl<R: Runtime> Handler for Agent<R> {
                 encode_for::<R>(caller, response.unwrap_or_else(AgentResponse::Refused)).await
             }
             wire::SERVER_VITALS => self.answer_vitals_rpc(body).await,
+            liveness::HEARTBEAT => Box::pin(self.answer_heartbeat(&body)).await,
+            liveness::FAILED_MEMBERS if caller.role == PeerRole::Server => {
+                self.answer_failed_members(&body)
+            }
             wire::DISTANT_SERVER => Ok(self.router().distant_server().unwrap_or_default().into()),
             method::APPEND
             | method::VOTE

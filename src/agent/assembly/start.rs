@@ -298,6 +298,8 @@ impl<R: Runtime> Agent<R> {
         let agent = self.clone();
         self.keep(async move { agent.follow_members().await });
         let agent = self.clone();
+        self.keep(async move { agent.send_heartbeats().await });
+        let agent = self.clone();
         let receiver = EventReceiver {
             vitals: Box::new(move |payload| agent.answer_vitals_query(payload)),
             store: self.0.events.clone(),
@@ -365,6 +367,7 @@ impl<R: Runtime> Agent<R> {
                     node_id: self.node_id(),
                     raft: raft.clone(),
                     lan: self.lan().clone(),
+                    rpc_pool: self.router().rpc_pool().clone(),
                     state: leader,
                 });
                 let (timers, router) = (duties.clone(), self.0.router.clone());

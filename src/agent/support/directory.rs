@@ -1,11 +1,11 @@
-//! The servers of this datacenter, according to gossip.
+//! The servers of this datacenter, according to gossip and to heartbeats.
 
 use crate::gossip::{Member, MemberStatus};
 use crate::logic::server_tags::ServerTags;
 use crate::model::{Datacenter, FormatLevel, NodeId, NodeName};
 use crate::rpc::NodeClaim;
 use crate::state::{CatalogCommand, Command, Reply};
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -59,6 +59,8 @@ pub(crate) struct Directory {
     members: ArcSwap<Vec<Member>>,
     /// The index of a client agent's current server, modulo the number of live ones.
     turn: AtomicUsize,
+    /// The last server that has answered a heartbeat, until it misses one.
+    answering: ArcSwapOption<SocketAddr>,
 }
 
 impl Directory {
@@ -68,6 +70,7 @@ impl Directory {
             servers: ArcSwap::default(),
             members: ArcSwap::default(),
             turn: AtomicUsize::new((chance >> 32) as usize),
+            answering: ArcSwapOption::empty(),
         }
     }
 
@@ -173,10 +176,52 @@ impl Directory {
             .map(|server| server.format)
     }
 
-    /// The server for a client agent's subscription: a live one, or else a failed one, because gossip may be late.
+    /// Records whether the server at `addr` has answered a heartbeat.
+    pub fn note_answer(&self, addr: SocketAddr, has_answered: bool) {
+        if has_answered {
+            self.answering.store(Some(Arc::new(addr)));
+        } else if self.answering.load().as_deref() == Some(&addr) {
+            self.answering.store(None);
+        }
+    }
+
+    /// Forgets the last answer, because no more heartbeats are sent to check it.
+    pub fn forget_answer(&self) {
+        self.answering.store(None);
+    }
+
+    /// The server that answers heartbeats, although gossip has declared it dead.
+    pub fn answering(&self) -> Option<ServerEntry> {
+        let addr = self.answering.load_full()?;
+        let servers = self.servers.load();
+        let found = servers
+            .iter()
+            .find(|server| server.addr == *addr && server.status == MemberStatus::Failed);
+        found.cloned()
+    }
+
+    /// The server that follows `addr` among those that are alive or failed, wrapping around.
+    pub fn server_after(&self, addr: SocketAddr) -> Option<SocketAddr> {
+        let servers = self.servers.load();
+        let addresses = || {
+            let staying = servers.iter().filter(|it| it.status != MemberStatus::Left);
+            staying.map(|server| server.addr)
+        };
+        let next = addresses().filter(|other| *other > addr).min();
+        next.or_else(|| addresses().min())
+    }
+
+    /// The server for a client agent's subscription: a live one, one that answers, or else a failed one, because gossip
+    /// may be late.
     pub fn preferred(&self) -> Option<ServerEntry> {
         let servers = self.servers.load();
         let living: Vec<&ServerEntry> = servers.iter().filter(|server| server.is_alive()).collect();
+        if living.is_empty()
+            && let Some(answering) = self.answering()
+        {
+            return Some(answering);
+        }
+
         let candidates = if living.is_empty() {
             servers
                 .iter()
@@ -189,10 +234,11 @@ impl Directory {
         (!candidates.is_empty()).then(|| candidates[turn % candidates.len()].clone())
     }
 
-    /// The server for a client agent's requests: its current one, if that is alive. Requests never wait for a failed
-    /// server.
+    /// The server for a client agent's requests: its current one, if that is alive or answers. Requests never wait for
+    /// a server that is dead by all evidence.
     pub fn to_ask(&self) -> Option<ServerEntry> {
-        self.preferred().filter(ServerEntry::is_alive)
+        let alive = self.preferred().filter(ServerEntry::is_alive);
+        alive.or_else(|| self.answering())
     }
 
     /// Switches to the live server at `addr`.

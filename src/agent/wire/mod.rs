@@ -4,6 +4,7 @@ mod access;
 mod answer;
 pub(crate) mod enrollment;
 mod federation;
+pub(crate) mod liveness;
 mod read_index;
 mod refusal;
 

@@ -766,3 +766,48 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn a_failed_member_stays_healthy_as_long_as_its_heartbeats_arrive() {
+    let mut leader = Leader::new();
+    let failed = member("n2", 2, MemberStatus::Failed);
+    leader.hear(EventKind::Joined, member("n2", 2, MemberStatus::Alive));
+    let healthy = leader.health("n2");
+
+    let heard = || [NodeId::from_u128(2)].into();
+    leader.reconciler.set_reachable(heard());
+    assert_eq!(leader.hear(EventKind::Failed, failed.clone()), 0);
+    for _ in 0..2 {
+        assert_eq!(leader.pass(&[], PoolView::Connected), 0);
+        leader.now += ABSENCE;
+    }
+    assert_eq!(leader.hear(EventKind::Reaped, failed.clone()), 0);
+
+    let pool = [failed];
+    leader.reconciler.set_reachable(Default::default());
+    leader.pass(&pool, PoolView::Connected);
+    assert_ne!(leader.health("n2"), healthy);
+
+    leader.reconciler.set_reachable(heard());
+    leader.pass(&pool, PoolView::Connected);
+    assert_eq!(leader.health("n2"), healthy);
+}
+
+#[test]
+fn a_new_leader_trusts_a_failure_that_the_other_servers_confirm() {
+    let mut former = Leader::new();
+    former.hear(EventKind::Joined, member("n2", 2, MemberStatus::Alive));
+    let mut leader = Leader::newly_elected(former.state);
+    let pool = [member("n2", 2, MemberStatus::Failed)];
+
+    assert_eq!(leader.pass(&pool, PoolView::Connected), 0);
+    assert!(leader.reconciler.to_confirm(leader.now).is_empty());
+
+    leader.now += super::CONFIRM_AFTER;
+    let suspects = leader.reconciler.to_confirm(leader.now);
+    assert_eq!(suspects, [NodeId::from_u128(2)].into());
+    assert_eq!(leader.pass(&pool, PoolView::Connected), 0);
+
+    leader.reconciler.set_confirmed(suspects);
+    assert_eq!(leader.pass(&pool, PoolView::Connected), 1);
+}

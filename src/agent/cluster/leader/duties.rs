@@ -1,5 +1,6 @@
 //! The leader loop: reconciles members with the catalog, runs autopilot, and reaps tombstones.
 
+use super::evidence::{KeptMembers, WEIGH_INTERVAL};
 use super::formats::FormatDuty;
 use super::term::{LeaderTerm, LeaderTerms};
 use super::{LeaderDuties, LeaderState};
@@ -46,6 +47,9 @@ pub(super) struct AutopilotMonitor {
 pub(super) struct TermDuties<'a, R: Runtime> {
     pub(super) leader: &'a LeaderDuties<R>,
     reconciler: Reconciler,
+    kept: KeptMembers,
+    /// When the other servers may next be asked about failed members.
+    next_inquiry: Instant,
 }
 
 impl<R: Runtime> LeaderDuties<R> {
@@ -57,6 +61,8 @@ impl<R: Runtime> LeaderDuties<R> {
             let mut duties = TermDuties {
                 leader: self,
                 reconciler: self.reconciler(),
+                kept: KeptMembers::default(),
+                next_inquiry: R::now(),
             };
             let began = R::now();
             if term.is_proven().await {
@@ -65,6 +71,7 @@ impl<R: Runtime> LeaderDuties<R> {
             }
             *self.state.autopilot.lock().expect("no panic while held") =
                 AutopilotMonitor::default();
+            self.report_blocked_gossip(&KeptMembers::default());
             tracing::info!(term = term.number, "cluster leadership lost");
         }
     }
@@ -168,7 +175,9 @@ impl<R: Runtime> TermDuties<'_, R> {
                 &mut restored_at,
                 self.leader.raft.view().state.restored_at(),
             );
-            if R::now() >= next_pass || restored_at != restored_before {
+            let has_confirmed = self.confirm_failures().await;
+            let has_news = self.weigh_heartbeats() || has_confirmed;
+            if R::now() >= next_pass || restored_at != restored_before || has_news {
                 next_pass = match self.pass().await {
                     ProposalProgress::All => self.reconciler.next_pass(R::now()),
                     ProposalProgress::Partly => R::now() + AGAIN,
@@ -189,12 +198,20 @@ impl<R: Runtime> TermDuties<'_, R> {
                     .await;
                 next_gathering = R::now() + GATHER;
             }
+
+            let mut due = next_look.min(next_pass).min(next_gathering);
+            if self.reconciler.awaits_evidence() {
+                due = due.min(R::now() + WEIGH_INTERVAL);
+            }
             tokio::select! {
                 biased;
                 () = term.news() => if term.is_over() { return },
                 news = hear(&mut events) => match news {
                     Some(PoolNews::Of(members)) => {
                         next_look = R::now();
+                        if self.weigh_heartbeats() {
+                            next_pass = R::now();
+                        }
                         let again = match self.act_on(&members).await {
                             ProposalProgress::All => self.reconciler.next_pass(R::now()),
                             ProposalProgress::Partly => R::now() + AGAIN,
@@ -204,9 +221,36 @@ impl<R: Runtime> TermDuties<'_, R> {
                     Some(PoolNews::Missed) => (next_pass, next_look) = (R::now(), R::now()),
                     None => return,
                 },
-                () = R::sleep_until(next_look.min(next_pass).min(next_gathering)) => {}
+                () = R::sleep_until(due) => {}
             }
         }
+    }
+
+    /// Tells the reconciler which nodes send heartbeats. Returns whether that changes the fate of a failed member.
+    fn weigh_heartbeats(&mut self) -> bool {
+        let members = self.leader.lan.members();
+        let (reachable, has_changed) =
+            self.kept
+                .weigh(R::now(), &self.leader.state.heard, &members);
+
+        self.reconciler.set_reachable(reachable);
+        self.leader.report_blocked_gossip(&self.kept);
+        has_changed
+    }
+
+    /// Asks the other servers about the failures that are withheld. Returns whether they have confirmed any.
+    async fn confirm_failures(&mut self) -> bool {
+        let suspects = self.reconciler.to_confirm(R::now());
+        if suspects.is_empty() || R::now() < self.next_inquiry {
+            return false;
+        }
+
+        let confirmed = self.leader.confirmed_failures(suspects).await;
+        self.next_inquiry = R::now() + AGAIN;
+
+        let has_confirmed = !confirmed.is_empty();
+        self.reconciler.set_confirmed(confirmed);
+        has_confirmed
     }
 
     pub(super) fn monitor(&self) -> MutexGuard<'_, AutopilotMonitor> {

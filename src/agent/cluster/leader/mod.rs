@@ -3,6 +3,7 @@
 //! [`LeaderDuties`] are the tasks. [`LeaderState`] is their in-memory state, which requests to the leader also use.
 
 mod duties;
+mod evidence;
 mod expiry;
 mod formats;
 mod term;
@@ -15,8 +16,10 @@ use crate::agent::gossip::GossipPool;
 use crate::config::Config;
 use crate::model::NodeId;
 use crate::raft::{Raft, SharedMeter};
+use crate::rpc::RpcPool;
 use crate::runtime::Runtime;
 use duties::AutopilotMonitor;
+use evidence::HeardNodes;
 use expiry::TermTimers;
 use std::sync::{Arc, Mutex};
 
@@ -30,6 +33,8 @@ pub(crate) struct LeaderState {
     pub held_for_locks: HeldForLocks,
     /// Coordinate updates that are not committed yet.
     pub coordinates: GatheredCoordinates,
+    /// The heartbeats of agents whose gossip does not work.
+    pub heard: HeardNodes,
     meters: LeaderMeters,
     /// Every server keeps it current, so that it is known at the start of a term.
     finalize_delay_left: Mutex<Option<std::time::Duration>>,
@@ -51,5 +56,6 @@ pub(crate) struct LeaderDuties<R: Runtime> {
     pub raft: Raft<R>,
     /// The pool whose members are reconciled with the catalog.
     pub lan: GossipPool<R>,
+    pub rpc_pool: RpcPool<R>,
     pub state: Arc<LeaderState>,
 }

@@ -1,0 +1,158 @@
+//! Keeps an agent in the cluster while RPC works and gossip does not, as behind a firewall that blocks one port.
+//!
+//! An agent that sees trouble in gossip sends heartbeats to a server. They tell the leader not to believe a failure of
+//! this node, and their replies tell the agent not to believe one of that server. While gossip works there are none.
+
+use super::handle::Agent;
+use crate::agent::cluster::requests::RouteTarget;
+use crate::agent::wire::liveness::{self, AgentHeartbeat};
+use crate::gossip::{Doubt, MemberStatus};
+use crate::model::{Instant, NodeId};
+use crate::rpc::{CallError, CallTimeout};
+use crate::runtime::Runtime;
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+const INTERVAL: Duration = Duration::from_millis(750);
+/// Two supported round trips, to a server and on to the leader, and a margin.
+const TIMEOUT: Duration = Duration::from_millis(1_500);
+/// How long heartbeats go on after a sign of trouble. An agent that reaches nobody probes only every 9 s.
+const AFTERMATH: Duration = Duration::from_secs(15);
+
+impl<R: Runtime> Agent<R> {
+    /// Runs until the agent stops.
+    pub(super) async fn send_heartbeats(&self) {
+        let mut unanswered_probes = 0;
+        let mut needed_until = Instant::ZERO;
+        let mut server = None;
+
+        loop {
+            let began = R::now();
+            let stats = self.lan().stats();
+            let unanswered = stats.probes_failed + stats.probes_only_tcp;
+            if unanswered > unanswered_probes || self.doubts_servers() {
+                needed_until = began + AFTERMATH;
+            }
+            unanswered_probes = unanswered;
+
+            if began < needed_until && self.lan().local().status == MemberStatus::Alive {
+                server = self.send_heartbeat(server).await;
+            } else if server.take().is_some() {
+                self.router().directory().forget_answer();
+            }
+            R::sleep_until(began + INTERVAL).await;
+        }
+    }
+
+    /// Whether gossip suspects a server, or has declared all others dead.
+    fn doubts_servers(&self) -> bool {
+        let servers = self.router().directory().all();
+        let others = || servers.iter().filter(|server| server.id != self.node_id());
+        if others().next().is_some() && !others().any(|server| server.is_alive()) {
+            return true;
+        }
+
+        let members = self.lan().members();
+        members
+            .iter()
+            .any(|member| member.doubt == Doubt::Suspected && member.profile.is_server())
+    }
+
+    /// Sends one heartbeat. A client agent sends it to `server` if there is one, and returns the server for the next.
+    async fn send_heartbeat(&self, server: Option<SocketAddr>) -> Option<SocketAddr> {
+        let heartbeat = AgentHeartbeat {
+            id: self.node_id(),
+            name: self.config().node_name.clone(),
+            is_forwarded: false,
+        };
+        if self.raft().is_some() {
+            self.pass_to_leader(heartbeat).await;
+            return None;
+        }
+
+        let directory = self.router().directory();
+        let server = server.or_else(|| Some(directory.preferred()?.addr))?;
+        let reply = self.call_with_heartbeat(server, &heartbeat).await;
+
+        // An older release refuses the method, which is an answer too.
+        directory.note_answer(server, matches!(reply, Ok(_) | Err(CallError::Refused(_))));
+        if reply.is_ok_and(|body| liveness::decode(&body).unwrap_or(false)) {
+            Some(server)
+        } else {
+            directory.server_after(server)
+        }
+    }
+
+    async fn call_with_heartbeat(
+        &self,
+        server: SocketAddr,
+        heartbeat: &AgentHeartbeat,
+    ) -> Result<Bytes, CallError> {
+        let body = liveness::encode(heartbeat);
+        let pool = self.router().rpc_pool();
+        pool.call_with(
+            server,
+            liveness::HEARTBEAT,
+            body,
+            CallTimeout::Fixed(TIMEOUT),
+        )
+        .await
+    }
+
+    /// Returns whether the leader has got it.
+    async fn pass_to_leader(&self, heartbeat: AgentHeartbeat) -> bool {
+        match self.router().route_to_leader(None) {
+            Ok(RouteTarget::Here(_)) => {
+                self.router().leader().heard.note(heartbeat.id, R::now());
+                true
+            }
+            Ok(RouteTarget::There { addr, .. }) if !heartbeat.is_forwarded => {
+                let forwarded = AgentHeartbeat {
+                    is_forwarded: true,
+                    ..heartbeat
+                };
+                let reply = self.call_with_heartbeat(addr, &forwarded).await;
+                reply.is_ok_and(|body| liveness::decode(&body).unwrap_or(false))
+            }
+            Ok(RouteTarget::There { .. } | RouteTarget::Nobody) | Err(_) => false,
+        }
+    }
+
+    /// Handles [`liveness::HEARTBEAT`].
+    pub(super) async fn answer_heartbeat(&self, body: &[u8]) -> Result<Bytes, String> {
+        let heartbeat: AgentHeartbeat =
+            liveness::decode(body).map_err(|error| error.to_string())?;
+        let raft = self.raft().ok_or("not a server")?;
+
+        // When a server fails, all agents send heartbeats. The leader needs only those of nodes that are in doubt.
+        let members = self.lan().members();
+        let found = members.binary_search_by(|member| member.name().cmp(&heartbeat.name));
+        let is_trusted = found.is_ok_and(|place| {
+            members[place].status == MemberStatus::Alive && members[place].doubt == Doubt::Trusted
+        });
+        drop(members);
+
+        let has_leader = if is_trusted && !raft.leadership().is_us() {
+            self.router().known_leader(raft).is_some()
+        } else {
+            self.pass_to_leader(heartbeat).await
+        };
+        Ok(liveness::encode(&has_leader))
+    }
+
+    /// Handles [`liveness::FAILED_MEMBERS`].
+    pub(super) fn answer_failed_members(&self, body: &[u8]) -> Result<Bytes, String> {
+        let asked: BTreeSet<NodeId> = liveness::decode(body).map_err(|error| error.to_string())?;
+
+        let members = self.lan().members();
+        let failed: BTreeSet<NodeId> = members
+            .iter()
+            .filter(|member| member.status == MemberStatus::Failed)
+            .filter_map(|member| member.profile.id())
+            .filter(|id| asked.contains(id))
+            .collect();
+        Ok(liveness::encode(&failed))
+    }
+}

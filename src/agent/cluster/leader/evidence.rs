@@ -1,0 +1,156 @@
+//! What the leader knows about failed members besides its own gossip.
+//!
+//! A node whose heartbeats arrive is alive, whatever gossip says. And a failure that every server has seen needs no
+//! time to settle, although a new leader has missed the event that named its witnesses.
+
+use super::LeaderDuties;
+use crate::agent::wire::liveness;
+use crate::gossip::{Member, MemberStatus};
+use crate::model::{IncidentKind, Instant, NodeId};
+use crate::runtime::Runtime;
+use futures_util::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+/// How often the evidence is weighed while there is any.
+pub(super) const WEIGH_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a heartbeat counts. With [`WEIGH_INTERVAL`] it is the most that a real death is delayed.
+const HEARTBEAT_LIFE: Duration = Duration::from_millis(2_500);
+/// The same for a node that has sent one since gossip declared it dead. Heartbeats are then its only failure detector,
+/// and it may have to try several servers.
+const KEPT_HEARTBEAT_LIFE: Duration = Duration::from_secs(6);
+/// After a partition gossip needs some time to find a node again. Beyond this its port counts as blocked.
+const MIN_BLOCKED: Duration = Duration::from_secs(10);
+const WITNESS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Twice the nodes of the largest pool.
+const MAX_HEARD: usize = 1 << 16;
+const MAX_NAMED: usize = 5;
+
+/// When each node's last heartbeat arrived.
+#[derive(Debug, Default)]
+pub(crate) struct HeardNodes(Mutex<BTreeMap<NodeId, Instant>>);
+
+impl HeardNodes {
+    pub(crate) fn note(&self, node: NodeId, now: Instant) {
+        let mut heard = self.table();
+        if heard.len() < MAX_HEARD || heard.contains_key(&node) {
+            heard.insert(node, now);
+        }
+    }
+
+    fn table(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
+        self.0.lock().expect("no panic while held")
+    }
+}
+
+/// The members that have failed in gossip and send heartbeats, each with the time since which that is known.
+#[derive(Debug, Default)]
+pub(super) struct KeptMembers(BTreeMap<NodeId, Instant>);
+
+impl KeptMembers {
+    /// Returns the nodes that count as alive by their heartbeats, and whether the kept members have changed.
+    pub(super) fn weigh(
+        &mut self,
+        now: Instant,
+        heard: &HeardNodes,
+        members: &[Member],
+    ) -> (BTreeSet<NodeId>, bool) {
+        let mut heard = heard.table();
+        heard.retain(|node, at| {
+            let is_proven = self.0.get(node).is_some_and(|since| *at > *since);
+            let life = if is_proven {
+                KEPT_HEARTBEAT_LIFE
+            } else {
+                HEARTBEAT_LIFE
+            };
+            now.since(*at) < life
+        });
+        let reachable: BTreeSet<NodeId> = heard.keys().copied().collect();
+        drop(heard);
+
+        let kept: BTreeMap<NodeId, Instant> = members
+            .iter()
+            .filter(|member| !reachable.is_empty() && member.status == MemberStatus::Failed)
+            .filter_map(|member| member.profile.id())
+            .filter(|node| reachable.contains(node))
+            .map(|node| (node, self.0.get(&node).copied().unwrap_or(now)))
+            .collect();
+        let has_changed = kept != self.0;
+        self.0 = kept;
+
+        (reachable, has_changed)
+    }
+
+    /// The members that gossip should have found again by now.
+    fn blocked<'a>(&self, now: Instant, members: &'a [Member]) -> Vec<&'a Member> {
+        let is_blocked = |member: &&Member| {
+            let since = member.profile.id().and_then(|node| self.0.get(&node));
+            since.is_some_and(|since| now.since(*since) >= MIN_BLOCKED)
+        };
+        let failed = members
+            .iter()
+            .filter(|it| it.status == MemberStatus::Failed);
+        failed.filter(is_blocked).collect()
+    }
+}
+
+impl<R: Runtime> LeaderDuties<R> {
+    /// Opens or closes the incident about a blocked gossip port.
+    pub(super) fn report_blocked_gossip(&self, kept: &KeptMembers) {
+        let incidents = self.rpc_pool.guard().incidents();
+        let members = self.lan.members();
+        let blocked = if kept.0.is_empty() {
+            Vec::new()
+        } else {
+            kept.blocked(R::now(), &members)
+        };
+        if blocked.is_empty() {
+            incidents.close(IncidentKind::GossipBlocked);
+            return;
+        }
+
+        let named: Vec<String> = blocked
+            .iter()
+            .take(MAX_NAMED)
+            .map(|member| format!("{} at {}", member.name(), member.addr()))
+            .collect();
+        let detail = format!("{}, and perhaps others", named.join(", "));
+        incidents.open(IncidentKind::GossipBlocked, detail);
+    }
+
+    /// Those of `suspects` that have failed for every server that answers, if these are a quorum.
+    pub(super) async fn confirmed_failures(&self, suspects: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let configuration = self.raft.configuration();
+        let request = liveness::encode(&suspects);
+
+        let others = configuration
+            .servers
+            .iter()
+            .filter(|(id, _)| **id != self.node_id);
+        let calls = others.map(|(id, configured)| {
+            let addr = configured.server.addr;
+            let call = self.rpc_pool.call(
+                addr,
+                liveness::FAILED_MEMBERS,
+                request.clone(),
+                WITNESS_TIMEOUT,
+            );
+            async move {
+                let failed: BTreeSet<NodeId> = liveness::decode(&call.await.ok()?).ok()?;
+                Some((*id, failed))
+            }
+        });
+        let answers: BTreeMap<_, _> = join_all(calls).await.into_iter().flatten().collect();
+
+        let has_answered = |id| id == self.node_id || answers.contains_key(&id);
+        if !configuration.voter_sets.has_majority(has_answered) {
+            return BTreeSet::new();
+        }
+        suspects
+            .into_iter()
+            .filter(|node| answers.values().all(|failed| failed.contains(node)))
+            .collect()
+    }
+}

@@ -1,0 +1,42 @@
+//! The RPCs by which direct evidence corrects gossip. Releases up to 0.3.0 refuse both.
+
+use crate::model::codec::{self, CodecError};
+use crate::model::{NodeId, NodeName};
+use crate::rpc::Method;
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+/// Takes an [`AgentHeartbeat`]. The reply says whether the server has a leader.
+pub(crate) const HEARTBEAT: Method = Method(104);
+/// Takes a set of node IDs. The reply has those that have failed in the server's own pool.
+pub(crate) const FAILED_MEMBERS: Method = Method(105);
+
+const VERSION: u8 = 1;
+
+/// Says that an agent is alive, while its gossip does not work.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AgentHeartbeat {
+    pub id: NodeId,
+    pub name: NodeName,
+    /// Whether a server has sent it to the leader already.
+    pub is_forwarded: bool,
+}
+
+pub(crate) fn encode(message: &impl Serialize) -> Bytes {
+    codec::encode(VERSION, message).into()
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, CodecError> {
+    codec::decode("liveness message", VERSION, body)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn every_value_that_is_written_reads_back() {
+        crate::model::codec::samples::every_value_comes_back::<super::AgentHeartbeat>(
+            "liveness message",
+        );
+    }
+}
