@@ -1,5 +1,6 @@
 //! Layer 0: the types shared by all other layers. No I/O, clock or randomness.
 
+mod backoff;
 mod catalog_fields;
 #[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod codec;
@@ -31,6 +32,7 @@ mod trust;
 mod verification;
 mod voter_sets;
 
+pub(crate) use backoff::Backoff;
 pub use catalog_fields::CatalogFields;
 pub(crate) use catalog_fields::{WithCatalogFields, is_reserved_key};
 pub use coordinate::{Coordinate, CoordinateError, DIMENSIONS};

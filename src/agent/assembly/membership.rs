@@ -8,6 +8,7 @@ use crate::agent::wire::{Operation, PoolKind};
 use crate::api::operator::PeerSelector;
 use crate::config::JoinEntry;
 use crate::gossip::MemberStatus;
+use crate::model::Backoff;
 use crate::model::simulation::if_planted;
 use crate::runtime::{Runtime, UdpSocket, sleep, timeout};
 use futures_util::future::{OptionFuture, join_all};
@@ -298,8 +299,16 @@ impl<R: Runtime> Agent<R> {
         } else {
             self.config().federation.retry_interval
         };
-        let (mut attempt, mut pause, began) = (1_u32, FIRST_RETRY.min(interval), R::now());
+        let began = R::now();
+        let mut attempt = 1_u32;
+        // A delay averages three quarters of its ceiling.
+        let max_ceiling = interval.saturating_add(interval / 3);
+        let mut backoff = Backoff::new(FIRST_RETRY, max_ceiling);
+
         loop {
+            let is_counted = backoff.ceiling() >= interval;
+            let pause = backoff.next_delay(R::random());
+
             let targets = self.look_up(entries).await;
             let joined = self.join_targets(pool, &targets).await;
             if pool == PoolKind::Lan {
@@ -336,14 +345,13 @@ impl<R: Runtime> Agent<R> {
                 }
                 Err(why) => tracing::warn!(%why, attempt, again_in = ?pause, "join failed"),
             }
-            if pause == interval {
+            if is_counted {
                 if attempt == max && !self.is_among(pool, &targets).await {
                     return false;
                 }
                 attempt = attempt.saturating_add(1);
             }
             sleep::<R>(pause).await;
-            pause = (pause * 2).min(interval);
         }
     }
 
@@ -357,12 +365,10 @@ impl<R: Runtime> Agent<R> {
                 && !self.has_live_server()
                 && self.router().directory().answering().is_none()
         };
-        let shortest = STRANDED_POLL.min(longest);
-        let mut pause = shortest;
+        let mut backoff = Backoff::new(STRANDED_POLL, longest);
 
         loop {
-            // With jitter, because all agents lose their servers together.
-            sleep::<R>(pause.mul_f64(0.5 + (R::random() % 512) as f64 / 1024.0)).await;
+            sleep::<R>(backoff.next_delay(R::random())).await;
             if self.holds_log().await {
                 return;
             }
@@ -373,9 +379,8 @@ impl<R: Runtime> Agent<R> {
                     ?reached,
                     "no live server is in the pool: tried the join addresses again"
                 );
-                pause = (pause * 2).min(longest);
             } else {
-                pause = shortest;
+                backoff.reset();
             }
         }
     }

@@ -12,8 +12,8 @@ use crate::gossip::{
 };
 use crate::logic::federation::{KnownServers, SECONDARY_TAG, WanServer};
 use crate::logic::reconcile::WAN_ADDR_TAG;
-use crate::model::NodeName;
 use crate::model::simulation::if_planted;
+use crate::model::{Backoff, NodeName};
 use crate::runtime::{Disk, Runtime, replace_file, timeout};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -32,6 +32,8 @@ const FORGET: &str = "_forget";
 const SEARCH_EVERY: Duration = Duration::from_secs(60);
 /// Backoff between flood joins. It doubles up to [`SEARCH_EVERY`].
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
+/// The flood joins that may fail before a warning, because servers that start together miss each other.
+const QUIET_FAILURES: u32 = 4;
 /// How long a join waits for a new cluster's ID, which distinguishes it from another cluster of the same name.
 const CLUSTER_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -347,7 +349,9 @@ impl<R: Runtime> Agent<R> {
     }
 
     async fn flood_join(&self, wan: &GossipPool<R>) {
-        let (mut events, mut pause) = (self.lan().events(), INITIAL_BACKOFF);
+        let mut events = self.lan().events();
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, SEARCH_EVERY);
+
         loop {
             let (neighbours, members) = (self.lan().members(), wan.members());
             let is_in = |server: &Member| {
@@ -366,18 +370,17 @@ impl<R: Runtime> Agent<R> {
             } else {
                 wan.join(&outside).await
             };
-            if let Some(why) = joined.err().filter(|_| pause == INITIAL_BACKOFF * 16) {
+            if let Err(why) = joined
+                && backoff.failures() == QUIET_FAILURES
+            {
                 tracing::warn!(%why, "servers of this datacenter cannot be reached on their WAN port, which federation needs");
             }
+
             let wait = if outside.is_empty() {
+                backoff.reset();
                 SEARCH_EVERY
             } else {
-                pause
-            };
-            pause = if outside.is_empty() {
-                INITIAL_BACKOFF
-            } else {
-                (pause * 2).min(SEARCH_EVERY)
+                backoff.next_delay(R::random())
             };
             let news_of_server = async {
                 while let Some(notice) = events.next().await {

@@ -4,6 +4,7 @@
 use crate::agent::checks::dial;
 use crate::config::TlsFiles;
 use crate::logic::discover::{CloudList, CloudRequest, proxy_for};
+use crate::model::Backoff;
 use crate::runtime::{Runtime, os_text, sleep, timeout};
 use crate::tls::{MaybeTls, ReadFiles, ServerTrust, handshake_text, https_client};
 use base64::Engine;
@@ -30,7 +31,7 @@ const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
 
 const MAX_ATTEMPTS: u32 = 4;
 /// The backoff before the second attempt. It doubles, and up to as much again is added as jitter.
-const FIRST_BACKOFF: Duration = Duration::from_millis(250);
+const FIRST_BACKOFF: Duration = Duration::from_millis(500);
 /// If `Retry-After` asks for more, the request fails and `retry_interval` takes over.
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
@@ -153,8 +154,9 @@ impl<R: Runtime> CloudClient<R> {
         limit: Duration,
         attempts: u32,
     ) -> Result<Bytes, String> {
-        let (mut attempt, mut backoff) = (1, FIRST_BACKOFF);
+        let mut backoff = Backoff::new(FIRST_BACKOFF, MAX_BACKOFF);
         loop {
+            let attempt = backoff.failures() + 1;
             let sent = timeout::<R, _>(limit, Box::pin(self.exchange(request))).await;
             let (why, pause) = match sent
                 .unwrap_or_else(|_| Err(format!("no response within {limit:?}")))
@@ -169,10 +171,10 @@ impl<R: Runtime> CloudClient<R> {
                         .and_then(|value| value.to_str().ok()?.parse().ok());
                     (
                         why,
-                        may_pass.then(|| asked.map_or(backoff, Duration::from_secs)),
+                        may_pass.then(|| Duration::from_secs(asked.unwrap_or(0))),
                     )
                 }
-                Err(why) => (why, Some(backoff)),
+                Err(why) => (why, Some(Duration::ZERO)),
             };
             let Some(pause) = pause.filter(|pause| attempt < attempts && *pause <= MAX_BACKOFF)
             else {
@@ -184,8 +186,7 @@ impl<R: Runtime> CloudClient<R> {
                 attempt,
                 "retrying a request to a provider"
             );
-            sleep::<R>(pause + backoff * (R::random() % 100) as u32 / 100).await;
-            (attempt, backoff) = (attempt + 1, backoff * 2);
+            sleep::<R>(pause + backoff.next_delay(R::random())).await;
         }
     }
 

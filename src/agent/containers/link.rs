@@ -2,15 +2,15 @@
 
 use crate::agent::docker::{DockerClient, DockerError, DockerEvents};
 use crate::logic::registrar::RegistrarInput;
-use crate::model::Instant;
+use crate::model::{Backoff, Instant};
 use crate::runtime::{Runtime, sleep};
 use futures_util::future::{BoxFuture, FutureExt};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The first reconnect delay, which doubles. A restarted engine is back within seconds.
-const PAUSE: Duration = Duration::from_millis(250);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
+/// A restarted engine is back within seconds.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), MAX_BACKOFF);
 
 type Connected<R> = (DockerClient<R>, DockerEvents<R>);
 
@@ -23,10 +23,10 @@ enum LinkState<R: Runtime> {
 pub(super) struct DockerLink<R: Runtime> {
     socket: PathBuf,
     state: LinkState<R>,
-    pause: Duration,
+    backoff: Backoff,
     /// The reconnect delay. It also doubles while connections are short-lived, so that a proxy which closes each at
     /// once does not cause a full resync many times a second.
-    pause_after_end: Duration,
+    backoff_after_end: Backoff,
     /// The last connection error that was logged.
     said: Option<String>,
 }
@@ -37,8 +37,8 @@ impl<R: Runtime> DockerLink<R> {
         DockerLink {
             socket,
             state,
-            pause: PAUSE,
-            pause_after_end: PAUSE,
+            backoff: BACKOFF,
+            backoff_after_end: BACKOFF,
             said: None,
         }
     }
@@ -60,20 +60,18 @@ impl<R: Runtime> DockerLink<R> {
                     Err(error) => {
                         tracing::warn!(%error, "lost the connection to Docker; container services stay registered until it is back");
                         if R::now().since(*since) >= MAX_BACKOFF {
-                            self.pause_after_end = PAUSE;
+                            self.backoff_after_end.reset();
                         }
-                        self.state = LinkState::Connecting(connect(
-                            self.socket.clone(),
-                            self.pause_after_end,
-                        ));
-                        self.pause_after_end = (self.pause_after_end * 2).min(MAX_BACKOFF);
+                        let delay = self.backoff_after_end.next_delay(R::random());
+                        self.state = LinkState::Connecting(connect(self.socket.clone(), delay));
                         return RegistrarInput::Disconnected;
                     }
                 },
                 LinkState::Connecting(attempt) => match attempt.await {
                     Ok(open) => {
                         tracing::info!(socket = %self.socket.display(), api = %open.0.version(), "containers of this host are registered");
-                        (self.pause, self.said) = (PAUSE, None);
+                        self.backoff.reset();
+                        self.said = None;
                         self.state = LinkState::Open(Box::new(open), R::now());
                         return RegistrarInput::Connected;
                     }
@@ -94,8 +92,9 @@ impl<R: Runtime> DockerLink<R> {
             );
             self.said = Some(text);
         }
-        self.state = LinkState::Connecting(connect(self.socket.clone(), self.pause));
-        self.pause = (self.pause * 2).min(MAX_BACKOFF);
+
+        let delay = self.backoff.next_delay(R::random());
+        self.state = LinkState::Connecting(connect(self.socket.clone(), delay));
     }
 }
 

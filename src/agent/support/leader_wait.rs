@@ -1,7 +1,7 @@
 //! Holds a request while the cluster has no leader, so that clients do not notice a short election.
 
-use crate::model::Instant;
 use crate::model::simulation::if_planted;
+use crate::model::{Backoff, Instant};
 use crate::runtime::{Runtime, sleep};
 use std::future::Future;
 use std::time::Duration;
@@ -18,14 +18,14 @@ const MAX_FAILING_ATTEMPT: Duration = Duration::from_secs(3);
 #[derive(Debug)]
 pub(crate) struct LeaderWait {
     until: Instant,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl LeaderWait {
     pub fn new<R: Runtime>(time_limit: Duration) -> LeaderWait {
         LeaderWait {
             until: R::now() + time_limit,
-            pause: INITIAL_BACKOFF,
+            backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
         }
     }
 
@@ -49,9 +49,8 @@ impl LeaderWait {
             return false;
         }
         if_planted!("spinning-hold" => return true);
-        let half = self.pause.as_nanos() as u64 / 2;
-        let pause = Duration::from_nanos(half + R::random() % half.max(1)).min(left);
-        self.pause = (self.pause * 2).min(MAX_BACKOFF);
+
+        let pause = self.backoff.next_delay(R::random()).min(left);
         tokio::select! {
             biased;
             () = update => {}
@@ -63,17 +62,19 @@ impl LeaderWait {
 
 #[cfg(test)]
 mod tests {
-    use super::{INITIAL_BACKOFF, LeaderWait, MAX_BACKOFF};
+    use super::{Backoff, LeaderWait};
     use crate::runtime::Runtime;
     use crate::runtime::tokio::Tokio;
     use std::future::{pending, ready};
     use std::time::Duration;
 
+    const ENDLESS: Backoff = Backoff::new(Duration::from_secs(3000), Duration::MAX);
+
     #[test]
     fn news_of_a_leader_ends_a_pause_at_once() {
         Tokio::block_on(async {
             let mut hold = LeaderWait::new::<Tokio>(Duration::from_secs(3600));
-            hold.pause = Duration::from_secs(3000);
+            hold.backoff = ENDLESS;
             let before = Tokio::now();
             assert!(hold.pause::<Tokio>(ready(())).await);
             assert!(
@@ -84,25 +85,11 @@ mod tests {
     }
 
     #[test]
-    fn pauses_double_up_to_the_longest() {
-        Tokio::block_on(async {
-            let mut hold = LeaderWait::new::<Tokio>(Duration::from_secs(3600));
-            let mut expected = INITIAL_BACKOFF;
-            for _ in 0..10 {
-                assert_eq!(hold.pause, expected);
-                assert!(hold.pause::<Tokio>(ready(())).await);
-                expected = (expected * 2).min(MAX_BACKOFF);
-            }
-            assert_eq!(hold.pause, MAX_BACKOFF);
-        });
-    }
-
-    #[test]
     fn timeout_ends_and_no_pause_outlasts_it() {
         Tokio::block_on(async {
             let time_limit = Duration::from_millis(30);
             let (mut hold, before) = (LeaderWait::new::<Tokio>(time_limit), Tokio::now());
-            hold.pause = Duration::from_secs(3000);
+            hold.backoff = ENDLESS;
             while hold.pause::<Tokio>(pending()).await {}
             assert!(
                 Tokio::now().since(before) >= time_limit,

@@ -1,7 +1,7 @@
 //! Scheduling of full syncs.
 
 use super::interface::FetchId;
-use crate::model::Instant;
+use crate::model::{Backoff, Instant};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::time::Duration;
@@ -19,8 +19,9 @@ pub const FOUND_STAGGER: Duration = Duration::from_secs(3);
 /// list a broken instance as healthy. A successful full sync refills the budget, at most once a minute.
 const QUICK_RETRIES: u32 = 4;
 
-/// Initial backoff after the catalog rejects the node's name. Doubles up to [`FULL_INTERVAL`].
-const NAME_AGAIN: Duration = Duration::from_secs(1);
+/// After the catalog rejects the node's name. A name is free soon after its holder died, and may never be while the
+/// holder lives.
+const NAME_BACKOFF: Backoff = Backoff::new(Duration::from_secs(2), FULL_INTERVAL.saturating_mul(2));
 
 /// Pool size above which full syncs become less frequent.
 const SCALE_FROM: usize = 128;
@@ -44,8 +45,7 @@ pub(super) struct SyncPace {
     fetching: Option<FetchId>,
     last_fetch: u64,
     members: usize,
-    /// Consecutive rejections of the node's name.
-    refusals: u32,
+    refusals: Backoff,
     /// What is left of [`QUICK_RETRIES`], and the earliest time to refill them.
     quick_retries: (u32, Instant),
 }
@@ -58,7 +58,7 @@ impl SyncPace {
             fetching: None,
             last_fetch: 0,
             members: 1,
-            refusals: 0,
+            refusals: NAME_BACKOFF,
             quick_retries: (0, now),
         }
     }
@@ -117,16 +117,13 @@ impl SyncPace {
 
     /// Backs off after a rejection that may be temporary: a name conflict or a missing permission.
     pub fn back_off(&mut self, now: Instant, rng: &mut ChaCha8Rng) {
-        // 1 s, 2 s, 4 s, up to 60 s: a name is free soon after its holder died, and may never be while the holder
-        // lives.
-        let pause = (NAME_AGAIN * 2u32.pow(self.refusals.min(6))).min(FULL_INTERVAL);
-        self.refusals = self.refusals.saturating_add(1);
-        self.by(now + pause + part(pause, rng));
+        let delay = self.refusals.next_delay(rng.random());
+        self.by(now + delay);
     }
 
     /// Resets the backoff, since the catalog has accepted the node.
     pub fn name_is_ours(&mut self) {
-        self.refusals = 0;
+        self.refusals.reset();
     }
 
     /// Schedules a full sync after a server was found.

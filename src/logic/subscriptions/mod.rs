@@ -18,7 +18,6 @@ mod answer_cache;
 mod delta;
 mod edit;
 mod interface;
-mod pace;
 mod publisher;
 mod recent;
 mod scope;

@@ -18,7 +18,6 @@
 
 use super::delta::{Delta, HeldRows};
 use super::interface::{LastContact, SubscriberInput, SubscriberOutput, SubscriptionTuning};
-use super::pace::pause;
 use super::wire::{
     HistoryMatch, SubscriptionChanges, SubscriptionReply, SubscriptionRequest, UpdateBatch,
     ViewState, ViewUpdate, WantedView,
@@ -27,7 +26,7 @@ use super::{MAX_DIGESTS, MAX_NAME_LEN, NAMES_IN_REQUEST};
 use crate::logic::query::{Answer, Query};
 use crate::logic::rate_limit::RateLimit;
 use crate::model::simulation::{bound, is_at_bound};
-use crate::model::{Deadline, Index, Instant, Machine, codec};
+use crate::model::{Backoff, Deadline, Index, Instant, Machine, codec};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -38,6 +37,9 @@ use std::time::Duration;
 const WARM: Duration = Duration::from_secs(60);
 /// Delay before a view that a server rejected is requested again.
 const REFUSED: Duration = Duration::from_secs(60);
+
+/// Between subscriptions that fail.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
 /// An agent's views. Deterministic for a given seed.
 #[derive(Debug)]
@@ -57,7 +59,7 @@ pub struct SubscribedViews {
     dropped: Vec<u64>,
     /// Whether a change request is in flight.
     changing: bool,
-    failures: u32,
+    backoff: Backoff,
     contact: LastContact,
     /// No view expires before this time.
     sweep: Option<Instant>,
@@ -107,7 +109,7 @@ impl SubscribedViews {
             unknown: BTreeSet::new(),
             dropped: Vec::new(),
             changing: false,
-            failures: 0,
+            backoff: BACKOFF,
             contact: LastContact {
                 at: now,
                 ..LastContact::default()
@@ -319,7 +321,7 @@ impl SubscribedViews {
         match reply {
             SubscriptionReply::Batch(batch) => match self.take(now, id, batch) {
                 Ok(id) => {
-                    self.failures = 0;
+                    self.backoff.reset();
                     self.ask_when_due(now, Some(id));
                     self.tell(now);
                 }
@@ -405,9 +407,9 @@ impl SubscribedViews {
         if let SubscriptionLink::Asking { id: Some(_) } = self.link {
             self.note_live_until(now);
         }
-        self.failures += 1;
         self.changing = false;
-        let until = self.pace.next(now + pause(self.failures, &mut self.rng));
+        let delay = self.backoff.next_delay(self.rng.random());
+        let until = self.pace.next(now + delay);
         self.link = if self.views.is_empty() {
             SubscriptionLink::Idle
         } else {

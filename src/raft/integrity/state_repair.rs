@@ -8,7 +8,7 @@
 use super::evidence;
 use super::messages::{RepairReadiness, StateHash};
 use crate::model::simulation::if_planted;
-use crate::model::{IncidentKind, Index, Instant, NodeId};
+use crate::model::{Backoff, IncidentKind, Index, Instant, NodeId};
 use crate::raft::handle::Raft;
 use crate::raft::types::Payload;
 use crate::raft::wal::{WalHandle, decode_entry};
@@ -19,9 +19,8 @@ use std::time::Duration;
 
 /// The agent caches large answers by their index, which a repair does not change. Unused ones expire within this time.
 const MIN_QUARANTINE: Duration = Duration::from_secs(3);
-/// The pause after an attempt doubles from here, until a comparison agrees.
-const MIN_BACKOFF: Duration = Duration::from_secs(2);
-const MAX_BACKOFF: Duration = Duration::from_hours(1);
+/// Between attempts, until a comparison agrees.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(3), Duration::from_hours(1));
 /// The bytes of log that are replayed at once.
 const REPLAY_BYTES: usize = 1 << 20;
 
@@ -29,7 +28,8 @@ const REPLAY_BYTES: usize = 1 << 20;
 pub(super) struct RepairProgress {
     /// The server to fetch from, until the attempt has ended.
     donor: Option<NodeId>,
-    backoff: Duration,
+    /// `None` before the first attempt.
+    backoff: Option<Backoff>,
     next_attempt: Instant,
     quarantined_at: Instant,
 }
@@ -125,8 +125,8 @@ impl<R: Runtime> Raft<R> {
 
         let mut notes = integrity.notes();
         notes.repair.donor = None;
-        notes.repair.backoff = (notes.repair.backoff * 2).clamp(MIN_BACKOFF, MAX_BACKOFF);
-        notes.repair.next_attempt = R::now() + notes.repair.backoff;
+        let backoff = notes.repair.backoff.get_or_insert(BACKOFF);
+        notes.repair.next_attempt = R::now() + backoff.next_delay(R::random());
         notes.is_announced = false;
     }
 

@@ -12,7 +12,7 @@ use crate::gossip::KeyringChange;
 use crate::logic::login::MAX_BEARER_BYTES;
 use crate::model::{GossipKey, JoinToken, NodeRole, PrivateScalar, Secret, decode_text, sha256};
 use crate::rpc;
-use crate::runtime::{Runtime, RuntimeRng, sleep};
+use crate::runtime::{Runtime, RuntimeRng};
 use crate::tls::{AgentTls, CertificateSubject, EnrollmentTrust};
 use rand::seq::SliceRandom;
 use std::net::SocketAddr;
@@ -20,23 +20,7 @@ use std::time::Duration;
 
 /// Limits one round of attempts. The next round picks others.
 const MAX_SERVERS_TRIED: usize = 8;
-const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
-
-/// Exponential backoff with jitter.
-#[derive(Default)]
-pub(super) struct EnrollmentBackoff(Duration);
-
-impl EnrollmentBackoff {
-    /// Whether failures have lasted longer than an election does.
-    pub fn is_persistent(&self) -> bool {
-        self.0 >= Duration::from_secs(2)
-    }
-
-    pub async fn wait<R: Runtime>(&mut self, max: Duration) {
-        self.0 = (self.0 * 2).max(INITIAL_BACKOFF).min(max);
-        sleep::<R>(self.0 / 100 * (50 + (R::random() % 50) as u32)).await;
-    }
-}
+pub(super) const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
 
 /// What this agent's certificate must say.
 pub(super) fn subject_of(config: &Config) -> CertificateSubject {

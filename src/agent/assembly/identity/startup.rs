@@ -1,7 +1,7 @@
 //! Gets an agent's credentials before it opens any port.
 
 use super::credentials::AgentCredentials;
-use super::enroll::{EnrollmentAttempt, EnrollmentBackoff, adopt_keys, intro_token, subject_of};
+use super::enroll::{EnrollmentAttempt, INITIAL_BACKOFF, adopt_keys, intro_token, subject_of};
 use super::{AgentIdentity, IntroVerifier};
 use crate::agent::assembly::certificates::load_certificates;
 use crate::agent::assembly::start::{LAN_KEYRING, WAN_KEYRING};
@@ -9,8 +9,8 @@ use crate::agent::gossip::PoolEncryption;
 use crate::agent::support::hooks::AgentHooks;
 use crate::agent::wire::enrollment::{ClusterSettings, Enrollment, EnrollmentError};
 use crate::config::{Config, GossipEncryption, IdentityMode};
-use crate::model::GossipKey;
-use crate::runtime::{Disk, Runtime};
+use crate::model::{Backoff, GossipKey};
+use crate::runtime::{Disk, Runtime, sleep};
 use crate::tls::{AgentTls, generate_key};
 use arc_swap::ArcSwap;
 use std::time::Duration;
@@ -170,7 +170,7 @@ impl<R: Runtime> AgentIdentity<R> {
             pin,
             acl_token: None,
         };
-        let mut backoff = EnrollmentBackoff::default();
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
             match attempt.run::<R>(Vec::new()).await {
                 Ok(enrollment) => return Ok(enrollment),
@@ -179,7 +179,7 @@ impl<R: Runtime> AgentIdentity<R> {
                 Err(EnrollmentError::Revoked(why)) => return Err(why),
                 Err(why) => tracing::warn!(%why, "cannot enroll; retrying"),
             }
-            backoff.wait::<R>(MAX_BACKOFF).await;
+            sleep::<R>(backoff.next_delay(R::random())).await;
         }
     }
 

@@ -2,13 +2,13 @@
 
 use super::AgentIdentity;
 use super::credentials::AgentCredentials;
-use super::enroll::{EnrollmentAttempt, EnrollmentBackoff, adopt_keys, subject_of};
+use super::enroll::{EnrollmentAttempt, INITIAL_BACKOFF, adopt_keys, subject_of};
 use crate::agent::assembly::handle::{Agent, ShutdownMode};
 use crate::agent::wire::Refusal;
 use crate::agent::wire::enrollment::EnrollmentError;
 use crate::config::{AclSettings, Config, IdentityMode};
 use crate::logic::query::{Query, ReadOptions, Rows};
-use crate::model::{Table, Topic};
+use crate::model::{Backoff, Table, Topic};
 use crate::raft::Raft;
 use crate::runtime::{Runtime, sleep, timeout};
 use crate::tls::{LeafCertificate, PublicPoint};
@@ -23,6 +23,8 @@ const CUT_OFF_AFTER: Duration = Duration::from_secs(3);
 /// Limits the sleep until a renewal, because the wall clock may jump.
 const MAX_SLEEP: Duration = Duration::from_secs(60);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
+/// So many failures in a row take longer than an election does.
+const QUIET_FAILURES: u32 = 5;
 
 impl<R: Runtime> Agent<R> {
     /// Starts the tasks that this agent's settings need.
@@ -172,11 +174,11 @@ impl<R: Runtime> Agent<R> {
     }
 
     async fn keep_certificate(&self, identity: &AgentIdentity<R>) {
-        let mut backoff = EnrollmentBackoff::default();
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
             let due_in = identity.renewal_in(self.config());
             if !due_in.is_zero() && !identity.is_cut_off.load(Ordering::Relaxed) {
-                backoff = EnrollmentBackoff::default();
+                backoff.reset();
                 let _ = timeout::<R, _>(due_in.min(MAX_SLEEP), identity.news.notified()).await;
                 continue;
             }
@@ -195,14 +197,14 @@ impl<R: Runtime> Agent<R> {
                     return Box::pin(self.shutdown(ShutdownMode::Leave)).await;
                 }
                 Err(EnrollmentError::Unavailable(why))
-                    if !due_in.is_zero() || !backoff.is_persistent() =>
+                    if !due_in.is_zero() || backoff.failures() < QUIET_FAILURES =>
                 {
                     tracing::debug!(why, "cannot get a certificate; retrying");
                 }
                 Err(why) => tracing::warn!(%why, "cannot get a certificate; retrying"),
             }
             // Also after a success: with a wrong clock, each new certificate looks due.
-            backoff.wait::<R>(MAX_BACKOFF).await;
+            sleep::<R>(backoff.next_delay(R::random())).await;
         }
     }
 

@@ -3,7 +3,7 @@
 use super::ClusterAcl;
 use crate::agent::cluster::leader::{LeaderTerm, LeaderTerms};
 use crate::config::{AclSettings, DefaultPolicy};
-use crate::model::{AclId, FormatLevel, Table, Topic};
+use crate::model::{AclId, Backoff, FormatLevel, Table, Topic};
 use crate::raft::Raft;
 use crate::runtime::{Runtime, RuntimeRng, sleep};
 use crate::state::acl::{AclCommand, TokenIds};
@@ -33,8 +33,10 @@ impl<R: Runtime> ClusterAcl<'_, R> {
     }
 
     async fn serve_term(&self, raft: &Raft<R>, term: &mut LeaderTerm<'_, R>) {
-        let (mut news, mut initialized_for, mut pause) =
-            (self.router.access().news(), None, INITIAL_BACKOFF);
+        let mut news = self.router.access().news();
+        let mut initialized_for = None;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
+
         while !term.is_over() {
             let (view, settings) = (raft.view(), Arc::clone(&self.router.access().settings()));
             // Once per term, restore and configured token. In between, an operator may delete that token.
@@ -69,13 +71,12 @@ impl<R: Runtime> ClusterAcl<'_, R> {
                     () = sleep::<R>(next_expiry.unwrap_or_default().min(MAX_BACKOFF)), if next_expiry.is_some() => true,
                 }
             };
+
+            if done {
+                backoff.reset();
+            }
             // Also after a success: under a stream of writes every wait above ends at once.
-            pause = if done {
-                INITIAL_BACKOFF
-            } else {
-                (pause * 2).min(MAX_BACKOFF)
-            };
-            sleep::<R>(pause).await;
+            sleep::<R>(backoff.next_delay(R::random())).await;
         }
     }
 }

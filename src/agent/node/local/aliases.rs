@@ -8,7 +8,7 @@ use crate::health::{CheckId, CheckResult};
 use crate::logic::local::{AliasTarget, LocalView, alias_target, verdict_of_rows};
 use crate::logic::query::{Answer, Query, ReadMode, ReadOptions, Rows};
 use crate::model::simulation::is_planted;
-use crate::model::{CheckStatus, NodeName, Secret};
+use crate::model::{Backoff, CheckStatus, NodeName, Secret};
 use crate::runtime::{Runtime, sleep};
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
@@ -18,12 +18,11 @@ use std::time::Duration;
 
 /// The wait of the blocking query. It also limits how long a change is missed after an outage.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Backoff after the first failure. It doubles up to [`MAX_BACKOFF`], plus up to 100 % jitter.
-const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
-const MAX_BACKOFF: Duration = Duration::from_secs(60);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(2);
+const MAX_BACKOFF: Duration = Duration::from_secs(120);
 
 /// The limit while the servers are away: a check's status is stale for this long after they are back.
-const MAX_OUTAGE_BACKOFF: Duration = Duration::from_secs(2);
+const MAX_OUTAGE_BACKOFF: Duration = Duration::from_secs(4);
 /// How often the tokens of alias checks are resolved again.
 const TOKEN_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -102,7 +101,8 @@ impl<R: Runtime> RegistrationDriver<R> {
 
     async fn follow(&self, node: &str, token: Option<&Secret>, followers: &Followers) {
         let mut seen = 0;
-        let mut pause = INITIAL_BACKOFF;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
+        let mut outage_backoff = Backoff::new(INITIAL_BACKOFF, MAX_OUTAGE_BACKOFF);
         loop {
             let mode = ReadMode::Stale { max_age: None };
             let requester = self.router.access().or_default(token.cloned());
@@ -131,7 +131,8 @@ impl<R: Runtime> RegistrationDriver<R> {
                     } else {
                         answered.answer.marks.index.max(1)
                     };
-                    pause = INITIAL_BACKOFF;
+                    backoff.reset();
+                    outage_backoff.reset();
                     self.local.settle_aliases(node, followers, &answered.answer);
                 }
                 Err(refusal) => {
@@ -149,13 +150,13 @@ impl<R: Runtime> RegistrationDriver<R> {
                         }
                     }
                     tracing::debug!(node, %refusal, "cannot query the target of an alias check");
-                    if !refusal.is_denial() && !is_planted("slow-alias-retry") {
-                        pause = pause.min(MAX_OUTAGE_BACKOFF);
-                    }
-                    let chance =
-                        R::random() % u64::try_from(pause.as_nanos()).unwrap_or(u64::MAX).max(1);
-                    sleep::<R>(pause + Duration::from_nanos(chance)).await;
-                    pause = (pause * 2).min(MAX_BACKOFF);
+
+                    let delay = if refusal.is_denial() || is_planted("slow-alias-retry") {
+                        backoff.next_delay(R::random())
+                    } else {
+                        outage_backoff.next_delay(R::random())
+                    };
+                    sleep::<R>(delay).await;
                 }
             }
         }

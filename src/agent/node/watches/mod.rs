@@ -13,7 +13,7 @@ use crate::api::read::{ReadMode, ReadOptions};
 use crate::config::{Config, WatchConfig, WatchTarget};
 use crate::gossip::UserEvent;
 use crate::logic::watches::{document, filtered_query};
-use crate::model::{Requester, Secret};
+use crate::model::{Backoff, Requester, Secret};
 use crate::runtime::{Runtime, sleep};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -21,8 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Backoff after the first failure. It grows with the square of consecutive failures, up to a maximum.
-const PAUSE: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(2);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
 /// Retry delay without a server or leader. It needs no backoff: without a server nothing is sent, and without a leader
@@ -180,7 +179,11 @@ impl<R: Runtime> ConfiguredWatches<R> {
         } else {
             ReadMode::Default
         };
-        let (mut index, mut last_text, mut failures) = (0, None, 0u32);
+        let mut index = 0;
+        let mut last_text = None;
+        let mut has_failed = false;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
+
         loop {
             let dc = watch.datacenter.as_ref().map(ToString::to_string);
             let options = ReadOptions {
@@ -206,7 +209,7 @@ impl<R: Runtime> ConfiguredWatches<R> {
                 )
                 .map(|text| (answered.answer.marks.index, text)),
                 Err(error @ (RequestError::NoServers | RequestError::NoLeader)) => {
-                    if std::mem::replace(&mut failures, 1) == 0 {
+                    if !std::mem::replace(&mut has_failed, true) {
                         tracing::warn!(watch = watch.target.label(), %error, "watch failed: it goes on when a server answers");
                     }
                     sleep::<R>(OUTAGE_BACKOFF).await;
@@ -218,11 +221,13 @@ impl<R: Runtime> ConfiguredWatches<R> {
                 }
             };
             let Some((now, text)) = found else {
-                failures += 1;
-                sleep::<R>((PAUSE * failures.saturating_mul(failures)).min(MAX_BACKOFF)).await;
+                has_failed = true;
+                sleep::<R>(backoff.next_delay(R::random())).await;
                 continue;
             };
-            failures = 0;
+            has_failed = false;
+            backoff.reset();
+
             // An index that went back is from another state, so start over.
             index = if now < index { 0 } else { now.max(1) };
             let is_news = if last_text.is_none() {
