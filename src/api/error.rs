@@ -31,6 +31,7 @@ impl ApiError {
     pub(crate) fn of_kind(kind: ErrorKind, text: impl Into<Cow<'static, str>>) -> ApiError {
         let (status, text) = match kind {
             ErrorKind::RateLimited => (429, Cow::Borrowed("")),
+            ErrorKind::Overloaded => (503, text.into()),
             ErrorKind::AclDisabled => (401, text.into()),
             ErrorKind::TokenNotFound | ErrorKind::TokenInvalid | ErrorKind::PermissionDenied => {
                 (403, text.into())

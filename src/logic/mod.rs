@@ -1,6 +1,7 @@
 //! Layer 3: the agent's sans-IO logic: queries on state views, local registrations and the leader's duties.
 
 pub mod access;
+pub(crate) mod admission;
 pub mod antientropy;
 pub mod autopilot;
 pub mod consul;

@@ -43,6 +43,13 @@ pub enum CodecError {
     },
 }
 
+/// About the length of a value's encoding, without making it. Optional fields may not be counted.
+pub(crate) fn encoded_length<T: Serialize + ?Sized>(value: &T) -> u64 {
+    options()
+        .serialized_size(value)
+        .expect("every value can be encoded")
+}
+
 fn options() -> impl Options + Copy {
     bincode::DefaultOptions::new().with_fixint_encoding()
 }

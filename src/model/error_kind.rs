@@ -32,6 +32,8 @@ pub enum ErrorKind {
     /// A keyring request did not reach every member. The others have executed it, and it can be
     /// repeated.
     MembersUnreached = 11,
+    /// The client has more writes waiting than there is room for. The request had no effect.
+    Overloaded = 12,
 }
 
 /// What became of a request that failed.
@@ -49,7 +51,7 @@ impl ErrorKind {
     /// The response header that [names](ErrorKind::name) the kind.
     pub(crate) const HEADER: &str = "x-muster-error";
 
-    const ALL: [ErrorKind; 11] = [
+    const ALL: [ErrorKind; 12] = [
         ErrorKind::Unavailable,
         ErrorKind::UnknownOutcome,
         ErrorKind::Rejected,
@@ -61,6 +63,7 @@ impl ErrorKind {
         ErrorKind::PermissionDenied,
         ErrorKind::SessionNotFound,
         ErrorKind::MembersUnreached,
+        ErrorKind::Overloaded,
     ];
 
     pub(crate) fn code(self) -> u16 {
@@ -86,6 +89,7 @@ impl ErrorKind {
             ErrorKind::PermissionDenied => "permission-denied",
             ErrorKind::SessionNotFound => "session-not-found",
             ErrorKind::MembersUnreached => "members-unreached",
+            ErrorKind::Overloaded => "overloaded",
         }
     }
 
@@ -107,7 +111,9 @@ impl ErrorKind {
 
     pub(crate) fn outcome(self) -> RequestOutcome {
         match self {
-            ErrorKind::Unavailable | ErrorKind::RateLimited => RequestOutcome::NoEffect,
+            ErrorKind::Unavailable | ErrorKind::RateLimited | ErrorKind::Overloaded => {
+                RequestOutcome::NoEffect
+            }
             ErrorKind::UnknownOutcome
             | ErrorKind::UnknownRemoteOutcome
             | ErrorKind::MembersUnreached => RequestOutcome::Unknown,

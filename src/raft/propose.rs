@@ -7,6 +7,7 @@ use super::log_disk::DiskSpace;
 use super::meters::MeteredCommand;
 use super::setup::PROPOSALS;
 use super::types::{ProposalResponder, Types};
+use crate::logic::admission::WriteClass;
 use crate::model::simulation::{is_planted, takes_rare_turn};
 use crate::model::{FormatLevel, Index};
 use crate::rpc::{FRAME_BYTES, transfer_time};
@@ -16,6 +17,7 @@ use crate::state::{Command, Condition, KvCommand, Reply, Stamped, TxnOp};
 use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::raft::ClientWriteResult;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -25,12 +27,33 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a leader with a quorum may commit nothing, besides the transfer time of the entries in flight.
 const MAX_STALL: Duration = Duration::from_secs(7);
 
+const _: () = {
+    let [health, control, small, large] = WriteClass::ALL;
+    let admitted = health.max_in_flight()
+        + control.max_in_flight()
+        + small.max_in_flight()
+        + large.max_in_flight();
+    assert!(
+        admitted + 128 <= PROPOSALS,
+        "clients leave room for the leader's own proposals"
+    );
+};
+
 impl<R: Runtime> Raft<R> {
     /// Proposes a command, stamped with this server's wall clock, and waits until it is applied here. Returns its index
     /// and the state machine's reply. At most [`PROPOSALS`] are in flight.
     ///
     /// If the future is dropped, the command may still take effect.
     pub async fn propose(&self, command: Command) -> Result<(Index, Reply), ProposeError> {
+        self.propose_holding(command, None).await
+    }
+
+    /// The same, and keeps `reservation` until the entry is applied or discarded, even if the future is dropped.
+    pub(crate) async fn propose_holding(
+        &self,
+        command: Command,
+        reservation: Option<Arc<dyn Send + Sync>>,
+    ) -> Result<(Index, Reply), ProposeError> {
         // Deletes are accepted as long as any space is left, because that is how an operator frees some.
         if self.space() == DiskSpace::Short
             && (self.0.space.is_exhausted() || !only_deletes(&command))
@@ -84,7 +107,10 @@ impl<R: Runtime> Raft<R> {
         let sent = self
             .0
             .core
-            .client_write_ff(stamped, Some(ProposalResponder::new(answer, place)))
+            .client_write_ff(
+                stamped,
+                Some(ProposalResponder::new(answer, place, reservation)),
+            )
             .await;
         sent.map_err(|fatal| ProposeError::Stopped(fatal.to_string()))?;
         if answers_early {

@@ -60,16 +60,19 @@ impl<R: crate::runtime::Runtime> openraft::RaftTypeConfig for Types<R> {
 pub struct ProposalResponder<T> {
     outcome: oneshot::Sender<T>,
     _place: OwnedSemaphorePermit,
+    _reservation: Option<std::sync::Arc<dyn Send + Sync>>,
 }
 
 impl<T> ProposalResponder<T> {
     pub(super) fn new(
         outcome: oneshot::Sender<T>,
         place: OwnedSemaphorePermit,
+        reservation: Option<std::sync::Arc<dyn Send + Sync>>,
     ) -> ProposalResponder<T> {
         ProposalResponder {
             outcome,
             _place: place,
+            _reservation: reservation,
         }
     }
 }

@@ -301,12 +301,10 @@ impl<R: Runtime> Agent<R> {
         };
         let began = R::now();
         let mut attempt = 1_u32;
-        // A delay averages three quarters of its ceiling.
-        let max_ceiling = interval.saturating_add(interval / 3);
-        let mut backoff = Backoff::new(FIRST_RETRY, max_ceiling);
+        let mut backoff = Backoff::new(FIRST_RETRY, interval);
 
         loop {
-            let is_counted = backoff.ceiling() >= interval;
+            let is_counted = backoff.ceiling() == interval;
             let pause = backoff.next_delay(R::random());
 
             let targets = self.look_up(entries).await;

@@ -3,6 +3,7 @@
 use crate::agent::assembly::handle::Agent;
 use crate::agent::support::meters::AgentCount;
 use crate::agent::wire::{self, AgentRequest, AgentResponse, CallAccess, Refusal, liveness};
+use crate::logic::admission::WriteSource;
 use crate::logic::query::ReadOptions;
 use crate::model::{FormatLevel, Requester};
 use crate::raft::method;
@@ -59,7 +60,7 @@ impl<R: Runtime> Handler for Agent<R> {
                             .ask_datacenter(datacenter, &requester, request)
                             .await
                     }
-                    None => self.respond(requester, request).await,
+                    None => self.respond(caller, requester, request).await,
                 };
                 encode_for::<R>(caller, response.unwrap_or_else(AgentResponse::Refused)).await
             }
@@ -129,6 +130,7 @@ async fn encode_for<R: Runtime>(
 impl<R: Runtime> Agent<R> {
     async fn respond(
         &self,
+        caller: Caller,
         requester: Requester,
         request: AgentRequest,
     ) -> Result<AgentResponse, Refusal> {
@@ -182,7 +184,10 @@ impl<R: Runtime> Agent<R> {
             AgentRequest::ReadIndex(request) => router.grant_read_index(request).await,
             AgentRequest::OfferedRows(number) => router.offered_rows(number),
             AgentRequest::Write { command, relay } => {
-                let written = router.write(&requester, command, Some(relay)).await;
+                let source = WriteSource::Agent(caller.address.ip());
+                let written = router
+                    .write_for(source, &requester, command, Some(relay))
+                    .await;
                 written.map(|(index, reply)| AgentResponse::Written { index, reply })
             }
             AgentRequest::Renew { timer, relay } => router

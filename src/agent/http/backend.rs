@@ -32,7 +32,7 @@ use crate::state::{Command, Reply};
 use bytes::Bytes;
 use futures_util::Stream;
 use std::future::Future;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 /// The running agent, as the HTTP server sees it. `dc` is the request's datacenter; `None` is the agent's own.
@@ -70,6 +70,19 @@ pub trait Backend: Clone + Send + Sync + 'static {
         command: Command,
         dc: Option<String>,
     ) -> impl Future<Output = Result<(Index, Reply), RequestError>> + Send;
+
+    /// The same for the HTTP client at `client`, which shares the agent's capacity with others.
+    #[doc(hidden)]
+    fn write_for(
+        &self,
+        client: IpAddr,
+        requester: &Requester,
+        command: Command,
+        dc: Option<String>,
+    ) -> impl Future<Output = Result<(Index, Reply), RequestError>> + Send {
+        let _ = client;
+        self.write(requester, command, dc)
+    }
 
     /// Restarts the TTL of a session or key, without a log entry.
     fn renew(

@@ -8,7 +8,7 @@ use crate::api::read::ReadMode;
 use crate::model::ErrorKind;
 use bytes::Bytes;
 use http_body_util::Full;
-use hyper::header::{AGE, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use hyper::header::{AGE, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use hyper::{Response, StatusCode};
 use serde::Serialize;
 
@@ -89,6 +89,11 @@ pub(super) fn refusal(error: ApiError) -> HttpReply {
         reply.headers_mut().insert("x-muster-outcome", outcome);
         // For the web UI, which calls the API within the process.
         reply.extensions_mut().insert(kind);
+    }
+    if error.kind == Some(ErrorKind::Overloaded) {
+        reply
+            .headers_mut()
+            .insert(RETRY_AFTER, HeaderValue::from_static("1"));
     }
 
     reply

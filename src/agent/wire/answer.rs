@@ -124,7 +124,7 @@ impl From<Refusal> for RequestError {
             Refusal::Unknown(text) | Refusal::UnknownRemote(text) => RequestError::Unknown(text),
             Refusal::Refused(text) => RequestError::Refused(text),
             Refusal::Denied(denial) => RequestError::Denied(denial),
-            Refusal::AclDisabled | Refusal::NoSession(_) => {
+            Refusal::AclDisabled | Refusal::NoSession(_) | Refusal::Overloaded(_) => {
                 ApiError::of_kind(refusal.kind(), refusal.to_string()).into()
             }
         }

@@ -45,6 +45,9 @@ pub enum Refusal {
     /// This client agent's RPC rate limit was reached. The request had no effect.
     #[error("{RPC_RATE_EXCEEDED}")]
     RateLimited,
+    /// An agent's queue of writes is full. The request had no effect.
+    #[error("{0}")]
+    Overloaded(String),
     /// A server forwarded the request to another datacenter, and got no response. It may or may not
     /// have taken effect.
     #[error("{0}")]
@@ -69,6 +72,7 @@ impl Refusal {
             | Refusal::Full(_) => ErrorKind::Unavailable,
             Refusal::RateLimited => ErrorKind::RateLimited,
             Refusal::Unknown(_) => ErrorKind::UnknownOutcome,
+            Refusal::Overloaded(_) => ErrorKind::Overloaded,
             Refusal::UnknownRemote(_) => ErrorKind::UnknownRemoteOutcome,
             Refusal::Refused(_) => ErrorKind::Rejected,
             Refusal::NoSession(_) => ErrorKind::SessionNotFound,
@@ -90,6 +94,7 @@ impl Refusal {
         match kind {
             ErrorKind::Unavailable => Refusal::Full(message),
             ErrorKind::RateLimited => Refusal::RateLimited,
+            ErrorKind::Overloaded => Refusal::Overloaded(message),
             ErrorKind::SessionNotFound => Refusal::NoSession(message),
             ErrorKind::UnknownOutcome | ErrorKind::MembersUnreached => Refusal::Unknown(message),
             ErrorKind::UnknownRemoteOutcome => Refusal::UnknownRemote(message),

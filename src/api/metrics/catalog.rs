@@ -687,6 +687,12 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
         "RPC connections that failed before their first request.",
     ),
     (
+        "rpc.writes_shed",
+        Counter,
+        "",
+        "Writes that this agent rejected because too many were waiting.",
+    ),
+    (
         "runtime.alloc_bytes",
         Gauge,
         "",

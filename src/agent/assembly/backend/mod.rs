@@ -33,6 +33,7 @@ use crate::api::upgrade::{UpgradeOperation, UpgradeStatus};
 use crate::api::verification::VerificationReport;
 use crate::config::{AclSettings, AgentTokenKind, ChangedKeys};
 use crate::gossip::{QuestionSpec, UserEvent};
+use crate::logic::admission::WriteSource;
 use crate::logic::events::EventRing;
 use crate::logic::expiry::RenewalResult;
 use crate::logic::local::{LocalChange, LocalError, LocalView};
@@ -46,7 +47,7 @@ use crate::state::timers::Timer;
 use crate::state::{Command, Reply};
 use bytes::Bytes;
 use futures_util::Stream;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 /// Builds are reproducible and have no date. Clients parse one, so this is the value that Consul reports in that case.
@@ -97,8 +98,19 @@ impl<R: Runtime> Backend for Agent<R> {
         Ok(answered?)
     }
 
-    async fn write(
+    fn write(
         &self,
+        requester: &Requester,
+        command: Command,
+        dc: Option<String>,
+    ) -> impl Future<Output = Result<(Index, Reply), RequestError>> + Send {
+        // All other clients count as one.
+        self.write_for(Ipv4Addr::UNSPECIFIED.into(), requester, command, dc)
+    }
+
+    async fn write_for(
+        &self,
+        client: IpAddr,
         requester: &Requester,
         command: Command,
         dc: Option<String>,
@@ -120,7 +132,7 @@ impl<R: Runtime> Backend for Agent<R> {
         let (index, reply) = self
             .router()
             .within_rate()?
-            .write(requester, command, None)
+            .write_for(WriteSource::Client(client), requester, command, None)
             .await?;
         if changes_acls {
             self.router()
@@ -140,11 +152,8 @@ impl<R: Runtime> Backend for Agent<R> {
     ) -> Result<RenewalResult, RequestError> {
         let Some(datacenter) = self.router().federation().other_datacenter(dc.as_deref()) else {
             let began = R::now();
-            let renewed = self
-                .router()
-                .within_rate()?
-                .renew(requester, &timer, None)
-                .await?;
+            // Exempt from `limits.rpc_rate`, or a busy neighbour could cost a client its locks.
+            let renewed = self.router().renew(requester, &timer, None).await?;
             if let Timer::Session(_) = timer {
                 self.router().meters().renewals.since::<R>(began);
             }

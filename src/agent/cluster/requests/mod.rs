@@ -13,6 +13,7 @@ mod rpc_rate;
 mod shared_answers;
 mod unreached_index;
 mod write;
+mod write_queue;
 
 pub(crate) use lock_delay::HeldForLocks;
 pub(crate) use route::RouteTarget;
@@ -90,6 +91,7 @@ pub(crate) struct Router<R: Runtime> {
     read_index_queues: [follower_read::ReadIndexQueue; 2],
     access: AccessControl<R>,
     shared: Arc<shared_answers::SharedAnswers>,
+    write_queue: write_queue::WriteQueue,
     federation: FederationState<R>,
     migrator: MigratorSlot<R>,
     meters: AgentMeters,
@@ -121,6 +123,7 @@ impl<R: Runtime> Router<R> {
             detours: detour::Detours::new(),
             read_index_queues: Default::default(),
             shared: shared_answers::SharedAnswers::new::<R>(),
+            write_queue: write_queue::WriteQueue::new::<R>(),
             access,
         }
     }

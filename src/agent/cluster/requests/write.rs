@@ -1,13 +1,16 @@
 //! Writes. The leader proposes each at most once.
 
 use super::lock_delay::asks_for_lock;
+use super::write_queue::WritePermit;
 use super::{AttemptEnd, Repeat, RouteTarget, Router, unexpected_response};
 use crate::acl::{Denial, Rights};
 use crate::agent::support::leader_wait::LeaderWait;
+use crate::agent::support::meters::AgentCount;
 use crate::agent::wire::{AgentRequest, AgentResponse, Refusal, Relay};
 use crate::api::session;
 use crate::config::IdentityMode;
 use crate::logic::access::{WriteDenial, authorize_write, filter_txn, hide_txn_reads};
+use crate::logic::admission::WriteSource;
 use crate::logic::migration::writes::is_forwarded;
 use crate::model::simulation::if_planted;
 use crate::model::{FormatLevel, Index, Requester, SessionId};
@@ -16,12 +19,24 @@ use crate::runtime::Runtime;
 use crate::state::acl::{AclCommand, AuthCommand};
 use crate::state::{Command, KvCommand, Reply, SessionCommand, State, TxnOp, TxnReply};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 impl<R: Runtime> Router<R> {
+    /// [`write_for`](Router::write_for) on behalf of this agent itself.
+    pub(crate) fn write<'a>(
+        &'a self,
+        requester: &'a Requester,
+        command: Command,
+        relay: Option<Relay>,
+    ) -> impl Future<Output = Result<(Index, Reply), Refusal>> + Send + 'a {
+        self.write_for(WriteSource::Own, requester, command, relay)
+    }
+
     /// Commits `command` through the leader. An error's [outcome](Refusal::outcome) says whether it may
     /// have had an effect.
-    pub(crate) async fn write(
+    pub(crate) async fn write_for(
         &self,
+        source: WriteSource,
         requester: &Requester,
         command: Command,
         relay: Option<Relay>,
@@ -33,7 +48,15 @@ impl<R: Runtime> Router<R> {
         {
             Box::pin(self.cluster_acl().acls_ready(raft)).await?;
         }
+
+        // It starts before the admission, so that without a leader the writes in the queue do not each wait in turn.
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
+        let admitted = self.write_queue.admit(source, &command).await;
+        if admitted.is_err() {
+            self.meters.count(AgentCount::WriteOverloaded);
+        }
+        let permit = Arc::new(admitted?);
+
         loop {
             let step = match self.route_to_leader(relay)? {
                 // All servers have announced the level, so a new cluster's leader is about to raise it.
@@ -44,11 +67,24 @@ impl<R: Runtime> Router<R> {
                     self.forward_write(requester, &command, &hold).await
                 }
                 RouteTarget::Here(raft) if self.access().is_enabled() => {
-                    Box::pin(self.write_if_allowed(raft, requester, command.clone(), &hold)).await
+                    Box::pin(self.write_if_allowed(
+                        raft,
+                        requester,
+                        command.clone(),
+                        &hold,
+                        &permit,
+                    ))
+                    .await
                 }
                 RouteTarget::Here(raft) => {
-                    Box::pin(self.write_here(raft, &Rights::UNRESTRICTED, command.clone(), &hold))
-                        .await
+                    Box::pin(self.write_here(
+                        raft,
+                        &Rights::UNRESTRICTED,
+                        command.clone(),
+                        &hold,
+                        &permit,
+                    ))
+                    .await
                 }
                 RouteTarget::There { addr, relay } => {
                     Box::pin(self.write_there(requester, addr, relay, command.clone(), &hold)).await
@@ -56,7 +92,11 @@ impl<R: Runtime> Router<R> {
                 RouteTarget::Nobody => AttemptEnd::Again,
             };
             match step {
-                AttemptEnd::Done(done) => return done,
+                AttemptEnd::Done(Ok(written)) => {
+                    permit.note_commit();
+                    return Ok(written);
+                }
+                AttemptEnd::Done(Err(refusal)) => return Err(refusal),
                 AttemptEnd::Again => self.hold(&mut hold, relay).await?,
             }
         }
@@ -76,6 +116,7 @@ impl<R: Runtime> Router<R> {
         requester: &Requester,
         mut command: Command,
         hold: &LeaderWait,
+        permit: &Arc<WritePermit>,
     ) -> AttemptEnd<(Index, Reply)> {
         // Without a linearizable view, a new leader that has not applied a revocation yet would accept the revoked
         // token.
@@ -100,8 +141,13 @@ impl<R: Runtime> Router<R> {
             drop(view);
             return match verified.await {
                 Ok(issue) => {
-                    match Box::pin(self.propose(raft, Command::Acl(AclCommand::Auth(issue)), hold))
-                        .await
+                    match Box::pin(self.propose(
+                        raft,
+                        Command::Acl(AclCommand::Auth(issue)),
+                        hold,
+                        permit,
+                    ))
+                    .await
                     {
                         AttemptEnd::Done(Ok((_, Reply::Took(false)))) => AttemptEnd::Again,
                         end => end,
@@ -138,7 +184,7 @@ impl<R: Runtime> Router<R> {
         }
         drop(view);
         match allowed {
-            Ok(rights) => self.write_here(raft, &rights, command, hold).await,
+            Ok(rights) => self.write_here(raft, &rights, command, hold, permit).await,
             Err(WriteDenial::Whole(denial)) => AttemptEnd::refused(denial.into()),
             Err(WriteDenial::Operations(errors)) => {
                 AttemptEnd::Done(Ok((index, Reply::Txn(TxnReply::Failed(errors)))))
@@ -152,6 +198,7 @@ impl<R: Runtime> Router<R> {
         rights: &Rights,
         mut command: Command,
         hold: &LeaderWait,
+        permit: &Arc<WritePermit>,
     ) -> AttemptEnd<(Index, Reply)> {
         if let Err(refusal) = self.admit(&mut command, rights) {
             return AttemptEnd::refused(refusal);
@@ -174,7 +221,7 @@ impl<R: Runtime> Router<R> {
             Command::Acl(AclCommand::Bootstrap { reset: Some(_), .. })
         );
         let acquirer = acquiring_session(&command);
-        let mut end = self.propose(raft, command, hold).await;
+        let mut end = self.propose(raft, command, hold, permit).await;
         match &mut end {
             AttemptEnd::Done(Ok((_, Reply::Refused(reason))))
                 if acquirer.is_some_and(|id| lacks_session(&raft.view().state, id)) =>
@@ -256,11 +303,18 @@ impl<R: Runtime> Router<R> {
         raft: &Raft<R>,
         command: Command,
         hold: &LeaderWait,
+        permit: &Arc<WritePermit>,
     ) -> AttemptEnd<(Index, Reply)> {
+        // The entry stays in the log's way if its client gives up, so its room stays taken too.
+        let proposal = raft.propose_holding(command, Some(permit.clone()));
+
         // A leader without a quorum never commits, so the wait ends with an unknown outcome.
-        match raft.commit_timeout(hold.left::<R>().max(self.config().raft.election_timeout().1), raft.propose(command)).await {
+        let timeout = hold
+            .left::<R>()
+            .max(self.config().raft.election_timeout().1);
+        match raft.commit_timeout(timeout, proposal).await {
             Ok(Ok((_, Reply::Denied(denial)))) => AttemptEnd::refused(denial.into()),
-Ok(Ok((index, reply))) => AttemptEnd::Done(Ok((index, reply))),
+            Ok(Ok((index, reply))) => AttemptEnd::Done(Ok((index, reply))),
             Ok(Err(e)) => match e.retry() {
                 Retry::At(_) | Retry::Soon => AttemptEnd::Again,
                 Retry::Never => AttemptEnd::Done(Err(refusal_of(&e))),

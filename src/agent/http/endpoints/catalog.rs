@@ -67,7 +67,12 @@ async fn change<B: Backend>(
     let datacenter = asked.datacenter.or_else(|| call.dc());
     let (_, outcome) = call
         .backend
-        .write(call.requester, Command::Catalog(asked.command), datacenter)
+        .write_for(
+            call.peer,
+            call.requester,
+            Command::Catalog(asked.command),
+            datacenter,
+        )
         .await?;
     outcome.settled().map_err(ApiError::rejected)?;
     Ok(reply::json(call.layout, &true))

@@ -265,7 +265,7 @@ async fn write_back<B: Backend>(
     };
     match call
         .backend
-        .write(call.requester, command, call.dc())
+        .write_for(call.peer, call.requester, command, call.dc())
         .await?
     {
         (_, Outcome::LockLost(text)) => Err(ApiError::new(409, text)),

@@ -119,7 +119,7 @@ async fn create<R: Runtime, B: Backend>(
     });
     let id = created_id(
         call.backend
-            .write(call.requester, command, call.dc())
+            .write_for(call.peer, call.requester, command, call.dc())
             .await?
             .1,
         id,
@@ -154,7 +154,12 @@ async fn change<B: Backend>(
 ) -> Result<(), ApiError> {
     let (_, outcome) = call
         .backend
-        .write(call.requester, Command::Query(command), call.dc())
+        .write_for(
+            call.peer,
+            call.requester,
+            Command::Query(command),
+            call.dc(),
+        )
         .await?;
     outcome.settled().map(drop).map_err(ApiError::rejected)
 }

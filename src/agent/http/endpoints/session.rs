@@ -59,7 +59,8 @@ async fn create<R: Runtime, B: Backend>(
     let id = SessionId::from_random(bytes);
     let (_, outcome) = call
         .backend
-        .write(
+        .write_for(
+            call.peer,
             call.requester,
             Command::Session(SessionCommand::Create { id, spec }),
             call.dc(),
@@ -75,7 +76,8 @@ async fn destroy<B: Backend>(call: &RequestContext<'_, B>) -> Result<HttpReply, 
     let id = id(call)?;
     let (_, outcome) = call
         .backend
-        .write(
+        .write_for(
+            call.peer,
             call.requester,
             Command::Session(SessionCommand::Destroy { id }),
             call.dc(),

@@ -44,7 +44,7 @@ async fn change<R: Runtime, B: Backend>(
 ) -> Result<HttpReply, ApiError> {
     match call
         .backend
-        .write(call.requester, command, call.dc())
+        .write_for(call.peer, call.requester, command, call.dc())
         .await?
     {
         (_, Outcome::Txn(reply)) => document::<R, B>(call, reply, None).await,

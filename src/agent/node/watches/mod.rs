@@ -143,6 +143,7 @@ impl<R: Runtime> ConfiguredWatches<R> {
     /// The permissions of the watch's token; `None` if it is rejected. It waits through an outage, so that no event is
     /// lost.
     async fn rights(&self, watch: &WatchConfig) -> Option<Rights> {
+        let mut backoff = Backoff::new(OUTAGE_BACKOFF, INITIAL_BACKOFF);
         loop {
             match self.subscriptions.rights(&self.requester(watch)).await {
                 Ok(rights) => return Some(rights),
@@ -150,7 +151,7 @@ impl<R: Runtime> ConfiguredWatches<R> {
                     tracing::warn!(watch = watch.target.label(), %error, "watch failed");
                     return None;
                 }
-                Err(_) => sleep::<R>(PAUSE).await,
+                Err(_) => sleep::<R>(backoff.next_delay(R::random())).await,
             }
         }
     }
