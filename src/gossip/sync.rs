@@ -319,10 +319,12 @@ impl Gossip {
         let Some(session) = self.syncs.sessions.get(&id) else {
             return;
         };
-        // A node that joins with no live peers also counts as new, as in Serf.
+        // A node that joins with no live peers also counts as new, as in Serf, unless it was only cut off from its
+        // cluster.
+        let was_cut_off = self.cluster.is_some() && self.table.failed_count() > 0;
         let joins_alone = matches!(session.purpose, Some(StreamPurpose::Join { .. }))
             && self.table.live().is_empty();
-        let newcomer = self.is_newcomer() || (joins_alone && !self.comes_back());
+        let newcomer = self.is_newcomer() || (joins_alone && !self.comes_back() && !was_cut_off);
         let open = |own| SyncOpening {
             from: self.setup.name.clone(),
             versions: Versions::OURS,

@@ -170,6 +170,24 @@ fn who_was_cut_off_hears_what_it_missed_both_ways() {
 }
 
 #[test]
+fn a_member_that_joins_its_own_cluster_again_hears_what_it_missed() {
+    let mut net = Net::formed(3);
+    for member in 1..=3 {
+        net.input(member, GossipInput::SetCluster(0xa));
+    }
+    net.cut_off(3);
+    fire(&mut net, 1, 1, "missed");
+    net.run_for(Duration::from_secs(60));
+
+    net.heal();
+    let addrs = vec![super::net::addr(1)];
+    net.input(3, GossipInput::Join { ticket: 1, addrs });
+    net.run_for(Duration::from_secs(5));
+
+    assert_eq!(heard(&net)[&3], [(1, "missed".to_owned())]);
+}
+
+#[test]
 fn a_newcomer_hears_nothing_of_what_was_before_it_came_and_all_that_comes_after() {
     let mut net = Net::formed(3);
     fire(&mut net, 1, 1, "old");

@@ -492,7 +492,9 @@ fn frame_in_words(frame: &SyncFrame) -> String {
         SyncFrame::Told(reported) => {
             format!("it is {}, {} events", reported.clock, reported.events.len())
         }
-        SyncFrame::Refused { reason } | SyncFrame::NameTaken { reason } => format!("refused: {reason}"),
+        SyncFrame::Refused { reason } | SyncFrame::NameTaken { reason } => {
+            format!("refused: {reason}")
+        }
         SyncFrame::Buckets { .. } => "my buckets".to_owned(),
         SyncFrame::Digests { buckets } => format!("{} of them differ", buckets.len()),
         SyncFrame::Rows { rows, wanted, .. } => {
