@@ -15,7 +15,7 @@ use std::sync::Arc;
 impl AntiEntropy {
     /// Adopts `found` as the catalog's state and marks every difference as due.
     pub(super) fn compare(&mut self, now: Instant, found: Option<WholeNode>) {
-        self.due = DueWrites::default();
+        let was_node_due = std::mem::take(&mut self.due).node;
         self.held = DueWrites::default();
         if found
             .as_ref()
@@ -32,6 +32,25 @@ impl AntiEntropy {
         self.due.node = !self.beliefs.node.is(&self.node);
         self.compare_services();
         self.compare_checks();
+        self.keep_busy_rows_due(was_node_due);
+    }
+
+    /// A row whose write is in flight is about to change in the catalog, so it must be compared again afterwards.
+    ///
+    /// Example: a check passes, and fails again before that write is done. The catalog still has `critical`, which
+    /// looks right, and is then overwritten with `passing`.
+    fn keep_busy_rows_due(&mut self, was_node_due: bool) {
+        for subject in &self.busy {
+            match subject {
+                WriteSubject::Node => self.due.node |= was_node_due,
+                WriteSubject::Service(id) => self.due.add_service(id),
+                WriteSubject::Check(id) => {
+                    let check = self.view.checks.get(id);
+                    let service = check.and_then(|check| service_of(&check.definition.service_id));
+                    self.due.add_check(id, service);
+                }
+            }
+        }
     }
 
     fn is_of_another(&self, node: &Node) -> bool {

@@ -32,6 +32,28 @@ fn cut_off(world: &mut World, change: impl FnOnce(&mut World)) -> (WriteOrder, C
 }
 
 #[test]
+fn a_full_sync_forgets_no_change_that_waits_behind_a_write() {
+    let mut world = passing();
+    world.set("c1", Critical, "no");
+    world.heard.clear();
+
+    world.servers = Servers::Hang;
+    world.set("c1", Passing, "ok");
+    world.set("c1", Critical, "no");
+    let write = world.write_ids()[0];
+    let (order, command) = orders(&world).remove(0);
+
+    world.servers = Servers::Answer;
+    world.input(SyncInput::ServerFound);
+    world.run_for(secs(5));
+    assert_eq!(world.fetches().len(), 1);
+
+    let outcome = world.catalog.take(&order, &command);
+    world.input(SyncInput::Written { write, outcome });
+    assert_eq!(world.catalog, world.wanted());
+}
+
+#[test]
 fn a_status_that_was_given_up_does_not_come_after_a_newer_one() {
     let mut world = passing();
     let (order, command) = cut_off(&mut world, |world| world.set("c1", Critical, "no"));
