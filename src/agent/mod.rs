@@ -30,6 +30,7 @@ pub use assembly::{
 };
 pub(crate) use cluster::migration::ConsulClient;
 pub use production::run_production;
+pub(crate) use production::{LogOutputs, run_with_outputs};
 pub(crate) use support::data_dir::refuse_consul_server;
 pub use support::data_dir::{DataDirError, LAYOUT_FILE};
 pub use support::definition_warnings::advice;

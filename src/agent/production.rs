@@ -1,11 +1,15 @@
 //! The agent as a process: tokio, signals, exit codes.
 
 mod auto_reload;
+mod exit;
 mod log_file;
 mod log_outputs;
+mod log_queue;
 mod statsd;
 mod syslog;
 mod systemd;
+
+pub(crate) use log_outputs::LogOutputs;
 
 use crate::agent::assembly::certificates::read_certificates;
 use crate::agent::assembly::handle::{Agent, ShutdownMode};
@@ -18,16 +22,12 @@ use crate::config::Config;
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{Runtime, shell};
 use auto_reload::{FileStamps, reload_on_change};
-use log_outputs::LogOutputs;
-use std::io::Write;
+use exit::AgentExit;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use systemd::SystemdSocket;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-
-/// The exit code after a fatal disk error (`EX_IOERR` of sysexits.h).
-const DISK_FAILED: i32 = 74;
 
 /// Runs an agent until it is stopped. `started` is called once it serves requests.
 ///
@@ -38,14 +38,25 @@ pub fn run_production(
     reread: impl Fn() -> Result<Config, String> + Send + Sync + 'static,
     started: impl FnOnce(&Agent<Tokio>),
 ) -> ExitCode {
-    let (loaded, is_json) = (
-        config
-            .auto_reload
-            .as_ref()
-            .map(|paths| FileStamps::of(paths, &config.tls)),
-        config.log_json,
-    );
-    let log = logging::install(&config, LogOutputs::of(&config));
+    let outputs = LogOutputs::start(&config);
+    run_with_outputs(config, &outputs, reread, started)
+}
+
+/// [`run_production`], for a caller that prints to `outputs` too.
+pub(crate) fn run_with_outputs(
+    config: Config,
+    outputs: &LogOutputs,
+    reread: impl Fn() -> Result<Config, String> + Send + Sync + 'static,
+    started: impl FnOnce(&Agent<Tokio>),
+) -> ExitCode {
+    let loaded = config
+        .auto_reload
+        .as_ref()
+        .map(|paths| FileStamps::of(paths, &config.tls));
+    let log = logging::install(&config, outputs.clone());
+    log.count_drops_in(outputs.dropped_lines());
+    let exit = Arc::new(AgentExit::new(outputs.clone()));
+
     let temp_file = DevDirectory::for_dev(&config);
     let mut config = config;
     if let Some(temp_file) = &temp_file {
@@ -54,8 +65,9 @@ pub fn run_production(
     let data_dir = config.data_dir.clone().unwrap_or_default();
     let systemd = SystemdSocket::named(std::env::var("NOTIFY_SOCKET").ok().as_deref());
     let extension = systemd.clone().extend_startup(systemd::EXTEND_INTERVAL);
+    let on_disk_failure = exit.clone();
     let hooks = AgentHooks {
-        on_fatal: Arc::new(move |why| disk_failed(why, is_json)),
+        on_fatal: Arc::new(move |why| on_disk_failure.disk_failed(why)),
         host: Arc::new(move || host_stats(&data_dir)),
         process: resource_usage,
         reread: Arc::new(reread),
@@ -75,26 +87,15 @@ pub fn run_production(
         };
         live(config, hooks, loaded, started).await
     };
-    match Tokio::block_on(life) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(e) => {
-            match is_json {
-                true => tracing::error!("{e}"),
-                false => say(&format!("==> {e}\n")),
-            }
-            ExitCode::FAILURE
-        }
-    }
+    let stopped = Tokio::block_on(life);
+
+    drop(temp_file);
+    exit.finish(stopped)
 }
 
 /// The Unix socket in `DOCKER_HOST`. Other transports are not supported.
 fn docker_socket(host: Option<String>) -> Option<PathBuf> {
     Some(host?.strip_prefix("unix://")?.into())
-}
-
-/// Writes to stderr, and ignores a closed one.
-fn say(text: &str) {
-    let _ = std::io::stderr().write_all(text.as_bytes());
 }
 
 /// Reloads on SIGHUP. Signals during a reload are coalesced.
@@ -105,17 +106,6 @@ async fn reload_on_signal(agent: &Agent<Tokio>, hang_up: &mut Signal) {
         }
     }
     std::future::pending().await
-}
-
-/// Exits, because the Raft log's contents are unknown after a failed write or fsync.
-fn disk_failed(why: &str, is_json: bool) {
-    tracing::error!(%why, "the disk failed under the log; ending so that nothing is acknowledged that is not durable");
-    if !is_json {
-        say(&format!(
-            "==> the disk failed under the log: {why}\n    Check the disk and its file system, then start the agent again: it recovers what is durable.\n"
-        ));
-    }
-    std::process::exit(DISK_FAILED);
 }
 
 async fn live(

@@ -58,7 +58,7 @@ pub use http::{HttpRequest, HttpResponse};
 pub use lock::LockContender;
 pub use remote::AgentTransport;
 
-use crate::agent::run_production;
+use crate::agent::{LogOutputs, run_with_outputs};
 use crate::config::Config;
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{Runtime, sleep};
@@ -78,7 +78,11 @@ use upload::FileBody;
 // `inline` here and on `serve` leaves the agent on tokio to be compiled in the calling crate: see `sim/agent/`.
 #[cfg_attr(feature = "simulation", inline)]
 pub fn run(args: &[String]) -> ExitCode {
-    match execute(&docker::entrypoint::arguments(args), &ThisProcess) {
+    let args = docker::entrypoint::arguments(args);
+    let is_agent = args.first().is_some_and(|command| command == "agent");
+
+    match execute(&args, &ThisProcess) {
+        CommandEnd::Report(report) if is_agent && report.code != 0 => refuse_start(&report),
         CommandEnd::Report(report) => print(&report),
         CommandEnd::Serve(config, args) => serve(*config, &args),
     }
@@ -153,31 +157,44 @@ fn print(report: &Report) -> ExitCode {
     ExitCode::FAILURE
 }
 
+/// Like `print`, but does not wait for a stuck log, which would keep a supervisor from noticing the failure.
+fn refuse_start(report: &Report) -> ExitCode {
+    let outputs = LogOutputs::console(false);
+    outputs.print_error(&report.err);
+    outputs.flush();
+
+    ExitCode::from(report.code)
+}
+
 /// Runs an agent until it shuts down.
 #[cfg_attr(feature = "simulation", inline)]
 fn serve(config: Config, args: &Args) -> ExitCode {
     let product = ThisProcess.program().product();
+    let outputs = LogOutputs::start(&config);
     if !config.log_json {
-        say(&format!("==> Starting {product} agent...\n"));
+        outputs.print(&format!("==> Starting {product} agent...\n"));
     }
+
     agent::raise_open_files();
     docker::health::watch(&config);
+
     let again = args.clone();
-    run_production(
+    run_with_outputs(
         config,
+        &outputs,
         move || agent::configuration(&again),
         |agent| {
-            say(&identity::founding_notice(
+            outputs.print(&identity::founding_notice(
                 agent.config(),
                 agent.invitations(),
                 &ThisProcess,
             ));
-            match agent.config().log_json {
-                true => tracing::info!(version = crate::VERSION, "{product} agent running!"),
-                false => {
-                    say(&agent::banner(agent.config(), agent.node_id())
-                        .replacen("Muster", product, 1))
-                }
+
+            if agent.config().log_json {
+                tracing::info!(version = crate::VERSION, "{product} agent running!");
+            } else {
+                let banner = agent::banner(agent.config(), agent.node_id());
+                outputs.print(&banner.replacen("Muster", product, 1));
             }
         },
     )

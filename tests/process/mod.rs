@@ -34,6 +34,7 @@ mod open_files;
 mod operate;
 mod partition;
 mod patroni;
+mod preload;
 mod proxy;
 mod rebuilt;
 mod refusals;
@@ -296,7 +297,33 @@ impl Agent {
             .expect("the binary runs")
     }
 
+    /// Whether a thread that writes the log has work. Queueing a line wakes it, so otherwise all lines are written.
+    fn is_writing_log(&self) -> bool {
+        let Some(process) = &self.process else {
+            return false;
+        };
+
+        let threads = fs::read_dir(format!("/proc/{}/task", process.id()));
+        threads
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok())
+            .any(|stat| {
+                stat.contains("(write-") && (stat.contains(") R ") || stat.contains(") D "))
+            })
+    }
+
+    /// What the agent has logged until now.
     fn said(&self) -> String {
+        // Twice, because the writer of one output may wake that of another.
+        let start = Instant::now();
+        for _ in 0..2 {
+            while self.is_writing_log() && start.elapsed() < SOON {
+                thread::sleep(Duration::from_millis(1));
+            }
+        }
+
         let text = fs::read(&self.log)
             .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
             .unwrap_or_default();

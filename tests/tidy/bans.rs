@@ -138,7 +138,7 @@ fn is_exempt(source: &Source, path: &str) -> bool {
             path,
             "tokio::runtime" | "tokio::signal" | "std::net::TcpStream" | "std::thread"
         )
-        || is_start && matches!(path, "tokio::runtime" | "tokio::signal")
+        || is_start && matches!(path, "tokio::runtime" | "tokio::signal" | "std::thread")
 }
 
 /// Whether a path is, or lies below, a banned one. A glob import of its parent names it too.

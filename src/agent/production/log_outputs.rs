@@ -1,34 +1,226 @@
 //! Writes each log line to stderr, and to the log file and syslog if they are configured.
 //!
-//! A failing output stops neither the agent nor its startup. It is retried after a delay, and stderr reports the
-//! failure and the number of lost lines.
+//! Each output has a queue and a thread of its own, so one that is stuck holds up neither the agent nor the others. One
+//! that fails is retried after a delay. Stderr reports the failure, and the number of lost lines.
 
 use super::log_file::RotatingFile;
-use super::say;
+use super::log_queue::{LogQueue, QueuedLog};
 use super::syslog::SyslogSender;
+use crate::agent::support::log_stream::DroppedLines;
 use crate::agent::support::logging::json_line;
 use crate::config::Config;
 use crate::model::Instant;
 use crate::runtime::Runtime;
 use crate::runtime::tokio::Tokio;
 use std::io::{self, Write};
-use std::sync::{Mutex, PoisonError};
+use std::os::fd::AsFd;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread;
 use std::time::Duration;
 use tracing::{Level, Metadata};
 use tracing_subscriber::fmt::MakeWriter;
 
-/// The retry delay of a failed output.
+/// The retry delay of a failed log file or syslog.
 const PAUSE: Duration = Duration::from_secs(5);
+/// How long an exit waits for outputs that are slow, but not stuck.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) struct LogOutputs {
-    further: Vec<Mutex<LogOutput>>,
+/// The queues of the process's outputs. Clones share them.
+#[derive(Clone)]
+pub(crate) struct LogOutputs {
+    stderr: Arc<LogQueue>,
+    /// `None` if it is the same file as stderr. One queue then keeps the banner and the log in order.
+    stdout: Option<Arc<LogQueue>>,
+    /// The log file and syslog, with their labels in the metric.
+    further: Vec<(&'static str, Arc<LogQueue>)>,
     is_json: bool,
+}
+
+impl LogOutputs {
+    /// Starts the threads of stdout and stderr.
+    pub(crate) fn console(is_json: bool) -> LogOutputs {
+        let mut outputs = LogOutputs {
+            stderr: Arc::default(),
+            stdout: None,
+            further: Vec::new(),
+            is_json,
+        };
+        outputs.start_writer("stderr", outputs.stderr.clone(), LogOutput::stderr);
+
+        if !is_same_file(io::stdout(), io::stderr()) {
+            let queue = Arc::<LogQueue>::default();
+            outputs.stdout = Some(queue.clone());
+            spawn_writer("stdout", move || {
+                loop {
+                    queue.write_next(|entry, _| write_to_stdout(&entry));
+                }
+            });
+        }
+
+        outputs
+    }
+
+    /// Starts the threads of all outputs.
+    pub(crate) fn start(config: &Config) -> LogOutputs {
+        let mut outputs = LogOutputs::console(config.log_json);
+
+        if let Some(settings) = config.log_outputs.file.clone() {
+            outputs.add("file", move || {
+                let name = format!("log_file {:?}", settings.path);
+                let mut file = RotatingFile::new(settings);
+                LogOutput::new(name, PAUSE, move |line, _| file.write(line, Tokio::wall()))
+            });
+        }
+
+        if let Some(settings) = config.log_outputs.syslog.clone() {
+            outputs.add("syslog", move || {
+                let name = format!("syslog_socket {:?}", settings.socket);
+                let mut syslog = SyslogSender::new(settings);
+                LogOutput::new(name, PAUSE, move |line, level| syslog.write(line, level))
+            });
+        }
+
+        outputs
+    }
+
+    fn add(&mut self, label: &'static str, open: impl FnOnce() -> LogOutput + Send + 'static) {
+        let queue = Arc::<LogQueue>::default();
+        self.start_writer(label, queue.clone(), open);
+        self.further.push((label, queue));
+    }
+
+    /// `open` runs on the new thread, because it may touch a file system that hangs.
+    fn start_writer(
+        &self,
+        label: &str,
+        queue: Arc<LogQueue>,
+        open: impl FnOnce() -> LogOutput + Send + 'static,
+    ) {
+        let outputs = self.clone();
+
+        spawn_writer(label, move || {
+            let mut output = open();
+            loop {
+                queue.write_next(|entry, now| outputs.deliver(&queue, &mut output, entry, now));
+            }
+        });
+    }
+
+    /// Writes an entry of `queue`, and reports a failure or a gap of its output.
+    fn deliver(
+        &self,
+        queue: &Arc<LogQueue>,
+        output: &mut LogOutput,
+        entry: QueuedLog,
+        now: Instant,
+    ) {
+        let update = match entry {
+            QueuedLog::Line(line, level) => {
+                let update = output.take(&line, level, now);
+                if output.is_failing() {
+                    queue.dropped.fetch_add(1, Ordering::Relaxed);
+                }
+                update
+            }
+            QueuedLog::Gap(count) => output.note_gap(count),
+        };
+        let Some(update) = update else {
+            return;
+        };
+
+        let warning = self.format(Level::WARN, &update);
+        if !Arc::ptr_eq(queue, &self.stderr) {
+            self.stderr.offer(warning.clone(), Level::WARN);
+        }
+        if !output.is_failing() {
+            // Report the gap in the output that has it. If that fails, so will the next line.
+            let _ = (output.write)(&warning, Level::WARN);
+        }
+    }
+
+    /// Formats a line that does not come through `tracing`.
+    fn format(&self, level: Level, message: &str) -> Arc<[u8]> {
+        let line = if self.is_json {
+            let fields = [("message".to_owned(), message.into())];
+            json_line(level, module_path!(), fields.into_iter().collect())
+        } else {
+            format!("{} {level:>5} {message}\n", Tokio::wall().rfc3339())
+        };
+
+        line.into_bytes().into()
+    }
+
+    /// The queues of the log, with stderr last, because the others add their warnings to it.
+    fn queues(&self) -> impl Iterator<Item = (&'static str, &Arc<LogQueue>)> {
+        let further = self.further.iter().map(|(label, queue)| (*label, queue));
+        further.chain([("stderr", &self.stderr)])
+    }
+
+    pub(super) fn is_json(&self) -> bool {
+        self.is_json
+    }
+
+    pub(super) fn dropped_lines(&self) -> DroppedLines {
+        self.queues()
+            .map(|(label, queue)| (label, queue.dropped.clone()))
+            .collect()
+    }
+
+    /// Writes a banner to stdout.
+    pub(crate) fn print(&self, text: &str) {
+        let queue = self.stdout.as_ref().unwrap_or(&self.stderr);
+        queue.force(text.as_bytes().into(), Level::INFO);
+    }
+
+    /// Writes the reason for an exit to stderr.
+    pub(crate) fn print_error(&self, text: &str) {
+        self.stderr.force(text.as_bytes().into(), Level::ERROR);
+    }
+
+    /// Waits until the outputs have written their queues, but not for one that is stuck.
+    pub(crate) fn flush(&self) {
+        let deadline = Tokio::now() + FLUSH_TIMEOUT;
+
+        for (_, queue) in self.queues() {
+            queue.flush(deadline);
+        }
+        if let Some(stdout) = &self.stdout {
+            stdout.flush(deadline);
+        }
+    }
+}
+
+/// The thread runs until the process exits.
+fn spawn_writer(label: &str, write: impl FnOnce() + Send + 'static) {
+    thread::Builder::new()
+        .name(format!("write-{label}"))
+        .spawn(write)
+        .expect("the operating system gives threads");
+}
+
+fn is_same_file(one: impl AsFd, other: impl AsFd) -> bool {
+    match (rustix::fs::fstat(one), rustix::fs::fstat(other)) {
+        (Ok(one), Ok(other)) => one.st_dev == other.st_dev && one.st_ino == other.st_ino,
+        _ => false,
+    }
+}
+
+/// Errors are ignored, because stdout may be closed.
+fn write_to_stdout(entry: &QueuedLog) {
+    if let QueuedLog::Line(text, _) = entry {
+        let mut stdout = io::stdout().lock();
+        let _ = stdout.write_all(text).and_then(|()| stdout.flush());
+    }
 }
 
 struct LogOutput {
     /// The configuration key that enables it, with its value.
     name: String,
-    write: Box<dyn FnMut(&[u8], Level) -> io::Result<()> + Send>,
+    write: Box<dyn FnMut(&[u8], Level) -> io::Result<()>>,
+    /// The retry delay after a failure.
+    pause: Duration,
+    /// The lines lost since it began to fail.
     missed: u64,
     next_attempt: Instant,
 }
@@ -36,14 +228,27 @@ struct LogOutput {
 impl LogOutput {
     fn new(
         name: String,
-        write: impl FnMut(&[u8], Level) -> io::Result<()> + Send + 'static,
+        pause: Duration,
+        write: impl FnMut(&[u8], Level) -> io::Result<()> + 'static,
     ) -> LogOutput {
         LogOutput {
             name,
             write: Box::new(write),
+            pause,
             missed: 0,
             next_attempt: Instant::ZERO,
         }
+    }
+
+    /// It has no retry delay, because a non-blocking pipe fails whenever it is full for a moment.
+    fn stderr() -> LogOutput {
+        LogOutput::new("standard error".to_owned(), Duration::ZERO, |line, _| {
+            io::stderr().write_all(line)
+        })
+    }
+
+    fn is_failing(&self) -> bool {
+        self.missed > 0
     }
 
     /// Writes a line. Returns a warning about the output itself, if there is one.
@@ -52,14 +257,15 @@ impl LogOutput {
             self.missed += 1;
             return None;
         }
+
         match (self.write)(line, level) {
             Ok(()) => {
                 let missed = std::mem::take(&mut self.missed);
-                (missed > 0)
-                    .then(|| format!("{} is written again, and lacks {missed} lines", self.name))
+                (missed > 0).then(|| self.recovery(missed))
             }
             Err(error) => {
-                (self.missed, self.next_attempt) = (self.missed + 1, now + PAUSE);
+                self.missed += 1;
+                self.next_attempt = now + self.pause;
                 (self.missed == 1).then(|| {
                     format!(
                         "{} cannot be written: {error}; it is tried again",
@@ -69,64 +275,32 @@ impl LogOutput {
             }
         }
     }
-}
 
-impl LogOutputs {
-    pub fn of(config: &Config) -> LogOutputs {
-        let file = config.log_outputs.file.clone().map(|settings| {
-            let (name, mut file) = (
-                format!("log_file {:?}", settings.path),
-                RotatingFile::new(settings),
-            );
-            LogOutput::new(name, move |line, _| file.write(line, Tokio::wall()))
-        });
-        let syslog = config.log_outputs.syslog.clone().map(|settings| {
-            let (name, mut syslog) = (
-                format!("syslog_socket {:?}", settings.socket),
-                SyslogSender::new(settings),
-            );
-            LogOutput::new(name, move |line, level| syslog.write(line, level))
-        });
-        LogOutputs {
-            further: file.into_iter().chain(syslog).map(Mutex::new).collect(),
-            is_json: config.log_json,
+    /// Returns the warning about `count` lines that the queue dropped. A failing output reports them when it recovers.
+    fn note_gap(&mut self, count: u64) -> Option<String> {
+        if self.is_failing() {
+            self.missed += count;
+            return None;
         }
+
+        Some(self.recovery(count))
     }
 
-    /// Formats a warning like the other lines. It cannot go through `tracing`, which is in the middle of an event.
-    fn warning(&self, message: &str) -> String {
-        match self.is_json {
-            true => json_line(
-                Level::WARN,
-                module_path!(),
-                [("message".to_owned(), message.into())]
-                    .into_iter()
-                    .collect(),
-            ),
-            false => format!("{}  WARN {message}\n", Tokio::wall().rfc3339()),
-        }
+    fn recovery(&self, missed: u64) -> String {
+        format!("{} is written again, and lacks {missed} lines", self.name)
     }
 }
 
 /// Takes one whole line per write, as `tracing_subscriber` delivers them.
-pub(super) struct LogLineWriter<'a>(&'a LogOutputs, Level);
+pub(crate) struct LogLineWriter<'a>(&'a LogOutputs, Level);
 
 impl Write for LogLineWriter<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        // stderr may be closed.
-        let _ = io::stderr().write_all(line);
-        for output in &self.0.further {
-            let mut output = output.lock().unwrap_or_else(PoisonError::into_inner);
-            let Some(update) = output.take(line, self.1, Tokio::now()) else {
-                continue;
-            };
-            let warning = self.0.warning(&update);
-            say(&warning);
-            if output.missed == 0 {
-                // Report the gap in the output that has it. If that fails, so will the next line.
-                let _ = (output.write)(warning.as_bytes(), Level::WARN);
-            }
+        let shared = Arc::<[u8]>::from(line);
+        for (_, queue) in self.0.queues() {
+            queue.offer(shared.clone(), self.1);
         }
+
         Ok(line.len())
     }
 
@@ -154,15 +328,19 @@ mod tests {
     use std::io;
     use tracing::Level;
 
-    #[test]
-    fn an_output_that_fails_is_told_of_once_and_tried_again_after_a_pause() {
-        let mut output = LogOutput::new("out".to_owned(), |line, _| {
+    fn output() -> LogOutput {
+        LogOutput::new("out".to_owned(), PAUSE, |line, _| {
             if line == b"bad" {
                 Err(io::Error::other("full"))
             } else {
                 Ok(())
             }
-        });
+        })
+    }
+
+    #[test]
+    fn an_output_that_fails_is_told_of_once_and_tried_again_after_a_pause() {
+        let mut output = output();
         let mut take = |line: &str, pauses: u32| {
             output.take(line.as_bytes(), Level::INFO, Instant::ZERO + PAUSE * pauses)
         };
@@ -177,5 +355,19 @@ mod tests {
             "out is written again, and lacks 3 lines"
         );
         assert_eq!(take("good", 2), None);
+    }
+
+    #[test]
+    fn a_gap_during_a_failure_is_reported_with_the_recovery() {
+        let mut output = output();
+        output.take(b"bad", Level::INFO, Instant::ZERO);
+
+        assert_eq!(output.note_gap(7), None);
+        assert_eq!(
+            output
+                .take(b"good", Level::INFO, Instant::ZERO + PAUSE)
+                .unwrap(),
+            "out is written again, and lacks 8 lines"
+        );
     }
 }

@@ -12,8 +12,8 @@ use std::path::Path;
 use std::time::Duration;
 use tracing::Level;
 
-/// How long a log call blocks on a full socket.
-const TIMEOUT: Duration = Duration::from_millis(20);
+/// How long a write waits on a full socket before the daemon counts as failed.
+const TIMEOUT: Duration = Duration::from_millis(400);
 /// rsyslog truncates at the same length.
 const MAX_MESSAGE_BYTES: usize = 8 * 1024;
 

@@ -3,8 +3,10 @@
 //! Each reader has a bounded queue. When it is full, lines are dropped and counted, and the count is reported before
 //! the next line. So logging never waits for a reader.
 
+use crate::api::metrics::Metric;
 use crate::api::monitor::{Level, LogLine, Monitor};
 use bytes::Bytes;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::{Context, Poll};
 use tokio::sync::mpsc;
@@ -12,6 +14,9 @@ use tokio::sync::mpsc;
 /// The queue length per reader.
 const QUEUE: usize = 512;
 const MAX_READERS: usize = 64;
+
+/// The name of each output of the process's logger, with the number of lines that it has lost.
+pub(crate) type DroppedLines = Vec<(&'static str, Arc<AtomicU64>)>;
 
 /// Applies level changes to the process's logger.
 pub(crate) trait LogWriter: Send + Sync {
@@ -28,6 +33,7 @@ pub struct LogStream(Arc<SharedLogStream>);
 #[derive(Default)]
 struct SharedLogStream {
     writer: OnceLock<Box<dyn LogWriter>>,
+    dropped: OnceLock<DroppedLines>,
     /// The level of the agent's own log, once set. Held while the writer is updated.
     level: Mutex<Option<Level>>,
     readers: Mutex<Readers>,
@@ -62,6 +68,20 @@ impl LogStream {
     /// Installs the writer. Later calls are ignored.
     pub(crate) fn write_by(&self, writer: Box<dyn LogWriter>) {
         let _ = self.0.writer.set(writer);
+    }
+
+    /// Installs the counters of [`metrics`](LogStream::metrics). Later calls are ignored.
+    pub(crate) fn count_drops_in(&self, counters: DroppedLines) {
+        let _ = self.0.dropped.set(counters);
+    }
+
+    pub(crate) fn metrics(&self) -> impl Iterator<Item = Metric> {
+        let outputs = self.0.dropped.get().into_iter().flatten();
+
+        outputs.map(|(output, count)| {
+            Metric::total("agent.log.dropped", count.load(Ordering::Relaxed))
+                .labelled("output", *output)
+        })
     }
 
     /// Sets the level of the agent's own log. It has no effect without a writer.

@@ -83,6 +83,12 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
         "Checks that are due and waiting for a free slot.",
     ),
     (
+        "agent.log.dropped",
+        Counter,
+        "output",
+        "Log lines that stderr, the file or syslog lacks, because it was stuck or failed.",
+    ),
+    (
         "agent.reloads",
         Counter,
         "",

@@ -7,6 +7,7 @@ mod metrics;
 mod profiles;
 mod reloads;
 mod remote_exec;
+mod stuck_logs;
 mod unix_sockets;
 
 use super::{Agent, LONG, Site, eventually, text};

@@ -17,6 +17,7 @@ impl<R: Runtime> Agent<R> {
         metrics.extend(self.incident_metrics());
         metrics.extend(self.registration_metrics());
         metrics.extend(self.0.dns.metrics());
+        metrics.extend(self.0.hooks.log.metrics());
         if let Some(raft) = self.raft() {
             metrics.extend(raft.metrics());
             metrics.extend(self.router().leader().metrics(now));
