@@ -13,12 +13,13 @@ pub(crate) use log_outputs::LogOutputs;
 
 use crate::agent::assembly::certificates::read_certificates;
 use crate::agent::assembly::handle::{Agent, ShutdownMode};
-use crate::agent::assembly::start::start;
+use crate::agent::assembly::start::start_supervised;
 use crate::agent::support::hooks::{AgentHooks, AgentNotice};
 use crate::agent::support::host_stats::{host_stats, resource_usage};
 use crate::agent::support::logging;
 use crate::agent::support::start_error::StartError;
 use crate::config::Config;
+use crate::runtime::panics::Supervisor;
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{Runtime, shell};
 use auto_reload::{FileStamps, reload_on_change};
@@ -33,6 +34,8 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 ///
 /// SIGTERM and SIGINT start a graceful shutdown, with a leave if the configuration says so. A second signal exits at
 /// once. SIGHUP reloads the configuration through `reread`; see [`Agent::reload`].
+///
+/// It replaces the process's panic hook: a panic outside a request, on any thread, exits with code 70.
 pub fn run_production(
     config: Config,
     reread: impl Fn() -> Result<Config, String> + Send + Sync + 'static,
@@ -55,7 +58,14 @@ pub(crate) fn run_with_outputs(
         .map(|paths| FileStamps::of(paths, &config.tls));
     let log = logging::install(&config, outputs.clone());
     log.count_drops_in(outputs.dropped_lines());
-    let exit = Arc::new(AgentExit::new(outputs.clone()));
+    let exit = AgentExit::new(outputs.clone());
+    exit.clone().watch_panics();
+    let on_panic = exit.clone();
+    let supervisor = Supervisor::new(move |message| {
+        on_panic.panicked(&format!(
+            "shared state may be inconsistent after a panic: {message}"
+        ));
+    });
 
     let temp_file = DevDirectory::for_dev(&config);
     let mut config = config;
@@ -85,7 +95,9 @@ pub(crate) fn run_with_outputs(
             Tokio::abort(&extension);
             started(agent);
         };
-        live(config, hooks, loaded, started).await
+        let stopped = live(config, hooks, supervisor, loaded, started).await;
+        exit.note_stopped();
+        stopped
     };
     let stopped = Tokio::block_on(life);
 
@@ -111,6 +123,7 @@ async fn reload_on_signal(agent: &Agent<Tokio>, hang_up: &mut Signal) {
 async fn live(
     config: Config,
     hooks: AgentHooks,
+    supervisor: Supervisor,
     loaded: Option<FileStamps>,
     started: impl FnOnce(&Agent<Tokio>),
 ) -> Result<(), StartError> {
@@ -129,7 +142,7 @@ async fn live(
         biased;
         _ = terminate.recv() => return stopped_early("SIGTERM"),
         _ = interrupt.recv() => return stopped_early("SIGINT"),
-        agent = start::<Tokio>(config, hooks) => agent?,
+        agent = start_supervised::<Tokio>(config, hooks, supervisor) => agent?,
     };
     started(&agent);
     let statsd = statsd::start(&agent);

@@ -37,6 +37,7 @@ pub use follow::MAX_HOPS;
 pub use kind::{Rcode, RecordType};
 pub use name::{MAX_NAME_LEN, Name, OwnedName};
 pub use plan::{CatalogLookup, KnownAnswer, NoSuchName, QuestionPlan, found_nothing};
+pub(crate) use relay::server_failure;
 pub use relay::{cut_short, relay};
 pub use request::{
     DnsRequest, MAX_TCP_BYTES, MAX_UDP_BYTES, PLAIN_UDP, RefusalReason, Refused, Transport,

@@ -1,6 +1,7 @@
 //! Relays a recursor's response to the client.
 
 use super::edns::Opt;
+use super::kind::Rcode;
 use super::name::Name;
 use super::request::{DnsRequest, HEADER, OPT, QuestionRecord};
 
@@ -35,6 +36,20 @@ pub fn cut_short(message: &mut Vec<u8>) {
     message[2] |= 0x02;
     message[4..HEADER].fill(0);
     message[5] = u8::from(end.is_some());
+}
+
+/// SERVFAIL for `query`, made from nothing but its header and question. `None` if it is not a query.
+pub(crate) fn server_failure(query: &[u8]) -> Option<Vec<u8>> {
+    if query.len() < HEADER || query[2] & 0x80 != 0 {
+        return None;
+    }
+
+    let mut reply = query.to_vec();
+    cut_short(&mut reply);
+    // QR is set, the opcode and RD are copied, and the other flags are cleared.
+    reply[2] = 0x80 | (query[2] & 0x79);
+    reply[3] = Rcode::ServFail.number() as u8;
+    Some(reply)
 }
 
 /// Where the question section of a message with one question ends.

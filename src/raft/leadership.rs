@@ -205,7 +205,7 @@ pub(super) async fn follow<R: Runtime>(
     });
     let why = core.metrics().borrow_watched().running_state.clone();
     why.err().map_or_else(
-        || "its task ended without a reason".to_owned(),
+        || "Raft's core task panicked or was dropped".to_owned(),
         |fatal| fatal.to_string(),
     )
 }

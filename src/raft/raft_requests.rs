@@ -13,6 +13,7 @@ use super::wire::{
 };
 use crate::model::IncidentKind;
 use crate::rpc::Method;
+use crate::runtime::panics::ChangeInProgress;
 use crate::runtime::{Runtime, is_no_room};
 use bytes::Bytes;
 use openraft::alias::SnapshotOf;
@@ -37,6 +38,9 @@ impl<R: Runtime> Raft<R> {
     /// Handles one of the RPCs in [`method`]. The error is a message for the caller. A snapshot install continues if
     /// the future is dropped.
     pub async fn handle_rpc(&self, method: Method, body: Bytes) -> Result<Bytes, String> {
+        // These RPCs change the election timer, the leases and the incoming snapshot.
+        let _change = ChangeInProgress;
+
         let me = self.0.id;
         if self.0.closing.load(Atomic::Acquire) || self.leadership().role == RaftRole::Stopped {
             return Err("this server's log has stopped".to_owned());

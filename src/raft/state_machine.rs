@@ -8,6 +8,7 @@ use super::types::{LogEntry, LogId, Payload, SnapshotMeta, StoredMembership, Typ
 use super::view::{PublishedViews, View};
 use crate::model::simulation::{is_at_bound, reached, takes_rare_turn};
 use crate::model::{Index, Touched};
+use crate::runtime::panics::applying;
 use crate::runtime::{Disk, Runtime, is_no_room, sleep};
 use crate::state::Command;
 use crate::state::{Reply, Stamped, State};
@@ -232,7 +233,8 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
         }
         let (mut batch, began) = (ReplyBatch::<R>::new(), R::now());
         while let Some((entry, responder)) = entries.try_next().await? {
-            let reply = self.apply_entry(entry, &mut batch.touched);
+            let index = entry.log_id.index();
+            let reply = applying(index, || self.apply_entry(entry, &mut batch.touched));
             batch
                 .replies
                 .extend(responder.map(|responder| (responder, reply)));

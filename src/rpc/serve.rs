@@ -10,6 +10,7 @@ use super::serving::Serving;
 use super::wire::FrameStream;
 use super::{Caller, Handler, ListenerLimits, PeerRole, ServerStatus};
 use crate::runtime::Incidents;
+use crate::runtime::panics::{RequestPanic, contain};
 use crate::runtime::{
     OpenFiles, Runtime, TcpListener, TcpStream, absorb_own_wakes, sleep, timeout,
 };
@@ -131,7 +132,7 @@ async fn accept_all<R: Runtime, H: Handler>(
 }
 
 /// A listener's connection tasks, aborted on drop.
-struct Tasks<R: Runtime>(FuturesUnordered<R::JoinHandle<()>>);
+struct Tasks<R: Runtime>(FuturesUnordered<R::JoinHandle<Result<(), RequestPanic>>>);
 
 impl<R: Runtime> Drop for Tasks<R> {
     fn drop(&mut self) {
@@ -165,9 +166,9 @@ fn admit<R: Runtime, H: Handler>(
             }
         },
     };
-    tasks
-        .0
-        .push(R::spawn(converse::<R, H, _>(place, stream, peer, kept)));
+
+    let conversation = contain(converse::<R, H, _>(place, stream, peer, kept));
+    tasks.0.push(R::spawn(conversation));
 }
 
 /// The error for an agent that connects in plaintext.

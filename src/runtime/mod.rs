@@ -15,6 +15,7 @@ mod incidents;
 mod net;
 mod open_files;
 mod own_wakes;
+pub(crate) mod panics;
 mod profile;
 #[cfg(any(test, feature = "contract-suite"))]
 pub mod suite;

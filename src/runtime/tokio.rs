@@ -10,6 +10,7 @@ mod unix;
 #[cfg(test)]
 pub(crate) mod virtual_time;
 
+use super::panics::{supervise_blocking, supervise_task};
 use super::{
     CpuSamples, Disk, DiskFile, FileSyncer, OpenFiles, ProgramEnd, ProgramOutcome, ProgramSpec,
     Runtime, TcpListener, TcpStream, UnixConnections,
@@ -93,6 +94,11 @@ pub fn cpu_time() -> Duration {
     .unwrap_or_default()
 }
 
+/// Whether a panic is unwinding this thread.
+pub(super) fn is_unwinding() -> bool {
+    std::thread::panicking()
+}
+
 impl Runtime for Tokio {
     type JoinError = tokio::task::JoinError;
     type JoinHandle<T: Send + 'static> = tokio::task::JoinHandle<T>;
@@ -127,7 +133,8 @@ impl Runtime for Tokio {
     {
         // tokio monomorphizes its task machinery four times per future type. Boxing lets all tasks with the same output
         // share one copy.
-        tokio::spawn(Box::pin(task) as BoxFuture<'static, F::Output>)
+        let task: BoxFuture<'static, F::Output> = Box::pin(task);
+        tokio::spawn(supervise_task(task))
     }
 
     #[expect(clippy::disallowed_methods, reason = "this is the door")]
@@ -136,7 +143,8 @@ impl Runtime for Tokio {
         F: FnOnce() -> T + Send + 'static,
         T: Send + 'static,
     {
-        let task = tokio::task::spawn_blocking(Box::new(work) as Box<dyn FnOnce() -> T + Send>);
+        let work: Box<dyn FnOnce() -> T + Send> = Box::new(work);
+        let task = tokio::task::spawn_blocking(supervise_blocking(work));
         async move { task.await.map_err(io::Error::other) }
     }
 

@@ -32,6 +32,7 @@ mod mixed;
 mod observe;
 mod open_files;
 mod operate;
+mod panics;
 mod partition;
 mod patroni;
 mod preload;

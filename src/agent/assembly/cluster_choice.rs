@@ -11,6 +11,7 @@ use crate::agent::wire::{self, AgentResponse};
 use crate::config::Config;
 use crate::gossip::{Doubt, Member, MemberStatus};
 use crate::model::IncidentKind;
+use crate::runtime::panics::ChangeInProgress;
 use crate::runtime::{Disk, Runtime, checked_file, sleep};
 use futures_util::{StreamExt, stream};
 use serde::{Deserialize, Serialize};
@@ -227,6 +228,7 @@ impl<R: Runtime> Agent<R> {
             return addrs;
         }
         let _turn = self.0.cluster_choice.deciding.lock().await;
+        let _change = ChangeInProgress;
         let Some(ours) = self.lan().cluster() else {
             return addrs;
         };

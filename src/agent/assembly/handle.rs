@@ -30,6 +30,7 @@ use crate::raft::Raft;
 use crate::rpc;
 use crate::rpc::ServerStatus;
 use crate::runtime::Incidents;
+use crate::runtime::panics::Supervisor;
 use crate::runtime::{Runtime, watch};
 use crate::tls::AgentTls;
 use arc_swap::ArcSwap;
@@ -89,6 +90,7 @@ pub(crate) struct AgentInner<R: Runtime> {
     pub surveys: tokio::sync::Semaphore,
     pub rpc_limits: rpc::ListenerLimits,
     pub hooks: AgentHooks,
+    pub supervisor: Supervisor,
     pub incidents: Incidents,
     pub rpc_served: Arc<rpc::Counters>,
     /// In-flight writes forwarded by other agents.

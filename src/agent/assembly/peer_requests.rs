@@ -8,16 +8,62 @@ use crate::logic::query::ReadOptions;
 use crate::model::{FormatLevel, Requester};
 use crate::raft::method;
 use crate::rpc::{Caller, Handler, Method, PeerRole, ServerStatus, room_for_reply};
+use crate::runtime::panics::{RequestPanic, contain};
 use crate::runtime::{Runtime, watch};
 use crate::tls::PublicPoint;
 use bytes::Bytes;
+use futures_util::TryFutureExt;
 use std::net::SocketAddr;
 
 /// The error for a client agent that sends a Raft RPC.
 const SERVERS_ONLY: &str = "only servers take part in Raft";
 
 impl<R: Runtime> Handler for Agent<R> {
-    async fn handle(&self, caller: Caller, asked: Method, body: Bytes) -> Result<Bytes, String> {
+    fn handle(
+        &self,
+        caller: Caller,
+        method: Method,
+        body: Bytes,
+    ) -> impl Future<Output = Result<Bytes, String>> + Send {
+        contain(self.dispatch_rpc(caller, method, body))
+            .unwrap_or_else(move |panic| reply_to_panic(caller, method, panic))
+    }
+
+    async fn enroll(
+        &self,
+        peer: SocketAddr,
+        key: PublicPoint,
+        body: Bytes,
+    ) -> Result<Bytes, String> {
+        self.answer_enrollment(peer, key, body).await
+    }
+
+    fn status(&self) -> watch::Receiver<ServerStatus> {
+        self.0.status.subscribe()
+    }
+}
+
+/// An `Err` would tell the caller that its request had no effect, and a write may have had one.
+fn reply_to_panic(caller: Caller, method: Method, panic: RequestPanic) -> Result<Bytes, String> {
+    match method {
+        wire::AGENT | wire::AGENT_WITH_TOKEN | wire::AGENT_FOR_DATACENTER => {
+            let refusal = Refusal::Unknown(format!("rpc error making call: {panic}"));
+            Ok(wire::encode_response(
+                caller.layout,
+                &AgentResponse::Refused(refusal),
+            ))
+        }
+        _ => Err(panic.to_string()),
+    }
+}
+
+impl<R: Runtime> Agent<R> {
+    async fn dispatch_rpc(
+        &self,
+        caller: Caller,
+        asked: Method,
+        body: Bytes,
+    ) -> Result<Bytes, String> {
         match asked {
             wire::AGENT | wire::AGENT_WITH_TOKEN | wire::AGENT_FOR_DATACENTER => {
                 let meters = self.router().meters();
@@ -91,19 +137,6 @@ impl<R: Runtime> Handler for Agent<R> {
             },
             Method(number) => Err(format!("method {number} is unknown to this release")),
         }
-    }
-
-    async fn enroll(
-        &self,
-        peer: SocketAddr,
-        key: PublicPoint,
-        body: Bytes,
-    ) -> Result<Bytes, String> {
-        self.answer_enrollment(peer, key, body).await
-    }
-
-    fn status(&self) -> watch::Receiver<ServerStatus> {
-        self.0.status.subscribe()
     }
 }
 

@@ -77,6 +77,9 @@ impl<R: Runtime> Agent<R> {
             });
             reloaded
         });
+
+        // The caller may be an embedder's task, and a reload starts checks and watches.
+        let reloading = self.0.supervisor.scope(Box::pin(reloading));
         reloading.await.unwrap_or_else(|error| {
             Err(ReloadError::Unreadable(format!(
                 "the agent is stopping: {error}"

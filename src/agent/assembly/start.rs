@@ -42,6 +42,7 @@ use crate::model::simulation::if_planted;
 use crate::model::{NodeId, NodeName};
 use crate::raft::{Consistency, Raft};
 use crate::rpc;
+use crate::runtime::panics::Supervisor;
 use crate::runtime::{Incidents, Runtime};
 use crate::tls::AgentTls;
 use arc_swap::ArcSwap;
@@ -64,9 +65,28 @@ pub(super) const LAN_KEYRING: &str = "serf/local.keyring";
 pub(super) const WAN_KEYRING: &str = "serf/remote.keyring";
 
 /// Starts an agent and returns once it serves requests.
-pub async fn start<R: Runtime>(
+pub async fn start<R: Runtime>(config: Config, hooks: AgentHooks) -> Result<Agent<R>, StartError> {
+    let on_fatal = hooks.on_fatal.clone();
+    let supervisor =
+        Supervisor::new(move |message| on_fatal(&format!("a task panicked: {message}")));
+
+    start_supervised(config, hooks, supervisor).await
+}
+
+/// [`start`], with fatal panics reported to `supervisor` instead of the hooks.
+pub(crate) async fn start_supervised<R: Runtime>(
+    config: Config,
+    hooks: AgentHooks,
+    supervisor: Supervisor,
+) -> Result<Agent<R>, StartError> {
+    let opening = Box::pin(open_agent(config, hooks, supervisor.clone()));
+    supervisor.scope(opening).await
+}
+
+async fn open_agent<R: Runtime>(
     mut config: Config,
     hooks: AgentHooks,
+    supervisor: Supervisor,
 ) -> Result<Agent<R>, StartError> {
     let path = config.data_dir.clone().ok_or(StartError::NoDataDir)?;
     let settings = HttpSettings::from_config(&config)?;
@@ -81,6 +101,7 @@ pub async fn start<R: Runtime>(
     assemble(
         config,
         hooks,
+        supervisor,
         settings,
         (path, DataDir { disk, node_id }),
         identity,
@@ -91,6 +112,7 @@ pub async fn start<R: Runtime>(
 async fn assemble<R: Runtime>(
     config: Config,
     hooks: AgentHooks,
+    supervisor: Supervisor,
     settings: HttpSettings,
     (path, DataDir { disk, node_id }): (PathBuf, DataDir<R::Disk>),
     identity: Option<AgentIdentity<R>>,
@@ -197,6 +219,7 @@ async fn assemble<R: Runtime>(
         dns,
         reloads: certificates.into(),
         hooks,
+        supervisor,
         incidents,
         rpc_served: Arc::default(),
         changes: ChangesUnderWay::default(),

@@ -14,6 +14,7 @@ use crate::logic::federation::{KnownServers, SECONDARY_TAG, WanServer};
 use crate::logic::reconcile::WAN_ADDR_TAG;
 use crate::model::simulation::if_planted;
 use crate::model::{Backoff, NodeName};
+use crate::runtime::panics::ChangeInProgress;
 use crate::runtime::{Disk, Runtime, replace_file, timeout};
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -71,6 +72,7 @@ impl<R: Runtime> WanMemory<R> {
 
     async fn save(&self, keeps_any: bool) {
         let mut written = self.written.lock().await;
+        let _change = ChangeInProgress;
         let known = if keeps_any {
             self.known().clone()
         } else {

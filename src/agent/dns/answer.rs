@@ -9,8 +9,10 @@ use super::settings::ConfiguredDns;
 use crate::dns::{
     Composer, CookieStatus, DnsRequest, FollowedTarget, InstanceOrder, LookedUpRecord,
     LookupResult, MAX_HOPS, Name, NamesBelow, OwnedName, PLAIN_UDP, QuestionContext, QuestionPlan,
-    Rcode, RecordType, Recursion, Transport, found_nothing, read_records, relay, upstream_question,
+    Rcode, RecordType, Recursion, Transport, found_nothing, read_records, relay, server_failure,
+    upstream_question,
 };
+use crate::runtime::panics::{contain, contain_now};
 use crate::runtime::{Runtime, RuntimeRng};
 use std::net::IpAddr;
 use std::time::Duration;
@@ -61,9 +63,43 @@ pub(super) struct ResponseContext<'a> {
     pub(super) counters: &'a DnsCounters,
 }
 
+/// Answers SERVFAIL to a message whose handler panicked.
+fn fail(message: &[u8], client: ResponseContext<'_>, buffer: &mut ResponseBuffer) -> MessageAction {
+    // The composer may have stopped halfway.
+    *buffer = ResponseBuffer::default();
+
+    let Some(reply) = server_failure(message) else {
+        return MessageAction::Silence;
+    };
+    buffer.reply = reply;
+    client.counters.count(CountedEvent::ServerFailure);
+    MessageAction::Answered(CookieStatus::Unknown)
+}
+
 impl<R: Runtime> Dns<R> {
     /// Answers `message` from local data, without waiting.
     pub(super) fn answer_now(
+        &self,
+        message: &[u8],
+        client: ResponseContext<'_>,
+        buffer: &mut ResponseBuffer,
+    ) -> MessageAction {
+        contain_now(|| self.answer_locally(message, client, buffer))
+            .unwrap_or_else(|_| fail(message, client, buffer))
+    }
+
+    /// Answers `message`, querying servers and recursors if needed.
+    pub(super) async fn answer_in_time(
+        &self,
+        message: &[u8],
+        client: ResponseContext<'_>,
+        buffer: &mut ResponseBuffer,
+    ) -> MessageAction {
+        let answered = contain(self.answer_by_lookup(message, client, buffer)).await;
+        answered.unwrap_or_else(|_| fail(message, client, buffer))
+    }
+
+    fn answer_locally(
         &self,
         message: &[u8],
         client: ResponseContext<'_>,
@@ -132,8 +168,7 @@ impl<R: Runtime> Dns<R> {
         MessageAction::Answered(standing)
     }
 
-    /// Answers `message`, querying servers and recursors if needed.
-    pub(super) async fn answer_in_time(
+    async fn answer_by_lookup(
         &self,
         message: &[u8],
         client: ResponseContext<'_>,

@@ -8,6 +8,7 @@ use crate::config::AgentTokenKind;
 use crate::logic::local::OwnVerdicts;
 use crate::logic::query::{Answer, Execution, Query, ReadOptions};
 use crate::model::Requester;
+use crate::runtime::panics::contain;
 use crate::runtime::{Runtime, timeout};
 use std::sync::Arc;
 use std::time::Duration;
@@ -136,11 +137,11 @@ impl<R: Runtime> Dns<R> {
             HeldAction::Give => Some(held),
             HeldAction::Recheck => {
                 let (dns, query, freshness) = (self.clone(), query.clone(), *freshness);
-                drop(R::spawn(async move {
+                drop(R::spawn(contain(async move {
                     timeout::<R, _>(MAX_LOOKUP_TIME, dns.ask(&query, &freshness))
                         .await
                         .map(drop)
-                }));
+                })));
                 Some(held)
             }
         }

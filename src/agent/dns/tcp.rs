@@ -8,6 +8,7 @@ use crate::agent::support::connections::{
     Admission, AdmittedConnection, ConnectionPhase, ConnectionSignal,
 };
 use crate::dns::Transport;
+use crate::runtime::panics::contain;
 use crate::runtime::{Runtime, TcpListener, TcpStream, sleep};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -66,9 +67,9 @@ impl<R: Runtime> Dns<R> {
             .connections
             .admit(client.ip().to_canonical(), R::now())
         {
-            Admission::Admitted(admitted) if has_room => drop(R::spawn(
+            Admission::Admitted(admitted) if has_room => drop(R::spawn(contain(
                 self.clone().converse(stream, client, admitted, worker),
-            )),
+            ))),
             Admission::Admitted(_) | Admission::TooMany | Admission::Full => self
                 .shared
                 .counters(worker)

@@ -34,6 +34,7 @@ use crate::agent::support::connections::{
     Connections,
 };
 use crate::api::metrics::Metric;
+use crate::runtime::panics::contain;
 use crate::runtime::{
     Runtime, TcpListener, TcpStream, UnixConnections, absorb_own_wakes, sleep, timeout,
 };
@@ -41,6 +42,7 @@ use crate::tls::{AgentTls, MaybeTls, PeekedStream};
 use endpoints::MetricSources;
 use finish::DateHeader;
 use futures_util::StreamExt;
+use futures_util::TryFutureExt;
 use hyper::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -249,17 +251,17 @@ impl<R: Runtime, B: Backend> Http<R, B> {
         ) {
             Admission::Admitted(admitted) if has_room => {
                 match tls {
-                    None => drop(R::spawn(self.clone().converse(
+                    None => drop(R::spawn(contain(self.clone().converse(
                         plaintext::<R>(stream),
                         client,
                         admitted,
-                    ))),
-                    Some(tls) => drop(R::spawn(self.clone().secure(
+                    )))),
+                    Some(tls) => drop(R::spawn(contain(self.clone().secure(
                         tls.clone(),
                         stream,
                         client,
                         admitted,
-                    ))),
+                    )))),
                 }
                 return;
             }
@@ -284,11 +286,11 @@ impl<R: Runtime, B: Backend> Http<R, B> {
             .admit(Ipv4Addr::UNSPECIFIED.into(), R::now())
         {
             Admission::Admitted(admitted) if R::open_files().has_room_for_client(descriptor) => {
-                drop(R::spawn(self.clone().converse(
+                drop(R::spawn(contain(self.clone().converse(
                     stream,
                     (Ipv4Addr::LOCALHOST, 0).into(),
                     admitted,
-                )));
+                ))));
             }
             Admission::Admitted(_) | Admission::Full | Admission::TooMany => self
                 .shared
@@ -403,16 +405,16 @@ async fn answer_at<'a, R: Runtime, B: Backend>(
     if let Some(reply) = place.brought() {
         return Ok(reply);
     }
+
+    let answer = |request| {
+        contain(request::answer::<R, B>(shared, activity, client, request))
+            .unwrap_or_else(reply::after_panic)
+    };
     if may_wait(&request) {
         let stand_in = stand_in(&request);
-        return Ok(place
-            .answer(
-                stand_in,
-                request::answer::<R, B>(shared, activity, client, request),
-            )
-            .await);
+        return Ok(place.answer(stand_in, answer(request)).await);
     }
-    Ok(request::answer::<R, B>(shared, activity, client, request).await)
+    Ok(answer(request).await)
 }
 
 /// Drives `connection` until its in-flight request is done or it is cut off.

@@ -6,9 +6,12 @@ use crate::api::ApiError;
 use crate::api::json::{Layout, to_vec};
 use crate::api::read::ReadMode;
 use crate::model::ErrorKind;
+use crate::runtime::panics::RequestPanic;
 use bytes::Bytes;
 use http_body_util::Full;
-use hyper::header::{AGE, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
+use hyper::header::{
+    AGE, CONNECTION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER,
+};
 use hyper::{Response, StatusCode};
 use serde::Serialize;
 
@@ -95,6 +98,19 @@ pub(super) fn refusal(error: ApiError) -> HttpReply {
             .headers_mut()
             .insert(RETRY_AFTER, HeaderValue::from_static("1"));
     }
+
+    reply
+}
+
+/// The response to a request whose handler panicked. It closes the connection, whose body may be half read.
+pub(super) fn after_panic(panic: RequestPanic) -> HttpReply {
+    let mut reply = refusal(ApiError::of_kind(
+        ErrorKind::UnknownOutcome,
+        panic.to_string(),
+    ));
+    reply
+        .headers_mut()
+        .insert(CONNECTION, HeaderValue::from_static("close"));
 
     reply
 }

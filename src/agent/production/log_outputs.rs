@@ -178,6 +178,29 @@ impl LogOutputs {
         self.stderr.force(text.as_bytes().into(), Level::ERROR);
     }
 
+    /// Logs a panic. It bypasses `tracing`, which the panic may have interrupted.
+    pub(super) fn log_panic(&self, report: &str) {
+        let line = self.format(Level::ERROR, report);
+        for (_, queue) in self.queues() {
+            queue.offer(line.clone(), Level::ERROR);
+        }
+    }
+
+    /// The same for a fatal panic, which a full queue takes too.
+    pub(super) fn log_last_words(&self, report: &str) {
+        let line = self.format(Level::ERROR, report);
+        for (_, queue) in self.queues() {
+            queue.force(line.clone(), Level::ERROR);
+        }
+    }
+
+    /// If this thread is the one that writes stderr, starts another, which can write the report of its panic.
+    pub(super) fn replace_own_writer(&self) {
+        if thread::current().name() == Some(&writer_name("stderr")) {
+            self.start_writer("stderr-2", self.stderr.clone(), LogOutput::stderr);
+        }
+    }
+
     /// Waits until the outputs have written their queues, but not for one that is stuck.
     pub(crate) fn flush(&self) {
         let deadline = Tokio::now() + FLUSH_TIMEOUT;
@@ -194,9 +217,13 @@ impl LogOutputs {
 /// The thread runs until the process exits.
 fn spawn_writer(label: &str, write: impl FnOnce() + Send + 'static) {
     thread::Builder::new()
-        .name(format!("write-{label}"))
+        .name(writer_name(label))
         .spawn(write)
         .expect("the operating system gives threads");
+}
+
+fn writer_name(label: &str) -> String {
+    format!("write-{label}")
 }
 
 fn is_same_file(one: impl AsFd, other: impl AsFd) -> bool {

@@ -13,7 +13,9 @@ use std::time::Duration;
 /// An agent's dependencies besides its configuration. Production and the simulator supply their own.
 #[derive(Clone)]
 pub struct AgentHooks {
-    /// Called after a fatal disk error in a server's Raft log. The agent must stop.
+    /// Called after a fatal error, with its reason. The agent must stop. It is either a disk error in a server's Raft
+    /// log or, on [`Tokio`](crate::runtime::tokio::Tokio), a panic that is not confined to one request. The error's
+    /// consequences may be reported too, in any order.
     pub on_fatal: OnFatal,
     /// Collects host statistics for `/v1/agent/host`.
     pub host: Arc<dyn Fn() -> HostShape + Send + Sync>,

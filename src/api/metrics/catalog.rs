@@ -101,6 +101,12 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
         "Failed configuration reloads.",
     ),
     (
+        "agent.request_panics",
+        Counter,
+        "",
+        "HTTP, DNS and RPC requests that failed because of a panic. Each is a bug.",
+    ),
+    (
         "agent.services",
         Gauge,
         "",

@@ -11,6 +11,7 @@ use crate::model::{
 };
 use crate::raft::handle::{Raft, RaftInner};
 use crate::raft::network::PeerError;
+use crate::runtime::panics::ChangeInProgress;
 use crate::runtime::{Runtime, sleep, timeout};
 use crate::state::{Command, State};
 use futures_util::future::join_all;
@@ -191,6 +192,7 @@ impl<R: Runtime> Raft<R> {
 
     async fn compare_states(&self, may_reuse: bool) -> Verification {
         let _comparing = self.0.integrity.comparing.lock().await;
+        let _change = ChangeInProgress;
         let (index, replies) = self.hashes_at_one_index(may_reuse).await;
 
         let configuration = self.configuration();

@@ -11,6 +11,7 @@ use crate::raft::handle::{Raft, RaftInner};
 use crate::raft::setup::OnFatal;
 use crate::raft::snapshot::SnapshotFile;
 use crate::raft::wal::{EntryId, Retirement, WalHandle};
+use crate::runtime::panics::ChangeInProgress;
 use crate::runtime::{Runtime, sleep, timeout};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -80,6 +81,7 @@ pub(super) async fn scrub_periodically<R: Runtime>(inner: Weak<RaftInner<R>>) ->
 impl<R: Runtime> Raft<R> {
     pub(super) async fn scrub_on_request(&self) -> io::Result<Vec<String>> {
         let mut damage = self.0.integrity.damage.lock().await;
+        let _change = ChangeInProgress;
         self.scrub(&mut damage).await?;
 
         let found = damage.descriptions();

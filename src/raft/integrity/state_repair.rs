@@ -13,6 +13,7 @@ use crate::raft::handle::Raft;
 use crate::raft::types::Payload;
 use crate::raft::wal::{WalHandle, decode_entry};
 use crate::runtime::Runtime;
+use crate::runtime::panics;
 use crate::state::State;
 use std::io;
 use std::time::Duration;
@@ -215,7 +216,7 @@ async fn replay<R: Runtime>(
             for entry in entries {
                 let index = entry.id.index;
                 if let Payload::<R>::Normal(stamped) = decode_entry::<R>(entry)?.payload {
-                    state.apply(index, &stamped);
+                    panics::applying(index, || state.apply(index, &stamped));
                 }
             }
             io::Result::Ok(state)

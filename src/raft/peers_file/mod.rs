@@ -23,6 +23,7 @@ use super::types::{LogId, Payload, SnapshotMeta, StoredMembership, Types, Vote};
 use crate::model::NodeId;
 use crate::rpc::ClusterMark;
 use crate::runtime::checked_file;
+use crate::runtime::panics::applying;
 use crate::runtime::{Disk, Runtime};
 use crate::state::State;
 use list::SurvivorList;
@@ -141,7 +142,10 @@ async fn replay<R: Runtime, L: RaftLogStorage<Types<R>>>(
             meta.last_log_id = Some(entry.log_id);
             match entry.payload {
                 Payload::<R>::Blank => {}
-                Payload::<R>::Normal(stamped) => _ = state.apply(entry.log_id.index(), &stamped),
+                Payload::<R>::Normal(stamped) => {
+                    let index = entry.log_id.index();
+                    applying(index, || state.apply(index, &stamped));
+                }
                 Payload::<R>::Membership(membership) => {
                     meta.last_membership = StoredMembership::<R>::new(meta.last_log_id, membership)
                 }

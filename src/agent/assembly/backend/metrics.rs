@@ -34,6 +34,7 @@ impl<R: Runtime> Agent<R> {
             .labelled("pre_release", "");
         let mut metrics = vec![
             version.labelled("muster", crate::VERSION),
+            Metric::total("agent.request_panics", self.0.supervisor.contained()),
             Metric::gauge("runtime.alloc_bytes", process.resident as f64),
             Metric::gauge("runtime.sys_bytes", process.mapped as f64),
             Metric::gauge("runtime.num_threads", process.threads as f64),

@@ -14,6 +14,7 @@ use crate::api::identity::NewJoinToken;
 use crate::config::Config;
 use crate::model::simulation::if_planted;
 use crate::runtime::Runtime;
+use crate::runtime::panics::ChangeInProgress;
 use crate::tls::AgentTls;
 use arc_swap::ArcSwap;
 use credentials::AgentCredentials;
@@ -64,6 +65,7 @@ impl<R: Runtime> AgentIdentity<R> {
         change: impl FnOnce(&mut AgentCredentials) -> T,
     ) -> Result<T, String> {
         let _changing = self.changing.lock().await;
+        let _change = ChangeInProgress;
         let mut next = AgentCredentials::clone(&self.credentials.load());
         let result = change(&mut next);
         if_planted!("unsaved-enrollment" => if !self.invitations.is_empty() { self.credentials.store(Arc::new(next.clone())) });
@@ -78,6 +80,7 @@ impl<R: Runtime> AgentIdentity<R> {
     /// revocation nor a renewal, and the servers can supply both again.
     async fn update(&self, tls: &AgentTls, change: impl FnOnce(&mut AgentCredentials)) {
         let _changing = self.changing.lock().await;
+        let _change = ChangeInProgress;
         let mut next = AgentCredentials::clone(&self.credentials.load());
         change(&mut next);
         let next = Arc::new(next);

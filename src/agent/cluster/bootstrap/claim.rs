@@ -10,6 +10,7 @@ use crate::agent::cluster::requests::{AttemptEnd, Repeat};
 use crate::agent::support::start_error::StartError;
 use crate::agent::wire::{AgentRequest, AgentResponse};
 use crate::model::{NodeId, codec};
+use crate::runtime::panics::ChangeInProgress;
 use crate::runtime::{Disk, Runtime, is_no_room, replace_file};
 use std::io;
 use std::time::Duration;
@@ -94,6 +95,7 @@ impl<R: Runtime> Bootstrap<R> {
     pub(crate) async fn grant_claim(&self, by: NodeId, servers: &[NodeId]) -> bool {
         // Serialized: two requests must not both find the claim free.
         let mut writes = self.claims.lock().await;
+        let _change = ChangeInProgress;
         let Some(raft) = self.router.raft() else {
             return false;
         };
@@ -117,6 +119,7 @@ impl<R: Runtime> Bootstrap<R> {
     /// Withdraws this server's proposal.
     pub(super) async fn give_claim_up(&self) {
         let mut writes = self.claims.lock().await;
+        let _change = ChangeInProgress;
         if self
             .held_claim()
             .is_some_and(|held| held.first() == Some(&self.node_id))

@@ -11,6 +11,7 @@ use crate::logic::migration::mirror::{CatalogMirror, MirrorSide, SideChanges, ho
 use crate::logic::migration::writes::catalog_request;
 use crate::logic::reconcile::SERVERS;
 use crate::model::{Index, Instant, Table, Topic};
+use crate::runtime::panics::ChangeInProgress;
 use crate::runtime::{Runtime, sleep, timeout};
 use crate::state::acl::AclRowId;
 use crate::state::migration::MigrationStep;
@@ -117,6 +118,7 @@ impl<R: Runtime> Migrator<R> {
         let (at, asked) = (kind as usize, self.copies.progress()[kind as usize].begun);
         Box::pin(async move {
             let mut memory = self.copies.turns[at].lock().await;
+            let _change = ChangeInProgress;
             {
                 let progress = &mut self.copies.progress()[at];
                 if progress.completed > asked {

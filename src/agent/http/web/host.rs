@@ -14,6 +14,7 @@ use crate::api::limit::BodyLimit;
 use crate::config::AclSettings;
 use crate::logic::query::{Query, ReadOptions};
 use crate::model::{Instant, Requester, Timestamp};
+use crate::runtime::panics::contain;
 use crate::runtime::{Runtime, sleep};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -130,7 +131,7 @@ impl<R: Runtime, B: Backend> WebHost for AgentHost<R, B> {
     }
 
     fn spawn(&self, task: BoxFuture<'static, ()>) {
-        drop(R::spawn(task));
+        drop(R::spawn(contain(task)));
     }
 
     fn compute<'a>(
