@@ -121,6 +121,12 @@ fn damaged_logs_fill_each_others_gaps() {
     let together = salvage(site, "-data-dir=n1 -data-dir=n2 -data-dir=n3 all.snap").unwrap();
     assert_eq!(together["Complete"], true, "{together}");
 
+    let arguments = format!("-data-dir=n1 -data-dir=n2 -data-dir=n3 -stop-before={lost} part.snap");
+    let stopped = salvage(site, &arguments).unwrap();
+    assert_eq!(stopped["Keys"], 2);
+    assert_eq!(stopped["StoppedBefore"], lost);
+    assert_eq!(stopped["Complete"], false);
+
     for (arguments, words) in [
         ("-data-dir=n1 all.snap", "exists already"),
         ("-data-dir=n1 n1/raft/c.snap", "is inside n1"),

@@ -25,6 +25,11 @@ pub(super) const FLAGS: &[FlagSpec] = &[
         "skip-gaps",
         "Also apply the entries after a missing one. The result may be a state that never existed.",
     ),
+    value(
+        "stop-before",
+        "index",
+        "Apply only the log entries before this one, such as an entry on which the servers panic.",
+    ),
     FORMAT,
 ];
 
@@ -49,13 +54,14 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     } else {
         GapPolicy::Stop
     };
+    let stop_before = call.args.number("stop-before")?;
 
     let directories: Vec<&str> = call.args.values("data-dir").collect();
     if directories.is_empty() {
         return Err("Missing -data-dir: name the data directory of a stopped server".to_owned());
     }
 
-    let summary = make_archive(&directories, gaps, file)
+    let summary = make_archive(&directories, gaps, stop_before, file)
         .map_err(|error| format!("Error salvaging: {error}"))?;
     Ok(match format {
         OutputFormat::Json => Report::json(&summary),
@@ -66,6 +72,7 @@ pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
 fn make_archive<'a>(
     directories: &[&str],
     gaps: GapPolicy,
+    stop_before: Option<Index>,
     file: &'a str,
 ) -> Result<SalvageSummary<'a>, String> {
     check_target(file, directories)?;
@@ -74,7 +81,7 @@ fn make_archive<'a>(
         .iter()
         .map(|directory| read(directory))
         .collect::<Result<_, _>>()?;
-    let salvaged = salvage(&servers, gaps).map_err(|error| error.to_string())?;
+    let salvaged = salvage(&servers, gaps, stop_before).map_err(|error| error.to_string())?;
     let account = salvaged.account;
 
     // Restoring an empty archive would only destroy data.
@@ -94,7 +101,7 @@ fn make_archive<'a>(
         index,
         keys: salvaged.state.kv().len(),
         last_write: salvaged.last_write.map(Timestamp::rfc3339),
-        complete: account.missing.is_empty() && account.has_majority,
+        complete: account.missing.is_empty() && account.left_out.is_empty() && account.has_majority,
         account,
     })
 }
@@ -180,6 +187,10 @@ fn findings(account: &SalvageAccount) -> Vec<String> {
     ];
     lines.extend(account.damage.iter().map(|damage| fact("Damage:", damage)));
 
+    let first_left_out = account.left_out.first().map(|range| range.first);
+    let follows_gap =
+        first_left_out.is_some_and(|first| account.stopped_before.is_none_or(|stop| first < stop));
+
     let advice = [
         (
             !account.unconfirmed.is_empty(),
@@ -190,7 +201,11 @@ fn findings(account: &SalvageAccount) -> Vec<String> {
             "Another server may have the missing entries: add its directory with another -data-dir.",
         ),
         (
-            !account.left_out.is_empty(),
+            account.stopped_before.is_some(),
+            "The entries from -stop-before on were left out, although some may have been acknowledged.",
+        ),
+        (
+            follows_gap,
             "The entries that were left out are intact, but follow a gap. -skip-gaps applies them.",
         ),
         (

@@ -19,6 +19,7 @@ use crate::runtime::Runtime;
 use crate::state::State;
 use serde::Serialize;
 use std::collections::BTreeSet;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::{fmt, io};
 
 /// What to do at an entry that no directory has.
@@ -47,6 +48,10 @@ pub(crate) enum SalvageError {
         other: String,
         index: Index,
     },
+    #[error("the snapshot of {directory} already contains entry {index}: leave that directory out")]
+    SnapshotTooNew { directory: String, index: Index },
+    #[error("applying entry {0} panicked: add -stop-before={0} to save the state before it")]
+    Panicked(Index),
 }
 
 /// Consecutive log indexes.
@@ -77,8 +82,11 @@ pub(crate) struct SalvageAccount {
     /// Applied, but not known to be committed.
     pub unconfirmed: Vec<EntryRange>,
     pub missing: Vec<EntryRange>,
-    /// Intact, but after a gap.
+    /// Intact, but after a gap, or not before `stopped_before`.
     pub left_out: Vec<EntryRange>,
+    /// The entry from which on nothing was to be applied, if the log reaches it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stopped_before: Option<Index>,
     /// Whether a majority of the voters' logs were read to their end. Otherwise later entries may
     /// have been committed.
     pub has_majority: bool,
@@ -95,12 +103,16 @@ pub(crate) struct SalvagedState {
     pub account: SalvageAccount,
 }
 
-/// Combines what the servers of one cluster have left.
+/// Combines what the servers of one cluster have left, without the entries from `stop_before` on.
 pub(crate) fn salvage<R: Runtime>(
     servers: &[ServerRemains<R>],
     gaps: GapPolicy,
+    stop_before: Option<Index>,
 ) -> Result<SalvagedState, SalvageError> {
     check_one_cluster(servers)?;
+    if let Some(index) = stop_before {
+        check_snapshots_before(servers, index)?;
+    }
 
     let mut salvaged = SalvagedState::default();
     let account = &mut salvaged.account;
@@ -130,13 +142,18 @@ pub(crate) fn salvage<R: Runtime>(
         if let Payload::<R>::Membership(changed) = payload {
             membership = Some(changed);
         }
-        if gaps == GapPolicy::Stop && !account.missing.is_empty() {
+        if stop_before.is_some_and(|stop| id.index >= stop) {
+            account.stopped_before = stop_before;
+        }
+        let is_after_gap = gaps == GapPolicy::Stop && !account.missing.is_empty();
+        if is_after_gap || account.stopped_before.is_some() {
             add_range(&mut account.left_out, id.index, next);
             continue;
         }
 
         if let Payload::<R>::Normal(stamped) = payload {
-            salvaged.state.apply(id.index, stamped);
+            let apply = AssertUnwindSafe(|| salvaged.state.apply(id.index, stamped));
+            catch_unwind(apply).map_err(|_| SalvageError::Panicked(id.index))?;
             salvaged.last_write = Some(stamped.at);
         }
         salvaged.last = Some(id);
@@ -182,6 +199,21 @@ fn check_one_cluster<R: Runtime>(servers: &[ServerRemains<R>]) -> Result<(), Sal
         && let Some((_, other)) = named.find(|(other, _)| *other != cluster)
     {
         return Err(SalvageError::DifferentClusters(one.clone(), other.clone()));
+    }
+    Ok(())
+}
+
+fn check_snapshots_before<R: Runtime>(
+    servers: &[ServerRemains<R>],
+    index: Index,
+) -> Result<(), SalvageError> {
+    for server in servers {
+        if let Some(snapshot) = &server.snapshot
+            && snapshot.last.index >= index
+        {
+            let directory = server.directory.clone();
+            return Err(SalvageError::SnapshotTooNew { directory, index });
+        }
     }
     Ok(())
 }

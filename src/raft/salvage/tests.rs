@@ -55,13 +55,13 @@ fn range(first: Index, last: Index) -> EntryRange {
 fn every_entry_is_accounted_for() {
     let servers = [log("11__2_33", 7)];
 
-    let stopped = salvage(&servers, GapPolicy::Stop).unwrap();
+    let stopped = salvage(&servers, GapPolicy::Stop, None).unwrap();
     assert_eq!(terms(&stopped), "11");
     assert_eq!(stopped.account.applied, [range(0, 2)]);
     assert_eq!(stopped.account.missing, [range(3, 4), range(6, 6)]);
     assert_eq!(stopped.account.left_out, [range(5, 5), range(7, 8)]);
 
-    let skipped = salvage(&servers, GapPolicy::Skip).unwrap();
+    let skipped = salvage(&servers, GapPolicy::Skip, None).unwrap();
     assert_eq!(terms(&skipped), "11233");
     assert_eq!(skipped.account.missing, stopped.account.missing);
     assert_eq!(skipped.account.unconfirmed, [range(8, 8)]);
@@ -96,7 +96,7 @@ fn only_entries_of_the_newest_history_fill_a_gap() {
         let mut servers = [newest, other];
         for _ in 0..2 {
             assert_eq!(
-                terms(&salvage(&servers, GapPolicy::Stop).unwrap()),
+                terms(&salvage(&servers, GapPolicy::Stop, None).unwrap()),
                 expected,
                 "{case}"
             );
@@ -113,12 +113,14 @@ fn a_deposed_leaders_entries_do_not_follow_a_newer_snapshot() {
         snapshot: Some(IntactSnapshot {
             last,
             membership: Default::default(),
-            state: salvage(&[log("13", 2)], GapPolicy::Stop).unwrap().state,
+            state: salvage(&[log("13", 2)], GapPolicy::Stop, None)
+                .unwrap()
+                .state,
         }),
         ..log("", 0)
     };
 
-    let salvaged = salvage(&[log("1222", 1), compacted], GapPolicy::Skip).unwrap();
+    let salvaged = salvage(&[log("1222", 1), compacted], GapPolicy::Skip, None).unwrap();
     assert_eq!(terms(&salvaged), "13");
     assert_eq!(salvaged.account.missing, []);
 }
@@ -130,7 +132,7 @@ fn what_only_an_unreadable_snapshot_held_is_missing() {
         ..log("11", 2)
     };
 
-    let salvaged = salvage(&[server], GapPolicy::Stop).unwrap();
+    let salvaged = salvage(&[server], GapPolicy::Stop, None).unwrap();
     assert_eq!(salvaged.account.missing, [range(3, 9)]);
 }
 
@@ -141,7 +143,7 @@ fn different_histories_are_not_mixed() {
         server.entries.insert(2, (1, proposal(nanos, command)));
         server
     };
-    let error = |servers: [ServerRemains<Tokio>; 2]| salvage(&servers, GapPolicy::Skip).err();
+    let error = |servers: [ServerRemains<Tokio>; 2]| salvage(&servers, GapPolicy::Skip, None).err();
 
     assert!(matches!(
         error([log("12", 2), log("13", 2)]),
@@ -172,11 +174,46 @@ fn the_snapshot_of_a_server_whose_state_differed_is_the_last_choice() {
     servers[0].has_diverged = true;
 
     let base = |servers| {
-        salvage(servers, GapPolicy::Stop)
+        salvage(servers, GapPolicy::Stop, None)
             .unwrap()
             .account
             .snapshot_index
     };
     assert_eq!(base(&servers), Some(1));
     assert_eq!(base(&servers[..1]), Some(3));
+}
+
+#[test]
+fn entries_from_the_stop_on_are_left_out() {
+    let servers = [log("1234", 4)];
+
+    let stopped = salvage(&servers, GapPolicy::Skip, Some(3)).unwrap();
+    assert_eq!(terms(&stopped), "12");
+    assert_eq!(stopped.account.left_out, [range(3, 4)]);
+    assert_eq!(stopped.account.stopped_before, Some(3));
+
+    let whole = salvage(&servers, GapPolicy::Skip, Some(5)).unwrap();
+    assert_eq!(whole.account.stopped_before, None);
+}
+
+#[test]
+fn an_entry_that_panics_is_named_and_a_snapshot_must_precede_the_stop() {
+    // The state is ahead of its snapshot's index, so the next entry fails an assertion.
+    let ahead = salvage(&[log("111", 3)], GapPolicy::Stop, None).unwrap();
+    let servers = [ServerRemains {
+        snapshot: Some(IntactSnapshot {
+            last: EntryId { index: 1, term: 1 },
+            membership: Default::default(),
+            state: ahead.state,
+        }),
+        ..log("111", 3)
+    }];
+    let error = |stop_before| salvage(&servers, GapPolicy::Stop, stop_before).err();
+
+    assert!(matches!(error(None), Some(SalvageError::Panicked(2))));
+    assert!(error(Some(2)).is_none());
+    assert!(matches!(
+        error(Some(1)),
+        Some(SalvageError::SnapshotTooNew { index: 1, .. })
+    ));
 }
