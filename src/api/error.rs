@@ -51,6 +51,15 @@ impl ApiError {
         }
     }
 
+    /// A server's request limit was reached.
+    pub(crate) fn over_limit(status: u16, text: String) -> ApiError {
+        ApiError {
+            status,
+            text: text.into(),
+            kind: Some(ErrorKind::RateLimited),
+        }
+    }
+
     /// 500: the state machine rejected a command.
     pub(crate) fn rejected(text: String) -> ApiError {
         ApiError::of_kind(ErrorKind::Rejected, text)

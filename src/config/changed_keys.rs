@@ -99,7 +99,8 @@ mod tests {
             http_config.response_headers limits.http_max_conns_per_client limits.rpc_max_conns_per_client dns_config.soa.min_ttl \
             recursors raft_snapshot_interval raft_snapshot_threshold raft_trailing_logs cache.entry_fetch_rate \
             cache.entry_fetch_max_burst discard_check_output check_output_max_size enable_debug telemetry.prefix_filter \
-            limits.rpc_rate limits.rpc_max_burst";
+            limits.rpc_rate limits.rpc_max_burst limits.request_limits.mode limits.request_limits.read_rate \
+            limits.request_limits.write_rate";
         for key in of_consul.split(' ') {
             assert!(live.contains(&key), "{key}");
         }

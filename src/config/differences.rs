@@ -62,12 +62,6 @@ const MISSING: &[(&str, DifferenceImpact, &str, &str)] = &[
         "Log requests in a reverse proxy in front of the HTTP API.",
     ),
     (
-        "limits.request_limits",
-        Unprotected,
-        "Servers do not limit the total rate of reads and writes.",
-        "Set limits.rpc_rate on client agents, and limits.http_max_conns_per_client.",
-    ),
-    (
         "server_rejoin_age_max",
         Unprotected,
         "A server rejoins its cluster however long it was down.",
@@ -478,7 +472,7 @@ mod tests {
         );
         check(
             r#"ui_dir = "" partition = "default" peering { enabled = false } limits { request_limits { mode = "disabled" read_rate = -1 } }"#,
-            &[(Harmless, "limits.request_limits partition peering ui_dir")],
+            &[(Harmless, "partition peering ui_dir")],
         );
     }
 

@@ -27,6 +27,7 @@ mod network;
 mod proxy;
 mod reader;
 mod registration;
+mod request_limits;
 mod settings;
 mod source_location;
 mod telemetry;
@@ -63,6 +64,7 @@ pub(crate) use nearest::nearest_by_words;
 pub use network::Network;
 pub use proxy::{ListenAddress, ProxyProblem, ProxyProtocol, ProxySettings};
 pub use registration::{CheckTuning, ScriptChecks, runs_programs};
+pub use request_limits::{RequestLimitMode, RequestLimits, RequestRate};
 pub use source_location::{SourceLocation, SourceLocations};
 pub use telemetry::{MetricFilter, StatsdAddress, TelemetryTuning};
 pub use tls::{TlsFiles, TlsSettings};
@@ -321,6 +323,8 @@ pub struct Limits {
     pub rpc_interval: Duration,
     /// `rpc_max_burst`: the burst size of that limit.
     pub rpc_burst: u32,
+    /// `request_limits`. Only a server applies them.
+    pub request_limits: RequestLimits,
     /// `https_handshake_timeout`.
     pub https_handshake_timeout: Duration,
     /// `kv_max_value_size`: maximum value size in bytes.

@@ -240,6 +240,30 @@ fn a_rate_of_requests_is_a_limit_only_above_zero() {
 }
 
 #[test]
+fn a_request_limit_has_a_burst_of_ten_seconds_and_a_known_mode() {
+    use super::RequestRate::{Limited, Unlimited, Zero};
+
+    let read = |settings: &str| parse(&format!("limits {{ request_limits {{ {settings} }} }}"));
+    let limited = |millis, burst| Limited {
+        interval: Duration::from_millis(millis),
+        burst,
+    };
+
+    for (settings, rate) in [
+        ("", Unlimited),
+        ("write_rate = -1", Unlimited),
+        ("write_rate = 0", Zero),
+        ("write_rate = 4", limited(250, 40)),
+        ("write_rate = 0.000000000001", limited(86_400_000, 1)),
+    ] {
+        let limits = read(settings).unwrap().limits.request_limits;
+        assert_eq!(limits.write_rate, rate, "{settings}");
+        assert_eq!(limits.read_rate, Unlimited);
+    }
+    assert!(read(r#"mode = "strict""#).is_err());
+}
+
+#[test]
 fn the_cache_is_on_and_unbounded_unless_told_otherwise() {
     let default = parse("").unwrap().cache;
     assert!(default.http && default.streaming && default.publish);

@@ -204,7 +204,7 @@ pub(super) fn cache(reader: &mut SettingsReader<'_>) -> CacheTuning {
 }
 
 /// One day, in seconds. A lower rate counts as one request a day, or the limit's clock would overflow.
-const MAX_RPC_INTERVAL: f64 = 86_400.0;
+pub(super) const MAX_RPC_INTERVAL: f64 = 86_400.0;
 
 /// `limits`. As in Consul, 0 connections or a rate of 0 or less is no limit, and a burst of 0 or less is the default.
 pub(super) fn limits(reader: &mut SettingsReader<'_>) -> Limits {
@@ -219,6 +219,7 @@ pub(super) fn limits(reader: &mut SettingsReader<'_>) -> Limits {
             Duration::from_secs_f64(rate.recip().min(MAX_RPC_INTERVAL))
         }),
         rpc_burst: burst.map_or(1_000, |burst| u32::try_from(burst).unwrap_or(u32::MAX)),
+        request_limits: super::request_limits::read(reader),
         http_max_conns_per_client: connections(reader, "limits.http_max_conns_per_client", 200),
         rpc_max_conns_per_client: connections(reader, "limits.rpc_max_conns_per_client", 100),
         https_handshake_timeout: reader.span(

@@ -15,7 +15,7 @@ pub enum ErrorKind {
     UnknownOutcome = 2,
     /// The request had no effect, and a retry would fail too.
     Rejected = 3,
-    /// A client agent's RPC rate limit was reached.
+    /// A client agent's RPC rate limit, or a server's request limit, was reached.
     RateLimited = 4,
     /// The outcome is unknown because another datacenter did not respond.
     UnknownRemoteOutcome = 5,

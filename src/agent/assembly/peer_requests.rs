@@ -85,6 +85,12 @@ impl<R: Runtime> Agent<R> {
                     meters.count(AgentCount::CallRefused);
                     return Err(SERVERS_ONLY.to_owned());
                 }
+                if let Err(refusal) = self.router().charge_rpc(&requester, &request) {
+                    return Ok(wire::encode_response(
+                        caller.layout,
+                        &AgentResponse::Refused(refusal),
+                    ));
+                }
                 let changes = matches!(
                     request,
                     AgentRequest::Write { .. }

@@ -220,6 +220,9 @@ impl<R: Runtime> Agent<R> {
         {
             self.router().limit_rpc_rate(&config.limits);
         }
+        if config.limits.request_limits != before.limits.request_limits {
+            self.router().limit_requests(&config.limits.request_limits);
+        }
         self.subscriptions().limit_fetches(&config.cache);
         if let Some(raft) = self.raft() {
             raft.tune_compaction(&config.raft);

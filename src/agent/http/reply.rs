@@ -93,7 +93,10 @@ pub(super) fn refusal(error: ApiError) -> HttpReply {
         // For the web UI, which calls the API within the process.
         reply.extensions_mut().insert(kind);
     }
-    if error.kind == Some(ErrorKind::Overloaded) {
+    if matches!(
+        error.kind,
+        Some(ErrorKind::RateLimited | ErrorKind::Overloaded)
+    ) {
         reply
             .headers_mut()
             .insert(RETRY_AFTER, HeaderValue::from_static("1"));

@@ -124,6 +124,8 @@ impl From<Refusal> for RequestError {
             Refusal::Unknown(text) | Refusal::UnknownRemote(text) => RequestError::Unknown(text),
             Refusal::Refused(text) => RequestError::Refused(text),
             Refusal::Denied(denial) => RequestError::Denied(denial),
+            Refusal::ServerRateLimited => ApiError::over_limit(429, refusal.to_string()).into(),
+            Refusal::LeaderRateLimited => ApiError::over_limit(503, refusal.to_string()).into(),
             Refusal::AclDisabled | Refusal::NoSession(_) | Refusal::Overloaded(_) => {
                 ApiError::of_kind(refusal.kind(), refusal.to_string()).into()
             }

@@ -55,6 +55,16 @@ pub enum Refusal {
     /// The session that should acquire a lock does not exist.
     #[error("{0}")]
     NoSession(String),
+    /// A server's `limits.request_limits` was reached. The request had no effect, and another server may accept it.
+    #[error(
+        "rate limit exceeded: a server has reached limits.request_limits; retry later, or at another server"
+    )]
+    ServerRateLimited,
+    /// The same for a write at the leader, which no other server could execute.
+    #[error(
+        "rate limit exceeded: the leader has reached limits.request_limits.write_rate; retry later"
+    )]
+    LeaderRateLimited,
 }
 
 impl Refusal {
@@ -70,7 +80,9 @@ impl Refusal {
             | Refusal::NoServers
             | Refusal::NoPath
             | Refusal::Full(_) => ErrorKind::Unavailable,
-            Refusal::RateLimited => ErrorKind::RateLimited,
+            Refusal::RateLimited | Refusal::ServerRateLimited | Refusal::LeaderRateLimited => {
+                ErrorKind::RateLimited
+            }
             Refusal::Unknown(_) => ErrorKind::UnknownOutcome,
             Refusal::Overloaded(_) => ErrorKind::Overloaded,
             Refusal::UnknownRemote(_) => ErrorKind::UnknownRemoteOutcome,
@@ -113,6 +125,7 @@ impl Refusal {
             |text: &str| ErrorKind::of_older_text(text) == Some(ErrorKind::SessionNotFound);
 
         match self {
+            Refusal::Full(text) if text == RPC_RATE_EXCEEDED => Refusal::RateLimited,
             Refusal::Refused(text) if text == acl::DISABLED => Refusal::AclDisabled,
             // During a migration, Consul's rejection arrives as an unknown outcome.
             Refusal::Unknown(text) if names_no_session(&text) => Refusal::NoSession(text),
@@ -156,6 +169,8 @@ optional_fields! {
     struct RefusalFields {
         /// An [`ErrorKind`]'s code. Only an older release omits it.
         1 => kind: Option<u16>,
+        /// Set if a server's request limit was reached: whether that of the leader, for a write.
+        2 => is_leaders_limit: Option<bool>,
     }
 }
 
@@ -166,15 +181,25 @@ impl From<Refusal> for RefusalLayout {
             (Refusal::NoLeader, _) => BaseRefusal::NoLeader,
             (Refusal::NoServers, _) => BaseRefusal::NoServers,
             (Refusal::NoPath, _) => BaseRefusal::NoPath,
+            // An older agent responds with 429 only to this message.
+            (Refusal::ServerRateLimited | Refusal::LeaderRateLimited, _) => {
+                BaseRefusal::NoEffect(RPC_RATE_EXCEEDED.to_owned())
+            }
             (_, RequestOutcome::NoEffect) => BaseRefusal::NoEffect(refusal.to_string()),
             (_, RequestOutcome::Unknown) => BaseRefusal::Unknown(refusal.to_string()),
             (_, RequestOutcome::Rejected) => BaseRefusal::Rejected(refusal.to_string()),
+        };
+        let is_leaders_limit = match refusal {
+            Refusal::ServerRateLimited => Some(false),
+            Refusal::LeaderRateLimited => Some(true),
+            _ => None,
         };
 
         RefusalLayout {
             base,
             optional: RefusalFields {
                 kind: Some(refusal.kind().code()),
+                is_leaders_limit,
             },
         }
     }
@@ -192,9 +217,15 @@ impl From<RefusalLayout> for Refusal {
             BaseRefusal::Rejected(message) => (ErrorKind::Rejected, message),
         };
 
-        match optional.kind {
+        let refusal = match optional.kind {
             Some(code) => Refusal::of_kind(ErrorKind::of_code(code).unwrap_or(base_kind), message),
             None => Refusal::of_kind(base_kind, message).with_kind_of_older_text(),
+        };
+
+        match (refusal, optional.is_leaders_limit) {
+            (Refusal::RateLimited, Some(true)) => Refusal::LeaderRateLimited,
+            (Refusal::RateLimited, Some(false)) => Refusal::ServerRateLimited,
+            (refusal, _) => refusal,
         }
     }
 }
@@ -246,6 +277,8 @@ mod tests {
             Refusal::Refused("invalid session".to_owned()),
             Denial::Invalid("reworded".to_owned()).into(),
             Refusal::RateLimited,
+            Refusal::ServerRateLimited,
+            Refusal::LeaderRateLimited,
         ];
 
         for refusal in refusals {
@@ -254,10 +287,20 @@ mod tests {
     }
 
     #[test]
+    fn a_request_limit_reaches_an_older_agent_as_the_rate_limit_that_it_knows() {
+        for refusal in [Refusal::ServerRateLimited, Refusal::LeaderRateLimited] {
+            assert_eq!(received(FormatLevel::FIRST, &refusal), Refusal::RateLimited);
+        }
+    }
+
+    #[test]
     fn a_kind_of_a_newer_release_keeps_its_outcome() {
         let sent = RefusalLayout {
             base: BaseRefusal::Unknown("why".to_owned()),
-            optional: RefusalFields { kind: Some(999) },
+            optional: RefusalFields {
+                kind: Some(999),
+                is_leaders_limit: None,
+            },
         };
 
         assert_eq!(

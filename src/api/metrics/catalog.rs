@@ -675,6 +675,12 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
         "Read queries that this server received, blocking or not.",
     ),
     (
+        "rpc.rate_limit.exceeded",
+        Counter,
+        "limit_type mode",
+        "Reads and writes above limits.request_limits at this server. In the mode enforcing they were rejected.",
+    ),
+    (
         "rpc.request",
         Counter,
         "",

@@ -659,7 +659,24 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "524288",
         "maximum size of a KV value in bytes, up to 7 MiB",
     ),
-    later("limits.request_limits", Open),
+    live(
+        "limits.request_limits.mode",
+        Text,
+        "disabled",
+        "what a server does with [requests above the rates](#request-limits): `disabled`, `permissive` or `enforcing`",
+    ),
+    live(
+        "limits.request_limits.read_rate",
+        Float,
+        "-1",
+        "maximum reads per second at this server; less than 0 means no limit",
+    ),
+    live(
+        "limits.request_limits.write_rate",
+        Float,
+        "-1",
+        "maximum writes per second at this server; less than 0 means no limit",
+    ),
     later("limits.rpc_client_timeout", Span),
     live(
         "limits.rpc_handshake_timeout",

@@ -7,6 +7,7 @@ mod metrics;
 mod profiles;
 mod reloads;
 mod remote_exec;
+mod request_limits;
 mod stuck_logs;
 mod unix_sockets;
 

@@ -20,6 +20,7 @@ impl<R: Runtime> Agent<R> {
         metrics.extend(self.0.hooks.log.metrics());
         if let Some(raft) = self.raft() {
             metrics.extend(raft.metrics());
+            metrics.extend(self.router().request_limit_metrics());
             metrics.extend(self.router().leader().metrics(now));
             metrics.extend(self.datacenter_metrics(&raft.view().state));
         }

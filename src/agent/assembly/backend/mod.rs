@@ -115,6 +115,8 @@ impl<R: Runtime> Backend for Agent<R> {
         command: Command,
         dc: Option<String>,
     ) -> Result<(Index, Reply), RequestError> {
+        self.router().charge_write(&command)?;
+
         if self
             .router()
             .federation()

@@ -8,6 +8,7 @@ mod majority;
 mod read;
 mod refusing_servers;
 mod renew;
+mod request_limits;
 mod route;
 mod rpc_rate;
 mod shared_answers;
@@ -34,6 +35,7 @@ use crate::rpc::{CallError, CallTimeout, Cause, RpcPool};
 use crate::runtime::{Runtime, sleep};
 use bytes::Bytes;
 use refusing_servers::RefusingServers;
+use request_limits::RequestLimiter;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -96,6 +98,7 @@ pub(crate) struct Router<R: Runtime> {
     migrator: MigratorSlot<R>,
     meters: AgentMeters,
     budget: Mutex<rpc_rate::RpcBudget>,
+    request_limiter: RequestLimiter,
 }
 
 impl<R: Runtime> Router<R> {
@@ -112,6 +115,7 @@ impl<R: Runtime> Router<R> {
             migrator: MigratorSlot::default(),
             meters: AgentMeters::default(),
             budget: Mutex::new(rpc_rate::RpcBudget::new(&config.limits)),
+            request_limiter: RequestLimiter::new(&config.limits.request_limits),
             config,
             raft,
             rpc_pool,

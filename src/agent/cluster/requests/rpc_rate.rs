@@ -11,7 +11,7 @@ use crate::runtime::Runtime;
 use std::time::Duration;
 
 /// How often rejected requests are logged.
-const WARN_EVERY: Duration = Duration::from_secs(60);
+pub(super) const WARN_EVERY: Duration = Duration::from_secs(60);
 
 /// The token bucket.
 pub(super) struct RpcBudget {

@@ -61,6 +61,8 @@ impl<R: Runtime> Subscriptions<R> {
         query: &Query,
         options: &ReadOptions,
     ) -> Result<QueryAnswer, Refusal> {
+        self.router.charge_read(query)?;
+
         let mut answered = self
             .router
             .within_rate()?
@@ -124,6 +126,8 @@ impl<R: Runtime> Subscriptions<R> {
         query: &Query,
         options: &ReadOptions,
     ) -> Result<QueryAnswer, Refusal> {
+        self.router.charge_read(query)?;
+
         // `cached` refers to this agent's cache, which is not involved here.
         let uncached = options.cached.map(|_| {
             Box::new(ReadOptions {

@@ -1,0 +1,232 @@
+//! `limits.request_limits`: the rate limit on the reads and writes that a server accepts.
+//!
+//! Each server that a request passes charges it once. The cluster's own work is recognized by the kind of request, so
+//! it is exempt also when an agent of an older release sends it.
+
+use super::Router;
+use super::rpc_rate::WARN_EVERY;
+use crate::agent::wire::{AgentRequest, Refusal};
+use crate::api::metrics::Metric;
+use crate::config::{RequestLimitMode, RequestLimits, RequestRate};
+use crate::logic::query::{AclQuery, Query};
+use crate::logic::rate_limit::RateLimit;
+use crate::model::{Instant, Requester};
+use crate::runtime::Runtime;
+use crate::state::Command;
+use arc_swap::ArcSwapOption;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// The limit that a request is charged to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ChargedAs {
+    Read,
+    Write,
+}
+
+impl ChargedAs {
+    fn name(self) -> &'static str {
+        match self {
+            ChargedAs::Read => "read",
+            ChargedAs::Write => "write",
+        }
+    }
+
+    /// `None` for what anti-entropy, token lookups, revocations and autopilot depend on.
+    fn of_query(query: &Query) -> Option<ChargedAs> {
+        match query {
+            Query::WholeNode { .. }
+            | Query::LastChange
+            | Query::Trust
+            | Query::AutopilotConfiguration
+            | Query::Acl(AclQuery::GrantOf(..) | AclQuery::TokenOf(_)) => None,
+            _ => Some(ChargedAs::Read),
+        }
+    }
+
+    /// `None` for the commands of agents, of the leader and of operators.
+    fn of_command(command: &Command) -> Option<ChargedAs> {
+        match command {
+            Command::Kv(_)
+            | Command::Fenced { .. }
+            | Command::Sequence { .. }
+            | Command::Txn(_)
+            | Command::Catalog(_)
+            | Command::Session(_)
+            | Command::Query(_)
+            | Command::Acl(_) => Some(ChargedAs::Write),
+            Command::Ordered { .. }
+            | Command::Nothing
+            | Command::Autopilot { .. }
+            | Command::Expire(_)
+            | Command::Locate(_)
+            | Command::Restore(_)
+            | Command::RaiseFormat(_)
+            | Command::NameCluster(_)
+            | Command::Identity(_)
+            | Command::Migration(_) => None,
+        }
+    }
+}
+
+/// A server's token buckets, and the counts of requests that found them empty.
+#[derive(Default)]
+pub(super) struct RequestLimiter {
+    /// `None` while the limits are disabled, so that requests then share no lock.
+    buckets: ArcSwapOption<RequestBuckets>,
+    /// By [`ChargedAs`], and by whether the request was rejected.
+    exceeded: [[AtomicU64; 2]; 2],
+}
+
+struct RequestBuckets {
+    is_enforced: bool,
+    /// By [`ChargedAs`].
+    buckets: [Mutex<RequestBucket>; 2],
+}
+
+struct RequestBucket {
+    rate: RequestRate,
+    requests: RateLimit,
+    warnings: RateLimit,
+}
+
+impl RequestBucket {
+    fn new(rate: RequestRate) -> RequestBucket {
+        let requests = match rate {
+            RequestRate::Limited { interval, burst } => RateLimit::new(interval, burst),
+            RequestRate::Unlimited | RequestRate::Zero => RateLimit::new(Duration::ZERO, 1),
+        };
+
+        RequestBucket {
+            rate,
+            requests,
+            warnings: RateLimit::new(WARN_EVERY, 1),
+        }
+    }
+
+    fn admits(&mut self, now: Instant) -> bool {
+        self.rate != RequestRate::Zero && self.requests.admits(now)
+    }
+}
+
+impl RequestLimiter {
+    pub fn new(limits: &RequestLimits) -> RequestLimiter {
+        let limiter = RequestLimiter::default();
+        limiter.configure(limits);
+        limiter
+    }
+
+    fn configure(&self, limits: &RequestLimits) {
+        if limits.mode == RequestLimitMode::Disabled {
+            self.buckets.store(None);
+            return;
+        }
+
+        let rates = [limits.read_rate, limits.write_rate];
+        self.buckets.store(Some(Arc::new(RequestBuckets {
+            is_enforced: limits.mode == RequestLimitMode::Enforcing,
+            buckets: rates.map(|rate| Mutex::new(RequestBucket::new(rate))),
+        })));
+    }
+
+    /// Charges one request. Returns whether to serve it.
+    fn admits(&self, kind: ChargedAs, now: fn() -> Instant) -> bool {
+        let current = self.buckets.load();
+        let Some(limits) = current.as_deref() else {
+            return true;
+        };
+
+        let now = now();
+        let mut bucket = limits.buckets[kind as usize]
+            .lock()
+            .expect("no panic while held");
+        if bucket.admits(now) {
+            return true;
+        }
+        let is_warning_due = bucket.warnings.admits(now);
+        drop(bucket);
+
+        self.exceeded[kind as usize][usize::from(limits.is_enforced)]
+            .fetch_add(1, Ordering::Relaxed);
+        if is_warning_due {
+            tracing::warn!(
+                enforced = limits.is_enforced,
+                "requests exceed limits.request_limits.{}_rate",
+                kind.name()
+            );
+        }
+        !limits.is_enforced
+    }
+
+    fn metrics(&self) -> Vec<Metric> {
+        let mut metrics = Vec::new();
+
+        for kind in [ChargedAs::Read, ChargedAs::Write] {
+            let counts = &self.exceeded[kind as usize];
+            for (mode, count) in ["permissive", "enforcing"].into_iter().zip(counts) {
+                let metric =
+                    Metric::total("rpc.rate_limit.exceeded", count.load(Ordering::Relaxed))
+                        .labelled("limit_type", format!("global/{}", kind.name()))
+                        .labelled("mode", mode);
+                metrics.push(metric);
+            }
+        }
+        metrics
+    }
+}
+
+impl<R: Runtime> Router<R> {
+    /// Charges a read of this agent's own client.
+    pub(crate) fn charge_read(&self, query: &Query) -> Result<(), Refusal> {
+        self.charge(ChargedAs::of_query(query))
+    }
+
+    /// Charges a write of this agent's own client.
+    pub(crate) fn charge_write(&self, command: &Command) -> Result<(), Refusal> {
+        self.charge(ChargedAs::of_command(command))
+    }
+
+    /// Charges another agent's request. Renewals, subscriptions and operations are exempt.
+    pub(crate) fn charge_rpc(
+        &self,
+        requester: &Requester,
+        request: &AgentRequest,
+    ) -> Result<(), Refusal> {
+        if *requester == Requester::Server {
+            return Ok(());
+        }
+
+        match request {
+            AgentRequest::Read { query, .. } | AgentRequest::ReadOrOffer { query, .. } => {
+                self.charge_read(query)
+            }
+            AgentRequest::Write { command, .. } => self.charge_write(command),
+            _ => Ok(()),
+        }
+    }
+
+    fn charge(&self, kind: Option<ChargedAs>) -> Result<(), Refusal> {
+        let (Some(kind), Some(raft)) = (kind, self.raft()) else {
+            return Ok(());
+        };
+        if self.request_limiter.admits(kind, R::now) {
+            return Ok(());
+        }
+
+        if kind == ChargedAs::Write && raft.leadership().is_us() {
+            Err(Refusal::LeaderRateLimited)
+        } else {
+            Err(Refusal::ServerRateLimited)
+        }
+    }
+
+    /// Applies `limits.request_limits`, and refills the buckets.
+    pub(crate) fn limit_requests(&self, limits: &RequestLimits) {
+        self.request_limiter.configure(limits);
+    }
+
+    pub(crate) fn request_limit_metrics(&self) -> Vec<Metric> {
+        self.request_limiter.metrics()
+    }
+}
