@@ -17,6 +17,7 @@ pub mod gossip_scale;
 pub mod hello;
 pub mod in_doubt;
 pub mod integrity;
+mod isolation;
 pub mod joining;
 pub mod locks;
 pub mod migrate;
@@ -164,6 +165,8 @@ pub const ALL: &[Scenario] = &[
         .about("doctor and explain name each drawn fault, and nothing once it has ended"),
     with_script("outage", |_| Box::pin(outage::outage()))
         .about("servers are down for a minute: an agent's own checks still apply, and a watch fires as soon as they are back"),
+    with_script("isolation", |_| Box::pin(isolation::isolation()))
+        .about("a gossip port is blocked, a client floods the log, or a node dies without a leader: health must stay true"),
     with_script("federation", |_| Box::pin(federation(None)))
         .about("three datacenters: links are cut or flap, one freezes or moves, leaders die during ACL replication"),
     with_script("proxy", |_| Box::pin(crate::scenarios::proxy::proxy()))

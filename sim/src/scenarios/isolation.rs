@@ -1,0 +1,190 @@
+//! One bad link or client must hurt nobody else. Each seed plays one of three cases.
+//!
+//! - I1: a node whose gossip port is blocked keeps its instance and its session, and is delisted when it really dies.
+//! - I2: beside a flood of large writes, a failed check is visible within the guarantee, and a bystander is served.
+//! - I3: a node that died without a leader is delisted soon after the election.
+
+use crate::harness::script::{eventually, insist, note, plan, request, until};
+use crate::harness::workload::Connection;
+use crate::harness::{Cluster, Findings, RealAgent};
+use crate::record::fault::Traffic;
+use crate::record::{Crash, HostId, Prng};
+use crate::world;
+use crate::world::runtime::KernelWait;
+use bytes::Bytes;
+use hyper::Method;
+use serde_json::{Value, json};
+use std::time::Duration;
+
+const SERVERS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];
+/// It runs the only instance of `web`.
+const CLIENT: HostId = HostId(11);
+const NOISY: HostId = HostId(101);
+
+/// Bytes per second on every link during the flood.
+const BANDWIDTH: u32 = 1_000_000;
+const FLOOD_WRITES: usize = 60;
+const FLOOD_BYTES: usize = 100_000;
+
+/// Runs the scenario.
+pub(super) async fn isolation() -> Findings {
+    let plan = plan(&SERVERS, &[CLIENT], &[NOISY]);
+    let mut rng = Prng::new(plan.seed, "isolation", 0);
+    let cluster = Cluster::<RealAgent>::start(&plan);
+
+    let (id, outcome) = match plan.seed % 3 {
+        0 => ("I1-blocked-gossip", block_gossip(&cluster).await),
+        1 => ("I2-noisy-neighbour", flood(&cluster, &mut rng).await),
+        _ => (
+            "I3-death-without-leader",
+            die_without_leader(&cluster).await,
+        ),
+    };
+    Findings::of_script(id, outcome.map(|()| 1))
+}
+
+async fn register_instance() -> Result<(), String> {
+    let web = json!({"Name": "web", "Check": {"TTL": "1h", "Status": "passing"}});
+    insist(CLIENT, Method::PUT, "/v1/kv/ready", &Value::Null).await?;
+    insist(CLIENT, Method::PUT, "/v1/agent/service/register", &web).await?;
+
+    // Until then a server may be waiting to vote, and gossip to know all members.
+    KernelWait::after(Duration::from_secs(15)).await;
+    expect_passing(true).await
+}
+
+async fn expect_passing(expected: bool) -> Result<(), String> {
+    let path = "health/service/web?passing&stale";
+    let (status, instances) = request(SERVERS[0], Method::GET, path, &Value::Null).await?;
+
+    if status == 200 && instances[0].is_object() == expected {
+        Ok(())
+    } else {
+        Err(format!("the passing instances are {status} {instances}"))
+    }
+}
+
+async fn write(agent: HostId) -> Result<(), String> {
+    match request(agent, Method::PUT, "kv/small", &json!(1)).await? {
+        (200, _) => Ok(()),
+        (status, error) => Err(format!("a write at {agent} gets {status} {error}")),
+    }
+}
+
+async fn block_gossip(cluster: &Cluster<RealAgent>) -> Result<(), String> {
+    register_instance().await?;
+    let session = insist(CLIENT, Method::PUT, "/v1/session/create", &json!({})).await?;
+    let session = format!(
+        "session/info/{}",
+        session["ID"].as_str().unwrap_or_default()
+    );
+
+    note(format!("the gossip port of {CLIENT} is blocked"));
+    let blocked = [(CLIENT, Traffic::Udp), (CLIENT, Traffic::Port(8301))];
+    world::with(|w| w.network.config.blocked.extend(blocked));
+
+    for _ in 0..60 {
+        KernelWait::after(Duration::from_secs(1)).await;
+        expect_passing(true).await?;
+        write(CLIENT).await?;
+    }
+
+    let (_, found) = request(CLIENT, Method::GET, &session, &Value::Null).await?;
+    if !found[0].is_object() {
+        return Err("the node's session has ended".to_owned());
+    }
+    let (_, doctor) = request(SERVERS[0], Method::GET, "explain/cluster", &Value::Null).await?;
+    if !doctor.to_string().contains(&CLIENT.addr(8301).to_string()) {
+        return Err(format!("doctor does not name the port: {doctor}"));
+    }
+
+    cluster.nodes.crash(CLIENT, Crash::Power);
+    KernelWait::after(Duration::from_secs(7)).await;
+    expect_passing(false).await
+}
+
+async fn flood(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Result<(), String> {
+    register_instance().await?;
+
+    // The flood enters over a fast link, and fills those behind it.
+    let entry = *rng.pick(&[SERVERS[0], SERVERS[1], SERVERS[2], CLIENT]);
+    let narrow = world::LinkConfig {
+        round_trip: Duration::ZERO,
+        bandwidth: BANDWIDTH,
+        queue: Duration::from_millis(50),
+    };
+    for one in SERVERS {
+        for other in SERVERS
+            .into_iter()
+            .chain([CLIENT])
+            .filter(|other| one < *other)
+        {
+            world::with(|w| w.network.links.insert((one, other), narrow));
+        }
+    }
+
+    note(format!("{NOISY} floods {entry} with large writes"));
+    let writers: Vec<_> = (0..FLOOD_WRITES)
+        .map(|_| cluster.nodes.spawn(NOISY, write_large_value(entry)))
+        .collect();
+    KernelWait::after(Duration::from_millis(1_500)).await;
+
+    // The guarantee of a second, and one large value on each of three links.
+    let bound = Duration::from_secs(1) + Duration::from_secs(3 * FLOOD_BYTES as u64) / BANDWIDTH;
+    let failing = async {
+        request(
+            CLIENT,
+            Method::PUT,
+            "agent/check/fail/service:web",
+            &json!({}),
+        )
+        .await?;
+        Ok::<(), String>(())
+    };
+    let watching = async {
+        KernelWait::after(bound).await;
+        expect_passing(false).await
+    };
+    let bystanding = async {
+        let began = world::now();
+        write(entry).await?;
+        match Duration::from_nanos(world::now() - began) {
+            took if took > bound => Err(format!("a bystander's write took {took:?}")),
+            _ => Ok(()),
+        }
+    };
+    futures_util::future::try_join3(failing, watching, bystanding).await?;
+
+    for writer in writers {
+        writer.await.expect("users have no faults")?;
+    }
+    Ok(())
+}
+
+/// The flood fits into the queue, so it only waits.
+async fn write_large_value(agent: HostId) -> Result<(), String> {
+    let value = Bytes::from(vec![b'x'; FLOOD_BYTES]);
+    let mut connection = Connection::new(agent);
+    let reply = connection.ask(Method::PUT, "/v1/kv/large", value, Duration::from_secs(60));
+
+    match reply.await.map(|reply| reply.status) {
+        Ok(200) => Ok(()),
+        other => Err(format!("a write of the flood gets {other:?}")),
+    }
+}
+
+async fn die_without_leader(cluster: &Cluster<RealAgent>) -> Result<(), String> {
+    register_instance().await?;
+
+    for host in [SERVERS[1], SERVERS[2], CLIENT] {
+        cluster.nodes.crash(host, Crash::Power);
+    }
+    KernelWait::after(Duration::from_secs(60)).await;
+    expect_passing(true).await?;
+
+    cluster.nodes.restart(SERVERS[1]);
+    if !until(Duration::from_secs(30), || cluster.leader().is_some()).await {
+        return Err("two servers elect no leader".to_owned());
+    }
+    eventually(Duration::from_secs(9), async || expect_passing(false).await).await
+}
