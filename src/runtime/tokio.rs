@@ -1,5 +1,6 @@
 //! The production runtime: tokio, with the operating system's clocks, sockets and files.
 
+mod blocking;
 mod command;
 pub mod descendants;
 mod descriptors;
@@ -17,6 +18,7 @@ use super::{
 };
 use crate::config::SocketAccess;
 use crate::model::{Instant, Timestamp};
+use blocking::may_block;
 use descriptors::opened;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use rustix::fs::{FallocateFlags, FlockOperation};
@@ -341,13 +343,9 @@ impl Disk for TokioDisk {
     type File = Arc<File>;
 
     fn open(&self, name: &str) -> io::Result<Arc<File>> {
-        opened(|| {
-            OpenOptions::new()
-                .read(true)
-                .write(true)
-                .open(self.root.join(name))
-                .map(Arc::new)
-        })
+        let mut options = OpenOptions::new();
+        options.read(true).write(true);
+        may_block(|| opened(|| options.open(self.root.join(name)).map(Arc::new)))
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<File>> {
@@ -359,40 +357,27 @@ impl Disk for TokioDisk {
             .create(true)
             .truncate(true)
             .mode(0o600);
-        opened(|| options.open(self.root.join(name)).map(Arc::new))
+        may_block(|| opened(|| options.open(self.root.join(name)).map(Arc::new)))
     }
 
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
-        opened(|| std::fs::read(self.root.join(name)))
+        may_block(|| opened(|| std::fs::read(self.root.join(name))))
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<String>> {
-        let entries = match opened(|| std::fs::read_dir(self.root.join(dir))) {
-            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-            entries => entries?,
-        };
-        let mut names = Vec::new();
-        for entry in entries {
-            let entry = entry?;
-            if entry.file_type()?.is_file() {
-                names.extend(entry.file_name().into_string());
-            }
-        }
-        names.retain(|name| name != LOCK_FILE);
-        names.sort_unstable();
-        Ok(names)
+        may_block(|| files_in(&self.root.join(dir)))
     }
 
     fn create_dir(&self, dir: &str) -> io::Result<()> {
-        std::fs::create_dir_all(self.root.join(dir))
+        may_block(|| std::fs::create_dir_all(self.root.join(dir)))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        std::fs::rename(self.root.join(from), self.root.join(to))
+        may_block(|| std::fs::rename(self.root.join(from), self.root.join(to)))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        std::fs::remove_file(self.root.join(name))
+        may_block(|| std::fs::remove_file(self.root.join(name)))
     }
 
     async fn sync_dir(&self, dir: &str) -> io::Result<()> {
@@ -417,13 +402,30 @@ impl Disk for TokioDisk {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        let stat = rustix::fs::statvfs(&self.root)?;
+        let stat = may_block(|| rustix::fs::statvfs(&self.root))?;
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
     }
 
     fn syncer(&self) -> impl FileSyncer<Arc<File>> {
         sync_thread::ThreadSyncer::default()
     }
+}
+
+fn files_in(dir: &Path) -> io::Result<Vec<String>> {
+    let entries = match opened(|| std::fs::read_dir(dir)) {
+        Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+    let mut names = Vec::new();
+    for entry in entries {
+        let entry = entry?;
+        if entry.file_type()?.is_file() {
+            names.extend(entry.file_name().into_string());
+        }
+    }
+    names.retain(|name| name != LOCK_FILE);
+    names.sort_unstable();
+    Ok(names)
 }
 
 /// Extends a file to `size` bytes by writing zeros.
@@ -440,29 +442,28 @@ fn fill_with_zeros(file: &File, size: u64) -> io::Result<()> {
 
 impl DiskFile for Arc<File> {
     fn size(&self) -> io::Result<u64> {
-        Ok(self.metadata()?.len())
+        Ok(may_block(|| self.metadata())?.len())
     }
 
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()> {
-        self.read_exact_at(buf, offset)
+        may_block(|| self.read_exact_at(buf, offset))
     }
 
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        self.write_all_at(bytes, offset)
+        may_block(|| self.write_all_at(bytes, offset))
     }
 
     fn allocate(&self, size: u64) -> io::Result<()> {
-        match rustix::io::retry_on_intr(|| {
-            rustix::fs::fallocate(&**self, FallocateFlags::empty(), 0, size)
-        }) {
+        let allocate = || rustix::fs::fallocate(&**self, FallocateFlags::empty(), 0, size);
+        may_block(|| match rustix::io::retry_on_intr(allocate) {
             // Some network and overlay file systems lack `fallocate`, so only writing reserves space.
             Err(rustix::io::Errno::OPNOTSUPP) => fill_with_zeros(self, size),
             done => Ok(done?),
-        }
+        })
     }
 
     fn set_size(&self, size: u64) -> io::Result<()> {
-        self.set_len(size)
+        may_block(|| self.set_len(size))
     }
 
     fn evict(&self, length: u64) {
