@@ -220,6 +220,17 @@ impl State {
         }
     }
 
+    /// The same from consecutive chunks, so that the whole encoding is never in memory beside the state.
+    pub(crate) fn decode_chunks<E: From<CodecError>>(
+        chunks: impl Iterator<Item = Result<Vec<u8>, E>>,
+    ) -> Result<State, E> {
+        let mut loader = Loader::new(SnapshotOrigin::Own);
+        for chunk in chunks {
+            loader.take(&chunk?)?;
+        }
+        Ok(loader.finish()?)
+    }
+
     fn add(&mut self, section: SnapshotSection, origin: SnapshotOrigin) -> Result<(), CodecError> {
         match section {
             SnapshotSection::Entries(entries) => entries.into_iter().try_for_each(|entry| {

@@ -15,13 +15,14 @@ use crate::raft::wire::layout::SnapshotHeaderLayout;
 use crate::runtime::{DiskFile, Runtime};
 use crate::state::State;
 use std::io;
+use std::ops::Range;
 
 const MAGIC: &[u8; 8] = b"MUSTSNAP";
 const VERSION: u8 = 1;
 /// Magic, length and checksum.
 const MIN_FILE_BYTES: usize = 16;
-/// How much of a file is in memory while it is verified.
-const VERIFY_BYTES: u64 = 1 << 20;
+/// How much of a file is in memory while it is read.
+const CHUNK_BYTES: u64 = 1 << 20;
 
 /// Why a snapshot file is unusable.
 #[derive(Debug, thiserror::Error)]
@@ -95,43 +96,59 @@ pub(in crate::raft) struct ParsedSnapshot<R: Runtime> {
     pub(in crate::raft) sum: u32,
 }
 
-/// Parses and verifies the output of [`write`].
+/// Verifies and decodes the output of [`write`]. Only a chunk of it is in memory at a time.
+pub(in crate::raft) fn load<R: Runtime>(
+    file: &impl DiskFile,
+) -> Result<ParsedSnapshot<R>, SnapshotDamage> {
+    let size = file.size()?;
+    parse_with(size, |offset, buffer| file.read_at(offset, buffer))
+}
+
+/// The same for a file that has been read whole.
 pub(in crate::raft) fn parse<R: Runtime>(
     bytes: &[u8],
 ) -> Result<ParsedSnapshot<R>, SnapshotDamage> {
-    if bytes.len() < MIN_FILE_BYTES || !bytes.starts_with(MAGIC) {
+    parse_with(bytes.len() as u64, |offset, buffer| {
+        buffer.copy_from_slice(&bytes[offset as usize..][..buffer.len()]);
+        Ok(())
+    })
+}
+
+fn parse_with<R: Runtime>(
+    size: u64,
+    read_at: impl Fn(u64, &mut [u8]) -> io::Result<()>,
+) -> Result<ParsedSnapshot<R>, SnapshotDamage> {
+    if size < MIN_FILE_BYTES as u64 {
         return Err(SnapshotDamage::NotASnapshot);
     }
-    let (content, trailer) = bytes
-        .split_last_chunk::<4>()
-        .ok_or(SnapshotDamage::NotASnapshot)?;
-    let found = u32::from_le_bytes(*trailer);
-    let computed = crc32fast::hash(content);
-    if found != computed {
-        return Err(SnapshotDamage::Checksum { found, computed });
-    }
-    let (length, rest) = content[MAGIC.len()..]
-        .split_first_chunk::<4>()
-        .ok_or(SnapshotDamage::NotASnapshot)?;
-    let length = u32::from_le_bytes(*length) as usize;
-    let (header, state) = rest
-        .split_at_checked(length)
-        .ok_or(SnapshotDamage::NotASnapshot)?;
 
-    let header: SnapshotHeaderLayout = codec::decode("snapshot header", VERSION, header)?;
+    let mut front = [0; MAGIC.len() + 4];
+    read_at(0, &mut front)?;
+    let length = front
+        .strip_prefix(MAGIC)
+        .ok_or(SnapshotDamage::NotASnapshot)?;
+    let length = u32::from_le_bytes(length.try_into().expect("four bytes follow the magic"));
+
+    // First, so that damage is never mistaken for another release's format.
+    let sum = check_sum(size, &read_at)?;
+
+    let state_bytes = front.len() as u64 + u64::from(length)..size - 4;
+    if state_bytes.start > state_bytes.end {
+        return Err(SnapshotDamage::NotASnapshot);
+    }
+    let mut header = vec![0; length as usize];
+    read_at(front.len() as u64, &mut header)?;
+
+    let header: SnapshotHeaderLayout = codec::decode("snapshot header", VERSION, &header)?;
     let meta = header
         .into_meta::<R>()
         .map_err(|error| CodecError::Malformed {
             what: "snapshot header",
             reason: error.to_string(),
         })?;
-    let state = State::decode(state)?;
+    let state = State::decode_chunks(chunks(state_bytes, &read_at))?;
 
-    Ok(ParsedSnapshot {
-        meta,
-        state,
-        sum: found,
-    })
+    Ok(ParsedSnapshot { meta, state, sum })
 }
 
 /// Reads a file from the device and checks its checksum, without decoding it. Returns its length.
@@ -140,32 +157,50 @@ pub(super) fn verify(file: &impl DiskFile) -> Result<u64, SnapshotDamage> {
     if size < MIN_FILE_BYTES as u64 {
         return Err(SnapshotDamage::NotASnapshot);
     }
-    file.evict(size);
 
+    file.evict(size);
+    check_sum(size, &|offset, buffer| file.read_at(offset, buffer))?;
+    Ok(size)
+}
+
+/// Returns the checksum at the end of a file of `size` bytes, if it is right.
+fn check_sum(
+    size: u64,
+    read_at: &impl Fn(u64, &mut [u8]) -> io::Result<()>,
+) -> Result<u32, SnapshotDamage> {
     let end = size - 4;
     let mut sum = crc32fast::Hasher::new();
-    let mut chunk = Vec::new();
-    for offset in (0..end).step_by(VERIFY_BYTES as usize) {
-        chunk.resize(VERIFY_BYTES.min(end - offset) as usize, 0);
-        file.read_at(offset, &mut chunk)?;
-        sum.update(&chunk);
+    for chunk in chunks(0..end, read_at) {
+        sum.update(&chunk?);
     }
 
     let mut trailer = [0; 4];
-    file.read_at(end, &mut trailer)?;
+    read_at(end, &mut trailer)?;
     let found = u32::from_le_bytes(trailer);
     let computed = sum.finalize();
     if found != computed {
         return Err(SnapshotDamage::Checksum { found, computed });
     }
-    Ok(size)
+    Ok(found)
+}
+
+fn chunks(
+    range: Range<u64>,
+    read_at: &impl Fn(u64, &mut [u8]) -> io::Result<()>,
+) -> impl Iterator<Item = Result<Vec<u8>, SnapshotDamage>> {
+    let end = range.end;
+    range.step_by(CHUNK_BYTES as usize).map(move |offset| {
+        let mut chunk = vec![0; CHUNK_BYTES.min(end - offset) as usize];
+        read_at(offset, &mut chunk)?;
+        Ok(chunk)
+    })
 }
 
 /// The configuration in the header of a file that may be damaged.
 pub(super) fn unverified_membership<R: Runtime>(file: &impl DiskFile) -> Option<Membership> {
     let mut length = [0; 4];
     file.read_at(MAGIC.len() as u64, &mut length).ok()?;
-    let mut header = vec![0; VERIFY_BYTES.min(u32::from_le_bytes(length).into()) as usize];
+    let mut header = vec![0; CHUNK_BYTES.min(u32::from_le_bytes(length).into()) as usize];
     file.read_at(MAGIC.len() as u64 + 4, &mut header).ok()?;
 
     let header: SnapshotHeaderLayout = codec::decode("snapshot header", VERSION, &header).ok()?;

@@ -303,11 +303,12 @@ async fn read_back<R: Runtime>(
 ) -> io::Result<Result<(ParsedSnapshot<R>, u64), SnapshotDamage>> {
     let (disk, path) = (disk.clone(), path.to_owned());
     R::spawn_blocking(move || {
-        let bytes = match disk.read(&path) {
-            Err(error) if is_media_error(&error) => return Ok(Err(error.into())),
-            read => read?,
-        };
-        Ok(file::parse::<R>(&bytes).map(|parsed| (parsed, bytes.len() as u64)))
+        let file = disk.open(&path)?;
+        match file::load::<R>(&file) {
+            Ok(parsed) => Ok(Ok((parsed, file.size()?))),
+            Err(SnapshotDamage::Unreadable(error)) if !is_media_error(&error) => Err(error),
+            Err(damage) => Ok(Err(damage)),
+        }
     })
     .await?
 }
