@@ -309,6 +309,18 @@ pub struct AutopilotTuning {
     pub server_stabilization_time: Duration,
 }
 
+/// The memory budget of the replicated state.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum StateLimit {
+    /// A share of the smallest voter's memory limit.
+    #[default]
+    ByMemory,
+    /// This many bytes.
+    Bytes(u64),
+    /// There is none.
+    Unlimited,
+}
+
 /// `limits` block.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Limits {
@@ -325,6 +337,8 @@ pub struct Limits {
     pub rpc_burst: u32,
     /// `request_limits`. Only a server applies them.
     pub request_limits: RequestLimits,
+    /// `state_max_bytes`. The leader's applies.
+    pub state: StateLimit,
     /// `https_handshake_timeout`.
     pub https_handshake_timeout: Duration,
     /// `kv_max_value_size`: maximum value size in bytes.

@@ -220,6 +220,12 @@ pub(super) fn limits(reader: &mut SettingsReader<'_>) -> Limits {
         }),
         rpc_burst: burst.map_or(1_000, |burst| u32::try_from(burst).unwrap_or(u32::MAX)),
         request_limits: super::request_limits::read(reader),
+        state: match reader.int("limits.state_max_bytes", 0, -1, i64::MAX) {
+            0 => super::StateLimit::ByMemory,
+            bytes => {
+                u64::try_from(bytes).map_or(super::StateLimit::Unlimited, super::StateLimit::Bytes)
+            }
+        },
         http_max_conns_per_client: connections(reader, "limits.http_max_conns_per_client", 200),
         rpc_max_conns_per_client: connections(reader, "limits.rpc_max_conns_per_client", 100),
         https_handshake_timeout: reader.span(

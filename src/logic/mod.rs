@@ -4,6 +4,8 @@ pub mod access;
 pub(crate) mod admission;
 pub mod antientropy;
 pub mod autopilot;
+#[doc(hidden)]
+pub mod budget;
 pub mod consul;
 pub mod discover;
 pub mod events;

@@ -119,6 +119,12 @@ pub trait Runtime:
         OpenFiles::UNLIMITED
     }
 
+    /// The bytes of memory that this process may use, if that is known.
+    #[doc(hidden)]
+    fn memory_limit() -> Option<u64> {
+        None
+    }
+
     /// Samples this process's CPU time for `length`, or until `enough` completes. Only one profile can run at a time.
     fn sample_cpu(
         length: Duration,

@@ -4,6 +4,7 @@ mod blocking;
 mod command;
 pub mod descendants;
 mod descriptors;
+mod memory;
 mod profile;
 mod sync_thread;
 mod udp;
@@ -172,6 +173,10 @@ impl Runtime for Tokio {
         runtime
             .expect("the operating system gives threads")
             .block_on(Box::pin(task) as LocalBoxFuture<'_, F::Output>)
+    }
+
+    fn memory_limit() -> Option<u64> {
+        memory::limit()
     }
 
     fn cores() -> usize {

@@ -56,6 +56,9 @@ use std::sync::Arc;
 /// Detached rows cleared by every command. The leader proposes larger batches, but only while it has such rows itself.
 const CLEARED_IN_PASSING: usize = 32;
 
+/// About what a row takes in memory besides its encoding: its allocations, and its place in the indexes.
+pub(crate) const ROW_OVERHEAD: u64 = 128;
+
 /// All tables. Cloning is cheap and gives an immutable view.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct State {
@@ -183,6 +186,7 @@ impl State {
                 Reply::Done
             }
             Command::RaiseFormat(level) => {
+                self.note_format_of_birth(*level);
                 self.format = self.format.max(*level);
                 Reply::Done
             }

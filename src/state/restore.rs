@@ -54,7 +54,7 @@ pub enum RestoreCommand {
     },
 }
 
-/// What a state records about past restores.
+/// What a state records about its origin and about past restores.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Lineage {
     /// Offset from log indexes to state indexes. Restored rows may have higher indexes than this cluster's log.
@@ -71,6 +71,8 @@ optional_fields! {
     struct LineageFields {
         /// Whether that restore replaced a state that may have had locks: see [`locks`].
         1 => is_in_place: bool,
+        /// Whether the cluster began at format level 5 or later. A restore does not change that.
+        2 => has_default_budget: bool,
     }
 }
 
@@ -132,6 +134,22 @@ impl State {
     /// Index of the last restore, or 0. Anything derived from the state must be rebuilt when it changes.
     pub fn restored_at(&self) -> Index {
         self.lineage.restored_at
+    }
+
+    /// Whether the default of `limits.state_max_bytes` is enforced. An upgrade must not start to refuse writes.
+    pub(crate) fn has_default_budget(&self) -> bool {
+        self.lineage.optional.has_default_budget
+    }
+
+    /// Called before the format level rises to `level`. A new cluster raises it before it registers its servers.
+    pub(super) fn note_format_of_birth(&mut self, level: FormatLevel) {
+        let has_servers = self.services.named("consul").next().is_some();
+        if self.format == FormatLevel::FIRST
+            && level >= FormatLevel::OPTIONAL_FIELDS
+            && !has_servers
+        {
+            self.lineage.optional.has_default_budget = true;
+        }
     }
 
     /// The restore that has timed out by `now`, for which the leader should propose [`RestoreCommand::Forget`].
@@ -260,6 +278,7 @@ impl State {
             last: restore,
             optional: LineageFields {
                 is_in_place: kind == ReplacementKind::InPlace,
+                has_default_budget: self.has_default_budget(),
             },
         });
 

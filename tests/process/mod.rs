@@ -46,6 +46,7 @@ mod salvage;
 mod skips;
 mod slow_link;
 mod snapshots;
+mod state_budget;
 mod stopping;
 mod stored;
 mod trust;

@@ -121,6 +121,10 @@ impl<R: Runtime> Agent<R> {
             liveness::FAILED_MEMBERS if caller.role == PeerRole::Server => {
                 self.answer_failed_members(&body)
             }
+            wire::MEMORY_LIMIT => Ok(R::memory_limit()
+                .into_iter()
+                .flat_map(u64::to_le_bytes)
+                .collect()),
             wire::DISTANT_SERVER => Ok(self.router().distant_server().unwrap_or_default().into()),
             method::APPEND
             | method::VOTE

@@ -223,6 +223,7 @@ impl<R: Runtime> Agent<R> {
         if config.limits.request_limits != before.limits.request_limits {
             self.router().limit_requests(&config.limits.request_limits);
         }
+        self.router().limit_state(config.limits.state);
         self.subscriptions().limit_fetches(&config.cache);
         if let Some(raft) = self.raft() {
             raft.tune_compaction(&config.raft);

@@ -428,13 +428,18 @@ impl<R: Runtime> Agent<R> {
         self.keep(async move { agent.keep_cluster_mark(&raft, &disk).await });
     }
 
-    /// Starts a server's tasks for follower reads and detours.
+    /// Starts a server's tasks for follower reads, the state's budget and detours.
     fn start_routing(&self, raft: &Raft<R>) {
         let router = self.0.router.clone();
         for consistency in [Consistency::Default, Consistency::Consistent] {
             let (router, raft) = (router.clone(), raft.clone());
             self.keep(async move { router.serve_follower_reads(&raft, consistency).await });
         }
+
+        let budgeting = router.clone();
+        let log = raft.clone();
+        self.keep(async move { budgeting.keep_budget(&log).await });
+
         let (log, status) = (raft.clone(), self.0.status.clone());
         self.keep(async move { router.keep_detour(&log, &status).await });
     }

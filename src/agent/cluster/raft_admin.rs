@@ -1,5 +1,6 @@
 //! Operator requests that only the leader can serve.
 
+use crate::acl::Resource;
 use crate::agent::cluster::requests::{
     AttemptEnd, Repeat, RouteTarget, Router, unexpected_response,
 };
@@ -29,7 +30,7 @@ impl<R: Runtime> Router<R> {
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
         loop {
             let step = match self.route_to_leader(relay)? {
-                RouteTarget::Here(raft) => self.operate_here(raft, &operation).await,
+                RouteTarget::Here(raft) => self.operate_here(raft, requester, &operation).await,
                 RouteTarget::There { addr, relay } => {
                     let request = AgentRequest::Operate {
                         operation: operation.clone(),
@@ -96,6 +97,7 @@ impl<R: Runtime> Router<R> {
     async fn operate_here(
         &self,
         raft: &Raft<R>,
+        requester: &Requester,
         operation: &Operation,
     ) -> AttemptEnd<AgentResponse> {
         match operation {
@@ -123,6 +125,18 @@ impl<R: Runtime> Router<R> {
                 let verification = Box::pin(raft.verify_cluster()).await;
                 AttemptEnd::Done(Ok(AgentResponse::Verified(verification)))
             }
+            Operation::StateUsage => match Box::pin(self.state_usage(raft)).await {
+                Ok(mut usage) => {
+                    // Prefixes are names of keys.
+                    let rights = self.access().rights_in(&raft.view().state, requester);
+                    if !rights.is_ok_and(|rights| rights.reads_all(Resource::Key)) {
+                        usage.prefixes.clear();
+                    }
+                    AttemptEnd::Done(Ok(AgentResponse::StateUsage(usage)))
+                }
+                Err(Refusal::NotLeader(_)) => AttemptEnd::Again,
+                Err(refusal) => AttemptEnd::refused(refusal),
+            },
             Operation::Health => AttemptEnd::Done(Ok(AgentResponse::Health(
                 self.leader().servers_health::<R>(),
             ))),

@@ -20,6 +20,7 @@ use crate::api::upgrade::{UpgradeOperation, UpgradeStatus};
 use crate::api::verification::VerificationReport;
 use crate::config::{AclSettings, AgentTokenKind, ChangedKeys};
 use crate::gossip::{QuestionSpec, UserEvent};
+use crate::logic::budget::StateUsage;
 use crate::logic::events::EventRing;
 use crate::logic::expiry::RenewalResult;
 use crate::logic::local::{LocalChange, LocalError, LocalView};
@@ -166,6 +167,19 @@ pub trait Backend: Clone + Send + Sync + 'static {
         drop((requester, dc));
         std::future::ready(Err(RequestError::Refused(
             "this backend cannot be verified".to_owned(),
+        )))
+    }
+
+    /// The state's size and budget, and its largest tables and prefixes. Default: they are unknown.
+    #[doc(hidden)]
+    fn state_usage(
+        &self,
+        requester: &Requester,
+        dc: Option<String>,
+    ) -> impl Future<Output = Result<StateUsage, RequestError>> + Send {
+        drop((requester, dc));
+        std::future::ready(Err(RequestError::Refused(
+            "this backend has no state to measure".to_owned(),
         )))
     }
 

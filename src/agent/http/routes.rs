@@ -92,6 +92,7 @@ pub(super) enum Endpoint {
     Keyring,
     AutopilotState,
     Usage,
+    StateUsage,
     Identity(IdentityRoute),
     Migration,
     Upgrade,
@@ -855,6 +856,11 @@ pub(super) static ROUTES: &[Route] = &[
     route(
         "/v1/operator/usage",
         Endpoint::Usage,
+        &[(Verb::Get, OPERATOR_READ)],
+    ),
+    route(
+        "/v1/operator/usage/state",
+        Endpoint::StateUsage,
         &[(Verb::Get, OPERATOR_READ)],
     ),
     route(

@@ -51,9 +51,10 @@ impl AgentRequest {
                     CallAccess::Needs(Resource::Acl.write(), "")
                 }
                 Operation::Replication => CallAccess::Open,
-                Operation::Health | Operation::State | Operation::Configuration => {
-                    CallAccess::Needs(Resource::Operator.read(), "")
-                }
+                Operation::Health
+                | Operation::State
+                | Operation::Configuration
+                | Operation::StateUsage => CallAccess::Needs(Resource::Operator.read(), ""),
                 Operation::RemoveServer(_) | Operation::TransferLeader(_) | Operation::Verify => {
                     CallAccess::Needs(Resource::Operator.write(), "")
                 }

@@ -24,6 +24,7 @@ use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, Serv
 use crate::api::read::{ReadMode, ReadOptions};
 use crate::api::upgrade::{UpgradeOperation, UpgradeStatus};
 use crate::config::MAX_VALUE_BYTES;
+use crate::logic::budget::StateUsage;
 use crate::logic::expiry::RenewalResult;
 use crate::logic::query::{Answer, Query, SharedRows};
 use crate::logic::subscriptions::{self, Delta, SubscriptionReply, SubscriptionRequest, ViewState};
@@ -46,6 +47,8 @@ pub(crate) const AGENT_WITH_TOKEN: Method = Method(101);
 pub(crate) const AGENT_FOR_DATACENTER: Method = Method(102);
 /// Asks a server which of its peers exceeds the supported round trip. The reply is text, empty if none does.
 pub(crate) const DISTANT_SERVER: Method = Method(103);
+/// Asks a server for its memory limit. The reply is eight bytes, little-endian, or empty if it has none.
+pub(crate) const MEMORY_LIMIT: Method = Method(106);
 /// Asks a server about itself, for `/v1/explain/`. Request and reply are JSON.
 pub(crate) const SERVER_VITALS: Method = Method(110);
 
@@ -153,7 +156,7 @@ impl AgentRequest {
                 ..
             } => FormatLevel::IDENTITY,
             AgentRequest::Operate {
-                operation: Operation::Upgrade(_) | Operation::Verify,
+                operation: Operation::Upgrade(_) | Operation::Verify | Operation::StateUsage,
                 ..
             } => FormatLevel::UPGRADES,
             AgentRequest::ReadIndex(_) => FormatLevel::FOLLOWER_READS,
@@ -216,6 +219,8 @@ pub(crate) enum Operation {
     Upgrade(UpgradeOperation),
     /// Has every server check its files, and compares their states.
     Verify,
+    /// Lists what takes up the state.
+    StateUsage,
 }
 
 impl Operation {
@@ -260,6 +265,7 @@ pub(crate) enum AgentResponse {
     ReadIndex(Index),
     Upgrade(UpgradeStatus),
     Verified(Verification),
+    StateUsage(StateUsage),
 }
 
 impl AgentResponse {

@@ -875,10 +875,28 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
         "Time the leader took to commit the invalidation of expired sessions.",
     ),
     (
+        "state.bytes",
+        Gauge,
+        "",
+        "On the leader: the estimated memory that the replicated state takes.",
+    ),
+    (
         "state.kv_entries",
         Gauge,
         "datacenter",
         "Keys in the KV store.",
+    ),
+    (
+        "state.max_bytes",
+        Gauge,
+        "",
+        "On the leader: the state's memory budget, or 0 without one.",
+    ),
+    (
+        "state.near_limit",
+        Gauge,
+        "",
+        "On the leader: 1 while the state takes 70 % of its budget or more.",
     ),
     ("state.nodes", Gauge, "datacenter", "Nodes in the catalog."),
     (

@@ -3,6 +3,7 @@
 pub(super) mod autopilot;
 pub(super) mod raft;
 mod salvage;
+mod state_usage;
 mod upgrade;
 mod usage;
 mod verify;
@@ -99,5 +100,13 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         example: "-all-datacenters",
         flags: || [usage::FLAGS, &[FORMAT], CLIENT_FLAGS, SERVER_FLAGS].concat(),
         action: Action::Report(usage::instances),
+    },
+    CliCommand {
+        name: "operator usage state",
+        arguments: "",
+        about: "Shows the state's memory budget, and its largest tables and prefixes.",
+        example: "",
+        flags: || [&[FORMAT], CLIENT_FLAGS, DATACENTER].concat(),
+        action: Action::Report(state_usage::run),
     },
 ];

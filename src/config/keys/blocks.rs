@@ -702,6 +702,12 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "-1",
         "maximum RPCs per second from a client agent to servers; 0 or less means no limit",
     ),
+    live(
+        "limits.state_max_bytes",
+        Int,
+        "0",
+        "[memory budget](operations.md#memory) of the replicated state; 0 follows the voters' memory limits, and -1 means none",
+    ),
     used(
         "limits.txn_max_ops",
         Int,

@@ -8,6 +8,7 @@ use crate::acl::Resource;
 use crate::api::explain::Severity;
 use crate::gossip::MemberStatus;
 use crate::logic::antientropy::SyncObstacle;
+use crate::logic::budget::BudgetStatus;
 use crate::logic::query::WholeNode;
 use crate::model::Timestamp;
 use std::collections::BTreeMap;
@@ -18,6 +19,8 @@ const EXPIRY_CRITICAL: Duration = Duration::from_hours(7 * 24);
 const MAX_SKEW: Duration = Duration::from_secs(1);
 /// The least that a server needs for its log and two snapshots.
 const MIN_FREE_BYTES: u64 = 100 << 20;
+/// Large writes are refused before the state has used all of its budget.
+const FULL_PERCENT: u64 = 95;
 
 /// Each exposure with its code, its meaning and its remedy.
 const EXPOSURES: [(Exposure, &str, &str, &str); 5] = [
@@ -81,6 +84,7 @@ impl Inquiry {
             };
         }
         self.judge_incidents(servers, agents);
+        self.judge_budget(servers);
         self.judge_agents(agents);
         self.judge_clocks(agents);
         self.judge_members(servers);
@@ -325,6 +329,35 @@ impl Inquiry {
             .about(node, "")
             .advise("Free space or grow the disk. A full disk rejects writes.");
         }
+    }
+
+    fn judge_budget(&mut self, servers: &[ServerEvidence]) {
+        let budget = servers
+            .iter()
+            .find_map(|server| server.vitals.as_ref()?.budget);
+        let Some(budget) = budget.filter(BudgetStatus::is_tight) else {
+            return;
+        };
+
+        let percent = budget.percent().unwrap_or_default();
+        let severity = if percent >= FULL_PERCENT && budget.is_enforced {
+            Severity::Critical
+        } else {
+            Severity::Warning
+        };
+        let consequence = if budget.is_enforced {
+            "At the limit, writes that grow it are refused."
+        } else {
+            "It is not enforced, so the servers may run out of memory."
+        };
+
+        let summary = format!(
+            "The state takes {} MiB, {percent} % of its memory budget. {consequence}",
+            budget.used_bytes >> 20
+        );
+        self.add(severity, "state-budget", summary).advise(
+            "Delete what 'muster operator usage state' shows, or give the servers more memory and set limits.state_max_bytes.",
+        );
     }
 
     /// An agent read its clock at some time during the query, so its offset is known only as an interval. Each is

@@ -143,6 +143,8 @@ pub(crate) struct ServerVitals {
     pub lags: BTreeMap<String, u64>,
     pub fsync: Option<Duration>,
     pub pending_fsync: Option<Duration>,
+    /// On the leader.
+    pub budget: Option<crate::logic::budget::BudgetStatus>,
     /// On the leader: the servers that have just answered a heartbeat.
     pub in_contact: Vec<String>,
     /// The servers whose release cannot read the format in force.

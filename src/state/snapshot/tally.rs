@@ -1,4 +1,4 @@
-//! Statistics of an encoded state, computed without loading it.
+//! The sizes of the tables: of an encoded state without loading it, and of a state in memory.
 
 use super::catalog::CatalogSection;
 use super::loader::body;
@@ -6,6 +6,7 @@ use super::sessions::SessionSection;
 use super::{SnapshotSection, VERSION, WHAT, malformed};
 use crate::model::codec::{self, CodecError};
 use crate::state::kv::Entry;
+use crate::state::{ROW_OVERHEAD, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -39,40 +40,14 @@ impl Tally {
         while let Some(body) = body(&self.rest[consumed..])? {
             consumed += 4 + body.len();
             let section: SnapshotSection = codec::decode_compact(WHAT, VERSION, body)?;
-            let (table, rows) = match &section {
-                SnapshotSection::Entries(entries) => {
-                    entries.iter().map(Arc::as_ref).for_each(&mut *each);
-                    ("KVS", entries.len())
-                }
-                SnapshotSection::TombstoneBatches(tombstone_batches) => (
-                    "Tombstone",
-                    tombstone_batches
-                        .iter()
-                        .map(|(_, _, keys)| keys.len())
-                        .sum(),
-                ),
-                SnapshotSection::Autopilot(_) => ("Autopilot", 1),
-                SnapshotSection::Catalog(section) => of_catalog(section),
-                SnapshotSection::Sessions(section) => of_sessions(section),
-                SnapshotSection::Queries(section) => ("PreparedQuery", section.len()),
-                SnapshotSection::Acl(section) => section.tally(),
-                SnapshotSection::TreeTombstones(rows) => ("Tombstone", rows.len()),
-                SnapshotSection::CheckHistories(rows) => ("CheckHistory", rows.len()),
-                SnapshotSection::Coordinates(rows) => ("Coordinate", rows.len()),
-                SnapshotSection::Marks { .. }
-                | SnapshotSection::CoordinateMark(_)
-                | SnapshotSection::Lineage(_)
-                | SnapshotSection::Identity(..)
-                | SnapshotSection::Migration(_)
-                | SnapshotSection::Cluster(_)
-                | SnapshotSection::AclReplication(_)
-                | SnapshotSection::Format(_) => ("Index", 1),
-                SnapshotSection::Restoring(..) | SnapshotSection::Piece(_) => ("Restore", 1),
-                SnapshotSection::End { .. } => {
-                    self.ended = true;
-                    continue;
-                }
+            if let SnapshotSection::Entries(entries) = &section {
+                entries.iter().map(Arc::as_ref).for_each(&mut *each);
+            }
+            let Some((table, rows)) = table_of(&section) else {
+                self.ended = true;
+                continue;
             };
+
             let counted = self.tables.entry(table).or_default();
             *counted = (counted.0 + rows as u64, counted.1 + 4 + body.len() as u64);
         }
@@ -96,6 +71,65 @@ impl Tally {
         tables.sort_by(|one, other| other.bytes.cmp(&one.bytes).then(one.table.cmp(other.table)));
         Ok(tables)
     }
+}
+
+impl State {
+    /// The memory that each table takes, largest first. It visits every row, and leaves out what only records a
+    /// deletion, so that deleting makes room at once.
+    pub(crate) fn footprint(&self) -> Vec<TableSize> {
+        let mut tables: BTreeMap<&'static str, TableSize> = BTreeMap::new();
+
+        for section in self.tables() {
+            let (table, rows) = table_of(&section).expect("a table is no end mark");
+            if ["Tombstone", "Departed", "Index"].contains(&table) || rows == 0 {
+                continue;
+            }
+
+            let size = tables.entry(table).or_insert(TableSize {
+                table,
+                rows: 0,
+                bytes: 0,
+            });
+            size.rows += rows as u64;
+            size.bytes += codec::encoded_length(&section) + rows as u64 * ROW_OVERHEAD;
+        }
+
+        let mut tables = Vec::from_iter(tables.into_values());
+        tables.sort_by_key(|size| std::cmp::Reverse(size.bytes));
+        tables
+    }
+}
+
+/// The table of a section and its number of rows. `None` for the end.
+fn table_of(section: &SnapshotSection) -> Option<(&'static str, usize)> {
+    Some(match section {
+        SnapshotSection::Entries(entries) => ("KVS", entries.len()),
+        SnapshotSection::TombstoneBatches(tombstone_batches) => (
+            "Tombstone",
+            tombstone_batches
+                .iter()
+                .map(|(_, _, keys)| keys.len())
+                .sum(),
+        ),
+        SnapshotSection::Autopilot(_) => ("Autopilot", 1),
+        SnapshotSection::Catalog(section) => of_catalog(section),
+        SnapshotSection::Sessions(section) => of_sessions(section),
+        SnapshotSection::Queries(section) => ("PreparedQuery", section.len()),
+        SnapshotSection::Acl(section) => section.tally(),
+        SnapshotSection::TreeTombstones(rows) => ("Tombstone", rows.len()),
+        SnapshotSection::CheckHistories(rows) => ("CheckHistory", rows.len()),
+        SnapshotSection::Coordinates(rows) => ("Coordinate", rows.len()),
+        SnapshotSection::Marks { .. }
+        | SnapshotSection::CoordinateMark(_)
+        | SnapshotSection::Lineage(_)
+        | SnapshotSection::Identity(..)
+        | SnapshotSection::Migration(_)
+        | SnapshotSection::Cluster(_)
+        | SnapshotSection::AclReplication(_)
+        | SnapshotSection::Format(_) => ("Index", 1),
+        SnapshotSection::Restoring(..) | SnapshotSection::Piece(_) => ("Restore", 1),
+        SnapshotSection::End { .. } => return None,
+    })
 }
 
 fn of_sessions(section: &SessionSection) -> (&'static str, usize) {

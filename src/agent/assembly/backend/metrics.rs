@@ -22,6 +22,13 @@ impl<R: Runtime> Agent<R> {
             metrics.extend(raft.metrics());
             metrics.extend(self.router().request_limit_metrics());
             metrics.extend(self.router().leader().metrics(now));
+            if let Some(budget) = self.router().budget_status() {
+                metrics.extend([
+                    Metric::gauge("state.bytes", budget.used_bytes as f64),
+                    Metric::gauge("state.max_bytes", budget.max_bytes.unwrap_or(0) as f64),
+                    Metric::gauge("state.near_limit", f64::from(budget.is_tight())),
+                ]);
+            }
             metrics.extend(self.datacenter_metrics(&raft.view().state));
         }
         metrics

@@ -34,6 +34,7 @@ use crate::api::verification::VerificationReport;
 use crate::config::{AclSettings, AgentTokenKind, ChangedKeys};
 use crate::gossip::{QuestionSpec, UserEvent};
 use crate::logic::admission::WriteSource;
+use crate::logic::budget::StateUsage;
 use crate::logic::events::EventRing;
 use crate::logic::expiry::RenewalResult;
 use crate::logic::local::{LocalChange, LocalError, LocalView};
@@ -320,6 +321,21 @@ impl<R: Runtime> Backend for Agent<R> {
         let router = self.router().within_rate()?;
         let verification = router.verify_servers(requester, dc.as_deref()).await?;
         Ok(VerificationReport::of(verification))
+    }
+
+    async fn state_usage(
+        &self,
+        requester: &Requester,
+        dc: Option<String>,
+    ) -> Result<StateUsage, RequestError> {
+        let federation = self.router().within_rate()?.federation();
+        match federation
+            .operate_in(dc.as_deref(), requester, Operation::StateUsage)
+            .await?
+        {
+            AgentResponse::StateUsage(usage) => Ok(usage),
+            other => Err(other.unexpected().into()),
+        }
     }
 
     async fn manage_upgrade(

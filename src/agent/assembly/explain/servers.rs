@@ -456,6 +456,7 @@ impl<R: Runtime> Agent<R> {
         ServerVitals {
             load: self.load_counters(metrics),
             pending_fsync: raft.pending_fsync(),
+            budget: self.router().budget_status(),
             incidents: self.0.incidents.reports(),
             upgrade: Some(self.router().upgrade_status(raft)),
             ..vitals

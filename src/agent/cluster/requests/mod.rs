@@ -12,6 +12,7 @@ mod request_limits;
 mod route;
 mod rpc_rate;
 mod shared_answers;
+mod state_budget;
 mod unreached_index;
 mod write;
 mod write_queue;
@@ -94,6 +95,7 @@ pub(crate) struct Router<R: Runtime> {
     access: AccessControl<R>,
     shared: Arc<shared_answers::SharedAnswers>,
     write_queue: write_queue::WriteQueue,
+    state_budget: state_budget::StateBudget,
     federation: FederationState<R>,
     migrator: MigratorSlot<R>,
     meters: AgentMeters,
@@ -114,6 +116,7 @@ impl<R: Runtime> Router<R> {
             federation: FederationState::new(rpc_pool.clone(), config.rpc_hold_timeout),
             migrator: MigratorSlot::default(),
             meters: AgentMeters::default(),
+            state_budget: state_budget::StateBudget::new(config.limits.state),
             budget: Mutex::new(rpc_rate::RpcBudget::new(&config.limits)),
             request_limiter: RequestLimiter::new(&config.limits.request_limits),
             config,

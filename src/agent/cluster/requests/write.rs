@@ -305,6 +305,12 @@ impl<R: Runtime> Router<R> {
         hold: &LeaderWait,
         permit: &Arc<WritePermit>,
     ) -> AttemptEnd<(Index, Reply)> {
+        let _charge = match self.charge_budget(raft, &command).await {
+            Ok(charge) => charge,
+            Err(Refusal::NotLeader(_)) => return AttemptEnd::Again,
+            Err(refusal) => return AttemptEnd::refused(refusal),
+        };
+
         // The entry stays in the log's way if its client gives up, so its room stays taken too.
         let proposal = raft.propose_holding(command, Some(permit.clone()));
 

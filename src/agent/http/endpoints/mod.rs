@@ -179,6 +179,7 @@ async fn answer_other<R: Runtime, B: Backend>(
             operator::autopilot_configuration(call).await
         }
         Endpoint::AutopilotConfiguration => operator::set_autopilot::<R, B>(call, body).await,
+        Endpoint::StateUsage => Box::pin(operator::state_usage(call)).await,
         Endpoint::Usage => operator::usage(call).await,
         Endpoint::AutopilotHealth => operator::autopilot_health(call).await,
         Endpoint::Keyring => keyring::keyring::<R, B>(call, call.verb, body).await,

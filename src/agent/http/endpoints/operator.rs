@@ -68,6 +68,13 @@ pub(super) async fn verify<B: Backend>(
     Ok(reply::json(call.layout, &report))
 }
 
+pub(super) async fn state_usage<B: Backend>(
+    call: &RequestContext<'_, B>,
+) -> Result<HttpReply, ApiError> {
+    let usage = call.backend.state_usage(call.requester, call.dc()).await?;
+    Ok(reply::json(call.layout, &usage))
+}
+
 pub(super) async fn upgrade<B: Backend>(
     call: &RequestContext<'_, B>,
 ) -> Result<HttpReply, ApiError> {

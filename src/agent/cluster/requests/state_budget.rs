@@ -1,0 +1,281 @@
+//! Enforces the state's [budget](crate::logic::budget) on the leader.
+//!
+//! Measuring the state visits every row, so the leader does that rarely, and adds what it has admitted since. That sum
+//! can only be too high. Before it refuses a write for it, it measures again.
+
+use super::Router;
+use crate::agent::cluster::leader::LeaderTerms;
+use crate::agent::wire::{self, Refusal};
+use crate::config::StateLimit;
+use crate::logic::budget::{
+    BudgetStatus, MEMORY_SHARE, StateGrowth, StateUsage, UsageRow, largest_prefixes,
+};
+use crate::model::{Index, Instant, NodeId};
+use crate::raft::Raft;
+use crate::runtime::{Runtime, sleep};
+use crate::state::Command;
+use futures_util::future::join_all;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+/// How often the leader measures a state that changes, and asks the voters for their memory limits.
+const INTERVAL: Duration = Duration::from_secs(30);
+const RPC_TIMEOUT: Duration = Duration::from_secs(2);
+/// Refused writes cause measurements that take at most one part in so many of a core.
+const MEASURING_SHARE: u32 = 10;
+
+pub(super) struct StateBudget {
+    ledger: Mutex<BudgetLedger>,
+    /// Held during a measurement, so that the writes which wait for one share it.
+    measuring: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+struct BudgetLedger {
+    limit: StateLimit,
+    /// What each voter has last reported.
+    memory_limits: BTreeMap<NodeId, u64>,
+    measured: Option<StateMeasurement>,
+    /// The growth of all writes that were ever admitted here, and of those among them that have ended.
+    admitted: u64,
+    ended: u64,
+}
+
+#[derive(Clone, Copy)]
+struct StateMeasurement {
+    term: u64,
+    index: Index,
+    bytes: u64,
+    /// [`BudgetLedger::ended`] before it began.
+    covers: u64,
+    repeatable_at: Instant,
+}
+
+/// A write that counts towards the budget, although no measurement can include it until this is dropped.
+pub(super) struct BudgetCharge<'a>(&'a StateBudget, u64);
+
+impl Drop for BudgetCharge<'_> {
+    fn drop(&mut self) {
+        self.0.ledger().ended += self.1;
+    }
+}
+
+impl StateBudget {
+    pub(super) fn new(limit: StateLimit) -> StateBudget {
+        let ledger = BudgetLedger {
+            limit,
+            ..BudgetLedger::default()
+        };
+        StateBudget {
+            ledger: Mutex::new(ledger),
+            measuring: Default::default(),
+        }
+    }
+
+    fn ledger(&self) -> MutexGuard<'_, BudgetLedger> {
+        self.ledger.lock().expect("no panic while held")
+    }
+}
+
+impl BudgetLedger {
+    /// `None` until the state has been measured in the current term.
+    fn status<R: Runtime>(&self, raft: &Raft<R>) -> Option<BudgetStatus> {
+        let leadership = raft.leadership();
+        let measured = self
+            .measured
+            .filter(|it| leadership.is_us() && it.term == leadership.term)?;
+
+        let (max_bytes, is_enforced) = match self.limit {
+            StateLimit::Bytes(bytes) => (Some(bytes), true),
+            StateLimit::Unlimited => (None, false),
+            StateLimit::ByMemory => {
+                let memory = self.memory_limits.values().min();
+                let is_enforced = memory.is_some() && raft.view().state.has_default_budget();
+                (memory.map(|bytes| bytes / MEMORY_SHARE), is_enforced)
+            }
+        };
+        Some(BudgetStatus {
+            used_bytes: measured.bytes + (self.admitted - measured.covers),
+            max_bytes,
+            is_enforced,
+        })
+    }
+
+    fn admit<R: Runtime>(
+        &mut self,
+        raft: &Raft<R>,
+        growth: StateGrowth,
+    ) -> Result<(), Option<BudgetStatus>> {
+        let status = self.status(raft).ok_or(None)?;
+        if let Some(budget) = status.max_bytes
+            && status.is_enforced
+            && !growth.fits(status.used_bytes, budget)
+        {
+            return Err(Some(status));
+        }
+
+        self.admitted += growth.bytes;
+        Ok(())
+    }
+}
+
+impl<R: Runtime> Router<R> {
+    /// Applies `limits.state_max_bytes`.
+    pub(crate) fn limit_state(&self, limit: StateLimit) {
+        self.state_budget.ledger().limit = limit;
+    }
+
+    /// On the leader: the state's size and budget.
+    pub(crate) fn budget_status(&self) -> Option<BudgetStatus> {
+        self.state_budget.ledger().status(self.raft()?)
+    }
+
+    /// On the leader: makes room for `command`, or refuses it. The charge must be kept until the proposal has ended.
+    pub(super) async fn charge_budget(
+        &self,
+        raft: &Raft<R>,
+        command: &Command,
+    ) -> Result<Option<BudgetCharge<'_>>, Refusal> {
+        let budget = &self.state_budget;
+        let growth = StateGrowth::of(command, &raft.view().state);
+        if growth.bytes == 0 {
+            return Ok(None);
+        }
+
+        let mut admitted = budget.ledger().admit(raft, growth);
+        if admitted.is_err() {
+            Box::pin(self.measure_state(raft)).await;
+            admitted = budget.ledger().admit(raft, growth);
+        }
+
+        match admitted {
+            Ok(()) => Ok(Some(BudgetCharge(budget, growth.bytes))),
+            // The term has ended meanwhile.
+            Err(None) => Err(Refusal::NotLeader(None)),
+            Err(Some(status)) => Err(Refusal::Refused(format!(
+                "the state is full: it takes {} of the {} bytes of limits.state_max_bytes. Delete data \
+                 ('muster operator usage state' shows the largest), or raise that setting on the servers",
+                status.used_bytes,
+                status.max_bytes.unwrap_or_default()
+            ))),
+        }
+    }
+
+    /// Measures the state, unless it is unchanged or has just been measured.
+    async fn measure_state(&self, raft: &Raft<R>) {
+        let budget = &self.state_budget;
+        let _turn = budget.measuring.lock().await;
+
+        // Read before the view, which then includes these writes.
+        let covers = budget.ledger().ended;
+        let term = raft.leadership().term;
+        let view = raft.view();
+        let began = R::now();
+
+        let index = view.log;
+        if let Some(last) = budget
+            .ledger()
+            .measured
+            .as_mut()
+            .filter(|last| last.term == term)
+        {
+            if last.index == index {
+                last.covers = covers;
+                return;
+            }
+            if began < last.repeatable_at {
+                return;
+            }
+        }
+
+        let measuring = R::spawn_blocking(move || view.state.footprint());
+        let Ok(tables) = measuring.await else { return };
+        budget.ledger().measured = Some(StateMeasurement {
+            term,
+            index,
+            bytes: tables.iter().map(|table| table.bytes).sum(),
+            covers,
+            repeatable_at: began + R::now().since(began) * MEASURING_SHARE,
+        });
+    }
+
+    /// Keeps the budget current while this server is the leader. Runs until it stops.
+    pub(crate) async fn keep_budget(&self, raft: &Raft<R>) {
+        let mut terms = LeaderTerms::of(raft);
+        while let Some(mut term) = terms.next().await {
+            if !term.is_proven().await {
+                continue;
+            }
+
+            while !term.is_over() {
+                let began = R::now();
+                self.measure_state(raft).await;
+                let pause = INTERVAL.max(R::now().since(began) * 100);
+                self.collect_memory_limits(raft).await;
+
+                tokio::select! {
+                    biased;
+                    () = term.news() => {}
+                    () = sleep::<R>(pause) => {}
+                }
+            }
+        }
+    }
+
+    async fn collect_memory_limits(&self, raft: &Raft<R>) {
+        let Some(own) = R::memory_limit() else { return };
+        let configuration = raft.configuration();
+        let voters = configuration.voter_sets.everyone();
+        let leader = raft.leadership().leader.map(|leader| leader.id);
+        self.state_budget
+            .ledger()
+            .memory_limits
+            .extend(leader.map(|id| (id, own)));
+
+        let others = configuration
+            .servers
+            .iter()
+            .filter(|(id, _)| voters.contains(id) && Some(**id) != leader);
+        let calls = others.map(|(id, configured)| async move {
+            let call = self.rpc_pool.call(
+                configured.server.addr,
+                wire::MEMORY_LIMIT,
+                Default::default(),
+                RPC_TIMEOUT,
+            );
+            let reply = call.await.ok()?;
+            Some((*id, u64::from_le_bytes(reply[..].try_into().ok()?)))
+        });
+        let reported = join_all(calls).await;
+
+        // A voter that is down keeps its last limit, because it must be able to start again.
+        let limits = &mut self.state_budget.ledger().memory_limits;
+        limits.extend(reported.into_iter().flatten());
+        limits.retain(|id, _| voters.contains(id));
+    }
+
+    /// On the leader: what takes up the state.
+    pub(crate) async fn state_usage(&self, raft: &Raft<R>) -> Result<StateUsage, Refusal> {
+        self.measure_state(raft).await;
+        let budget = self.budget_status().ok_or(Refusal::NotLeader(None))?;
+
+        let _turn = self.state_budget.measuring.lock().await;
+        let view = raft.view();
+        let listing = R::spawn_blocking(move || {
+            let tables = view.state.footprint().into_iter().map(|size| UsageRow {
+                name: size.table.to_owned(),
+                rows: size.rows,
+                bytes: size.bytes,
+            });
+            StateUsage {
+                budget,
+                tables: tables.collect(),
+                prefixes: largest_prefixes(&view.state),
+            }
+        });
+        listing
+            .await
+            .map_err(|error| Refusal::Full(error.to_string()))
+    }
+}

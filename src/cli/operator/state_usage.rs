@@ -1,0 +1,63 @@
+//! `operator usage state`: what takes up the servers' memory.
+
+use crate::cli::call::Invocation;
+use crate::cli::client::QueryParams;
+use crate::cli::report::{CommandResult, OutputFormat, Report};
+use crate::cli::table::{header, table};
+use crate::logic::budget::{BudgetStatus, StateUsage, UsageRow};
+use crate::model::visible;
+
+pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
+    call.args.no_words()?;
+    let format = OutputFormat::of(&call.args)?;
+
+    let query = QueryParams::default().with_some("dc", call.args.value("datacenter"));
+    let usage: StateUsage = call
+        .client()?
+        .json("/v1/operator/usage/state", query)
+        .map_err(|error| {
+            format!("Error fetching the state's usage, which needs Muster 0.4.0 or later: {error}")
+        })?;
+    if format == OutputFormat::Json {
+        return Ok(Report::json(&usage));
+    }
+
+    let mut parts = vec![summary(&usage.budget), listed("Table", &usage.tables)];
+    if !usage.prefixes.is_empty() {
+        parts.push(listed("Prefix", &usage.prefixes));
+    }
+    Ok(Report::line(parts.join("\n\n")))
+}
+
+fn summary(budget: &BudgetStatus) -> String {
+    let used = mebibytes(budget.used_bytes);
+    let Some((max_bytes, percent)) = budget.max_bytes.zip(budget.percent()) else {
+        return format!("The state takes {used}, and has no budget.");
+    };
+
+    let line = format!(
+        "The state takes {used}: {percent} % of its budget of {}.",
+        mebibytes(max_bytes)
+    );
+    if budget.is_enforced {
+        line
+    } else {
+        format!("{line} Set limits.state_max_bytes to enforce it.")
+    }
+}
+
+fn listed(kind: &str, rows: &[UsageRow]) -> String {
+    let mut cells = vec![header([kind, "Rows", "Size"])];
+    for row in rows {
+        cells.push([
+            visible(&row.name).to_string(),
+            row.rows.to_string(),
+            mebibytes(row.bytes),
+        ]);
+    }
+    table(&cells).trim_end().to_owned()
+}
+
+fn mebibytes(bytes: u64) -> String {
+    format!("{:.2} MiB", bytes as f64 / f64::from(1 << 20))
+}
