@@ -8,6 +8,7 @@ pub mod agent_model;
 pub(crate) mod altered_state;
 pub mod api;
 mod blocking;
+pub(crate) mod bystander;
 pub mod catalog;
 pub mod changes;
 mod commit_stays;

@@ -423,9 +423,10 @@ impl FaultGenerator<'_> {
                     ],
                 )
             }
-            FaultKind::SlowDisk if self.rng.chance(300_000) => {
-                (1_000..30_000, vec![Fault::StallDisk(target)])
-            }
+            FaultKind::SlowDisk if self.rng.chance(400_000) => (
+                1_000..30_000,
+                vec![Fault::StallDisk(target), Fault::HangDisk(target)],
+            ),
             FaultKind::SlowDisk => (
                 SPELL,
                 vec![Fault::SlowDisk(target, self.rng.millis(20..1_000))],

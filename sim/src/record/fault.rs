@@ -117,6 +117,8 @@ pub enum Fault {
     SlowDisk(FaultTarget, Duration),
     /// The host's syncs hang.
     StallDisk(FaultTarget),
+    /// Every file operation of the host hangs, and with it the task that called it.
+    HangDisk(FaultTarget),
     /// An operator requests a leadership transfer through this agent.
     TransferLeader(HostId),
     /// An operator reloads the agent's configuration. With TLS, this rotates its certificate.
@@ -162,7 +164,7 @@ words!(Fault, "a fault";
     "slow-disk" => SlowDisk(target, longest), "stall-disk" => StallDisk(target), "transfer-leader" => TransferLeader(via),
     "reload" => Reload(target), "force-leave" => ForceLeave(host "via", via), "remove-peer" => RemovePeer(host "via", via),
     "autopilot" => Autopilot(via, time "stabilization"), "crowd" => Crowd(size, crowd "at", target),
-    "flip-bits" => FlipBits(share "ppm"), "copy-disk" => CopyDisk(host), "revert-disk" => RevertDisk(host),
+    "hang-disk" => HangDisk(target), "flip-bits" => FlipBits(share "ppm"), "copy-disk" => CopyDisk(host), "revert-disk" => RevertDisk(host),
     "rot" => Rot(target, file "place", place), "bad-sector" => BadSector(target, file "place", place),
     "alter-state" => AlterState(target), "clone" => CloneHost(host "until", end), "meet" => Meet(host "by", encounter),
 );
@@ -355,16 +357,18 @@ pub enum Crowd {
     SlowReaders,
     /// Requests more than the socket buffers hold, and never reads.
     DeafReaders,
+    /// Writes large values without a pause, while the links behind its agent carry 1 MB/s.
+    Flood,
 }
 
 words!(Crowd, "a kind of crowd";
     "watchers" => Watchers, "churn" => Churn, "sessions" => Sessions, "reconnects" => Reconnects, "dns" => Dns,
-    "huge-values" => HugeValues, "slow-readers" => SlowReaders, "deaf-readers" => DeafReaders,
+    "huge-values" => HugeValues, "slow-readers" => SlowReaders, "deaf-readers" => DeafReaders, "flood" => Flood,
 );
 
 impl Crowd {
     /// All kinds.
-    pub const ALL: [Crowd; 8] = [
+    pub const ALL: [Crowd; 9] = [
         Crowd::Watchers,
         Crowd::Churn,
         Crowd::Sessions,
@@ -373,13 +377,14 @@ impl Crowd {
         Crowd::HugeValues,
         Crowd::SlowReaders,
         Crowd::DeafReaders,
+        Crowd::Flood,
     ];
 
     /// Generated crowds are smaller than this, so that runs stay short. A plan file may name a larger one.
     pub(crate) fn max_generated(self) -> u64 {
         match self {
             Crowd::HugeValues | Crowd::SlowReaders | Crowd::DeafReaders => 3,
-            Crowd::Churn | Crowd::Sessions => 40,
+            Crowd::Churn | Crowd::Sessions | Crowd::Flood => 40,
             Crowd::Watchers | Crowd::Reconnects | Crowd::Dns => 300,
         }
     }

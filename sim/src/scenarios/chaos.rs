@@ -98,7 +98,12 @@ pub async fn chaos(plan: Arc<Plan>) -> Findings {
     let mut record = world::with(|w| w.seen.take());
     record.recovery = Some(recovery);
     let history = recorder.take().into_record(&mut record);
-    let checked = invariants::check(&record, &history);
+    let mut checked = invariants::check(&record, &history);
+    if plan.links.is_empty() {
+        let faults = record.injected.as_deref().unwrap_or_default();
+        let unserved = invariants::bystander::violation(&history.operations, faults);
+        checked.violations.extend(unserved);
+    }
 
     let mut counts = counts(&history.operations, &record.roles.len(), &plan);
     counts.extend(integrity::counts());

@@ -1,9 +1,12 @@
-//! One bad link or client must hurt nobody else. Each seed plays one of three cases.
+//! One bad link, client or disk must hurt nobody else.
 //!
-//! - I1: a node whose gossip port is blocked keeps its instance and its session, and is delisted when it really dies.
-//! - I2: beside a flood of large writes, a failed check is visible within the guarantee, and a bystander is served.
-//! - I3: a node that died without a leader is delisted soon after the election.
+//! - U1: a node whose gossip port is blocked keeps its instance and its session, and is delisted when it really dies.
+//! - U2: beside a flood of large writes, a failed check is visible within the guarantee, and a bystander is served.
+//! - U3: a node that died without a leader is delisted soon after the election.
+//! - U4: the large reads of an agent on a slow link delay nobody else's.
+//! - U5: an agent whose disk hangs for a minute stays a member, and answers DNS.
 
+use crate::harness::dns::{self, DNS, DnsTransport};
 use crate::harness::script::{eventually, insist, note, plan, request, until};
 use crate::harness::workload::Connection;
 use crate::harness::{Cluster, Findings, RealAgent};
@@ -19,6 +22,7 @@ use std::time::Duration;
 const SERVERS: [HostId; 3] = [HostId(1), HostId(2), HostId(3)];
 /// It runs the only instance of `web`.
 const CLIENT: HostId = HostId(11);
+const OTHER_CLIENT: HostId = HostId(12);
 const NOISY: HostId = HostId(101);
 
 /// Bytes per second on every link during the flood.
@@ -26,20 +30,46 @@ const BANDWIDTH: u32 = 1_000_000;
 const FLOOD_WRITES: usize = 60;
 const FLOOD_BYTES: usize = 100_000;
 
-/// Runs the scenario.
-pub(super) async fn isolation() -> Findings {
-    let plan = plan(&SERVERS, &[CLIENT], &[NOISY]);
-    let mut rng = Prng::new(plan.seed, "isolation", 0);
-    let cluster = Cluster::<RealAgent>::start(&plan);
+/// U1 or U3, by the seed.
+pub(super) async fn lost_by_gossip() -> Findings {
+    let (cluster, seed) = start();
 
-    let (id, outcome) = match plan.seed % 3 {
-        0 => ("I1-blocked-gossip", block_gossip(&cluster).await),
-        1 => ("I2-noisy-neighbour", flood(&cluster, &mut rng).await),
-        _ => (
-            "I3-death-without-leader",
+    if seed.is_multiple_of(2) {
+        findings("U1-blocked-gossip", block_gossip(&cluster).await)
+    } else {
+        findings(
+            "U3-death-without-leader",
             die_without_leader(&cluster).await,
-        ),
-    };
+        )
+    }
+}
+
+/// U2 or U4, by the seed.
+pub(super) async fn noisy_neighbour() -> Findings {
+    let (cluster, seed) = start();
+    let mut rng = Prng::new(seed, "isolation", 0);
+
+    if seed.is_multiple_of(2) {
+        findings("U2-noisy-neighbour", flood(&cluster, &mut rng).await)
+    } else {
+        findings("U4-slow-reader", read_slowly(&cluster).await)
+    }
+}
+
+/// U5.
+pub(super) async fn hung_disk() -> Findings {
+    let (cluster, seed) = start();
+    let mut rng = Prng::new(seed, "isolation", 0);
+
+    findings("U5-hung-disk", hang_disks(&cluster, &mut rng).await)
+}
+
+fn start() -> (Cluster<RealAgent>, u64) {
+    let plan = plan(&SERVERS, &[CLIENT, OTHER_CLIENT], &[NOISY]);
+    (Cluster::start(&plan), plan.seed)
+}
+
+fn findings(id: &'static str, outcome: Result<(), String>) -> Findings {
     Findings::of_script(id, outcome.map(|()| 1))
 }
 
@@ -187,4 +217,83 @@ async fn die_without_leader(cluster: &Cluster<RealAgent>) -> Result<(), String> 
         return Err("two servers elect no leader".to_owned());
     }
     eventually(Duration::from_secs(9), async || expect_passing(false).await).await
+}
+
+async fn read_slowly(cluster: &Cluster<RealAgent>) -> Result<(), String> {
+    register_instance().await?;
+    for batch in 0..10 {
+        let value = "eHh4".repeat(700);
+        let set =
+            |n| json!({"KV": {"Verb": "set", "Key": format!("many/{batch}/{n}"), "Value": value}});
+        insist(CLIENT, Method::PUT, "/v1/txn", &(0..60).map(set).collect()).await?;
+    }
+
+    note(format!("{OTHER_CLIENT} reads large lists over a slow link"));
+    let slow = world::LinkConfig {
+        round_trip: Duration::from_millis(20),
+        bandwidth: 250_000,
+        queue: Duration::from_millis(50),
+    };
+    for server in SERVERS {
+        world::with(|w| w.network.links.insert((server, OTHER_CLIENT), slow));
+    }
+    // The prefixes differ, so that no two reads share their work.
+    for length in (1..=5).cycle().take(15) {
+        let path = format!("kv/{}?recurse", &"many/"[..length]);
+        let reading = async move { request(OTHER_CLIENT, Method::GET, &path, &Value::Null).await };
+        drop(cluster.nodes.spawn(NOISY, reading));
+    }
+
+    for agent in SERVERS.into_iter().chain([CLIENT]).cycle().take(8) {
+        KernelWait::after(Duration::from_secs(1)).await;
+        let began = world::now();
+        let (status, _) = request(agent, Method::GET, "kv/many/?recurse", &Value::Null).await?;
+
+        let took = Duration::from_nanos(world::now() - began);
+        if status != 200 || took > Duration::from_secs(1) {
+            return Err(format!("a list at {agent} gets {status} after {took:?}"));
+        }
+    }
+    Ok(())
+}
+
+async fn hang_disks(cluster: &Cluster<RealAgent>, rng: &mut Prng) -> Result<(), String> {
+    register_instance().await?;
+
+    let hung = [CLIENT, *rng.pick(&SERVERS)];
+    for host in hung {
+        note(format!("the disk of {host} hangs"));
+        world::with(|w| w.host(host).disk_state.hardware.is_hung = true);
+
+        let late = json!({"Name": "late", "Check": {"TTL": "1s"}});
+        let registering =
+            async move { request(host, Method::PUT, "agent/service/register", &late).await };
+        drop(cluster.nodes.spawn(NOISY, registering));
+    }
+
+    for _ in 0..60 {
+        KernelWait::after(Duration::from_secs(1)).await;
+        for host in hung {
+            expect_dns_answer(host, rng).await?;
+        }
+        let (_, members) = request(OTHER_CLIENT, Method::GET, "agent/members", &json!({})).await?;
+        let mut statuses = members.as_array().into_iter().flatten();
+        if let Some(lost) = statuses.find(|member| member["Status"] != 1) {
+            return Err(format!("gossip has lost {}", lost["Name"]));
+        }
+    }
+
+    for host in hung {
+        world::with(|w| w.host(host).disk_state.hardware.is_hung = false);
+    }
+    eventually(Duration::from_secs(10), async || write(hung[1]).await).await
+}
+
+async fn expect_dns_answer(agent: HostId, rng: &mut Prng) -> Result<(), String> {
+    let (name, timeout) = ("web.service.consul", Duration::from_secs(1));
+
+    match dns::ask(agent.addr(DNS), name, DnsTransport::Udp, rng, timeout).await? {
+        Some(response) if response.targets.len() == 1 => Ok(()),
+        other => Err(format!("DNS at {agent} answers {other:?}")),
+    }
 }

@@ -108,6 +108,9 @@ pub const ALL: &[Scenario] = &[
     with_profile("chaos-suspend", &chaos::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
         .with_overrides(ScenarioOverrides::only(&[FaultKind::Suspension, FaultKind::Partition, FaultKind::Delay]))
         .about("chaos with suspended hosts, partitions and a slow network"),
+    with_profile("crowds", &chaos::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
+        .with_overrides(ScenarioOverrides::only(&[FaultKind::Crowd]))
+        .about("chaos with abusive clients as the only fault: every other client must be served"),
     with_profile("integrity", &integrity::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
         .about("chaos with rot, bad sectors, old disks, flipped bits, altered states, clones and a second cluster: nothing may be lost"),
     with_profile("tokens", &tokens::PROFILE, |plan| Box::pin(tokens::tokens(plan)))
@@ -165,8 +168,12 @@ pub const ALL: &[Scenario] = &[
         .about("doctor and explain name each drawn fault, and nothing once it has ended"),
     with_script("outage", |_| Box::pin(outage::outage()))
         .about("servers are down for a minute: an agent's own checks still apply, and a watch fires as soon as they are back"),
-    with_script("isolation", |_| Box::pin(isolation::isolation()))
-        .about("a gossip port is blocked, a client floods the log, or a node dies without a leader: health must stay true"),
+    with_script("lost-by-gossip", |_| Box::pin(isolation::lost_by_gossip()))
+        .about("a node's gossip port is blocked, or it dies while there is no leader: its health must stay true"),
+    with_script("noisy-neighbour", |_| Box::pin(isolation::noisy_neighbour()))
+        .about("a client floods the log, or an agent reads over a slow link: nobody else may be delayed"),
+    with_script("hung-disk", |_| Box::pin(isolation::hung_disk()))
+        .about("every file operation of two agents hangs for a minute: gossip and DNS must go on"),
     with_script("federation", |_| Box::pin(federation(None)))
         .about("three datacenters: links are cut or flap, one freezes or moves, leaders die during ACL replication"),
     with_script("proxy", |_| Box::pin(crate::scenarios::proxy::proxy()))

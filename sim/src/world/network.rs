@@ -2,7 +2,7 @@
 
 use super::LinkConfig;
 use crate::record::fault::Traffic;
-use crate::record::{HostId, Prng};
+use crate::record::{HostId, Prng, SUPERVISOR};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
@@ -30,6 +30,8 @@ pub struct NetworkConfig {
     pub tail: Duration,
     /// Bytes per second on each link.
     pub bandwidth: Option<u32>,
+    /// The same, but not for what the supervisor sends.
+    pub inner_bandwidth: Option<u32>,
     /// The traffic that each host's firewall drops.
     pub blocked: Vec<(HostId, Traffic)>,
     /// Directed links on which everything is held; `None` stands for every host.
@@ -136,6 +138,7 @@ impl Network {
         self.config
             .bandwidth
             .into_iter()
+            .chain(self.config.inner_bandwidth.filter(|_| from != SUPERVISOR))
             .chain(self.link(from, to).map(|link| link.bandwidth))
             .min()
             .filter(|_| from != to)

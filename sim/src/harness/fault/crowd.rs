@@ -15,6 +15,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest value that a key may have.
 const HUGE: usize = 512 * 1024;
+const FLOOD_BYTES: usize = 100_000;
+/// Bytes per second on each link during a flood, except those of the crowd itself.
+pub(super) const FLOOD_BANDWIDTH: u32 = 1_000_000;
 
 /// Runs client `number` of the crowd until its task is aborted.
 pub(super) async fn member(crowd: Crowd, number: u32, agent: HostId) {
@@ -93,6 +96,13 @@ pub(super) async fn member(crowd: Crowd, number: u32, agent: HostId) {
                 )
                 .await;
                 ask(Method::DELETE, path, String::new()).await;
+            }
+            Crowd::Flood => {
+                let path = "/v1/kv/crowd/flood".to_owned();
+                let reply = ask(Method::PUT, path, "x".repeat(FLOOD_BYTES)).await;
+                if reply.is_some_and(|reply| reply.status == 200) {
+                    continue;
+                }
             }
             Crowd::SlowReaders | Crowd::DeafReaders => {
                 drop(dawdle(agent, crowd == Crowd::SlowReaders).await)

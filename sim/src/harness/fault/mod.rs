@@ -9,7 +9,7 @@ mod tests;
 
 use crate::harness::Nodes;
 use crate::harness::run::current_plan;
-use crate::record::fault::CloneEnd;
+use crate::record::fault::{CloneEnd, Crowd};
 use crate::record::{Crash, Entry, Fault, HostId, InjectedFault, PlanSyntax};
 use crate::world::runtime::disk::{DiskConfig, Flaw};
 use crate::world::runtime::{JoinHandle, KernelWait, tcp};
@@ -319,6 +319,7 @@ fn worsen(config: &mut NetworkConfig, InjectedFault { fault, hosts, .. }: &Injec
         Fault::Bandwidth(rate) => {
             config.bandwidth = Some(config.bandwidth.unwrap_or(rate).min(rate))
         }
+        Fault::Crowd(_, Crowd::Flood, _) => config.inner_bandwidth = Some(crowd::FLOOD_BANDWIDTH),
         Fault::Block(_, traffic) => config.blocked.push((hosts[0], traffic)),
         Fault::ClogIn(_) => config.clogged.push((None, Some(hosts[0]))),
         Fault::ClogOut(_) => config.clogged.push((Some(hosts[0]), None)),
@@ -342,6 +343,7 @@ fn afflict<'a>(host: &mut world::Host, faults: impl Iterator<Item = &'a Fault>, 
             Fault::ReadOnly(_) => disk.is_read_only = true,
             Fault::SlowDisk(_, longest) => disk.sync_time.end = disk.sync_time.end.max(longest),
             Fault::StallDisk(_) => disk.is_stalled = true,
+            Fault::HangDisk(_) => disk.is_hung = true,
             Fault::NoDescriptors(_) => host.lacks_descriptors = true,
             Fault::WallRate(_, ppm) => wall_rate = ppm,
             _ => {}

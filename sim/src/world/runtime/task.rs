@@ -1,5 +1,6 @@
 //! Tasks of a node.
 
+use super::disk::stoppable;
 use super::meter::metered;
 use std::fmt;
 use std::future::Future;
@@ -27,7 +28,7 @@ pub struct JoinHandle<T>(madsim::task::JoinHandle<T>);
 impl<T: Send + 'static> JoinHandle<T> {
     /// Starts a task of the running task's node.
     pub fn spawn(task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
-        JoinHandle(madsim::task::spawn(metered(Box::pin(task))))
+        JoinHandle(madsim::task::spawn(stoppable(metered(Box::pin(task)))))
     }
 
     /// Starts a task of another node.
@@ -35,7 +36,7 @@ impl<T: Send + 'static> JoinHandle<T> {
         node: &madsim::runtime::NodeHandle,
         task: impl Future<Output = T> + Send + 'static,
     ) -> JoinHandle<T> {
-        JoinHandle(node.spawn(metered(Box::pin(task))))
+        JoinHandle(node.spawn(stoppable(metered(Box::pin(task)))))
     }
 }
 

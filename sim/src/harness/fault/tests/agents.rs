@@ -148,6 +148,7 @@ fn crowds_get_to_their_agent() {
         Some(world::with(|w| w.trace.by_kind()["udp.bind"] > 100))
     });
     changes("crowd 1 huge-values at n11", |_| told("xxx...: 200", 1));
+    changes("crowd 2 flood at n11", |_| told("xxx...: 200", 5));
     changes("crowd 1 slow-readers at n1", is_backed_up);
     changes("crowd 1 deaf-readers at n1", is_backed_up);
 }

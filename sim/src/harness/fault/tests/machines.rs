@@ -41,6 +41,7 @@ fn each_fault_of_a_disk_shows_while_it_is_in_force() {
         ("read-only n1", "os error 30"),
         ("slow-disk n1 1s", "slow"),
         ("stall-disk n1", "hangs"),
+        ("hang-disk n1", "hangs"),
         ("freeze n1", "hangs"),
         ("stall-disk n2", "done"),
     ];

@@ -1,11 +1,13 @@
 //! A disk that keeps what was synced, and on power loss drops or tears the rest.
 
 mod content;
+mod hang;
 mod inode;
 mod names;
 mod state;
 mod wal;
 
+pub(super) use hang::stoppable;
 pub use inode::{Flaw, FsyncMode};
 pub use state::{DiskConfig, DiskState};
 
@@ -66,11 +68,14 @@ pub struct SimFile {
 fn disk_state(w: &mut World, host_id: HostId, process: u64) -> io::Result<&mut DiskState> {
     let (now, host) = (w.now(), w.host(host_id));
     host.disk_state.rng.at(now);
-    if host.process == process {
-        Ok(&mut host.disk_state)
-    } else {
-        Err(io::ErrorKind::NotConnected.into())
+    if host.process != process {
+        return Err(io::ErrorKind::NotConnected.into());
     }
+
+    if host.disk_state.hardware.is_hung {
+        hang::note_call(host_id);
+    }
+    Ok(&mut host.disk_state)
 }
 
 fn failure(w: &mut World, host_id: HostId, code: i32) -> io::Error {
@@ -114,7 +119,9 @@ fn must_be_durable(path: &str) -> bool {
 /// Waits for the duration of a sync, and then for as long as the disk stalls.
 async fn syncing(host_id: HostId, time: Duration) {
     KernelWait::after(time).await;
-    while world::with(|w| w.host(host_id).disk_state.hardware.is_stalled) {
+
+    let is_stalled = |hardware: &DiskConfig| hardware.is_stalled || hardware.is_hung;
+    while world::with(|w| is_stalled(&w.host(host_id).disk_state.hardware)) {
         KernelWait::after(Duration::from_millis(50)).await;
     }
 }

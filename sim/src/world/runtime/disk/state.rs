@@ -25,6 +25,8 @@ pub struct DiskConfig {
     pub is_read_only: bool,
     /// Whether syncs hang.
     pub is_stalled: bool,
+    /// Whether all operations hang.
+    pub is_hung: bool,
     /// Whether `fsync` really persists.
     pub fsync_mode: FsyncMode,
 }
@@ -39,6 +41,7 @@ impl Default for DiskConfig {
             fails_in: None,
             is_read_only: false,
             is_stalled: false,
+            is_hung: false,
             fsync_mode: FsyncMode::Honest,
         }
     }
