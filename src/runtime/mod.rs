@@ -90,7 +90,7 @@ pub trait Runtime:
     where
         F: Future + Send + 'static,
         F::Output: Send + 'static;
-    /// Runs `work` on a thread that may block. The simulator runs it inline.
+    /// Runs `work` on a thread that may block. In the simulator it takes up to 2 ms.
     fn spawn_blocking<F, T>(work: F) -> impl Future<Output = io::Result<T>> + Send + 'static
     where
         F: FnOnce() -> T + Send + 'static,

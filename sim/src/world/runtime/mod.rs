@@ -33,8 +33,12 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::time::Duration;
 
 pub(crate) use crate::world::{collide, takes};
+
+/// How long blocking work may take before its effect, and again before its result.
+const MAX_BLOCKING_MICROS: u64 = 1_000;
 
 /// [`Runtime`] in the simulator: that of the node whose task is running.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -113,16 +117,22 @@ impl Runtime for Sim {
         JoinHandle::spawn(task)
     }
 
-    #[expect(
-        clippy::manual_async_fn,
-        reason = "the trait wants a future that outlives what it borrows"
-    )]
     fn spawn_blocking<F, T>(work: F) -> impl Future<Output = io::Result<T>> + Send + 'static
     where
         F: FnOnce() -> T + Send + 'static,
         T: Send + 'static,
     {
-        async move { Ok(work()) }
+        let time = || Duration::from_micros(Sim::random() % MAX_BLOCKING_MICROS);
+        let (before, after) = (time(), time());
+
+        // As on a thread, other tasks run meanwhile, and the work is done even if nobody awaits it.
+        let task = JoinHandle::spawn(async move {
+            KernelWait::after(before).await;
+            let output = work();
+            KernelWait::after(after).await;
+            output
+        });
+        async move { task.await.map_err(io::Error::other) }
     }
 
     fn abort<T: Send + 'static>(task: &JoinHandle<T>) {
