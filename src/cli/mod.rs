@@ -262,7 +262,7 @@ impl CommandEnvironment for ThisProcess {
     }
 
     fn pause(&self, pause: std::time::Duration, why: &str) -> io::Result<()> {
-        writeln!(io::stderr(), "{why}; trying again in {pause:?}")?;
+        writeln!(io::stderr(), "{why}; trying again in {pause:.1?}")?;
         // Create the timer inside the runtime; it cannot be created outside.
         Tokio::block_on(async { sleep::<Tokio>(pause).await });
         Ok(())

@@ -6,6 +6,9 @@ use super::client::{Client, QueryParams, path, unexpected};
 use super::report::{CommandResult, Report};
 use crate::api::watch::{LastEvent, key, keys};
 use crate::config::WatchTarget;
+use crate::model::Backoff;
+use crate::runtime::Runtime;
+use crate::runtime::tokio::Tokio;
 use std::time::Duration;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
@@ -49,10 +52,8 @@ pub(super) const FLAGS: &[FlagSpec] = &[
 
 /// The wait time of each blocking query.
 const WAIT: &str = "60s";
-/// The initial backoff. It grows with consecutive failures up to a small maximum, so watches resume soon after an agent
-/// restart.
-const PAUSE: Duration = Duration::from_secs(1);
-const MAX_BACKOFF: Duration = Duration::from_secs(2);
+/// The maximum is small, so that watches resume soon after an agent's restart.
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(2));
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let args = &call.args;
@@ -162,11 +163,11 @@ impl WatchLoop<'_> {
     fn follow(&mut self, first: WatchedAnswer) -> CommandResult {
         let mut seen = first;
         self.hand_over(&seen)?;
-        let mut failures: u32 = 0;
+        let mut backoff = BACKOFF;
         loop {
             match self.look(seen.index) {
                 Ok(next) => {
-                    failures = 0;
+                    backoff.reset();
                     if next.body != seen.body {
                         self.hand_over(&next)?;
                     }
@@ -180,8 +181,7 @@ impl WatchLoop<'_> {
                     };
                 }
                 Err(error) => {
-                    failures = failures.saturating_add(1);
-                    let pause = (PAUSE * failures).min(MAX_BACKOFF);
+                    let pause = backoff.next_delay(Tokio::random());
                     self.call.env.pause(pause, &error).map_err(|_| error)?;
                 }
             }
