@@ -39,6 +39,18 @@ impl DueWrites {
         self.len() == 0
     }
 
+    /// Those of its rows that `other` has too.
+    pub fn shared_with(&self, other: &DueWrites) -> DueWrites {
+        let mut services = self.services.clone();
+        services.retain(|id, _| other.services.contains_key(id));
+
+        DueWrites {
+            node: self.node && other.node,
+            services,
+            checks: &self.checks & &other.checks,
+        }
+    }
+
     /// Adds all of `other`.
     pub fn merge(&mut self, other: DueWrites) {
         self.node |= other.node;

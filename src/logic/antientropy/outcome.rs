@@ -165,8 +165,12 @@ impl AntiEntropy {
     fn lost(&mut self, now: Instant, sent: Vec<WritePart>) {
         // Everything else would fail the same way: hold it all back instead of letting each write time out.
         let again = self.again(sent);
-        self.held.merge(again);
         let due = std::mem::take(&mut self.due);
+
+        // Except a row that has changed meanwhile: the lost write may still arrive, and only a newer one fences it off.
+        self.due = due.shared_with(&again);
+
+        self.held.merge(again);
         self.held.merge(due);
         self.pace.retry(now, &mut self.rng);
     }

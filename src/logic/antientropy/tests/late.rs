@@ -54,6 +54,24 @@ fn a_full_sync_forgets_no_change_that_waits_behind_a_write() {
 }
 
 #[test]
+fn a_status_that_waits_behind_a_lost_write_is_tried_at_once() {
+    let mut world = passing();
+    world.servers = Servers::Hang;
+    world.set("c1", Critical, "no");
+    world.set("c1", Passing, "ok");
+    let write = world.write_ids()[0];
+    let (order, command) = orders(&world).remove(0);
+
+    world.servers = Servers::Answer;
+    let outcome = WriteOutcome::Unknown;
+    world.input(SyncInput::Written { write, outcome });
+
+    let late = world.catalog.take(&order, &command);
+    assert_eq!(late, WriteOutcome::Superseded { life: 1 });
+    assert_eq!(world.catalog, world.wanted());
+}
+
+#[test]
 fn a_status_that_was_given_up_does_not_come_after_a_newer_one() {
     let mut world = passing();
     let (order, command) = cut_off(&mut world, |world| world.set("c1", Critical, "no"));
