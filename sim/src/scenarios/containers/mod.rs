@@ -166,6 +166,11 @@ fn change(engine: &Engine, rng: &mut Prng) {
 }
 
 fn container(id: &str, state: Value, rng: &mut Prng) -> Value {
+    let name = format!("/c{}-{}", &id[62..], rng.below(2));
+    let port = 8000 + rng.below(3);
+
+    // Docker never changes a container's configuration, and its list does not show it. So it follows from the name.
+    let rng = &mut Prng::new(world::with(|w| w.seed), &name, 0);
     let zone = format!("ZONE={}", &id[62..]);
     let variables = VARIABLES
         .iter()
@@ -178,11 +183,11 @@ fn container(id: &str, state: Value, rng: &mut Prng) -> Value {
     let mode = *rng.pick(&["default", "default", "default", "host", "back", "none"]);
     let mut container = json!({
         "Id": id,
-        "Name": format!("/c{}-{}", &id[62..], rng.below(2)),
+        "Name": name,
         "State": state,
         "Config": {"Image": "web", "Env": variables, "Labels": null, "ExposedPorts": {"80/tcp": {}}},
         "HostConfig": {"NetworkMode": mode},
-        "NetworkSettings": {"Ports": {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": (8000 + rng.below(3)).to_string()}]}},
+        "NetworkSettings": {"Ports": {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": port.to_string()}]}},
     });
     if mode == "back" {
         container["NetworkSettings"]["Networks"] = json!({"back": {"IPAddress": "172.18.0.2"}});
