@@ -240,7 +240,8 @@ fn a_restore_on_another_cluster_tells_every_client_that_is_connected() {
     catalog_is_of_this_cluster(&cluster, &of_agent, &of_ext);
 }
 
-/// Restored nodes that share a name with this cluster's are replaced; external nodes and their locks stay.
+/// Restored nodes that share a name with this cluster's get its IDs. Their locks stay, as do external nodes
+/// and theirs.
 fn catalog_is_of_this_cluster(cluster: &Cluster, of_agent: &str, of_ext: &str) {
     let client = &cluster.client;
     for agent in cluster.everyone() {
@@ -264,12 +265,7 @@ fn catalog_is_of_this_cluster(cluster: &Cluster, of_agent: &str, of_ext: &str) {
             .as_str()
             .map(str::to_owned)
     };
-    eventually(
-        "a machine that is not here holds nothing",
-        LONG,
-        || holder("locks/of-agent").is_none(),
-        || cluster.said(),
-    );
+    assert_eq!(holder("locks/of-agent").as_deref(), Some(of_agent));
     assert_eq!(holder("locks/of-ext").as_deref(), Some(of_ext));
     let renew = |session: &str| {
         client
@@ -277,7 +273,7 @@ fn catalog_is_of_this_cluster(cluster: &Cluster, of_agent: &str, of_ext: &str) {
             .expect("an answer")
             .status
     };
-    assert_eq!((renew(of_ext), renew(of_agent)), (200, 404));
+    assert_eq!((renew(of_ext), renew(of_agent)), (200, 200));
     assert!(
         client
             .json("/v1/catalog/node/ext")
