@@ -18,6 +18,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const CREDENTIALS_VERSION: u8 = 1;
 
 const RAFT_METHODS: Range<Method> = Method(1)..Method(100);
+/// Those of them by which a server campaigns or leads.
+const LEADER_METHODS: Range<Method> = Method(1)..Method(6);
 
 /// The cluster that an agent belongs to.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -214,14 +216,17 @@ impl ClusterGuard {
             return Ok(());
         }
 
-        Err(self.reported(
-            IncidentKind::MissedRecovery,
-            GuardRefusal::Epoch {
-                server: sender.name.clone(),
-                epoch: cluster.epoch,
-                newest,
-            },
-        ))
+        let refusal = GuardRefusal::Epoch {
+            server: sender.name.clone(),
+            epoch: cluster.epoch,
+            newest,
+        };
+
+        // A new server compares its first snapshot with its peers a moment before it notices that snapshot's epoch.
+        if !LEADER_METHODS.contains(&method) {
+            return Err(refusal);
+        }
+        Err(self.reported(IncidentKind::MissedRecovery, refusal))
     }
 
     fn reported(&self, kind: IncidentKind, refusal: GuardRefusal) -> GuardRefusal {
@@ -291,6 +296,18 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn only_an_attempt_to_lead_is_reported_as_a_missed_recovery() {
+        let behind = guard(Some(7), 0);
+        behind.witness(peer(2, Some(7), 1).cluster);
+
+        assert!(behind.check_outgoing(LEADER_METHODS.end).is_err());
+        assert_eq!(behind.incidents().reports(), []);
+
+        assert!(behind.check_outgoing(VOTE).is_err());
+        assert_eq!(behind.incidents().reports()[0].code, "missed-recovery");
     }
 
     #[test]
