@@ -45,6 +45,9 @@ incident_kinds! {
     ForeignCluster "foreign-cluster":
         "refused an agent of another cluster",
         "Correct that agent's join addresses, and give each cluster its own gossip key.";
+    DatacenterRefused "datacenter-refused":
+        "refused a server whose datacenter name belongs to another cluster in the WAN pool",
+        "If that datacenter was rebuilt, remove its old servers with 'muster force-leave -wan -prune'. Otherwise rename one of the two.";
     ClusterChanged "cluster-changed":
         "moved to another cluster",
         "If the servers were not rebuilt on purpose, correct this agent's retry_join.";

@@ -334,9 +334,8 @@ impl<R: Runtime> Driver<R> {
         let kind = match conflict {
             IdentityConflict::Cluster { .. } => IncidentKind::ForeignCluster,
             IdentityConflict::Cloned { .. } => IncidentKind::CloneRefused,
-            IdentityConflict::Name { .. }
-            | IdentityConflict::Datacenter { .. }
-            | IdentityConflict::Id { .. } => {
+            IdentityConflict::Datacenter { .. } => IncidentKind::DatacenterRefused,
+            IdentityConflict::Name { .. } | IdentityConflict::Id { .. } => {
                 return tracing::warn!(%conflict, "gossip: member rejected");
             }
         };
