@@ -47,8 +47,7 @@ impl Incidents {
     /// Records an incident that is over.
     pub(crate) fn record(&self, kind: IncidentKind, detail: impl Display) {
         let now = (self.0.now)();
-        let mut detail = detail.to_string();
-        detail.truncate(detail.floor_char_boundary(MAX_DETAIL_BYTES));
+        let detail = bounded(detail);
 
         let mut rows = self.rows();
         let row = rows.entry(kind).or_default();
@@ -74,12 +73,20 @@ impl Incidents {
         }
     }
 
-    /// Records an incident that lasts until it is closed. While it lasts, it is not counted again.
+    /// Records an incident that lasts until it is closed. While it lasts, only its detail is updated.
     pub(crate) fn open(&self, kind: IncidentKind, detail: impl Display) {
-        let was_open = std::mem::replace(&mut self.rows().entry(kind).or_default().is_open, true);
-        if !was_open {
-            self.record(kind, detail);
+        let detail = bounded(detail);
+
+        let mut rows = self.rows();
+        let row = rows.entry(kind).or_default();
+        if row.is_open {
+            row.detail = detail;
+            return;
         }
+        row.is_open = true;
+        drop(rows);
+
+        self.record(kind, detail);
     }
 
     /// Ends an incident. Returns whether one was open.
@@ -112,6 +119,12 @@ impl Incidents {
     fn rows(&self) -> MutexGuard<'_, BTreeMap<IncidentKind, IncidentRow>> {
         self.0.rows.lock().expect("no panic while held")
     }
+}
+
+fn bounded(detail: impl Display) -> String {
+    let mut detail = detail.to_string();
+    detail.truncate(detail.floor_char_boundary(MAX_DETAIL_BYTES));
+    detail
 }
 
 impl fmt::Debug for Incidents {

@@ -116,7 +116,10 @@ impl<R: Runtime> LeaderDuties<R> {
             .take(MAX_NAMED)
             .map(|member| format!("{} at {}", member.name(), member.addr()))
             .collect();
-        let detail = format!("{}, and perhaps others", named.join(", "));
+        let mut detail = named.join(", ");
+        if blocked.len() > MAX_NAMED {
+            detail += &format!(", and {} more", blocked.len() - MAX_NAMED);
+        }
         incidents.open(IncidentKind::GossipBlocked, detail);
     }
 
