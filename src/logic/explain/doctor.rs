@@ -352,8 +352,8 @@ impl Inquiry {
         };
 
         let summary = format!(
-            "The state takes {} MiB, {percent} % of its memory budget. {consequence}",
-            budget.used_bytes >> 20
+            "The state takes {:.1} MiB, {percent} % of its memory budget. {consequence}",
+            budget.used_bytes as f64 / f64::from(1 << 20)
         );
         self.add(severity, "state-budget", summary).advise(
             "Delete what 'muster operator usage state' shows, or give the servers more memory and set limits.state_max_bytes.",

@@ -178,7 +178,7 @@ fn report_torn_end(recovered: &Recovered) {
         offset = end.offset,
         entries,
         last = recovered.live.last().map_or(0, |last| last.index),
-        "truncating a torn write at the end of the write-ahead log; it had not been acknowledged"
+        "truncating a torn write at the end of the write-ahead log"
     );
 }
 
