@@ -1,6 +1,6 @@
 //! Faults of a host: its clock, disk, ports and certificates.
 
-use super::{lone, shows};
+use super::{has_free_disk, lone, shows};
 use crate::process::hosts::Host;
 use crate::process::{Agent, Site, muster, text};
 use crate::skip::{has, has_namespaces, has_programs};
@@ -137,7 +137,7 @@ fn a_nearly_full_disk_is_named() {
 
 #[test]
 fn open_ports_are_named_unless_they_are_protected() {
-    if !has_namespaces() {
+    if !has_namespaces() || !has_free_disk() {
         return;
     }
     let (site, hosts) = (

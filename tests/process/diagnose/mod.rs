@@ -8,6 +8,7 @@ mod services;
 mod terminal;
 
 use super::{Agent, LONG, Site, eventually};
+use crate::skip::skip;
 use serde_json::{Value, json};
 use std::cell::RefCell;
 
@@ -17,6 +18,16 @@ fn lone(site: &Site, flags: &[&str]) -> Agent {
         .started();
     server.says("explain service consul", &["1 is served"]);
     server
+}
+
+/// `doctor` reports a disk with less than 10 % free, so a test that counts its findings needs more.
+fn has_free_disk() -> bool {
+    let disk = rustix::fs::statvfs(env!("CARGO_TARGET_TMPDIR")).expect("the directory exists");
+    let has_enough = disk.f_bavail * 100 / disk.f_blocks > 10;
+    if !has_enough {
+        skip("the disk of the target directory is nearly full");
+    }
+    has_enough
 }
 
 /// Waits until `printed` has all `parts` in this order, and returns it.

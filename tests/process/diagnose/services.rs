@@ -1,12 +1,15 @@
 //! Faults of instances, nodes, names and locks.
 
-use super::lone;
+use super::{has_free_disk, lone};
 use crate::process::Site;
 use crate::process::cluster::Cluster;
 use serde_json::{Value, json};
 
 #[test]
 fn each_hidden_instance_is_named_with_its_cause() {
+    if !has_free_disk() {
+        return;
+    }
     let mut cluster = Cluster::formed("explain-instances");
     let (asked, client) = (&cluster.servers[0], &cluster.client);
     asked.runs("web-1", &asked.healthy_check());
@@ -88,6 +91,9 @@ fn each_hidden_instance_is_named_with_its_cause() {
 
 #[test]
 fn missing_silent_warning_and_flapping_checks_are_told_apart() {
+    if !has_free_disk() {
+        return;
+    }
     let site = Site::new("explain-checks");
     let agent = lone(&site, &["-hcl=dns_config { only_passing = true }"]);
     agent.runs("bare-1", &Value::Null);
