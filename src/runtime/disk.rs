@@ -60,6 +60,11 @@ pub trait DiskFile: Send + Sync + 'static {
     fn read_at(&self, offset: u64, buf: &mut [u8]) -> io::Result<()>;
     /// Writes all of `bytes` at `offset`, growing the file as needed. Not durable yet.
     fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()>;
+    /// [`write_at`](Self::write_at) for the records of Raft's log, which are on the path of every write.
+    #[doc(hidden)]
+    fn write_log_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.write_at(offset, bytes)
+    }
     /// Sets the file's length to `size` and reserves the space, so that writes within it do not fail on a full disk.
     /// New bytes read as zeros.
     fn allocate(&self, size: u64) -> io::Result<()>;

@@ -458,6 +458,10 @@ impl DiskFile for Arc<File> {
         may_block(|| self.write_all_at(bytes, offset))
     }
 
+    fn write_log_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        blocking::rarely_blocks(|| self.write_all_at(bytes, offset))
+    }
+
     fn allocate(&self, size: u64) -> io::Result<()> {
         let allocate = || rustix::fs::fallocate(&**self, FallocateFlags::empty(), 0, size);
         may_block(|| match rustix::io::retry_on_intr(allocate) {

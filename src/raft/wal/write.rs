@@ -315,7 +315,7 @@ impl<R: Runtime, D: Disk> Wal<R, D> {
         let active = self.active.clone();
         let refused_syncs = self.shared.refused_syncs.load(Ordering::Acquire);
         self.with_space("writing", &active, || {
-            active.file.write_at(offset, &self.buffer)
+            active.file.write_log_at(offset, &self.buffer)
         })
         .await?;
         Ok(refused_syncs)
