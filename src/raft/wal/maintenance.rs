@@ -43,7 +43,7 @@ pub(in crate::raft) enum Retirement {
 impl<R: Runtime> WalStorage<R> {
     pub(crate) fn handle(&self) -> WalHandle<R> {
         WalHandle {
-            writer: Arc::downgrade(&self.wal),
+            writer: Arc::downgrade(&self.wal.0),
             reader: self.reader.clone(),
         }
     }

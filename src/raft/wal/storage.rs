@@ -22,6 +22,7 @@ use openraft::{OptionalSend, RaftLogReader};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, Range, RangeBounds};
+use std::panic::AssertUnwindSafe;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -39,8 +40,8 @@ const PATCH_POLL: Duration = Duration::from_millis(200);
 
 /// openraft's log storage on a [`Wal`]. The newest entries are read from memory, decoded.
 pub struct WalStorage<R: Runtime, D: Disk = <R as Runtime>::Disk> {
-    /// Shared with the scrub, which locks it only for a moment.
-    pub(super) wal: Arc<tokio::sync::Mutex<Wal<R, D>>>,
+    /// Shared with the scrub, which locks it only for a moment. The wrapper keeps this public type `UnwindSafe`.
+    pub(super) wal: AssertUnwindSafe<Arc<tokio::sync::Mutex<Wal<R, D>>>>,
     pub(super) reader: WalReader<R, D>,
 }
 
@@ -70,7 +71,7 @@ impl<R: Runtime, D: Disk> WalStorage<R, D> {
             patches: Arc::default(),
         };
         WalStorage {
-            wal: Arc::new(wal.into()),
+            wal: AssertUnwindSafe(Arc::new(wal.into())),
             reader,
         }
     }
