@@ -57,6 +57,12 @@ impl SyncThread {
 
 impl FileSyncer<Arc<File>> for ThreadSyncer {
     async fn sync(&mut self, file: &Arc<File>) -> io::Result<()> {
+        // Virtual time waits for the blocking pool, but would run ahead of this thread.
+        #[cfg(test)]
+        if super::virtual_time::is_on() {
+            return file.sync().await;
+        }
+
         // Taken out during the call, so that after a cancellation its late reply is not mistaken for the next one's.
         let Ok(mut thread) = self.0.take().map_or_else(SyncThread::start, Ok) else {
             return file.sync().await;
@@ -70,11 +76,25 @@ impl FileSyncer<Arc<File>> for ThreadSyncer {
 #[cfg(test)]
 mod tests {
     use super::{Errno, ThreadSyncer};
-    use crate::runtime::tokio::Tokio;
-    use crate::runtime::{FileSyncer, Runtime};
+    use crate::runtime::tokio::{Tokio, virtual_time};
+    use crate::runtime::{FileSyncer, Runtime, timeout};
     use futures_util::FutureExt;
     use std::fs::File;
     use std::sync::Arc;
+    use std::time::Duration;
+
+    #[test]
+    fn virtual_time_stands_still_during_a_sync() {
+        let file = Arc::new(File::open(std::env::temp_dir()).unwrap());
+
+        virtual_time::block_on(async {
+            let mut syncer = ThreadSyncer::default();
+            for _ in 0..200 {
+                let synced = timeout::<Tokio, _>(Duration::from_millis(1), syncer.sync(&file));
+                synced.await.expect("no time passes").unwrap();
+            }
+        });
+    }
 
     #[test]
     fn each_sync_gets_its_own_outcome_also_after_one_was_given_up() {
