@@ -109,14 +109,14 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
+    fn knows_server_with_log(&self) -> bool {
+        let members = self.lan().members();
+        members.iter().any(|member| member.profile.may_hold_log())
+    }
+
     /// Lets the bootstrap go ahead, unless the join has found a cluster and has not got in yet.
     fn note_join_tried(&self, joined: &Result<usize, JoinRefused>) {
-        let knows_its_servers = self
-            .lan()
-            .members()
-            .iter()
-            .any(|member| member.profile.may_hold_log());
-        let is_outside = self.lan().cluster().is_some() && !knows_its_servers;
+        let is_outside = self.lan().cluster().is_some() && !self.knows_server_with_log();
         let waits_for_name = joined
             .as_ref()
             .is_err_and(|why| why.1 == JoinObstacle::NameConflict);
@@ -359,9 +359,13 @@ impl<R: Runtime> Agent<R> {
         if_planted!("stranded-client" => return);
         let longest = self.config().retry_interval.max(FIRST_RETRY);
         let is_stranded = || {
-            self.lan().local().status == MemberStatus::Alive
-                && !self.has_live_server()
-                && self.router().directory().answering().is_none()
+            let is_alone =
+                !self.has_live_server() && self.router().directory().answering().is_none();
+
+            // A join that reached only other empty servers has succeeded, while the cluster may be elsewhere.
+            let awaits_cluster = self.raft().is_some() && !self.knows_server_with_log();
+
+            self.lan().local().status == MemberStatus::Alive && (is_alone || awaits_cluster)
         };
         let mut backoff = Backoff::new(STRANDED_POLL, longest);
 
@@ -375,7 +379,7 @@ impl<R: Runtime> Agent<R> {
                 let reached = self.join_entries(PoolKind::Lan, entries).await;
                 tracing::info!(
                     ?reached,
-                    "no live server is in the pool: tried the join addresses again"
+                    "no live server of a cluster is in the pool: tried the join addresses again"
                 );
             } else {
                 backoff.reset();

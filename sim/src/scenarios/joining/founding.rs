@@ -16,8 +16,9 @@ use std::time::Duration;
 const EXPECTED: u64 = 3;
 /// The last server starts within this time.
 const STARTS: Duration = Duration::from_secs(8);
-/// How long some servers do not reach the others, from the first start.
-const CUT: Duration = Duration::from_secs(12);
+/// How long some servers do not reach the others, from the first start. It outlasts the last server's first join
+/// attempt, which takes up to 10 s, because no server bootstraps before that has ended.
+const CUT: Duration = Duration::from_secs(22);
 /// Time to form after the partition: joins are retried every second, a dead link must be noticed and retried, and a new
 /// server stabilizes for 10 s.
 const TIMEOUT: Duration = Duration::from_secs(60);
