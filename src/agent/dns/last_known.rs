@@ -97,6 +97,14 @@ impl LastAnswer {
         }
     }
 
+    /// Drops the answer of a query that a server has denied.
+    pub(super) fn forget(&mut self, query: &Query) {
+        self.missed = None;
+        if let Some((learned, _)) = self.answers.remove(query) {
+            self.by_age.remove(&(learned, query.clone()));
+        }
+    }
+
     /// The cached answer and its time.
     pub(super) fn recall(&self, query: &Query) -> Option<(Instant, Arc<Answer>)> {
         self.answers.get(query).cloned()
@@ -144,6 +152,17 @@ mod tests {
             HeldAction::Ask,
             "one answered"
         );
+    }
+
+    #[test]
+    fn a_denial_drops_the_answer_and_shows_that_servers_answer() {
+        let mut held = LastAnswer::default();
+        held.learn(Instant::ZERO, &query(1), &answer(1));
+        held.miss(Instant::ZERO);
+
+        held.forget(&query(1));
+        assert!(held.recall(&query(1)).is_none() && held.by_age.is_empty());
+        assert_eq!(held.turn(Instant::ZERO), HeldAction::Ask);
     }
 
     #[test]

@@ -4,6 +4,7 @@ use super::Dns;
 use super::last_known::HeldAction;
 use super::settings::Freshness;
 use crate::agent::node::subscriptions::LocalAnswer;
+use crate::agent::wire::Refusal;
 use crate::config::AgentTokenKind;
 use crate::logic::local::OwnVerdicts;
 use crate::logic::query::{Answer, Execution, Query, ReadOptions};
@@ -118,17 +119,16 @@ impl<R: Runtime> Dns<R> {
             });
         }
         let Some(held) = self.recall(query, freshness) else {
-            return timeout::<R, _>(MAX_LOOKUP_TIME, self.ask(query, freshness))
-                .await
-                .ok()
-                .flatten();
+            let asked = timeout::<R, _>(MAX_LOOKUP_TIME, self.ask(query, freshness)).await;
+            return asked.ok()?.ok();
         };
         let turn = self.shared.held().turn(R::boot_time());
         match turn {
             HeldAction::Ask => {
                 match timeout::<R, _>(FRESH_ANSWER_TIMEOUT, self.ask(query, freshness)).await {
-                    Ok(Some(looked)) => Some(looked),
-                    Ok(None) | Err(_) => {
+                    Ok(Ok(looked)) => Some(looked),
+                    Ok(Err(refusal)) if refusal.is_denial() => None,
+                    Ok(Err(_)) | Err(_) => {
                         self.shared.held().miss(R::boot_time());
                         Some(held)
                     }
@@ -148,7 +148,7 @@ impl<R: Runtime> Dns<R> {
     }
 
     /// Asks the servers, for up to the hold timeout.
-    async fn ask(&self, query: &Query, freshness: &Freshness) -> Option<CatalogAnswer> {
+    async fn ask(&self, query: &Query, freshness: &Freshness) -> Result<CatalogAnswer, Refusal> {
         match self
             .subscriptions
             .read_for_client(
@@ -172,15 +172,20 @@ impl<R: Runtime> Dns<R> {
                         .held()
                         .learn(R::boot_time(), &whoever_asks(query), &answer);
                 }
-                Some(CatalogAnswer {
+                Ok(CatalogAnswer {
                     answer,
                     age,
                     origin: AnswerOrigin::Learned,
                 })
             }
+            // A prepared query may have a token of its own. Its denial is an answer, and no outage.
+            Err(refusal) if refusal.is_denial() => {
+                self.shared.held().forget(&whoever_asks(query));
+                Err(refusal)
+            }
             Err(refusal) => {
                 tracing::debug!(?refusal, "dns: no server answers");
-                None
+                Err(refusal)
             }
         }
     }
