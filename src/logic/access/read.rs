@@ -107,11 +107,16 @@ impl RestrictedRead<'_> {
             | Query::AtAddress { .. }
             | Query::WholeCatalog
             | Query::NodeBelow { .. }
-            | Query::Coordinates { .. }
             | Query::Session { .. }
             | Query::Sessions
             | Query::SessionsOfNode { .. }
             | Query::PreparedQueries { id: None } => self.dated(self.filtered(query)),
+            // Respelling a node's name may hide its coordinate, which does not change the table of coordinates.
+            Query::Coordinates { .. } => {
+                let mut answer = self.dated(self.filtered(query));
+                answer.marks = answer.marks.at_least(state.nodes().index());
+                answer
+            }
             Query::Browse(browse) => self.page(browse)?,
             Query::ViewOf { view, .. } => self.answer(&view.query())?,
             Query::AutopilotConfiguration | Query::Usage => rights

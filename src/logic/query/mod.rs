@@ -321,7 +321,9 @@ impl Query {
             Query::Session { .. } | Query::Sessions | Query::SessionsOfNode { .. } => {
                 vec![Topic::Table(Table::Sessions)]
             }
-            Query::Coordinates { .. } => vec![Topic::Table(Table::Coordinates)],
+            Query::Coordinates { .. } => {
+                [Table::Coordinates, Table::Nodes].map(Topic::Table).into()
+            }
             Query::KvChanges { prefix, .. } => vec![Topic::KeyPrefix(prefix.clone())],
             Query::KvAt { .. } | Query::KvListAt { .. } | Query::KvHistory { .. } => Vec::new(),
             Query::NodeBelow { .. } => vec![Topic::Table(Table::Nodes)],
