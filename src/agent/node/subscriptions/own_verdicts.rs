@@ -26,14 +26,24 @@ impl<R: Runtime> Subscriptions<R> {
     /// Publishes the verdicts of `local` for as long as the catalog may lack them.
     pub(crate) async fn watch_for_outages(&self, local: &LocalAgent<R>) {
         let mut was_behind = false;
+        let mut writes_begun = 0;
+
         loop {
             sleep::<R>(LOOK_INTERVAL).await;
             let lacks_leader = self.lacks_leader();
             self.router.notice_leader(!lacks_leader);
             // When the leader is back, a failed instance must not reappear before the catalog is synced.
             let is_behind = lacks_leader || local.has_unwritten_changes();
+
+            // A busy agent may have a write in flight at each look, and yet finish each one at once.
+            let sync = local.sync_status();
+            let has_old_write = sync.writes - (sync.under_way as u64) < writes_begun;
+            let is_stuck = lacks_leader || sync.waiting > 0 || has_old_write;
+            writes_begun = sync.writes;
+
             self.own_verdicts.send_if_modified(|verdicts| {
                 match (is_behind, was_behind, &*verdicts) {
+                    (_, _, None) if !is_stuck => false,
                     (false, false, _) => verdicts.take().is_some(),
                     (_, _, Some(known)) if known.agrees_with(&local.view()) => false,
                     (true, true, _) | (_, _, Some(_)) => {
