@@ -634,6 +634,39 @@ impl Gossip {
         }
     }
 
+    /// Repeats the suspicions that only this member holds, and leaves time to refute them.
+    ///
+    /// Others have lost contact with this member, so they may never have heard them. Once it is alive again they would
+    /// believe its verdict.
+    pub(super) fn repeat_own_suspicions(&mut self, now: Instant) {
+        let tuning = &self.setup.tuning;
+        let members = self.table.alive_count();
+        let earliest = now + shortest(tuning.suspicion_mult, members, tuning.probe_interval);
+        let own_name = self.setup.name.clone();
+
+        for (deadline, id) in self.suspicions.clone() {
+            let slot = &self.table[id];
+            let mut suspicion = slot.suspicion.clone().expect("a filed suspicion runs");
+            if suspicion.accusers() != std::slice::from_ref(&own_name) {
+                continue;
+            }
+
+            let claim = Claim {
+                kind: ClaimKind::Suspect,
+                about: slot.profile.name.clone(),
+                incarnation: slot.incarnation,
+                by: own_name.clone(),
+            };
+            suspicion.postpone(now, earliest.max(deadline).since(deadline));
+
+            self.unfile(id);
+            self.suspicions.insert((suspicion.deadline(), id));
+            self.table
+                .change(id, |n| n, |slot| slot.suspicion = Some(suspicion));
+            self.broadcast_claim(now, claim);
+        }
+    }
+
     pub(super) fn unfile(&mut self, id: SlotId) {
         if let Some(suspicion) = &self.table[id].suspicion {
             self.suspicions.remove(&(suspicion.deadline(), id));

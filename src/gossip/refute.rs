@@ -24,7 +24,10 @@ impl Gossip {
         }
         if claim.incarnation >= self.table.own().incarnation {
             match claim.kind {
-                ClaimKind::Suspect | ClaimKind::Failed => self.awareness.worsen(1),
+                ClaimKind::Suspect | ClaimKind::Failed => {
+                    self.awareness.worsen(1);
+                    self.repeat_own_suspicions(now);
+                }
                 ClaimKind::Leaving | ClaimKind::Left | ClaimKind::Pruned => {}
             }
             self.refute(now, claim.incarnation);

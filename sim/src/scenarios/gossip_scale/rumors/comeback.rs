@@ -1,8 +1,8 @@
 //! G4: a live, reachable member is not declared dead on the report of one that was partitioned.
 
 use super::{ABSENT, SECOND, SUBJECT, deliver, is_failed, overhear, wait, with_missed_return};
-use crate::scenarios::gossip_scale::world::{GossipWorld, name_of};
-use muster::gossip::Doubt;
+use crate::scenarios::gossip_scale::world::{GossipWorld, addr_of, name_of};
+use muster::gossip::{Doubt, EventKind, GossipInput};
 
 fn is_suspected(world: &GossipWorld, options: usize, member: usize) -> bool {
     world
@@ -57,4 +57,31 @@ pub(super) fn word_of_a_suspect(seed: u64) -> Result<(), String> {
     } else {
         Ok(())
     }
+}
+
+pub(super) fn unheard_suspicions(seed: u64) -> Result<(), String> {
+    // A suspicion that nobody confirms lasts 24 s.
+    for seconds in 20..25 {
+        let mut world = GossipWorld::formed(seed, 6);
+        world.link.groups[ABSENT] = 1;
+        world.run_for(seconds * SECOND);
+
+        world.link.groups[ABSENT] = 0;
+        let addrs = vec![addr_of(2)];
+        world.input(ABSENT, GossipInput::Join { ticket: 1, addrs });
+        world.run_for(30 * SECOND);
+
+        let false_death = world.noticed.iter().find(|noticed| {
+            noticed.event.kind == EventKind::Failed
+                && noticed.by != ABSENT
+                && *noticed.event.member.name() != name_of(ABSENT)
+        });
+        if let Some(death) = false_death {
+            let name = death.event.member.name();
+            return Err(format!(
+                "{name} was declared dead by a member that returned after {seconds} s"
+            ));
+        }
+    }
+    Ok(())
 }
