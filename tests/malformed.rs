@@ -6,6 +6,7 @@ mod targets;
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
+use std::collections::BTreeSet;
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
@@ -154,30 +155,22 @@ const TARGETS: &[Target] = &[
 const MAX_INPUT_BYTES: usize = 8192;
 
 impl Target {
-    fn folder(&self) -> PathBuf {
-        PathBuf::from(env!("CARGO_MANIFEST_DIR"))
-            .join("fuzz/corpus")
-            .join(self.name)
+    /// The corpus has one input a line, in hexadecimal.
+    fn corpus_path(&self) -> PathBuf {
+        PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("fuzz/corpus/{}.hex", self.name))
     }
 
-    /// The committed inputs, by name.
+    /// The committed inputs, each with its file and line.
     fn corpus(&self) -> Vec<(String, Vec<u8>)> {
-        let entries = fs::read_dir(self.folder())
-            .unwrap_or_else(|e| panic!("{}: {e}", self.folder().display()));
-        let mut files: Vec<PathBuf> = entries
-            .map(|e| e.expect("a readable folder").path())
-            .filter(|p| p.is_file())
-            .collect();
-        files.sort();
-        files
-            .iter()
-            .map(|file| {
-                (
-                    file.display().to_string(),
-                    fs::read(file).expect("a readable file"),
-                )
-            })
-            .collect()
+        let path = self.corpus_path();
+        let text = fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
+
+        let input = |(number, line): (usize, &str)| {
+            let place = format!("{}:{number}", path.display());
+            let bytes = from_hex(line).unwrap_or_else(|| panic!("{place} is not hexadecimal"));
+            (place, bytes)
+        };
+        (1..).zip(text.lines()).map(input).collect()
     }
 
     /// Runs one input; the panic reports which it was, so that it can be put into the corpus.
@@ -213,6 +206,11 @@ impl Target {
             self.try_one(&format!("noise {round}"), &noise);
         }
     }
+}
+
+fn from_hex(text: &str) -> Option<Vec<u8>> {
+    let byte = |at: usize| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
+    (0..text.len()).step_by(2).map(byte).collect()
 }
 
 fn below(draws: &mut ChaCha8Rng, bound: usize) -> usize {
@@ -254,11 +252,7 @@ fn changed(draws: &mut ChaCha8Rng, start: &[u8], other: &[u8]) -> Vec<u8> {
 }
 
 fn hex(bytes: &[u8]) -> String {
-    bytes
-        .iter()
-        .take(2048)
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn target(name: &str) -> &'static Target {
@@ -396,10 +390,12 @@ fn every_target_of_the_fuzzer_is_replayed() {
 #[ignore = "writes into fuzz/corpus"]
 fn write_the_seeds() {
     for target in TARGETS {
-        fs::create_dir_all(target.folder()).expect("a folder");
-        for (name, input) in (target.seeds)() {
-            fs::write(target.folder().join(name), input).expect("written");
-        }
+        let known = fs::read_to_string(target.corpus_path()).unwrap_or_default();
+        let mut lines: BTreeSet<String> = known.lines().map(|it| format!("{it}\n")).collect();
+
+        let seeds = (target.seeds)().into_iter();
+        lines.extend(seeds.map(|(_, input)| format!("{}\n", hex(&input))));
+        fs::write(target.corpus_path(), String::from_iter(lines)).expect("written");
     }
 }
 
