@@ -7,6 +7,10 @@
 //! The simulator keeps tables of both kinds of names, and a test there finds any that are missing.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// How long a task waits at a point where a fault is about to strike.
+pub(crate) const TRAP_PAUSE: Duration = Duration::from_micros(1);
 
 /// The switches of a run, and their counters.
 #[derive(Debug, Default)]
@@ -21,6 +25,8 @@ pub struct RunSwitches {
     pub queries: Option<BTreeSet<Vec<u8>>>,
     /// Whether [`audit`] runs its checks.
     pub audits: bool,
+    /// Called at each coverage point that is reached. It returns whether a fault is about to strike there.
+    pub trap: Option<fn(&'static str) -> bool>,
     /// Call counts of the hooks that fire only periodically.
     passes: BTreeMap<&'static str, u64>,
 }
@@ -105,13 +111,25 @@ pub fn takes_rare_turn(name: &'static str, every: u64) -> bool {
     )
 }
 
-/// Counts a coverage point as reached if `is_so`, and returns that.
+/// Counts a coverage point as reached if `is_so`, and returns that. It is a "sometimes" assertion: the simulator
+/// requires that some run reaches it. A plan can aim a fault at it, which strikes when the task next waits.
 #[inline]
 pub fn reached(name: &'static str, is_so: bool) -> bool {
     if is_so {
-        switches(|run| *run.reached.entry(name).or_default() += 1);
+        springs_trap(name);
     }
     is_so
+}
+
+/// Like [`reached`], for a window that would close before the task waits. If it returns true, the caller sleeps for
+/// [`TRAP_PAUSE`], so that the fault strikes first.
+#[inline]
+pub(crate) fn springs_trap(name: &'static str) -> bool {
+    let trap = switches(|run| {
+        *run.reached.entry(name).or_default() += 1;
+        run.trap
+    });
+    trap.is_some_and(|trap| trap(name))
 }
 
 /// Now and then runs `check`, which scans a state machine and panics if it is inconsistent.

@@ -1,5 +1,6 @@
 //! What a leader notes about followers that are not up to date: which log they still need, and why they do not get it.
 
+use crate::model::simulation::reached;
 use crate::model::{Index, Instant, NodeId};
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -47,6 +48,7 @@ impl CatchUps {
     pub(super) fn succeeded(&mut self, follower: NodeId) {
         let failure = self.failures.remove(&follower);
         if failure.is_some_and(|failure| failure.logged.is_some()) {
+            reached("resumed-replication", true);
             tracing::info!(server = %follower, "replication to a follower works again");
         }
     }

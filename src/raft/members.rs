@@ -9,7 +9,7 @@ use super::errors::{BootstrapError, ChangeError};
 use super::handle::{Raft, hint};
 use super::stats::PeerProgress;
 use super::types::{Server, Types};
-use crate::model::simulation::is_planted;
+use crate::model::simulation::{is_planted, reached};
 use crate::model::{Index, NodeId, VoterSets};
 use crate::runtime::{Runtime, timeout, watch};
 use openraft::ChangeMembers;
@@ -105,6 +105,8 @@ impl<R: Runtime> Raft<R> {
         if !configuration.voter_sets.is_joint() {
             return Ok(configuration.index);
         }
+        reached("inherited-change", true);
+
         // A leader without a vote would keep leading, whereas a removed one steps down.
         let outvoted = if configuration.voter_sets.newest().contains(&self.0.id) {
             Outvoted::Stay
@@ -186,6 +188,8 @@ impl<R: Runtime> Raft<R> {
             {
                 return Err(ChangeError::NotLeader { leader: None });
             }
+
+            reached("membership-change", true);
             raft.made(
                 raft.0
                     .core

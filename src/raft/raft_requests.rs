@@ -12,9 +12,10 @@ use super::wire::{
     VoteReply, VoteRequest,
 };
 use crate::model::IncidentKind;
+use crate::model::simulation::{TRAP_PAUSE, springs_trap};
 use crate::rpc::Method;
 use crate::runtime::panics::ChangeInProgress;
-use crate::runtime::{Runtime, is_no_room};
+use crate::runtime::{Runtime, is_no_room, sleep};
 use bytes::Bytes;
 use openraft::alias::SnapshotOf;
 use openraft::raft::AppendEntriesRequest;
@@ -147,6 +148,9 @@ impl<R: Runtime> Raft<R> {
             && let Some(observer) = &self.0.observer
         {
             observer.voted(term, candidate);
+        }
+        if reply.vote_granted && springs_trap("before-vote-reply") {
+            sleep::<R>(TRAP_PAUSE).await;
         }
         Ok(reply)
     }

@@ -132,6 +132,10 @@ impl<R: Runtime> StateMachine<R> {
                 if let Some(observer) = &self.observer {
                     observer.configured(index, membership.get_joint_config());
                 }
+                reached(
+                    "joint-configuration",
+                    membership.get_joint_config().len() > 1,
+                );
                 self.membership = StoredMembership::<R>::new(Some(entry.log_id), membership);
                 self.observed(term, index, None, Reply::Done)
             }
@@ -283,6 +287,8 @@ impl<R: Runtime> RaftStateMachine<Types<R>> for StateMachine<R> {
             sum,
             state: None,
         };
+
+        reached("snapshot-received", true);
         while let Err(e) = self
             .snapshots
             .adopt(&name, &file, meta.clone(), kept.clone())

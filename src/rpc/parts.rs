@@ -7,6 +7,7 @@
 
 use super::frame::{Frame, FrameError, FrameKind};
 use crate::model::Instant;
+use crate::model::simulation::reached;
 use bytes::{Bytes, BytesMut};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -105,7 +106,7 @@ impl PartSender {
         let length = (self.window / 4).clamp(MIN_WINDOW / 2, MAX_PART);
         // The receiver acknowledges a last chunk only if it has seen earlier ones.
         self.has_begun = first.body.len() > length || !self.has_begun;
-        let part = match self.has_begun {
+        let part = match reached("mid-frame", self.has_begun) {
             true => Frame::plain(
                 FrameKind::Part,
                 first.id,

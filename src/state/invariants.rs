@@ -34,6 +34,37 @@ impl State {
         self.check_timers();
     }
 
+    /// Checks that a snapshot restores this state. An error names the first table that differs.
+    #[cfg(feature = "simulation")]
+    pub fn check_round_trip(&self) -> Result<(), String> {
+        // The locks and timers of deleted rows are cleared later, and snapshots omit them.
+        let mut expected = self.clone();
+        expected.clear_detached(usize::MAX, &mut Default::default());
+
+        let restored = State::decode(&self.encode()).map_err(|error| error.to_string())?;
+        if restored == expected {
+            return Ok(());
+        }
+
+        let tables = [
+            ("keys", restored.kv == expected.kv),
+            ("nodes", restored.nodes == expected.nodes),
+            ("services", restored.services == expected.services),
+            ("checks", restored.checks == expected.checks),
+            ("check histories", restored.histories == expected.histories),
+            ("sessions", restored.sessions == expected.sessions),
+            ("timers", restored.timers == expected.timers),
+            ("coordinates", restored.coordinates == expected.coordinates),
+            ("prepared queries", restored.queries == expected.queries),
+            ("ACLs", restored.acl == expected.acl),
+            ("identities", restored.identity == expected.identity),
+            ("staged restores", restored.restoring == expected.restoring),
+        ];
+        let differing = tables.iter().find(|(_, is_equal)| !is_equal);
+        let table = differing.map_or("smaller tables", |(name, _)| name);
+        Err(format!("the {table} differ"))
+    }
+
     /// Instances, checks and sessions belong to existing nodes.
     fn check_owners(&self) {
         for row in self.services.iter() {

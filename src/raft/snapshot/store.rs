@@ -3,7 +3,7 @@
 use super::file::{self, ParsedSnapshot, SnapshotDamage};
 use crate::model::IncidentKind;
 use crate::model::codec::CodecError;
-use crate::model::simulation::is_planted;
+use crate::model::simulation::{is_planted, reached};
 use crate::raft::types::Membership;
 use crate::raft::types::{LogId, SnapshotMeta};
 use crate::runtime::{Disk, DiskFile, Runtime};
@@ -76,6 +76,7 @@ impl<R: Runtime> SnapshotStore<R> {
         for name in disk.list(DIRECTORY)?.into_iter().rev() {
             let path = format!("{DIRECTORY}/{name}");
             if name.ends_with(BESIDE) {
+                reached("unfinished-snapshot", true);
                 disk.remove(&path)?;
             } else if name.ends_with(SUFFIX) && recovery.newest.is_none() {
                 match read_back::<R>(&disk, &path).await? {
@@ -134,6 +135,8 @@ impl<R: Runtime> SnapshotStore<R> {
         let name = name_of::<R>(&meta);
         let beside = format!("{name}{BESIDE}");
         let file = self.disk.create(&beside)?;
+        reached("snapshot-begun", true);
+
         let (file, written, meta) = R::spawn_blocking(move || {
             let written = file::write::<R>(&file, &meta, &state);
             (file, written, meta)

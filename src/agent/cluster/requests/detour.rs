@@ -7,6 +7,7 @@
 
 use super::{AttemptEnd, Router};
 use crate::agent::wire::{self, AgentResponse};
+use crate::model::simulation::reached;
 use crate::raft::Raft;
 use crate::rpc::ServerStatus;
 use crate::runtime::{Runtime, sleep, timeout, watch};
@@ -65,6 +66,8 @@ impl<R: Runtime> Router<R> {
             biased;
             end = attempt => end,
             Ok(_) = abandoned.wait_for(|abandoned| abandoned.contains(&server)) => {
+                reached("abandoned-server", true);
+
                 // The current server also changes with the gossip member list.
                 self.distrust(server);
                 AttemptEnd::Again

@@ -12,14 +12,19 @@ use crate::config::IdentityMode;
 use crate::logic::access::{WriteDenial, authorize_write, filter_txn, hide_txn_reads};
 use crate::logic::admission::WriteSource;
 use crate::logic::migration::writes::is_forwarded;
-use crate::model::simulation::if_planted;
+use crate::model::simulation::{TRAP_PAUSE, if_planted, reached, springs_trap};
 use crate::model::{FormatLevel, Index, Requester, SessionId};
 use crate::raft::{Consistency, ProposeError, Raft, Retry};
-use crate::runtime::Runtime;
+use crate::runtime::{Runtime, sleep};
 use crate::state::acl::{AclCommand, AuthCommand};
 use crate::state::{Command, KvCommand, Reply, SessionCommand, State, TxnOp, TxnReply};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
+
+/// The rejection of a shed write waits this long. A client that ignores `Retry-After` would otherwise send the next one
+/// at once, and reading those bodies takes the CPU time of the writes that are admitted.
+const SHED_DELAY: Duration = Duration::from_millis(250);
 
 impl<R: Runtime> Router<R> {
     /// [`write_for`](Router::write_for) on behalf of this agent itself.
@@ -52,10 +57,15 @@ impl<R: Runtime> Router<R> {
         // It starts before the admission, so that without a leader the writes in the queue do not each wait in turn.
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
         let admitted = self.write_queue.admit(source, &command).await;
-        if admitted.is_err() {
-            self.meters.count(AgentCount::WriteOverloaded);
-        }
-        let permit = Arc::new(admitted?);
+        let permit = match admitted {
+            Ok(permit) => Arc::new(permit),
+            Err(refusal) => {
+                self.meters.count(AgentCount::WriteOverloaded);
+                drop(command);
+                Box::pin(sleep::<R>(SHED_DELAY)).await;
+                return Err(refusal);
+            }
+        };
 
         loop {
             let step = match self.route_to_leader(relay)? {
@@ -94,10 +104,16 @@ impl<R: Runtime> Router<R> {
             match step {
                 AttemptEnd::Done(Ok(written)) => {
                     permit.note_commit();
+                    if springs_trap("before-reply") {
+                        Box::pin(sleep::<R>(TRAP_PAUSE)).await;
+                    }
                     return Ok(written);
                 }
                 AttemptEnd::Done(Err(refusal)) => return Err(refusal),
-                AttemptEnd::Again => self.hold(&mut hold, relay).await?,
+                AttemptEnd::Again => {
+                    reached("retried-write", true);
+                    self.hold(&mut hold, relay).await?
+                }
             }
         }
     }
@@ -310,6 +326,10 @@ impl<R: Runtime> Router<R> {
             Err(Refusal::NotLeader(_)) => return AttemptEnd::Again,
             Err(refusal) => return AttemptEnd::refused(refusal),
         };
+
+        if springs_trap("before-proposal") {
+            Box::pin(sleep::<R>(TRAP_PAUSE)).await;
+        }
 
         // The entry stays in the log's way if its client gives up, so its room stays taken too.
         let proposal = raft.propose_holding(command, Some(permit.clone()));
