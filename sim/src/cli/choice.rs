@@ -22,18 +22,23 @@ pub fn scenarios_of(args: &Args) -> Result<Vec<Scenario>, String> {
             && (without.is_empty() || it.profile.is_some())
     };
     let fitting: Vec<Scenario> = scenarios::ALL.iter().copied().filter(obeys).collect();
-    let named = match args
+    let named: Vec<Scenario> = match args
         .text("scenario")
         .unwrap_or(planted.map_or(DEFAULT_SCENARIO, |planted| planted.scenario))
     {
         _ if fitting.is_empty() => {
             return Err("no scenario has all the faults of --only".to_owned());
         }
-        "all" => fitting.clone(),
-        names => names
-            .split(',')
-            .map(Scenario::find)
-            .collect::<Result<_, _>>()?,
+        names => {
+            let mut named = Vec::new();
+            for name in names.split(',') {
+                match name {
+                    "all" => named.extend(&fitting),
+                    _ => named.push(Scenario::find(name)?),
+                }
+            }
+            named
+        }
     };
     if let Some(other) = named.iter().find(|scenario| !obeys(scenario)) {
         let names: Vec<&str> = fitting.iter().map(|scenario| scenario.name).collect();

@@ -3,7 +3,7 @@
 use super::args::{Args, Flag};
 use super::{
     Exit, Failure, check, determinism, etcd, gossip, live, mass_restart, planted, rare,
-    regressions, replay, run, shrink, speed, what_if,
+    regressions, replay, run, search, shrink, speed, what_if,
 };
 
 pub struct Command {
@@ -238,8 +238,50 @@ pub const COMMANDS: &[Command] = &[
                 ..FORMAT
             },
             OUT,
+            Flag {
+                name: "judgements",
+                value: "",
+                about: "Print how many observations each invariant has judged and excused.",
+            },
+            Flag {
+                name: "require-judged",
+                value: "",
+                about: "Fail if any invariant has judged nothing. It needs --scenario all.",
+            },
         ],
         run: run::run,
+    },
+    Command {
+        name: "search",
+        words: "",
+        about: "Look for failures by mutating the plans that reached something new, and shrink one of each cause.",
+        example: "--for 1h",
+        flags: &[
+            FOR,
+            Flag {
+                about: "Scenarios to search (a,b). Default: all that generate their faults.",
+                ..SCENARIO
+            },
+            ONLY,
+            WITHOUT,
+            PLANT,
+            Flag {
+                about: "The first seed. Default: a fresh one.",
+                ..SEED
+            },
+            Flag {
+                name: "unguided",
+                value: "",
+                about: "Run only fresh seeds.",
+            },
+            JOBS,
+            FORMAT,
+            Flag {
+                about: "Directory of the search, from which it resumes. Default: target/search.",
+                ..OUT
+            },
+        ],
+        run: search::run,
     },
     Command {
         name: "plan",

@@ -14,6 +14,7 @@ mod rare;
 mod regressions;
 mod replay;
 mod run;
+mod search;
 mod shrink;
 mod speed;
 mod tally;

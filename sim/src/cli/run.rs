@@ -8,6 +8,7 @@ use crate::harness::Report;
 use crate::harness::run::ViewOptions;
 use crate::scenarios::simulate;
 use crate::tools::parallel;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
@@ -81,7 +82,7 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         |seed| in_turn(&scenarios, seed).simulate(seed),
         report,
     );
-    let name = args.text("scenario").unwrap_or(scenarios[0].name);
+    let name = &label(args.text("scenario").unwrap_or(scenarios[0].name));
     match format {
         "json" => terminal::progress(&[]),
         "junit" => terminal::print(tally.junit(name, passed(), &cases)),
@@ -102,7 +103,28 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
             ),
         );
     }
+
+    if args.has("judgements") {
+        remark(format, &tally.judgement_table());
+    }
+    let vacuous = tally.vacuous();
+    if args.has("require-judged") && !vacuous.is_empty() {
+        let ids = vacuous.join(", ");
+        remark(
+            format,
+            &format!("error: these invariants have judged nothing: {ids}"),
+        );
+        return Ok(Exit::Violation);
+    }
+
     Ok(Exit::of(tally.wrong.is_empty()))
+}
+
+/// The names of `--scenario`, each once. One may be repeated to get more of the seeds.
+fn label(names: &str) -> String {
+    let mut seen = BTreeSet::new();
+    let distinct = names.split(',').filter(|name| seen.insert(*name));
+    distinct.collect::<Vec<_>>().join(",")
 }
 
 fn seeds_of(args: &Args) -> Result<Option<Range<u64>>, Failure> {

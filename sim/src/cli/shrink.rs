@@ -3,12 +3,11 @@
 use super::args::Args;
 use super::choice::{jobs_of, json_of, out_of, plan_of};
 use super::{Exit, Failure, terminal};
-use crate::harness::Report;
 use crate::harness::run::ViewOptions;
 use crate::plan::Plan;
 use crate::scenarios::simulate;
 use crate::tools::explain::explain;
-use crate::tools::shrink::{Failing, Shrinker};
+use crate::tools::shrink::shrink_run;
 use serde_json::json;
 use std::time::Duration;
 
@@ -35,40 +34,14 @@ pub fn run(args: &Args) -> Result<Exit, Failure> {
         });
         return Ok(Exit::Success);
     };
-    let failing = |report: Report| {
-        Some(Failing {
-            at: Duration::from_nanos(report.breaks(id)?.at),
-            plan: report.plan,
-        })
-    };
+
     let should_continue = |plan: &Plan| {
         terminal::progress(&[format!("{id}, {} s: {}", passed().as_secs(), plan.size())]);
         terminal::should_continue() && passed() < limit
     };
-    let (best, fails) = (
-        failing(first.clone()).expect("it is what this run breaks"),
-        |plan| failing(simulate(plan, ViewOptions::default())),
-    );
-    let small = Shrinker {
-        best,
-        fails: &fails,
-        should_continue: &should_continue,
-        jobs,
-        idle_rounds: 0,
-    }
-    .shrink()
-    .plan;
-    let is_finished = should_continue(&small);
-    let mut report = simulate(
-        Plan {
-            breaks: Some(id.to_owned()),
-            ..small
-        },
-        ViewOptions {
-            requests: true,
-            ..ViewOptions::default()
-        },
-    );
+    let mut report = shrink_run(&first, jobs, &should_continue);
+    let is_finished = should_continue(&report.plan);
+
     let name = file
         .and_then(|file| Some(file.file_stem()?.to_string_lossy().into_owned()))
         .unwrap_or_else(|| first.name());

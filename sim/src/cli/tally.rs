@@ -1,7 +1,9 @@
 //! Totals over runs, as text and as JUnit XML.
 
 use crate::harness::Report;
+use crate::invariants::table::{INVARIANTS, Invariant};
 use crate::plan::rare::{BUGGIFY_POINTS, PLACES};
+use crate::record::judgements::Judgements;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -19,6 +21,7 @@ pub struct Tally {
     events: u64,
     counts: Sums,
     faults: Sums,
+    judgements: Judgements,
 }
 
 impl Tally {
@@ -32,17 +35,40 @@ impl Tally {
         add(&mut self.reached, &report.footprint.reached);
         self.wrong
             .extend((!report.has_passed()).then_some(report.plan.seed));
+
+        for (id, count) in &report.footprint.judgements {
+            let sum = self.judgements.entry(id).or_default();
+            sum.judged += count.judged;
+            sum.excused += count.excused;
+        }
+    }
+
+    /// The invariants that have judged nothing.
+    pub fn vacuous(&self) -> Vec<&'static str> {
+        let ids = INVARIANTS.iter().map(|invariant| invariant.id);
+        ids.filter(|id| self.judgements.get(id).is_none_or(|it| it.judged == 0))
+            .collect()
+    }
+
+    /// A table of what each invariant has judged and excused.
+    pub fn judgement_table(&self) -> String {
+        let mut text = format!("{:<32} {:>10} {:>10}", "invariant", "judged", "excused");
+        for Invariant { id, .. } in INVARIANTS {
+            let count = self.judgements.get(id).copied().unwrap_or_default();
+            text += &format!("\n{id:<32} {:>10} {:>10}", count.judged, count.excused);
+        }
+        text
     }
 
     /// A bar that is filled to `share`, and the sums so far.
     pub fn progress(&self, share: f64, passed: Duration) -> [String; 3] {
         let (bar, rate) = (
-            "#".repeat((share.min(1.0) * 30.0) as usize),
+            super::terminal::bar(share),
             self.done as f64 * 60.0 / passed.as_secs_f64().max(0.001),
         );
         [
             format!(
-                "[{bar:-<30}] {} runs, {} failed, {rate:.0} per minute",
+                "{bar} {} runs, {} failed, {rate:.0} per minute",
                 self.done,
                 self.wrong.len()
             ),

@@ -61,6 +61,12 @@ pub fn progress(lines: &[String]) {
     }
 }
 
+/// A progress bar that is filled to `share`.
+pub fn bar(share: f64) -> String {
+    let filled = "#".repeat((share.min(1.0) * 30.0) as usize);
+    format!("[{filled:-<30}]")
+}
+
 /// Returns a function that gives the wall-clock time since this call.
 #[expect(clippy::disallowed_methods, reason = "outside of any run")]
 pub fn stopwatch() -> impl Fn() -> Duration {

@@ -6,7 +6,7 @@ use crate::harness::run::current_plan;
 use crate::invariants::leftovers;
 use crate::plan::Plan;
 use crate::record::{HostId, PlanSyntax};
-use crate::world::runtime::{KernelWait, Sim};
+use crate::world::runtime::Sim;
 use crate::world::{self, NetworkConfig, Topic};
 use muster::agent::ShutdownMode;
 use muster::runtime::Runtime;
@@ -151,6 +151,7 @@ impl<A: Agent> Cluster<A> {
                     live::<A>(member, running, all.signals(host)).await;
                 }
             });
+            world::with(|w| w.host(host).is_agent = true);
         }
         outsiders::prepare(&nodes, plan);
         for host in &plan.users {
@@ -202,26 +203,7 @@ impl<A: Agent> Cluster<A> {
 
     /// Injects and heals the faults of `plan` on schedule. Returns after the last has ended.
     pub async fn inject_faults(&self, plan: &Plan) {
-        let start = world::with(|w| w.now());
-        let mut active: BTreeMap<(Duration, usize), crate::harness::fault::ActiveFault> =
-            BTreeMap::new();
-        let mut coming = plan.scheduled_faults.iter().enumerate().peekable();
-        loop {
-            let next_fault = coming.peek().map(|(_, scheduled)| scheduled.at);
-            let next_end = active.keys().next().map(|(end, _)| *end);
-            let Some(at) = next_fault.into_iter().chain(next_end).min() else {
-                break;
-            };
-            let passed = Duration::from_nanos(world::with(|w| w.now()) - start);
-            KernelWait::after(at.saturating_sub(passed)).await;
-            if next_end.is_some_and(|end| end <= at) {
-                let (_, over) = active.pop_first().expect("there is one that ends");
-                self.faults.heal(over);
-            } else if let Some((number, scheduled)) = coming.next() {
-                let fault = self.faults.inject(&scheduled.fault, self.leader());
-                active.insert((scheduled.at + scheduled.lasts, number), fault);
-            }
-        }
+        self.faults.follow(plan, &|| self.leader()).await;
 
         // A shutdown in progress counts as a fault that has not ended.
         let is_stopping = |w: &mut world::World| w.hosts.values().any(|host| host.is_stopping);
@@ -234,8 +216,10 @@ impl<A: Agent> Cluster<A> {
             });
         }
         world::with(|w| {
-            w.seen
-                .with(|record| record.injected = Some(w.injected.clone()))
+            w.seen.with(|record| {
+                record.injected = Some(w.injected.clone());
+                record.impairments = w.impairments.clone();
+            })
         });
     }
 }
@@ -260,7 +244,11 @@ async fn live<A: Agent>(
             return member.exit(&format!("did not start: {e}"));
         }
     };
-    let process = world::with(|w| w.host(host).process);
+    let process = world::with(|w| {
+        w.host(host).has_started = true;
+        w.note_impairments();
+        w.host(host).process
+    });
     running
         .lock()
         .expect("no panic while held")
@@ -268,7 +256,10 @@ async fn live<A: Agent>(
     tokio::select! {
         biased;
         Ok(mode) = signal => {
-            world::with(|w| w.host(host).is_stopping = true);
+            world::with(|w| {
+                w.host(host).is_stopping = true;
+                w.note_impairments();
+            });
             agent.stop(mode).await;
             leftovers::check(host).await;
         }

@@ -1,6 +1,7 @@
 //! The result of a scenario.
 
 use crate::record::Violation;
+use crate::record::judgements::judged;
 use crate::world::now;
 use std::collections::BTreeMap;
 
@@ -16,6 +17,8 @@ pub struct Findings {
 impl Findings {
     /// The result of a script that tests the one invariant `id`: the number of cases tried, or a failure message.
     pub fn of_script(id: &'static str, ending: Result<u64, String>) -> Findings {
+        judged(id, ending.as_ref().map_or(1, |cases| *cases as usize));
+
         match ending {
             Ok(cases) => Findings {
                 violations: Vec::new(),

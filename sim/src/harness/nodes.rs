@@ -187,6 +187,14 @@ impl Nodes {
             }
             // From here on, the destructors of the dying tasks cannot reach a socket or the disk.
             w.host(host).process += 1;
+
+            // A freeze ends with its process.
+            let now = w.now();
+            for injected in &mut w.injected {
+                if matches!(injected.fault, Fault::Freeze(_)) && injected.hosts == [host] {
+                    injected.to.get_or_insert(now);
+                }
+            }
         });
         Handle::current().kill(self.id(host));
         self.set(host, Condition::Dead);
@@ -304,7 +312,15 @@ impl Nodes {
             Condition::Suspended => Some((Shade::Paused, "suspended")),
             Condition::Dead => Some((Shade::Down, "down")),
         };
-        world::with(|w| world::timeline::halt(w, host, halt));
+
+        world::with(|w| {
+            world::timeline::halt(w, host, halt);
+
+            let state = w.host(host);
+            state.is_paused = matches!(condition, Condition::Frozen | Condition::Suspended);
+            state.has_started &= condition != Condition::Dead;
+            w.note_impairments();
+        });
     }
 }
 

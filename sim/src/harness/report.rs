@@ -202,6 +202,13 @@ impl Report {
 
     /// The report as one JSON object.
     pub fn json(&self) -> serde_json::Value {
+        let judgements: BTreeMap<&str, serde_json::Value> = self
+            .footprint
+            .judgements
+            .iter()
+            .map(|(id, it)| (*id, json!({"judged": it.judged, "excused": it.excused})))
+            .collect();
+
         json!({
             "seed": self.plan.seed,
             "scenario": self.plan.scenario,
@@ -216,6 +223,7 @@ impl Report {
             "kinds": self.footprint.by_kind,
             "faults": self.faults(),
             "rare": self.footprint.reached,
+            "judgements": judgements,
             "plan": self.file.as_ref().map(|file| file.display().to_string()),
             "repeat": format!("{} replay {} --trace", invocation(), self.arguments()),
         })

@@ -1,6 +1,7 @@
 //! Runs one simulation in a fresh thread with a fresh world.
 
 use crate::plan::Plan;
+use crate::record::judgements::{self, Judgements, judged};
 use crate::record::trace::Trace;
 use crate::record::{InjectedFault, Violation};
 use crate::world::log::Capture;
@@ -8,6 +9,8 @@ use crate::world::timeline::Timeline;
 use crate::world::{self, JournalEntry, World};
 use madsim::runtime::{Handle, Runtime};
 use madsim::task::NodeId;
+use muster::logic::query::Query;
+use muster::model::codec;
 use muster::model::simulation::switches;
 use std::any::Any;
 use std::cell::RefCell;
@@ -37,6 +40,8 @@ pub struct Footprint {
     pub journal: Vec<JournalEntry>,
     /// How often each rare path of the product was reached.
     pub reached: BTreeMap<&'static str, u64>,
+    /// What each invariant has judged and excused.
+    pub judgements: Judgements,
     /// Operations skipped as overdue: the index of the client in the plan, and of its step.
     pub left_out: BTreeSet<(usize, usize)>,
     /// The HTML timeline, if requested.
@@ -163,11 +168,37 @@ fn remember(panic: &PanicHookInfo<'_>) -> bool {
             .location()
             .map(|at| format!(" at {}:{}", at.file(), at.line()))
             .unwrap_or_default();
-        PANIC.with_borrow_mut(|first| {
-            first.get_or_insert_with(|| format!("panic{place}: {}", message(panic.payload())));
-        });
+        let text = format!("panic{place}: {}", message(panic.payload()));
+
+        match PANIC.with_borrow(Clone::clone) {
+            None => PANIC.set(Some(text)),
+            Some(first) if is_fatal(panic) => report_abort(&first),
+            Some(_) => {}
+        }
     }
     run
+}
+
+/// Whether the process aborts after this panic, because a destructor has panicked during the unwinding of another.
+fn is_fatal(panic: &PanicHookInfo<'_>) -> bool {
+    // `PanicHookInfo::can_unwind` is unstable.
+    let text = message(panic.payload());
+    text.starts_with("panic in a destructor") || text.starts_with("panic in a function that cannot")
+}
+
+/// Reports the run of this thread, which is about to take the process with it.
+fn report_abort(first_panic: &str) {
+    let Some(plan) = PLAN.with_borrow(Clone::clone) else {
+        return;
+    };
+    let (scenario, seed) = (plan.scenario, plan.seed);
+    eprintln!("seed {seed} of {scenario} WRONG, and aborts the process: {first_panic}");
+
+    let path = std::env::temp_dir().join(format!("{scenario}-{seed}-aborted.plan"));
+    match plan.save(&path) {
+        Ok(()) => eprintln!("  plan: {}", path.display()),
+        Err(why) => eprintln!("  {why}"),
+    }
 }
 
 /// The place and message of a panic that was caught in this thread's run.
@@ -201,7 +232,7 @@ where
                 world::with(|w| w.timeline = options.timeline.then(Timeline::default));
 
                 let value = scenario().await;
-                audit_raft();
+                audit();
                 value
             })
         }));
@@ -216,12 +247,23 @@ where
     simulated
 }
 
-/// Checks Raft's invariants on every cluster that the run has had.
-fn audit_raft() {
+/// Checks the invariants of Raft and of the replicated state on every cluster that the run has had.
+fn audit() {
     let audit = world::with(|w| std::mem::take(&mut w.raft_audit));
-    let violations = crate::invariants::raft::audit(audit);
 
+    // Any process could have panicked, or have logged an error.
+    judged("M1-no-panic", audit.processes.len());
+    judged("M2-no-errors", audit.processes.len());
+
+    let violations = crate::invariants::raft::audit(audit, &evaluated_queries());
     world::with(|w| w.failures.extend(violations));
+}
+
+/// The distinct queries that the run's servers have evaluated.
+pub(crate) fn evaluated_queries() -> Vec<Query> {
+    let encoded = switches(|run| run.queries.clone()).unwrap_or_default();
+    let decode = |query: &Vec<u8>| codec::decode("query", 1, query).expect("this build encoded it");
+    encoded.iter().map(decode).collect()
 }
 
 /// Drops the remaining tasks. Tasks that wait for each other form reference cycles and would leak megabytes per run.
@@ -247,6 +289,7 @@ fn footprint(world: &World) -> Footprint {
         injected: world.injected.clone(),
         journal: world.journal.clone(),
         reached: switches(|run| run.reached.clone()),
+        judgements: judgements::take(),
         left_out: world.left_out.clone(),
         timeline: world.timeline.clone(),
     }

@@ -1,6 +1,7 @@
 //! U6: while a crowd of abusive clients is the only fault, every other client is served.
 
 use crate::checker::{Nanos, Operation, Outcome};
+use crate::record::judgements::judges;
 use crate::record::{Fault, InjectedFault, Violation};
 use std::collections::BTreeSet;
 
@@ -30,8 +31,8 @@ pub(crate) fn violation(operations: &[Operation], faults: &[InjectedFault]) -> O
 
     let unserved = operations.iter().find(|operation| {
         let deadline = operation.invoked + SERVED_WITHIN;
-        judged.contains(&operation.invoked)
-            && connected.contains(&operation.asked)
+        let is_due = judged.contains(&operation.invoked) && connected.contains(&operation.asked);
+        judges("U6-bystander-is-served", is_due)
             && operation.returned().is_none_or(|at| at > deadline)
     })?;
 

@@ -2,6 +2,7 @@
 
 use super::state_model::{self, StateModel};
 use crate::checker::Nanos;
+use crate::record::judgements::judged;
 use crate::record::observation::Applied;
 use crate::record::{HostId, Violation};
 use muster::model::Index;
@@ -21,6 +22,7 @@ pub(super) fn violations(ends: &[FinalState], applied: &[Applied], at: Nanos) ->
     let mut found = Vec::new();
     state_model::replay_log(applied, |entry, model, _| {
         for end in ends.iter().filter(|end| end.log == entry.index) {
+            judged("S3-state-by-the-log", 1);
             if let Some(differs) = model.difference(&end.model) {
                 let message = format!("at entry {} of {}: {differs}", end.log, end.server);
                 found.push(Violation {

@@ -1,6 +1,7 @@
 //! M3: after a graceful shutdown an agent has no listening socket left.
 
 use crate::record::HostId;
+use crate::record::judgements::judged;
 use crate::world;
 use crate::world::runtime::KernelWait;
 use std::time::Duration;
@@ -12,6 +13,8 @@ const PORTS: std::ops::RangeInclusive<u16> = 8300..=8600;
 pub async fn check(host: HostId) {
     // Let the executor drop the aborted tasks.
     KernelWait::after(Duration::from_millis(1)).await;
+
+    judged("M3-nothing-left", 1);
     world::with(|w| {
         let state = w.host(host);
         if let Some(addr) = state

@@ -2,9 +2,11 @@
 
 use super::Reference;
 use crate::record::Violation;
+use crate::record::judgements::judged;
 use crate::record::observation::Listed;
 
 pub(super) fn violations(listings: &[Listed], reference: &Reference) -> Vec<Violation> {
+    judged("B4-one-snapshot", listings.len());
     listings
         .iter()
         .filter_map(|listed| mixed(listed, reference))

@@ -3,6 +3,7 @@
 
 use crate::checker::Nanos;
 use crate::record::Violation;
+use crate::record::judgements::judged;
 use crate::record::observation::Recovery;
 
 const SECOND: Nanos = 1_000_000_000;
@@ -11,6 +12,8 @@ const EQUAL_WITHIN: Nanos = 30 * SECOND;
 const TRIAL_WITHIN: Nanos = 10 * SECOND;
 
 pub(super) fn violations(recovery: &Recovery) -> Vec<Violation> {
+    judged("R12-liveness", recovery.trials.len());
+
     let mut found = Vec::new();
     found.extend(late(
         recovery,

@@ -1,9 +1,12 @@
 //! G7: after recovery, every running agent sees exactly the running agents as alive.
 
 use crate::record::Violation;
+use crate::record::judgements::judged;
 use crate::record::observation::{Liveness, Recovery};
 
 pub(super) fn violations(recovery: &Recovery) -> Vec<Violation> {
+    judged("G7-membership-converges", recovery.running.len());
+
     let mut found = Vec::new();
     for options in &recovery.running {
         let Some(view) = recovery.views.get(options) else {

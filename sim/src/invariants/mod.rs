@@ -1,4 +1,4 @@
-//! The invariants, one per file. `docs/invariants.md` lists their IDs.
+//! The invariants, one per file. [`table`] lists their IDs.
 //!
 //! Each is a function from plain records ([`crate::record::observation`]) to violations, so it can be tested with a few
 //! constructed records. [`crate::checker`] covers linearizability, acknowledged writes and the indexes of single
@@ -7,6 +7,7 @@
 pub mod agent_model;
 pub(crate) mod altered_state;
 pub mod api;
+pub mod availability;
 mod blocking;
 pub(crate) mod bystander;
 pub mod catalog;
@@ -30,23 +31,31 @@ mod new_disk;
 mod one_log;
 mod one_vote;
 mod quorum_margin;
+mod quorum_progress;
 pub mod raft;
 mod reference;
+mod replicas;
 mod rows;
 mod server_observer;
 mod snapshot_equality;
 mod stale;
 pub mod state_model;
 mod steady_leader;
+pub mod table;
 mod voter_changes;
 
+pub use availability::Availability;
 pub use final_state::FinalState;
 pub use reference::Reference;
 pub use server_observer::ServerObserver;
 
 use crate::checker::rounds::Budget;
-use crate::checker::{self, History, Report, Verdict};
-use crate::record::{Record, Violation};
+use crate::checker::witness::Law;
+use crate::checker::{self, Action, History, Nanos, Operation, Outcome, Report, Verdict};
+use crate::record::judgements::judged;
+use crate::record::observation::Malformed;
+use crate::record::{HostId, Record, Violation};
+use std::ops::Range;
 
 impl Violation {
     /// The checker's finding as a violation; `None` if the history is linearizable.
@@ -112,28 +121,89 @@ impl CheckResult {
 /// [`raft::audit`] has Raft's.
 pub fn check(record: &Record, history: &History) -> CheckResult {
     let reference = Reference::of(&record.applied);
+    let availability = Availability::of(record);
+
     let mut violations = Vec::new();
     violations.extend(reference.disagreements(&record.applied));
     violations.extend(quorum_margin::violations(record));
     violations.extend(steady_leader::violations(record));
-    violations.extend(blocking::restore::violations(record));
-    violations.extend(stale::violations(history, record, &reference));
-    let shapes = record.malformed.iter().map(|m| Violation {
-        id: "A1-answer-shape",
-        message: m.message.clone(),
-        at: m.at,
-    });
-    violations.extend(shapes);
+    for trial in &record.quorum_trials {
+        violations.extend(quorum_progress::violation(trial, &availability));
+    }
+
+    violations.extend(blocking::restore::violations(record, &availability));
+    violations.extend(stale::violations(
+        history,
+        record,
+        &reference,
+        &availability,
+    ));
+    violations.extend(malformed(&record.malformed, history.operations.len()));
     violations.extend(listing::violations(&record.listings, &reference));
-    violations.extend(blocking::violations(record, &reference));
+    violations.extend(blocking::violations(record, &reference, &availability));
     if let Some(recovery) = &record.recovery {
         violations.extend(liveness::violations(recovery));
         violations.extend(membership::violations(recovery));
     }
     violations.sort_by_key(|v| v.at);
     let report = checker::check(history, Some(reference.log()), Budget::default());
+    count_operations(history);
+
     crate::world::timeline::history(history, &report);
     CheckResult { violations, report }
+}
+
+/// Whether a request to `agent` must keep time limits. They always apply once the cluster has settled after its faults.
+fn has_time_limits(
+    record: &Record,
+    availability: &Availability,
+    agent: HostId,
+    time: &Range<Nanos>,
+) -> bool {
+    // A script's faults leave no impairments in the record.
+    let is_known = record.injected.is_some();
+    time.start >= record.settled_from() || is_known && availability.is_prompt(agent, time)
+}
+
+/// A1, for the `found` ones among so many `responses`.
+fn malformed(found: &[Malformed], responses: usize) -> impl Iterator<Item = Violation> {
+    const ID: &str = "A1-answer-shape";
+
+    judged(ID, responses);
+    found.iter().map(|response| Violation {
+        id: ID,
+        message: response.message.clone(),
+        at: response.at,
+    })
+}
+
+/// Counts what the checker has judged. It is a library of its own, and keeps no such counts.
+fn count_operations(history: &History) {
+    let count = |is_counted: fn(&Operation) -> bool| {
+        history
+            .operations
+            .iter()
+            .filter(|it| is_counted(it))
+            .count()
+    };
+    let answered = count(|it| it.returned().is_some());
+
+    judged("K1-linearizable", answered);
+    judged("K7-decided", answered.min(1));
+    judged(Law::RealTime.id(), answered);
+    judged(Law::AtMostOnce.id(), count(|it| it.action.writes()));
+    judged(
+        Law::AcknowledgedIsCommitted.id(),
+        count(|it| matches!(it.outcome, Outcome::Wrote { .. })),
+    );
+    judged(
+        Law::IndexHonesty.id(),
+        count(|it| matches!(it.outcome, Outcome::Read { .. })),
+    );
+    judged(
+        Law::CasHonesty.id(),
+        count(|it| matches!(it.action, Action::Cas { .. }) && it.returned().is_some()),
+    );
 }
 
 #[cfg(test)]

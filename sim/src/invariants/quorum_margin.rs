@@ -2,6 +2,7 @@
 //! and removes no server that had no fault.
 
 use crate::checker::Nanos;
+use crate::record::judgements::judged;
 use crate::record::observation::VoterChange;
 use crate::record::{Fault, HostId, InjectedFault, Record, Violation};
 use muster::model::NodeId;
@@ -15,6 +16,8 @@ pub(super) fn violations(record: &Record) -> Vec<Violation> {
     let Some(injected) = &record.injected else {
         return Vec::new();
     };
+    judged("R15-quorum-margin", record.voter_changes.len());
+
     let check = |(index, change): (_, &VoterChange)| {
         let message = format!(
             "the change of the voters at index {index} {}",

@@ -1,21 +1,32 @@
 //! Raft's invariants: elections, the log, its durability and the equality of replicas. The harness
-//! checks them on every cluster of every run.
+//! checks them on every cluster of every run, together with the laws of the replicated state.
 
 use super::{
-    commit_stays, completeness, durable_quorum, durable_vote, election, failed_sync, monotonic,
-    new_disk, one_log, one_vote, snapshot_equality, voter_changes,
+    api, commit_stays, completeness, durable_quorum, durable_vote, election, failed_sync,
+    monotonic, new_disk, one_log, one_vote, replicas, snapshot_equality, voter_changes,
 };
+use crate::record::judgements::judged;
+use crate::record::observation::OnDisk;
 use crate::record::{RaftAudit, Record, Violation};
+use muster::logic::query::Query;
 
-/// The violations in all clusters of a run, except those that a broken assumption explains.
-pub fn audit(audit: RaftAudit) -> Vec<Violation> {
+/// The violations in all clusters of a run, except those that a broken assumption explains. `queries` are those
+/// that its servers have evaluated.
+pub fn audit(audit: RaftAudit, queries: &[Query]) -> Vec<Violation> {
     let broken = audit.broken.clone();
     let is_excused = |violation: &Violation| {
         let mut in_effect = broken.iter().filter(|(_, since)| *since <= violation.at);
         in_effect.any(|(assumption, _)| assumption.needed_by().contains(&violation.id))
     };
 
-    let mut found: Vec<Violation> = audit.into_clusters().iter().flat_map(violations).collect();
+    let mut found = Vec::new();
+    for cluster in audit.into_clusters() {
+        found.extend(violations(&cluster));
+        found.extend(replicas::violations(&cluster));
+        found.extend(api::missed_changes(&cluster, queries));
+        count_observations(&cluster);
+    }
+
     found.retain(|violation| !is_excused(violation));
     found.sort_by_key(|violation| violation.at);
     found
@@ -51,6 +62,42 @@ pub(super) fn violations(record: &Record) -> Vec<Violation> {
     found.extend(new_disk::violations(record));
 
     found
+}
+
+/// These invariants excuse nothing, so each judges all observations of its kind.
+fn count_observations(record: &Record) {
+    let on_disks = |is_counted: fn(&OnDisk) -> bool| {
+        record
+            .disks
+            .iter()
+            .filter(|it| is_counted(&it.what))
+            .count()
+    };
+    let digests = record.applied.iter().filter(|it| it.state.is_some());
+    let new_disks = record.identities.keys().filter(|(_, disk)| *disk > 0);
+
+    judged("R1-election-safety", record.roles.len());
+    judged("R2-one-vote", record.votes.len());
+    judged("R3-log-matching", record.applied.len());
+    judged("R4-leader-completeness", record.roles.len());
+    judged("R5-state-machine-safety", digests.count());
+    judged("R6-durable-quorum", record.applied.len());
+    judged(
+        "R7-commit-stays",
+        on_disks(|it| matches!(it, OnDisk::Truncate(..))),
+    );
+    judged("R8-monotonic", record.gauges.len());
+    judged("R10-voters-overlap", record.voters.len().saturating_sub(1));
+    judged("R11-snapshot-is-the-log", record.loaded.len());
+    judged(
+        "F6-vote-is-durable",
+        record.votes.len() + record.roles.len(),
+    );
+    judged(
+        "F7-failed-sync-stops",
+        on_disks(|it| *it == OnDisk::FailedSync),
+    );
+    judged("F8-new-disk-new-server", new_disks.count());
 }
 
 #[cfg(test)]
@@ -102,12 +149,15 @@ mod tests {
             what: OnDisk::Vote(1, NodeId::from_u128(host.into())),
         };
 
-        let found = audit(RaftAudit {
-            processes,
-            disks: (1..=4).map(own_vote).collect(),
-            broken,
-            ..RaftAudit::default()
-        });
+        let found = audit(
+            RaftAudit {
+                processes,
+                disks: (1..=4).map(own_vote).collect(),
+                broken,
+                ..RaftAudit::default()
+            },
+            &[],
+        );
         found.iter().map(|violation| violation.id).collect()
     }
 

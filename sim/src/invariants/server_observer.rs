@@ -4,7 +4,9 @@ use super::altered_state::{self, Alteration};
 use super::false_alarm;
 use super::rows::Rows;
 use super::snapshot_equality::acl_rows;
+use super::state_model::has_unknown_tokens;
 use crate::checker::Nanos;
+use crate::record::judgements::{judged, judges};
 use crate::record::observation::{
     Applied, Boot, Gauge, Granted, Installed, RoleChange, Tables, VoterChange,
 };
@@ -36,10 +38,12 @@ pub struct ServerObserver {
 }
 
 /// Larger catalogs are benchmarks, in which checking the rows after each entry would dominate the time.
-const MAX_INSTANCES: usize = 500;
+pub(super) const MAX_INSTANCES: usize = 500;
 
 /// The state is digested at multiples of this index, so that all servers' digests are comparable.
 const DIGEST_EVERY: Index = 8;
+/// The state is kept at multiples of this index, to be compared with the model and with its own snapshot.
+const KEEP_EVERY: Index = 16;
 /// How often an idle server's progress is sampled.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -152,6 +156,8 @@ impl ServerObserver {
                 .rfind(|(_, sets)| sets.iter().any(|set| set.contains(id)))
                 .map(|(index, _)| *index)
         };
+
+        judged("R16-configuration-kept", usize::from(snapshot > 0));
         if let Some(covered) = self.records.with(last).filter(|it| *it > known) {
             let message = format!(
                 "{} has a snapshot of index {snapshot}, but the configuration of {known} and not of {covered}",
@@ -255,9 +261,16 @@ impl Observer for ServerObserver {
         let whole = changes.map(|stamped| Arc::new(stamped.command.clone()));
         let is_genuine = altered_state::follow(self.host, entry.state);
         let state = (is_genuine && entry.index.is_multiple_of(DIGEST_EVERY)).then(|| {
+            // Every state, entry and file could have raised an alarm.
+            judged(false_alarm::ID, 1);
             entry.state.check_invariants();
             digest(&entry.state.encode())
         });
+        let is_sampled =
+            entry.index.is_multiple_of(KEEP_EVERY) && entry.state.services().len() <= MAX_INSTANCES;
+        let is_adopted = whole.as_deref().is_some_and(has_unknown_tokens);
+        let after = (is_genuine && (is_sampled || is_adopted)).then(|| entry.state.clone());
+
         let (at, server, process) = (now(), self.host, self.process);
         let tables = world::try_with(|w| w.archives)
             .is_some_and(|archives| archives == Archives::Checked)
@@ -272,6 +285,7 @@ impl Observer for ServerObserver {
             term,
             command,
             state,
+            after,
             tables,
             whole,
             stamp,
@@ -320,7 +334,8 @@ impl Observer for ServerObserver {
         let text = format!("{} reports {}", self.host, kind.code());
 
         world::try_with(|w| {
-            if !false_alarm::is_explained(&w.damage, self.host, kind) {
+            let is_explained = false_alarm::is_explained(&w.damage, self.host, kind);
+            if judges(false_alarm::ID, !is_explained) {
                 w.fail(false_alarm::ID, format!("{text}, which no fault explains"));
             }
             w.note(Topic::Cluster, text);

@@ -3,7 +3,7 @@
 
 use super::state_model::{self, StateModel};
 use crate::record::{Record, Violation};
-use muster::state::{Command, State};
+use muster::state::State;
 
 /// The ACL rows of a state, as text.
 pub(super) fn acl_rows(state: &State) -> Vec<String> {
@@ -54,18 +54,9 @@ pub(crate) fn violations(record: &Record) -> Vec<Violation> {
         }));
     }
 
-    // The model knows neither the built-in CA nor a migration. From their first command on, the ACL rows
-    // above and R5 still apply.
-    let mut is_modelled = true;
-
     state_model::replay_log(&record.applied, |entry, model, _| {
-        if matches!(
-            entry.whole.as_deref(),
-            Some(Command::Identity(_) | Command::Migration(_))
-        ) {
-            is_modelled = false;
-        }
-        if !is_modelled {
+        // The ACL rows above and R5 still apply.
+        if !model.is_complete() {
             return;
         }
 

@@ -1,13 +1,14 @@
-//! K3: a stale read returns a state that existed, never goes backwards on one server process, and in a settled cluster
+//! K3: a stale read returns a state that existed, never goes backwards on one server process, and while time limits apply
 //! is no older than its `X-Consul-Lastcontact` says.
 //!
 //! During faults the header can mislead, because the leader's message may have waited in a frozen server's socket. A
 //! client agent changes servers, so its results may go backwards.
 
-use super::Reference;
+use super::{Availability, Reference};
 use crate::checker::{Action, Found, Headers, History, Mode, Nanos, Operation, Outcome};
+use crate::record::judgements::{judged, judges};
 use crate::record::observation::Boot;
-use crate::record::{Record, Violation};
+use crate::record::{HostId, PlanSyntax, Record, Violation};
 use muster::model::Index;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,18 +27,24 @@ pub(super) fn violations(
     history: &History,
     record: &Record,
     reference: &Reference,
+    availability: &Availability,
 ) -> Vec<Violation> {
     let mut reads: Vec<StaleRead<'_>> = history.operations.iter().filter_map(stale_read).collect();
     reads.sort_by_key(|read| read.at);
     let mut found = Vec::new();
     for read in &reads {
         found.extend(unreal(read, reference));
-        if read.operation.invoked >= record.settled_from() {
+
+        let time = read.operation.invoked..read.at;
+        let is_prompt = HostId::from_words(&read.operation.asked)
+            .is_ok_and(|agent| super::has_time_limits(record, availability, agent, &time));
+        if judges("K3-stale-honesty", is_prompt) {
             found.extend(staler_than_reported(read, reference));
         }
     }
     let servers: BTreeSet<String> = record.servers().iter().map(ToString::to_string).collect();
     reads.retain(|read| servers.contains(&*read.operation.asked));
+    judged("K3-stale-order", reads.len());
     found.extend(backwards(&reads, &record.boots));
     found
 }

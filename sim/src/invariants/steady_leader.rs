@@ -1,11 +1,17 @@
 //! R14: a healthy leader keeps its role. A follower that receives nothing and keeps campaigning does not depose it.
 
 use super::catalog::exemptions::ELECTION;
+use crate::record::judgements::{judged, judges};
 use crate::record::{Fault, InjectedFault, Record, Violation};
 use std::collections::BTreeSet;
 
+const ID: &str = "R14-leader-stays";
+
 pub(super) fn violations(record: &Record) -> Option<Violation> {
     let injected = record.injected.as_ref()?;
+
+    // The last term has lasted, as it must.
+    judged(ID, record.roles.len().min(1));
     record
         .roles
         .windows(2)
@@ -30,13 +36,16 @@ pub(super) fn violations(record: &Record) -> Option<Violation> {
             let is_intact = !injected
                 .iter()
                 .any(|injected| injected.fault.leaves_damage() && injected.from <= new.at);
-            (is_one_deaf && is_whole && is_intact && !hosts.contains(&old.server)).then(|| {
+            let is_untroubled =
+                is_one_deaf && is_whole && is_intact && !hosts.contains(&old.server);
+
+            judges(ID, is_untroubled).then(|| {
                 let message = format!(
                     "{} was elected for term {}, although nothing troubled the leader {}",
                     new.server, new.term, old.server
                 );
                 Violation {
-                    id: "R14-leader-stays",
+                    id: ID,
                     message,
                     at: new.at,
                 }

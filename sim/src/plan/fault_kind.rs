@@ -1,7 +1,7 @@
 //! Kinds of faults, and how each is generated from a seed.
 
-use crate::plan::{Plan, ScheduledFault};
-use crate::record::fault::{CloneEnd, Crowd, Encounter, RottingFile, Traffic};
+use crate::plan::{Plan, ScheduledFault, rare};
+use crate::record::fault::{CloneEnd, Crowd, Encounter, RottingFile, Strike, Traffic};
 use crate::record::syntax::words;
 use crate::record::{Crash, Fault, FaultTarget, HostId, Prng};
 use std::ops::Range;
@@ -106,6 +106,14 @@ pub enum FaultKind {
     Clone,
     /// A second cluster with the same datacenter name comes within reach.
     SecondCluster,
+    /// One connection between two agents carries nothing, while the others work.
+    StalledConnection,
+    /// A host's large packets are dropped, and its small ones arrive.
+    BlackHole,
+    /// An agent is killed, frozen or cut off just as it reaches a point in its code.
+    Trap,
+    /// One quorum is healed while the other servers keep their faults.
+    HealQuorum,
 }
 
 words!(FaultKind, "a kind of fault";
@@ -119,6 +127,7 @@ words!(FaultKind, "a kind of fault";
     "crowd" => Crowd, "leave" => Leave, "wipe" => Wipe, "rename" => Rename, "removal" => Removal, "autopilot" => Autopilot,
     "stream-corruption" => StreamCorruption, "revert" => Revert, "rot" => Rot, "read-errors" => ReadErrors,
     "divergence" => Divergence, "clone" => Clone, "second-cluster" => SecondCluster,
+    "stalled-connection" => StalledConnection, "black-hole" => BlackHole, "trap" => Trap, "heal-quorum" => HealQuorum,
 );
 
 /// Durations in milliseconds: of partitions, of process faults, of degradations, and of instantaneous faults.
@@ -126,6 +135,8 @@ const CUT: Range<u64> = 500..8_000;
 const DOWN: Range<u64> = 100..6_000;
 const SPELL: Range<u64> = 2_000..15_000;
 const MOMENT: Range<u64> = 1..2;
+/// Long enough for a restart, and for the time that a quorum has to serve a write.
+const HEALED_QUORUM: Duration = Duration::from_secs(12);
 
 #[doc(hidden)]
 impl FaultKind {
@@ -168,7 +179,11 @@ impl FaultKind {
         FaultKind::SlowDisk,
         FaultKind::Transfer,
         FaultKind::Reload,
+        FaultKind::StalledConnection,
+        FaultKind::BlackHole,
     ];
+    /// Faults that depend on the state of the run.
+    pub const AIMED: &[FaultKind] = &[FaultKind::Trap, FaultKind::HealQuorum];
     /// Faults that only the KV invariants tolerate: the others measure time, or account for the whole state.
     pub const ROUGH: &[FaultKind] = &[FaultKind::HighDrift, FaultKind::Crowd];
     /// Faults that change the cluster's membership.
@@ -213,6 +228,8 @@ impl FaultKind {
                 dice.repeated(Fault::Crash(FaultTarget::At(agent), Crash::Process), 2..400)
             }
             FaultKind::Swizzle => dice.swizzle(),
+            FaultKind::Trap => dice.traps(),
+            FaultKind::HealQuorum => dice.healed_quorum(),
             FaultKind::Revert => dice.reverted_disk(),
             FaultKind::Rot => dice.spoiled_files(Fault::Rot),
             FaultKind::ReadErrors => dice.spoiled_files(Fault::BadSector),
@@ -324,6 +341,14 @@ impl FaultGenerator<'_> {
                     Fault::ClogLink(agent, FaultTarget::AtLeaderOr(server)),
                 ],
             ),
+            FaultKind::StalledConnection => (
+                SPELL,
+                vec![Fault::StallConnection(target, self.number(0..100))],
+            ),
+            FaultKind::BlackHole => {
+                let bytes = *self.rng.pick(&[200, 576, 1_280]);
+                (CUT, vec![Fault::Block(target, Traffic::LargerThan(bytes))])
+            }
             FaultKind::Loss => (SPELL, vec![Fault::Loss(self.number(5_000..300_000))]),
             FaultKind::Duplication => (SPELL, vec![Fault::Duplicate(self.number(5_000..500_000))]),
             FaultKind::Echo => (SPELL, vec![Fault::Echo(self.number(5_000..500_000))]),
@@ -593,6 +618,57 @@ impl FaultGenerator<'_> {
             });
         }
         faults
+    }
+
+    /// Several at once, since most points are seldom reached.
+    fn traps(&mut self) -> Vec<ScheduledFault> {
+        let lasts = self.rng.millis(CUT);
+        let mut hosts = self.plan.servers.clone();
+        if !hosts.contains(&self.agent) {
+            hosts.push(self.agent);
+        }
+
+        let trap = |_| {
+            let point = *self.rng.pick(rare::WINDOWS);
+            let strike = *self.rng.pick(&Strike::ALL);
+            let fault = Fault::Trap(hosts.clone(), point.into(), strike, self.rng.millis(DOWN));
+            ScheduledFault {
+                at: self.at,
+                lasts,
+                fault,
+            }
+        };
+        (0..3).map(trap).collect()
+    }
+
+    /// A fault of one server comes first, so that at least this one lasts.
+    fn healed_quorum(&mut self) -> Vec<ScheduledFault> {
+        let target = FaultTarget::AtLeaderOr(self.server);
+        let faults = [
+            Fault::Deafen(target),
+            Fault::Mute(target),
+            Fault::ClogOut(target),
+            Fault::Block(target, Traffic::Syn),
+            Fault::StallDisk(target),
+            Fault::HangDisk(target),
+            Fault::FillDisk(target, 0),
+            Fault::NoDescriptors(target),
+            Fault::SlowCpu(target, 100),
+        ];
+        let delay = self.rng.millis(1..2_000);
+
+        vec![
+            ScheduledFault {
+                at: self.at,
+                lasts: delay * 2,
+                fault: self.rng.pick(&faults).clone(),
+            },
+            ScheduledFault {
+                at: self.at + delay,
+                lasts: HEALED_QUORUM,
+                fault: Fault::HealQuorum(self.number(0..100)),
+            },
+        ]
     }
 
     fn swizzle(&mut self) -> Vec<ScheduledFault> {

@@ -37,7 +37,7 @@ pub struct FaultProfile {
 }
 
 impl Plan {
-    /// The plan of `seed`. Without a profile, only the agents' settings are generated; the script does the rest.
+    /// The plan of `seed`. Without a profile, only the agents' settings and the buggify points are generated; the script does the rest.
     pub fn generate(
         scenario: &'static str,
         seed: u64,
@@ -51,9 +51,9 @@ impl Plan {
             .filter(is_on)
             .collect();
         plan.generate_logs(overrides.logs);
+        plan.rare = rare::generate(seed);
         if let Some(profile) = profile {
             plan.storm = profile.lasts;
-            plan.rare = rare::generate(seed);
             plan.generate_nodes(overrides.servers, profile.clients);
             plan.generate_faults(profile, overrides);
             (profile.finish)(&mut plan, overrides);
@@ -204,7 +204,7 @@ impl Plan {
     }
 
     /// A cluster that loses one server's disk, and another server's disk or vote, may lose its quorum for good.
-    fn add_if_survivable(&mut self, scheduled: ScheduledFault) {
+    pub(super) fn add_if_survivable(&mut self, scheduled: ScheduledFault) {
         let takes_server = |fault: &Fault| {
             fault.removes_voter()
                 && fault
@@ -280,11 +280,8 @@ pub struct Pacing {
 fn generate_kinds(seed: u64, groups: &[&[FaultKind]]) -> Vec<FaultKind> {
     let (mut rng, all) = (Prng::new(seed, "kinds", 0), groups.concat());
     let is_on = |kind: &FaultKind| {
-        Prng::new(seed, kind.word(), 0).chance(if groups[0].contains(kind) {
-            500_000
-        } else {
-            150_000
-        })
+        let is_frequent = groups[0].contains(kind) || FaultKind::AIMED.contains(kind);
+        Prng::new(seed, kind.word(), 0).chance(if is_frequent { 500_000 } else { 150_000 })
     };
     match rng.below(10) {
         0 => Vec::new(),

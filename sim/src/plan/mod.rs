@@ -8,6 +8,7 @@ pub mod catalog;
 pub mod fault_kind;
 mod file;
 mod generate;
+mod mutate;
 pub mod outsiders;
 pub mod overrides;
 pub mod planted;

@@ -82,8 +82,25 @@ pub const BUGGIFY_POINTS: &[(&str, &str)] = &[
     ("view-names", "a subscription's request is full"),
 ];
 
-/// Rare paths without a buggify point of their own, reached through faults or other points.
+/// Rare paths without a buggify point of their own, reached through faults or other points. Most are branches of
+/// recovery, or short windows.
 pub const PLACES: &[(&str, &str)] = &[
+    (
+        "abandoned-server",
+        "an agent moves a request away from a server that has no leader",
+    ),
+    (
+        "before-proposal",
+        "a leader has authorized a write, and has not proposed it",
+    ),
+    (
+        "before-reply",
+        "a write is committed, and an agent on its way has not replied",
+    ),
+    (
+        "before-vote-reply",
+        "a vote is durable, and has not been sent",
+    ),
     (
         "converted-rows",
         "rows that all callers share are encoded again for an older one",
@@ -94,6 +111,14 @@ pub const PLACES: &[(&str, &str)] = &[
         "a follower answers a linearizable read from its own state",
     ),
     (
+        "inherited-change",
+        "a leader finishes a change of the voters that another began",
+    ),
+    (
+        "joint-configuration",
+        "a server applies the first half of a change of the voters",
+    ),
+    (
         "lagging-follower-read",
         "a follower does not reach a read index in time, and forwards the read",
     ),
@@ -102,20 +127,66 @@ pub const PLACES: &[(&str, &str)] = &[
         "a follower drops entries that its leader does not have",
     ),
     (
+        "membership-change",
+        "a leader begins to change Raft's configuration",
+    ),
+    ("mid-frame", "a part of a large RPC frame is sent"),
+    (
+        "resumed-replication",
+        "replication to a follower works again after it failed for seconds",
+    ),
+    ("retried-write", "a write that had no effect is tried again"),
+    (
+        "snapshot-begun",
+        "a server has created the file of a snapshot",
+    ),
+    (
         "snapshot-installed",
         "a follower installs its leader's snapshot",
     ),
+    (
+        "snapshot-received",
+        "a follower has its leader's snapshot, and has not installed it",
+    ),
     ("superseded-write", "a late write of an agent is rejected"),
     ("torn-log-end", "startup finds a torn log tail"),
+    (
+        "unfinished-snapshot",
+        "startup removes a snapshot that was being written",
+    ),
     (
         "updated-answer",
         "a list is built from an earlier one and the changes since",
     ),
 ];
 
+/// The points at which generated traps wait. A plan may name any other.
+pub(crate) const WINDOWS: &[&str] = &[
+    "before-proposal",
+    "before-reply",
+    "before-vote-reply",
+    "finalized-upgrade",
+    "joint-configuration",
+    "log-segment",
+    "log-truncated",
+    "membership-change",
+    "mid-frame",
+    "restore-piece",
+    "snapshot-begun",
+    "snapshot-part",
+    "snapshot-received",
+];
+
 /// The runs that must together reach every path in `cargo sim -- rare`, which stops as soon as they have.
 pub const RUNS: (&[&str], Range<u64>) = (
-    &["catalog", "changes", "locks", "chaos", "everything"],
+    &[
+        "catalog",
+        "changes",
+        "locks",
+        "chaos",
+        "everything",
+        "turnover",
+    ],
     0..250,
 );
 
@@ -140,4 +211,16 @@ pub fn find(name: &str) -> Result<&'static str, String> {
         .copied()
         .find(|known| *known == name)
         .ok_or_else(|| format!("{name:?} must be a rare turn: {}", names.join(", ")))
+}
+
+/// Checks that a trap can wait at `name`.
+pub(crate) fn check_point(name: &str) -> Result<(), String> {
+    let all = PLACES.iter().chain(BUGGIFY_POINTS);
+    let names: Vec<&str> = all.map(|(name, _)| *name).collect();
+
+    if names.contains(&name) {
+        Ok(())
+    } else {
+        Err(format!("{name:?} must be a point: {}", names.join(", ")))
+    }
 }

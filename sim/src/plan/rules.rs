@@ -1,6 +1,6 @@
 //! Validation of a plan's statements.
 
-use super::{FaultProfile, Job, Op, Plan, Program, ScheduledFault, Step};
+use super::{FaultProfile, Job, Op, Plan, Program, ScheduledFault, Step, rare};
 use crate::plan::catalog::Probe;
 use crate::plan::outsiders::RESERVED;
 use crate::record::fault::Encounter;
@@ -133,6 +133,10 @@ pub(super) fn scheduled_fault(
         Fault::Bandwidth(bytes) => within("the bandwidth", bytes, 1_000..=u32::MAX),
         Fault::SlowCpu(_, times) => within("the factor", times, 2..=1_000),
         Fault::Meet(host, Encounter::OurJoin) => among("servers", &[host], &plan.servers),
+        Fault::Trap(ref hosts, ..) if hosts.is_empty() => {
+            Err("a trap must name at least one agent".to_owned())
+        }
+        Fault::Trap(_, ref point, ..) => rare::check_point(point),
         Fault::Crowd(size, ..) => within("the crowd", size, 1..=20_000),
         _ => Ok(()),
     }

@@ -3,6 +3,7 @@
 use crate::record::syntax::{Line, words};
 use crate::record::{HostId, PlanSyntax};
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The host that a fault hits.
@@ -147,6 +148,12 @@ pub enum Fault {
     CloneHost(HostId, CloneEnd),
     /// A second cluster with the same datacenter name and secrets comes into contact with this agent.
     Meet(HostId, Encounter),
+    /// One RPC connection of the host carries nothing, while its others work. The number selects it.
+    StallConnection(FaultTarget, u32),
+    /// The first of these hosts to reach a point in the product's code is struck there, for this long.
+    Trap(Vec<HostId>, Arc<str>, Strike, Duration),
+    /// The faults of one quorum end, and all others last. The quorum must serve writes. The number selects it.
+    HealQuorum(u32),
 }
 
 words!(Fault, "a fault";
@@ -167,9 +174,11 @@ words!(Fault, "a fault";
     "hang-disk" => HangDisk(target), "flip-bits" => FlipBits(share "ppm"), "copy-disk" => CopyDisk(host), "revert-disk" => RevertDisk(host),
     "rot" => Rot(target, file "place", place), "bad-sector" => BadSector(target, file "place", place),
     "alter-state" => AlterState(target), "clone" => CloneHost(host "until", end), "meet" => Meet(host "by", encounter),
+    "stall-connection" => StallConnection(target, choice), "heal-quorum" => HealQuorum(choice),
+    "trap" => Trap(hosts "at", point "then", strike "for", lasts),
 );
 words!(Crash, "a kind of crash"; "process" => Process, "power" => Power);
-words!(Traffic, "a kind of traffic"; "udp" => Udp, "syn" => Syn, "port" => Port(port));
+words!(Traffic, "a kind of traffic"; "udp" => Udp, "syn" => Syn, "port" => Port(port), "larger-than" => LargerThan(bytes));
 
 impl Fault {
     /// The same fault, with a leader target resolved to a host.
@@ -213,6 +222,8 @@ impl Fault {
                     | Fault::Reload(_)
                     | Fault::Autopilot(..)
                     | Fault::CopyDisk(_)
+                    | Fault::Trap(..)
+                    | Fault::HealQuorum(_)
             )
     }
 
@@ -242,7 +253,7 @@ impl Fault {
     }
 }
 
-/// A fault that was injected, with its hosts and its time span. Invariants derive their exemptions from these.
+/// A fault that was injected, with its hosts and its time span. [`Impairment`](super::Impairment)s say what it did.
 #[derive(Debug, Clone, PartialEq)]
 pub struct InjectedFault {
     /// The injected fault.
@@ -281,6 +292,46 @@ pub enum Crash {
     Process,
     /// The host loses power. Peers are not notified, and unsynced writes are lost, kept or torn.
     Power,
+}
+
+/// What a trap does to the host that springs it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Strike {
+    /// `kill -9`.
+    Kill,
+    /// It loses power.
+    PowerLoss,
+    /// Its process is paused.
+    Freeze,
+    /// It is partitioned from all others.
+    Isolate,
+    /// Its connections are reset.
+    Reset,
+}
+
+words!(Strike, "a strike";
+    "kill" => Kill, "power-loss" => PowerLoss, "freeze" => Freeze, "isolate" => Isolate, "reset" => Reset,
+);
+
+impl Strike {
+    pub(crate) const ALL: [Strike; 5] = [
+        Strike::Kill,
+        Strike::PowerLoss,
+        Strike::Freeze,
+        Strike::Isolate,
+        Strike::Reset,
+    ];
+
+    pub(crate) fn at(self, host: HostId) -> Fault {
+        let target = FaultTarget::At(host);
+        match self {
+            Strike::Kill => Fault::Crash(target, Crash::Process),
+            Strike::PowerLoss => Fault::Crash(target, Crash::Power),
+            Strike::Freeze => Fault::Freeze(target),
+            Strike::Isolate => Fault::Isolate(target),
+            Strike::Reset => Fault::Reset(target),
+        }
+    }
 }
 
 /// A class of files in a data directory.
@@ -336,6 +387,8 @@ pub enum Traffic {
     Syn,
     /// Connections to this port, old and new.
     Port(u16),
+    /// Packets with more bytes than this, as on a path whose MTU is too low and that sends no ICMP.
+    LargerThan(u16),
 }
 
 /// The behaviour of abusive clients. All start at once and repeat every second.

@@ -2,6 +2,8 @@
 
 pub mod fault;
 mod host_id;
+pub mod impairment;
+pub mod judgements;
 pub mod observation;
 mod outcome;
 pub mod prng;
@@ -12,6 +14,7 @@ mod violation;
 
 pub use fault::{Crash, Fault, FaultTarget, InjectedFault};
 pub use host_id::{HostId, SUPERVISOR};
+pub use impairment::{ImpairedSpan, Impairment};
 pub use observation::{Record, Records};
 pub use outcome::Outcome;
 pub use prng::Prng;

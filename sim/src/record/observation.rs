@@ -1,7 +1,7 @@
 //! Observations of a run by clients and by the servers' observers. Times are virtual nanoseconds.
 
 use crate::checker::{Found, Headers, Nanos};
-use crate::record::{HostId, InjectedFault};
+use crate::record::{HostId, ImpairedSpan, InjectedFault};
 use muster::model::{Index, NodeId, Timestamp};
 use muster::state::{CatalogCommand, Command, Reply, State};
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,8 +37,12 @@ pub struct Record {
     pub identities: BTreeMap<(HostId, u32), NodeId>,
     /// All faults of the run; `None` if a script injected them.
     pub injected: Option<Vec<InjectedFault>>,
-    /// The time spans of blocking queries on a key that is never written.
-    pub waits: Vec<Range<Nanos>>,
+    /// What did not work during those faults.
+    pub impairments: Vec<ImpairedSpan>,
+    /// The writes through quorums that were healed alone.
+    pub quorum_trials: Vec<QuorumTrial>,
+    /// The agents and time spans of blocking queries on a key that is never written.
+    pub waits: Vec<(HostId, Range<Nanos>)>,
     /// Progress of servers' logs.
     pub gauges: Vec<Gauge>,
     /// Process starts.
@@ -130,6 +134,8 @@ pub struct Applied {
     pub command: u128,
     /// Digest of the resulting state; `None` if not sampled.
     pub state: Option<u128>,
+    /// The resulting state; `None` if not sampled.
+    pub after: Option<State>,
     /// The state's archive digest, if the scenario checks archives.
     pub tables: Option<Tables>,
     /// The whole command, if it was one that changes something.
@@ -299,6 +305,17 @@ pub struct LivenessProbe {
     pub invoked: Nanos,
     /// When it succeeded.
     pub succeeded: Option<Nanos>,
+}
+
+/// A write through each server of a quorum, while the faults of the other servers lasted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct QuorumTrial {
+    /// The servers that were healed.
+    pub quorum: Vec<HostId>,
+    /// From the first attempt to the deadline.
+    pub time: Range<Nanos>,
+    /// Those through which no write succeeded.
+    pub unserved: Vec<HostId>,
 }
 
 /// A member's status in an agent's gossip view.

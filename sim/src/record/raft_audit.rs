@@ -24,6 +24,8 @@ impl RaftAssumption {
                 "R6-durable-quorum",
                 "R7-commit-stays",
                 "R10-voters-overlap",
+                "Q7-state-by-the-model",
+                "Q8-change-announced",
             ],
         }
     }

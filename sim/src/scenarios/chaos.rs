@@ -7,6 +7,7 @@ use crate::harness::workload::{self, HistoryRecorder};
 use crate::harness::{Cluster, Findings, Nodes, RealAgent};
 use crate::invariants::{self, CheckResult};
 use crate::plan::{FaultKind, FaultProfile, Plan};
+use crate::record::judgements::judged;
 use crate::record::observation::LivenessProbe;
 use crate::record::{Prng, Violation};
 use crate::scenarios::integrity;
@@ -31,6 +32,7 @@ pub const PROFILE: FaultProfile = FaultProfile {
     kinds: &[
         FaultKind::COMMON,
         FaultKind::SELDOM,
+        FaultKind::AIMED,
         FaultKind::ROUGH,
         FaultKind::DAMAGE,
     ],
@@ -52,7 +54,7 @@ pub const PROFILE: FaultProfile = FaultProfile {
 pub const TURNOVER: FaultProfile = FaultProfile {
     lasts: Duration::from_secs(25),
     clients: 1,
-    kinds: &[FaultKind::MEMBERSHIP, FaultKind::COMMON],
+    kinds: &[FaultKind::MEMBERSHIP, FaultKind::COMMON, &[FaultKind::Trap]],
     ..PROFILE
 };
 
@@ -139,6 +141,8 @@ pub(super) async fn await_returns(cluster: &Cluster<RealAgent>, plan: &Plan) {
     }
     // An operator's last request may still be waiting for a leader.
     crate::world::runtime::KernelWait::after(Duration::from_secs(8)).await;
+
+    judged("J4-everyone-comes-back", 1);
     if !until(SEATED_WITHIN, || {
         is_one_cluster(cluster, &plan.servers)
             && crate::harness::recovery::sees_everyone(cluster, plan)

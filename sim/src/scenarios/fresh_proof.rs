@@ -6,6 +6,7 @@
 use super::promise::{READER, on_three, settled_leader};
 use crate::harness::workload::{Connection, HistoryRecorder};
 use crate::harness::{Cluster, Findings, RealAgent};
+use crate::record::judgements::judged;
 use crate::record::{HostId, Prng, Violation};
 use crate::world::runtime::KernelWait;
 use crate::world::{LinkConfig, now};
@@ -50,6 +51,8 @@ pub async fn fresh_proof() -> Findings {
     for reader in (0..READERS).filter_map(start).collect::<Vec<_>>() {
         all.extend(reader.await.expect("users' hosts have no faults"));
     }
+
+    judged("K8-fresh-proof", all.len());
     let violation = match all.iter().min() {
         None => Some(("R12-liveness", "no consistent read succeeded".to_owned())),
         Some(took) => (*took < least).then(|| {

@@ -9,6 +9,7 @@ use crate::checker::{self, Action, Mode};
 use crate::harness::script::{configure, cut, heal, note, plan, until};
 use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestResult};
 use crate::harness::{Cluster, Findings, RealAgent};
+use crate::record::judgements::{judged, judges};
 use crate::record::{Crash, Fault, FaultTarget, HostId, Prng, Violation};
 use crate::world::runtime::{KernelWait, Sim};
 use crate::world::{self, now};
@@ -183,6 +184,7 @@ impl MigrationRun {
             .await?;
         let compete = async {
             while self.must(NEW, &rival, json!({})).await? != true {
+                judged("V2-lock-stays", 1);
                 KernelWait::after(POLL_INTERVAL).await;
             }
             Err(violation(
@@ -257,8 +259,10 @@ impl MigrationRun {
             .for_each(|fault| self.cluster.faults.heal(fault));
         switched?;
         let kept = self.must(NEW, "GET kv/?keys", json!({})).await?;
-        match [first, second, third]
-            .concat()
+        let acknowledged = [first, second, third].concat();
+
+        judged("V4-fence-loses-nothing", acknowledged.len());
+        match acknowledged
             .iter()
             .find(|key| kept.as_array().is_none_or(|kept| !kept.contains(key)))
         {
@@ -372,7 +376,8 @@ impl MigrationRun {
         loop {
             KernelWait::after(POLL_INTERVAL / 2).await;
             let (server, host) = (*rng.pick(&servers), *rng.pick(&CLIENTS));
-            if self.ask(server, &lookup(host), &json!({})).await == (true, json!([])) {
+            let (has_answered, instances) = self.ask(server, &lookup(host), &json!({})).await;
+            if judges("V1-instances-stay", has_answered) && instances == json!([]) {
                 return violation(
                     "V1-instances-stay",
                     format!("{server} has no healthy instance of {host}"),
@@ -422,6 +427,8 @@ impl MigrationRun {
         body: Value,
         accepts: impl Fn(&Value) -> bool,
     ) -> Result<Value, Violation> {
+        judged("V3-migration-makes-progress", 1);
+
         let end = now() + TIMEOUT.as_nanos() as u64;
         loop {
             match self.ask(servers[0], line, &body).await {

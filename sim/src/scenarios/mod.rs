@@ -111,6 +111,12 @@ pub const ALL: &[Scenario] = &[
     with_profile("crowds", &chaos::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
         .with_overrides(ScenarioOverrides::only(&[FaultKind::Crowd]))
         .about("chaos with abusive clients as the only fault: every other client must be served"),
+    with_profile("failing-disks", &chaos::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
+        .with_overrides(ScenarioOverrides::only(&[FaultKind::DiskErrors, FaultKind::PowerLoss]))
+        .about("chaos with failing syncs and writes, and power losses"),
+    with_profile("traps", &chaos::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
+        .with_overrides(ScenarioOverrides::only(&[FaultKind::Trap, FaultKind::HealQuorum]))
+        .about("chaos with faults that strike within short windows, and with quorums that are healed alone"),
     with_profile("integrity", &integrity::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
         .about("chaos with rot, bad sectors, old disks, flipped bits, altered states, clones and a second cluster: nothing may be lost"),
     with_profile("tokens", &tokens::PROFILE, |plan| Box::pin(tokens::tokens(plan)))
@@ -287,6 +293,16 @@ impl Scenario {
             .map_or_else(Vec::new, |profile| profile.kinds.concat())
     }
 
+    /// Those of its kinds that the overrides leave.
+    pub(crate) fn chosen_kinds(&self) -> Vec<FaultKind> {
+        let mut kinds = match self.overrides.kinds {
+            [] => self.kinds(),
+            only => only.to_vec(),
+        };
+        kinds.retain(|kind| !self.overrides.without.contains(kind));
+        kinds
+    }
+
     /// The plan of a seed.
     pub fn plan(&self, seed: u64) -> Plan {
         let plan = Plan::generate(self.name, seed, self.profile, &self.overrides);
@@ -333,6 +349,7 @@ pub fn simulate(plan: Plan, options: ViewOptions) -> Report {
     let simulated = simulate_with(plan.seed, options, move || async move {
         switches(|run| (run.planted, run.rare) = (switch, shared.rare.iter().copied().collect()));
         switches(|run| run.audits = shared.seed.is_multiple_of(2));
+        switches(|run| run.queries = Some(Default::default()));
         let protection = [Protection::GossipKey, Protection::Tls, Protection::Acls]
             .map(|what| shared.protection.contains(&what));
         world::with(|w| [w.encrypted, w.in_tls, w.with_acls] = protection);

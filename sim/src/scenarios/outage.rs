@@ -6,6 +6,7 @@ use crate::harness::dns::{self, DNS, DnsTransport};
 use crate::harness::script::{configure, plan};
 use crate::harness::workload::{Connection, NextChunk, ResponseStream};
 use crate::harness::{Cluster, Findings, RealAgent};
+use crate::record::judgements::judged;
 use crate::record::{Crash, HostId, Prng, Violation};
 use crate::world::now;
 use crate::world::runtime::KernelWait;
@@ -164,6 +165,8 @@ impl OutageUser {
         wanted: &str,
         timeout: Duration,
     ) -> OutageStep<()> {
+        judged("O2-told-in-time", 1);
+
         let end = now() + timeout.as_nanos() as u64;
         loop {
             match self.ask(method.clone(), path, "").await {
@@ -207,6 +210,8 @@ impl OutageUser {
             .streamed
             .rsplit_once("\"Instances\":[")
             .map(|(_, list)| list.starts_with('{'));
+
+        judged("O1-own-checks-count", 1);
         match [in_dns, in_http, in_stream] {
             shown if shown == [Some(expected); 3] => Ok(()),
             shown => Err((

@@ -7,6 +7,7 @@
 use crate::harness::script::{cut, heal, plan, until};
 use crate::harness::{Cluster, Findings, Inspected, RealAgent};
 use crate::plan::Plan;
+use crate::record::judgements::judged;
 use crate::record::observation::Liveness;
 use crate::record::{Crash, HostId, Prng, Violation};
 use crate::world::runtime::KernelWait;
@@ -17,6 +18,8 @@ use muster::gossip::KeyringChange;
 use muster::model::{GossipKey, Requester};
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+const ID: &str = "G8-new-keys-part-nobody";
 
 /// How often the keys are changed in a run.
 const ROUNDS: u8 = 2;
@@ -58,6 +61,8 @@ pub async fn new_keys() -> Findings {
             let broken = trouble(&cluster, &plan, &mut rng).await;
             let done = everywhere(&cluster, &plan, &mut rng, &change, TROUBLE.end).await;
             broken.heal(&cluster, &plan);
+
+            judged(ID, 1);
             if !done && !everywhere(&cluster, &plan, &mut rng, &change, TIMEOUT).await {
                 violations.push(violation(format!("{change:?} did not reach everybody")));
                 // The next step would split off the agents that missed this one.
@@ -178,7 +183,7 @@ fn everyone_alive(cluster: &Cluster<RealAgent>, plan: &Plan) -> bool {
 
 fn violation(message: String) -> Violation {
     Violation {
-        id: "G8-new-keys-part-nobody",
+        id: ID,
         message,
         at: now(),
     }

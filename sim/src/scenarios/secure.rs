@@ -5,6 +5,7 @@
 
 use crate::harness::script::{configure, cut, heal, note, plan, until};
 use crate::harness::{Cluster, Findings, RealAgent};
+use crate::record::judgements::judged;
 use crate::record::{Crash, HostId, Prng, Violation};
 use crate::world::now;
 use crate::world::runtime::KernelWait;
@@ -107,6 +108,7 @@ impl SecureRun {
         })
         .await?;
         KernelWait::after(Duration::from_secs(1)).await;
+        judged("I4-revoked-within-a-second", 1);
         if self.reads(LATECOMER, management()).await {
             return Err(violation(
                 "I4-revoked-within-a-second",
@@ -190,6 +192,8 @@ impl SecureRun {
         what: &str,
         mut attempt: impl AsyncFnMut() -> Option<T>,
     ) -> Result<T, Violation> {
+        judged("I5-secure-makes-progress", 1);
+
         let end = now() + TIMEOUT.as_nanos() as u64;
         while now() < end {
             if let Some(done) = attempt().await {
@@ -279,6 +283,8 @@ impl SecureRun {
                     .await
             };
             let (bootstrapped, has_read) = tokio::join!(biased; self.cluster.nodes.spawn(host, bootstrap), self.reads(host, Requester::Anonymous));
+
+            judged("I1-never-open", 1);
             if is_plain || has_read || matches!(bootstrapped, Ok(Ok((_, Reply::Acl(_))))) {
                 return violation(
                     "I1-never-open",
@@ -320,6 +326,10 @@ impl SecureRun {
                         .filter(|_| !is_replicated)),
                 );
             }
+
+            let is_token_used = RIVALS.iter().any(|host| admitted.contains(host));
+            judged("I2-single-use", usize::from(is_token_used));
+            judged("I3-one-ca", first_roots.len());
             if RIVALS.iter().all(|host| admitted.contains(host)) {
                 return violation(
                     "I2-single-use",

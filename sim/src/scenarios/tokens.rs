@@ -4,6 +4,7 @@
 use crate::harness::script::{configure, cut, heal, insist, request};
 use crate::harness::workload::{Connection, Reply};
 use crate::harness::{Cluster, Findings, RealAgent};
+use crate::record::judgements::{judged, judges};
 
 use crate::plan::{FaultKind, FaultProfile, Plan, ScenarioOverrides};
 use crate::record::{HostId, Prng, Violation};
@@ -180,6 +181,9 @@ pub async fn tokens(plan: Arc<Plan>) -> Findings {
         .tokens()
         .filter(|token| token.spec.description.starts_with("Bootstrap"))
         .count();
+
+    judged("T1-one-bootstrap", 1);
+    judged("T8-down-policy", plan.agents().len());
     if shared.managers.len() != 1 || stored != 1 {
         let message = format!(
             "{stored} management tokens are stored, and those of {:?} work",
@@ -420,6 +424,8 @@ impl TokenUser {
             .1
             .entry(path)
             .or_insert_with(|| reply.clone());
+
+        judged("T6-hidden-rows-change-nothing", 1);
         if (first.status, &first.body) != (reply.status, &reply.body) {
             let message = format!(
                 "{} answered {path} with {:?}, and earlier it was {:?}",
@@ -438,6 +444,8 @@ impl TokenUser {
                     &Value::Null,
                 )
                 .await;
+
+            judged("T5-expired-tokens-go", 1);
             if reply
                 .as_ref()
                 .is_none_or(|reply| String::from_utf8_lossy(&reply.body).contains(word) != expected)
@@ -486,22 +494,27 @@ impl TokenUser {
                 reply.body.escape_ascii().to_string()
             );
             match place.map(|place| shared.tokens[place]) {
-                None if honoured => shared.blame("T3-closed-stays-closed", message),
-                Some((.., Some(revoked))) if honoured && sent.saturating_sub(revoked) > bound => {
-                    shared.blame(
-                        "T2-revoked-tokens-end",
-                        format!(
-                            "{} ms after its revocation {message}",
-                            (sent - revoked) / 1_000_000
-                        ),
-                    );
+                None => {
+                    judged("T3-closed-stays-closed", 1);
+                    if honoured {
+                        shared.blame("T3-closed-stays-closed", message);
+                    }
                 }
-                Some((_, None, _))
-                    if reply.body.starts_with(b"ACL not found") || is_calm && !honoured =>
-                {
-                    shared.blame("T4-living-tokens-work", message)
+                Some((.., Some(revoked))) => {
+                    let age = sent.saturating_sub(revoked);
+                    if judges("T2-revoked-tokens-end", age > bound) && honoured {
+                        let millis = age / 1_000_000;
+                        let message = format!("{millis} ms after its revocation {message}");
+                        shared.blame("T2-revoked-tokens-end", message);
+                    }
                 }
-                Some(_) | None => {}
+                Some((_, None, _)) => {
+                    let is_unknown = reply.body.starts_with(b"ACL not found");
+                    if judges("T4-living-tokens-work", is_calm) && !honoured || is_unknown {
+                        shared.blame("T4-living-tokens-work", message);
+                    }
+                }
+                Some(_) => {}
             }
         }
     }

@@ -7,6 +7,7 @@
 use crate::checker::Action;
 use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestResult};
 use crate::harness::{Cluster, Findings, Inspected, RealAgent};
+use crate::record::judgements::judged;
 use crate::record::observation::Liveness;
 use crate::record::{Crash, HostId, Violation};
 use crate::world::runtime::{KernelWait, Sim};
@@ -189,6 +190,8 @@ impl VoterTest {
         let died = now();
         self.cluster.nodes.crash(dies, Crash::Power);
         let should_continue = self.writes_go_on(died + FAILOVER.as_nanos() as u64).await;
+
+        judged("R13-one-may-die", 1);
         if !should_continue {
             let living: Vec<String> = self
                 .cluster

@@ -4,5 +4,6 @@ pub mod explain;
 pub mod mass_restart;
 pub mod parallel;
 pub mod regressions;
+pub(crate) mod search;
 pub mod shrink;
 pub mod what_if;

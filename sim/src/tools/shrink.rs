@@ -3,9 +3,11 @@
 //! Any change of a plan changes its timing, so a smaller one may pass by luck. That is why all steps are tried again
 //! for as long as one of them makes progress, and then under other seeds.
 
+use crate::harness::Report;
+use crate::harness::run::ViewOptions;
 use crate::plan::{Plan, Step};
 use crate::record::{Fault, HostId, PlanSyntax};
-use crate::scenarios::{Scenario, lookup};
+use crate::scenarios::{Scenario, lookup, simulate};
 use crate::tools::parallel;
 use std::ops::Range;
 use std::time::Duration;
@@ -40,6 +42,42 @@ pub struct Shrinker<'a> {
     pub jobs: usize,
     /// Consecutive rounds without progress.
     pub idle_rounds: u64,
+}
+
+/// Shrinks the plan of a failed run, and runs the result with its requests in the journal.
+///
+/// # Panics
+/// If the run has passed.
+pub(crate) fn shrink_run(
+    failed: &Report,
+    jobs: usize,
+    should_continue: &dyn Fn(&Plan) -> bool,
+) -> Report {
+    let id = failed.main_violation().expect("the run has failed").id;
+    let failing = |report: Report| {
+        Some(Failing {
+            at: Duration::from_nanos(report.breaks(id)?.at),
+            plan: report.plan,
+        })
+    };
+
+    let shrinker = Shrinker {
+        best: failing(failed.clone()).expect("it is what this run breaks"),
+        fails: &|plan| failing(simulate(plan, ViewOptions::default())),
+        should_continue,
+        jobs,
+        idle_rounds: 0,
+    };
+    let plan = Plan {
+        breaks: Some(id.to_owned()),
+        ..shrinker.shrink().plan
+    };
+
+    let options = ViewOptions {
+        requests: true,
+        ..ViewOptions::default()
+    };
+    simulate(plan, options)
 }
 
 impl Shrinker<'_> {
@@ -328,8 +366,10 @@ fn drop_agents(gone: Vec<HostId>, plan: &mut Plan) {
         .retain(|(one, other), _| stays(one) && stays(other));
     plan.agent_settings.retain(|host, _| stays(host));
     for scheduled in &mut plan.scheduled_faults {
-        if let Fault::Split(hosts) | Fault::Blackout(hosts) | Fault::Minority(_, hosts) =
-            &mut scheduled.fault
+        if let Fault::Split(hosts)
+        | Fault::Blackout(hosts)
+        | Fault::Minority(_, hosts)
+        | Fault::Trap(hosts, ..) = &mut scheduled.fault
         {
             hosts.retain(stays);
         }

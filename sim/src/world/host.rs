@@ -41,6 +41,14 @@ pub struct Host {
     pub lacks_descriptors: bool,
     /// Whether its process got a disk error or ran out of descriptors, after which it may log errors and exit.
     pub has_met_failure: bool,
+    /// Whether its process is an agent.
+    pub is_agent: bool,
+    /// Whether that agent has finished its startup, and has not died since.
+    pub has_started: bool,
+    /// Whether its process is frozen or suspended.
+    pub is_paused: bool,
+    /// Whether its pauses are those of a CPU quota.
+    pub is_throttled: bool,
     /// Whether the present process was asked to stop.
     pub is_stopping: bool,
     /// Whether its files hold the second of its two certificates.
@@ -74,6 +82,10 @@ impl Host {
             disk: 0,
             lacks_descriptors: false,
             has_met_failure: false,
+            is_agent: false,
+            has_started: false,
+            is_paused: false,
+            is_throttled: false,
             is_stopping: false,
             has_next_certificate: false,
             mailboxes: BTreeMap::new(),

@@ -1,6 +1,7 @@
 //! Captures the nodes' logs: prints them with the trace, and fails the run on an error.
 
 use crate::record::HostId;
+use crate::record::judgements::judges;
 use crate::world;
 use madsim::runtime::Handle;
 use muster::agent::{ECHOED_ERRORS, LATE_HEARTBEATS};
@@ -78,7 +79,7 @@ impl Subscriber for Capture {
                 || [ECHOED_ERRORS, LATE_HEARTBEATS]
                     .iter()
                     .any(|target| metadata.target().starts_with(target));
-            if *metadata.level() == Level::ERROR && !is_excused {
+            if *metadata.level() == Level::ERROR && judges("M2-no-errors", !is_excused) {
                 w.fail("M2-no-errors", format!("{host_id} logged {}", text.0));
             }
         });

@@ -8,6 +8,7 @@ mod clock;
 pub mod damage;
 mod events;
 mod host;
+mod impairments;
 mod journal;
 mod link;
 pub mod log;
@@ -26,7 +27,7 @@ pub use network::{FIRST_RETRANSMISSION, Network, NetworkConfig};
 use crate::checker::Nanos;
 use crate::record::trace::Trace;
 use crate::record::{
-    Entry, HostId, InjectedFault, Prng, RaftAudit, Records, SUPERVISOR, Violation,
+    Entry, HostId, ImpairedSpan, InjectedFault, Prng, RaftAudit, Records, SUPERVISOR, Violation,
 };
 use crate::world::runtime::disk::DiskState;
 use crate::world::runtime::meter;
@@ -64,6 +65,8 @@ pub struct World {
     pub raft_audit: RaftAudit,
     /// The faults injected so far.
     pub injected: Vec<InjectedFault>,
+    /// What those faults have done to hosts and links.
+    pub impairments: Vec<ImpairedSpan>,
     /// What those faults have done to files and states.
     pub damage: damage::DamageLedger,
     /// The human-readable event log.
@@ -121,6 +124,7 @@ pub fn begin(seed: u64, text: Option<Box<dyn Write + Send>>) {
         raft_audit: RaftAudit::default(),
         seen_elsewhere: BTreeMap::new(),
         injected: Vec::new(),
+        impairments: Vec::new(),
         damage: damage::DamageLedger::default(),
         journal: Vec::new(),
         journals_requests: false,

@@ -174,6 +174,15 @@ impl Network {
                 .any(|host_id| self.config.blocked.contains(&(*host_id, traffic)))
     }
 
+    /// Whether a packet of this size is too large for the path.
+    pub fn drops_size(&self, from: HostId, to: HostId, bytes: usize) -> bool {
+        let drops = |(host_id, traffic): &(HostId, Traffic)| {
+            [from, to].contains(host_id)
+                && matches!(traffic, Traffic::LargerThan(max) if bytes > usize::from(*max))
+        };
+        from != to && self.config.blocked.iter().any(drops)
+    }
+
     /// Whether packets on this directed link are held.
     pub fn is_clogged(&self, from: HostId, to: HostId) -> bool {
         from != to

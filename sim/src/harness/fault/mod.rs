@@ -4,13 +4,17 @@ mod crowd;
 pub(crate) mod damage;
 mod operator;
 pub(crate) mod outsiders;
+mod quorum;
+mod schedule;
 #[cfg(test)]
 mod tests;
+mod traps;
 
 use crate::harness::Nodes;
+use crate::harness::nodes::Condition;
 use crate::harness::run::current_plan;
 use crate::record::fault::{CloneEnd, Crowd};
-use crate::record::{Crash, Entry, Fault, HostId, InjectedFault, PlanSyntax};
+use crate::record::{Crash, Entry, Fault, HostId, Impairment, InjectedFault, PlanSyntax};
 use crate::world::runtime::disk::{DiskConfig, Flaw};
 use crate::world::runtime::{JoinHandle, KernelWait, tcp};
 use crate::world::{self, NetworkConfig, Topic, now};
@@ -20,6 +24,7 @@ use std::time::Duration;
 
 /// A throttled process runs for a fraction of each period.
 const QUOTA_PERIOD: Duration = Duration::from_millis(100);
+const RPC_PORT: u16 = 8300;
 
 /// What to undo when a fault ends, beyond what [`Faults::apply_conditions`] recomputes.
 #[derive(Debug)]
@@ -34,6 +39,7 @@ enum Undo {
     Abort(Vec<JoinHandle<()>>),
     Revert(HostId),
     SpareState,
+    Resume(tcp::ConnectionId),
     EndClone(HostId, CloneEnd),
     Nothing,
 }
@@ -56,7 +62,10 @@ pub struct Faults {
 impl Faults {
     /// `base` is the network without faults.
     pub fn new(nodes: Arc<Nodes>, base: NetworkConfig) -> Faults {
-        world::with(|w| w.network.config = base.clone());
+        world::with(|w| {
+            w.network.config = base.clone();
+            w.note_impairments();
+        });
         Faults { nodes, base }
     }
 
@@ -80,6 +89,8 @@ impl Faults {
         } else {
             self.act(&fault, &hosts, leader.is_some(), number)
         };
+
+        world::with(|w| w.note_impairments());
         ActiveFault { undo, number }
     }
 
@@ -126,6 +137,9 @@ impl Faults {
                 );
                 return Undo::Release(host);
             }
+            Fault::Freeze(_) if self.nodes.condition(host) == Condition::Dead => {
+                world::with(|w| w.injected[number].to = Some(w.now()));
+            }
             Fault::Freeze(_) => {
                 self.nodes.freeze(host);
                 return Undo::Thaw(host);
@@ -156,8 +170,11 @@ impl Faults {
                 number,
             ))),
             Fault::WallStep(_, millis) => self.nodes.step_wall(host, millis * 1_000_000),
-            Fault::Reset(_) => world::with(|w| tcp::reset_all(w, host, true)),
-            Fault::HalfOpen(_) => world::with(|w| tcp::reset_all(w, host, false)),
+            Fault::Reset(_) | Fault::HalfOpen(_) => world::with(|w| {
+                tcp::reset_all(w, host, matches!(fault, Fault::Reset(_)));
+                w.note_instant(Impairment::BrokenConnections(host));
+            }),
+            Fault::StallConnection(_, choice) => return stall_connection(host, choice),
             Fault::CopyDisk(_) => damage::copy_disk(host),
             Fault::RevertDisk(_) => {
                 self.nodes.crash(host, Crash::Power);
@@ -186,7 +203,8 @@ impl Faults {
     /// Ends a fault.
     pub fn heal(&self, fault: ActiveFault) {
         let hosts = world::with(|w| {
-            w.injected[fault.number].to = Some(w.now());
+            let now = w.now();
+            w.injected[fault.number].to.get_or_insert(now);
             w.note(
                 Topic::Fault,
                 format!("over: {}", w.injected[fault.number].fault.words()),
@@ -221,8 +239,11 @@ impl Faults {
             }
             Undo::SpareState => world::with(|w| w.damage.to_alter = None),
             Undo::EndClone(clone, end) => outsiders::end_clone(&self.nodes, clone, end),
+            Undo::Resume(connection) => set_stalled(connection, false),
             Undo::Nothing => {}
         }
+
+        world::with(|w| w.note_impairments());
     }
 
     /// Recomputes the network and these hosts from all active faults, so that overlapping faults combine.
@@ -336,8 +357,13 @@ fn afflict<'a>(host: &mut world::Host, faults: impl Iterator<Item = &'a Fault>, 
         ..DiskConfig::default()
     };
     host.lacks_descriptors = false;
+    let mut has_cpu_quota = false;
+    let mut is_frozen = false;
+
     for fault in faults {
         match *fault {
+            Fault::SlowCpu(..) => has_cpu_quota = true,
+            Fault::Freeze(_) | Fault::Suspend(_) => is_frozen = true,
             Fault::SyncErrors(_, ppm) => disk.sync_errors = disk.sync_errors.max(ppm),
             Fault::WriteErrors(_, ppm) => disk.write_errors = disk.write_errors.max(ppm),
             Fault::ReadOnly(_) => disk.is_read_only = true,
@@ -349,7 +375,27 @@ fn afflict<'a>(host: &mut world::Host, faults: impl Iterator<Item = &'a Fault>, 
             _ => {}
         }
     }
+
+    host.is_throttled = has_cpu_quota && !is_frozen;
     host.clock.set_wall_rate(now, wall_rate);
+}
+
+fn stall_connection(host: HostId, choice: u32) -> Undo {
+    let open = world::with(|w| w.connections.on_port(host, RPC_PORT));
+    let Some(place) = (choice as usize).checked_rem(open.len()) else {
+        return Undo::Nothing;
+    };
+
+    set_stalled(open[place], true);
+    Undo::Resume(open[place])
+}
+
+fn set_stalled(id: tcp::ConnectionId, is_stalled: bool) {
+    world::with(|w| {
+        if let Some(connection) = w.connections.find(id) {
+            connection.is_stalled = is_stalled;
+        }
+    });
 }
 
 /// Lets a process run for its part of each period, until fault `number` is over.

@@ -68,6 +68,7 @@ impl Store {
             term: 1,
             command: 0,
             state: None,
+            after: None,
             tables: None,
             whole: Some(Arc::new(Command::Kv(kv))),
             reply,

@@ -1,8 +1,9 @@
 //! The results that a prepared query may have: local instances, or else those of the first datacenter that has any.
 
 use super::answers::{ModelInstance, rendered, selected};
+use super::excuses::STARTUP;
 use super::pattern::ModelResponse;
-use super::{ApiCall, ApiRun, DNS, STARTUP};
+use super::{ApiCall, ApiRun, DNS};
 use crate::invariants::state_model::Permissions;
 use muster::state::queries::ServiceQuery;
 use serde_json::{Value, json};
@@ -115,7 +116,7 @@ impl QueryExecution<'_> {
             (run.faults
                 .iter()
                 .any(|fault| fault.disturbs(0, self.call.time.end))
-                || !run.is_calm_during(self.call))
+                || !run.is_timed(self.call))
             .then_some(["dc3", "dc2"]),
         );
         for nearest in orders {
@@ -140,7 +141,7 @@ impl QueryExecution<'_> {
         let is_local = datacenter == call.datacenter();
         let permissions = run.permissions(call, self.secret, datacenter);
         let is_denied = permissions.contains(&None);
-        let may_be_silent = !is_local && !run.is_calm(call.agent, datacenter, call.time.clone());
+        let may_be_silent = !is_local && !run.is_timed_during(call, datacenter, &call.time);
         // At first the datacenters do not know each other.
         let mut may_be_empty =
             !is_local && (is_denied || run.lagging(call, datacenter).start < STARTUP);

@@ -1,10 +1,10 @@
 //! C5: a TTL check has the status of its last heartbeat until its TTL is over, and is critical from then on.
 
-use super::local::has_restarted;
 use super::{ApiCall, ApiRun, MILLISECOND};
 use crate::checker::Nanos;
 use crate::invariants::catalog::truth::{at_least, at_most};
-use crate::record::{Fault, Violation};
+use crate::record::judgements::judges;
+use crate::record::{Fault, Impairment, Violation};
 use std::time::Duration;
 
 /// The ID of the check whose TTL is short enough to expire.
@@ -33,14 +33,12 @@ pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
 
 /// An agent that was down for much longer than the TTL does not restore the last status.
 fn revived(run: &ApiRun, beats: &[&ApiCall], read: &ApiCall) -> Option<Violation> {
-    let crashes = run
-        .faults
-        .iter()
-        .filter(|it| matches!(it.fault, Fault::Crash(..)) && it.hosts == [read.agent]);
-    let long = crashes.filter_map(|it| {
-        it.to
-            .filter(|to| to - it.from > 3 * BEAT_TTL.as_nanos() as Nanos)
-    });
+    let downtimes = run
+        .availability
+        .times_of(|what| what == Impairment::Down(read.agent));
+    let long = downtimes
+        .filter(|time| time.end - time.start > 3 * BEAT_TTL.as_nanos() as Nanos)
+        .map(|time| time.end);
     let back = long.filter(|back| *back < read.time.start).max()?;
     let has_beaten = beats.iter().any(|beat| {
         beat.agent == read.agent && beat.time.end > back && beat.time.start < read.time.end
@@ -63,16 +61,14 @@ fn violation(run: &ApiRun, beats: &[&ApiCall], read: &ApiCall) -> Option<Violati
         .clone()
         .next_back()
         .filter(|last| last.status() == Some(200) && earlier.all(|beat| beat.response.is_some()))?;
-    let is_disturbed = run.faults.iter().any(|fault| {
-        fault.concerns(read.agent)
-            && fault.disturbs(
-                last.time.start.saturating_sub(super::ELECTION),
-                read.time.end,
-            )
-    });
-    if is_disturbed || last.time.end > read.time.start || has_restarted(run, last, read.time.end) {
+
+    // The timer is the agent's own, so no link and no other host matters.
+    let stalls_it = |what| matches!(what, Impairment::Down(host) | Impairment::Paused(host) | Impairment::Degraded(host) if host == read.agent);
+    let between = last.time.start..read.time.end;
+    if last.time.end > read.time.start || !judges(ID, !run.availability.had(&between, stalls_it)) {
         return None;
     }
+
     let (status, ttl) = (
         read.response.as_ref()?.body[BEAT].get("Status")?,
         BEAT_TTL.as_nanos() as Nanos,

@@ -3,10 +3,12 @@
 //!
 //! Each service, check and status is a register of its own, with a unique value for each registration.
 
-use super::{ApiCall, ApiRun, BEAT, LAG, PRIMARY, REJOINING};
+use super::excuses::{LAG, REJOINING};
+use super::{ApiCall, ApiRun, BEAT, PRIMARY, SECOND};
 use crate::checker::Nanos;
 use crate::invariants::catalog::reference::CatalogNode;
 use crate::record::Violation;
+use crate::record::judgements::judges;
 use serde_json::Value;
 
 /// The service that limited tokens register. Their permissions may end before it reaches the catalog.
@@ -16,6 +18,7 @@ pub const GUEST: &str = "guest";
 pub const REASON: &str = "upgrade";
 
 const ID: &str = "Q9-own-registrations";
+const SYNC_BACKOFF: Nanos = 8 * SECOND;
 const NODE_MAINTENANCE: &str = "_node_maintenance";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -53,7 +56,13 @@ pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
     reads
         .chain(unsynced)
         .chain(calls().filter_map(|call| misauthorized(run, call)))
+        .chain(calls().filter_map(|call| unanswered(run, call)))
         .collect()
+}
+
+fn unanswered(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
+    let is_due = judges(ID, run.must_succeed(call));
+    (is_due && call.response.is_none()).then(|| call.violates(ID, "the agent does not respond"))
 }
 
 fn writes_of(call: &ApiCall) -> Vec<LocalWrite<'_>> {
@@ -210,7 +219,7 @@ fn wrong_read(run: &ApiRun, writes: &[LocalWrite<'_>], call: &ApiCall) -> Option
         })
 }
 
-pub(super) fn has_restarted(run: &ApiRun, since: &ApiCall, until: Nanos) -> bool {
+fn has_restarted(run: &ApiRun, since: &ApiCall, until: Nanos) -> bool {
     run.datacenters[PRIMARY]
         .boots
         .iter()
@@ -233,8 +242,17 @@ fn unsynced(run: &ApiRun, writes: &[LocalWrite<'_>], write: &LocalWrite<'_>) -> 
         run.was_restored(call.time.start.saturating_sub(REJOINING)..due)
             || run.calls.iter().any(bypasses)
     };
-    let is_calm = run.is_calm(call.agent, PRIMARY, call.time.start..due) && !is_bypassed();
-    let due = if is_calm { due.min(run.end) } else { run.end };
+
+    // After a failed write, anti-entropy backs off.
+    let since_outage = call.time.start.saturating_sub(SYNC_BACKOFF)..due;
+    let is_timed = run.is_timed_during(call, PRIMARY, &(call.time.start..due))
+        && run.availability.is_steady(call.agent, &since_outage)
+        && !is_bypassed();
+    let due = if judges(ID, is_timed) {
+        due.min(run.end)
+    } else {
+        run.end
+    };
     let read = ApiCall {
         time: due - LAG..due,
         ..ApiCall::clone(call)
@@ -245,7 +263,7 @@ fn unsynced(run: &ApiRun, writes: &[LocalWrite<'_>], write: &LocalWrite<'_>) -> 
     if !write.is_certain
         || is_volatile
         || *item == LocalItem::Service(GUEST.into())
-        || is_calm && last != Some(call) && values.len() > 1
+        || is_timed && last != Some(call) && values.len() > 1
     {
         return None;
     }
@@ -295,7 +313,7 @@ fn misauthorized(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
     };
     match call.status()? {
         200 if !may_be(true) => Some(call.violates(ID, "the token lacks a permission")),
-        403 if !may_be(false) && run.is_calm_during(call) => {
+        403 if !may_be(false) && run.is_timed(call) => {
             Some(call.violates(ID, "the token has the permission"))
         }
         _ => None,

@@ -1,10 +1,12 @@
 //! Q10: a member that has left or died leaves the healthy results in time, and a reachable one never does.
 
-use super::{ApiRun, ELECTION, ModelHistory, PRIMARY, REJOINING, SECOND, datacenter_of};
+use super::excuses::{REJOINING, STARTUP};
+use super::{ApiRun, ModelHistory, PRIMARY, SECOND, datacenter_of};
 use crate::checker::Nanos;
+use crate::invariants::catalog::exemptions::ELECTION;
 use crate::invariants::catalog::reference::CatalogNode;
 use crate::invariants::state_model::{StateModel, Versioned};
-use crate::record::fault::Traffic;
+use crate::record::judgements::{judged, judges};
 use crate::record::observation::VoterChange;
 use crate::record::{Fault, HostId, InjectedFault, PlanSyntax, Violation};
 use muster::state::autopilot::AutopilotSettings;
@@ -38,23 +40,18 @@ pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
             .iter()
             .filter_map(|(name, history)| ghost(run, name, history)),
     );
-    for (before, after) in run.datacenters[PRIMARY]
-        .steps()
-        .filter(|(_, after)| after.model.replaced().is_none())
-    {
-        let hosts = before
-            .model
-            .catalog
-            .nodes
-            .keys()
-            .filter_map(|name| HostId::from_words(name).ok());
-        for host in hosts
-            .filter(|host| is_healthy(&before.model, *host) && !is_healthy(&after.model, *host))
-        {
-            let since = after.at.saturating_sub(REJOINING);
-            let explains =
-                |fault: &InjectedFault| fault.disturbs(since, after.at) && may_hide(fault, run);
-            if !run.faults.iter().any(explains) && !run.was_restored(since..after.at) {
+
+    for (before, after) in run.datacenters[PRIMARY].steps() {
+        if after.model.replaced().is_some() {
+            continue;
+        }
+
+        let names = before.model.catalog.nodes.keys();
+        let hosts = names.filter_map(|name| HostId::from_words(name).ok());
+        for host in hosts.filter(|host| is_healthy(&before.model, *host)) {
+            if is_healthy(&after.model, host) {
+                judged(ID, 1);
+            } else if judges(ID, !may_fail(run, host, after.at)) {
                 found.push(Violation {
                     id: ID,
                     message: format!("{host} fails at index {}, but is reachable", after.index),
@@ -64,6 +61,20 @@ pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
         }
     }
     found
+}
+
+/// Whether the leader may take `host` for gone: it has lately had no path, was removed, or came from an archive.
+fn may_fail(run: &ApiRun, host: HostId, at: Nanos) -> bool {
+    let lately = at.saturating_sub(REJOINING)..at;
+    let removes_it = |it: &InjectedFault| {
+        it.fault.removes_voter() && it.hosts.contains(&host) && it.disturbs(lately.start, at)
+    };
+
+    // The start of the run is no outage.
+    let since_start = lately.start.max(STARTUP).min(at)..at;
+    !run.availability.has_path(host, &since_start)
+        || run.faults.iter().any(removes_it)
+        || run.was_restored(lately)
 }
 
 /// Autopilot removes a server that has merely failed only if its settings allow that.
@@ -127,25 +138,6 @@ fn ghost(run: &ApiRun, datacenter: &str, history: &ModelHistory) -> Option<Viola
     })
 }
 
-/// Whether gossip may lose a member by this fault. Without UDP it falls back to TCP.
-fn may_hide(fault: &InjectedFault, run: &ApiRun) -> bool {
-    let is_local = fault
-        .hosts
-        .iter()
-        .all(|host| datacenter_of(*host) == PRIMARY);
-    let is_alone = || {
-        !run.faults.iter().any(|other| {
-            other != fault && other.disturbs(fault.from, fault.to.unwrap_or(Nanos::MAX))
-        })
-    };
-    match fault.fault {
-        Fault::Block(_, Traffic::Udp | Traffic::Port(_))
-        | Fault::Unlink(..)
-        | Fault::TransferLeader(_) => is_local && !is_alone(),
-        _ => is_local,
-    }
-}
-
 fn lingering(run: &ApiRun, fault: &InjectedFault) -> Option<Violation> {
     let due = fault.from
         + match fault.fault {
@@ -171,13 +163,12 @@ fn lingering(run: &ApiRun, fault: &InjectedFault) -> Option<Violation> {
         (due - fault.from) / SECOND,
         fault.fault.words()
     );
-    (is_alone && fault.to? > due && datacenter_of(host) == PRIMARY && lingers).then_some(
-        Violation {
+    (fault.to? > due && datacenter_of(host) == PRIMARY && judges(ID, is_alone) && lingers)
+        .then_some(Violation {
             id: ID,
             message,
             at: due,
-        },
-    )
+        })
 }
 
 fn is_healthy(model: &StateModel, host: HostId) -> bool {

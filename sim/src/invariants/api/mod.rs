@@ -8,6 +8,7 @@ mod authorization;
 mod blocking;
 mod call;
 mod commands;
+mod excuses;
 mod failover;
 mod grants;
 mod heartbeats;
@@ -27,12 +28,13 @@ pub use call::{ApiCall, ApiResponse, DNS, Url};
 pub use heartbeats::{BEAT, BEAT_TTL};
 pub use history::{ModelHistory, datacenter_of};
 pub use local::{GUEST, REASON};
+pub(super) use states::missed_changes;
 
+use super::Availability;
 use super::state_model::Permissions;
 use crate::checker::Nanos;
-use crate::record::{Fault, HostId, InjectedFault, Record, Violation};
+use crate::record::{InjectedFault, Record, Violation};
 use history::Moment;
-use muster::logic::query::Query;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -42,18 +44,8 @@ const SECOND: Nanos = 1_000 * MILLISECOND;
 /// The datacenter that owns the ACLs, and has several servers.
 pub const PRIMARY: &str = "dc1";
 
-/// By then the datacenters have leaders and know each other.
-const STARTUP: Nanos = 5 * SECOND;
-/// After a fault: an election, and all agents finding the new leader.
-const ELECTION: Nanos = super::catalog::exemptions::ELECTION;
-/// After a fault in which gossip may have declared an agent dead.
-const REJOINING: Nanos = super::catalog::exemptions::RECOVERY;
-/// Gossip declares no member dead sooner.
-const SUSPICION: Nanos = 3 * SECOND;
 /// How long a leader without a quorum, or a client agent with a silent server, may take itself for current.
 const UNNOTICED: Nanos = 5 * SECOND;
-/// How far followers, caches and replicas may lag without faults.
-const LAG: Nanos = 1_500 * MILLISECOND;
 
 /// Everything that the laws need of a run.
 pub struct ApiRun {
@@ -63,6 +55,8 @@ pub struct ApiRun {
     pub datacenters: BTreeMap<String, ModelHistory>,
     /// All faults.
     pub faults: Vec<InjectedFault>,
+    /// What they did to the primary datacenter.
+    pub availability: Availability,
     /// `None` if ACLs are off.
     pub tokens: Option<DefaultTokens>,
     /// When the run ended.
@@ -92,96 +86,19 @@ pub fn check(run: &ApiRun) -> Vec<Violation> {
     laws.into_iter().flat_map(|law| law(run)).collect()
 }
 
-/// Checks the states of one datacenter's servers, and the results that `queries` have in them.
-pub fn check_states(record: &Record, history: &ModelHistory, queries: &[Query]) -> Vec<Violation> {
-    [
-        states::differences(record, history),
-        states::missed_changes(record, queries),
-        Vec::from_iter(grants::violation(record, history)),
-    ]
-    .concat()
+/// Checks every state of one datacenter's servers. Other scenarios check a sample.
+pub fn check_states(record: &Record, history: &ModelHistory) -> Vec<Violation> {
+    let mut found = states::differences(record, history);
+    found.extend(grants::violation(record, history));
+    found
 }
 
 impl ApiRun {
-    /// Whether no fault explains a failure or a delay during `time`, for requests from `agent` to `datacenter`.
-    fn is_calm(&self, agent: HostId, datacenter: &str, time: Range<Nanos>) -> bool {
-        let involved = [PRIMARY, datacenter, datacenter_of(agent)];
-        let disturbs = |fault: &InjectedFault| {
-            let is_long = fault.to.is_none_or(|to| to - fault.from > SUSPICION);
-            let is_remote = fault
-                .hosts
-                .iter()
-                .any(|host| datacenter_of(*host) != PRIMARY);
-            let recovery = if is_long && (fault.concerns(agent) || is_remote) {
-                REJOINING
-            } else {
-                ELECTION
-            };
-            let is_involved = fault.concerns(agent)
-                || fault
-                    .hosts
-                    .iter()
-                    .any(|host| involved.contains(&datacenter_of(*host)));
-            is_involved && fault.disturbs(time.start.saturating_sub(recovery), time.end)
-        };
-        // A restore makes a secondary datacenter replicate the ACLs again.
-        let replicates = involved.iter().any(|name| *name != PRIMARY)
-            && self.was_restored(time.start.saturating_sub(ELECTION)..time.end);
-        time.start > STARTUP && !replicates && !self.faults.iter().any(disturbs)
-    }
-
-    fn is_calm_during(&self, call: &ApiCall) -> bool {
-        self.is_calm(call.agent, call.datacenter(), call.time.clone())
-    }
-
     fn was_restored(&self, time: Range<Nanos>) -> bool {
         self.datacenters
             .values()
             .flat_map(ModelHistory::restores)
             .any(|at| time.contains(at))
-    }
-
-    /// The times whose state a lagging copy may show: from shortly before the faults began.
-    fn lagging(&self, call: &ApiCall, datacenter: &str) -> Range<Nanos> {
-        let restores = self
-            .datacenters
-            .values()
-            .flat_map(ModelHistory::restores)
-            .copied();
-        let starts = self
-            .faults
-            .iter()
-            .map(|fault| fault.from)
-            .chain(restores)
-            .map(|at| at.saturating_sub(1));
-        let candidates = starts
-            .filter(|at| *at < call.time.start)
-            .chain([call.time.start]);
-        let calm = candidates
-            .filter(|at| self.is_calm(call.agent, datacenter, *at..*at))
-            .max()
-            .unwrap_or(0);
-        // Without servers, DNS repeats the last answer that it had for the name.
-        let asked = |earlier: &&ApiCall| {
-            earlier.method == DNS
-                && earlier.url == call.url
-                && earlier.agent == call.agent
-                && earlier.time.end < call.time.start
-        };
-        let last_known = || {
-            self.calls
-                .iter()
-                .filter(asked)
-                .rfind(|it| self.is_calm_during(it))
-                .map_or(0, |it| it.time.start)
-        };
-        let fresh =
-            if call.method == DNS && !self.is_calm(call.agent, datacenter, call.time.clone()) {
-                last_known()
-            } else {
-                calm
-            };
-        fresh.min(calm).saturating_sub(LAG)..call.time.end
     }
 
     /// The states that a response may show, newest first.
@@ -191,27 +108,15 @@ impl ApiRun {
         } else {
             self.lagging(call, datacenter)
         };
-        // The staleness that an agent reports is true, unless a fault has held messages back or stopped its clock.
-        let only_drops = |it: &InjectedFault| {
-            matches!(
-                it.fault,
-                Fault::Isolate(_)
-                    | Fault::Split(_)
-                    | Fault::Unlink(..)
-                    | Fault::Crash(..)
-                    | Fault::Reset(_)
-            )
-        };
-        if let Some(staleness) = call
-            .response
-            .as_ref()
-            .and_then(|it| it.staleness)
-            .filter(|_| self.faults.iter().all(only_drops))
+
+        let staleness = call.response.as_ref().and_then(|it| it.staleness);
+        if let Some(staleness) = staleness
+            && self.knows_its_age(call)
         {
-            time.start = time
-                .start
-                .max(call.time.start.saturating_sub(staleness + UNNOTICED));
+            let oldest = call.time.start.saturating_sub(staleness + UNNOTICED);
+            time.start = time.start.max(oldest);
         }
+
         self.datacenters
             .get(datacenter)
             .map(|history| history.during(time))

@@ -7,6 +7,7 @@ use super::reads::BY_THE_MODEL;
 use super::{ApiCall, ApiRun, failover};
 use crate::invariants::state_model::{Permissions, StateModel};
 use crate::record::Violation;
+use crate::record::judgements::{judged, judges};
 use serde_json::Value;
 
 const NOERROR: u16 = 0;
@@ -53,23 +54,27 @@ pub(super) fn violation(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
         ),
         _ => return None,
     };
-    let is_calm = run.is_calm_during(call);
+
     let Some(response) = call
         .response
         .as_deref()
         .filter(|response| matches!(response.status, NOERROR | NXDOMAIN))
     else {
         let has_token = !permissions.contains(&None) && labels.last() != Some(&"query");
-        return (is_calm && has_token)
+        return judges(BY_THE_MODEL, has_token && run.must_succeed(call))
             .then(|| call.violates(BY_THE_MODEL, "DNS fails without a fault"));
     };
+
+    judged(BY_THE_MODEL, 1);
+    let is_timed = run.is_timed(call);
+
     // During an outage an agent applies its own check results.
     let own = format!("{}:", call.agent.ip());
     let compared = |records: &[Value]| {
         let mut records: Vec<String> = records
             .iter()
             .filter_map(Value::as_str)
-            .filter(|it| is_calm || !it.starts_with(&own))
+            .filter(|it| is_timed || !it.starts_with(&own))
             .map(Into::into)
             .collect();
         records.sort();

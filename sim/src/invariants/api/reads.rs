@@ -5,10 +5,13 @@
 use super::answers::answer;
 use super::pattern::ModelResponse;
 use super::{ApiCall, ApiResponse, ApiRun, DNS, PRIMARY, Url, failover, names};
+use crate::record::judgements::{judged, judges};
 use crate::record::{HostId, Violation};
 use std::collections::BTreeMap;
 
 pub(super) const BY_THE_MODEL: &str = "Q1-answer-by-the-model";
+const AT_ITS_INDEX: &str = "Q2-answer-at-its-index";
+const NEVER_BACK: &str = "Q3-index-never-back";
 
 pub(super) fn violations(run: &ApiRun) -> Vec<Violation> {
     run.calls
@@ -27,40 +30,38 @@ fn violation(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
     if call.method != "GET" && call.url.path != "txn" {
         return None;
     }
-    let (history, permissions) = (
-        run.datacenters.get(call.datacenter())?,
-        run.permissions_of(call),
-    );
-    let at = |model| {
-        permissions
-            .iter()
-            .filter_map(move |may| answer(call, model, may.as_ref(), history))
+
+    let history = run.datacenters.get(call.datacenter())?;
+    let permissions = run.permissions_of(call);
+    let responses_in = |model| {
+        let all = permissions.iter();
+        all.filter_map(move |may| answer(call, model, may.as_ref(), history))
     };
-    judge(
-        run,
-        call,
-        run.states(call, call.datacenter())
-            .flat_map(|moment| at(&moment.model)),
-    )
-    .or_else(|| {
-        let response = call
-            .response
-            .as_deref()
-            .filter(|response| has_index(call, response))?;
-        if response.index > history.during(call.time.clone()).last()?.index.max(1) {
-            return Some(
-                call.violates("Q2-answer-at-its-index", "no server has reached this index"),
-            );
-        }
-        let mut expected = at(&history.at(response.index).model).peekable();
-        let first = expected.peek()?.clone();
-        let why = || format!("at the index of the response the model has {first}");
-        (!expected.any(|it| it.matches(response)))
-            .then(|| call.violates("Q2-answer-at-its-index", &why()))
-    })
+
+    let states = run.states(call, call.datacenter());
+    let allowed = states.flat_map(|moment| responses_in(&moment.model));
+    if let Some(wrong) = judge(run, call, allowed) {
+        return Some(wrong);
+    }
+
+    let response = call.response.as_deref().filter(|it| has_index(call, it))?;
+    let newest = history.during(call.time.clone()).last()?;
+    if response.index > newest.index.max(1) {
+        return Some(call.violates(AT_ITS_INDEX, "no server has reached this index"));
+    }
+
+    let mut expected = responses_in(&history.at(response.index).model).peekable();
+    let first = expected.peek()?.clone();
+
+    judged(AT_ITS_INDEX, 1);
+    if expected.any(|it| it.matches(response)) {
+        return None;
+    }
+    let why = format!("at the index of the response the model has {first}");
+    Some(call.violates(AT_ITS_INDEX, &why))
 }
 
-/// Requires one of the `expected` responses. A server error is allowed only after a fault.
+/// Requires one of the `expected` responses, or an excuse.
 pub(super) fn judge(
     run: &ApiRun,
     call: &ApiCall,
@@ -68,12 +69,17 @@ pub(super) fn judge(
 ) -> Option<Violation> {
     let mut expected = expected.peekable();
     let newest = expected.peek()?.clone();
-    let is_right = match call.response.as_deref() {
-        Some(response) if response.has_own_checks => !run.is_calm_during(call),
-        Some(response) if response.status < 500 => expected.any(|it| it.matches(response)),
-        _ => !run.is_calm_during(call),
+
+    let is_wrong = match call.response.as_deref() {
+        // An agent applies its own check results while it cannot write them to the catalog.
+        Some(response) if response.has_own_checks => judges(BY_THE_MODEL, run.is_timed(call)),
+        Some(response) if response.status < 500 => {
+            judged(BY_THE_MODEL, 1);
+            !expected.any(|it| it.matches(response))
+        }
+        _ => judges(BY_THE_MODEL, run.must_succeed(call)),
     };
-    (!is_right).then(|| call.violates(BY_THE_MODEL, &format!("the model has {newest}")))
+    is_wrong.then(|| call.violates(BY_THE_MODEL, &format!("the model has {newest}")))
 }
 
 /// Whether the response's index dates its rows. Rendering a prepared query gives the constant index 1.
@@ -129,9 +135,11 @@ pub(super) fn regressions(run: &ApiRun) -> Vec<Violation> {
             .filter(|(at, _)| *at < call.time.start)
             .map(|(_, index)| *index)
             .max();
+
+        judged(NEVER_BACK, usize::from(highest.is_some()));
         if let Some(highest) = highest.filter(|highest| *highest > response.index) {
             found.push(call.violates(
-                "Q3-index-never-back",
+                NEVER_BACK,
                 &format!("the same query had index {highest} before"),
             ));
         }

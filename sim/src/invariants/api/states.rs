@@ -5,7 +5,10 @@
 
 use super::ModelHistory;
 use super::history::Moment;
+use crate::invariants::replicas::BY_THE_MODEL;
+use crate::invariants::server_observer::MAX_INSTANCES;
 use crate::invariants::state_model::{self, StateModel};
+use crate::record::judgements::judged;
 use crate::record::{Record, Violation};
 use muster::logic::query::browse::BrowseSubject;
 use muster::logic::query::{Answer, Query};
@@ -15,11 +18,12 @@ use muster::state::archive::Tally;
 use muster::state::{Command, Reply, Stamped, State};
 use std::collections::{BTreeMap, BTreeSet};
 
-const BY_THE_MODEL: &str = "Q7-state-by-the-model";
 const ANNOUNCED: &str = "Q8-change-announced";
 
 /// Encoding a state is dear, and so is comparing every server's. Both are done at multiples of this index.
 const SAMPLE_EVERY: Index = 32;
+/// How often Q8 evaluates a query, for one cluster.
+const MAX_EVALUATIONS: usize = 2_000_000;
 
 pub(super) fn differences(record: &Record, history: &ModelHistory) -> Vec<Violation> {
     let by_log: BTreeMap<Index, &Moment> = history
@@ -126,7 +130,7 @@ fn wrong_reply((before, after): (&Moment, &Moment)) -> Option<Violation> {
 }
 
 /// Applies the log to a fresh state, since only that shows which topics each command fires.
-pub(super) fn missed_changes(record: &Record, queries: &[Query]) -> Vec<Violation> {
+pub(in crate::invariants) fn missed_changes(record: &Record, queries: &[Query]) -> Vec<Violation> {
     let mut state = State::default();
     // Snapshots do not hold the history of keys, which W1 to W6 check.
     let is_of_history = |query: &Query| match query {
@@ -143,11 +147,21 @@ pub(super) fn missed_changes(record: &Record, queries: &[Query]) -> Vec<Violatio
         .iter()
         .filter(|query| !is_of_history(query))
         .partition(|query| query.topics(&state).is_empty());
+
+    // A sample of the queries keeps the work within bounds.
+    let entries = state_model::entries(&record.applied);
+    let stride = (entries.len() * blocking.len()).div_ceil(MAX_EVALUATIONS);
     let mut results: Vec<(&Query, Answer)> = blocking
         .into_iter()
+        .step_by(stride.max(1))
         .map(|query| (query, query.answer(&state)))
         .collect();
-    for (log, entry) in state_model::entries(&record.applied) {
+
+    for (log, entry) in entries {
+        if state.services().len() > MAX_INSTANCES {
+            break;
+        }
+
         let violation = |query: &Query, why: String| {
             vec![Violation {
                 id: ANNOUNCED,
@@ -165,6 +179,8 @@ pub(super) fn missed_changes(record: &Record, queries: &[Query]) -> Vec<Violatio
                     command: command.clone(),
                 },
             );
+
+            judged(ANNOUNCED, results.len());
             for (query, known) in &mut results {
                 let now = query.answer(&state);
                 if let Some(why) =

@@ -5,7 +5,9 @@ use super::{
     Url, check, check_states,
 };
 use crate::record::observation::{Applied, RoleChange};
-use crate::record::{Crash, Fault, FaultTarget, HostId, InjectedFault, Record};
+use crate::record::{
+    Crash, Fault, FaultTarget, HostId, ImpairedSpan, Impairment, InjectedFault, Record,
+};
 use muster::model::Timestamp;
 use muster::state::timers::{Expiry, Timer};
 use muster::state::{Command, Stamped, State};
@@ -72,6 +74,7 @@ impl Story {
             term: 1,
             command: 0,
             state: None,
+            after: None,
             tables: None,
             whole,
             stamp,
@@ -138,6 +141,14 @@ impl Story {
     }
 
     fn with_fault(mut self, fault: Fault, seconds: u64) -> Story {
+        let what = match fault {
+            Fault::Crash(FaultTarget::At(host), _) => Impairment::Down(host),
+            Fault::Freeze(FaultTarget::At(host)) => Impairment::Paused(host),
+            _ => Impairment::Lossy,
+        };
+        let time = self.now..self.now + seconds * SECOND;
+        self.record.impairments.push(ImpairedSpan { what, time });
+
         self.faults.push(InjectedFault {
             hosts: fault.hosts(None),
             fault,
@@ -157,12 +168,13 @@ impl Story {
             calls: self.calls,
             datacenters,
             faults: self.faults,
+            availability: crate::invariants::Availability::of(&self.record),
             tokens,
             end: self.now,
         };
         let found = [
             check(&run),
-            check_states(&self.record, &run.datacenters[PRIMARY], &[]),
+            check_states(&self.record, &run.datacenters[PRIMARY]),
         ]
         .concat();
         let mut ids: Vec<_> = found

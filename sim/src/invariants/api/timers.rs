@@ -1,11 +1,13 @@
 //! Q11: a TTL or lock-delay ends neither early nor late, and a renewal succeeds exactly while it runs. Time in which
 //! the leader was frozen does not count, since nobody could renew then.
 
+use super::excuses::{Duty, LAG};
 use super::history::Moment;
-use super::{ApiCall, ApiRun, LAG, ModelHistory, PRIMARY, SECOND};
+use super::{ApiCall, ApiRun, ModelHistory, SECOND};
 use crate::checker::Nanos;
 use crate::invariants::catalog::truth::{at_least, at_most};
-use crate::record::{Fault, HostId, Violation};
+use crate::record::judgements::{judged, judges};
+use crate::record::{HostId, Impairment, Violation};
 use muster::model::{Key, SessionId};
 use muster::state::Command;
 use muster::state::timers::{Span, Timer};
@@ -148,6 +150,8 @@ impl TimerRun<'_> {
             ran / 1_000_000,
             self.life() / 1_000_000
         );
+
+        judged(ID, 1);
         (ran < at_least(self.life())).then_some(Violation {
             id: ID,
             message,
@@ -157,15 +161,11 @@ impl TimerRun<'_> {
 
     /// The longest freeze of a host between two times. An entry that was proposed before a freeze is applied after it.
     fn frozen(&self, host: HostId, from: Nanos, to: Nanos) -> Nanos {
-        let freezes = self.run.faults.iter().filter(|it| {
-            matches!(it.fault, Fault::Freeze(_) | Fault::Suspend(_)) && it.hosts == [host]
-        });
-        let within = freezes.map(|it| {
-            it.to
-                .unwrap_or(to)
-                .min(to)
-                .saturating_sub(it.from.max(from))
-        });
+        let pauses = self
+            .run
+            .availability
+            .times_of(|what| what == Impairment::Paused(host));
+        let within = pauses.map(|time| time.end.min(to).saturating_sub(time.start.max(from)));
         within.max().unwrap_or(0).saturating_sub(STALL_RESOLUTION)
     }
 
@@ -179,22 +179,22 @@ impl TimerRun<'_> {
         let start = end
             .checked_sub(at_most(self.life()) + LAG)
             .filter(|start| *start > renewed)?;
-        let server = self
-            .history
-            .elections
-            .last()
-            .filter(|_| self.datacenter != PRIMARY)
-            .map_or(HostId(1), |role| role.server);
+        let mut elections = self.history.elections.iter();
+        let leader = elections.rfind(|role| role.at <= end)?.server;
         let message = format!(
             "{:?} of {:?} has not ended, although nobody renews it",
             self.timer, self.span.length
         );
-        self.run
-            .is_calm(server, self.datacenter, start..end)
-            .then_some(Violation {
-                id: ID,
-                message,
-                at: end,
-            })
+
+        let duty = Duty::KeepTimeLimits;
+        judges(
+            ID,
+            self.run.owes(duty, leader, self.datacenter, &(start..end)),
+        )
+        .then_some(Violation {
+            id: ID,
+            message,
+            at: end,
+        })
     }
 }

@@ -8,7 +8,8 @@ use super::commands::{command_of, comparable};
 use super::history::Moment;
 use super::{ApiCall, ApiResponse, ApiRun};
 use crate::invariants::state_model::{Expected, ModelRow, StateModel};
-use crate::record::{HostId, PlanSyntax, Violation};
+use crate::record::judgements::judges;
+use crate::record::{Fault, HostId, InjectedFault, PlanSyntax, Violation};
 use muster::model::{NodeName, Timestamp};
 use muster::state::acl::{AclCommand, AuthCommand};
 use muster::state::checks::SERF_HEALTH;
@@ -191,11 +192,15 @@ fn violation(
         })
     };
     let is_rejected = || states().any(|(model, now)| model.rejects(command, now));
+
+    let is_due = judges(BY_THE_LOG, !is_unknown(call) || run.must_succeed(call));
+    judges(AUTHORIZED, run.tokens.is_some());
     match call.response.as_deref() {
         _ if (entry.is_some() || call.status() == Some(200)) && !may_be(true) => {
             Some(call.violates(AUTHORIZED, "the token lacks a permission"))
         }
         Some(response) if is_denial(response) && may_be(false) => None,
+        Some(response) if is_expired_early(run, call, response) => None,
         Some(response)
             if response.status >= 400 && !matches!(command, Command::Txn(_)) && is_rejected() =>
         {
@@ -204,9 +209,9 @@ fn violation(
         Some(response) if is_denial(response) => {
             Some(call.violates(AUTHORIZED, "the token has every permission"))
         }
-        _ if is_unknown(call) => run
-            .is_calm_during(call)
-            .then(|| call.violates(BY_THE_LOG, "the write fails without a fault")),
+        _ if is_unknown(call) => {
+            is_due.then(|| call.violates(BY_THE_LOG, "the write fails without a fault"))
+        }
         _ if entry.is_some()
             || states().any(|(model, now)| changes_nothing(run, call, command, model, now)) =>
         {
@@ -225,6 +230,18 @@ fn is_denial(response: &ApiResponse) -> bool {
             && response.body["Errors"]
                 .to_string()
                 .contains("Permission denied")
+}
+
+/// A server whose wall clock was set forward rejects a token before the log has deleted it.
+fn is_expired_early(run: &ApiRun, call: &ApiCall, response: &ApiResponse) -> bool {
+    let steps_forward =
+        |it: &InjectedFault| matches!(it.fault, Fault::WallStep(_, 1..)) && it.from < call.time.end;
+    let says_expired = response
+        .body
+        .as_str()
+        .is_some_and(|it| it.contains("expired at"));
+
+    response.status == 403 && says_expired && run.faults.iter().any(steps_forward)
 }
 
 /// A leader may answer such a write without the log.

@@ -6,27 +6,39 @@ pub(super) mod restore;
 mod spurious;
 mod wake_up;
 
-use super::Reference;
+use super::{Availability, Reference};
 use crate::checker::Nanos;
+use crate::record::judgements::{judged, judges};
 use crate::record::observation::Watched;
 use crate::record::{Record, Violation};
 
 /// Allowance for scheduling, forwarding and replication in a healthy cluster.
 const SLACK: Nanos = 1_000_000_000;
 
-pub(super) fn violations(record: &Record, reference: &Reference) -> Vec<Violation> {
+pub(super) fn violations(
+    record: &Record,
+    reference: &Reference,
+    availability: &Availability,
+) -> Vec<Violation> {
+    judged("B4-one-snapshot", record.watches.len());
+
     let mut found = Vec::new();
     for watch in &record.watches {
         found.extend(one_state::violation(watch, reference));
-        found.extend(spurious::violation(watch).filter(|_| {
-            !record
-                .injected
-                .iter()
-                .flatten()
-                .any(|injected| injected.stops(watch.invoked, watch.returned))
-        }));
-        if watch.invoked >= record.settled_from() {
+
+        // A shutdown ends the blocking queries of its agent, also those that others have forwarded.
+        let mut faults = record.injected.iter().flatten();
+        let was_stopped = faults.any(|it| it.stops(watch.invoked, watch.returned));
+        if judges("B3-index-rises", !was_stopped) {
+            found.extend(spurious::violation(watch));
+        }
+
+        let time = watch.invoked..watch.returned;
+        let is_timed = super::has_time_limits(record, availability, watch.asked, &time);
+        if judges("B2-wait-ends", is_timed) {
             found.extend(deadline::violation(watch));
+        }
+        if judges("B1-no-lost-wake-up", is_timed) {
             found.extend(wake_up::violation(watch, reference));
         }
     }

@@ -5,6 +5,7 @@ use super::observed::{CatalogObservations, ObservedRead};
 use crate::checker::Nanos;
 use crate::plan::catalog::Staleness;
 use crate::record::Violation;
+use crate::record::judgements::judges;
 use std::collections::BTreeMap;
 
 pub(super) fn violations(seen: &CatalogObservations) -> Vec<Violation> {
@@ -16,8 +17,8 @@ pub(super) fn violations(seen: &CatalogObservations) -> Vec<Violation> {
             observed_read,
         ) && before.asked == observed_read.asked
             && before.returned <= observed_read.invoked
+            && judges("C7-index-rises", binds(seen, before, observed_read))
             && observed_read.index < before.index
-            && binds(seen, before, observed_read)
         {
             let message = format!(
                 "{:?} at {} went back from index {} to {}",

@@ -3,6 +3,7 @@
 use super::history::History;
 use super::observed::{CatalogObservations, InstanceOp};
 use crate::record::Violation;
+use crate::record::judgements::judged;
 
 pub(super) fn violations(seen: &CatalogObservations, history: &History) -> Option<Violation> {
     seen.orders
@@ -34,6 +35,8 @@ pub(super) fn violations(seen: &CatalogObservations, history: &History) -> Optio
             let gone = states.windows(2).position(|pair| {
                 pair[1].0 >= order.invoked && pair[0].1.is_some() && pair[1].1.is_none()
             })?;
+
+            judged("C11-no-ghost", 1);
             let (at, _) = states[gone + 1..]
                 .iter()
                 .find(|(at, there)| *at > done && there.is_some())?;

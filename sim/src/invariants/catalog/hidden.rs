@@ -6,6 +6,7 @@ use super::history::History;
 use super::observed::CatalogObservations;
 use super::truth::GroundTruth;
 use crate::record::Violation;
+use crate::record::judgements::{judged, judges};
 
 /// How long before the change a fault of the agent or the network may explain it.
 const BEFORE: u64 = 1_000_000_000;
@@ -22,6 +23,7 @@ pub(super) fn violations(
         for (index, catalog) in history.states() {
             let passes = catalog.passes(&node, &truth.instance.id) == Some(true);
             let at = history.first_applied(index).unwrap_or(0);
+            judged("C2-living-stays", usize::from(shown && passes));
             if shown && !passes && truth.reason(at).is_none() {
                 let excused = !exemptions.none(
                     truth.instance.agent,
@@ -30,7 +32,8 @@ pub(super) fn violations(
                     Strictness::Never,
                 );
                 found.extend(
-                    (!excused).then(|| violation(&truth, index, at, catalog.nodes.get(&node))),
+                    judges("C2-living-stays", !excused)
+                        .then(|| violation(&truth, index, at, catalog.nodes.get(&node))),
                 );
             }
             shown = passes;

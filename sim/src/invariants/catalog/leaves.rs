@@ -8,6 +8,7 @@ use super::observed::{CatalogObservations, ObservedRead};
 use super::truth::{GroundTruth, UnhealthySpan};
 use crate::plan::catalog::{InstanceFilter, Subject};
 use crate::record::Violation;
+use crate::record::judgements::judges;
 
 const ID: &str = "C1-critical-leaves";
 
@@ -26,7 +27,7 @@ pub(super) fn violations(
                     bad.seen_by,
                     Strictness::Bound,
                 );
-            if held {
+            if judges(ID, held) {
                 found.extend(on_servers(seen, history, exemptions, &truth, &bad));
                 found.extend(in_answers(seen, exemptions, &truth, &bad));
             }

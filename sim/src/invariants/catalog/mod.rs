@@ -34,12 +34,7 @@ pub fn check(seen: &CatalogObservations) -> Vec<Violation> {
     violations.extend(wakes::violations(seen, &history, &exemptions));
     violations.extend(backwards::violations(seen));
     violations.extend(names::violations(seen, &history, &exemptions));
-    let shapes = seen.malformed.iter().map(|m| Violation {
-        id: "A1-answer-shape",
-        message: m.message.clone(),
-        at: m.at,
-    });
-    violations.extend(shapes);
+    violations.extend(super::malformed(&seen.malformed, seen.reads.len()));
     violations.sort_by_key(|violation| violation.at);
     violations
 }

@@ -10,6 +10,7 @@ use super::observed::{CatalogObservations, ObservedLookup};
 use super::truth::GroundTruth;
 use crate::checker::Nanos;
 use crate::record::Violation;
+use crate::record::judgements::{judged, judges};
 use muster::model::{CheckStatus, Index};
 
 pub(super) fn violations(
@@ -17,6 +18,8 @@ pub(super) fn violations(
     history: &History,
     exemptions: &Exemptions<'_>,
 ) -> Vec<Violation> {
+    judged("D1-names-agree", seen.lookups.len());
+
     let mut found: Vec<Violation> = seen
         .lookups
         .iter()
@@ -107,15 +110,19 @@ fn named_although_critical(
         .filter(|bad| bad.least == CheckStatus::Critical && bad.seen_by < bad.to)
     {
         let held = |host, to: Nanos| exemptions.none(host, bad.from, to, Strictness::Bound);
-        let of_it = |lookup: &&ObservedLookup| {
-            lookup.service == truth.instance.service && lookup.lines.contains(&line)
+        let is_about_it = |lookup: &&ObservedLookup| {
+            lookup.service == truth.instance.service
+                && lookup.invoked >= bad.seen_by
+                && lookup.returned <= bad.to
         };
-        let within =
-            |lookup: &&ObservedLookup| lookup.invoked >= bad.seen_by && lookup.returned <= bad.to;
-        let named = seen.lookups.iter().filter(of_it).filter(within);
-        let named = named.filter(|lookup| {
-            held(truth.instance.agent, bad.seen_by) && held(lookup.asked, lookup.returned)
-        });
+        let is_due = |lookup: &&ObservedLookup| {
+            let applies =
+                held(truth.instance.agent, bad.seen_by) && held(lookup.asked, lookup.returned);
+            judges("D2-critical-unnamed", applies)
+        };
+
+        let due = seen.lookups.iter().filter(is_about_it).filter(is_due);
+        let named = due.filter(|lookup| lookup.lines.contains(&line));
         found.extend(named.map(|lookup| Violation {
             id: "D2-critical-unnamed",
             message: format!(

@@ -7,6 +7,7 @@ use super::observed::{
 use super::truth::{GroundTruth, at_least, at_most};
 use crate::checker::Nanos;
 use crate::plan::catalog::Probe;
+use crate::record::judgements::judges;
 use crate::record::{Fault, InjectedFault, Outcome, Violation};
 use muster::model::CheckStatus;
 use std::time::Duration;
@@ -110,7 +111,7 @@ fn late(
         || beat.status == CheckStatus::Critical
         || next <= due
         || due > seen.end
-        || disturbed(seen, truth, beat.invoked, due)
+        || !judges(ID, !disturbed(seen, truth, beat.invoked, due))
     {
         return None;
     }

@@ -4,6 +4,7 @@
 use super::observed::CatalogObservations;
 use crate::checker::Nanos;
 use crate::record::Violation;
+use crate::record::judgements::judged;
 
 /// Covers the retries and the periodic full sync of anti-entropy, and half a minute to redial a dead member.
 pub const AGREED_WITHIN: Nanos = 130_000_000_000;
@@ -12,6 +13,9 @@ pub(super) fn violations(seen: &CatalogObservations) -> Vec<Violation> {
     let Some(union) = &seen.union else {
         return Vec::new();
     };
+    judged("C3-catalog-is-union", 1);
+    judged("C4-registration-kept", seen.instances.len());
+
     let mut found: Vec<Violation> = union
         .forgotten
         .iter()

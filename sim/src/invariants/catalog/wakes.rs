@@ -7,6 +7,7 @@ use super::observed::{CatalogObservations, ObservedRead};
 use super::truth::at_least;
 use crate::checker::Nanos;
 use crate::record::Violation;
+use crate::record::judgements::{judged, judges};
 use muster::model::Index;
 
 /// Allowance for scheduling, forwarding and replication.
@@ -17,17 +18,24 @@ pub(super) fn violations(
     history: &History,
     exemptions: &Exemptions<'_>,
 ) -> Vec<Violation> {
+    judged("C6-one-state", seen.reads.len());
+
     let mut found = Vec::new();
-    for observed_read in &seen.reads {
-        found.extend(mixed(observed_read, history));
-        if observed_read.after > 0 {
-            found.extend(missed(seen, observed_read, history, exemptions));
-            found.extend(woken(observed_read, history).filter(|_| {
-                !seen
-                    .injected
-                    .iter()
-                    .any(|injected| injected.stops(observed_read.invoked, observed_read.returned))
-            }));
+    for read in &seen.reads {
+        found.extend(mixed(read, history));
+        if read.after == 0 {
+            continue;
+        }
+
+        let is_timed = exemptions.none(read.asked, read.invoked, read.returned, Strictness::Bound);
+        if judges("C6-no-lost-wake-up", is_timed) {
+            found.extend(missed(seen, read, history));
+        }
+
+        let mut faults = seen.injected.iter();
+        let was_stopped = faults.any(|it| it.stops(read.invoked, read.returned));
+        if judges("C6-woken-by-something", !was_stopped) {
+            found.extend(woken(read, history));
         }
     }
     found
@@ -55,7 +63,6 @@ fn missed(
     seen: &CatalogObservations,
     observed_read: &ObservedRead,
     history: &History,
-    exemptions: &Exemptions<'_>,
 ) -> Option<Violation> {
     let applied = |index| {
         let anywhere = || history.first_applied(index).unwrap_or(Nanos::MAX);
@@ -79,29 +86,21 @@ fn missed(
         .iter()
         .map(slept)
         .find(|(_, slept)| *slept > SLACK)?;
-    exemptions
-        .none(
-            observed_read.asked,
-            observed_read.invoked,
-            observed_read.returned,
-            Strictness::Bound,
-        )
-        .then(|| {
-            let (subject, asked, after, ms) = (
-                &observed_read.subject,
-                observed_read.asked,
-                observed_read.after,
-                slept / 1_000_000,
-            );
-            let message = format!(
-                "{subject:?} at {asked} after {after} slept {ms} ms over the change at {change}"
-            );
-            Violation {
-                id: "C6-no-lost-wake-up",
-                message,
-                at: observed_read.returned,
-            }
-        })
+
+    let ObservedRead {
+        subject,
+        asked,
+        after,
+        ..
+    } = observed_read;
+    let ms = slept / 1_000_000;
+    Some(Violation {
+        id: "C6-no-lost-wake-up",
+        message: format!(
+            "{subject:?} at {asked} after {after} slept {ms} ms over the change at {change}"
+        ),
+        at: observed_read.returned,
+    })
 }
 
 /// An early response has a newer index, explained by a relevant change. Since the index rises, no change wakes it

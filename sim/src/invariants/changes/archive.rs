@@ -4,10 +4,13 @@
 use super::observed::{Freshness, Saved};
 use crate::invariants::state_model;
 use crate::record::Violation;
+use crate::record::judgements::judged;
 use crate::record::observation::{Applied, Tables};
 use std::collections::BTreeSet;
 
 pub(super) fn violations(saved: &[Saved], applied: &[Applied]) -> Vec<Violation> {
+    judged("S1-archive-is-its-index", saved.len());
+
     let mut differing: Vec<(&Saved, Option<String>)> = saved
         .iter()
         .map(|saved| (saved, Some("there is no such index".to_owned())))

@@ -4,6 +4,7 @@ use super::observed::{ChangeObservations, FeedEvent};
 use super::past::ChangeHistory;
 use crate::checker::Nanos;
 use crate::record::Violation;
+use crate::record::judgements::judges;
 use std::collections::BTreeMap;
 
 /// Time for an election, finding the new leader, a reconnect, and a reread after a gap.
@@ -26,7 +27,7 @@ pub(super) fn violations(seen: &ChangeObservations, past: &ChangeHistory) -> Vec
         let due = past
             .last_before(prefix, seen.end.saturating_sub(WITHIN))
             .unwrap_or(0);
-        if seen.end > seen.recovery_from + WITHIN && position < due {
+        if judges("W4-arrival", seen.end > seen.recovery_from + WITHIN) && position < due {
             let message = format!(
                 "follower {follower} of {prefix:?} stands at {position} and never heard of {due}"
             );

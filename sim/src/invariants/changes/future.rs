@@ -5,6 +5,7 @@ use super::observed::{Freshness, ResumeRequest, ResumeResult};
 use crate::checker::Nanos;
 use crate::invariants::state_model;
 use crate::record::Violation;
+use crate::record::judgements::judged;
 use crate::record::observation::Applied;
 use muster::model::Index;
 
@@ -43,6 +44,8 @@ fn within(by: &[(Index, Nanos)], index: Index, before: Nanos) -> bool {
 }
 
 pub(super) fn violations(named: &[ResumeRequest], reached: &Reached) -> Vec<Violation> {
+    judged("W5-future", named.len());
+
     let wrong = |named: &&ResumeRequest| match (named.answer, named.freshness) {
         (ResumeResult::Taken, Freshness::Current) => !reached.perhaps(named.index, named.returned),
         (ResumeResult::Taken, Freshness::Stale) => false,

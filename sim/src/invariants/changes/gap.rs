@@ -5,6 +5,7 @@ use super::future::Reached;
 use super::observed::{FeedEvent, FollowedStream};
 use crate::checker::Nanos;
 use crate::record::Violation;
+use crate::record::judgements::judged;
 
 /// The longest delay between checking a subscriber's position and reporting the gap.
 const CHECKED_WITHIN: Nanos = 10_000_000_000;
@@ -22,6 +23,8 @@ fn dishonest(followed: &FollowedStream, reached: &Reached) -> Option<Violation> 
         match event {
             FeedEvent::Change { id, .. } | FeedEvent::Alive { id } => position = *id,
             FeedEvent::Gap { id, oldest, resume } => {
+                judged("W2-gap", 1);
+
                 let last = number + 1 == followed.events.len();
                 let nowhere = resume < &position
                     && !reached.surely(position, at.saturating_sub(CHECKED_WITHIN));

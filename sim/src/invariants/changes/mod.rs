@@ -33,12 +33,7 @@ pub fn check(seen: &ChangeObservations) -> Vec<Violation> {
     violations.extend(archive::violations(&seen.saved, &seen.applied));
     violations.extend(restore::violations(&seen.restored, &seen.applied));
     violations.extend(final_state::violations(&seen.ends, &seen.applied, seen.end));
-    let shapes = seen.malformed.iter().map(|m| Violation {
-        id: "A1-answer-shape",
-        message: m.message.clone(),
-        at: m.at,
-    });
-    violations.extend(shapes);
+    violations.extend(super::malformed(&seen.malformed, seen.streams.len()));
     violations.sort_by_key(|violation| violation.at);
     violations
 }

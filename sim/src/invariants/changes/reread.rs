@@ -4,10 +4,13 @@ use super::observed::{KeyRow, Reread};
 use super::past::{shown, text};
 use crate::invariants::state_model::{self, StateModel};
 use crate::record::Violation;
+use crate::record::judgements::judged;
 use crate::record::observation::Applied;
 use std::collections::BTreeMap;
 
 pub(super) fn violations(reread: &[Reread], applied: &[Applied]) -> Vec<Violation> {
+    judged("W3-read-anew", reread.len());
+
     let mut open: Vec<&Reread> = reread.iter().collect();
     state_model::replay_log(applied, |entry, model, _| {
         let index = model.index_of(entry.index);

@@ -4,6 +4,7 @@
 use super::observed::Restored;
 use crate::checker::Nanos;
 use crate::invariants::state_model;
+use crate::record::judgements::judged;
 use crate::record::observation::Applied;
 use crate::record::{Outcome, Violation};
 
@@ -14,6 +15,8 @@ pub(super) fn violations(restored: &[Restored], applied: &[Applied]) -> Vec<Viol
     state_model::replay_log(applied, |entry, model, _| {
         placed.extend(model.placed().map(|state| (entry.at, state)))
     });
+    judged(ID, placed.len());
+
     let mut found = Vec::new();
     let mut unclaimed: Vec<&Restored> = restored.iter().collect();
     for (at, state) in placed {

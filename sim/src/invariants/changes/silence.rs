@@ -2,8 +2,15 @@
 
 use super::observed::ChangeObservations;
 use crate::record::Violation;
+use crate::record::judgements::judged;
 
 pub(super) fn violations(seen: &ChangeObservations) -> Vec<Violation> {
+    let lasting = seen
+        .streams
+        .iter()
+        .filter(|it| it.until > seen.recovery_from);
+    judged("W6-alive", lasting.count());
+
     let fell_silent = seen.streams.iter().filter_map(|followed| {
         Some((
             followed,

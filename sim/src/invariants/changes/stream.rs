@@ -6,6 +6,7 @@
 use super::observed::{FeedEvent, FollowedStream};
 use super::past::ChangeHistory;
 use crate::record::Violation;
+use crate::record::judgements::judged;
 
 pub(super) fn violations(streams: &[FollowedStream], past: &ChangeHistory) -> Vec<Violation> {
     streams
@@ -15,6 +16,8 @@ pub(super) fn violations(streams: &[FollowedStream], past: &ChangeHistory) -> Ve
 }
 
 fn broken(followed: &FollowedStream, past: &ChangeHistory) -> Option<Violation> {
+    judged("W1-stream-by-the-log", followed.events.len());
+
     let mut position = followed.from;
     for (at, event) in &followed.events {
         let wrong = match event {

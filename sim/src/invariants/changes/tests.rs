@@ -69,6 +69,7 @@ impl Log {
             term,
             command: u128::from(index),
             state: None,
+            after: None,
             tables,
             whole,
             reply,

@@ -6,10 +6,13 @@ use super::observed::TxnRead;
 use super::past::text;
 use crate::invariants::state_model::{self, StateModel};
 use crate::record::Violation;
+use crate::record::judgements::judged;
 use crate::record::observation::Applied;
 use muster::model::Index;
 
 pub(super) fn violations(txn_reads: &[TxnRead], applied: &[Applied]) -> Vec<Violation> {
+    judged("K6-one-state", txn_reads.len());
+
     let first = state_model::first_applied(applied);
     // Entries are applied in log order, as far as virtual time can tell them apart.
     let floor = |look: &TxnRead| {

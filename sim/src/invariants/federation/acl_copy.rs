@@ -3,6 +3,7 @@
 
 use super::{Breach, WanHistory};
 use crate::record::HostId;
+use crate::record::judgements::judged;
 use muster::state::State;
 use muster::state::acl::AclRow;
 
@@ -26,6 +27,8 @@ pub(super) fn breach(history: &WanHistory) -> Option<Breach> {
                 .get(&1)?
                 .get(&index)
                 .map(|(_, state)| global_rows(state));
+
+            judged(ID, 1);
             let is_copy = std::mem::replace(&mut before, index) <= index
                 && original == Some(global_rows(state));
             (!is_copy).then(|| {

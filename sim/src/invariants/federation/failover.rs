@@ -2,6 +2,7 @@
 //! names.
 
 use super::{Breach, WanCall, WanHistory, WanOp};
+use crate::record::judgements::judged;
 use muster::model::CatalogStatus;
 use serde_json::Value;
 
@@ -14,6 +15,11 @@ pub(super) fn breach(history: &WanHistory) -> Option<Breach> {
             .and_then(|name| name.strip_prefix("dc")?.parse().ok())
             .unwrap_or(0);
         let mut states = history.states_during(datacenter, call.time.clone());
+
+        judged(
+            "X3-failover-passes",
+            usize::from(!answer["Nodes"][0].is_null()),
+        );
         !answer["Nodes"][0].is_null()
             && !states.any(|state| {
                 state

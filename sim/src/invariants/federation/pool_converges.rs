@@ -2,9 +2,12 @@
 
 use super::Breach;
 use crate::record::HostId;
+use crate::record::judgements::judged;
 use muster::gossip::{Member, MemberStatus};
 
 pub(super) fn breach(pools: &[(HostId, Vec<Member>)]) -> Option<Breach> {
+    judged("X5-wan-converges", pools.len());
+
     let lacking = pools.iter().find_map(|(host, members)| {
         let has = |other: &HostId| {
             members.iter().any(|member| {

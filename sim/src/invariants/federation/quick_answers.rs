@@ -1,6 +1,7 @@
 //! X6: no request waits for an unreachable datacenter, or long for one frozen server; and a healed link is used again.
 
 use super::{Breach, MILLISECOND, WanCall, WanHistory, WanOp, WanTrouble};
+use crate::record::judgements::judged;
 use std::collections::BTreeMap;
 
 /// Limit for the first request that finds a datacenter unreachable. It cannot be much lower, since a delay of 2 s must
@@ -44,6 +45,8 @@ pub(super) fn breach(history: &WanHistory) -> Option<Breach> {
                 }
                 _ => FIRST_MILLIS,
             };
+
+            judged("X6-quick-answers", 1);
             if call.millis() > longest {
                 return Some((
                     "X6-quick-answers",

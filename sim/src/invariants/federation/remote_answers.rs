@@ -2,9 +2,12 @@
 //! during the request. A write is applied at most once, and exactly once if acknowledged.
 
 use super::{Breach, WanCall, WanHistory, WanOp};
+use crate::record::judgements::judged;
 use muster::state::State;
 
 pub(super) fn breach(history: &WanHistory) -> Option<Breach> {
+    judged("X2-remote-answers", history.calls.len());
+
     let has_passed =
         |call: &WanCall| {
             let gives_it = |state: &State| {

@@ -2,8 +2,11 @@
 
 use super::observed::{LockObservations, Tuple};
 use crate::record::Violation;
+use crate::record::judgements::judged;
 
 pub(super) fn violations(seen: &LockObservations) -> Vec<Violation> {
+    judged("L5-atomic", seen.tuples.len());
+
     let torn = seen.tuples.iter().filter(|tuple| !is_whole(tuple));
     torn.map(|tuple| Violation {
         id: "L5-atomic",

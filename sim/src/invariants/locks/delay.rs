@@ -5,6 +5,7 @@ use super::Replay;
 use super::observed::LockObservations;
 use crate::invariants::catalog::truth::at_least;
 use crate::record::Violation;
+use crate::record::judgements::judged;
 use muster::state::{Command, SessionCommand};
 
 pub(super) fn violations(seen: &LockObservations, replay: &Replay) -> Option<Violation> {
@@ -14,6 +15,8 @@ pub(super) fn violations(seen: &LockObservations, replay: &Replay) -> Option<Vio
             _ => None,
         })?;
         let (.., taken) = replay.given.iter().find(|(key, given, _)| *key == lost.key && given > index)?;
+
+        judged("L11-lock-delay", 1);
         (*taken < at + at_least(delay.as_nanos() as u64)).then(|| {
             let (key, after) = (lost.key.escape_ascii(), (taken - at) / 1_000_000);
             let message = format!("{key} was taken {after} ms after its holder's session ended, whose lock-delay is {delay:?}");

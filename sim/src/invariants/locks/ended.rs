@@ -2,9 +2,12 @@
 
 use super::Replay;
 use super::observed::LockObservations;
+use crate::record::judgements::judged;
 use crate::record::{Outcome, Violation};
 
 pub(super) fn violations(seen: &LockObservations, replay: &Replay) -> Option<Violation> {
+    judged("L13-ended-stays-ended", replay.ended.len());
+
     let renewed = seen
         .renewals
         .iter()

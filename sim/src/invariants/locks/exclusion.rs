@@ -4,6 +4,7 @@
 //! not.
 
 use super::observed::LockObservations;
+use crate::record::judgements::judged;
 use crate::record::{Outcome, Violation};
 
 pub(super) fn violations(seen: &LockObservations) -> Vec<Violation> {
@@ -13,6 +14,8 @@ pub(super) fn violations(seen: &LockObservations) -> Vec<Violation> {
         .iter()
         .filter(|write| write.outcome == Outcome::Ok(()))
     {
+        judged("L2-mutual-exclusion", 1);
+
         let rank = |token: &muster::model::LockToken| (token.create_index, token.lock_index);
         let later = |taken: &&super::observed::Taken| {
             taken.token.key == write.token.key

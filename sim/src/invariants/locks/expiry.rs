@@ -6,6 +6,7 @@ use super::observed::{Created, LockObservations};
 use super::replay::{Cause, Ended};
 use crate::checker::Nanos;
 use crate::invariants::catalog::truth::{at_least, at_most};
+use crate::record::judgements::{judged, judges};
 use crate::record::{Outcome, Violation};
 
 const SECOND: Nanos = 1_000_000_000;
@@ -48,6 +49,8 @@ fn early(seen: &LockObservations, created: &Created, ended: &Ended) -> Option<Vi
         .max()
         .unwrap_or(created.invoked);
     let due = last + at_least(life(created));
+
+    judged("L4-never-early", 1);
     (ended.at < due).then(|| {
         let (after, promised) = (ended.at.saturating_sub(last) / 1_000_000, life(created) / 1_000_000);
         let message = format!("session {} expired {after} ms after its last renewal, but {promised} ms are guaranteed", created.session);
@@ -64,8 +67,13 @@ fn late(seen: &LockObservations, created: &Created, ended: Option<&Ended>) -> Op
         .map(|renewal| renewal.over);
     let at = ended.map_or(seen.end, |ended| ended.at);
     let received = signs.max().unwrap_or(created.invoked + ELECTION);
+    let undisturbed = undisturbed_from(seen, at);
+    if !judges("L4-not-late", undisturbed < at) {
+        return None;
+    }
+
     let due = received
-        .max(undisturbed_from(seen, at))
+        .max(undisturbed)
         .saturating_add(at_most(life(created)) + LATE);
     (at > due).then(|| {
         let message = format!(

@@ -6,6 +6,7 @@ use super::observed::{KeyRefresh, LockObservations};
 use super::replay::{Life, LifeEnd, Replay};
 use crate::checker::Nanos;
 use crate::invariants::catalog::truth::{at_least, at_most};
+use crate::record::judgements::{judged, judges};
 use crate::record::{Outcome, Violation};
 
 const SECOND: Nanos = 1_000_000_000;
@@ -67,6 +68,8 @@ fn early(life: &Life, written: &KeyRefresh, refreshed: &[&KeyRefresh]) -> Option
         .map(|sign| sign.invoked);
     let last = acknowledged.max().unwrap_or(0).max(life.at);
     let due = last + at_least(written.ttl.as_nanos() as Nanos);
+
+    judged("L7-key-never-early", 1);
     (at < due).then(|| {
         let message = format!(
             "{:?} of {} lived on since {last} and went before {due}",
@@ -97,8 +100,13 @@ fn late(
         .max()
         .unwrap_or(0)
         .max(life.at);
+    let undisturbed = undisturbed_from(seen, at);
+    if !judges("L7-key-not-late", undisturbed < at) {
+        return None;
+    }
+
     let due = received
-        .max(undisturbed_from(seen, at))
+        .max(undisturbed)
         .saturating_add(at_most(written.ttl.as_nanos() as Nanos) + LATE);
     (at > due).then(|| {
         let message = format!(
@@ -137,6 +145,8 @@ fn wrong_ttl_reported(sign: &KeyRefresh, replay: &Replay) -> Option<Violation> {
     } else {
         !was_all_the_time
     };
+
+    judged("L7-key-refresh", 1);
     (!possible).then(|| {
         let message = format!(
             "{:?} was said to be there: {:?}, at {}; it was over {lives:?}",

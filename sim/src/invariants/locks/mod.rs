@@ -29,12 +29,7 @@ pub fn check(seen: &LockObservations) -> Vec<Violation> {
     violations.extend(atomic::violations(seen));
     violations.extend(key_ttl::violations(seen, &replay));
     violations.extend(final_state::violations(&seen.ends, &seen.applied, seen.end));
-    let shapes = seen.malformed.iter().map(|m| Violation {
-        id: "A1-answer-shape",
-        message: m.message.clone(),
-        at: m.at,
-    });
-    violations.extend(shapes);
+    violations.extend(super::malformed(&seen.malformed, seen.sessions.len()));
     violations.sort_by_key(|violation| violation.at);
     violations
 }

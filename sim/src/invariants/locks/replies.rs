@@ -2,8 +2,11 @@
 
 use super::Replay;
 use crate::record::Violation;
+use crate::record::judgements::judged;
 
 pub(super) fn violations(replay: &Replay) -> Vec<Violation> {
+    judged("L1-lock-by-the-log", replay.given.len());
+
     let wrong = |(at, message): &(u64, String)| Violation {
         id: "L1-lock-by-the-log",
         message: message.clone(),

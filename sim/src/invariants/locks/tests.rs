@@ -43,6 +43,7 @@ fn applied(index: Index, command: Command, reply: Reply) -> Applied {
         term: 1,
         command: u128::from(index),
         state: None,
+        after: None,
         tables: None,
         whole: Some(Arc::new(command)),
         reply,

@@ -3,8 +3,11 @@
 use super::Replay;
 use super::observed::LockObservations;
 use crate::record::Violation;
+use crate::record::judgements::judged;
 
 pub(super) fn violations(seen: &LockObservations, replay: &Replay) -> Vec<Violation> {
+    judged("L3-verify", seen.verified.len());
+
     let mut found = Vec::new();
     for asked in &seen.verified {
         let span = replay.span(&asked.token);

@@ -5,6 +5,7 @@ mod identity;
 mod own_rows;
 mod references;
 
+use crate::record::judgements::judged;
 use muster::model::{Index, NodeId, SessionId};
 use muster::state::State;
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,6 +73,14 @@ impl Rows {
         before: &Rows,
         agent: Option<(NodeId, &str)>,
     ) -> impl Iterator<Item = (&'static str, String)> {
+        judged("C8-own-rows", usize::from(agent.is_some()));
+        judged(
+            "C9-rows-have-owners",
+            self.services.len() + self.checks.len(),
+        );
+        judged("C10-one-name", self.nodes.len());
+        judged("L12-holder-exists", self.holders.len());
+
         let own_rows = agent.and_then(|agent| own_rows::violation(before, self, agent));
         [
             references::violation(self),

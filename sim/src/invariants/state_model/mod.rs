@@ -21,6 +21,7 @@ use crate::checker::Nanos;
 use crate::invariants::catalog::reference::Catalog;
 use crate::record::observation::Applied;
 use muster::model::{Coordinate, Index, Key, LockToken, SessionId, Timestamp};
+use muster::state::acl::{AclCommand, AuthCommand};
 use muster::state::autopilot::AutopilotSettings;
 use muster::state::queries::QuerySpec;
 use muster::state::sessions::SessionSpec;
@@ -125,6 +126,8 @@ pub struct StateModel {
     touched: BTreeSet<Key>,
     /// The index and the state digest of the last command, if it was a restore.
     replaced: Option<(Index, u128)>,
+    /// Whether a migration has begun, whose commands it does not know.
+    has_migrated: bool,
 }
 
 /// The reply that a command must produce.
@@ -197,7 +200,25 @@ pub fn replay_log(
             }
             Some(_) | None => model.rest(),
         };
+
+        if let Some(state) = &entry.after
+            && entry.whole.as_deref().is_some_and(has_unknown_tokens)
+        {
+            model.acl = Arc::new(AclModel::of(state.acl()));
+        }
         look(entry, &model, expected);
+    }
+}
+
+/// Whether the model takes the ACL tables after this command from a server. It knows neither the built-in CA, nor the
+/// claims of a login that does not repeat them in its `Meta`.
+pub(crate) fn has_unknown_tokens(command: &Command) -> bool {
+    match command {
+        Command::Identity(_) => true,
+        Command::Acl(AclCommand::Auth(AuthCommand::IssueToken(login))) => {
+            AuthModel::meta_of(login).is_empty()
+        }
+        _ => false,
     }
 }
 
@@ -210,6 +231,11 @@ fn is_known(command: &Command) -> bool {
 }
 
 impl StateModel {
+    /// Whether it knows the effect of every command so far.
+    pub fn is_complete(&self) -> bool {
+        !self.has_migrated
+    }
+
     /// The live sessions.
     pub fn sessions(&self) -> BTreeSet<SessionId> {
         self.sessions.keys().copied().collect()
@@ -351,10 +377,8 @@ impl StateModel {
             Command::Locate(located) => located.iter().for_each(|one| self.locate(one)),
             Command::Query(command) => self.change_query(index, command),
             Command::Acl(command) => Arc::make_mut(&mut self.acl).apply(index, now, command),
-            Command::Nothing
-            | Command::Identity(_)
-            | Command::Migration(_)
-            | Command::NameCluster(_) => {}
+            Command::Migration(_) => self.has_migrated = true,
+            Command::Nothing | Command::Identity(_) | Command::NameCluster(_) => {}
         }
         None
     }

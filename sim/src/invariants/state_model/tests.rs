@@ -289,6 +289,7 @@ fn story(seed: u64) -> (Vec<Applied>, Vec<State>) {
                 term: 1,
                 command: 0,
                 state: None,
+                after: None,
                 tables: None,
                 whole,
                 reply,

@@ -155,6 +155,7 @@ mod tests {
                 " reached",
                 "!reached",
                 "::reached",
+                "springs_trap",
                 "is_at_bound",
                 "takes_rare_turn"
             ]),

@@ -5,6 +5,7 @@ use crate::harness::dns::{self, DnsTransport};
 use crate::harness::script::{eventually, request};
 use crate::invariants::agent_model::{Expectation, Observable, filters, list};
 use crate::record::HostId;
+use crate::record::judgements::judged;
 use crate::world;
 use hyper::Method;
 use serde_json::{Value, json};
@@ -55,6 +56,8 @@ impl AgentOperator {
                 .zip(verdicts)
                 .filter_map(|(row, is_met)| is_met.then_some(row))
                 .collect();
+
+            judged("Q12-filter-by-the-rows", 1);
             if (actual.is_string() || rows(&actual) != expected) && read(path).await? == all {
                 let message = format!(
                     "{path} with the filter {filter} is {actual}, and not {}",

@@ -15,7 +15,7 @@ pub const PROFILE: FaultProfile = FaultProfile {
     afterwards: Duration::from_secs(65),
     clients: 2,
     pause: 2_000..14_000,
-    kinds: &[FaultKind::COMMON, FaultKind::SELDOM],
+    kinds: &[FaultKind::COMMON, FaultKind::SELDOM, FaultKind::AIMED],
     jobs: &["instance", "meddler", "watcher", "resolver"],
     prefix: "",
     finish: generate_programs,

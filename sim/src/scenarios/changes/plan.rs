@@ -22,7 +22,7 @@ pub const PROFILE: FaultProfile = FaultProfile {
     afterwards: Duration::from_secs(8),
     clients: 0,
     pause: 1_000..8_000,
-    kinds: &[FaultKind::COMMON, FaultKind::SELDOM],
+    kinds: &[FaultKind::COMMON, FaultKind::SELDOM, FaultKind::AIMED],
     jobs: &["writer", "follower", "waiter", "keeper"],
     prefix: PREFIX,
     finish: generate_programs,

@@ -30,7 +30,10 @@ pub async fn wait(agent: HostId, plan: Arc<Plan>) {
             )
         }) {
             index = next;
-            world::with(|w| w.seen.with(|record| record.waits.push(invoked..w.now())));
+            world::with(|w| {
+                w.seen
+                    .with(|record| record.waits.push((agent, invoked..w.now())))
+            });
         }
         KernelWait::after(Duration::from_millis(200)).await;
     }

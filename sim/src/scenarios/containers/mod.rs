@@ -7,6 +7,7 @@ use crate::harness::nodes::Condition;
 use crate::harness::script::{configure, note, plan};
 use crate::harness::workload::Connection;
 use crate::harness::{Cluster, Findings, RealAgent};
+use crate::record::judgements::judged;
 use crate::record::{Crash, HostId, Prng, Violation};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
@@ -77,6 +78,8 @@ pub async fn containers() -> Findings {
     final_fault(&cluster, &engine, &mut rng).await;
     let (began, mut connection) = (now(), Connection::new(AGENT));
     let mut registered = None;
+    judged("D1-what-runs", 1);
+
     let mut violations = Vec::new();
     loop {
         let expected = cluster.agent(AGENT).map(|agent| expected(&engine, &agent));

@@ -3,6 +3,7 @@
 
 use super::{ask, now, plan, until};
 use crate::harness::{Cluster, Findings, RealAgent};
+use crate::record::judgements::judges;
 use crate::record::{Crash, HostId, Prng, Violation};
 use crate::world;
 use crate::world::runtime::KernelWait;
@@ -56,7 +57,7 @@ async fn harm_log(
     cluster.nodes.restart(SERVER);
     KernelWait::after(STARTS_WITHIN).await;
     let mut violations = Vec::new();
-    if acknowledged > 0 && cluster.agent(SERVER).is_some() {
+    if judges(id, acknowledged > 0) && cluster.agent(SERVER).is_some() {
         let message = format!(
             "{SERVER} has started on a log that was {how} at offset {cut}, before the end of what it had acknowledged"
         );

@@ -4,6 +4,7 @@
 
 use super::{USER, ask, now, plan, until};
 use crate::harness::{Cluster, Findings, RealAgent};
+use crate::record::judgements::judged;
 use crate::record::{Crash, HostId, Prng, Violation};
 use crate::world;
 use crate::world::runtime::KernelWait;
@@ -43,6 +44,7 @@ pub async fn full_disk() -> Findings {
     let (mut acknowledged, mut refused, mut crashes) = (0, 0, 0);
     let mut last_acknowledged = now();
     while acknowledged < WRITES {
+        judged("F1-writes-come-back", 1);
         if now() - last_acknowledged > COMES_BACK_WITHIN.as_nanos() as u64 {
             let message = format!(
                 "no write was acknowledged for {COMES_BACK_WITHIN:?} after {acknowledged} of them, {refused} were refused"
@@ -134,6 +136,9 @@ async fn lost(cluster: &Cluster<RealAgent>, key: u64, written: KeyWrites) -> Opt
             .body
             .first_chunk::<8>()
             .map_or(0, |number| u64::from_be_bytes(*number));
+
+        judged("F4-acknowledged-is-kept", 1);
+        judged("F5-reads-go-on", 1);
         let is_kept = (written.acknowledged..=written.tried).contains(&found);
         let message = format!(
             "key {key} holds write {found}, but {} was acknowledged to {USER}",

@@ -4,6 +4,7 @@
 
 use super::{ask, now, plan, until};
 use crate::harness::{Cluster, Findings, Inspected, RealAgent};
+use crate::record::judgements::judged;
 use crate::record::{Crash, Fault, FaultTarget, HostId, Prng, Violation};
 use crate::world;
 use crate::world::runtime::KernelWait;
@@ -68,6 +69,8 @@ pub async fn replaced_log() -> Findings {
         KernelWait::after(rng.duration(&(Duration::ZERO..Duration::from_micros(500)))).await;
         cluster.nodes.crash(old, Crash::Power);
         cluster.nodes.restart(old);
+
+        judged("F3-starts-again", 1);
         let applied = |host| Some(cluster.agent(host)?.raft_status()?.applied);
         if !until(TIMEOUT, || {
             applied(old).is_some() && applied(old) == applied(new)

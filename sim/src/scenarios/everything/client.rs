@@ -5,7 +5,7 @@ use crate::harness::dns::{self, DnsResponse, DnsTransport};
 use crate::harness::workload::{Connection, NextChunk, NoReply, Reply};
 use crate::invariants::api::{ApiCall, ApiResponse, DNS, Url, datacenter_of};
 use crate::plan::{Op, Schedule};
-use crate::record::{HostId, Prng};
+use crate::record::{HostId, ImpairedSpan, Impairment, Prng};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use bytes::Bytes;
@@ -43,6 +43,8 @@ impl SharedLog {
 
 pub(super) struct ApiClient {
     connection: Connection,
+    /// When it last sent a request over that connection.
+    last_used: u64,
     log: SharedLog,
 }
 
@@ -50,6 +52,7 @@ impl ApiClient {
     pub fn new(agent: HostId, log: SharedLog) -> ApiClient {
         ApiClient {
             connection: Connection::new(agent),
+            last_used: now(),
             log,
         }
     }
@@ -155,6 +158,8 @@ impl ApiClient {
         path: &str,
         timeout: Duration,
     ) -> Option<Arc<ApiResponse>> {
+        self.replace_broken_connection();
+
         match self
             .connection
             .ask(
@@ -167,6 +172,25 @@ impl ApiClient {
         {
             Err(NoReply::NotSent) => None,
             reply => self.record(call, reply.ok().map(response)),
+        }
+    }
+
+    /// A request on a connection that broke while it was idle would fail, however long ago the fault was. That says
+    /// nothing about the agent.
+    fn replace_broken_connection(&mut self) {
+        let agent = self.connection.to();
+        let last_used = std::mem::replace(&mut self.last_used, now());
+        let breaks_it = |span: &ImpairedSpan| {
+            let breaking = [
+                Impairment::Down(agent),
+                Impairment::Unreachable(agent),
+                Impairment::BrokenConnections(agent),
+            ];
+            span.time.end >= last_used && breaking.contains(&span.what)
+        };
+
+        if world::with(|w| w.impairments.iter().any(breaks_it)) {
+            self.connection = Connection::new(agent);
         }
     }
 

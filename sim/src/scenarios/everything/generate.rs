@@ -28,6 +28,7 @@ pub const PROFILE: FaultProfile = FaultProfile {
     kinds: &[
         FaultKind::COMMON,
         FaultKind::SELDOM,
+        FaultKind::AIMED,
         &[FaultKind::Leave, FaultKind::Removal],
     ],
     jobs: &["client"],

@@ -23,6 +23,7 @@ use crate::harness::recovery::settle;
 use crate::harness::script::{configure, insist};
 use crate::harness::workload::HistoryRecorder;
 use crate::harness::{Cluster, Findings, RealAgent};
+use crate::invariants::Availability;
 use crate::invariants::api::{
     self, ApiCall, ApiRun, DNS, DefaultTokens, GUEST, ModelHistory, PRIMARY, datacenter_of,
 };
@@ -32,9 +33,6 @@ use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
 use client::{ApiClient, SharedLog};
 use hyper::Method;
-use muster::logic::query::Query;
-use muster::model::codec;
-use muster::model::simulation::switches;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,27 +46,32 @@ struct Observed {
     run: ApiRun,
     /// By datacenter.
     records: BTreeMap<String, Record>,
-    /// The queries that the servers evaluated.
-    queries: Vec<Query>,
 }
 
 /// Runs a plan.
 pub async fn everything(plan: Arc<Plan>) -> Findings {
-    let Observed {
-        run,
-        records,
-        queries,
-    } = observe(plan).await;
+    let Observed { run, records } = observe(plan).await;
     let mut violations =
         crate::invariants::check(&records[PRIMARY], &History::default()).violations;
     violations.extend(api::check(&run));
     for (name, record) in &records {
-        violations.extend(api::check_states(record, &run.datacenters[name], &queries));
+        violations.extend(api::check_states(record, &run.datacenters[name]));
     }
     let count = |is_counted: fn(&ApiCall) -> bool| {
         run.calls.iter().filter(|call| is_counted(call)).count() as u64
     };
+
+    // How much the excuses leave to judge.
+    let harmful = run.faults.iter().filter(|it| it.fault.harms());
+    let first_fault = harmful.map(|it| it.from).min().unwrap_or(u64::MAX);
+    let later = || run.calls.iter().filter(|it| it.time.start > first_fault);
+    let must_succeed = later().filter(|it| run.must_succeed(it)).count();
+    let timed = later().filter(|it| run.is_timed(it)).count();
+
     let counts = BTreeMap::from([
+        ("after-a-fault", later().count() as u64),
+        ("after-a-fault-must-succeed", must_succeed as u64),
+        ("after-a-fault-timed", timed as u64),
         ("requests", run.calls.len() as u64),
         ("blocking", count(|call| call.known.is_some())),
         (
@@ -120,6 +123,9 @@ async fn observe(plan: Arc<Plan>) -> Observed {
 
     let mut record = world::with(|w| w.seen.take());
     record.recovery = Some(recovery);
+    record.impairments = world::with(|w| w.impairments.clone());
+    let availability = Availability::of(&record);
+
     let others = world::with(|w| {
         w.seen_elsewhere
             .iter()
@@ -134,20 +140,16 @@ async fn observe(plan: Arc<Plan>) -> Observed {
         .iter()
         .map(|(name, record)| (name.clone(), ModelHistory::of(record)))
         .collect();
-    let queries = switches(|run| run.queries.take()).unwrap_or_default();
     Observed {
         run: ApiRun {
             calls: log.take_calls(),
             datacenters,
             faults: cluster.faults.injected(),
+            availability,
             tokens,
             end: now(),
         },
         records,
-        queries: queries
-            .iter()
-            .map(|query| codec::decode("query", 1, query).expect("this build has encoded it"))
-            .collect(),
     }
 }
 
@@ -162,7 +164,6 @@ fn set_up(plan: &Plan, remote: &[HostId]) -> Option<DefaultTokens> {
     plan.agents()
         .into_iter()
         .for_each(|host| configure(host, "ui_config", json!({"enabled": true})));
-    switches(|run| run.queries = Some(Default::default()));
     world::with(|w| {
         w.seen_elsewhere
             .values()

@@ -99,6 +99,7 @@ fn reached_by(plan: Plan) -> Vec<String> {
         let plan = Arc::new(plan);
         world::with(|w| w.with_acls = true);
         set_plan(plan.clone());
+        muster::model::simulation::switches(|run| run.queries = Some(Default::default()));
         let observed = observe(plan).await;
         let commands = observed
             .records
@@ -107,7 +108,11 @@ fn reached_by(plan: Plan) -> Vec<String> {
             .filter_map(|entry| entry.whole.as_deref());
         commands
             .flat_map(in_command)
-            .chain(observed.queries.iter().flat_map(in_query))
+            .chain(
+                crate::harness::run::evaluated_queries()
+                    .iter()
+                    .flat_map(in_query),
+            )
             .collect()
     });
     simulated.value.unwrap()

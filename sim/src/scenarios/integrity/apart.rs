@@ -6,6 +6,7 @@ use crate::plan::Plan;
 use crate::plan::outsiders::{
     CLIENT_CLONE, FOREIGN_AGENTS, FOREIGN_CLIENT, FOREIGN_SERVERS, SERVER_CLONE, WANDERER,
 };
+use crate::record::judgements::judged;
 use crate::record::observation::Liveness;
 use crate::record::{Fault, HostId};
 use crate::scenarios::joining::is_one_cluster;
@@ -68,6 +69,7 @@ pub(in crate::scenarios) async fn watching_outsiders(
 
 /// Only the first violation is kept, since each poll would find it again.
 fn report(id: &'static str, outcome: Result<(), String>) {
+    judged(id, 1);
     world::with(|w| {
         if let Err(message) = outcome
             && w.failures.iter().all(|known| known.id != id)

@@ -6,6 +6,7 @@ use crate::harness::{Cluster, RealAgent};
 use crate::invariants::altered_state::is_altered;
 use crate::plan::Plan;
 use crate::record::fault::RottingFile;
+use crate::record::judgements::judged;
 use crate::record::{Crash, Fault, HostId};
 use crate::scenarios::joining::is_one_cluster;
 use crate::world;
@@ -24,6 +25,7 @@ pub(in crate::scenarios) async fn await_repairs(cluster: &Cluster<RealAgent>, pl
         return;
     }
 
+    judged("F12-damage-is-repaired", 1);
     if let Err(why) = eventually(REPAIRED_WITHIN, async || check_whole(cluster, plan)).await {
         return world::with(|w| w.fail("F12-damage-is-repaired", why));
     }
@@ -33,6 +35,7 @@ pub(in crate::scenarios) async fn await_repairs(cluster: &Cluster<RealAgent>, pl
         let of_files = w.damage.files.iter().map(|file| file.host);
         of_files.chain(w.damage.ever_altered.clone()).collect()
     });
+    judged("F13-starts-after-damage", damaged.len());
     for host in damaged {
         cluster.nodes.crash(host, Crash::Power);
         cluster.nodes.restart(host);

@@ -5,6 +5,7 @@ use super::is_one_cluster;
 use crate::harness::script::{configure, cut, heal, plan, until};
 use crate::harness::{Cluster, Findings, RealAgent};
 use crate::invariants::check;
+use crate::record::judgements::judged;
 use crate::record::{Crash, HostId, Prng, Violation};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
@@ -74,6 +75,8 @@ pub async fn founding() -> Findings {
     let formed = until(TIMEOUT, || is_one_cluster(&cluster, &servers)).await;
     let record = world::with(|w| w.seen.take());
     let mut violations = check(&record, &Default::default()).violations;
+
+    judged("J1-one-cluster", 1);
     if !formed {
         let message = format!(
             "{count} servers, of which {} expect {EXPECTED}, are not one cluster",

@@ -3,6 +3,7 @@
 use super::is_one_cluster;
 use crate::harness::script::{configure, cut, heal, insist, note, plan, until};
 use crate::harness::{Cluster, Findings, Inspected, RealAgent};
+use crate::record::judgements::judged;
 use crate::record::observation::Liveness;
 use crate::record::{Crash, HostId, Prng, Violation};
 use crate::world::runtime::KernelWait;
@@ -139,6 +140,8 @@ impl Stage {
         self.cluster.nodes.crash(old, Crash::Process);
         KernelWait::after(Duration::from_millis(rng.within(20..3_000))).await;
         self.cluster.nodes.restart(new);
+
+        judged("J2-replaced-in-time", 1);
         if !until(SERVES_WITHIN, || self.serves(name, new)).await {
             self.broken(
                 "J2-replaced-in-time",
@@ -191,6 +194,8 @@ impl Stage {
             );
         }
         KernelWait::after(CUT).await;
+
+        judged("J3-living-keep-their-names", 1);
         let mut agents = self
             .cluster
             .agents()

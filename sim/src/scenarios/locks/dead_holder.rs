@@ -3,6 +3,7 @@
 
 use crate::harness::workload::{Connection, Reply};
 use crate::harness::{Cluster, Findings, RealAgent};
+use crate::record::judgements::judges;
 use crate::record::{Crash, HostId, Prng, Violation};
 use crate::world::now;
 use crate::world::runtime::{KernelWait, Sim};
@@ -113,6 +114,12 @@ pub async fn dead_holder() -> Findings {
 }
 
 fn check(asked: &str, due: Ends, waited: Waited, at: u64) -> Option<Violation> {
+    judges("L8-dead-node-lets-go", !matches!(waited, Waited::Unknown));
+    judges(
+        "L9-first-try",
+        matches!(waited, Waited::Got | Waited::Refused),
+    );
+
     let (id, message) = match (due, waited) {
         (_, Waited::Unknown) | (Ends::WithItsNode, Waited::Got) | (Ends::Never, Waited::InVain) => {
             return None;

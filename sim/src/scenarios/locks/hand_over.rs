@@ -5,6 +5,7 @@
 use crate::harness::workload::Connection;
 use crate::harness::{Cluster, Findings, RealAgent};
 use crate::plan::Plan;
+use crate::record::judgements::judged;
 use crate::record::{Crash, HostId, Prng, Violation};
 use crate::world::now;
 use crate::world::runtime::{KernelWait, Sim};
@@ -64,6 +65,7 @@ pub async fn hand_over() -> Findings {
     let mut rng = Prng::new(plan.seed, "hand-over", 0);
     let (mut violations, mut counts) = (Vec::new(), BTreeMap::new());
     for (prefix, restarted) in [("calm", None), ("restart", Some(*rng.pick(&plan.servers)))] {
+        judged("L10-quick-hand-over", 1);
         match round(&cluster, &plan, &mut rng, prefix, restarted).await {
             Ok(()) => *counts.entry("hand-overs").or_default() += 1,
             Err(why) => violations.push(Violation {

@@ -19,6 +19,7 @@ use crate::harness::real_agent::final_states;
 use crate::harness::{Cluster, Findings, RealAgent};
 use crate::invariants::locks::observed::LockObservations;
 use crate::plan::{Job, Plan, Schedule};
+use crate::record::judgements::judged;
 use crate::record::{Outcome, Violation};
 use crate::world::runtime::KernelWait;
 use crate::{invariants, world};
@@ -64,6 +65,7 @@ pub async fn locks(plan: Arc<Plan>) -> Findings {
     let transactions = checker::check(&history, None, Budget::default());
     crate::world::timeline::history(&history, &transactions);
     let undecided = u64::from(transactions.verdict() == Verdict::Unknown);
+    judged("L6-transactions-linearizable", history.operations.len());
     if transactions.verdict() == Verdict::Illegal {
         violations.extend(Violation::of_history(&transactions).map(|found| Violation {
             id: "L6-transactions-linearizable",

@@ -11,7 +11,7 @@ pub const PROFILE: FaultProfile = FaultProfile {
     afterwards: Duration::from_secs(20),
     clients: 1,
     pause: 1_000..9_000,
-    kinds: &[FaultKind::COMMON, FaultKind::SELDOM],
+    kinds: &[FaultKind::COMMON, FaultKind::SELDOM, FaultKind::AIMED],
     jobs: &["contender", "tuple", "beacon"],
     prefix: PREFIX,
     finish: generate_programs,

@@ -4,6 +4,7 @@ use crate::checker::Nanos;
 use crate::harness::script::until;
 use crate::harness::{Cluster, Inspected, RealAgent};
 use crate::plan::Plan;
+use crate::record::judgements::judges;
 use crate::record::{HostId, Violation};
 use crate::scenarios::joining::is_one_cluster;
 use crate::world::now;
@@ -152,8 +153,15 @@ impl RequestLog {
                 it.time.end - it.time.start,
                 format!("{} through {}", it.what, it.agent),
             );
+            let id = if it.purpose == Purpose::Watch {
+                WATCH_SURVIVES
+            } else {
+                AVAILABLE
+            };
+            let may_fail = !judges(id, it.purpose != Purpose::Write || !was_in_flight);
+
             let message = match &it.error {
-                Some(_) if it.purpose == Purpose::Write && was_in_flight => return None,
+                Some(_) if may_fail => return None,
                 Some(error) => format!("{what} failed after {} ms: {error}", took / 1_000_000),
                 None if took > allowed => format!(
                     "{what} took {} ms, and may take {} ms",
@@ -163,11 +171,7 @@ impl RequestLog {
                 None => return None,
             };
             Some(Violation {
-                id: if it.purpose == Purpose::Watch {
-                    WATCH_SURVIVES
-                } else {
-                    AVAILABLE
-                },
+                id,
                 message,
                 at: it.time.end,
             })

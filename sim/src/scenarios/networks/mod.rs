@@ -14,6 +14,7 @@ use crate::harness::script::{insist, note, plan, until};
 use crate::harness::workload::HistoryRecorder;
 use crate::harness::{Cluster, Findings, RealAgent};
 use crate::plan::Plan;
+use crate::record::judgements::judged;
 use crate::record::{HostId, Prng, Violation};
 use crate::scenarios::joining::is_one_cluster;
 use crate::world::runtime::KernelWait;
@@ -81,6 +82,8 @@ pub async fn networks() -> Findings {
             &set_disks,
         )
         .await;
+
+        judged(check::CATCHES_UP, 1);
         if let Err(message) = check::catch_up(&cluster, &plan, &ledger).await {
             world::with(|w| w.fail(check::CATCHES_UP, message));
             break;

@@ -4,6 +4,7 @@
 use super::{rng, wait};
 use crate::harness::script::{insist, plan, until};
 use crate::harness::{Cluster, Findings, RealAgent};
+use crate::record::judgements::judged;
 use crate::record::{HostId, SUPERVISOR};
 use crate::world::now;
 use crate::world::runtime::{KernelWait, Sim};
@@ -38,6 +39,8 @@ pub async fn thresholds() -> Findings {
         Ok(since) => since,
         wrong => return Findings::of_script("C12-thresholds", wrong),
     };
+    judged("C12-thresholds", 1);
+
     until(DEREGISTER_AFTER * 2, || passes().is_none()).await;
     Findings::of_script(
         "C13-deregistered-in-time",

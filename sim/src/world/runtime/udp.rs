@@ -1,5 +1,6 @@
 //! UDP: a datagram may silently be lost, duplicated, delayed or reordered.
 
+use crate::record::judgements::judged;
 use crate::record::trace::digest;
 use crate::record::{Entry, HostId};
 use crate::world::runtime::packet_size;
@@ -124,15 +125,17 @@ impl UdpSocket for Socket {
             return Err(io::Error::from_raw_os_error(MESSAGE_TOO_LONG));
         }
         world::with(|w| {
-            if w.encrypted && GOSSIP_PORTS.contains(&to.port()) && !is_sealed(bytes) {
+            let is_gossip = GOSSIP_PORTS.contains(&to.port());
+            judged("G9-never-in-clear", usize::from(is_gossip && w.encrypted));
+            judged(packet_size::ID, usize::from(is_gossip));
+
+            if is_gossip && w.encrypted && !is_sealed(bytes) {
                 w.fail(
                     "G9-never-in-clear",
                     format!("{} sent plaintext to {to}", self.host_id),
                 );
             }
-            if GOSSIP_PORTS.contains(&to.port())
-                && let Some(message) = packet_size::violation(bytes.len())
-            {
+            if is_gossip && let Some(message) = packet_size::violation(bytes.len()) {
                 w.fail(packet_size::ID, format!("{} {message}", self.host_id));
             }
             self.send(w, bytes, to);
@@ -178,6 +181,7 @@ impl Socket {
         let flight = w
             .network
             .queue(now, self.host_id, to, bytes.len())
+            .filter(|_| !w.network.drops_size(self.host_id, to, bytes.len()))
             .map(|leaves| w.network_now().fly(leaves, self.host_id, to))
             .unwrap_or_default();
         crate::world::timeline::message(

@@ -12,6 +12,7 @@ use super::world::{GossipWorld, addr_of, name_of};
 use crate::harness::Findings;
 use crate::harness::script::note;
 use crate::record::Violation;
+use crate::record::judgements::judged;
 use bytes::Bytes;
 use muster::gossip::{GossipInput, MemberStatus};
 use std::time::Duration;
@@ -21,7 +22,7 @@ const SECOND: Duration = Duration::from_secs(1);
 /// The invariant, a description, and the function that runs the case.
 type Case = (&'static str, &'static str, fn(u64) -> Result<(), String>);
 
-const CASES: [Case; 11] = [
+const CASES: [Case; 12] = [
     (
         "G6-no-resurrection",
         "a member dies twice; another hears of its second life only afterwards",
@@ -36,6 +37,11 @@ const CASES: [Case; 11] = [
         "G4-living-stay-alive",
         "a member that is suspected itself calls a living one dead",
         comeback::word_of_a_suspect,
+    ),
+    (
+        "G4-living-stay-alive",
+        "a member returns shortly before its own suspicions expire",
+        comeback::unheard_suspicions,
     ),
     (
         "G7-membership-converges",
@@ -83,6 +89,7 @@ const CASES: [Case; 11] = [
 pub async fn rumors() -> Findings {
     let seed = crate::world::with(|w| w.seed);
     let check = |(id, story, case): Case| {
+        judged(id, 1);
         let message = case(seed).err()?;
         note(story.to_owned());
         Some(Violation {

@@ -12,6 +12,7 @@ pub use inode::{Flaw, FsyncMode};
 pub use state::{DiskConfig, DiskState};
 
 use super::KernelWait;
+use crate::record::judgements::judges;
 use crate::record::observation::{DiskEvent, OnDisk};
 use crate::record::trace::digest;
 use crate::record::{Entry, HostId};
@@ -226,7 +227,7 @@ impl Disk for SimDisk {
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let (from, to) = (self.path(from), self.path(to));
         // F10. A power loss rarely falls into this window, and other servers' copies then hide the damage.
-        if must_be_durable(&from)
+        if judges("F10-synced-before-rename", must_be_durable(&from))
             && self
                 .look(|disk_state| disk_state.has_unsynced_writes(&from))
                 .unwrap_or(false)

@@ -118,6 +118,8 @@ impl Side {
 pub struct TcpConnection {
     dialer: Side,
     acceptor: Side,
+    /// Whether a fault drops all its segments.
+    pub is_stalled: bool,
 }
 
 impl TcpConnection {
@@ -158,6 +160,7 @@ impl Connections {
         let connection = TcpConnection {
             dialer: Side::new(dialer.0, dialer.1),
             acceptor: Side::new(acceptor.0, acceptor.1),
+            is_stalled: false,
         };
         self.all.insert(self.made, connection);
         self.made
@@ -185,6 +188,21 @@ impl Connections {
             }
         }
         held
+    }
+
+    /// The connections that `host_id` has open, to or from `port`.
+    pub fn on_port(&self, host_id: HostId, port: u16) -> Vec<ConnectionId> {
+        let is_its = |side: &Side| side.host_id == host_id && side.holder == Holder::Process;
+        let wanted = self.all.iter().filter(|(_, it)| {
+            it.acceptor.addr.port() == port && (is_its(&it.dialer) || is_its(&it.acceptor))
+        });
+        wanted.map(|(id, _)| *id).collect()
+    }
+
+    /// The hosts at both ends of the stalled connections.
+    pub fn stalled_hosts(&self) -> impl Iterator<Item = HostId> {
+        let stalled = self.all.values().filter(|it| it.is_stalled);
+        stalled.flat_map(|it| [it.dialer.host_id, it.acceptor.host_id])
     }
 
     /// The number of connections.

@@ -22,7 +22,9 @@ pub(super) fn send(w: &mut World, id: ConnectionId, from: SideOf, segment: Segme
     let side = connection.side(from);
     if side.backoff.is_some() {
         side.stalled.push_back(segment);
-    } else if gets_through(w, id, me, peer) {
+    } else if gets_through(w, id, me, peer)
+        && !w.network.drops_size(me, peer, entry(id, &segment).len)
+    {
         fly(w, id, from, segment);
     } else {
         stall(w, id, from, segment);
@@ -31,10 +33,11 @@ pub(super) fn send(w: &mut World, id: ConnectionId, from: SideOf, segment: Segme
 
 /// Whether a segment of this connection gets from one of its hosts to the other now.
 fn gets_through(w: &mut World, id: ConnectionId, from: HostId, to: HostId) -> bool {
-    let port = w.connections.find(id).map_or(0, |connection| {
-        connection.side(SideOf::Acceptor).addr.port()
+    let (port, is_stalled) = w.connections.find(id).map_or((0, false), |connection| {
+        let port = connection.side(SideOf::Acceptor).addr.port();
+        (port, connection.is_stalled)
     });
-    w.reaches(from, to) && !w.network.blocks(from, to, Traffic::Port(port))
+    !is_stalled && w.reaches(from, to) && !w.network.blocks(from, to, Traffic::Port(port))
 }
 
 fn fly(w: &mut World, id: ConnectionId, from: SideOf, mut segment: Segment) {
@@ -119,7 +122,10 @@ pub(crate) fn retransmit(w: &mut World, id: ConnectionId, from: SideOf) {
     let Some(backoff) = side.backoff.filter(|_| side.holder != Holder::Nobody) else {
         return;
     };
-    let open = gets_through(w, id, me, peer) && gets_through(w, id, peer, me);
+    let first_bytes = side.stalled.front().map_or(0, |first| entry(id, first).len);
+    let open = gets_through(w, id, me, peer)
+        && gets_through(w, id, peer, me)
+        && !w.network.drops_size(me, peer, first_bytes);
     w.record(me, Entry::plain("tcp.retransmit", id, u64::from(open)));
     let Some(connection) = w.connections.find(id) else {
         return;

@@ -1,0 +1,228 @@
+//! `cargo sim search`.
+
+use super::args::Args;
+use super::choice::{jobs_of, json_of, scenarios_of};
+use super::{Exit, Failure, terminal};
+use crate::harness::Report;
+use crate::harness::report::invocation;
+use crate::harness::run::ViewOptions;
+use crate::scenarios::{self, Scenario, simulate};
+use crate::tools::search::{Search, SearchDirectory};
+use crate::tools::shrink::shrink_run;
+use serde_json::json;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard};
+use std::time::Duration;
+
+const DEFAULT_DIRECTORY: &str = "target/search";
+/// The time that one worker spends on shrinking a failure.
+const MAX_SHRINKING: Duration = Duration::from_secs(120);
+/// The cause of a run that ends the process.
+const CRASH: &str = "crash";
+
+/// One invocation of a search, shared by its workers.
+struct Workers<'a> {
+    search: Mutex<Search>,
+    directory: SearchDirectory,
+    limit: Option<Duration>,
+    passed: &'a (dyn Fn() -> Duration + Sync),
+    /// Whether a worker could not write its files.
+    has_failed: AtomicBool,
+    json: bool,
+}
+
+/// Runs plans until the time is over or the user interrupts, and reports the failures by cause.
+pub(super) fn run(args: &Args) -> Result<Exit, Failure> {
+    let scenarios = generated_scenarios(args)?;
+    let limit = args.value::<Duration>("for")?;
+    let jobs = jobs_of(args)?;
+    let json = json_of(args)?;
+    let first_seed = args.number("seed")?.unwrap_or_else(terminal::fresh_seed);
+
+    let path = Path::new(args.text("out").unwrap_or(DEFAULT_DIRECTORY));
+    let directory = SearchDirectory::open(path).map_err(Failure::File)?;
+    let is_guided = !args.has("unguided");
+    let search = Search::open(directory.clone(), scenarios, first_seed, is_guided);
+
+    let workers = Workers {
+        search: Mutex::new(search.map_err(Failure::File)?),
+        directory,
+        limit,
+        passed: &terminal::stopwatch(),
+        has_failed: AtomicBool::new(false),
+        json,
+    };
+    workers.examine_unfinished().map_err(Failure::File)?;
+
+    terminal::catch_interrupt();
+    let outcome = std::thread::scope(|scope| {
+        let threads: Vec<_> = (0..jobs).map(|_| scope.spawn(|| workers.work())).collect();
+        threads
+            .into_iter()
+            .try_for_each(|thread| thread.join().expect("runs catch their panics"))
+    });
+
+    workers.print_summary();
+    outcome.map_err(Failure::File)?;
+    Ok(Exit::of(workers.search().progress.failures.is_empty()))
+}
+
+/// Those of `--scenario` that have faults to mutate.
+fn generated_scenarios(args: &Args) -> Result<Vec<Scenario>, String> {
+    let is_chosen = ["scenario", "plant", "only", "without"].map(|flag| args.has(flag));
+    let mut scenarios = if is_chosen.contains(&true) {
+        scenarios_of(args)?
+    } else {
+        scenarios::ALL.to_vec()
+    };
+
+    let takes_all = args
+        .text("scenario")
+        .map_or(!args.has("plant"), |it| it == "all");
+    if !takes_all && let Some(script) = scenarios.iter().find(|it| it.profile.is_none()) {
+        return Err(format!(
+            "{} has a script, and no faults to mutate; `run --for` tries its seeds",
+            script.name
+        ));
+    }
+
+    scenarios.retain(|scenario| scenario.profile.is_some());
+    Ok(scenarios)
+}
+
+impl Workers<'_> {
+    fn search(&self) -> MutexGuard<'_, Search> {
+        self.search.lock().expect("no panic while held")
+    }
+
+    fn should_continue(&self) -> bool {
+        terminal::should_continue()
+            && !self.has_failed.load(Ordering::Relaxed)
+            && self.limit.is_none_or(|limit| (self.passed)() < limit)
+    }
+
+    /// Runs the plans of a search that died, each in a process of its own, to see which of them killed it.
+    fn examine_unfinished(&self) -> Result<(), String> {
+        for path in self.directory.unfinished()? {
+            let failure = |error| format!("cannot replay {}: {error}", path.display());
+            let status = std::env::current_exe()
+                .and_then(|program| {
+                    let mut replay = Command::new(program);
+                    replay.arg("replay").arg(&path);
+                    replay.stdout(Stdio::null()).stderr(Stdio::null()).status()
+                })
+                .map_err(failure)?;
+
+            let has_crashed = status.code().is_none();
+            if has_crashed && self.search().count_failure(CRASH) {
+                let kept = self.directory.failure(CRASH);
+                std::fs::copy(&path, &kept).map_err(failure)?;
+                self.print_failure(CRASH, &format!("the run ends by {status}"));
+            }
+
+            self.directory.save_progress(&self.search().progress)?;
+            std::fs::remove_file(&path).map_err(failure)?;
+        }
+        Ok(())
+    }
+
+    fn work(&self) -> Result<(), String> {
+        while self.should_continue() {
+            self.run_next()
+                .inspect_err(|_| self.has_failed.store(true, Ordering::Relaxed))?;
+        }
+        Ok(())
+    }
+
+    fn run_next(&self) -> Result<(), String> {
+        let plan = self.search().next_plan();
+        let run = || simulate(plan.clone(), ViewOptions::default());
+        let report = self.directory.while_running(&plan, run)?;
+
+        let new_cause = self.search().learn(plan, &report)?;
+        self.show_progress();
+
+        match new_cause {
+            Some(cause) => self.shrink(&cause, report),
+            None => Ok(()),
+        }
+    }
+
+    fn shrink(&self, cause: &str, mut report: Report) -> Result<(), String> {
+        // It is kept first, since shrinking may be interrupted.
+        let path = self.directory.failure(cause);
+        report.keep(&path)?;
+
+        let violation = report.main_violation().expect("it has failed");
+        let (scenario, seed) = (report.plan.scenario, report.plan.seed);
+        let sentence = violation.message.lines().next().unwrap_or_default();
+        self.print_failure(cause, &format!("{scenario}, seed {seed}: {sentence}"));
+
+        let shrinking = terminal::stopwatch();
+        let should_continue = |_: &_| self.should_continue() && shrinking() < MAX_SHRINKING;
+        shrink_run(&report, 1, &should_continue).keep(&path)
+    }
+
+    fn print_failure(&self, cause: &str, message: &str) {
+        let path = self.directory.failure(cause);
+        let seconds = (self.passed)().as_secs();
+
+        if self.json {
+            let plan = path.display().to_string();
+            let runs = self.search().progress.runs;
+            terminal::print(json!({
+                "cause": cause, "message": message, "plan": plan, "runs": runs, "seconds": seconds,
+            }));
+        } else {
+            terminal::print(format!("after {seconds} s: {cause}\n  {message}"));
+        }
+    }
+
+    fn show_progress(&self) {
+        let search = self.search();
+        let progress = &search.progress;
+        let passed = (self.passed)();
+
+        let time = match self.limit {
+            Some(limit) => terminal::bar(passed.div_duration_f64(limit)),
+            None => "until Ctrl-C:".to_owned(),
+        };
+        terminal::progress(&[
+            format!("{time} {} s, {} runs", passed.as_secs(), progress.runs),
+            format!(
+                "features: {}, plans kept: {}, causes of failures: {}",
+                progress.features.len(),
+                search.corpus_size(),
+                progress.failures.len()
+            ),
+        ]);
+    }
+
+    fn print_summary(&self) {
+        let search = self.search();
+        let progress = &search.progress;
+        let (runs, features) = (progress.runs, progress.features.len());
+
+        if self.json {
+            return terminal::print(json!({
+                "runs": runs, "features": features, "corpus": search.corpus_size(), "failures": progress.failures,
+            }));
+        }
+
+        let failed: u64 = progress.failures.values().sum();
+        terminal::print(format!(
+            "{runs} runs, {failed} failed; {features} features, {} plans kept",
+            search.corpus_size()
+        ));
+        for (cause, count) in &progress.failures {
+            let path = self.directory.failure(cause);
+            terminal::print(format!(
+                "{count:>6} {cause}\n       {} replay {}",
+                invocation(),
+                path.display()
+            ));
+        }
+    }
+}

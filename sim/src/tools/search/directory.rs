@@ -1,0 +1,138 @@
+//! The files of a search. `docs/simulator.md` describes them.
+
+use super::SearchProgress;
+use crate::plan::Plan;
+use crate::scenarios::lookup;
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+const PROGRESS: &str = "progress.json";
+const CORPUS: &str = "corpus";
+const RUNNING: &str = "running";
+const FAILURES: &str = "failures";
+
+/// The directory of a search, locked against others.
+#[derive(Clone)]
+pub(crate) struct SearchDirectory {
+    path: PathBuf,
+    _lock: Arc<File>,
+}
+
+impl SearchDirectory {
+    /// Opens the directory, and creates it if need be.
+    pub(crate) fn open(path: &Path) -> Result<SearchDirectory, String> {
+        for name in [CORPUS, RUNNING, FAILURES] {
+            fs::create_dir_all(path.join(name)).map_err(failure(path))?;
+        }
+
+        let lock = File::create(path.join("lock")).map_err(failure(path))?;
+        match lock.try_lock() {
+            Ok(()) => Ok(SearchDirectory {
+                path: path.to_owned(),
+                _lock: Arc::new(lock),
+            }),
+            Err(TryLockError::WouldBlock) => Err(format!(
+                "another search is using {}; --out names another directory",
+                path.display()
+            )),
+            Err(TryLockError::Error(error)) => Err(failure(path)(error)),
+        }
+    }
+
+    pub(super) fn progress(&self) -> Result<SearchProgress, String> {
+        let path = self.path.join(PROGRESS);
+        match fs::read(&path) {
+            Ok(bytes) => serde_json::from_slice(&bytes)
+                .map_err(|error| format!("{}: {error}; delete it to count anew", path.display())),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(SearchProgress::default()),
+            Err(error) => Err(failure(&path)(error)),
+        }
+    }
+
+    pub(crate) fn save_progress(&self, progress: &SearchProgress) -> Result<(), String> {
+        let text = serde_json::to_string_pretty(progress).expect("its keys are strings");
+        replace(&self.path.join(PROGRESS), &text)
+    }
+
+    /// The kept plans, by their seeds. Those of later searches have higher ones.
+    pub(super) fn corpus(&self) -> Result<Vec<Plan>, String> {
+        let load = |path: &PathBuf| {
+            Plan::load(path, lookup).map_err(|why| format!("{why}; delete that file to go on"))
+        };
+
+        let mut plans = self
+            .plans(CORPUS)?
+            .iter()
+            .map(load)
+            .collect::<Result<Vec<_>, _>>()?;
+        plans.sort_by_key(|plan| plan.seed);
+        Ok(plans)
+    }
+
+    pub(super) fn add_to_corpus(&self, plan: &Plan) -> Result<(), String> {
+        replace(&self.file(CORPUS, plan), &plan.to_string())
+    }
+
+    pub(super) fn remove_from_corpus(&self, plan: &Plan) {
+        // A file that stays is only loaded again.
+        let _ = fs::remove_file(self.file(CORPUS, plan));
+    }
+
+    /// Calls `run` while the plan is on the disk, so that it is known if the process dies.
+    pub(crate) fn while_running<T>(
+        &self,
+        plan: &Plan,
+        run: impl FnOnce() -> T,
+    ) -> Result<T, String> {
+        let path = self.file(RUNNING, plan);
+        replace(&path, &plan.to_string())?;
+
+        let output = run();
+        fs::remove_file(&path).map_err(failure(&path))?;
+        Ok(output)
+    }
+
+    /// The plans that were running when an earlier search died.
+    pub(crate) fn unfinished(&self) -> Result<Vec<PathBuf>, String> {
+        self.plans(RUNNING)
+    }
+
+    /// Where the plan of a failure's cause is kept.
+    pub(crate) fn failure(&self, cause: &str) -> PathBuf {
+        self.path.join(FAILURES).join(format!("{cause}.plan"))
+    }
+
+    fn file(&self, subdirectory: &str, plan: &Plan) -> PathBuf {
+        let name = format!("{}-{}.plan", plan.scenario, plan.seed);
+        self.path.join(subdirectory).join(name)
+    }
+
+    fn plans(&self, subdirectory: &str) -> Result<Vec<PathBuf>, String> {
+        let directory = self.path.join(subdirectory);
+        let entries = fs::read_dir(&directory).map_err(failure(&directory))?;
+
+        let mut paths = Vec::new();
+        for entry in entries {
+            let path = entry.map_err(failure(&directory))?.path();
+            if path.extension().is_some_and(|it| it == "plan") {
+                paths.push(path);
+            }
+        }
+        paths.sort();
+        Ok(paths)
+    }
+}
+
+/// Writes a file so that a crash leaves its old or its new content.
+fn replace(path: &Path, text: &str) -> Result<(), String> {
+    let beside = path.with_extension("tmp");
+    fs::write(&beside, text)
+        .and_then(|()| fs::rename(&beside, path))
+        .map_err(failure(path))
+}
+
+fn failure(path: &Path) -> impl Fn(io::Error) -> String {
+    move |error| format!("cannot use {}: {error}", path.display())
+}
