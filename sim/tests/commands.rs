@@ -149,6 +149,53 @@ fn a_plan_is_shrunk_to_its_cause_which_is_explained() {
 }
 
 #[test]
+fn a_search_keeps_one_plan_for_each_cause_and_resumes() {
+    let directory = std::path::Path::new(DIRECTORY).join("search");
+    let _ = std::fs::remove_dir_all(&directory);
+
+    // The time is over after the first run, whose bug needs no fault.
+    let search = |seed: u64| {
+        let line = format!(
+            "search --plant early-acknowledgement --seed {seed} --for 1s --jobs 1 --out search --format json"
+        );
+        let output = sim(&line, 1);
+        let lines = output.lines().map(|it| serde_json::from_str(it).unwrap());
+        lines.collect::<Vec<Value>>()
+    };
+
+    let first = search(0);
+    let plan = first[0]["plan"].as_str().unwrap();
+    assert_eq!(
+        json(&format!("replay {plan}"), 1)["invariant"],
+        first[0]["cause"]
+    );
+
+    // An earlier search has died during a run that does no harm.
+    write_example("search/running/chaos-7.plan", "");
+    let second = search(0);
+    assert_eq!(second.len(), 1, "the cause is known: {second:?}");
+    assert!(second[0]["runs"].as_u64() > first.last().unwrap()["runs"].as_u64());
+    assert_eq!(
+        std::fs::read_dir(directory.join("running"))
+            .unwrap()
+            .count(),
+        0
+    );
+}
+
+#[test]
+fn a_run_can_require_that_every_invariant_judges() {
+    let line = "run --scenario hello --seed 0";
+    sim(line, 0);
+
+    let output = sim(&format!("{line} --require-judged"), 1);
+    assert!(
+        output.contains("judged nothing: R1-election-safety"),
+        "{output}"
+    );
+}
+
+#[test]
 fn a_replay_shows_one_nodes_log_until_a_time() {
     write_example("looked-at.plan", "");
     let text = sim("replay looked-at.plan --until 3.5s --log node3=info", 0);

@@ -127,6 +127,9 @@ async fn block_gossip(cluster: &Cluster<RealAgent>) -> Result<(), String> {
     if !doctor.to_string().contains(&CLIENT.addr(8301).to_string()) {
         return Err(format!("doctor does not name the port: {doctor}"));
     }
+    if doctor.to_string().contains("node-dead") {
+        return Err(format!("doctor calls the node dead: {doctor}"));
+    }
 
     cluster.nodes.crash(CLIENT, Crash::Power);
     KernelWait::after(Duration::from_secs(7)).await;

@@ -240,3 +240,87 @@ fn a_planted_fault_leaves_acls_on_for_the_requests_that_need_them() {
         plan.protection
     );
 }
+
+/// Runs three servers and a client agent with these lines, which must pass. Returns the journal with the requests.
+fn journal_of(lines: &str) -> (String, crate::harness::Report) {
+    let head = "scenario chaos\nservers n1,n2,n3\nclients n11\nusers n101\nstorm 20s\n";
+    let options = ViewOptions {
+        requests: true,
+        ..ViewOptions::default()
+    };
+    let report = simulate(
+        Plan::parse(&format!("{head}{lines}"), lookup).unwrap(),
+        options,
+    );
+    assert_eq!(report.violations, []);
+
+    let texts = report.footprint.journal.iter().map(|it| &*it.text);
+    (texts.collect::<Vec<_>>().join("\n"), report)
+}
+
+#[test]
+fn a_trap_strikes_between_the_commit_and_the_reply() {
+    let (journal, _) = journal_of(
+        "fault 4.9s for 1s trap n11 at before-reply then kill for 500ms
+         program 1 on n101 user 1s patience
+           at 5s n11 put w/0
+           at 6.2s n1 get w/0",
+    );
+
+    assert!(journal.contains("n11 reaches before-reply"), "{journal}");
+    assert!(
+        journal.contains("PUT /v1/kv/w/0 1-1: no answer"),
+        "{journal}"
+    );
+    assert!(journal.contains("GET /v1/kv/w/0: 200"), "{journal}");
+}
+
+#[test]
+fn a_healed_quorum_loses_its_faults_and_the_others_keep_theirs() {
+    let (_, report) = journal_of(
+        "fault 3s for 2s mute n2
+         fault 3s for 9s loss 100000 ppm
+         fault 4s for 12s heal-quorum 0
+         fault 6s for 1s freeze n1",
+    );
+
+    let ends: Vec<(&str, u64)> = (report.footprint.injected.iter())
+        .map(|it| (it.fault.word(), it.to.unwrap() / 1_000_000_000))
+        .collect();
+    assert_eq!(ends, [("mute", 16), ("loss", 4), ("heal-quorum", 16)]);
+    assert_eq!(
+        report.footprint.judgements["R19-quorum-makes-progress"].judged,
+        1
+    );
+}
+
+#[test]
+fn a_black_hole_drops_only_large_packets() {
+    let answer_under = |bytes: u16| {
+        let (journal, _) = journal_of(&format!(
+            "fault 4s for 3s block n11 larger-than {bytes}
+             program 1 on n101 user 1s patience
+               at 5s n11 put w/0"
+        ));
+        journal.contains("PUT /v1/kv/w/0 1-1: 200")
+    };
+
+    assert_eq!([20, 1_400].map(answer_under), [false, true]);
+}
+
+#[test]
+fn a_freeze_counts_only_while_it_pauses_a_process() {
+    let (_, report) = journal_of(
+        "fault 3s for 2s crash n11 power
+         fault 4s for 9s freeze n11
+         fault 6s for 9s freeze n2
+         fault 7s for 1s crash n2 process",
+    );
+
+    let injected = report.footprint.injected.iter();
+    let ends: Vec<u64> = injected
+        .filter(|it| it.fault.word() == "freeze")
+        .map(|it| it.to.unwrap() / 1_000_000_000)
+        .collect();
+    assert_eq!(ends, [4, 7]);
+}

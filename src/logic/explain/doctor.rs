@@ -10,8 +10,10 @@ use crate::gossip::MemberStatus;
 use crate::logic::antientropy::SyncObstacle;
 use crate::logic::budget::BudgetStatus;
 use crate::logic::query::WholeNode;
+use crate::model::IncidentKind;
 use crate::model::Timestamp;
-use std::collections::BTreeMap;
+use crate::state::checks::SERF_HEALTH;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 const EXPIRY_WARNING: Duration = Duration::from_hours(28 * 24);
@@ -87,7 +89,7 @@ impl Inquiry {
         self.judge_budget(servers);
         self.judge_agents(agents);
         self.judge_clocks(agents);
-        self.judge_members(servers);
+        self.judge_members(servers, catalog);
         self.note_upgrade(servers);
         self.judge_settings(agents);
         let services = self.judge_catalog(catalog);
@@ -393,7 +395,22 @@ impl Inquiry {
         }
     }
 
-    fn judge_members(&mut self, servers: &[ServerEvidence]) {
+    /// The nodes that only gossip has lost. The finding about the blocked port covers them.
+    fn kept_nodes<'a>(&self, catalog: &'a [WholeNode]) -> BTreeSet<&'a str> {
+        let code = IncidentKind::GossipBlocked.code();
+        if self.diagnosis.findings.iter().all(|it| it.code != code) {
+            return BTreeSet::new();
+        }
+
+        let checks = catalog.iter().flat_map(|rows| rows.checks.iter());
+        checks
+            .filter(|check| check.id() == SERF_HEALTH && check.status().is_passing())
+            .map(|check| check.node().as_str())
+            .collect()
+    }
+
+    fn judge_members(&mut self, servers: &[ServerEvidence], catalog: &[WholeNode]) {
+        let kept = self.kept_nodes(catalog);
         let members = self.members.clone();
         let with = |status| {
             members
@@ -402,7 +419,7 @@ impl Inquiry {
         };
         for node in with(MemberStatus::Failed)
             .map(|member| member.name().as_str())
-            .filter(|node| servers.iter().all(|one| one.name != *node))
+            .filter(|node| !kept.contains(node) && servers.iter().all(|one| one.name != *node))
         {
             self.add(
                 Severity::Warning,
