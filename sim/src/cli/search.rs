@@ -129,11 +129,14 @@ impl Workers<'_> {
     }
 
     fn work(&self) -> Result<(), String> {
-        while self.should_continue() {
+        loop {
             self.run_next()
                 .inspect_err(|_| self.has_failed.store(true, Ordering::Relaxed))?;
+
+            if !self.should_continue() {
+                return Ok(());
+            }
         }
-        Ok(())
     }
 
     fn run_next(&self) -> Result<(), String> {

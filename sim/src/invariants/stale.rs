@@ -1,5 +1,5 @@
-//! K3: a stale read returns a state that existed, never goes backwards on one server process, and while time limits apply
-//! is no older than its `X-Consul-Lastcontact` says.
+//! K3: a stale read returns a state that existed, and never goes backwards on one server process. While time limits
+//! apply it is no older than its `X-Consul-Lastcontact` says.
 //!
 //! During faults the header can mislead, because the leader's message may have waited in a frozen server's socket. A
 //! client agent changes servers, so its results may go backwards.

@@ -37,7 +37,8 @@ pub struct FaultProfile {
 }
 
 impl Plan {
-    /// The plan of `seed`. Without a profile, only the agents' settings and the buggify points are generated; the script does the rest.
+    /// The plan of `seed`. Without a profile, only the agents' settings and the buggify points are generated. The
+    /// script does the rest.
     pub fn generate(
         scenario: &'static str,
         seed: u64,

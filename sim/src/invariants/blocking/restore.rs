@@ -23,7 +23,9 @@ pub(in crate::invariants) fn violations(
         let meets = |at: &&u64| (wait.start + SLACK..=wait.end + SLACK).contains(at);
 
         for at in restores.iter().filter(meets) {
-            let is_timed = availability.is_prompt(*agent, &(wait.start..at + SLACK));
+            // Without a path, the query may not have arrived.
+            let is_timed = availability.has_path(*agent, &(wait.start..*at))
+                && availability.is_prompt(*agent, &(*at..at + SLACK));
             if judges(ID, is_timed) && wait.end > at + SLACK {
                 let millis = super::ms(wait.end - at);
                 found.push(Violation {

@@ -61,7 +61,7 @@ fn generate_programs(plan: &mut Plan, _: &ScenarioOverrides) {
     plan.add_program(Job::Waiter(*rng.pick(&plan.agents())), Vec::new());
     for number in 0..rng.within(1..4) {
         let (damaged, whole, until) = if number == 0 {
-            (2, *rng.pick(&[0, 2]), plan.storm)
+            (2, *rng.pick(&[0, 5]), plan.storm)
         } else {
             (0, 0, until)
         };
