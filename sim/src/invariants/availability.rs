@@ -5,9 +5,9 @@
 //!
 //! | level | the world | what must hold |
 //! |---|---|---|
-//! | [available](Availability::is_available) | the agent has a path, which changes at most once | reads succeed |
-//! | [steady](Availability::is_steady) | the path does not change | writes succeed |
-//! | [prompt](Availability::is_prompt) | and no server that the agent may use lags | time limits |
+//! | available | the agent has a path, which changes at most once | reads succeed |
+//! | steady | the path does not change | writes succeed |
+//! | prompt | and no server that the agent may use lags | time limits |
 
 use super::state_model;
 use crate::checker::Nanos;
