@@ -96,7 +96,7 @@ impl<R: Runtime> Subscriptions<R> {
                 biased;
                 answered = &mut reading => return match answered? {
                     answered if options.min_index == 0 || self.own_verdicts(query).is_none() => Ok(answered),
-                    answered => Ok(Box::pin(self.read_overlaid(query, options, answered.answer.marks.index, None)).await?.0),
+                    answered => Box::pin(self.overlay(query, options, answered)).await,
                 },
                 Ok(()) = verdicts.changed(), if options.min_index > 0 => {}
                 () = async { sleep::<R>(OUTAGE_WAIT).await }, if maybe_unseen.is_some() => unseen = maybe_unseen.take(),
@@ -113,6 +113,24 @@ impl<R: Runtime> Subscriptions<R> {
                 });
             }
         }
+    }
+
+    /// Applies the verdicts to what a blocking query has `answered`.
+    async fn overlay(
+        &self,
+        query: &Query,
+        options: &ReadOptions,
+        answered: QueryAnswer,
+    ) -> Result<QueryAnswer, Refusal> {
+        let reached = answered.answer.marks.index;
+        let (overlaid, _) = self.read_overlaid(query, options, reached, None).await?;
+
+        // A server that has just lost its detour may still lack the change that it saw there.
+        let is_behind = overlaid.answer.marks.index < reached;
+        if is_behind && !overlaid.has_own_verdicts {
+            return Ok(answered);
+        }
+        Ok(overlaid)
     }
 
     /// The current answer, and whether it would differ with the verdicts `before`. `reached` is an index that the query
