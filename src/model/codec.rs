@@ -7,6 +7,7 @@ mod optional_fields;
 pub(crate) use optional_fields::{TaggedFields, has_optional_fields, optional_fields};
 
 use super::FormatLevel;
+use super::simulation::{is_older_release, newest_readable};
 use bincode::Options;
 use optional_fields::LayoutScope;
 use serde::Serialize;
@@ -101,7 +102,7 @@ fn encode_whole_with<T: Serialize + ?Sized>(
     let start = out.len();
 
     let has_omitted = encode_with(options, out, version, value);
-    if has_omitted {
+    if has_omitted && !is_older_release() {
         out.truncate(start);
         encode_with(options, out, FormatLevel::OPTIONAL_FIELDS.version(), value);
     }
@@ -158,6 +159,7 @@ fn decode_with<T: DeserializeOwned>(
     bytes: &[u8],
 ) -> Result<T, CodecError> {
     let (&found, body) = bytes.split_first().ok_or(CodecError::Empty { what })?;
+    let known = newest_readable(what, found, known);
     if found > known {
         return Err(CodecError::NewerVersion { what, found, known });
     }

@@ -6,11 +6,15 @@
 //!
 //! The simulator keeps tables of both kinds of names, and a test there finds any that are missing.
 
+use super::FormatLevel;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// How long a task waits at a point where a fault is about to strike.
 pub(crate) const TRAP_PAUSE: Duration = Duration::from_micros(1);
+
+/// The format level of the previous release.
+const OLDER_LEVEL: FormatLevel = FormatLevel::new(4);
 
 /// The switches of a run, and their counters.
 #[derive(Debug, Default)]
@@ -27,6 +31,10 @@ pub struct RunSwitches {
     pub audits: bool,
     /// Called at each coverage point that is reached. It returns whether a fault is about to strike there.
     pub trap: Option<fn(&'static str) -> bool>,
+    /// Whether the calling agent stands in for the previous release.
+    pub is_older_release: Option<fn() -> bool>,
+    /// The first thing that such an agent could not decode.
+    pub unreadable: Option<&'static str>,
     /// Call counts of the hooks that fire only periodically.
     passes: BTreeMap<&'static str, u64>,
 }
@@ -130,6 +138,35 @@ pub(crate) fn springs_trap(name: &'static str) -> bool {
         run.trap
     });
     trap.is_some_and(|trap| trap(name))
+}
+
+/// Whether this agent stands in for the previous release. It then announces and reads only the format level and the
+/// RPC protocol of that release.
+#[inline]
+pub(crate) fn is_older_release() -> bool {
+    switches(|run| run.is_older_release).is_some_and(|is_older| is_older())
+}
+
+/// The format level that this server announces.
+#[inline]
+pub(crate) fn announced_format() -> FormatLevel {
+    if is_older_release() {
+        OLDER_LEVEL
+    } else {
+        FormatLevel::NEWEST
+    }
+}
+
+/// The newest version of `what` that this agent decodes: `known`, unless it is an older release and `found` is too new
+/// for that.
+#[inline]
+pub(super) fn newest_readable(what: &'static str, found: u8, known: u8) -> u8 {
+    if found <= OLDER_LEVEL.version() || !is_older_release() {
+        return known;
+    }
+
+    switches(|run| _ = run.unreadable.get_or_insert(what));
+    known.min(OLDER_LEVEL.version())
 }
 
 /// Now and then runs `check`, which scans a state machine and panics if it is inconsistent.

@@ -6,7 +6,7 @@
 //! its checksum is in header fields that they ignore.
 
 use super::frame::{self, Frame, FrameError, FrameKind, HEADER};
-use crate::model::simulation::if_planted;
+use crate::model::simulation::{if_planted, is_older_release};
 use bytes::{Buf, Bytes, BytesMut};
 
 /// The size of a frame's checksums.
@@ -16,6 +16,10 @@ pub(super) const CHECKSUMS: usize = 8;
 const CHECKED_HELLO: u64 = u64::from_le_bytes(*b"checksum");
 
 pub(super) fn checked_hello(body: Bytes) -> Frame {
+    if is_older_release() {
+        return Frame::plain(FrameKind::Hello, 0, body);
+    }
+
     Frame {
         patience: crc32fast::hash(&body),
         ..Frame::plain(FrameKind::Hello, CHECKED_HELLO, body)

@@ -276,7 +276,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameStream<MaybeTls<S>> {
     /// Adapts to the peer's verified hello, once ours is written.
     pub(super) fn adapt_to_hello(&mut self, body: &[u8], is_checked: bool, clock: fn() -> Instant) {
         let newest = Hello::newest_protocol(body);
-        if !is_checked {
+        if !is_checked || crate::model::simulation::is_older_release() {
             // Every hello of a later protocol has a checksum.
             return self.adapt_to(newest.min(CHUNKS_PROTOCOL), clock);
         }

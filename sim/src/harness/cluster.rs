@@ -2,6 +2,7 @@
 
 use crate::harness::Nodes;
 use crate::harness::fault::{Faults, damage, outsiders};
+use crate::harness::operator::{self, provisioning};
 use crate::harness::run::current_plan;
 use crate::invariants::leftovers;
 use crate::plan::Plan;
@@ -167,6 +168,8 @@ impl<A: Agent> Cluster<A> {
                 ..NetworkConfig::healthy()
             },
         );
+        provisioning::start(&faults);
+
         Cluster {
             nodes,
             faults,
@@ -201,9 +204,11 @@ impl<A: Agent> Cluster<A> {
         leaders.max().map(|(_, host)| host)
     }
 
-    /// Injects and heals the faults of `plan` on schedule. Returns after the last has ended.
+    /// Injects and heals the faults of `plan` on schedule. Returns after the last has ended, and the operator has
+    /// finished its runbooks.
     pub async fn inject_faults(&self, plan: &Plan) {
         self.faults.follow(plan, &|| self.leader()).await;
+        operator::finish(&self.faults).await;
 
         // A shutdown in progress counts as a fault that has not ended.
         let is_stopping = |w: &mut world::World| w.hosts.values().any(|host| host.is_stopping);
@@ -216,10 +221,8 @@ impl<A: Agent> Cluster<A> {
             });
         }
         world::with(|w| {
-            w.seen.with(|record| {
-                record.injected = Some(w.injected.clone());
-                record.impairments = w.impairments.clone();
-            })
+            w.seen
+                .with(|record| record.injected = Some(w.injected.clone()))
         });
     }
 }

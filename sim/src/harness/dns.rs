@@ -5,7 +5,7 @@ use crate::world;
 use crate::world::runtime::Sim;
 use muster::runtime::{self, Runtime, UdpSocket};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -18,6 +18,7 @@ pub const A: u16 = 1;
 pub const PTR: u16 = 12;
 /// The type of service records.
 pub const SRV: u16 = 33;
+const AAAA: u16 = 28;
 const OPT: u16 = 41;
 /// The EDNS payload size that we advertise.
 const UDP_SIZE: u16 = 4096;
@@ -51,6 +52,8 @@ pub struct DnsResponse {
     pub truncated: bool,
     /// The A records of all sections: name, address and TTL in seconds.
     pub addresses: Vec<(String, Ipv4Addr, u32)>,
+    /// The AAAA records of all sections: name and address.
+    pub ipv6_addresses: Vec<(String, Ipv6Addr)>,
     /// The SRV records of the answer section: target, port and TTL in seconds.
     pub services: Vec<(String, u16, u32)>,
     /// The A, PTR and SRV records of the answer section: the TTL, and the content as in a zone file.
@@ -186,6 +189,9 @@ fn parse(reply: &[u8], id: u16, name: &str, kind: u16) -> Option<DnsResponse> {
                 response
                     .answers
                     .extend((section == 0).then(|| format!("{ttl} {ip}")));
+            } else if number(reply, head)? == AAAA {
+                let ip = Ipv6Addr::from(<[u8; 16]>::try_from(reply.get(content..at)?).ok()?);
+                response.ipv6_addresses.push((owner, ip));
             } else if section == 0 && number(reply, head)? == PTR {
                 response
                     .answers

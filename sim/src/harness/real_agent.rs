@@ -1,9 +1,10 @@
 //! The real agent on a simulated host.
 
 use crate::harness::cluster::{Member, Role};
+use crate::harness::operator::{provisioning, releases};
 use crate::harness::recovery::RaftStatus;
 use crate::harness::run::current_plan;
-use crate::harness::{Agent, Cluster, Inspected, certificates};
+use crate::harness::{Agent, Cluster, Inspected, certificates, identities};
 use crate::invariants::state_model::StateModel;
 use crate::invariants::{FinalState, ServerObserver};
 use crate::plan::agent_config::load;
@@ -59,6 +60,9 @@ impl Agent for RealAgent {
 
     async fn start(member: Member) -> Result<RealAgent, RealAgentError> {
         let host = member.host;
+        provisioning::await_credentials(host).await;
+        releases::start_process(host);
+
         let records = world::with(|w| w.seen_elsewhere.get(&host).unwrap_or(&w.seen).clone());
         let (dying, reloading) = (member.clone(), member.clone());
         let observer = ServerObserver::take(host, &records);
@@ -77,7 +81,11 @@ impl Agent for RealAgent {
                 Arc::new(hook.clone().of_server(id)) as Arc<dyn Observer>
             })),
         };
-        let agent = muster::agent::start::<Sim>(configure(&member)?, env).await?;
+        let agent = muster::agent::start::<Sim>(configure(&member)?, env)
+            .await
+            .inspect_err(|error| provisioning::note_refusal(host, &error.to_string()))?;
+
+        provisioning::note_start(host, agent.invitations());
         if let Some(raft) = agent.raft() {
             drop(Sim::spawn(observer.follow(raft.clone())));
         }
@@ -149,6 +157,8 @@ fn configure(member: &Member) -> Result<Config, ConfigError> {
         .into_iter()
         .flatten()
         .for_each(|(key, value)| text[key] = value);
+    identities::configure(&current_plan(), host, &mut text);
+
     let config = load(host, &text)?;
     Ok(match world::with(|w| w.tuned.get(&host).cloned()) {
         Some(users) => tune(config, &users),

@@ -249,6 +249,7 @@ where
 
 /// Checks the invariants of Raft and of the replicated state on every cluster that the run has had.
 fn audit() {
+    super::operator::releases::audit();
     let audit = world::with(|w| std::mem::take(&mut w.raft_audit));
 
     // Any process could have panicked, or have logged an error.
@@ -322,6 +323,44 @@ mod tests {
         });
         assert!(simulated.value.is_ok(), "{:?}", simulated.value);
         assert_eq!(Arc::strong_count(&held), 1);
+    }
+
+    #[test]
+    fn a_run_that_aborts_the_process_leaves_its_seed_its_panic_and_its_plan() {
+        const IS_CHILD: &str = "MUSTER_TEST_ABORTS";
+
+        struct PanicsOnDrop;
+        impl Drop for PanicsOnDrop {
+            fn drop(&mut self) {
+                panic!("the second");
+            }
+        }
+
+        if std::env::var_os(IS_CHILD).is_some() {
+            simulate(41, None, || async {
+                super::set_plan(Arc::new(crate::plan::Plan::empty("chaos", 41)));
+                let _guard = PanicsOnDrop;
+                panic!("the first");
+            });
+        }
+
+        let directory = std::env::temp_dir().join(format!("sim-abort-{}", std::process::id()));
+        std::fs::create_dir_all(&directory).unwrap();
+        let child = std::process::Command::new(std::env::current_exe().unwrap())
+            .args(["a_run_that_aborts_the_process", "--nocapture"])
+            .env(IS_CHILD, "1")
+            .env("TMPDIR", &directory)
+            .current_dir(&directory)
+            .output()
+            .unwrap();
+        let plan = std::fs::read_to_string(directory.join("chaos-41-aborted.plan"));
+        std::fs::remove_dir_all(&directory).unwrap();
+
+        let errors = String::from_utf8_lossy(&child.stderr);
+        assert_eq!(child.status.code(), None, "{errors}");
+        assert!(errors.contains("seed 41 of chaos WRONG"), "{errors}");
+        assert!(errors.contains("the first"), "{errors}");
+        assert!(plan.unwrap().contains("seed 41"));
     }
 
     #[test]

@@ -21,6 +21,16 @@ use std::rc::Rc;
 
 const SECOND: Nanos = 1_000_000_000;
 
+/// By then the datacenters have leaders and know each other.
+pub(crate) const STARTUP: Nanos = 5 * SECOND;
+/// After an outage in which gossip may have declared an agent dead. Dead members are redialled only periodically, so
+/// rejoining may take half a minute, and anti-entropy follows a little later.
+pub(crate) const REJOINING: Nanos = 45 * SECOND;
+/// An election, and all agents finding the new leader.
+pub(crate) const ELECTION: Nanos = 12 * SECOND;
+
+/// How long anti-entropy backs off after a failed write.
+const SYNC_BACKOFF: Nanos = 8 * SECOND;
 /// After an outage of any length: an election, and a new connection.
 const MIN_RECOVERY: Nanos = 3 * SECOND;
 /// Dials and retransmissions back off, so recovery takes longer after a long outage. R12 has the same bound.
@@ -113,14 +123,45 @@ impl Availability {
         self.is_steady(agent, &since(SECOND, time)) && !meets(&self.path(agent).lags, time)
     }
 
+    /// Whether `agent` also had no failed write to back off from, so that its changes reach the catalog in time.
+    pub(crate) fn syncs_promptly(&self, agent: HostId, time: &Range<Nanos>) -> bool {
+        self.is_prompt(agent, time) && self.is_steady(agent, &since(SYNC_BACKOFF, time))
+    }
+
+    /// Whether the leader may take `agent` for gone at this time, because it has lately had no path.
+    pub(crate) fn may_seem_dead(&self, agent: HostId, at: Nanos) -> bool {
+        // The start of the run is no outage.
+        let lately = at.saturating_sub(REJOINING).max(STARTUP).min(at)..at;
+        !self.has_path(agent, &lately)
+    }
+
     /// Whether `hosts` were a quorum that worked and was linked throughout `time`.
     pub(crate) fn is_working_quorum(&self, hosts: &[HostId], time: &Range<Nanos>) -> bool {
         let mut during = self.stretches.iter().filter(|it| overlap(&it.time, time));
         during.all(|stretch| {
-            stretch.is_quorum(hosts)
+            // Bootstrapping needs every server.
+            let has_formed = stretch.leader.is_some();
+
+            has_formed
+                && stretch.is_quorum(hosts)
                 && !stretch.has(Impairment::Lossy)
                 && !stretch.has_leader_in_black_hole()
         })
+    }
+
+    /// The times in which a leader's own writes may have been delayed.
+    pub(crate) fn delayed_commits(&self) -> Vec<Range<Nanos>> {
+        let is_delayed = |stretch: &Stretch| {
+            let has_path = |leader| stretch.has_path(leader, &self.servers);
+            stretch.has(Impairment::Slow) || !stretch.leader.is_some_and(has_path)
+        };
+        let outages = self.while_so(is_delayed).into_iter().map(with_recovery);
+
+        let breaks = self.servers.first().map(|server| self.breaks(*server));
+        let failovers = breaks.into_iter().flatten();
+        outages
+            .chain(failovers.map(|time| time.start..time.end.saturating_add(FAILOVER)))
+            .collect()
     }
 
     /// The times of the impairments that `is_wanted` selects.
@@ -160,12 +201,6 @@ impl Availability {
     }
 
     fn outages(&self, agent: HostId) -> Vec<Range<Nanos>> {
-        let with_recovery = |outage: Range<Nanos>| {
-            let length = outage.end - outage.start;
-            let recovery = MIN_RECOVERY.saturating_add(length / 2).min(MAX_RECOVERY);
-            outage.start..outage.end.saturating_add(recovery)
-        };
-
         let outages = self.while_so(|stretch| !stretch.has_path(agent, &self.servers));
         outages.into_iter().map(with_recovery).collect()
     }
@@ -348,6 +383,12 @@ fn stretches(record: &Record, servers: &BTreeSet<HostId>, raft_changes: &[Nanos]
 fn host_of(record: &Record, id: NodeId) -> Option<HostId> {
     let (&(host, disk), _) = record.identities.iter().find(|(_, its)| **its == id)?;
     (!record.identities.contains_key(&(host, disk + 1))).then_some(host)
+}
+
+fn with_recovery(outage: Range<Nanos>) -> Range<Nanos> {
+    let length = outage.end - outage.start;
+    let recovery = MIN_RECOVERY.saturating_add(length / 2).min(MAX_RECOVERY);
+    outage.start..outage.end.saturating_add(recovery)
 }
 
 fn meets(times: &[Range<Nanos>], time: &Range<Nanos>) -> bool {

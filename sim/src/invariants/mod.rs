@@ -153,6 +153,22 @@ pub fn check(record: &Record, history: &History) -> CheckResult {
     CheckResult { violations, report }
 }
 
+/// Like [`check`], for a run whose keys were in another cluster's log at first. Only the search can judge its history.
+pub(crate) fn check_migration(record: &Record, history: &History) -> CheckResult {
+    let mut violations = quorum_margin::violations(record);
+    violations.extend(steady_leader::violations(record));
+    violations.extend(malformed(&record.malformed, history.operations.len()));
+    if let Some(recovery) = &record.recovery {
+        violations.extend(liveness::violations(recovery));
+        violations.extend(membership::violations(recovery));
+    }
+    violations.sort_by_key(|violation| violation.at);
+
+    let report = checker::check(history, None, Budget::default());
+    crate::world::timeline::history(history, &report);
+    CheckResult { violations, report }
+}
+
 /// Whether a request to `agent` must keep time limits. They always apply once the cluster has settled after its faults.
 fn has_time_limits(
     record: &Record,

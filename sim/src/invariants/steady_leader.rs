@@ -1,6 +1,6 @@
 //! R14: a healthy leader keeps its role. A follower that receives nothing and keeps campaigning does not depose it.
 
-use super::catalog::exemptions::ELECTION;
+use super::availability::ELECTION;
 use crate::record::judgements::{judged, judges};
 use crate::record::{Fault, InjectedFault, Record, Violation};
 use std::collections::BTreeSet;

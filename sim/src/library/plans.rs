@@ -65,6 +65,9 @@ const PROFILE: FaultProfile = FaultProfile {
     clients: 0,
     pause: 2_000..10_000,
     kinds: &[],
+    features: &[],
+    runbooks: &[],
+    runbook_ppm: 0,
     jobs: &["rust"],
     prefix: "",
     finish: |_, _| {},
@@ -122,6 +125,7 @@ impl Simulation {
                 FaultKind::MEMBERSHIP,
                 FaultKind::DAMAGE,
                 FaultKind::OUTSIDERS,
+                FaultKind::RUNBOOKS,
             ]
             .concat()
             .contains(kind)
@@ -235,9 +239,9 @@ impl Simulation {
                 "{file}: `users` is {found} and must be {needed}, the hosts of this test. Renumber its faults too: {legend}"
             ));
         }
-        if plan.planted.is_some() || !plan.rare.is_empty() || !plan.protection.is_empty() {
+        if plan.planted.is_some() || !plan.rare.is_empty() || !plan.features.is_empty() {
             return Err(format!(
-                "{file}: `plant`, `rare` and `protection` are only for the simulator's own scenarios"
+                "{file}: `plant`, `rare` and `features` are only for the simulator's own scenarios"
             ));
         }
         Ok(plan)

@@ -38,7 +38,7 @@ pub fn host_of(host: HostId) -> Host {
     let addresses = vec![HostAddress {
         interface: "eth0".to_owned(),
         ip: host.ip(),
-        prefix: 24,
+        prefix: if host.ip().is_ipv6() { 64 } else { 24 },
         is_up: true,
         on_default_route: true,
         interface_flags: None,

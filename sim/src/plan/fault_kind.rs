@@ -114,6 +114,22 @@ pub enum FaultKind {
     Trap,
     /// One quorum is healed while the other servers keep their faults.
     HealQuorum,
+    /// An operator replaces a server that is lost.
+    ServerReplacement,
+    /// An operator recovers from a lost majority by `peers.json`.
+    PeersRecovery,
+    /// An operator rotates the gossip key.
+    KeyRotation,
+    /// An operator rotates the built-in CA.
+    CaRotation,
+    /// An operator revokes a node.
+    Revocation,
+    /// An operator upgrades from the previous release, rolls back, or finalizes.
+    Upgrade,
+    /// An operator makes or aborts the switch of a migration.
+    Migration,
+    /// The whole cluster is powered off for days.
+    Downtime,
 }
 
 words!(FaultKind, "a kind of fault";
@@ -128,6 +144,9 @@ words!(FaultKind, "a kind of fault";
     "stream-corruption" => StreamCorruption, "revert" => Revert, "rot" => Rot, "read-errors" => ReadErrors,
     "divergence" => Divergence, "clone" => Clone, "second-cluster" => SecondCluster,
     "stalled-connection" => StalledConnection, "black-hole" => BlackHole, "trap" => Trap, "heal-quorum" => HealQuorum,
+    "server-replacement" => ServerReplacement, "peers-recovery" => PeersRecovery, "key-rotation" => KeyRotation,
+    "ca-rotation" => CaRotation, "revocation" => Revocation, "upgrade" => Upgrade, "migration" => Migration,
+    "downtime" => Downtime,
 );
 
 /// Durations in milliseconds: of partitions, of process faults, of degradations, and of instantaneous faults.
@@ -204,9 +223,31 @@ impl FaultKind {
     ];
     /// Faults that bring agents which do not belong to the cluster.
     pub const OUTSIDERS: &[FaultKind] = &[FaultKind::Clone, FaultKind::SecondCluster];
+    /// The operator's runbooks. They have lanes of their own, beside the faults.
+    pub(crate) const RUNBOOKS: &[FaultKind] = &[
+        FaultKind::ServerReplacement,
+        FaultKind::PeersRecovery,
+        FaultKind::KeyRotation,
+        FaultKind::CaRotation,
+        FaultKind::Revocation,
+        FaultKind::Upgrade,
+        FaultKind::Migration,
+        FaultKind::Downtime,
+    ];
+    /// Those after which every agent still has its disk, as the invariants of registrations assume.
+    pub(crate) const MAINTENANCE: &[FaultKind] = &[
+        FaultKind::KeyRotation,
+        FaultKind::CaRotation,
+        FaultKind::Upgrade,
+        FaultKind::Downtime,
+    ];
 
     /// Generates a fault of this kind on the hosts of `plan`, starting at `at`.
     pub fn generate(self, plan: &Plan, at: Duration, rng: &mut Prng) -> Vec<ScheduledFault> {
+        if FaultKind::RUNBOOKS.contains(&self) {
+            return Vec::from_iter(self.generate_runbook(plan, at, rng));
+        }
+
         let (server, agent) = (*rng.pick(&plan.servers), *rng.pick(&plan.agents()));
         let target = if rng.chance(500_000) {
             FaultTarget::AtLeaderOr(server)

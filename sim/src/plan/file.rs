@@ -13,18 +13,9 @@ use std::sync::Arc;
 /// Far larger than the plan of any run.
 const MAX_BYTES: u64 = 64 << 20;
 /// Statements that may appear at most once.
-const SINGLE: [&str; 11] = [
-    "scenario",
-    "seed",
-    "plant",
-    "breaks",
-    "latency",
-    "protection",
-    "rare",
-    "servers",
-    "clients",
-    "users",
-    "storm",
+const SINGLE: [&str; 12] = [
+    "scenario", "seed", "plant", "breaks", "latency", "features", "rare", "servers", "clients",
+    "users", "older", "storm",
 ];
 
 /// Resolves the name of a scenario to its static name and its fault profile, or to an error message.
@@ -45,9 +36,9 @@ impl fmt::Display for Plan {
         let rare: Vec<Arc<str>> = self.rare.iter().map(|name| Arc::from(*name)).collect();
         writeln!(
             f,
-            "\nlatency {}\nprotection {}\nrare {}",
+            "\nlatency {}\nfeatures {}\nrare {}",
             self.latency.words(),
-            self.protection.words(),
+            self.features.words(),
             rare.words()
         )?;
         self.settings
@@ -63,6 +54,9 @@ impl fmt::Display for Plan {
             self.clients.words(),
             self.users.words()
         )?;
+        if !self.older.is_empty() {
+            writeln!(f, "older {}", self.older.words())?;
+        }
         self.links.iter().try_for_each(|((one, other), link)| {
             writeln!(f, "link {one} {other} {}", link.words())
         })?;
@@ -145,6 +139,11 @@ impl Plan {
         let mut single = std::collections::BTreeMap::from([("scenario", first)]);
         for (number, line) in lines {
             let (word, rest) = line.split_once(char::is_whitespace).unwrap_or((line, ""));
+            let word = if word == "protection" {
+                "features"
+            } else {
+                word
+            };
             if let Some(earlier) = single
                 .insert(word, number)
                 .filter(|_| SINGLE.contains(&word))
@@ -166,6 +165,10 @@ impl Plan {
                 ),
             ));
         }
+        if let Some(line) = single.get("features") {
+            rules::hosts_of_features(&plan).map_err(|rule| (*line, rule))?;
+        }
+
         plan.scheduled_faults.sort_by_key(|scheduled| scheduled.at);
         plan.programs
             .iter_mut()
@@ -188,7 +191,7 @@ impl Plan {
             }
             "breaks" => self.breaks = Some(line.word("an invariant")?.to_owned()),
             "latency" => self.latency = line.read()?,
-            "protection" => self.protection = line.read()?,
+            "features" => self.features = rules::features(self, profile, line.read()?)?,
             "rare" => {
                 self.rare = line
                     .read::<Vec<Arc<str>>>()?
@@ -205,8 +208,8 @@ impl Plan {
                         .map_or("", |(_, rest)| rest.trim()),
                 );
             }
-            "servers" | "clients" | "users" | "link" | "set-on" | "drift" | "storm" | "fault"
-            | "program" | "at" => {
+            "servers" | "clients" | "users" | "older" | "link" | "set-on" | "drift" | "storm"
+            | "fault" | "program" | "at" => {
                 let script = || {
                     format!(
                         "`{word}` cannot stand here: {} has a script that decides nodes, faults and programs",
@@ -235,6 +238,7 @@ impl Plan {
             "servers" => self.servers = rules::new_machines(self, line.read()?)?,
             "clients" => self.clients = rules::new_machines(self, line.read()?)?,
             "users" => self.users = rules::new_machines(self, line.read()?)?,
+            "older" => self.older = rules::older(self, profile, line.read()?)?,
             "storm" => self.storm = line.read()?,
             "link" => {
                 let (one, other) = (

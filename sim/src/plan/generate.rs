@@ -1,7 +1,7 @@
 //! Generates a plan from a seed.
 
-use super::{Job, Op, Plan, Program, Protection, ScheduledFault, Step};
-use crate::plan::{FaultKind, Logs, ScenarioOverrides, rare};
+use super::{Feature, Job, Op, Plan, Program, ScheduledFault, Step};
+use crate::plan::{FaultKind, Logs, ScenarioOverrides, rare, runbooks};
 use crate::record::{Fault, HostId, Prng};
 use crate::world::LinkConfig;
 use serde_json::json;
@@ -28,6 +28,12 @@ pub struct FaultProfile {
     pub pause: Range<u64>,
     /// The kinds of faults that its invariants tolerate, in groups. Those of the first group are the most likely.
     pub kinds: &'static [&'static [FaultKind]],
+    /// The features that its workload supports, beyond the basic ones.
+    pub features: &'static [Feature],
+    /// The kinds of runbooks that its invariants tolerate.
+    pub runbooks: &'static [FaultKind],
+    /// The share of its plans that have each of those kinds, in parts per million.
+    pub runbook_ppm: u32,
     /// The kinds of clients that its plans may have.
     pub jobs: &'static [&'static str],
     /// The prefix of its keys.
@@ -46,19 +52,31 @@ impl Plan {
         overrides: &ScenarioOverrides,
     ) -> Plan {
         let mut plan = Plan::empty(scenario, seed);
-        let is_on = |what: &Protection| Prng::new(seed, what.word(), 0).chance(500_000);
-        plan.protection = [Protection::GossipKey, Protection::Tls, Protection::Acls]
-            .into_iter()
-            .filter(is_on)
-            .collect();
+        let is_on = |what: &Feature| Prng::new(seed, what.word(), 0).chance(500_000);
+        plan.features = Feature::BASIC.into_iter().filter(is_on).collect();
         plan.generate_logs(overrides.logs);
         plan.rare = rare::generate(seed);
-        if let Some(profile) = profile {
-            plan.storm = profile.lasts;
-            plan.generate_nodes(overrides.servers, profile.clients);
-            plan.generate_faults(profile, overrides);
+
+        let Some(profile) = profile else {
+            return plan;
+        };
+        plan.storm = profile.lasts;
+        plan.generate_nodes(overrides.servers, profile.clients);
+        plan.generate_faults(profile, overrides);
+
+        if overrides.is_basic || profile.features.is_empty() {
             (profile.finish)(&mut plan, overrides);
+            return plan;
         }
+
+        // The workload depends on the features, and may still change the hosts that the operator works on.
+        let runbooks = runbooks::generate_kinds(seed, profile, overrides);
+        plan.generate_features(profile.features, &runbooks);
+        (profile.finish)(&mut plan, overrides);
+
+        plan.generate_releases_and_periods(&runbooks);
+        plan.generate_runbooks(&runbooks, profile.lasts);
+        plan.drop_conflicts();
         plan
     }
 
@@ -156,11 +174,13 @@ impl Plan {
 
     /// Two independent lanes of faults with pauses, so that some faults overlap and the cluster sometimes recovers.
     pub fn generate_faults(&mut self, profile: &FaultProfile, overrides: &ScenarioOverrides) {
-        let kinds = if overrides.kinds.is_empty() {
+        let mut kinds = if overrides.kinds.is_empty() {
             generate_kinds(self.seed, profile.kinds)
         } else {
             overrides.kinds.to_vec()
         };
+        kinds.retain(|kind| !FaultKind::RUNBOOKS.contains(kind));
+
         if kinds.contains(&FaultKind::Clock) && !overrides.without.contains(&FaultKind::Clock) {
             // Up to 1 % fast or slow: inside the 5 % that leases allow for.
             let drift = |host: HostId| {

@@ -6,6 +6,7 @@
 pub mod agent_config;
 pub mod catalog;
 pub mod fault_kind;
+mod features;
 mod file;
 mod generate;
 mod mutate;
@@ -15,16 +16,17 @@ pub mod planted;
 mod program;
 pub mod rare;
 mod rules;
+mod runbooks;
 mod schedule;
 
 pub use fault_kind::FaultKind;
+pub use features::Feature;
 pub use file::FindScenario;
 pub use generate::{FaultProfile, Pacing};
 pub use overrides::{Logs, ScenarioOverrides};
 pub use program::{Job, Op, Program, SessionEnd, Step};
 pub use schedule::Schedule;
 
-use crate::record::syntax::words;
 use crate::record::{Fault, HostId};
 use crate::world::{LinkConfig, NetworkConfig};
 use std::collections::BTreeMap;
@@ -41,19 +43,6 @@ pub struct ScheduledFault {
     /// The fault to inject.
     pub fault: Fault,
 }
-
-/// A security feature that a run enables.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Protection {
-    /// Agents have a gossip key.
-    GossipKey,
-    /// Agents use mTLS for RPC.
-    Tls,
-    /// ACLs deny by default; agents and users have a token.
-    Acls,
-}
-
-words!(Protection, "a protection"; "gossip-key" => GossipKey, "tls" => Tls, "acls" => Acls);
 
 /// Everything about a run except its timing.
 #[derive(Debug, Clone, PartialEq)]
@@ -80,8 +69,10 @@ pub struct Plan {
     pub links: BTreeMap<(HostId, HostId), LinkConfig>,
     /// Clock drift of hosts, in parts per million.
     pub drifts: Vec<(HostId, i64)>,
-    /// The enabled security features.
-    pub protection: Vec<Protection>,
+    /// The enabled features.
+    pub features: Vec<Feature>,
+    /// The agents that start as the previous release.
+    pub older: Vec<HostId>,
     /// Keys of every agent's configuration.
     pub settings: serde_json::Map<String, serde_json::Value>,
     /// Per-agent overrides, as during a rolling change.
@@ -111,7 +102,8 @@ impl Plan {
             latency: NetworkConfig::healthy().latency,
             links: BTreeMap::new(),
             drifts: Vec::new(),
-            protection: Vec::new(),
+            features: Vec::new(),
+            older: Vec::new(),
             settings: serde_json::Map::new(),
             agent_settings: BTreeMap::new(),
             rare: Vec::new(),

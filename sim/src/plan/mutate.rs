@@ -1,7 +1,8 @@
 //! Derives a plan from one that has reached something new.
 
+use super::outsiders::is_remote;
 use super::{FaultKind, Plan, ScheduledFault, rare};
-use crate::record::{HostId, Prng};
+use crate::record::Prng;
 use std::time::Duration;
 
 const MAX_CHANGES: u64 = 4;
@@ -37,6 +38,7 @@ impl Plan {
 
         plan.scheduled_faults.sort_by_key(|scheduled| scheduled.at);
         plan.keep_originals_answering();
+        plan.drop_conflicts();
         plan
     }
 
@@ -54,8 +56,8 @@ impl Plan {
         };
         let at = (near + rng.millis(0..1_500)).max(EARLIEST);
 
-        // Hosts from n20 on are the only servers of other datacenters, which cannot leave or be removed.
-        let local = self.clients.iter().filter(|host| **host < HostId(20));
+        // The only server of another datacenter cannot leave or be removed.
+        let local = self.clients.iter().filter(|host| !is_remote(**host));
         let targets = Plan {
             servers: self.servers.clone(),
             clients: local.copied().collect(),

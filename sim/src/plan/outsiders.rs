@@ -1,4 +1,4 @@
-//! The hosts that the faults `clone` and `meet` bring into a run.
+//! The hosts of other clusters, and those that the faults `clone` and `meet` bring into a run.
 
 use super::{Plan, ScheduledFault};
 use crate::record::{Fault, FaultTarget, HostId};
@@ -9,6 +9,8 @@ use std::time::Duration;
 pub const RESERVED: RangeInclusive<HostId> = HostId(231)..=HostId(237);
 /// The servers of the second cluster.
 pub const FOREIGN_SERVERS: [HostId; 3] = [HostId(231), HostId(232), HostId(233)];
+/// The only server of the cluster that a migration leaves. It stands in for Consul.
+pub(crate) const OLD_SERVER: HostId = FOREIGN_SERVERS[0];
 /// The client agent that stays in the second cluster.
 pub const FOREIGN_CLIENT: HostId = HostId(234);
 /// All agents that stay in the second cluster.
@@ -27,6 +29,11 @@ pub const CLIENT_CLONE: HostId = HostId(237);
 
 /// The time for an original to recover before its clone starts, and for the clone to go away.
 const MARGIN: Duration = Duration::from_secs(5);
+
+/// Whether the host, though among a plan's `clients`, is the only server of another datacenter.
+pub(crate) fn is_remote(host: HostId) -> bool {
+    (20..40).contains(&host.0)
+}
 
 impl Plan {
     /// Whether any of its faults is of the `wanted` kind.

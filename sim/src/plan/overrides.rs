@@ -13,6 +13,8 @@ pub struct ScenarioOverrides {
     pub without: &'static [FaultKind],
     /// The snapshot settings.
     pub logs: Logs,
+    /// Whether its plans have only the basic features, and no runbooks.
+    pub is_basic: bool,
 }
 
 /// The snapshot settings of the servers.
@@ -31,6 +33,7 @@ impl ScenarioOverrides {
         kinds: &[],
         without: &[],
         logs: Logs::Drawn,
+        is_basic: false,
     };
 
     /// Only these kinds of faults.

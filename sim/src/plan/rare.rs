@@ -5,6 +5,10 @@ use std::ops::Range;
 
 /// Buggify points, most of which lower a limit: the name, and the path that it makes likely.
 pub const BUGGIFY_POINTS: &[(&str, &str)] = &[
+    (
+        "acl-deletions",
+        "a primary forgets deleted ACL rows, so that a secondary needs a full copy",
+    ),
     ("append-bytes", "a follower gets the log in several appends"),
     (
         "apply-batch",
@@ -70,6 +74,7 @@ pub const BUGGIFY_POINTS: &[(&str, &str)] = &[
         "stream-batch",
         "a follower of changes gets them in several batches",
     ),
+    ("tombstone-bytes", "tombstones are reaped early for space"),
     ("unsettled-leader", "a leader rejects a write once"),
     (
         "view-batch",

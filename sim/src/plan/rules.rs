@@ -1,10 +1,10 @@
 //! Validation of a plan's statements.
 
-use super::{FaultProfile, Job, Op, Plan, Program, ScheduledFault, Step, rare};
+use super::{FaultKind, FaultProfile, Feature, Job, Op, Plan, Program, ScheduledFault, Step, rare};
 use crate::plan::catalog::Probe;
-use crate::plan::outsiders::RESERVED;
+use crate::plan::outsiders::{OLD_SERVER, RESERVED, is_remote};
 use crate::record::fault::Encounter;
-use crate::record::{Fault, HostId, PlanSyntax};
+use crate::record::{Fault, HostId, PlanSyntax, Runbook};
 use crate::world::LinkConfig;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -60,6 +60,75 @@ pub(super) fn agent(plan: &Plan, host: HostId) -> Result<HostId, String> {
     among("agents", &[host], &plan.agents()).map(|()| host)
 }
 
+pub(super) fn features(
+    plan: &Plan,
+    profile: Option<&FaultProfile>,
+    features: Vec<Feature>,
+) -> Result<Vec<Feature>, String> {
+    let is_supported = |feature: &Feature| match (feature, profile) {
+        _ if Feature::BASIC.contains(feature) => true,
+        (Feature::Migration, Some(profile)) => profile.runbooks.contains(&FaultKind::Migration),
+        (_, profile) => profile.is_some_and(|it| it.features.contains(feature)),
+    };
+    if let Some(feature) = features.iter().find(|it| !is_supported(it)) {
+        return Err(format!(
+            "{:?} needs another scenario, such as chaos: {} cannot run with it",
+            feature.word(),
+            plan.scenario
+        ));
+    }
+
+    let of_ca = Feature::OF_BUILT_IN_CA.iter();
+    if of_ca.filter(|it| features.contains(it)).count() > 1 {
+        return Err("secure, auto-encrypt and auto-config exclude each other".to_owned());
+    }
+    Ok(features)
+}
+
+/// Checks the features against the hosts, which may be named below them.
+pub(super) fn hosts_of_features(plan: &Plan) -> Result<(), String> {
+    if plan.has(Feature::Migration) && machines(plan).contains(&OLD_SERVER) {
+        return Err(format!(
+            "{OLD_SERVER} must have another number: it is the old cluster of \"migration\""
+        ));
+    }
+
+    let remote = plan.clients.iter().find(|host| is_remote(**host));
+    match remote.filter(|_| plan.has(Feature::Secure)) {
+        Some(host) => Err(format!(
+            "\"secure\" cannot federate, and {host} is in another datacenter"
+        )),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn older(
+    plan: &Plan,
+    profile: &FaultProfile,
+    hosts: Vec<HostId>,
+) -> Result<Vec<HostId>, String> {
+    if profile.features.is_empty() {
+        return Err(format!(
+            "`older` needs another scenario, such as chaos: {} cannot run with it",
+            plan.scenario
+        ));
+    }
+    among("agents", &hosts, &plan.agents()).map(|()| hosts)
+}
+
+fn kind_of(runbook: Runbook) -> FaultKind {
+    match runbook {
+        Runbook::ReplaceServer(_) => FaultKind::ServerReplacement,
+        Runbook::RecoverByPeers => FaultKind::PeersRecovery,
+        Runbook::RotateKey => FaultKind::KeyRotation,
+        Runbook::RotateCa => FaultKind::CaRotation,
+        Runbook::Revoke(_) => FaultKind::Revocation,
+        Runbook::Upgrade | Runbook::Rollback | Runbook::Finalize => FaultKind::Upgrade,
+        Runbook::Migrate | Runbook::AbortMigration => FaultKind::Migration,
+        Runbook::Downtime(_) => FaultKind::Downtime,
+    }
+}
+
 pub(super) fn link(link: LinkConfig) -> Result<LinkConfig, String> {
     within(
         "the round trip",
@@ -81,6 +150,7 @@ pub(super) fn scheduled_fault(
     scheduled_fault: &ScheduledFault,
 ) -> Result<(), String> {
     let is_checked = match scheduled_fault.fault {
+        Fault::Runbook(runbook) => profile.runbooks.contains(&kind_of(runbook)),
         Fault::Wipe(_) | Fault::Rename(_) | Fault::Crowd(..) => profile.jobs == ["user"],
         ref fault if fault.leaves_damage() || fault.brings_outsiders() => profile.jobs == ["user"],
         ref fault => {
@@ -137,6 +207,7 @@ pub(super) fn scheduled_fault(
             Err("a trap must name at least one agent".to_owned())
         }
         Fault::Trap(_, ref point, ..) => rare::check_point(point),
+        Fault::Runbook(runbook) => plan.check_runbook(runbook),
         Fault::Crowd(size, ..) => within("the crowd", size, 1..=20_000),
         _ => Ok(()),
     }

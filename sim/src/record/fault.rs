@@ -1,7 +1,7 @@
 //! The faults that can be injected, and the record of one that was.
 
 use crate::record::syntax::{Line, words};
-use crate::record::{HostId, PlanSyntax};
+use crate::record::{HostId, PlanSyntax, Runbook};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -154,6 +154,8 @@ pub enum Fault {
     Trap(Vec<HostId>, Arc<str>, Strike, Duration),
     /// The faults of one quorum end, and all others last. The quorum must serve writes. The number selects it.
     HealQuorum(u32),
+    /// An operator follows a runbook, and abandons it when this fault ends. Its restarts are faults of their own.
+    Runbook(Runbook),
 }
 
 words!(Fault, "a fault";
@@ -175,7 +177,7 @@ words!(Fault, "a fault";
     "rot" => Rot(target, file "place", place), "bad-sector" => BadSector(target, file "place", place),
     "alter-state" => AlterState(target), "clone" => CloneHost(host "until", end), "meet" => Meet(host "by", encounter),
     "stall-connection" => StallConnection(target, choice), "heal-quorum" => HealQuorum(choice),
-    "trap" => Trap(hosts "at", point "then", strike "for", lasts),
+    "trap" => Trap(hosts "at", point "then", strike "for", lasts), "runbook" => Runbook(runbook),
 );
 words!(Crash, "a kind of crash"; "process" => Process, "power" => Power);
 words!(Traffic, "a kind of traffic"; "udp" => Udp, "syn" => Syn, "port" => Port(port), "larger-than" => LargerThan(bytes));
@@ -224,6 +226,7 @@ impl Fault {
                     | Fault::CopyDisk(_)
                     | Fault::Trap(..)
                     | Fault::HealQuorum(_)
+                    | Fault::Runbook(_)
             )
     }
 
@@ -242,6 +245,10 @@ impl Fault {
 
     /// Whether an affected server stops being a voter.
     pub fn removes_voter(&self) -> bool {
+        if let Fault::Runbook(runbook) = self {
+            return runbook.changes_members();
+        }
+
         matches!(
             self,
             Fault::Wipe(_)
@@ -276,7 +283,12 @@ impl InjectedFault {
 
     /// Whether an agent was shutting down between `from` and `to`, which ends its blocking queries at once.
     pub fn stops(&self, from: u64, to: u64) -> bool {
-        matches!(self.fault, Fault::Stop(_) | Fault::Leave(_)) && self.disturbs(from, to)
+        match self.fault {
+            Fault::Stop(_) | Fault::Leave(_) => self.disturbs(from, to),
+            // The agent shuts down by itself, whenever it learns of its revocation.
+            Fault::Runbook(Runbook::Revoke(_)) => self.from <= to,
+            _ => false,
+        }
     }
 
     /// Whether it was active and harmful at some time between `from` and `to`.

@@ -1,9 +1,19 @@
 //! Host numbers and the addresses that follow from them.
 
+use std::cell::Cell;
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// A host's number: the last part of its address 10.0.0.x.
+thread_local! {
+    static IS_IPV6: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Gives the hosts of this thread's run IPv6 addresses. Call it before any of them starts.
+pub(crate) fn use_ipv6() {
+    IS_IPV6.set(true);
+}
+
+/// A host's number: the last part of its address, 10.0.0.x or fd00::x.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostId(pub u8);
 
@@ -19,7 +29,11 @@ impl fmt::Display for HostId {
 impl HostId {
     /// The host's address.
     pub fn ip(self) -> IpAddr {
-        IpAddr::V4(Ipv4Addr::new(10, 0, 0, self.0))
+        if IS_IPV6.get() {
+            IpAddr::V6(Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, self.0.into()))
+        } else {
+            IpAddr::V4(Ipv4Addr::new(10, 0, 0, self.0))
+        }
     }
 
     /// A socket address of the host.
@@ -29,14 +43,12 @@ impl HostId {
 
     /// The host that `ip` refers to from `me`; `None` outside the simulated network.
     pub fn behind(ip: IpAddr, me: HostId) -> Option<HostId> {
-        match ip {
-            IpAddr::V4(v4) if v4.is_loopback() || v4.is_unspecified() => Some(me),
-            IpAddr::V4(v4) => match v4.octets() {
-                [10, 0, 0, host] => Some(HostId(host)),
-                [_, _, _, _] => None,
-            },
-            IpAddr::V6(_) => None,
-        }
+        let host = match ip {
+            IpAddr::V4(v4) if v4.is_loopback() || v4.is_unspecified() => return Some(me),
+            IpAddr::V4(v4) => HostId(v4.octets()[3]),
+            IpAddr::V6(v6) => HostId(v6.octets()[15]),
+        };
+        (host.ip() == ip).then_some(host)
     }
 }
 

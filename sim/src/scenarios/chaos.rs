@@ -4,9 +4,9 @@ use crate::checker::{Action, Mode, Operation, Outcome, Verdict};
 use crate::harness::recovery::settle;
 use crate::harness::script::until;
 use crate::harness::workload::{self, HistoryRecorder};
-use crate::harness::{Cluster, Findings, Nodes, RealAgent};
+use crate::harness::{Cluster, Findings, Nodes, RealAgent, operator};
 use crate::invariants::{self, CheckResult};
-use crate::plan::{FaultKind, FaultProfile, Plan};
+use crate::plan::{FaultKind, FaultProfile, Feature, Plan};
 use crate::record::judgements::judged;
 use crate::record::observation::LivenessProbe;
 use crate::record::{Prng, Violation};
@@ -36,6 +36,9 @@ pub const PROFILE: FaultProfile = FaultProfile {
         FaultKind::ROUGH,
         FaultKind::DAMAGE,
     ],
+    features: Feature::OF_AGENTS,
+    runbooks: FaultKind::RUNBOOKS,
+    runbook_ppm: 60_000,
     jobs: &["user"],
     prefix: workload::PREFIX,
     finish: |plan, _| {
@@ -58,9 +61,20 @@ pub const TURNOVER: FaultProfile = FaultProfile {
     ..PROFILE
 };
 
+/// Like `PROFILE`, with an operator at work in nearly every plan, and without the damage that would stop one.
+pub const OPERATOR: FaultProfile = FaultProfile {
+    clients: 1,
+    pause: 1_000..10_000,
+    kinds: &[FaultKind::COMMON, FaultKind::SELDOM, FaultKind::AIMED],
+    runbook_ppm: 300_000,
+    ..PROFILE
+};
+
 /// The simulator's benchmark: three servers under a steady load, without faults.
 pub const STEADY: FaultProfile = FaultProfile {
     kinds: &[],
+    features: &[],
+    runbooks: &[],
     finish: |plan, _| {
         let (servers, users) = (plan.servers[..3].to_vec(), plan.users.clone());
         *plan = Plan {
@@ -89,18 +103,29 @@ pub async fn chaos(plan: Arc<Plan>) -> Findings {
         world::with(|w| w.host(host).disk_state.hardware.fsync_mode = FsyncMode::Lying);
     }
     let recorder = HistoryRecorder::new();
-    let users = workload::start(&cluster.nodes, &plan, &recorder);
-    integrity::watching_outsiders(&cluster, &plan, cluster.inject_faults(&plan)).await;
+    let start_users = async {
+        if plan.has(Feature::Migration) {
+            operator::follow_old_cluster(&cluster.faults).await;
+        }
+        workload::start(&cluster.nodes, &plan, &recorder)
+    };
+    let faults = integrity::watching_outsiders(&cluster, &plan, cluster.inject_faults(&plan));
+    let (users, ()) = tokio::join!(biased; start_users, faults);
+
     await_returns(&cluster, &plan).await;
     integrity::await_repairs(&cluster, &plan).await;
     let recovery = settle(&cluster, &plan, || prove(&cluster.nodes, &plan, &recorder)).await;
     for user in users {
         user.await.expect("users' hosts have no faults");
     }
-    let mut record = world::with(|w| w.seen.take());
+    let mut record = world::with(|w| w.take_record());
     record.recovery = Some(recovery);
     let history = recorder.take().into_record(&mut record);
-    let mut checked = invariants::check(&record, &history);
+    let mut checked = if plan.has(Feature::Migration) {
+        invariants::check_migration(&record, &history)
+    } else {
+        invariants::check(&record, &history)
+    };
     if plan.links.is_empty() {
         let faults = record.injected.as_deref().unwrap_or_default();
         let unserved = invariants::bystander::violation(&history.operations, faults);

@@ -36,6 +36,8 @@ pub mod voters;
 #[cfg(test)]
 mod cluster_tests;
 #[cfg(test)]
+mod operator_tests;
+#[cfg(test)]
 mod plan_tests;
 
 use crate::checker::rounds::Budget;
@@ -43,7 +45,7 @@ use crate::checker::{self, Action, History, Operation};
 use crate::harness::run::{ViewOptions, simulate_with};
 use crate::harness::{Findings, RealAgent, Report};
 use crate::plan::planted::Planted;
-use crate::plan::{FaultKind, FaultProfile, Job, Logs, Plan, Protection, ScenarioOverrides};
+use crate::plan::{FaultKind, FaultProfile, Feature, Job, Logs, Plan, ScenarioOverrides};
 use crate::record::{Entry, Violation};
 use crate::scenarios::federation::{WanFault, federation};
 use crate::scenarios::promise::forgotten_promise;
@@ -105,6 +107,21 @@ pub const ALL: &[Scenario] = &[
         .about("every kind of request in three datacenters, under faults; every response must be the reference model's"),
     with_profile("turnover", &chaos::TURNOVER, |plan| Box::pin(chaos::chaos(plan)))
         .about("chaos with membership changes: agents leave, are removed or renamed, and return with empty disks"),
+    with_profile("operator", &chaos::OPERATOR, |plan| Box::pin(chaos::chaos(plan)))
+        .about("chaos while two operators replace servers, recover by peers.json, rotate secrets, revoke, upgrade and migrate"),
+    with_profile("rolling-upgrade", &chaos::OPERATOR, |plan| Box::pin(chaos::chaos(plan)))
+        .with_overrides(ScenarioOverrides::only(&[FaultKind::Upgrade, FaultKind::Partition, FaultKind::PowerLoss, FaultKind::Trap]))
+        .about("agents of the previous release are upgraded, rolled back and finalized, under partitions and power losses"),
+    with_profile("rotations", &chaos::OPERATOR, |plan| Box::pin(chaos::chaos(plan)))
+        .with_overrides(ScenarioOverrides::only(&[
+            FaultKind::KeyRotation, FaultKind::CaRotation, FaultKind::Revocation, FaultKind::Partition, FaultKind::PowerLoss,
+        ]))
+        .about("the gossip key and the CA are rotated and nodes are revoked, under partitions and power losses"),
+    with_profile("replacements", &chaos::OPERATOR, |plan| Box::pin(chaos::chaos(plan)))
+        .with_overrides(ScenarioOverrides::only(&[
+            FaultKind::ServerReplacement, FaultKind::PeersRecovery, FaultKind::Partition, FaultKind::PowerLoss, FaultKind::Trap,
+        ]))
+        .about("servers are replaced and the cluster is recovered by peers.json, under partitions and power losses"),
     with_profile("chaos-suspend", &chaos::PROFILE, |plan| Box::pin(chaos::chaos(plan)))
         .with_overrides(ScenarioOverrides::only(&[FaultKind::Suspension, FaultKind::Partition, FaultKind::Delay]))
         .about("chaos with suspended hosts, partitions and a slow network"),
@@ -290,7 +307,7 @@ impl Scenario {
     /// The kinds of faults that its plans may have.
     pub fn kinds(&self) -> Vec<FaultKind> {
         self.profile
-            .map_or_else(Vec::new, |profile| profile.kinds.concat())
+            .map_or_else(Vec::new, |it| [&it.kinds.concat(), it.runbooks].concat())
     }
 
     /// Those of its kinds that the overrides leave.
@@ -305,25 +322,24 @@ impl Scenario {
 
     /// The plan of a seed.
     pub fn plan(&self, seed: u64) -> Plan {
-        let plan = Plan::generate(self.name, seed, self.profile, &self.overrides);
         let Some(planted) = self.planted else {
-            return plan;
+            return Plan::generate(self.name, seed, self.profile, &self.overrides);
         };
-        // The requests of these clients were generated for the plan's protections.
-        let protection = if plan
-            .programs
-            .iter()
-            .any(|program| program.job == Job::Client)
-        {
-            plan.protection
-        } else {
-            Vec::new()
+
+        // A planted fault is found sooner without the features that it does not need.
+        let is_basic = self.name != "operator";
+        let overrides = ScenarioOverrides {
+            is_basic,
+            ..self.overrides
         };
-        Plan {
-            planted: Some(planted.name),
-            protection,
-            ..plan
+        let mut plan = Plan::generate(self.name, seed, self.profile, &overrides);
+        plan.planted = Some(planted.name);
+
+        // The requests of these clients were generated for the plan's features.
+        if is_basic && plan.programs.iter().all(|it| it.job != Job::Client) {
+            plan.features.clear();
         }
+        plan
     }
 
     /// Runs the plan of a seed.
@@ -350,10 +366,8 @@ pub fn simulate(plan: Plan, options: ViewOptions) -> Report {
         switches(|run| (run.planted, run.rare) = (switch, shared.rare.iter().copied().collect()));
         switches(|run| run.audits = shared.seed.is_multiple_of(2));
         switches(|run| run.queries = Some(Default::default()));
-        let protection = [Protection::GossipKey, Protection::Tls, Protection::Acls]
-            .map(|what| shared.protection.contains(&what));
-        world::with(|w| [w.encrypted, w.in_tls, w.with_acls] = protection);
-        set_plan(shared.clone());
+        prepare_world(&shared);
+
         let findings = tokio::select! {
             biased;
             findings = run(shared) => findings,
@@ -363,6 +377,15 @@ pub fn simulate(plan: Plan, options: ViewOptions) -> Report {
         Some(findings)
     });
     Report::new(plan, simulated)
+}
+
+/// Makes `plan` that of this thread's run, with its features.
+fn prepare_world(plan: &Arc<Plan>) {
+    world::with(|w| [w.encrypted, w.in_tls, w.with_acls] = Feature::BASIC.map(|it| plan.has(it)));
+    if plan.has(Feature::Ipv6) {
+        crate::record::use_ipv6();
+    }
+    set_plan(plan.clone());
 }
 
 async fn promise() -> Findings {

@@ -1,5 +1,5 @@
 use crate::harness::run::ViewOptions;
-use crate::plan::{FaultKind, Job, Op, Plan, Protection, ScenarioOverrides};
+use crate::plan::{FaultKind, Feature, Job, Op, Plan, ScenarioOverrides};
 use crate::record::{Fault, PlanSyntax};
 use crate::scenarios::{self, Scenario, lookup, simulate};
 use proptest::prelude::{any, proptest};
@@ -230,14 +230,14 @@ fn a_planted_fault_leaves_acls_on_for_the_requests_that_need_them() {
     let scenario = Scenario::find("everything").unwrap();
     let plan = (0..)
         .map(|seed| scenario.plan(seed))
-        .find(|plan| plan.protection.contains(&Protection::Acls))
+        .find(|plan| plan.features.contains(&Feature::Acls))
         .unwrap();
     assert_eq!(
         scenario
             .planting(&crate::plan::planted::ALL[0])
             .plan(plan.seed)
-            .protection,
-        plan.protection
+            .features,
+        plan.features
     );
 }
 

@@ -4,9 +4,9 @@
 use crate::harness::script::{configure, cut, heal, insist, request};
 use crate::harness::workload::{Connection, Reply};
 use crate::harness::{Cluster, Findings, RealAgent};
-use crate::record::judgements::{judged, judges};
-
+use crate::invariants::availability::{Availability, since};
 use crate::plan::{FaultKind, FaultProfile, Plan, ScenarioOverrides};
+use crate::record::judgements::{judged, judges};
 use crate::record::{HostId, Prng, Violation};
 use crate::world::runtime::KernelWait;
 use crate::world::{self, now};
@@ -15,6 +15,7 @@ use hyper::Method;
 use muster::model::AclId;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -36,6 +37,9 @@ pub const PROFILE: FaultProfile = FaultProfile {
     lasts: Duration::from_secs(25),
     clients: 2,
     kinds: &[KINDS],
+    // Its operators bootstrap the ACLs themselves.
+    features: &[],
+    runbooks: &[],
     jobs: &[],
     finish: |_, _| (),
     ..crate::scenarios::chaos::PROFILE
@@ -43,9 +47,8 @@ pub const PROFILE: FaultProfile = FaultProfile {
 /// How long a server and a client agent are partitioned after the fault phase, few of whose faults outlast the tokens'
 /// TTL.
 const CUT_OFF: Duration = Duration::from_secs(12);
-/// After the partition: the time for agents to rejoin, and how long they are then observed.
-const SETTLING: Duration = Duration::from_secs(35);
-const CALM: Duration = Duration::from_secs(10);
+/// After the partition. A token that lasts a minute expires meanwhile.
+const AFTERWARDS: Duration = Duration::from_secs(45);
 /// `acl.token_ttl`, in seconds.
 const TTL: u64 = 3;
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -79,11 +82,67 @@ struct TokenState {
     managers: Vec<HostId>,
     /// The secret of a token that reads all services and one node, and its first response to each of [`GUESSES`].
     narrow: Option<(String, BTreeMap<&'static str, Reply>)>,
-    /// When the last fault ended.
-    healed_since: Option<u64>,
+    uses: Vec<TokenUse>,
     is_over: bool,
     violations: Vec<Violation>,
     counts: BTreeMap<&'static str, u64>,
+}
+
+/// One request with a token.
+struct TokenUse {
+    agent: HostId,
+    time: Range<u64>,
+    standing: Standing,
+    /// Whether the leader checks the token.
+    is_for_leader: bool,
+    is_honoured: bool,
+    /// Whether the agent has denied that the token exists.
+    is_called_unknown: bool,
+    /// The request and its response.
+    message: String,
+}
+
+#[derive(Clone, Copy)]
+enum Standing {
+    NeverCreated,
+    Living,
+    /// Its deletion was acknowledged at this time.
+    Revoked(u64),
+}
+
+impl TokenUse {
+    /// T2 to T4.
+    fn violation(&self, availability: &Availability, denies_in_outage: bool) -> Option<Violation> {
+        let is_timed = availability.is_prompt(self.agent, &since(SECOND, &self.time));
+        let mut message = self.message.clone();
+
+        let (id, is_due, is_wrong) = match self.standing {
+            Standing::NeverCreated => ("T3-closed-stays-closed", true, self.is_honoured),
+            Standing::Living => (
+                "T4-living-tokens-work",
+                is_timed || self.is_called_unknown,
+                !self.is_honoured,
+            ),
+            Standing::Revoked(at) => {
+                let bound = match (self.is_for_leader, is_timed, denies_in_outage) {
+                    (true, ..) => 0,
+                    (_, true, _) => SECOND,
+                    (_, _, true) => (TTL + 1) * SECOND,
+                    _ => u64::MAX,
+                };
+                let age = self.time.start.saturating_sub(at);
+
+                message = format!("{} ms after its revocation {message}", age / 1_000_000);
+                ("T2-revoked-tokens-end", age > bound, self.is_honoured)
+            }
+        };
+
+        (judges(id, is_due) && is_wrong).then_some(Violation {
+            id,
+            message,
+            at: self.time.end,
+        })
+    }
 }
 
 impl TokenState {
@@ -102,9 +161,6 @@ struct TokenUser {
     shared: Arc<Mutex<TokenState>>,
     agents: Vec<HostId>,
     rng: Prng,
-    /// Whether the down policy is `deny`. Otherwise an agent that is partitioned honours a token for as long as that
-    /// lasts.
-    denies_in_outage: bool,
 }
 
 /// Runs the scenario.
@@ -126,7 +182,6 @@ pub async fn tokens(plan: Arc<Plan>) -> Findings {
         shared: shared.clone(),
         agents,
         rng: Prng::new(seed, "tokens", host.0.into()),
-        denies_in_outage: down_policy == "deny",
     };
     let mut tasks: Vec<_> = plan
         .users
@@ -155,11 +210,13 @@ pub async fn tokens(plan: Arc<Plan>) -> Findings {
         .filter(|host| !minority.contains(host))
         .collect();
     minority.iter().for_each(|host| cut(*host, &others));
+    world::with(|w| w.note_impairments());
     KernelWait::after(CUT_OFF).await;
+
     minority.iter().for_each(|host| heal(*host, &others));
-    KernelWait::after(SETTLING).await;
-    shared.lock().expect("no panic while held").healed_since = Some(now());
-    KernelWait::after(CALM).await;
+    world::with(|w| w.note_impairments());
+    KernelWait::after(AFTERWARDS).await;
+
     shared.lock().expect("no panic while held").is_over = true;
     for task in tasks {
         task.await.expect("users' hosts have no faults");
@@ -192,7 +249,13 @@ pub async fn tokens(plan: Arc<Plan>) -> Findings {
         shared.blame("T1-one-bootstrap", message);
     }
     in_outage.unwrap_or_else(|message| shared.blame("T8-down-policy", message));
-    let record = world::with(|w| w.seen.take());
+
+    let record = world::with(|w| w.take_record());
+    let availability = Availability::of(&record);
+    let uses = std::mem::take(&mut shared.uses);
+    let judge = |used: &TokenUse| used.violation(&availability, down_policy == "deny");
+    shared.violations.extend(uses.iter().find_map(judge));
+
     shared
         .counts
         .insert("snapshots", record.loaded.len() as u64);
@@ -270,7 +333,7 @@ impl TokenUser {
     }
 
     /// Sleeps, and returns whether the run continues.
-    async fn pause(&mut self, millis: std::ops::Range<u64>) -> bool {
+    async fn pause(&mut self, millis: Range<u64>) -> bool {
         KernelWait::after(Duration::from_millis(self.rng.within(millis))).await;
         !self.shared().is_over
     }
@@ -480,42 +543,24 @@ impl TokenUser {
                 .counts
                 .entry(if honoured { "honoured" } else { "refused" })
                 .or_default() += 1;
-            let is_calm = shared.healed_since.is_some_and(|since| since < sent);
-            let bound = match (by_leader, is_calm, self.denies_in_outage) {
-                (true, ..) => 0,
-                (_, true, _) => SECOND,
-                (_, _, true) => (TTL + 1) * SECOND,
-                _ => u64::MAX,
+
+            let standing = match place.map(|place| shared.tokens[place]) {
+                None => Standing::NeverCreated,
+                Some((.., Some(at))) => Standing::Revoked(at),
+                Some((_, None, _)) => Standing::Living,
+                // Its deletion is in doubt.
+                Some(_) => continue,
             };
-            let message = format!(
-                "{} answered {path} with {} {:.80}",
-                self.agents[0],
-                reply.status,
-                reply.body.escape_ascii().to_string()
-            );
-            match place.map(|place| shared.tokens[place]) {
-                None => {
-                    judged("T3-closed-stays-closed", 1);
-                    if honoured {
-                        shared.blame("T3-closed-stays-closed", message);
-                    }
-                }
-                Some((.., Some(revoked))) => {
-                    let age = sent.saturating_sub(revoked);
-                    if judges("T2-revoked-tokens-end", age > bound) && honoured {
-                        let millis = age / 1_000_000;
-                        let message = format!("{millis} ms after its revocation {message}");
-                        shared.blame("T2-revoked-tokens-end", message);
-                    }
-                }
-                Some((_, None, _)) => {
-                    let is_unknown = reply.body.starts_with(b"ACL not found");
-                    if judges("T4-living-tokens-work", is_calm) && !honoured || is_unknown {
-                        shared.blame("T4-living-tokens-work", message);
-                    }
-                }
-                Some(_) => {}
-            }
+            let (agent, body) = (self.agents[0], reply.body.escape_ascii().to_string());
+            shared.uses.push(TokenUse {
+                agent,
+                time: sent..now(),
+                standing,
+                is_for_leader: by_leader,
+                is_honoured: honoured,
+                is_called_unknown: reply.body.starts_with(b"ACL not found"),
+                message: format!("{agent} answered {path} with {} {body:.80}", reply.status),
+            });
         }
     }
 }

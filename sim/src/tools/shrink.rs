@@ -177,8 +177,13 @@ impl Shrinker<'_> {
             move |plan: &mut Plan| drop_agents(plan.servers[first..first + 2].to_vec(), plan)
         }));
         self.thin(
-            |plan| plan.protection.len(),
-            |plan, part| drop(plan.protection.drain(part)),
+            |plan| plan.features.len(),
+            |plan, part| drop(plan.features.drain(part)),
+            usize::MAX,
+        );
+        self.thin(
+            |plan| plan.older.len(),
+            |plan, part| drop(plan.older.drain(part)),
             usize::MAX,
         );
         self.thin(
@@ -361,6 +366,7 @@ fn drop_agents(gone: Vec<HostId>, plan: &mut Plan) {
     let stays = |host: &HostId| !gone.contains(host);
     plan.servers.retain(stays);
     plan.clients.retain(stays);
+    plan.older.retain(stays);
     plan.drifts.retain(|(host, _)| stays(host));
     plan.links
         .retain(|(one, other), _| stays(one) && stays(other));

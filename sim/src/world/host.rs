@@ -53,6 +53,10 @@ pub struct Host {
     pub is_stopping: bool,
     /// Whether its files hold the second of its two certificates.
     pub has_next_certificate: bool,
+    /// Whether an operator has revoked its agent, and has not admitted it again.
+    pub is_revoked: bool,
+    /// Whether its HTTP port is forwarded to loopback, the only place where a `-secure` agent serves plain HTTP.
+    pub forwards_http: bool,
     /// Bound UDP sockets.
     pub mailboxes: BTreeMap<SocketAddr, Mailbox>,
     /// Listening TCP sockets.
@@ -88,6 +92,8 @@ impl Host {
             is_throttled: false,
             is_stopping: false,
             has_next_certificate: false,
+            is_revoked: false,
+            forwards_http: false,
             mailboxes: BTreeMap::new(),
             listeners: BTreeMap::new(),
             programs: BTreeMap::new(),

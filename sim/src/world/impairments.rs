@@ -3,14 +3,14 @@
 use super::{Host, NetworkConfig, World};
 use crate::checker::Nanos;
 use crate::record::fault::Traffic;
-use crate::record::{HostId, ImpairedSpan, Impairment, SUPERVISOR};
+use crate::record::{HostId, ImpairedSpan, Impairment, Record, SUPERVISOR};
 use crate::world::runtime::disk::DiskConfig;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The highest one-way latency of a local network.
 const MAX_LAN_LATENCY: Duration = Duration::from_millis(5);
-const HTTP_PORT: u16 = 8500;
+pub(super) const HTTP_PORT: u16 = 8500;
 
 impl World {
     /// Begins and ends the impairments that have changed. Call it after changing a host or a link.
@@ -29,6 +29,14 @@ impl World {
             time: now..Nanos::MAX,
         });
         self.impairments.extend(begun);
+    }
+
+    /// Takes what was observed of the cluster's servers, with the impairments so far.
+    pub(crate) fn take_record(&mut self) -> Record {
+        Record {
+            impairments: self.impairments.clone(),
+            ..self.seen.take()
+        }
     }
 
     /// Records an impairment that is over at once, such as a reset.
@@ -126,7 +134,8 @@ fn of_host(id: HostId, host: &Host) -> impl Iterator<Item = Impairment> + use<> 
 
     let is_down = !host.has_started || host.is_stopping;
     let is_paused = host.is_paused && !host.is_throttled;
-    let is_degraded = has_bad_disk || host.lacks_descriptors || host.is_throttled;
+    let is_degraded =
+        has_bad_disk || host.lacks_descriptors || host.is_throttled || host.is_revoked;
 
     [
         is_down.then_some(Impairment::Down(id)),

@@ -25,7 +25,8 @@ use crate::config::Config;
 use crate::gossip::Tags;
 use crate::logic::reconcile::WAN_ADDR_TAG;
 use crate::logic::server_tags::ServerTags;
-use crate::model::{FormatLevel, NodeId};
+use crate::model::NodeId;
+use crate::model::simulation::announced_format;
 use crate::raft::Raft;
 use crate::rpc;
 use crate::rpc::ServerStatus;
@@ -282,7 +283,7 @@ impl<R: Runtime> Agent<R> {
                     port: rpc.port(),
                     expect,
                     read_replica,
-                    format: FormatLevel::NEWEST,
+                    format: announced_format(),
                 }
                 .write(&mut tags);
             }

@@ -7,6 +7,7 @@
 use super::section::size;
 use super::{AclCommand, AclLink, AclPolicy, AclRole, AclRow, AclTables, AclToken, AclVersion};
 use crate::model::simulation::if_planted;
+use crate::model::simulation::is_at_bound;
 use crate::model::{AclId, Index, Table, Timestamp, Topic, Touched};
 use crate::state::snapshot::batches;
 use crate::state::{AppliedAt, Reply, State};
@@ -82,7 +83,7 @@ pub(in crate::state) enum ReplicationSection {
 impl ReplicationLog {
     pub(super) fn note_deletion(&mut self, index: Index, row: AclRowId) {
         self.deletions.insert((index, row));
-        if self.deletions.len() > MAX_DELETIONS {
+        if is_at_bound("acl-deletions", self.deletions.len(), MAX_DELETIONS + 1, 2) {
             self.forgotten = self.deletions.remove_min().map_or(0, |(index, _)| index);
         }
     }

@@ -5,6 +5,7 @@
 //! instead of missing a deletion.
 
 use super::Kv;
+use crate::model::simulation::is_at_bound;
 use crate::model::simulation::is_planted_every;
 use crate::model::{FormatLevel, Index, Key, Timestamp, Topic, Touched};
 use crate::state::AppliedAt;
@@ -115,7 +116,13 @@ impl Kv {
     }
 
     fn due_batch(&self, now: Timestamp, format: FormatLevel) -> Option<&(Index, TombstoneBatch)> {
-        let is_full = format >= FormatLevel::SLICED_DELETES && self.tombstone_bytes > MAX_BYTES;
+        let is_full = format >= FormatLevel::SLICED_DELETES
+            && is_at_bound(
+                "tombstone-bytes",
+                self.tombstone_bytes,
+                MAX_BYTES + 1,
+                2 * TOMBSTONE_BYTES,
+            );
         self.tombstone_batches
             .get_min()
             .filter(|(_, batch)| is_full || is_due(batch.at, now))

@@ -205,6 +205,14 @@ fn held(w: &World, host: HostId) -> Position {
     last.unwrap_or_default()
 }
 
+/// Whether the last entry of a server's log is at `position`, and is durable.
+pub(crate) fn log_ends_at(host: HostId, position: Position) -> bool {
+    world::with(|w| {
+        let last_written = || log_records(w, host).iter().rev().find_map(|it| it.entry);
+        held(w, host) == position && last_written() == Some(position)
+    })
+}
+
 /// The highest term and the highest index that a server may ever have acknowledged.
 fn promised(w: &World, host: HostId) -> Position {
     synced(w, host).fold((0, 0), |highest, what| match what {

@@ -54,6 +54,7 @@ pub struct ActiveFault {
 }
 
 /// The fault injector of a run.
+#[derive(Clone)]
 pub struct Faults {
     nodes: Arc<Nodes>,
     base: NetworkConfig,

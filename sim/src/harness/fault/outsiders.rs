@@ -5,10 +5,11 @@ use crate::harness::Nodes;
 use crate::harness::cluster::Role;
 use crate::harness::run::current_plan;
 use crate::harness::script::configure;
-use crate::plan::Plan;
 use crate::plan::outsiders::{
-    CLIENT_CLONE, FOREIGN_AGENTS, FOREIGN_CLIENT, FOREIGN_SERVERS, SERVER_CLONE, WANDERER,
+    CLIENT_CLONE, FOREIGN_AGENTS, FOREIGN_CLIENT, FOREIGN_SERVERS, OLD_SERVER, SERVER_CLONE,
+    WANDERER,
 };
+use crate::plan::{Feature, Plan};
 use crate::record::fault::{CloneEnd, Encounter};
 use crate::record::{Crash, Fault, HostId, Records};
 use crate::world;
@@ -25,6 +26,9 @@ const LEAVES_WITHIN: Duration = Duration::from_secs(2);
 pub(crate) fn agents(plan: &Plan) -> Vec<(HostId, Role, Vec<HostId>)> {
     let mut agents = Vec::new();
 
+    if plan.has(Feature::Migration) {
+        agents.push((OLD_SERVER, Role::Server, vec![OLD_SERVER]));
+    }
     if plan.has_second_cluster() {
         agents.extend(FOREIGN_SERVERS.map(|host| (host, Role::Server, FOREIGN_SERVERS.to_vec())));
         agents.push((FOREIGN_CLIENT, Role::Client, FOREIGN_SERVERS.to_vec()));

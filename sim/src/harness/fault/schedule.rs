@@ -2,6 +2,7 @@
 
 use super::traps::{self, Sprung};
 use super::{ActiveFault, Faults, quorum};
+use crate::harness::operator;
 use crate::plan::{Plan, ScheduledFault};
 use crate::record::{Fault, HostId, PlanSyntax};
 use crate::world::runtime::KernelWait;
@@ -91,8 +92,11 @@ impl Injector<'_> {
             Fault::HealQuorum(choice) => self.heal_quorum(*choice, scheduled.lasts, end),
             _ => {}
         }
-
         self.inject(number, &scheduled.fault, end);
+
+        if let Fault::Runbook(runbook) = scheduled.fault {
+            operator::begin(self.faults, runbook, scheduled.lasts);
+        }
     }
 
     /// Injects the fault of a trap that `host` has sprung. It ends with the trap at the latest.

@@ -2,16 +2,11 @@
 
 use super::{ApiCall, ApiRun, DNS, MILLISECOND, PRIMARY, SECOND, datacenter_of};
 use crate::checker::Nanos;
-use crate::invariants::availability::since;
-use crate::invariants::catalog::exemptions::{ELECTION, RECOVERY};
+use crate::invariants::availability::{ELECTION, REJOINING, STARTUP, since};
 use crate::record::impairment::overlap;
 use crate::record::{HostId, Impairment};
 use std::ops::Range;
 
-/// By then the datacenters have leaders and know each other.
-pub(super) const STARTUP: Nanos = 5 * SECOND;
-/// After an outage in which gossip may have declared an agent dead.
-pub(super) const REJOINING: Nanos = RECOVERY;
 /// How far followers, caches and replicas may lag while time limits apply.
 pub(super) const LAG: Nanos = 1_500 * MILLISECOND;
 /// Gossip declares no member dead sooner.
@@ -74,6 +69,11 @@ impl ApiRun {
     /// Whether time limits applied throughout a request.
     pub fn is_timed(&self, call: &ApiCall) -> bool {
         self.is_timed_during(call, call.datacenter(), &call.time)
+    }
+
+    /// Whether the agent also had no failed write to back off from, so that the catalog had its check results.
+    pub(super) fn is_synced(&self, call: &ApiCall) -> bool {
+        self.is_timed(call) && self.availability.syncs_promptly(call.agent, &call.time)
     }
 
     pub(super) fn is_timed_during(

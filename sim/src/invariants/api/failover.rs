@@ -1,9 +1,9 @@
 //! The results that a prepared query may have: local instances, or else those of the first datacenter that has any.
 
 use super::answers::{ModelInstance, rendered, selected};
-use super::excuses::STARTUP;
 use super::pattern::ModelResponse;
 use super::{ApiCall, ApiRun, DNS};
+use crate::invariants::availability::STARTUP;
 use crate::invariants::state_model::Permissions;
 use muster::state::queries::ServiceQuery;
 use serde_json::{Value, json};

@@ -3,9 +3,10 @@
 //!
 //! Each service, check and status is a register of its own, with a unique value for each registration.
 
-use super::excuses::{LAG, REJOINING};
-use super::{ApiCall, ApiRun, BEAT, PRIMARY, SECOND};
+use super::excuses::LAG;
+use super::{ApiCall, ApiRun, BEAT, PRIMARY};
 use crate::checker::Nanos;
+use crate::invariants::availability::REJOINING;
 use crate::invariants::catalog::reference::CatalogNode;
 use crate::record::Violation;
 use crate::record::judgements::judges;
@@ -18,7 +19,6 @@ pub const GUEST: &str = "guest";
 pub const REASON: &str = "upgrade";
 
 const ID: &str = "Q9-own-registrations";
-const SYNC_BACKOFF: Nanos = 8 * SECOND;
 const NODE_MAINTENANCE: &str = "_node_maintenance";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -243,11 +243,8 @@ fn unsynced(run: &ApiRun, writes: &[LocalWrite<'_>], write: &LocalWrite<'_>) -> 
             || run.calls.iter().any(bypasses)
     };
 
-    // After a failed write, anti-entropy backs off.
-    let since_outage = call.time.start.saturating_sub(SYNC_BACKOFF)..due;
-    let is_timed = run.is_timed_during(call, PRIMARY, &(call.time.start..due))
-        && run.availability.is_steady(call.agent, &since_outage)
-        && !is_bypassed();
+    let time = call.time.start..due;
+    let is_timed = run.availability.syncs_promptly(call.agent, &time) && !is_bypassed();
     let due = if judges(ID, is_timed) {
         due.min(run.end)
     } else {

@@ -1,9 +1,8 @@
 //! Q10: a member that has left or died leaves the healthy results in time, and a reachable one never does.
 
-use super::excuses::{REJOINING, STARTUP};
 use super::{ApiRun, ModelHistory, PRIMARY, SECOND, datacenter_of};
 use crate::checker::Nanos;
-use crate::invariants::catalog::exemptions::ELECTION;
+use crate::invariants::availability::{ELECTION, REJOINING};
 use crate::invariants::catalog::reference::CatalogNode;
 use crate::invariants::state_model::{StateModel, Versioned};
 use crate::record::judgements::{judged, judges};
@@ -70,9 +69,7 @@ fn may_fail(run: &ApiRun, host: HostId, at: Nanos) -> bool {
         it.fault.removes_voter() && it.hosts.contains(&host) && it.disturbs(lately.start, at)
     };
 
-    // The start of the run is no outage.
-    let since_start = lately.start.max(STARTUP).min(at)..at;
-    !run.availability.has_path(host, &since_start)
+    run.availability.may_seem_dead(host, at)
         || run.faults.iter().any(removes_it)
         || run.was_restored(lately)
 }

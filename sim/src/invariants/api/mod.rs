@@ -29,6 +29,7 @@ pub use heartbeats::{BEAT, BEAT_TTL};
 pub use history::{ModelHistory, datacenter_of};
 pub use local::{GUEST, REASON};
 pub(super) use states::missed_changes;
+pub(crate) use writes::AGENT_TOKEN_DESCRIPTION;
 
 use super::Availability;
 use super::state_model::Permissions;

@@ -41,7 +41,9 @@ pub(super) fn violation(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
                 .catalog
                 .node(name)
                 .filter(|node| may.reads("node", node.node.name.as_str()));
+            // The query is for A records.
             node.iter()
+                .filter(|node| !node.node.address.contains(':'))
                 .map(|node| node.node.address.clone().into())
                 .collect()
         })),
@@ -66,7 +68,7 @@ pub(super) fn violation(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
     };
 
     judged(BY_THE_MODEL, 1);
-    let is_timed = run.is_timed(call);
+    let is_synced = run.is_synced(call);
 
     // During an outage an agent applies its own check results.
     let own = format!("{}:", call.agent.ip());
@@ -74,7 +76,7 @@ pub(super) fn violation(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
         let mut records: Vec<String> = records
             .iter()
             .filter_map(Value::as_str)
-            .filter(|it| is_timed || !it.starts_with(&own))
+            .filter(|it| is_synced || !it.starts_with(&own))
             .map(Into::into)
             .collect();
         records.sort();
@@ -90,7 +92,10 @@ pub(super) fn violation(run: &ApiRun, call: &ApiCall) -> Option<Violation> {
     (!is_right).then(|| {
         call.violates(
             BY_THE_MODEL,
-            &format!("the model has {}", Value::from(newest)),
+            &format!(
+                "the answer is {actual:?}, and the model has {}",
+                Value::from(newest)
+            ),
         )
     })
 }

@@ -72,7 +72,7 @@ pub(super) fn judge(
 
     let is_wrong = match call.response.as_deref() {
         // An agent applies its own check results while it cannot write them to the catalog.
-        Some(response) if response.has_own_checks => judges(BY_THE_MODEL, run.is_timed(call)),
+        Some(response) if response.has_own_checks => judges(BY_THE_MODEL, run.is_synced(call)),
         Some(response) if response.status < 500 => {
             judged(BY_THE_MODEL, 1);
             !expected.any(|it| it.matches(response))

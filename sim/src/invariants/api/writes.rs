@@ -18,6 +18,9 @@ use muster::state::{CatalogCommand, Command, Condition, KvCommand, Reply};
 const BY_THE_LOG: &str = "Q5-write-by-the-log";
 pub(super) const AUTHORIZED: &str = "Q6-write-authorized";
 
+/// Marks the tokens that the operator creates for agents.
+pub(crate) const AGENT_TOKEN_DESCRIPTION: &str = "provisioned agent token";
+
 /// An entry of the log, and whether a request accounts for it.
 struct LoggedWrite<'a> {
     moment: &'a Moment,
@@ -105,6 +108,9 @@ fn is_internal(command: &Command, before: &StateModel) -> bool {
         ) => is_member(node),
         // The trials of the recovery phase.
         Command::Kv(KvCommand::Put { key, .. }) => key.starts_with(b"trial/"),
+        Command::Acl(AclCommand::CreateToken { spec, .. }) => {
+            spec.description == AGENT_TOKEN_DESCRIPTION
+        }
         Command::Autopilot { condition, .. } => *condition == Condition::Absent,
         Command::Kv(KvCommand::ReapTombstones)
         | Command::Acl(

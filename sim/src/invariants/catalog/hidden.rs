@@ -1,20 +1,17 @@
 //! C2: a live, passing instance is never hidden, whether by a leader change, an outage of the servers or faults of
 //! other nodes. If it stops passing in the catalog, its own behaviour or a fault of its agent explains that.
 
-use super::exemptions::{Exemptions, Strictness};
 use super::history::History;
 use super::observed::CatalogObservations;
 use super::truth::GroundTruth;
+use crate::invariants::Availability;
 use crate::record::Violation;
 use crate::record::judgements::{judged, judges};
-
-/// How long before the change a fault of the agent or the network may explain it.
-const BEFORE: u64 = 1_000_000_000;
 
 pub(super) fn violations(
     seen: &CatalogObservations,
     history: &History,
-    exemptions: &Exemptions<'_>,
+    availability: &Availability,
 ) -> Vec<Violation> {
     let mut found = Vec::new();
     for truth in GroundTruth::all(seen) {
@@ -25,12 +22,7 @@ pub(super) fn violations(
             let at = history.first_applied(index).unwrap_or(0);
             judged("C2-living-stays", usize::from(shown && passes));
             if shown && !passes && truth.reason(at).is_none() {
-                let excused = !exemptions.none(
-                    truth.instance.agent,
-                    at.saturating_sub(BEFORE),
-                    at,
-                    Strictness::Never,
-                );
+                let excused = availability.may_seem_dead(truth.instance.agent, at);
                 found.extend(
                     judges("C2-living-stays", !excused)
                         .then(|| violation(&truth, index, at, catalog.nodes.get(&node))),

@@ -2,10 +2,10 @@
 //! after a request), as long as its agent and a quorum of the servers are healthy. See
 //! [`Probe::verdict_within`](crate::plan::catalog::Probe::verdict_within) for the derivation.
 
-use super::exemptions::{Exemptions, Strictness};
 use super::history::History;
 use super::observed::{CatalogObservations, ObservedRead};
 use super::truth::{GroundTruth, UnhealthySpan};
+use crate::invariants::Availability;
 use crate::plan::catalog::{InstanceFilter, Subject};
 use crate::record::Violation;
 use crate::record::judgements::judges;
@@ -15,21 +15,16 @@ const ID: &str = "C1-critical-leaves";
 pub(super) fn violations(
     seen: &CatalogObservations,
     history: &History,
-    exemptions: &Exemptions<'_>,
+    availability: &Availability,
 ) -> Vec<Violation> {
     let mut found = Vec::new();
     for truth in GroundTruth::all(seen) {
         for bad in truth.unhealthy_spans() {
             let held = bad.seen_by < bad.to
-                && exemptions.none(
-                    truth.instance.agent,
-                    bad.from,
-                    bad.seen_by,
-                    Strictness::Bound,
-                );
+                && availability.syncs_promptly(truth.instance.agent, &(bad.from..bad.seen_by));
             if judges(ID, held) {
-                found.extend(on_servers(seen, history, exemptions, &truth, &bad));
-                found.extend(in_answers(seen, exemptions, &truth, &bad));
+                found.extend(on_servers(seen, history, availability, &truth, &bad));
+                found.extend(in_answers(seen, availability, &truth, &bad));
             }
         }
     }
@@ -40,7 +35,7 @@ pub(super) fn violations(
 fn on_servers(
     seen: &CatalogObservations,
     history: &History,
-    exemptions: &Exemptions<'_>,
+    availability: &Availability,
     truth: &GroundTruth<'_>,
     bad: &UnhealthySpan,
 ) -> Vec<Violation> {
@@ -48,7 +43,7 @@ fn on_servers(
     let well = seen
         .servers
         .iter()
-        .filter(|server| exemptions.none(**server, bad.from, bad.seen_by, Strictness::Bound));
+        .filter(|server| availability.syncs_promptly(**server, &(bad.from..bad.seen_by)));
     let shows = well.filter(|server| {
         history
             .at(history.reached(**server, bad.seen_by))
@@ -63,7 +58,7 @@ fn on_servers(
 /// No read that starts after the deadline returns the instance.
 fn in_answers(
     seen: &CatalogObservations,
-    exemptions: &Exemptions<'_>,
+    availability: &Availability,
     truth: &GroundTruth<'_>,
     bad: &UnhealthySpan,
 ) -> Vec<Violation> {
@@ -82,12 +77,7 @@ fn in_answers(
         observed_read.invoked >= bad.seen_by && observed_read.returned <= bad.to
     };
     let well = |observed_read: &&ObservedRead| {
-        exemptions.none(
-            observed_read.asked,
-            bad.from,
-            observed_read.returned,
-            Strictness::Bound,
-        )
+        availability.syncs_promptly(observed_read.asked, &(bad.from..observed_read.returned))
     };
     let shows = |observed_read: &&ObservedRead| {
         observed_read

@@ -4,11 +4,11 @@
 //!
 //! D2: a critical instance is not returned after its time limit; see [`super::leaves`].
 
-use super::exemptions::{Exemptions, Strictness};
 use super::history::History;
 use super::observed::{CatalogObservations, ObservedLookup};
 use super::truth::GroundTruth;
 use crate::checker::Nanos;
+use crate::invariants::Availability;
 use crate::record::Violation;
 use crate::record::judgements::{judged, judges};
 use muster::model::{CheckStatus, Index};
@@ -16,28 +16,25 @@ use muster::model::{CheckStatus, Index};
 pub(super) fn violations(
     seen: &CatalogObservations,
     history: &History,
-    exemptions: &Exemptions<'_>,
+    availability: &Availability,
 ) -> Vec<Violation> {
     judged("D1-names-agree", seen.lookups.len());
 
     let mut found: Vec<Violation> = seen
         .lookups
         .iter()
-        .filter_map(|lookup| disagreement(seen, history, exemptions, lookup))
+        .filter_map(|lookup| disagreement(seen, history, availability, lookup))
         .collect();
     for truth in GroundTruth::all(seen) {
-        found.extend(named_although_critical(seen, history, exemptions, &truth));
+        found.extend(named_although_critical(seen, history, availability, &truth));
     }
     found
 }
 
-/// How long after a fault, or after the start, an agent may still have changes to write.
-const CATCHING_UP: Nanos = 40_000_000_000;
-
 fn disagreement(
     seen: &CatalogObservations,
     history: &History,
-    exemptions: &Exemptions<'_>,
+    availability: &Availability,
     lookup: &ObservedLookup,
 ) -> Option<Violation> {
     let from = least_index(seen, history, lookup);
@@ -51,15 +48,10 @@ fn disagreement(
         .states()
         .filter(|(index, _)| *index > from && known(*index))
         .map(|(_, catalog)| catalog);
-    let since = lookup.invoked.checked_sub(CATCHING_UP);
-    let is_calm = since.is_some_and(|since| {
-        seen.servers
-            .iter()
-            .chain([&lookup.asked])
-            .all(|host| exemptions.none(*host, since, lookup.returned, Strictness::Bound))
-    });
+    let time = lookup.invoked..lookup.returned;
+    let is_synced = availability.syncs_promptly(lookup.asked, &time);
     let own = format!("{}:", lookup.asked);
-    let counts = |line: &&String| is_calm || !line.starts_with(&own);
+    let counts = |line: &&String| is_synced || !line.starts_with(&own);
     let mut catalogs = std::iter::once(history.at(from)).chain(later);
     let agrees = catalogs.any(|catalog| {
         catalog
@@ -95,7 +87,7 @@ fn least_index(seen: &CatalogObservations, history: &History, lookup: &ObservedL
 fn named_although_critical(
     seen: &CatalogObservations,
     history: &History,
-    exemptions: &Exemptions<'_>,
+    availability: &Availability,
     truth: &GroundTruth<'_>,
 ) -> Vec<Violation> {
     let Some(line) = history.states().find_map(|(_, catalog)| {
@@ -109,7 +101,7 @@ fn named_although_critical(
         .into_iter()
         .filter(|bad| bad.least == CheckStatus::Critical && bad.seen_by < bad.to)
     {
-        let held = |host, to: Nanos| exemptions.none(host, bad.from, to, Strictness::Bound);
+        let held = |host, to: Nanos| availability.syncs_promptly(host, &(bad.from..to));
         let is_about_it = |lookup: &&ObservedLookup| {
             lookup.service == truth.instance.service
                 && lookup.invoked >= bad.seen_by

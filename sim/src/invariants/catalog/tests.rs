@@ -3,9 +3,13 @@ use super::observed::{
     BehaviorChange, CatalogObservations, CatalogWrite, CheckTransition, Heartbeat, Instance,
     InstanceOp, InstanceRequest, ObservedLookup, ObservedRead, Union, Wipe,
 };
+use crate::invariants::Availability;
 use crate::plan::catalog::{EndpointBehavior, InstanceFilter, Probe, Staleness, Subject};
 use crate::record::observation::Boot;
-use crate::record::{Fault, FaultTarget, HostId, InjectedFault, Outcome};
+use crate::record::observation::RoleChange;
+use crate::record::{
+    Fault, FaultTarget, HostId, ImpairedSpan, Impairment, InjectedFault, Outcome, Record,
+};
 use muster::model::{CheckStatus, NodeId, NodeName, ServiceSpec};
 use muster::state::checks::CheckSpec;
 use muster::state::nodes::NodeSpec;
@@ -134,9 +138,41 @@ fn ttl() -> CatalogObservations {
 }
 
 fn ids(seen: &CatalogObservations) -> Vec<&'static str> {
-    let mut ids: Vec<&'static str> = check(seen).iter().map(|violation| violation.id).collect();
+    let violations = check(seen, &availability(&seen.injected));
+    let mut ids: Vec<&'static str> = violations.iter().map(|violation| violation.id).collect();
     ids.dedup();
     ids
+}
+
+/// The world of three servers, of which n1 leads, under these faults.
+fn availability(faults: &[InjectedFault]) -> Availability {
+    let led = |server: u8| RoleChange {
+        at: 0,
+        server: HostId(server),
+        term: 4 - u64::from(server),
+        last: (0, 0),
+    };
+
+    let mut impairments = Vec::new();
+    for injected in faults {
+        let hosts = injected.hosts.iter().copied();
+        let effects: Vec<Impairment> = match injected.fault {
+            Fault::Loss(_) => vec![Impairment::Lossy],
+            Fault::Freeze(_) => hosts.map(Impairment::Paused).collect(),
+            _ => hosts.map(Impairment::Down).collect(),
+        };
+        let time = injected.from..injected.to.unwrap();
+        impairments.extend(effects.into_iter().map(|what| ImpairedSpan {
+            what,
+            time: time.clone(),
+        }));
+    }
+
+    Availability::of(&Record {
+        roles: [1, 2, 3].map(led).into(),
+        impairments,
+        ..Record::default()
+    })
 }
 
 fn checked(
@@ -232,7 +268,7 @@ fn a_bound_is_not_held_while_its_agent_or_the_majority_is_injected_or_an_electio
         late(injected(
             Fault::Blackout(vec![HostId(1), HostId(2)]),
             50 * SECOND,
-            70 * SECOND
+            90 * SECOND
         )),
         [""; 0]
     );

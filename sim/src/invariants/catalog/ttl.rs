@@ -6,10 +6,12 @@ use super::observed::{
 };
 use super::truth::{GroundTruth, at_least, at_most};
 use crate::checker::Nanos;
+use crate::invariants::availability::{Availability, since};
 use crate::plan::catalog::Probe;
 use crate::record::judgements::judges;
-use crate::record::{Fault, InjectedFault, Outcome, Violation};
+use crate::record::{HostId, Impairment, Outcome, Violation};
 use muster::model::CheckStatus;
+use std::ops::Range;
 use std::time::Duration;
 
 /// One iteration of the driver, plus the sampling interval of 20 ms.
@@ -17,7 +19,10 @@ const TURN: Nanos = 30_000_000;
 
 const ID: &str = "C5-ttl-on-time";
 
-pub(super) fn violations(seen: &CatalogObservations) -> Vec<Violation> {
+pub(super) fn violations(
+    seen: &CatalogObservations,
+    availability: &Availability,
+) -> Vec<Violation> {
     let mut found = Vec::new();
     for truth in GroundTruth::all(seen) {
         let Probe::Ttl(ttl) = truth.instance.probe else {
@@ -35,7 +40,7 @@ pub(super) fn violations(seen: &CatalogObservations) -> Vec<Violation> {
         let beats: Vec<&Heartbeat> = truth.heartbeats().collect();
         for (n, beat) in beats.iter().enumerate() {
             let next = beats.get(n + 1).map_or(seen.end, |next| next.invoked);
-            found.extend(late(seen, &truth, ttl, &inside, beat, next));
+            found.extend(late(seen, availability, &truth, ttl, &inside, beat, next));
         }
     }
     found
@@ -100,6 +105,7 @@ fn early(
 /// Detects a check that has not expired one TTL plus one iteration after its last update.
 fn late(
     seen: &CatalogObservations,
+    availability: &Availability,
     truth: &GroundTruth<'_>,
     ttl: Duration,
     inside: &[&CheckTransition],
@@ -111,10 +117,14 @@ fn late(
         || beat.status == CheckStatus::Critical
         || next <= due
         || due > seen.end
-        || !judges(ID, !disturbed(seen, truth, beat.invoked, due))
     {
         return None;
     }
+    let is_excused = is_disturbed(availability, truth.instance.agent, &(beat.invoked..due));
+    if !judges(ID, !is_excused) {
+        return None;
+    }
+
     let ordered = truth
         .orders()
         .any(|order| order.invoked <= due && order.done.is_none_or(|done| done >= beat.invoked));
@@ -131,32 +141,11 @@ fn late(
     })
 }
 
-/// Whether its host was frozen, dead or unable to write.
-fn disturbed(seen: &CatalogObservations, truth: &GroundTruth<'_>, from: Nanos, to: Nanos) -> bool {
-    let stops = |injected: &InjectedFault| {
-        let stands_still = matches!(
-            injected.fault,
-            Fault::Freeze(_) | Fault::Suspend(_) | Fault::SlowCpu(..)
-        );
-        let ends = matches!(
-            injected.fault,
-            Fault::Crash(..) | Fault::Blackout(_) | Fault::Stop(_) | Fault::Leave(_)
-        );
-        let cannot_write = matches!(
-            injected.fault,
-            Fault::FillDisk(..)
-                | Fault::SyncErrors(..)
-                | Fault::WriteErrors(..)
-                | Fault::ReadOnly(_)
-        );
-        (stands_still || ends || cannot_write) && injected.hosts.contains(&truth.instance.agent)
-    };
-    let met = |injected: &&InjectedFault| {
-        stops(injected) && injected.from <= to && injected.to.is_none_or(|end| end + TURN >= from)
-    };
-    let started = seen
-        .boots
-        .iter()
-        .any(|boot| boot.agent == truth.instance.agent && boot.at >= from && boot.at <= to);
-    started || seen.injected.iter().any(|injected| met(&injected))
+/// Whether the agent was dead, frozen, short of CPU or unable to write.
+fn is_disturbed(availability: &Availability, agent: HostId, time: &Range<Nanos>) -> bool {
+    use Impairment::{Degraded, Down, Paused};
+
+    availability.had(&since(TURN, time), |what| {
+        [Down(agent), Paused(agent), Degraded(agent)].contains(&what)
+    })
 }

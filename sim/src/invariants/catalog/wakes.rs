@@ -1,11 +1,11 @@
 //! C6: a blocking query returns one consistent state, never misses a change, and never wakes spuriously: a row that its
 //! result depends on has changed, and no change wakes it twice.
 
-use super::exemptions::{Exemptions, Strictness};
 use super::history::History;
 use super::observed::{CatalogObservations, ObservedRead};
 use super::truth::at_least;
 use crate::checker::Nanos;
+use crate::invariants::Availability;
 use crate::record::Violation;
 use crate::record::judgements::{judged, judges};
 use muster::model::Index;
@@ -16,7 +16,7 @@ const SLACK: Nanos = 1_000_000_000;
 pub(super) fn violations(
     seen: &CatalogObservations,
     history: &History,
-    exemptions: &Exemptions<'_>,
+    availability: &Availability,
 ) -> Vec<Violation> {
     judged("C6-one-state", seen.reads.len());
 
@@ -27,7 +27,7 @@ pub(super) fn violations(
             continue;
         }
 
-        let is_timed = exemptions.none(read.asked, read.invoked, read.returned, Strictness::Bound);
+        let is_timed = availability.is_prompt(read.asked, &(read.invoked..read.returned));
         if judges("C6-no-lost-wake-up", is_timed) {
             found.extend(missed(seen, read, history));
         }

@@ -46,6 +46,10 @@ pub struct FollowedStream {
     pub prefix: String,
     /// The starting position: the requested index, or the one that the server chose.
     pub from: Index,
+    /// When the response's headers arrived.
+    pub opened: Nanos,
+    /// Whether the subscriber pauses between its reads.
+    pub is_slow: bool,
     /// The events with their arrival times.
     pub events: Vec<(Nanos, FeedEvent)>,
     /// When the stream went idle, if the subscriber gave up because of that.
@@ -104,6 +108,16 @@ pub enum FeedEvent {
         /// The index to resume at.
         resume: Index,
     },
+}
+
+impl FeedEvent {
+    /// The index up to which the subscriber has, or will reread, every change.
+    pub(super) fn position(&self) -> Index {
+        match self {
+            FeedEvent::Change { id, .. } | FeedEvent::Alive { id } => *id,
+            FeedEvent::Gap { resume, .. } => *resume,
+        }
+    }
 }
 
 /// A KV entry as responses show it.

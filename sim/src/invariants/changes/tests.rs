@@ -4,11 +4,11 @@ use super::observed::{
     ResumeRequest, ResumeResult, Saved, TxnRead,
 };
 use crate::checker::Nanos;
-use crate::invariants::FinalState;
 use crate::invariants::state_model::StateModel;
-use crate::record::observation::{Applied, Tables};
+use crate::invariants::{Availability, FinalState};
+use crate::record::observation::{Applied, RoleChange, Tables};
 use crate::record::trace::digest;
-use crate::record::{HostId, Outcome};
+use crate::record::{HostId, ImpairedSpan, Impairment, Outcome, Record};
 use muster::model::{Index, Timestamp};
 use muster::state::txn::{TxnOp, TxnReply};
 use muster::state::{Command, Condition, KvCommand, Reply, RestoreCommand, Stamped, State};
@@ -145,6 +145,8 @@ fn followed(from: Index, events: Vec<(Nanos, FeedEvent)>) -> FollowedStream {
         asked: HostId(1),
         prefix: "s/".to_owned(),
         from,
+        opened: 0,
+        is_slow: false,
         events,
         silent: None,
         until: 9 * SECOND,
@@ -152,7 +154,12 @@ fn followed(from: Index, events: Vec<(Nanos, FeedEvent)>) -> FollowedStream {
 }
 
 fn ids(seen: &ChangeObservations) -> Vec<&'static str> {
-    check(seen)
+    // Without a leader no time limit applies.
+    ids_in(seen, &Record::default())
+}
+
+fn ids_in(seen: &ChangeObservations, world: &Record) -> Vec<&'static str> {
+    check(seen, &Availability::of(world))
         .into_iter()
         .map(|violation| violation.id)
         .collect()
@@ -650,4 +657,38 @@ fn the_log_of_these_tests_is_what_the_product_makes_of_it() {
     let log = story();
     assert!(matches!(&log.applied[3].reply, Reply::Txn(TxnReply::Done(rows)) if rows.len() == 1));
     assert_eq!(log.state.last_change(), 8);
+}
+
+#[test]
+fn an_open_stream_must_have_a_change_within_a_second_unless_its_agent_is_impaired() {
+    let checked = |events, impairments| {
+        let seen = ChangeObservations {
+            streams: vec![FollowedStream {
+                until: 12 * SECOND,
+                ..followed(1, events)
+            }],
+            applied: story().applied,
+            ..ChangeObservations::default()
+        };
+        let elected = RoleChange {
+            at: 0,
+            server: HostId(1),
+            term: 1,
+            last: (0, 0),
+        };
+        let world = Record {
+            roles: vec![elected],
+            impairments,
+            ..Record::default()
+        };
+        ids_in(&seen, &world)
+    };
+    let freeze = ImpairedSpan {
+        what: Impairment::Paused(HostId(1)),
+        time: 7 * SECOND..8 * SECOND,
+    };
+
+    assert_eq!(checked(vec![first(), second(), third()], vec![]), [""; 0]);
+    assert_eq!(checked(vec![first(), second()], vec![]), ["W4-arrival"]);
+    assert_eq!(checked(vec![first(), second()], vec![freeze]), [""; 0]);
 }

@@ -5,6 +5,7 @@ use super::Replay;
 use super::observed::{Created, LockObservations};
 use super::replay::{Cause, Ended};
 use crate::checker::Nanos;
+use crate::invariants::availability::ELECTION;
 use crate::invariants::catalog::truth::{at_least, at_most};
 use crate::record::judgements::{judged, judges};
 use crate::record::{Outcome, Violation};
@@ -12,8 +13,6 @@ use crate::record::{Outcome, Violation};
 const SECOND: Nanos = 1_000_000_000;
 /// How late a session may expire: the guaranteed margin, and one commit.
 const LATE: Nanos = SECOND / 4 + SECOND / 2;
-/// After the last fault: an election, and everyone finding the new leader.
-const ELECTION: Nanos = 12 * SECOND;
 
 pub(super) fn violations(seen: &LockObservations, replay: &Replay) -> Vec<Violation> {
     let mut found = Vec::new();
@@ -88,7 +87,7 @@ fn late(seen: &LockObservations, created: &Created, ended: Option<&Ended>) -> Op
     })
 }
 
-/// The start of the period before `at` with one stable leader: no election, and no fault that could cause one.
+/// The start of the period before `at` with one stable leader: it has had no election, and a quorum without delay.
 pub(super) fn undisturbed_from(seen: &LockObservations, at: Nanos) -> Nanos {
     let elected = seen
         .roles
@@ -97,10 +96,6 @@ pub(super) fn undisturbed_from(seen: &LockObservations, at: Nanos) -> Nanos {
         .filter(|elected| *elected <= at)
         .max()
         .unwrap_or(0);
-    let injected = seen.injected.iter().filter(|injected| injected.from <= at);
-    let injected = injected
-        .map(|injected| injected.to.unwrap_or(Nanos::MAX).saturating_add(ELECTION))
-        .max()
-        .unwrap_or(0);
-    elected.max(injected)
+    let delays = seen.delayed_commits.iter().filter(|time| time.start <= at);
+    delays.map(|time| time.end).fold(elected, Nanos::max)
 }

@@ -2,8 +2,8 @@
 
 use crate::checker::Nanos;
 use crate::invariants::FinalState;
+use crate::record::Outcome;
 use crate::record::observation::{Applied, Malformed, RoleChange};
-use crate::record::{InjectedFault, Outcome};
 use muster::model::{Index, Key, LockToken, SessionId};
 use std::time::Duration;
 
@@ -30,8 +30,8 @@ pub struct LockObservations {
     pub ends: Vec<FinalState>,
     /// Leader changes.
     pub roles: Vec<RoleChange>,
-    /// The injected faults.
-    pub injected: Vec<InjectedFault>,
+    /// The times in which the leader's own writes may have been delayed.
+    pub delayed_commits: Vec<std::ops::Range<Nanos>>,
     /// Malformed responses.
     pub malformed: Vec<Malformed>,
     /// When the run ended.

@@ -26,7 +26,7 @@ use muster::state::autopilot::AutopilotSettings;
 use muster::state::queries::QuerySpec;
 use muster::state::sessions::SessionSpec;
 use muster::state::timers::{Expiry, Span, Timer};
-use muster::state::{Command, Reply};
+use muster::state::{Command, Reply, RestoreCommand};
 use restore::Restores;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -128,6 +128,7 @@ pub struct StateModel {
     replaced: Option<(Index, u128)>,
     /// Whether a migration has begun, whose commands it does not know.
     has_migrated: bool,
+    has_built_in_ca: bool,
 }
 
 /// The reply that a command must produce.
@@ -203,6 +204,7 @@ pub fn replay_log(
 
         if let Some(state) = &entry.after
             && entry.whole.as_deref().is_some_and(has_unknown_tokens)
+            && (model.has_built_in_ca || model.replaced.is_none())
         {
             model.acl = Arc::new(AclModel::of(state.acl()));
         }
@@ -210,11 +212,11 @@ pub fn replay_log(
     }
 }
 
-/// Whether the model takes the ACL tables after this command from a server. It knows neither the built-in CA, nor the
-/// claims of a login that does not repeat them in its `Meta`.
+/// Whether the model takes the ACL tables after this command from a server. It knows neither the built-in CA, whose
+/// agent tokens also outlast a restore, nor the claims of a login that does not repeat them in its `Meta`.
 pub(crate) fn has_unknown_tokens(command: &Command) -> bool {
     match command {
-        Command::Identity(_) => true,
+        Command::Identity(_) | Command::Restore(RestoreCommand::Commit { .. }) => true,
         Command::Acl(AclCommand::Auth(AuthCommand::IssueToken(login))) => {
             AuthModel::meta_of(login).is_empty()
         }
@@ -378,7 +380,8 @@ impl StateModel {
             Command::Query(command) => self.change_query(index, command),
             Command::Acl(command) => Arc::make_mut(&mut self.acl).apply(index, now, command),
             Command::Migration(_) => self.has_migrated = true,
-            Command::Nothing | Command::Identity(_) | Command::NameCluster(_) => {}
+            Command::Identity(_) => self.has_built_in_ca = true,
+            Command::Nothing | Command::NameCluster(_) => {}
         }
         None
     }

@@ -106,6 +106,7 @@ impl StateModel {
         let at = self.index_of(log).max(state.last_change() + 1);
         let old = std::mem::replace(self, StateModel::of(&state));
         self.has_migrated = old.has_migrated;
+        self.has_built_in_ca = old.has_built_in_ca;
         self.restores = Restores {
             under_way: None,
             last: restore,

@@ -3,7 +3,8 @@
 use super::plan::SERVICES;
 use crate::plan::catalog::{EndpointBehavior, InstanceFilter, Probe, Staleness, Subject};
 use crate::plan::{
-    FaultKind, FaultProfile, Job, Op, Pacing, Plan, ScenarioOverrides, ScheduledFault, Step,
+    FaultKind, FaultProfile, Feature, Job, Op, Pacing, Plan, ScenarioOverrides, ScheduledFault,
+    Step,
 };
 use crate::record::{Fault, HostId, Prng};
 use std::sync::Arc;
@@ -16,6 +17,9 @@ pub const PROFILE: FaultProfile = FaultProfile {
     clients: 2,
     pause: 2_000..14_000,
     kinds: &[FaultKind::COMMON, FaultKind::SELDOM, FaultKind::AIMED],
+    features: Feature::OF_AGENTS,
+    runbooks: FaultKind::MAINTENANCE,
+    runbook_ppm: 100_000,
     jobs: &["instance", "meddler", "watcher", "resolver"],
     prefix: "",
     finish: generate_programs,

@@ -21,6 +21,7 @@ pub use union::differences;
 use crate::checker::History;
 use crate::harness::cluster::Sidecar;
 use crate::harness::{Cluster, Findings, RealAgent};
+use crate::invariants::Availability;
 use crate::invariants::catalog::observed::CatalogObservations;
 use crate::plan::{Job, Plan};
 use crate::record::{Entry, Violation};
@@ -62,7 +63,7 @@ pub async fn catalog(plan: Arc<Plan>) -> Findings {
         program.await.expect("users' hosts have no faults");
     }
     let union = union::settle(&cluster, &plan, &recorder).await;
-    let record = world::with(|w| w.seen.take());
+    let record = world::with(|w| w.take_record());
     let mut seen = recorder.take();
     seen.injected = cluster.faults.injected();
     seen.boots.clone_from(&record.boots);
@@ -77,7 +78,10 @@ pub async fn catalog(plan: Arc<Plan>) -> Findings {
     let violations: Vec<Violation> = checked
         .violations
         .into_iter()
-        .chain(invariants::catalog::check(&seen))
+        .chain(invariants::catalog::check(
+            &seen,
+            &Availability::of(&record),
+        ))
         .collect();
     Findings {
         violations,

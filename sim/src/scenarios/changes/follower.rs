@@ -140,6 +140,8 @@ impl Follower {
             asked,
             prefix: self.prefix.to_string(),
             from,
+            opened: now(),
+            is_slow: false,
             events: Vec::new(),
             silent: None,
             until: 0,
@@ -182,6 +184,7 @@ impl Follower {
         };
         let begun = self.observations.passed();
         let slow = !self.is_late() && self.rng.chance(200_000);
+        followed.is_slow = slow;
         let mut reader = SseReader::default();
         let mut spoke = now();
         loop {

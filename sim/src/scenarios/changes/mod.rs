@@ -39,7 +39,7 @@ pub async fn changes(plan: Arc<Plan>) -> Findings {
     }
     KernelWait::after(plan::end(&plan).saturating_sub(observations.passed())).await;
     let ends = final_states(&cluster);
-    let mut record = world::with(|w| w.seen.take());
+    let mut record = world::with(|w| w.take_record());
     let history = recorder.take().into_record(&mut record);
     let seen = ChangeObservations {
         ends,
@@ -49,7 +49,10 @@ pub async fn changes(plan: Arc<Plan>) -> Findings {
         ..observations.take()
     };
     let mut violations = invariants::check(&record, &Default::default()).violations;
-    violations.extend(invariants::changes::check(&seen));
+    violations.extend(invariants::changes::check(
+        &seen,
+        &invariants::Availability::of(&record),
+    ));
     let silent = plan
         .servers
         .iter()

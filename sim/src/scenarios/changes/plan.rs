@@ -1,6 +1,6 @@
 //! Generates the workload of `changes`.
 
-use crate::plan::{FaultKind, FaultProfile, Job, Op, Pacing, Plan, ScenarioOverrides};
+use crate::plan::{FaultKind, FaultProfile, Feature, Job, Op, Pacing, Plan, ScenarioOverrides};
 use crate::record::Prng;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +23,15 @@ pub const PROFILE: FaultProfile = FaultProfile {
     clients: 0,
     pause: 1_000..8_000,
     kinds: &[FaultKind::COMMON, FaultKind::SELDOM, FaultKind::AIMED],
+    features: Feature::OF_AGENTS,
+    runbooks: &[
+        FaultKind::ServerReplacement,
+        FaultKind::KeyRotation,
+        FaultKind::CaRotation,
+        FaultKind::Upgrade,
+        FaultKind::Downtime,
+    ],
+    runbook_ppm: 100_000,
     jobs: &["writer", "follower", "waiter", "keeper"],
     prefix: PREFIX,
     finish: generate_programs,

@@ -2,18 +2,12 @@
 
 use super::names::RandomRequest;
 use super::writes::HttpRequest;
+use crate::harness::identities::{ISSUER_KEY, WEB_JWT};
 use serde_json::{Value, json};
-
-/// The key that has signed [`BEARERS`].
-const ISSUER_KEY: &str = "-----BEGIN PUBLIC KEY-----\nMCowBQYDK2VwAyEAVgdAcqjfN/sHvKiZaHTiccWOVw7UWCzTr3QtgD8vc/Q=\n-----END PUBLIC KEY-----";
 
 /// JWTs by their `sub`, valid from 1970 to 2255. The last has the signature of another one.
 const BEARERS: [(&str, &str); 3] = [
-    (
-        "web",
-        "eyJhbGciOiJFZERTQSJ9.eyJzdWIiOiJ3ZWIiLCJpYXQiOjEsImV4cCI6OTAwMDAwMDAwMH0.\
-        9_1AtStwuzHlbYvzMLGfbW8xnTaRRYpRXG0F01CIWndMc0-VOT_LIAc_gNSu2aHf97AW4wwOdg23IVLmUgSTCg",
-    ),
+    ("web", WEB_JWT),
     (
         "db",
         "eyJhbGciOiJFZERTQSJ9.eyJzdWIiOiJkYiIsImlhdCI6MSwiZXhwIjo5MDAwMDAwMDAwfQ.\

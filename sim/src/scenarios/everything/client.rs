@@ -387,6 +387,11 @@ fn records(response: &DnsResponse, kind: u16) -> ApiResponse {
             .iter()
             .find(|(owner, ..)| owner.eq_ignore_ascii_case(name))
             .map(|(_, ip, _)| ip.to_string())
+            .or_else(|| {
+                let mut all = response.ipv6_addresses.iter();
+                let (_, ip) = all.find(|(owner, _)| owner.eq_ignore_ascii_case(name))?;
+                Some(ip.to_string())
+            })
     };
     let body = match kind {
         dns::A | dns::PTR => response

@@ -5,7 +5,7 @@ use super::writes::HttpRequest;
 use crate::invariants::api::{BEAT, BEAT_TTL};
 use crate::plan::rare::LATE_APPLY;
 use crate::plan::{
-    FaultKind, FaultProfile, Job, Op, Pacing, Plan, Protection, ScenarioOverrides, ScheduledFault,
+    FaultKind, FaultProfile, Feature, Job, Op, Pacing, Plan, ScenarioOverrides, ScheduledFault,
     Step,
 };
 use crate::record::fault::Traffic;
@@ -31,6 +31,16 @@ pub const PROFILE: FaultProfile = FaultProfile {
         FaultKind::AIMED,
         &[FaultKind::Leave, FaultKind::Removal],
     ],
+    // Its clients log in themselves.
+    features: &[
+        Feature::Secure,
+        Feature::AutoEncrypt,
+        Feature::AutoConfig,
+        Feature::NodeTokens,
+        Feature::Ipv6,
+    ],
+    runbooks: FaultKind::MAINTENANCE,
+    runbook_ppm: 100_000,
     jobs: &["client"],
     prefix: "",
     finish,
@@ -48,8 +58,6 @@ enum RequestSubject {
 }
 
 fn finish(plan: &mut Plan, overrides: &ScenarioOverrides) {
-    plan.protection
-        .retain(|protection| *protection != Protection::Tls);
     plan.rare.extend(
         Prng::new(plan.seed, LATE_APPLY, 0)
             .chance(400_000)
@@ -68,25 +76,36 @@ fn finish(plan: &mut Plan, overrides: &ScenarioOverrides) {
     });
     let mut rng = Prng::new(plan.seed, "everything", 0);
     add_clients(plan, &mut rng);
+    if overrides.kinds.is_empty() && overrides.without.is_empty() {
+        add_faults(plan, clients[0], &mut rng);
+    }
+
+    // A `-secure` cluster cannot federate.
+    if plan.has(Feature::Secure) || rng.chance(150_000) {
+        let is_remote = |host: &HostId| REMOTE.contains(host);
+        plan.scheduled_faults
+            .retain(|it| !it.fault.named_hosts().iter().any(is_remote));
+    } else {
+        add_datacenters(plan);
+    }
+}
+
+fn add_datacenters(plan: &mut Plan) {
     plan.clients.extend(REMOTE);
+
     let far = LinkConfig {
         round_trip: Duration::from_millis(30),
         bandwidth: 1_000 * LinkConfig::MIN_BANDWIDTH,
         queue: SECOND / 10,
     };
-    plan.links.extend(
-        plan.servers
-            .iter()
-            .map(|server| ((*server, REMOTE[1]), far)),
-    );
-    if overrides.kinds.is_empty() && overrides.without.is_empty() {
-        add_faults(plan, clients[0], &mut rng);
+    for server in &plan.servers {
+        plan.links.insert((*server, REMOTE[1]), far);
     }
 }
 
 fn add_clients(plan: &mut Plan, rng: &mut Prng) {
     use RequestSubject::{Autopilot, Catalog, Keys, Queries, Sessions, Transactions};
-    let has_acls = plan.protection.contains(&Protection::Acls);
+    let has_acls = plan.has(Feature::Acls);
     let until = plan.storm + PROFILE.afterwards;
     let pacing = |think| Pacing { think, until };
     let usual = [

@@ -121,9 +121,8 @@ async fn observe(plan: Arc<Plan>) -> Observed {
     recovery.trials = super::chaos::prove(&cluster.nodes, &primary, &HistoryRecorder::new()).await;
     await_sync(&cluster, &primary, &log).await;
 
-    let mut record = world::with(|w| w.seen.take());
+    let mut record = world::with(|w| w.take_record());
     record.recovery = Some(recovery);
-    record.impairments = world::with(|w| w.impairments.clone());
     let availability = Availability::of(&record);
 
     let others = world::with(|w| {
@@ -140,9 +139,14 @@ async fn observe(plan: Arc<Plan>) -> Observed {
         .iter()
         .map(|(name, record)| (name.clone(), ModelHistory::of(record)))
         .collect();
+
+    // The workload is the same without other datacenters, and its requests for them must only do no harm.
+    let mut calls = log.take_calls();
+    calls.retain(|call| records.contains_key(call.datacenter()));
+
     Observed {
         run: ApiRun {
-            calls: log.take_calls(),
+            calls,
             datacenters,
             faults: cluster.faults.injected(),
             availability,
@@ -178,10 +182,10 @@ fn set_up(plan: &Plan, remote: &[HostId]) -> Option<DefaultTokens> {
 
 /// Makes each of `remote` the only server of its datacenter. `dns` is the agents' token for DNS.
 pub(super) fn federate(plan: &Plan, remote: &[HostId], dns: &str) {
-    // The simulator's certificates are those of dc1.
-    world::with(|w| w.in_tls = false);
     for host in plan.agents() {
-        configure(host, "primary_datacenter", json!(PRIMARY));
+        if !remote.is_empty() {
+            configure(host, "primary_datacenter", json!(PRIMARY));
+        }
         if world::with(|w| w.with_acls) {
             let tokens = json!({"initial_management": TOKEN, "agent": TOKEN, "replication": TOKEN, "dns": dns});
             configure(

@@ -1,10 +1,9 @@
 //! The workload must reach every command and query, so that a new one cannot stay outside the simulator.
 
 use super::observe;
-use crate::harness::run::{set_plan, simulate};
-use crate::plan::{Plan, Protection};
+use crate::harness::run::simulate;
+use crate::plan::{Feature, Plan};
 use crate::scenarios::{Scenario, lookup};
-use crate::world;
 use muster::logic::query::{AclQuery, AuthQuery, Query};
 use muster::state::acl::{AclCommand, AuthCommand};
 use muster::state::{
@@ -32,9 +31,6 @@ const UNREACHED: &[&str] = &[
     "AclQuery::Token",
     "AclQuery::TokenOf",
     "AclQuery::Tokens",
-    // They need agents that were started with -secure, as in the scenario `secure`.
-    "Command::Identity",
-    "Query::Trust",
     // It needs a second cluster, as in the scenario `migrate`.
     "Command::Migration",
 ];
@@ -97,8 +93,7 @@ fn in_query(query: &Query) -> Vec<String> {
 fn reached_by(plan: Plan) -> Vec<String> {
     let simulated = simulate(plan.seed, None, move || async move {
         let plan = Arc::new(plan);
-        world::with(|w| w.with_acls = true);
-        set_plan(plan.clone());
+        crate::scenarios::prepare_world(&plan);
         muster::model::simulation::switches(|run| run.queries = Some(Default::default()));
         let observed = observe(plan).await;
         let commands = observed
@@ -144,7 +139,7 @@ fn the_workload_reaches_every_variant_of_command_and_query() {
     let scenario = Scenario::named("everything").unwrap();
     // These plans have the rarer requests and faults, which saves time.
     let is_rich = |plan: &Plan| {
-        plan.protection.contains(&Protection::Acls)
+        plan.features.contains(&Feature::Acls)
             && ["snapshot $archive", "wall-step"]
                 .iter()
                 .all(|it| plan.to_string().contains(it))

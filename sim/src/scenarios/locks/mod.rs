@@ -17,6 +17,7 @@ use crate::checker::rounds::Budget;
 use crate::checker::{self, History, Verdict};
 use crate::harness::real_agent::final_states;
 use crate::harness::{Cluster, Findings, RealAgent};
+use crate::invariants::Availability;
 use crate::invariants::locks::observed::LockObservations;
 use crate::plan::{Job, Plan, Schedule};
 use crate::record::judgements::judged;
@@ -53,10 +54,10 @@ pub async fn locks(plan: Arc<Plan>) -> Findings {
     }
     KernelWait::after((plan::until(&plan) + WATCHED).saturating_sub(recorder.passed())).await;
     let ends = final_states(&cluster);
-    let record = world::with(|w| w.seen.take());
+    let record = world::with(|w| w.take_record());
     let (mut seen, history) = recorder.take();
     seen.ends = ends;
-    seen.injected = cluster.faults.injected();
+    seen.delayed_commits = Availability::of(&record).delayed_commits();
     seen.roles.clone_from(&record.roles);
     seen.applied.clone_from(&record.applied);
     seen.end = world::with(|w| w.now());
@@ -72,7 +73,8 @@ pub async fn locks(plan: Arc<Plan>) -> Findings {
             ..found
         }));
     }
-    let counts = counts(&seen, &history, record.roles.len(), undecided);
+    let mut counts = counts(&seen, &history, record.roles.len(), undecided);
+    counts.insert("faults", cluster.faults.injected().len() as u64);
     Findings { violations, counts }
 }
 
@@ -139,6 +141,5 @@ fn counts(
         ),
         ("undecided", undecided),
         ("elections", leaders as u64),
-        ("faults", seen.injected.len() as u64),
     ])
 }

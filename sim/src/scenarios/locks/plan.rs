@@ -1,7 +1,9 @@
 //! Generates the workload of `locks`.
 
 use super::tuple::PREFIX;
-use crate::plan::{FaultKind, FaultProfile, Job, Op, Pacing, Plan, ScenarioOverrides, SessionEnd};
+use crate::plan::{
+    FaultKind, FaultProfile, Feature, Job, Op, Pacing, Plan, ScenarioOverrides, SessionEnd,
+};
 use crate::record::Prng;
 use std::time::Duration;
 
@@ -12,6 +14,9 @@ pub const PROFILE: FaultProfile = FaultProfile {
     clients: 1,
     pause: 1_000..9_000,
     kinds: &[FaultKind::COMMON, FaultKind::SELDOM, FaultKind::AIMED],
+    features: Feature::OF_AGENTS,
+    runbooks: FaultKind::MAINTENANCE,
+    runbook_ppm: 100_000,
     jobs: &["contender", "tuple", "beacon"],
     prefix: PREFIX,
     finish: generate_programs,

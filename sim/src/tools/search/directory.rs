@@ -44,8 +44,9 @@ impl SearchDirectory {
     pub(super) fn progress(&self) -> Result<SearchProgress, String> {
         let path = self.path.join(PROGRESS);
         match fs::read(&path) {
-            Ok(bytes) => serde_json::from_slice(&bytes)
-                .map_err(|error| format!("{}: {error}; delete it to count anew", path.display())),
+            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| {
+                format!("{}: {error}; delete it to reset the counts", path.display())
+            }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(SearchProgress::default()),
             Err(error) => Err(failure(&path)(error)),
         }

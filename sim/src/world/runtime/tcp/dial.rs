@@ -5,10 +5,11 @@ use super::connection::{ConnectionId, SideOf};
 use super::listener::BACKLOG;
 use crate::record::fault::Traffic;
 use crate::record::{Entry, HostId};
+use crate::world::impairments::HTTP_PORT;
 use crate::world::runtime::kernel_wait::KernelWait;
 use crate::world::{self, Power, World};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 /// First wait for a response to a SYN; it doubles each time (RFC 6298 section 2).
@@ -84,6 +85,12 @@ fn knock(w: &mut World, dialer: (HostId, SocketAddr), acceptor: (HostId, SocketA
     if w.host(to).power == Power::Off || is_blocked || !w.reaches(to, dialer.0) {
         return SynResult::Silence;
     }
+
+    let addr = if addr.port() == HTTP_PORT && w.host(to).forwards_http {
+        SocketAddr::from((Ipv4Addr::LOCALHOST, HTTP_PORT))
+    } else {
+        addr
+    };
     let listening = w
         .host(to)
         .listeners

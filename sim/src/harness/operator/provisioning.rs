@@ -1,0 +1,285 @@
+//! Gives each agent what it needs before it starts: a join token, or a token for its node.
+//!
+//! When an agent refuses to start, the operator follows the advice of its error message.
+
+use super::{Abandoned, FINISHES_WITHIN, Operator, POLL_INTERVAL, fail, has_started, node_name};
+use crate::harness::fault::Faults;
+use crate::harness::identities::{AGENT_TOKEN_DESCRIPTION, ISSUER_KEY, WEB_JWT};
+use crate::harness::run::current_plan;
+use crate::harness::script::{configure, note, until};
+use crate::plan::outsiders::is_remote;
+use crate::plan::{Feature, Plan};
+use crate::record::HostId;
+use crate::record::judgements::judged;
+use crate::world;
+use crate::world::runtime::{JoinHandle, KernelWait};
+use muster::api::identity::NewJoinToken;
+use muster::model::NodeRole;
+use serde_json::{Value, json};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+const PROGRESS: &str = "I5-secure-makes-progress";
+
+/// The time for one agent, before the operator turns to the next.
+const TURN: Duration = Duration::from_secs(3);
+const ROUND_INTERVAL: Duration = Duration::from_millis(100);
+
+thread_local! {
+    static INVENTORY: RefCell<Inventory> = RefCell::default();
+}
+
+/// A host with one disk and one node name. Each needs credentials of its own.
+type Installation = (HostId, u32, String);
+
+#[derive(Default)]
+struct Inventory {
+    provisioned: BTreeSet<Installation>,
+    /// Those whose agent has got through its startup.
+    started: BTreeSet<Installation>,
+    agent_tokens: BTreeMap<HostId, String>,
+    /// The unused join tokens that the first server has printed.
+    invitations: Vec<NewJoinToken>,
+    /// Whether the first server of a `-secure` cluster has created the CA.
+    is_founded: bool,
+    /// The hosts whose node name is still enrolled for a machine that is gone.
+    name_conflicts: BTreeSet<HostId>,
+    /// The hosts whose agents ask for a new join token.
+    turned_away: BTreeSet<HostId>,
+    /// The revocations in progress. Such an agent is admitted again only afterwards.
+    revoking: Vec<HostId>,
+}
+
+fn installation(host: HostId) -> Installation {
+    (host, world::with(|w| w.host(host).disk), node_name(host))
+}
+
+fn has_credentials(plan: &Plan) -> bool {
+    plan.has_built_in_ca() || plan.has(Feature::NodeTokens)
+}
+
+/// Whether the agent of `host` creates the CA when it starts.
+pub(crate) fn is_founder(host: HostId) -> bool {
+    let plan = current_plan();
+    plan.has(Feature::Secure)
+        && plan.servers[0] == host
+        && !INVENTORY.with_borrow(|inventory| inventory.is_founded)
+}
+
+pub(crate) fn agent_token(host: HostId) -> Option<String> {
+    INVENTORY.with_borrow(|inventory| inventory.agent_tokens.get(&host).cloned())
+}
+
+fn needs_node_token(plan: &Plan, host: HostId) -> bool {
+    plan.has(Feature::NodeTokens) && plan.clients.contains(&host) && !is_remote(host)
+}
+
+fn lacks_credentials(host: HostId) -> bool {
+    let plan = current_plan();
+    let needs_join_token = plan.has(Feature::Secure) && plan.agents().contains(&host);
+    if !needs_join_token && !needs_node_token(&plan, host) || is_founder(host) {
+        return false;
+    }
+
+    let installation = installation(host);
+    !INVENTORY.with_borrow(|inventory| inventory.provisioned.contains(&installation))
+}
+
+/// Holds back an agent's start until it has its credentials.
+pub(crate) async fn await_credentials(host: HostId) {
+    while lacks_credentials(host) {
+        KernelWait::after(POLL_INTERVAL).await;
+    }
+}
+
+/// Takes note of an agent's start, and of the join tokens that it has printed.
+pub(crate) fn note_start(host: HostId, invitations: &[NewJoinToken]) {
+    let installation = installation(host);
+    let has_founded = is_founder(host);
+
+    INVENTORY.with_borrow_mut(|inventory| {
+        inventory.is_founded |= has_founded;
+        inventory.provisioned.insert(installation.clone());
+        inventory.started.insert(installation);
+
+        if !invitations.is_empty() {
+            inventory.invitations = invitations.to_vec();
+        }
+    });
+}
+
+/// Reads the error with which an agent has refused to start.
+pub(crate) fn note_refusal(host: HostId, error: &str) {
+    let says = |phrases: &[&str]| phrases.iter().any(|phrase| error.contains(phrase));
+
+    INVENTORY.with_borrow_mut(|inventory| {
+        if says(&["is already enrolled"]) {
+            inventory.name_conflicts.insert(host);
+        } else if says(&["revoked", "already used", "expired at"]) {
+            inventory.turned_away.insert(host);
+        }
+    });
+}
+
+/// Whether the agent has started on its present disk, and has not been revoked since.
+pub(super) fn is_settled(host: HostId) -> bool {
+    let installation = installation(host);
+    INVENTORY.with_borrow(|inventory| inventory.started.contains(&installation))
+}
+
+pub(super) fn begin_revocation(host: HostId) {
+    let installation = installation(host);
+    INVENTORY.with_borrow_mut(|inventory| {
+        inventory.revoking.push(host);
+        inventory.started.remove(&installation);
+    });
+    set_revoked(host, true);
+}
+
+pub(super) fn end_revocation(host: HostId) {
+    INVENTORY.with_borrow_mut(|inventory| {
+        let place = inventory.revoking.iter().position(|it| *it == host);
+        inventory.revoking.remove(place.expect("it has begun"));
+    });
+}
+
+fn set_revoked(host: HostId, is_revoked: bool) {
+    world::with(|w| {
+        w.host(host).is_revoked = is_revoked;
+        w.note_impairments();
+    });
+}
+
+/// After the last fault: waits for the agents that still have to enroll.
+pub(super) async fn await_agents() {
+    let plan = current_plan();
+    if !has_credentials(&plan) {
+        return;
+    }
+
+    let is_pending =
+        |host: &HostId| !is_settled(*host) || world::with(|w| w.host(*host).is_revoked);
+    let pending = || plan.agents().into_iter().find(is_pending);
+    until(FINISHES_WITHIN, || pending().is_none()).await;
+
+    judged(PROGRESS, 1);
+    if let Some(host) = pending() {
+        let message = format!("{FINISHES_WITHIN:?} after the faults {host} has not been admitted");
+        fail(PROGRESS, message);
+    }
+}
+
+/// Provisions the agents for the rest of the run, if they need that.
+pub(crate) fn start(faults: &Faults) {
+    let plan = current_plan();
+    if !has_credentials(&plan) {
+        return;
+    }
+
+    for host in plan.agents() {
+        world::with(|w| w.host(host).forwards_http = plan.has(Feature::Secure));
+
+        let faults = faults.clone();
+        drop(JoinHandle::spawn_local(async move {
+            loop {
+                KernelWait::after(ROUND_INTERVAL).await;
+                // What is left undone is tried in the next round.
+                let _ = Operator::new(&faults, TURN).provision(host).await;
+            }
+        }));
+    }
+}
+
+impl Operator {
+    async fn provision(&mut self, host: HostId) -> Result<(), Abandoned> {
+        let (is_revoking, has_conflict, is_turned_away) = INVENTORY.with_borrow(|inventory| {
+            (
+                inventory.revoking.contains(&host),
+                inventory.name_conflicts.contains(&host),
+                inventory.turned_away.contains(&host),
+            )
+        });
+        if is_revoking || !self.plan.servers.iter().copied().any(has_started) {
+            return Ok(());
+        }
+
+        let installation = installation(host);
+        if has_conflict {
+            let line = format!("PUT operator/node/revoke/{}", installation.2);
+            self.insist(&line, &Value::Null).await?;
+            INVENTORY.with_borrow_mut(|inventory| inventory.name_conflicts.remove(&host));
+        } else if is_turned_away {
+            self.give_join_token(host).await?;
+            INVENTORY.with_borrow_mut(|inventory| inventory.turned_away.remove(&host));
+            set_revoked(host, false);
+        } else if lacks_credentials(host) {
+            if self.plan.has(Feature::Secure) {
+                self.give_join_token(host).await?;
+            } else {
+                self.give_node_token(host, &installation.2).await?;
+            }
+            INVENTORY.with_borrow_mut(|inventory| inventory.provisioned.insert(installation));
+        }
+        Ok(())
+    }
+
+    async fn give_join_token(&mut self, host: HostId) -> Result<(), Abandoned> {
+        let role = if self.plan.servers.contains(&host) {
+            NodeRole::Server
+        } else {
+            NodeRole::Client
+        };
+
+        let printed = INVENTORY.with_borrow_mut(|inventory| {
+            let place = inventory
+                .invitations
+                .iter()
+                .position(|it| it.role == role)?;
+            Some(inventory.invitations.remove(place))
+        });
+        let token = match printed {
+            Some(invitation) => json!(invitation.token.reveal()),
+            None => {
+                let body = json!({"Role": role});
+                self.insist("PUT operator/join-token", &body).await?["Token"].take()
+            }
+        };
+
+        note(format!("{host} gets a join token"));
+        configure(host, "join_token", token);
+        Ok(())
+    }
+
+    async fn give_node_token(&mut self, host: HostId, name: &str) -> Result<(), Abandoned> {
+        let token = if self.plan.has(Feature::Logins) {
+            self.log_in(name).await?
+        } else {
+            let body = json!({
+                "Description": AGENT_TOKEN_DESCRIPTION,
+                "NodeIdentities": [{"NodeName": name, "Datacenter": "dc1"}],
+            });
+            self.insist("PUT acl/token", &body).await?
+        };
+
+        let secret = token["SecretID"].as_str().unwrap_or_default().to_owned();
+        note(format!("{host} gets a token for its node"));
+        INVENTORY.with_borrow_mut(|inventory| inventory.agent_tokens.insert(host, secret));
+        Ok(())
+    }
+
+    /// Logs in by an auth method that binds the identity of one node.
+    async fn log_in(&mut self, node: &str) -> Result<Value, Abandoned> {
+        // An earlier attempt may have created a method without its rule.
+        let name = format!("{node}-{}", self.rng.bits());
+        let config = json!({"JWTValidationPubKeys": [ISSUER_KEY], "ClaimMappings": {"sub": "sub"}});
+
+        let method = json!({"Name": name, "Type": "jwt", "Config": config});
+        self.insist("PUT acl/auth-method", &method).await?;
+        let rule = json!({"AuthMethod": name, "BindType": "node", "BindName": node});
+        self.insist("PUT acl/binding-rule", &rule).await?;
+
+        let login = json!({"AuthMethod": name, "BearerToken": WEB_JWT, "Meta": {"sub": "web"}});
+        self.insist("POST acl/login", &login).await
+    }
+}

@@ -1,0 +1,181 @@
+//! Replacing a lost server, and recovering from a lost majority, as in `docs/operations.md`.
+//!
+//! Both begin by destroying disks. They wait for a moment at which that loses no acknowledged write, so that no
+//! invariant needs an excuse afterwards.
+
+use super::{Abandoned, LOGBOOK, Operator, has_started, items, node_name};
+use crate::harness::fault::{ActiveFault, damage};
+use crate::harness::script::{configure, note};
+use crate::record::observation::Installed;
+use crate::record::{Crash, Fault, FaultTarget, HostId, Records};
+use crate::world;
+use crate::world::runtime::KernelWait;
+use muster::model::{Index, NodeId};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+const RAFT_DIRECTORY: &str = "data/raft";
+const RPC_PORT: u16 = 8300;
+
+impl Operator {
+    pub(super) async fn replace_server(&mut self, host: HostId) -> Result<(), Abandoned> {
+        self.wait_for("a whole cluster", || self.may_destroy_disks())
+            .await?;
+
+        let loss = self.destroy(host);
+        self.start_new_server(loss).await;
+        self.seat_new_servers().await
+    }
+
+    pub(super) async fn recover_by_peers(&mut self) -> Result<(), Abandoned> {
+        let is_possible = || self.may_destroy_disks() && !self.complete_servers().is_empty();
+        self.wait_for("a server with every committed entry", is_possible)
+            .await?;
+
+        let mut survivors = self.complete_servers();
+        let minority = self.plan.servers.len() as u64 / 2;
+        survivors.truncate(self.rng.within(1..minority + 1) as usize);
+
+        let mut lost = self.plan.servers.clone();
+        lost.retain(|host| !survivors.contains(host));
+        let losses: Vec<ActiveFault> = lost.into_iter().map(|host| self.destroy(host)).collect();
+        self.restart_with_peers_file(&survivors);
+
+        for loss in losses {
+            self.start_new_server(loss).await;
+        }
+        self.seat_new_servers().await
+    }
+
+    /// Waits until the servers that run are the voters, and prunes the lost ones.
+    pub(super) async fn seat_new_servers(&mut self) -> Result<(), Abandoned> {
+        let servers = self.plan.servers.clone();
+        let are_seated = |configuration: &Value| {
+            let voters = items(&configuration["Servers"]).filter(|it| it["Voter"] == true);
+            let ids: BTreeSet<&str> = voters.filter_map(|it| it["ID"].as_str()).collect();
+
+            let votes =
+                |host: &HostId| node_id(*host).is_some_and(|id| ids.contains(&*id.to_string()));
+            ids.len() == servers.len() && servers.iter().all(votes)
+        };
+
+        self.insist_on("GET operator/raft/configuration", &Value::Null, are_seated)
+            .await?;
+        self.prune_members().await.map(drop)
+    }
+
+    /// Whether every server votes with its present disk, and a new one could be given the right gossip key.
+    fn may_destroy_disks(&self) -> bool {
+        let present: Option<BTreeSet<NodeId>> =
+            self.plan.servers.iter().copied().map(node_id).collect();
+
+        let are_voters = seen().with(|record| {
+            let pending = record.voter_changes.keys().next_back();
+            record.voters.last_key_value().is_some_and(|(index, sets)| {
+                pending < Some(index) && sets.len() == 1 && sets.first() == present.as_ref()
+            })
+        });
+        are_voters && !LOGBOOK.with_borrow(|log| log.has_open_key_rotation)
+    }
+
+    /// The running servers whose logs end with the last entry that was applied anywhere.
+    fn complete_servers(&self) -> Vec<HostId> {
+        let last = last_applied();
+        let can_write = |host| {
+            let disk = world::with(|w| w.host(host).disk_state.free_bytes());
+            disk > 1 << 20
+        };
+
+        let mut servers = self.plan.servers.clone();
+        servers.retain(|it| has_started(*it) && can_write(*it) && damage::log_ends_at(*it, last));
+        servers
+    }
+
+    /// Powers a server off, and gives its host the empty disk and the configuration of a new one.
+    fn destroy(&mut self, host: HostId) -> ActiveFault {
+        let loss = self
+            .faults
+            .inject(&Fault::Wipe(FaultTarget::At(host)), Some(host));
+
+        configure(host, "bootstrap_expect", json!(0));
+        if self.rng.chance(500_000) {
+            let disk = world::with(|w| w.host(host).disk);
+            configure(host, "node_name", json!(format!("{host}-new-{disk}")));
+        }
+        note(format!("{host} is set up as {}", node_name(host)));
+        loss
+    }
+
+    async fn start_new_server(&mut self, loss: ActiveFault) {
+        let delay = self.rng.millis(0..4_000);
+        KernelWait::after(delay.min(self.time_left())).await;
+        self.faults.heal(loss);
+    }
+
+    fn restart_with_peers_file(&self, survivors: &[HostId]) {
+        let id = |host: HostId| node_id(host).expect("it is a voter");
+        let peer =
+            |host: &HostId| json!({"id": id(*host).to_string(), "address": host.addr(RPC_PORT)});
+        let peers = Value::from_iter(survivors.iter().map(peer)).to_string();
+        note(format!("peers.json is {peers}"));
+
+        for &host in survivors {
+            let stop = Fault::Crash(FaultTarget::At(host), Crash::Process);
+            let stopped = self.faults.inject(&stop, None);
+
+            world::with(|w| {
+                // The operator's own writes meet no injected error.
+                let disk = &mut w.host(host).disk_state;
+                let hardware = std::mem::take(&mut disk.hardware);
+                let written = disk.put(RAFT_DIRECTORY, "peers.json", peers.as_bytes());
+                disk.hardware = hardware;
+                written.expect("a healthy disk with free space");
+            });
+            record_recovery(host, survivors.iter().copied().map(id).collect());
+            self.faults.heal(stopped);
+        }
+    }
+}
+
+/// A recovery turns the log into a snapshot and changes the voters, without an entry that an observer would see.
+fn record_recovery(server: HostId, voters: BTreeSet<NodeId>) {
+    let (term, index) = last_applied();
+    let id = node_id(server).expect("it is a voter");
+    let (at, disk, process) =
+        world::with(|w| (w.now(), w.host(server).disk, w.host(server).process));
+
+    let audited = Records::default();
+    world::with(|w| w.raft_audit.processes.push(audited.clone()));
+
+    for records in [seen(), audited] {
+        records.with(|record| {
+            record.identities.insert((server, disk), id);
+            record.voters.insert(index + 1, vec![voters.clone()]);
+            record.installed.push(Installed {
+                at,
+                server,
+                process,
+                index,
+                term,
+                state: None,
+            });
+        });
+    }
+}
+
+fn seen() -> Records {
+    world::with(|w| w.seen.clone())
+}
+
+/// The ID of the server on the host's present disk, once it has started there.
+fn node_id(host: HostId) -> Option<NodeId> {
+    let disk = world::with(|w| w.host(host).disk);
+    seen().with(|record| record.identities.get(&(host, disk)).copied())
+}
+
+fn last_applied() -> (u64, Index) {
+    seen().with(|record| {
+        let positions = record.applied.iter().map(|it| (it.term, it.index));
+        positions.max().unwrap_or_default()
+    })
+}

@@ -1,0 +1,115 @@
+//! Features and runbooks must take effect, and generated plans must draw each of them.
+
+use crate::harness::run::ViewOptions;
+use crate::plan::{Feature, Plan};
+use crate::record::{Fault, Runbook};
+use crate::scenarios::{Scenario, lookup, simulate};
+use std::collections::BTreeSet;
+
+const HEAD: &str = "scenario chaos\nservers n1,n2,n3\nclients n11\nusers n101\n";
+
+fn parse(lines: &str) -> Result<Plan, String> {
+    Plan::parse(&format!("{HEAD}{lines}"), lookup).map_err(|(_, message)| message)
+}
+
+/// Runs a plan that must pass, and returns its journal.
+fn journal_of(lines: &str) -> String {
+    let options = ViewOptions {
+        requests: true,
+        ..ViewOptions::default()
+    };
+    let report = simulate(parse(lines).unwrap(), options);
+    assert_eq!(report.violations, []);
+
+    let texts = report.footprint.journal.iter().map(|it| &*it.text);
+    texts.collect::<Vec<_>>().join("\n")
+}
+
+#[test]
+fn generated_plans_have_every_feature_and_runbook_and_the_manual_too() {
+    let scenario = Scenario::find("operator").unwrap();
+    let mut used = BTreeSet::new();
+
+    for plan in (0..200).map(|seed| scenario.plan(seed)) {
+        used.extend(plan.features.iter().map(Feature::word));
+        for scheduled in &plan.scheduled_faults {
+            if let Fault::Runbook(runbook) = scheduled.fault {
+                used.insert(runbook.word());
+            }
+        }
+    }
+
+    let page = include_str!("../../../docs/plans.md");
+    for word in [Feature::WORDS, Runbook::WORDS].concat() {
+        assert!(used.contains(word), "no plan has {word}");
+        assert!(
+            page.contains(&format!("`{word}")),
+            "the manual lacks {word}"
+        );
+    }
+}
+
+#[test]
+fn the_former_name_of_features_is_still_read() {
+    let plan = parse("protection tls,acls\nstorm 1s").unwrap();
+    assert_eq!(plan.features, [Feature::Tls, Feature::Acls]);
+}
+
+#[test]
+fn a_runbook_without_its_feature_is_refused() {
+    for (runbook, needs) in [
+        ("rotate-key", "gossip-key"),
+        ("rotate-ca", "auto-encrypt"),
+        ("revoke n11", "secure"),
+        ("upgrade", "`older`"),
+        ("migrate", "the feature migration"),
+        ("replace-server n11", "servers"),
+    ] {
+        let error = parse(&format!("storm 5s\nfault 1s for 1s runbook {runbook}")).unwrap_err();
+        assert!(error.contains(needs), "{runbook}: {error}");
+    }
+}
+
+#[test]
+fn an_abandoned_runbook_is_finished_after_the_faults() {
+    let journal = journal_of(
+        "features secure
+         storm 10s
+         fault 5s for 4s isolate n11
+         fault 6s for 2s runbook rotate-ca",
+    );
+
+    let abandoned = journal.find("abandons rotate-ca").expect(&journal);
+    let finished = journal.find("has finished rotate-ca").expect(&journal);
+    assert!(abandoned < finished, "{journal}");
+}
+
+#[test]
+fn a_recovery_by_peers_keeps_an_acknowledged_write() {
+    let journal = journal_of(
+        "storm 20s
+         fault 5s for 10s runbook recover-by-peers
+         program 1 on n101 user 5s patience
+           at 3s n11 put w/0
+           at 19s n11 get w/0",
+    );
+
+    assert!(journal.contains("peers.json is ["), "{journal}");
+    assert!(journal.contains("GET /v1/kv/w/0: 200"), "{journal}");
+}
+
+#[test]
+fn servers_go_back_to_the_previous_release_only_until_the_upgrade_is_finalized() {
+    let journal = journal_of(
+        "older n2
+         storm 40s
+         fault 3s for 8s runbook upgrade
+         fault 12s for 8s runbook rollback
+         fault 21s for 12s runbook finalize
+         fault 34s for 5s runbook rollback",
+    );
+
+    assert_eq!(journal.matches("n2 gets the new release").count(), 2);
+    assert_eq!(journal.matches("n2 gets the previous release").count(), 1);
+    assert!(journal.contains("has finished finalize"), "{journal}");
+}
