@@ -1,6 +1,8 @@
 //! A plan as text: one statement a line. `docs/plans.md` describes it.
 
-use super::{FaultProfile, Plan, Program, ScheduledFault, Step, agent_config, rules};
+use super::{
+    FaultProfile, Plan, Program, ScenarioOverrides, ScheduledFault, Step, agent_config, rules,
+};
 use crate::plan::planted::Planted;
 use crate::plan::rare;
 use crate::record::PlanSyntax;
@@ -9,6 +11,9 @@ use std::fmt;
 use std::io::Read;
 use std::path::Path;
 use std::sync::Arc;
+
+/// The scenarios that had a script in a release. Their plans of that time name no nodes.
+const FORMER_SCRIPTS: [&str; 1] = ["new-keys"];
 
 /// Far larger than the plan of any run.
 const MAX_BYTES: u64 = 64 << 20;
@@ -156,6 +161,13 @@ impl Plan {
             plan.statement(profile, word, rest.trim())
                 .map_err(|rule| (number, rule))?;
         }
+
+        if let Some(profile) = profile
+            && FORMER_SCRIPTS.contains(&scenario)
+            && plan.agents().is_empty()
+        {
+            return Ok(plan.with_generated_script(profile));
+        }
         if profile.is_some() && (plan.servers.is_empty() || plan.users.is_empty()) {
             return Err((
                 first,
@@ -174,6 +186,26 @@ impl Plan {
             .iter_mut()
             .for_each(|program| program.steps.sort_by_key(|step| step.at));
         Ok(plan)
+    }
+
+    /// Generates what a script used to decide: the nodes, the faults and the programs.
+    fn with_generated_script(self, profile: &FaultProfile) -> Plan {
+        let overrides = &ScenarioOverrides::NONE;
+        let mut generated = Plan::generate(self.scenario, self.seed, Some(profile), overrides);
+
+        generated.features.extend(self.features);
+        generated.features.sort_unstable();
+        generated.features.dedup();
+        generated.settings.extend(self.settings);
+
+        Plan {
+            notes: self.notes,
+            planted: self.planted,
+            breaks: self.breaks,
+            latency: self.latency,
+            rare: self.rare,
+            ..generated
+        }
     }
 
     fn statement(

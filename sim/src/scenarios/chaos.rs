@@ -70,6 +70,18 @@ pub const OPERATOR: FaultProfile = FaultProfile {
     ..PROFILE
 };
 
+/// Rotations of the gossip key, under the faults that make an agent miss or forget a key.
+pub const NEW_KEYS: FaultProfile = FaultProfile {
+    kinds: &[&[
+        FaultKind::PowerLoss,
+        FaultKind::ProcessCrash,
+        FaultKind::Partition,
+    ]],
+    runbooks: &[FaultKind::KeyRotation],
+    runbook_ppm: 1_000_000,
+    ..OPERATOR
+};
+
 /// The simulator's benchmark: three servers under a steady load, without faults.
 pub const STEADY: FaultProfile = FaultProfile {
     kinds: &[],

@@ -25,7 +25,6 @@ pub mod networks;
 pub mod outage;
 pub mod promise;
 pub mod proxy;
-pub mod rotation;
 pub mod secure;
 pub mod servers;
 pub mod services;
@@ -112,6 +111,8 @@ pub const ALL: &[Scenario] = &[
     with_profile("rolling-upgrade", &chaos::OPERATOR, |plan| Box::pin(chaos::chaos(plan)))
         .with_overrides(ScenarioOverrides::only(&[FaultKind::Upgrade, FaultKind::Partition, FaultKind::PowerLoss, FaultKind::Trap]))
         .about("agents of the previous release are upgraded, rolled back and finalized, under partitions and power losses"),
+    with_profile("new-keys", &chaos::NEW_KEYS, |plan| Box::pin(chaos::chaos(plan)))
+        .about("gossip keys are rotated while agents crash and are partitioned: the pool must not split"),
     with_profile("rotations", &chaos::OPERATOR, |plan| Box::pin(chaos::chaos(plan)))
         .with_overrides(ScenarioOverrides::only(&[
             FaultKind::KeyRotation, FaultKind::CaRotation, FaultKind::Revocation, FaultKind::Partition, FaultKind::PowerLoss,
@@ -175,8 +176,6 @@ pub const ALL: &[Scenario] = &[
         .about("agents return with empty disks at new addresses, and the names of partitioned agents are claimed by others"),
     with_script("moves", |_| Box::pin(joining::moves()))
         .about("data directories move to other addresses or are copied, and an agent joins the wrong datacenter"),
-    with_script("new-keys", |_| Box::pin(rotation::new_keys()))
-        .about("gossip keys are rotated while agents crash and are partitioned: the pool must not split"),
     with_script("migrate", |_| Box::pin(migrate::migrate()))
         .about("a live migration from a second cluster, under crashes, power loss and partitions"),
     with_script("round-trip", |_| Box::pin(everything::round_trip()))
@@ -327,7 +326,8 @@ impl Scenario {
         };
 
         // A planted fault is found sooner without the features that it does not need.
-        let is_basic = self.name != "operator";
+        let is_about_runbooks = |it: &FaultProfile| it.runbook_ppm >= chaos::OPERATOR.runbook_ppm;
+        let is_basic = !self.profile.is_some_and(is_about_runbooks);
         let overrides = ScenarioOverrides {
             is_basic,
             ..self.overrides

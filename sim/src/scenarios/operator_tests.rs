@@ -113,3 +113,14 @@ fn servers_go_back_to_the_previous_release_only_until_the_upgrade_is_finalized()
     assert_eq!(journal.matches("n2 gets the previous release").count(), 1);
     assert!(journal.contains("has finished finalize"), "{journal}");
 }
+
+#[test]
+fn a_plan_of_a_former_script_gets_its_nodes_from_its_seed() {
+    let text = "scenario new-keys\nseed 4200\nprotection acls\nset raft_trailing_logs 8";
+    let plan = Plan::parse(text, lookup).unwrap();
+
+    let generated = Scenario::find("new-keys").unwrap().plan(4200);
+    assert_eq!(plan.scheduled_faults, generated.scheduled_faults);
+    assert!(plan.has(Feature::GossipKey) && plan.has(Feature::Acls));
+    assert_eq!(plan.settings["raft_trailing_logs"], 8);
+}

@@ -122,7 +122,8 @@ pub const ALL: &[Planted] = &[
         .about("a write that its agent abandoned is applied after a newer one"),
     planted("taken-name", "replaced", &["J3-living-keep-their-names"], 100)
         .about("an agent that gossip rejected takes a member's name in the catalog"),
-    planted("unsynced-keyring", "new-keys", &["G8-new-keys-part-nobody"], 100).about("the keyring's directory is not synced"),
+    planted("unsynced-keyring", "new-keys", &["E1-runbook-finishes", "G7-membership-converges"], 100)
+        .about("the keyring's directory is not synced"),
     planted("early-bridge-removal", "migrate", &["V1-instances-stay"], 20)
         .about("a moving host's services are kept only until its old agent is gone"),
     planted("switch-without-fence", "migrate", &["V4-fence-loses-nothing", "K1-linearizable"], 20)
