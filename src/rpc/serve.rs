@@ -277,7 +277,7 @@ async fn converse<R: Runtime, H: Handler, S: AsyncRead + AsyncWrite + Unpin>(
     tracing::debug!(%peer, %why, "rpc: connection ended");
 }
 
-type AgentFrames<S> = FrameStream<MaybeTls<PeekedStream<S>>>;
+pub(super) type AgentFrames<S> = FrameStream<MaybeTls<PeekedStream<S>>>;
 
 /// A connection after its handshakes, with its reserved slot if it needed one.
 enum AcceptedPeer<S> {

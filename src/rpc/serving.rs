@@ -4,7 +4,7 @@ use super::backpressure::ReplyGate;
 use super::counters::{Counters, count};
 use super::frame::{Frame, FrameKind};
 use super::guard::{ClusterGuard, PeerCredentials};
-use super::wire::FrameStream;
+use super::serve::AgentFrames;
 use super::{Method, RpcLimits, ServerStatus};
 use crate::model::Instant;
 use crate::model::simulation::is_at_bound;
@@ -35,12 +35,18 @@ const FREE_WAIT_BYTES: usize = 1 << 10;
 /// The keepalive interval. A client's timeouts may be shorter than this server's.
 const MAX_SIGN_INTERVAL: Duration = Duration::from_millis(333);
 
+/// How long a TLS record may stay incomplete. The largest takes a second at the minimum rate.
+///
+/// TLS cannot check a record's length until that many bytes have arrived. If the length is corrupt, the requests
+/// behind it are swallowed, while our keepalives tell the client to go on waiting.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// A request's ID and result.
 type ServedOutcome = (u64, Result<Bytes, String>);
 
 /// A connection after its hello. `B` starts the handler of a request.
 pub(super) struct Serving<'a, R: Runtime, S, B, F> {
-    wire: FrameStream<S>,
+    wire: AgentFrames<S>,
     begin: B,
     limits: &'a RpcLimits,
     counters: &'a Counters,
@@ -60,6 +66,9 @@ pub(super) struct Serving<'a, R: Runtime, S, B, F> {
     spoke: Instant,
     heard: Instant,
     swept: Instant,
+    /// The bytes of TLS records when the last plaintext was read, and since when there have been more.
+    decrypted: u64,
+    mid_record: Option<Instant>,
     /// Since when the stream has accepted none of the queued bytes.
     blocked: Option<Instant>,
     clock: Pin<Box<R::Sleep>>,
@@ -90,7 +99,7 @@ where
     F: Future<Output = ServedOutcome>,
 {
     pub(super) fn new(
-        wire: FrameStream<S>,
+        wire: AgentFrames<S>,
         begin: B,
         limits: &'a RpcLimits,
         counters: &'a Counters,
@@ -100,6 +109,8 @@ where
         let now = R::now();
         let armed = now + limits.idle * 2;
         Serving {
+            decrypted: wire.stream().ciphertext_bytes(),
+            mid_record: None,
             wire,
             begin,
             limits,
@@ -287,14 +298,23 @@ where
         if !self.has_room() {
             return Ok(false);
         }
-        match self.wire.poll_read(cx) {
+
+        let polled = self.wire.poll_read(cx);
+        let received = self.wire.stream().ciphertext_bytes();
+        match polled {
             Poll::Ready(Ok(())) => {
                 self.heard = R::now();
+                (self.decrypted, self.mid_record) = (received, None);
                 self.begin_requests()?;
                 Ok(true)
             }
             Poll::Ready(Err(e)) => Err(e.to_string()),
-            Poll::Pending => Ok(false),
+            Poll::Pending => {
+                if received > self.decrypted {
+                    self.mid_record.get_or_insert_with(R::now);
+                }
+                Ok(false)
+            }
         }
     }
 
@@ -455,6 +475,13 @@ where
         }
         if self.has_room() {
             self.wire.check_rate(now)?;
+
+            let is_overdue = |since| now.since(since) >= RECORD_TIMEOUT;
+            if self.mid_record.is_some_and(is_overdue) {
+                return Err(format!(
+                    "a TLS record is incomplete after {RECORD_TIMEOUT:?}"
+                ));
+            }
         }
         self.drop_expired(now);
         self.push(&Frame::plain(FrameKind::Alive, 0, Bytes::new()));

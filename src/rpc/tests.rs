@@ -5,11 +5,14 @@ use super::wire::FrameStream;
 use super::{
     CallError, Caller, Counters, Handler, Hello, Method, PeerRole, RpcLimits, RpcPool, serve, suite,
 };
+use crate::config::{TlsFiles, TlsSettings};
 use crate::model::{Datacenter, NodeName};
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{Runtime, TcpListener, own_wakes_let_others_run};
+use crate::tls::{AgentTls, MaybeTls, ReadFiles, TlsSetup};
 use bytes::Bytes;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -253,4 +256,72 @@ async fn a_handler_that_wakes_itself_keeps_its_thread() {
             .unwrap(),
         "false"
     );
+}
+
+/// Never replies, like a blocking query.
+#[derive(Clone)]
+struct Waiting;
+
+impl Handler for Waiting {
+    async fn handle(&self, _: Caller, _: Method, _: Bytes) -> Result<Bytes, String> {
+        std::future::pending().await
+    }
+}
+
+fn tls_of_a_server() -> Arc<AgentTls> {
+    let agents = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/tls/agents");
+    let rpc = TlsFiles {
+        ca_file: Some(agents.join("authority.pem")),
+        identity: Some((agents.join("server.pem"), agents.join("server.pem"))),
+        ..TlsFiles::default()
+    };
+    let settings = TlsSettings {
+        rpc,
+        verify_outgoing: true,
+        ..TlsSettings::default()
+    };
+
+    let read = |path: &Path| Ok(vec![(path.to_owned(), std::fs::read(path)?)]);
+    let setup = TlsSetup::load::<Tokio>(&settings, false, &read as &ReadFiles).unwrap();
+    Arc::new(AgentTls::new(setup))
+}
+
+#[tokio::test]
+async fn a_tls_record_that_stays_incomplete_ends_the_keepalives_and_the_connection() {
+    let listener = Tokio::tcp_listen(SocketAddr::new(HOST, 0)).await.unwrap();
+    let addr = TcpListener::local_addr(&listener).unwrap();
+    let tls = tls_of_a_server();
+    let _server = Tokio::spawn(serve::<Tokio, _>(
+        listener,
+        hello(),
+        Waiting,
+        (RpcLimits::default(), tls.clone()),
+        Arc::default(),
+    ));
+
+    let socket = tokio::net::TcpStream::connect(addr).await.unwrap();
+    let stream = tls.call(socket, HOST, "dc1").await.unwrap();
+    let mut wire = FrameStream::new(stream, 1 << 20);
+    let greeting = Frame::plain(FrameKind::Hello, 0, hello().encode());
+    wire.send(&greeting).await.unwrap();
+
+    let request = Frame {
+        method: Method(1),
+        patience: 600_000,
+        ..Frame::plain(FrameKind::Request, 1, Bytes::new())
+    };
+    wire.send(&request).await.unwrap();
+    while wire.receive().await.unwrap().kind != FrameKind::Alive {}
+
+    // A record of application data, whose length has gained a bit.
+    let MaybeTls::Tls(stream) = wire.stream() else {
+        panic!("the connection has no TLS");
+    };
+    let record = [0x17, 0x03, 0x03, 0x20, 0x02, 0xaa, 0xbb];
+    assert_eq!(stream.get_ref().0.try_write(&record).unwrap(), record.len());
+
+    let closed = async { while wire.receive().await.is_ok() {} };
+    crate::runtime::timeout::<Tokio, _>(Duration::from_secs(60), closed)
+        .await
+        .expect("the server closes");
 }

@@ -32,6 +32,16 @@ impl<S> MaybeTls<S> {
     }
 }
 
+impl<S> MaybeTls<PeekedStream<S>> {
+    /// The bytes of TLS records that have been read so far, including those of an incomplete one.
+    pub(crate) fn ciphertext_bytes(&self) -> u64 {
+        match self {
+            MaybeTls::Plain(_) => 0,
+            MaybeTls::Tls(stream) => stream.get_ref().0.received,
+        }
+    }
+}
+
 /// How many bytes identify a client's protocol.
 const PEEKED: usize = 2;
 
@@ -47,6 +57,8 @@ pub struct PeekedStream<S> {
     /// The unread part of `ahead` runs from here to `seen`.
     read: usize,
     seen: usize,
+    /// The bytes that were read after those.
+    received: u64,
 }
 
 impl<S> PeekedStream<S> {
@@ -57,6 +69,7 @@ impl<S> PeekedStream<S> {
             ahead: [0; PEEKED],
             read: 0,
             seen: 0,
+            received: 0,
         }
     }
 }
@@ -90,7 +103,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for PeekedStream<S> {
             self.read += count;
             return Poll::Ready(Ok(()));
         }
-        Pin::new(&mut self.stream).poll_read(cx, buf)
+
+        let before = buf.filled().len();
+        ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
+        self.received += (buf.filled().len() - before) as u64;
+        Poll::Ready(Ok(()))
     }
 }
 
