@@ -10,7 +10,7 @@ use crate::runtime::Incidents;
 use crate::runtime::{Runtime, timeout, watch};
 use crate::tls::AgentTls;
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -240,6 +240,15 @@ impl<R: Runtime> RpcPool<R> {
     /// Whether `peer` is connected and has reported that it has no leader.
     pub fn is_cut_off(&self, peer: SocketAddr) -> bool {
         self.condition(peer).is_cut_off
+    }
+
+    /// All peers for which [`is_cut_off`](RpcPool::is_cut_off) holds.
+    pub(crate) fn cut_off_peers(&self) -> BTreeSet<SocketAddr> {
+        let connections = self.shared.connections.lock().expect("no panic while held");
+        let cut_off = connections
+            .iter()
+            .filter(|(_, (_, queue))| queue.peer().is_cut_off);
+        cut_off.map(|(peer, _)| *peer).collect()
     }
 
     /// Signals when a peer reports that it has lost or regained its leader.

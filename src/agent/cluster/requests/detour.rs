@@ -4,6 +4,8 @@
 //! leader, switches to it, and moves its blocking queries there. The isolated server searches too, and forwards
 //! requests through the one it finds (the *detour*), because a client agent may reach no other. While no server has a
 //! leader, nothing moves.
+//!
+//! A server that hears its leader but cannot connect to it, as behind a one-way firewall, does the same.
 
 use super::{AttemptEnd, Router};
 use crate::agent::wire::{self, AgentResponse};
@@ -114,14 +116,11 @@ impl<R: Runtime> Router<R> {
                         .inspect(|in_use| self.rpc_pool.abandon_dial(*in_use));
                 }
                 let is_stranded = found.is_none() && !cut_off.is_empty();
-                publish(
-                    &self.detours.abandoned,
-                    if found.is_some() {
-                        cut_off
-                    } else {
-                        BTreeSet::new()
-                    },
-                );
+
+                // A server that is leaving is no longer alive, but may still hold blocking queries.
+                let abandoned = found.map(|_| self.rpc_pool.cut_off_peers());
+                publish(&self.detours.abandoned, abandoned.unwrap_or_default());
+
                 sleep::<R>(SEARCH_INTERVAL).await;
                 // A closed connection loses its status, which says nothing about the server.
                 if !is_stranded
@@ -141,8 +140,11 @@ impl<R: Runtime> Router<R> {
     /// On a server: announces whether it has lost its leader, and maintains a detour meanwhile.
     pub(crate) async fn keep_detour(&self, raft: &Raft<R>, status: &watch::Sender<ServerStatus>) {
         let mut cut_off = raft.watch_cut_off();
+        let mut cannot_dial = false;
+
         loop {
-            let is_cut_off = *cut_off.borrow_and_update();
+            let has_lost_leader = *cut_off.borrow_and_update();
+            let is_cut_off = has_lost_leader || cannot_dial;
             let new = if is_cut_off {
                 ServerStatus::CutOff
             } else {
@@ -155,10 +157,42 @@ impl<R: Runtime> Router<R> {
             publish(&self.detours.via, None);
             tokio::select! {
                 biased;
-                _ = cut_off.changed() => {}
+                _ = cut_off.changed() => cannot_dial = false,
                 () = self.search_for_detours(raft), if is_cut_off => {}
+                () = self.dialing_changes(raft, cannot_dial), if !has_lost_leader => cannot_dial = !cannot_dial,
             }
         }
+    }
+
+    /// Completes when [`cannot_dial_leader`](Router::cannot_dial_leader) differs from what is `known`.
+    async fn dialing_changes(&self, raft: &Raft<R>, known: bool) {
+        loop {
+            if !known {
+                self.detours.search_due.notified().await;
+            }
+            if self.cannot_dial_leader(raft).await != known {
+                return;
+            }
+        }
+    }
+
+    /// Whether a dial to the leader fails, although its heartbeats go on afterwards.
+    async fn cannot_dial_leader(&self, raft: &Raft<R>) -> bool {
+        let Some(leader) = self.known_leader(raft).filter(|it| it.id != raft.id()) else {
+            return false;
+        };
+        let addr = self.address_of(leader.id).unwrap_or(leader.addr);
+        if self.rpc_pool.is_connected(addr) {
+            return false;
+        }
+
+        let (request, limit) = (wire::encode_peers_request(), self.rpc_pool.limits().dial);
+        let _ = self.rpc_pool.call(addr, wire::AGENT, request, limit).await;
+        sleep::<R>(SEARCH_INTERVAL).await;
+
+        let is_same = self.known_leader(raft).is_some_and(|it| it.id == leader.id);
+        let is_heard = raft.leader_silence().is_some_and(|it| it < SEARCH_INTERVAL);
+        is_same && is_heard && !self.rpc_pool.is_connected(addr)
     }
 
     async fn search_for_detours(&self, raft: &Raft<R>) {

@@ -36,24 +36,21 @@ impl<R: Runtime> Router<R> {
         if leadership.is_us() {
             return Ok(RouteTarget::Here(raft));
         }
-        // A write sent to an unresponsive leader would have an unknown outcome.
-        match (relay, self.known_leader(raft)) {
-            (Some(Relay::Server), _) => Err(Refusal::NotLeader(leadership.leader)),
-            (_, Some(leader)) => {
-                let addr = self.address_of(leader.id).unwrap_or(leader.addr);
-                Ok(RouteTarget::There {
-                    addr,
-                    relay: Relay::Server,
-                })
-            }
-            _ => Ok(self
-                .detours
-                .via()
-                .map_or(RouteTarget::Nobody, |addr| RouteTarget::There {
-                    addr,
-                    relay: Relay::Client,
-                })),
+        if relay == Some(Relay::Server) {
+            return Err(Refusal::NotLeader(leadership.leader));
         }
+
+        // A write sent to an unresponsive leader would have an unknown outcome.
+        let leader = self.known_leader(raft);
+        let leader = leader.map(|it| self.address_of(it.id).unwrap_or(it.addr));
+
+        let (addr, relay) = match (leader, self.detours.via()) {
+            (Some(leader), None) => (leader, Relay::Server),
+            (Some(leader), _) if self.rpc_pool.is_connected(leader) => (leader, Relay::Server),
+            (_, Some(via)) => (via, Relay::Client),
+            (None, None) => return Ok(RouteTarget::Nobody),
+        };
+        Ok(RouteTarget::There { addr, relay })
     }
 
     /// The route for a request that any server can execute: this one, or a client agent's current server. If all
@@ -90,7 +87,7 @@ impl<R: Runtime> Router<R> {
 
     /// The server's address according to gossip. It may have restarted with another address than the Raft configuration
     /// has.
-    fn address_of(&self, id: NodeId) -> Option<SocketAddr> {
+    pub(super) fn address_of(&self, id: NodeId) -> Option<SocketAddr> {
         self.directory().find(id).map(|server| server.addr)
     }
 
