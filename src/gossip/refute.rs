@@ -24,10 +24,7 @@ impl Gossip {
         }
         if claim.incarnation >= self.table.own().incarnation {
             match claim.kind {
-                ClaimKind::Suspect | ClaimKind::Failed => {
-                    self.awareness.worsen(1);
-                    self.repeat_own_suspicions(now);
-                }
+                ClaimKind::Suspect | ClaimKind::Failed => self.awareness.worsen(1),
                 ClaimKind::Leaving | ClaimKind::Left | ClaimKind::Pruned => {}
             }
             self.refute(now, claim.incarnation);
@@ -86,6 +83,7 @@ impl Gossip {
     /// Broadcasts an alive message with an incarnation above `incarnation`.
     pub(super) fn refute(&mut self, now: Instant, incarnation: u64) {
         self.stats.refutations += 1;
+        self.repeat_own_suspicions(now);
         self.speak(now, incarnation, self.table.own().profile.clone());
     }
 

@@ -61,14 +61,16 @@ pub(super) fn word_of_a_suspect(seed: u64) -> Result<(), String> {
 
 pub(super) fn unheard_suspicions(seed: u64) -> Result<(), String> {
     // A suspicion that nobody confirms lasts 24 s.
-    for seconds in 20..25 {
+    let lengths = (20..25).flat_map(|seconds| [(seconds, ABSENT, 2), (seconds, 2, ABSENT)]);
+
+    for (seconds, joiner, contact) in lengths {
         let mut world = GossipWorld::formed(seed, 6);
         world.link.groups[ABSENT] = 1;
         world.run_for(seconds * SECOND);
 
         world.link.groups[ABSENT] = 0;
-        let addrs = vec![addr_of(2)];
-        world.input(ABSENT, GossipInput::Join { ticket: 1, addrs });
+        let addrs = vec![addr_of(contact)];
+        world.input(joiner, GossipInput::Join { ticket: 1, addrs });
         world.run_for(30 * SECOND);
 
         let false_death = world.noticed.iter().find(|noticed| {
