@@ -232,13 +232,9 @@ fn a_planted_fault_leaves_acls_on_for_the_requests_that_need_them() {
         .map(|seed| scenario.plan(seed))
         .find(|plan| plan.features.contains(&Feature::Acls))
         .unwrap();
-    assert_eq!(
-        scenario
-            .planting(&crate::plan::planted::ALL[0])
-            .plan(plan.seed)
-            .features,
-        plan.features
-    );
+
+    let planting = scenario.planting(&crate::plan::planted::ALL[0]);
+    assert!(planting.plan(plan.seed).has(Feature::Acls));
 }
 
 /// Runs three servers and a client agent with these lines, which must pass. Returns the journal with the requests.

@@ -133,6 +133,12 @@ fn node_name(host: HostId) -> String {
     configured.unwrap_or_else(|| host.to_string())
 }
 
+fn is_of_an_agent(plan: &Plan, name: &str) -> bool {
+    plan.agents()
+        .into_iter()
+        .any(|host| node_name(host) == name)
+}
+
 fn has_started(host: HostId) -> bool {
     world::with(|w| w.host(host).has_started && !w.host(host).is_stopping)
 }
@@ -259,8 +265,7 @@ impl Operator {
 
     /// Prunes a node whose host has got another name. Such a member holds up rotations and upgrades.
     async fn prune_if_gone(&mut self, name: &str) {
-        let mut current = self.plan.agents().into_iter().map(node_name);
-        if current.any(|it| it == name) {
+        if is_of_an_agent(&self.plan, name) {
             return;
         }
 
@@ -268,6 +273,14 @@ impl Operator {
         let server = self.any_server();
         let line = format!("PUT agent/force-leave/{name}?prune");
         let _ = self.ask(server, &line, &Value::Null).await;
+    }
+
+    /// Removes a node from the catalog that has a `serfHealth` check, and yet no agent.
+    async fn deregister_if_stray(&mut self, name: &str) {
+        if !is_of_an_agent(&self.plan, name) {
+            let (server, node) = (self.any_server(), serde_json::json!({"Node": name}));
+            let _ = self.ask(server, "PUT catalog/deregister", &node).await;
+        }
     }
 
     /// Prunes the members whose hosts have got other names, and returns the list as it was.

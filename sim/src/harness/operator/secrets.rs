@@ -119,6 +119,7 @@ impl Operator {
 
             for name in items(&rotation["Pending"]).filter_map(Value::as_str) {
                 self.prune_if_gone(name).await;
+                self.deregister_if_stray(name).await;
             }
             self.pause(RETRY_DELAY, rotation).await?;
         }
