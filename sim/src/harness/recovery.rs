@@ -63,7 +63,7 @@ where
     let from = now();
     let one_leader = until(|| has_one_leader(cluster, plan)).await;
     let trials = prove().await;
-    let equal_states = until(|| states_are_equal(cluster, plan)).await;
+    let equal_states = await_equal_states(cluster, plan).await;
     // On timeout, the final views show which members are missing.
     until(|| sees_everyone(cluster, plan)).await;
     let mut agents = cluster.agents();
@@ -80,6 +80,22 @@ where
             .map(|(host, agent)| (host, agent.view()))
             .collect(),
     }
+}
+
+/// Returns when the servers' states converged, or `None` if they never did.
+async fn await_equal_states<A: Inspected>(cluster: &Cluster<A>, plan: &Plan) -> Option<u64> {
+    let are_equal = || states_are_equal(cluster, plan);
+    if plan.links.is_empty() {
+        return until(are_equal).await;
+    }
+
+    // Over long links the servers are at one index only in a pause of the workload. So what counts is when all have
+    // applied what any had.
+    let applied = |host: &HostId| Some(cluster.agent(*host)?.raft_status()?.applied);
+    let newest = plan.servers.iter().map(applied).max()?;
+    let caught_up = until(|| plan.servers.iter().all(|host| applied(host) >= newest)).await;
+
+    until(are_equal).await.and(caught_up)
 }
 
 fn servers<A: Inspected>(cluster: &Cluster<A>, plan: &Plan) -> Option<Vec<A>> {
