@@ -440,6 +440,9 @@ impl<R: Runtime> Agent<R> {
         let log = raft.clone();
         self.keep(async move { budgeting.keep_budget(&log).await });
 
+        let (yielding, log) = (router.clone(), raft.clone());
+        self.keep(async move { yielding.yield_when_undialable(&log).await });
+
         let (log, status) = (raft.clone(), self.0.status.clone());
         self.keep(async move { router.keep_detour(&log, &status).await });
     }
