@@ -112,20 +112,25 @@ pub(crate) fn note_start(host: HostId, invitations: &[NewJoinToken]) {
 /// Reads the error with which an agent has refused to start.
 pub(crate) fn note_refusal(host: HostId, error: &str) {
     let says = |phrases: &[&str]| phrases.iter().any(|phrase| error.contains(phrase));
+    let installation = installation(host);
 
     INVENTORY.with_borrow_mut(|inventory| {
         if says(&["is already enrolled"]) {
             inventory.name_conflicts.insert(host);
         } else if says(&["revoked", "already used", "expired at"]) {
             inventory.turned_away.insert(host);
+            inventory.started.remove(&installation);
         }
     });
 }
 
-/// Whether the agent has started on its present disk, and has not been revoked since.
-pub(super) fn is_settled(host: HostId) -> bool {
+/// Whether the agent has started on its present disk, with a valid identity. A revoked agent may start once more, with
+/// the certificate on its disk.
+pub(super) fn is_admitted(host: HostId) -> bool {
     let installation = installation(host);
-    INVENTORY.with_borrow(|inventory| inventory.started.contains(&installation))
+    let has_started = INVENTORY.with_borrow(|inventory| inventory.started.contains(&installation));
+
+    has_started && !world::with(|w| w.host(host).is_revoked)
 }
 
 pub(super) fn begin_revocation(host: HostId) {
@@ -158,9 +163,7 @@ pub(super) async fn await_agents() {
         return;
     }
 
-    let is_pending =
-        |host: &HostId| !is_settled(*host) || world::with(|w| w.host(*host).is_revoked);
-    let pending = || plan.agents().into_iter().find(is_pending);
+    let pending = || plan.agents().into_iter().find(|host| !is_admitted(*host));
     until(FINISHES_WITHIN, || pending().is_none()).await;
 
     judged(PROGRESS, 1);

@@ -135,7 +135,7 @@ impl Operator {
     }
 
     pub(super) async fn revoke(&mut self, host: HostId) -> Result<(), Abandoned> {
-        let is_member = || provisioning::is_settled(host);
+        let is_member = || provisioning::is_admitted(host);
         self.wait_for("the agent's start", is_member).await?;
 
         // Nobody leaves it in doubt whether a node is revoked.
