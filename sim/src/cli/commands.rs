@@ -25,17 +25,17 @@ const SEEDS: Flag = Flag {
 const SCENARIO: Flag = Flag {
     name: "scenario",
     value: "NAME",
-    about: "Scenario to run. Several (a,b) or `all` alternate by seed.",
+    about: "Scenario to run. Several (a,b) or `all` alternate by seed. `help scenarios` lists them.",
 };
 const PLANT: Flag = Flag {
     name: "plant",
     value: "FAULT",
-    about: "Enable a deliberate bug that the runs should detect, or `none`.",
+    about: "Enable a deliberate bug that the runs should detect, or `none`. `help bugs` lists them.",
 };
 const ONLY: Flag = Flag {
     name: "only",
     value: "FAULT",
-    about: "Inject only these kinds of faults (a,b). `help` lists them.",
+    about: "Inject only these kinds of faults (a,b). `help faults` lists them.",
 };
 const WITHOUT: Flag = Flag {
     name: "without",
@@ -254,7 +254,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "search",
         words: "",
-        about: "Look for failures by mutating the plans that reached something new, and shrink one of each cause.",
+        about: "Run fresh seeds on all cores, group the failures by cause, and shrink one of each.",
         example: "--for 1h",
         flags: &[
             FOR,
@@ -268,11 +268,6 @@ pub const COMMANDS: &[Command] = &[
             Flag {
                 about: "The first seed. Default: a fresh one.",
                 ..SEED
-            },
-            Flag {
-                name: "unguided",
-                value: "",
-                about: "Run only fresh seeds.",
             },
             JOBS,
             FORMAT,

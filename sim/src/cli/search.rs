@@ -35,7 +35,7 @@ struct Workers<'a> {
 
 /// Runs plans until the time is over or the user interrupts, and reports the failures by cause.
 pub(super) fn run(args: &Args) -> Result<Exit, Failure> {
-    let scenarios = generated_scenarios(args)?;
+    let scenarios = chosen_scenarios(args)?;
     let limit = args.value::<Duration>("for")?;
     let jobs = jobs_of(args)?;
     let json = json_of(args)?;
@@ -43,8 +43,7 @@ pub(super) fn run(args: &Args) -> Result<Exit, Failure> {
 
     let path = Path::new(args.text("out").unwrap_or(DEFAULT_DIRECTORY));
     let directory = SearchDirectory::open(path).map_err(Failure::File)?;
-    let is_guided = !args.has("unguided");
-    let search = Search::open(directory.clone(), scenarios, first_seed, is_guided);
+    let search = Search::open(directory.clone(), scenarios, first_seed);
 
     let workers = Workers {
         search: Mutex::new(search.map_err(Failure::File)?),
@@ -69,27 +68,15 @@ pub(super) fn run(args: &Args) -> Result<Exit, Failure> {
     Ok(Exit::of(workers.search().progress.failures.is_empty()))
 }
 
-/// Those of `--scenario` that have faults to mutate.
-fn generated_scenarios(args: &Args) -> Result<Vec<Scenario>, String> {
+/// Those that the flags name. By default, all that generate their faults.
+fn chosen_scenarios(args: &Args) -> Result<Vec<Scenario>, String> {
     let is_chosen = ["scenario", "plant", "only", "without"].map(|flag| args.has(flag));
-    let mut scenarios = if is_chosen.contains(&true) {
-        scenarios_of(args)?
-    } else {
-        scenarios::ALL.to_vec()
-    };
-
-    let takes_all = args
-        .text("scenario")
-        .map_or(!args.has("plant"), |it| it == "all");
-    if !takes_all && let Some(script) = scenarios.iter().find(|it| it.profile.is_none()) {
-        return Err(format!(
-            "{} has a script, and no faults to mutate; `run --for` tries its seeds",
-            script.name
-        ));
+    if is_chosen.contains(&true) {
+        return scenarios_of(args);
     }
 
-    scenarios.retain(|scenario| scenario.profile.is_some());
-    Ok(scenarios)
+    let generated = scenarios::ALL.iter().filter(|it| it.profile.is_some());
+    Ok(generated.copied().collect())
 }
 
 impl Workers<'_> {
@@ -144,7 +131,7 @@ impl Workers<'_> {
         let run = || simulate(plan.clone(), ViewOptions::default());
         let report = self.directory.while_running(&plan, run)?;
 
-        let new_cause = self.search().learn(plan, &report)?;
+        let new_cause = self.search().count(&report)?;
         self.show_progress();
 
         match new_cause {
@@ -194,31 +181,21 @@ impl Workers<'_> {
         };
         terminal::progress(&[
             format!("{time} {} s, {} runs", passed.as_secs(), progress.runs),
-            format!(
-                "features: {}, plans kept: {}, causes of failures: {}",
-                progress.features.len(),
-                search.corpus_size(),
-                progress.failures.len()
-            ),
+            format!("causes of failures: {}", progress.failures.len()),
         ]);
     }
 
     fn print_summary(&self) {
         let search = self.search();
         let progress = &search.progress;
-        let (runs, features) = (progress.runs, progress.features.len());
+        let runs = progress.runs;
 
         if self.json {
-            return terminal::print(json!({
-                "runs": runs, "features": features, "corpus": search.corpus_size(), "failures": progress.failures,
-            }));
+            return terminal::print(json!({"runs": runs, "failures": progress.failures}));
         }
 
         let failed: u64 = progress.failures.values().sum();
-        terminal::print(format!(
-            "{runs} runs, {failed} failed; {features} features, {} plans kept",
-            search.corpus_size()
-        ));
+        terminal::print(format!("{runs} runs, {failed} failed"));
         for (cause, count) in &progress.failures {
             let path = self.directory.failure(cause);
             terminal::print(format!(

@@ -9,7 +9,6 @@ pub mod fault_kind;
 mod features;
 mod file;
 mod generate;
-mod mutate;
 pub mod outsiders;
 pub mod overrides;
 pub mod planted;

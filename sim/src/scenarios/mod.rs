@@ -309,16 +309,6 @@ impl Scenario {
             .map_or_else(Vec::new, |it| [&it.kinds.concat(), it.runbooks].concat())
     }
 
-    /// Those of its kinds that the overrides leave.
-    pub(crate) fn chosen_kinds(&self) -> Vec<FaultKind> {
-        let mut kinds = match self.overrides.kinds {
-            [] => self.kinds(),
-            only => only.to_vec(),
-        };
-        kinds.retain(|kind| !self.overrides.without.contains(kind));
-        kinds
-    }
-
     /// The plan of a seed.
     pub fn plan(&self, seed: u64) -> Plan {
         let Some(planted) = self.planted else {

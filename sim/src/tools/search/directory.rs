@@ -2,14 +2,12 @@
 
 use super::SearchProgress;
 use crate::plan::Plan;
-use crate::scenarios::lookup;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 const PROGRESS: &str = "progress.json";
-const CORPUS: &str = "corpus";
 const RUNNING: &str = "running";
 const FAILURES: &str = "failures";
 
@@ -23,7 +21,7 @@ pub(crate) struct SearchDirectory {
 impl SearchDirectory {
     /// Opens the directory, and creates it if need be.
     pub(crate) fn open(path: &Path) -> Result<SearchDirectory, String> {
-        for name in [CORPUS, RUNNING, FAILURES] {
+        for name in [RUNNING, FAILURES] {
             fs::create_dir_all(path.join(name)).map_err(failure(path))?;
         }
 
@@ -57,37 +55,14 @@ impl SearchDirectory {
         replace(&self.path.join(PROGRESS), &text)
     }
 
-    /// The kept plans, by their seeds. Those of later searches have higher ones.
-    pub(super) fn corpus(&self) -> Result<Vec<Plan>, String> {
-        let load = |path: &PathBuf| {
-            Plan::load(path, lookup).map_err(|why| format!("{why}; delete that file to go on"))
-        };
-
-        let mut plans = self
-            .plans(CORPUS)?
-            .iter()
-            .map(load)
-            .collect::<Result<Vec<_>, _>>()?;
-        plans.sort_by_key(|plan| plan.seed);
-        Ok(plans)
-    }
-
-    pub(super) fn add_to_corpus(&self, plan: &Plan) -> Result<(), String> {
-        replace(&self.file(CORPUS, plan), &plan.to_string())
-    }
-
-    pub(super) fn remove_from_corpus(&self, plan: &Plan) {
-        // A file that stays is only loaded again.
-        let _ = fs::remove_file(self.file(CORPUS, plan));
-    }
-
     /// Calls `run` while the plan is on the disk, so that it is known if the process dies.
     pub(crate) fn while_running<T>(
         &self,
         plan: &Plan,
         run: impl FnOnce() -> T,
     ) -> Result<T, String> {
-        let path = self.file(RUNNING, plan);
+        let name = format!("{}-{}.plan", plan.scenario, plan.seed);
+        let path = self.path.join(RUNNING).join(name);
         replace(&path, &plan.to_string())?;
 
         let output = run();
@@ -97,21 +72,7 @@ impl SearchDirectory {
 
     /// The plans that were running when an earlier search died.
     pub(crate) fn unfinished(&self) -> Result<Vec<PathBuf>, String> {
-        self.plans(RUNNING)
-    }
-
-    /// Where the plan of a failure's cause is kept.
-    pub(crate) fn failure(&self, cause: &str) -> PathBuf {
-        self.path.join(FAILURES).join(format!("{cause}.plan"))
-    }
-
-    fn file(&self, subdirectory: &str, plan: &Plan) -> PathBuf {
-        let name = format!("{}-{}.plan", plan.scenario, plan.seed);
-        self.path.join(subdirectory).join(name)
-    }
-
-    fn plans(&self, subdirectory: &str) -> Result<Vec<PathBuf>, String> {
-        let directory = self.path.join(subdirectory);
+        let directory = self.path.join(RUNNING);
         let entries = fs::read_dir(&directory).map_err(failure(&directory))?;
 
         let mut paths = Vec::new();
@@ -123,6 +84,11 @@ impl SearchDirectory {
         }
         paths.sort();
         Ok(paths)
+    }
+
+    /// Where the plan of a failure's cause is kept.
+    pub(crate) fn failure(&self, cause: &str) -> PathBuf {
+        self.path.join(FAILURES).join(format!("{cause}.plan"))
     }
 }
 
