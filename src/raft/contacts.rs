@@ -57,6 +57,8 @@ pub(super) struct Contact {
     pub(super) round_trip: Duration,
     /// Consecutive batches without a reply, while heartbeats were answered.
     lost_batches: u32,
+    /// Whether it reported at the last heartbeat that it cannot forward requests to its leader.
+    is_cut_off: bool,
 }
 
 impl Contacts {
@@ -76,6 +78,14 @@ impl Contacts {
             };
         }
         contacts
+    }
+
+    /// Records the status that a follower has reported.
+    pub(super) fn note_status(&self, follower: NodeId, is_cut_off: bool) {
+        let mut contacts = self.term.lock().expect("no panic while held");
+        if let Some(contact) = contacts.followers.get_mut(&follower) {
+            contact.is_cut_off = is_cut_off;
+        }
     }
 
     /// Records that a batch of `bytes` is sent to a follower.
@@ -103,6 +113,7 @@ impl Contacts {
                 min_round_trip: None,
                 round_trip,
                 lost_batches: 0,
+                is_cut_off: false,
             });
             let min_round_trip = Some(
                 known
@@ -137,6 +148,19 @@ impl Contacts {
 }
 
 impl TermContacts {
+    /// Whether a quorum of followers has answered within `max_silence`, and reports being cut off.
+    pub(super) fn is_undialable(
+        &self,
+        voters: &VoterSets,
+        now: Instant,
+        max_silence: Duration,
+    ) -> bool {
+        voters.has_majority(|id| {
+            let contact = self.followers.get(&id);
+            contact.is_some_and(|contact| contact.is_cut_off && now.since(contact.at) < max_silence)
+        })
+    }
+
     /// Called after a commit, which proves that entries get through.
     pub(super) fn forget_lost_batches(&mut self) {
         self.followers

@@ -1,6 +1,7 @@
 //! The task that sends a leader's heartbeats, steps down without a quorum (CheckQuorum), and reports whether this
 //! server is cut off from the leader.
 
+use super::config;
 use super::handle::{Raft, RaftInner};
 use super::leadership::{Leadership, RaftRole, is_leader_of_nobody};
 use crate::model::{Index, Instant};
@@ -23,6 +24,9 @@ const FOLLOWER_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_UNANSWERED: u32 = 40;
 /// A leader whose removal is committed stays for this many heartbeats, while openraft transfers leadership.
 const MAX_WHILE_REMOVED: u32 = 4;
+/// A leader transfers leadership after this many heartbeats in which a quorum follows it but cannot dial it. The status
+/// that the followers report lags behind an election.
+const MAX_WHILE_UNDIALABLE: u32 = 20;
 /// How long a leader that could not replicate does not campaign. It has the longest log, and would win again.
 const ABSTENTION: Duration = Duration::from_secs(5);
 /// How often round trips are checked against the supported limit.
@@ -40,6 +44,8 @@ struct TermCounts {
     unanswered: u32,
     /// Heartbeats since this server's removal was committed.
     while_removed: u32,
+    /// Consecutive heartbeats in which a quorum could not dial this server.
+    while_undialable: u32,
     /// The commit index at the last heartbeat.
     committed: Option<Index>,
     round_trips_due: Option<Instant>,
@@ -129,6 +135,7 @@ impl<R: Runtime> Raft<R> {
         self.0.core.trigger().heartbeat().await.ok()?;
         self.warn_of_long_round_trips(counts);
         self.end_election_backoff(counts);
+        self.transfer_if_undialable(counts);
 
         self.step_down_if_removed(counts).await?;
         self.check_quorum(leadership, counts).await?;
@@ -143,6 +150,27 @@ impl<R: Runtime> Raft<R> {
         {
             timer.end_backoff();
             counts.has_ended_backoff = true;
+        }
+    }
+
+    /// Behind a one-way firewall a leader keeps its quorum by its own connections, but gets no forwarded write.
+    fn transfer_if_undialable(&self, counts: &mut TermCounts) {
+        let now = R::boot_time();
+        let voters = self.configuration().voter_sets;
+        let max_silence = config::lease(&self.0.tuning);
+        let is_undialable =
+            self.0
+                .contacts
+                .of(counts.term, now)
+                .is_undialable(&voters, now, max_silence);
+
+        counts.while_undialable = if is_undialable {
+            counts.while_undialable + 1
+        } else {
+            0
+        };
+        if counts.while_undialable >= MAX_WHILE_UNDIALABLE {
+            self.offer_place("a quorum follows this leader but cannot connect to it: check the firewall of its RPC port");
         }
     }
 

@@ -58,7 +58,7 @@ impl<R: Runtime> Raft<R> {
         if self.space() == DiskSpace::Short
             && (self.0.space.is_exhausted() || !only_deletes(&command))
         {
-            self.offer_place();
+            self.offer_place("the disk is full");
             return Err(ProposeError::NoSpace);
         }
         // The caller that raises the level has checked all servers.

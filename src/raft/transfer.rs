@@ -13,7 +13,7 @@ use openraft::rt::watch::WatchReceiver as _;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The minimum interval between transfers for a full disk, because the successor's may be full too.
+/// The minimum interval between automatic transfers, because the successor may have the same problem.
 const OFFER_PAUSE: Duration = Duration::from_secs(10);
 /// Caps the measured delay, because one sample may have hit a stalled disk.
 const MAX_SLOWNESS: Duration = Duration::from_secs(6);
@@ -129,8 +129,8 @@ impl<R: Runtime> Raft<R> {
         others.into_iter().rev().max_by_key(fitness)
     }
 
-    /// Transfers leadership in the background, because this server's disk is full.
-    pub(super) fn offer_place(&self) {
+    /// Transfers leadership in the background, because this server has a problem.
+    pub(super) fn offer_place(&self, reason: &'static str) {
         let now = R::now();
         let last = self.0.offered.load(Ordering::Relaxed);
         let too_soon = last != 0 && now.since(Instant::from_nanos(last)) < OFFER_PAUSE;
@@ -147,10 +147,10 @@ impl<R: Runtime> Raft<R> {
             drop(R::spawn(async move {
                 match raft.transfer_leadership(None).await {
                     Ok(to) => {
-                        tracing::warn!(%to, "transferred leadership because the disk is full")
+                        tracing::warn!(%to, "transferred leadership because {reason}")
                     }
                     Err(e) => {
-                        tracing::warn!(error = %e, "no space left for the log, and no server to transfer leadership to")
+                        tracing::warn!(error = %e, "cannot transfer leadership, although {reason}")
                     }
                 }
             }));

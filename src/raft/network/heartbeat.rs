@@ -55,6 +55,10 @@ impl<R: Runtime, P: PeerCalls> Peer<R, P> {
             if let Ok(reply) = timeout::<R, _>(self.shared.heartbeat_interval, &mut first).await {
                 let prev = request.prev_log_id;
                 let reply = reply?;
+
+                let is_cut_off = self.shared.urgent.is_cut_off(self.id, self.addr);
+                self.shared.contacts.note_status(self.id, is_cut_off);
+
                 // A heartbeat names the last entry that the follower has acknowledged.
                 if let (AppendReply::Conflict, Some(acknowledged)) = (reply, prev) {
                     self.report_loss(acknowledged).await?;

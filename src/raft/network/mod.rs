@@ -79,6 +79,11 @@ pub trait PeerCalls: Clone + Send + Sync + 'static {
 
     /// Opens a connection that will soon be needed. Default: nothing.
     fn connect(&self, _id: NodeId, _known: SocketAddr) {}
+
+    /// Whether a connected server has reported that it cannot forward requests to a leader. Default: never.
+    fn is_cut_off(&self, _id: NodeId, _known: SocketAddr) -> bool {
+        false
+    }
 }
 
 /// openraft's network factory.

@@ -67,6 +67,10 @@ impl<R: Runtime> PeerCalls for RpcPeers<R> {
         self.pool.connect(self.current_addr(id, known));
     }
 
+    fn is_cut_off(&self, id: NodeId, known: SocketAddr) -> bool {
+        self.pool.is_cut_off(self.current_addr(id, known))
+    }
+
     fn urgent(&self) -> RpcPeers<R> {
         RpcPeers::new(self.pool.clone(), self.address_book.clone())
     }

@@ -23,10 +23,6 @@ use tokio::sync::Notify;
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
 /// How long only the current server is asked. It usually answers, which saves connections to the others.
 const HEAD_START: Duration = Duration::from_millis(250);
-/// How long a quorum reports that it is cut off before its leader believes it. After an election the status lags.
-const UNDIALABLE_AFTER: Duration = Duration::from_secs(2);
-/// The minimum interval between transfers for that reason, because the followers may not reach each other either.
-const TRANSFER_PAUSE: Duration = Duration::from_secs(30);
 
 /// The result of the last search.
 pub(super) struct Detours {
@@ -167,53 +163,6 @@ impl<R: Runtime> Router<R> {
                 () = self.dialing_changes(raft, cannot_dial), if !has_lost_leader => cannot_dial = !cannot_dial,
             }
         }
-    }
-
-    /// On a server: transfers leadership whenever a quorum follows it but cannot dial it.
-    pub(crate) async fn yield_when_undialable(&self, raft: &Raft<R>) {
-        let mut statuses = self.rpc_pool.watch_statuses();
-        let mut leadership = raft.watch_leadership();
-
-        loop {
-            if !self.is_quorum_cut_off(raft) {
-                tokio::select! {
-                    biased;
-                    _ = statuses.changed() => {}
-                    Ok(()) = leadership.changed() => {}
-                }
-                continue;
-            }
-
-            let term = raft.leadership().term;
-            let stays_cut_off = timeout::<R, _>(UNDIALABLE_AFTER, async {
-                while self.is_quorum_cut_off(raft) && raft.leader_silence() == Some(Duration::ZERO)
-                {
-                    sleep::<R>(HEAD_START).await;
-                }
-            });
-            if stays_cut_off.await.is_ok() || raft.leadership().term != term {
-                sleep::<R>(HEAD_START).await;
-                continue;
-            }
-
-            tracing::warn!(
-                term,
-                "a quorum follows this leader but cannot connect to it: transferring leadership. Check the firewall in front of its RPC port"
-            );
-            // After a failed transfer this server steps down, which serves as well.
-            let _ = raft.transfer_leadership(None).await;
-            sleep::<R>(TRANSFER_PAUSE).await;
-        }
-    }
-
-    /// Whether this server leads, and the voters that report being cut off are a quorum without it.
-    fn is_quorum_cut_off(&self, raft: &Raft<R>) -> bool {
-        let is_cut_off = |id| {
-            self.address_of(id)
-                .is_some_and(|addr| id != raft.id() && self.rpc_pool.is_cut_off(addr))
-        };
-
-        raft.leadership().is_us() && raft.configuration().voter_sets.has_majority(is_cut_off)
     }
 
     /// Completes when [`cannot_dial_leader`](Router::cannot_dial_leader) differs from what is `known`.
