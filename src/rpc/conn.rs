@@ -36,6 +36,7 @@ pub(super) struct PoolSide {
     pub(super) guard: Arc<ClusterGuard>,
     pub(super) limits: RpcLimits,
     pub(super) tls: Arc<AgentTls>,
+    pub(super) source: super::SourceAddress,
     pub(super) counters: Counters,
     pub(super) round_trips: Mutex<BTreeMap<SocketAddr, Duration>>,
     /// Signals that a peer has reported its status.
@@ -93,7 +94,9 @@ async fn open<R: Runtime>(
     peer: SocketAddr,
 ) -> Result<FrameStream<MaybeTls<R::TcpStream>>, Cause> {
     let began = R::now();
-    let stream = R::tcp_connect(peer)
+    let stream = side
+        .source
+        .connect::<R>(peer)
         .await
         .map_err(|e| Cause::Dial(e.to_string()))?;
     side.note_round_trip(peer, R::now().since(began));

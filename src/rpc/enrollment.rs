@@ -2,6 +2,7 @@
 //! buffers and concurrency of RPC.
 
 use super::frame::{Frame, FrameKind};
+use super::source::SourceAddress;
 use super::wire::FrameStream;
 use super::{Handler, transfer_time};
 use crate::model::PrivateScalar;
@@ -33,6 +34,18 @@ pub async fn enroll<R: Runtime>(
     trust: EnrollmentTrust<'_>,
     body: Bytes,
 ) -> Result<Bytes, String> {
+    enroll_from::<R>(SourceAddress::default(), tls, to, key, trust, body).await
+}
+
+/// Like [`enroll`], dialing from `source`.
+pub(crate) async fn enroll_from<R: Runtime>(
+    source: SourceAddress,
+    tls: &AgentTls,
+    to: SocketAddr,
+    key: &PrivateScalar,
+    trust: EnrollmentTrust<'_>,
+    body: Bytes,
+) -> Result<Bytes, String> {
     if body.len() > MAX_REQUEST_BYTES {
         return Err(format!(
             "the request has {} bytes, and the limit is {MAX_REQUEST_BYTES}",
@@ -41,7 +54,10 @@ pub async fn enroll<R: Runtime>(
     }
     let dial = async {
         tls.enroll(
-            R::tcp_connect(to).await.map_err(|error| os_text(&error))?,
+            source
+                .connect::<R>(to)
+                .await
+                .map_err(|error| os_text(&error))?,
             to.ip(),
             key,
             trust,

@@ -23,6 +23,7 @@ mod pool;
 mod queue;
 mod serve;
 mod serving;
+mod source;
 #[cfg(any(test, feature = "contract-suite"))]
 pub mod suite;
 #[cfg(test)]
@@ -32,6 +33,7 @@ mod wire;
 pub(crate) use backpressure::room_for_reply;
 pub use counters::{CounterValues, Counters};
 pub use enrollment::enroll;
+pub(crate) use enrollment::enroll_from;
 pub use error::{CallError, Cause};
 pub use frame::{Frame, FrameError, FrameKind, read_frame};
 pub(crate) use guard::{ClusterGuard, ClusterMark, NodeClaim};
@@ -40,6 +42,7 @@ pub use limits::{FRAME_BYTES, ListenerLimits, RpcLimits, transfer_time};
 pub use pool::{CallTimeout, RpcPool};
 pub use serve::serve;
 pub(crate) use serve::serve_guarded;
+pub(crate) use source::SourceAddress;
 
 use crate::model::FormatLevel;
 use crate::runtime::watch;

@@ -4,6 +4,7 @@ use super::conn::{self, PoolSide};
 use super::counters::{CounterValues, count};
 use super::guard::ClusterGuard;
 use super::queue::{Call, PeerCondition, Queue};
+use super::source::SourceAddress;
 use super::{CallError, Cause, Hello, Method, PeerRole, RpcLimits};
 use crate::model::Datacenter;
 use crate::runtime::Incidents;
@@ -65,8 +66,18 @@ impl<R> Clone for RpcPool<R> {
 impl<R: Runtime> RpcPool<R> {
     /// An empty pool that identifies itself as `hello` and uses `tls`.
     pub fn new(hello: Hello, limits: RpcLimits, tls: Arc<AgentTls>) -> RpcPool<R> {
+        RpcPool::anonymous(hello, limits, tls, SourceAddress::default())
+    }
+
+    /// The same, dialing from `source`.
+    pub(crate) fn anonymous(
+        hello: Hello,
+        limits: RpcLimits,
+        tls: Arc<AgentTls>,
+        source: SourceAddress,
+    ) -> RpcPool<R> {
         let guard = ClusterGuard::anonymous(Incidents::new::<R>());
-        RpcPool::guarded(hello, limits, tls, Arc::new(guard))
+        RpcPool::guarded(hello, limits, tls, source, Arc::new(guard))
     }
 
     /// The same, with the credentials of `guard`.
@@ -74,6 +85,7 @@ impl<R: Runtime> RpcPool<R> {
         hello: Hello,
         limits: RpcLimits,
         tls: Arc<AgentTls>,
+        source: SourceAddress,
         guard: Arc<ClusterGuard>,
     ) -> RpcPool<R> {
         let (counters, round_trips) = Default::default();
@@ -82,6 +94,7 @@ impl<R: Runtime> RpcPool<R> {
             hello,
             limits,
             tls,
+            source,
             counters,
             round_trips,
             statuses: watch::channel(()).0,
@@ -110,6 +123,12 @@ impl<R: Runtime> RpcPool<R> {
     /// A pool for another datacenter's servers, to which this agent acts as a client agent.
     pub fn to_datacenter(&self, datacenter: Datacenter, limits: RpcLimits) -> RpcPool<R> {
         let side = &self.shared.side;
+        let source = if datacenter == side.hello.datacenter {
+            side.source
+        } else {
+            side.source.for_wan()
+        };
+
         RpcPool::guarded(
             Hello {
                 role: PeerRole::Client,
@@ -118,6 +137,7 @@ impl<R: Runtime> RpcPool<R> {
             },
             limits,
             side.tls.clone(),
+            source,
             Arc::new(ClusterGuard::anonymous(side.guard.incidents().clone())),
         )
     }

@@ -153,6 +153,13 @@ pub trait Runtime:
     fn tcp_listen(addr: SocketAddr) -> impl Future<Output = io::Result<Self::TcpListener>> + Send;
     /// Connects. An unreachable host fails only when the SYN retries end, so callers add a [`timeout`].
     fn tcp_connect(addr: SocketAddr) -> impl Future<Output = io::Result<Self::TcpStream>> + Send;
+    /// Like [`tcp_connect`](Runtime::tcp_connect), from the local address `source`. By default a host has only one.
+    fn tcp_connect_from(
+        _source: IpAddr,
+        addr: SocketAddr,
+    ) -> impl Future<Output = io::Result<Self::TcpStream>> + Send {
+        Self::tcp_connect(addr)
+    }
     /// Listens on a Unix socket until the stream of its connections is dropped. Each comes with its file descriptor.
     fn unix_listen(
         path: &Path,

@@ -215,6 +215,23 @@ impl Runtime for Tokio {
         Ok(stream)
     }
 
+    async fn tcp_connect_from(
+        source: IpAddr,
+        addr: SocketAddr,
+    ) -> io::Result<tokio::net::TcpStream> {
+        let socket = match source {
+            IpAddr::V4(_) => tokio::net::TcpSocket::new_v4()?,
+            IpAddr::V6(_) => tokio::net::TcpSocket::new_v6()?,
+        };
+        // The port stays free for a listener while a closed connection is in TIME_WAIT.
+        socket.set_reuseaddr(true)?;
+        socket.bind(SocketAddr::new(source, 0))?;
+
+        let stream = socket.connect(addr).await?;
+        stream.set_nodelay(true)?;
+        Ok(stream)
+    }
+
     async fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
         let found = tokio::net::lookup_host((host, 0)).await?;
         Ok(found.map(|addr| addr.ip()).collect())

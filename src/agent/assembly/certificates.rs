@@ -6,7 +6,7 @@ use crate::agent::support::hooks::AgentHooks;
 use crate::agent::wire::{self};
 use crate::config::Config;
 use crate::gossip::MemberStatus;
-use crate::rpc::{CallError, Cause, RpcPool};
+use crate::rpc::{CallError, Cause, RpcPool, SourceAddress};
 use crate::runtime::{Runtime, sleep};
 use crate::tls::{AgentTls, TlsFileError, TlsSetup};
 use futures_util::FutureExt;
@@ -115,10 +115,11 @@ impl<R: Runtime> Agent<R> {
 
     /// Dials the other live servers with `tls` until one answers. The error holds the reason for a rejection, if any.
     async fn call_servers(&self, tls: Arc<AgentTls>) -> Result<(), Option<String>> {
-        let (pool, servers) = (
-            RpcPool::<R>::new(hello_of(self.config()), rpc_limits(self.config()), tls),
-            self.router().directory().all(),
-        );
+        let config = self.config();
+        let source = SourceAddress::of(&config.listen);
+        let pool = RpcPool::<R>::anonymous(hello_of(config), rpc_limits(config), tls, source);
+
+        let servers = self.router().directory().all();
         let others = servers
             .iter()
             .filter(|server| server.is_alive() && server.id != self.node_id());

@@ -142,6 +142,7 @@ async fn assemble<R: Runtime>(
         hello.clone(),
         rpc_limits(&config),
         tls.clone(),
+        rpc::SourceAddress::of(&config.listen),
         guard.clone(),
     );
     // Raft starts before gossip: an agent announced as a server must be able to serve.
@@ -439,9 +440,6 @@ impl<R: Runtime> Agent<R> {
         let budgeting = router.clone();
         let log = raft.clone();
         self.keep(async move { budgeting.keep_budget(&log).await });
-
-        let (yielding, log) = (router.clone(), raft.clone());
-        self.keep(async move { yielding.yield_when_undialable(&log).await });
 
         let (log, status) = (raft.clone(), self.0.status.clone());
         self.keep(async move { router.keep_detour(&log, &status).await });

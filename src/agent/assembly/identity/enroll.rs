@@ -202,7 +202,8 @@ impl EnrollmentAttempt<'_> {
         trust: EnrollmentTrust<'_>,
         request: &EnrollmentRequest,
     ) -> Result<EnrollmentResponse, EnrollmentError> {
-        let body = Box::pin(rpc::enroll::<R>(
+        let body = Box::pin(rpc::enroll_from::<R>(
+            rpc::SourceAddress::of(&self.config.listen),
             self.tls,
             server,
             self.key,

@@ -1,0 +1,45 @@
+//! The local address of outgoing RPC connections.
+
+use crate::config::Listen;
+use crate::runtime::Runtime;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+
+/// The addresses that an agent dials from. On a host with several, a firewall may admit only those that it binds.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct SourceAddress {
+    /// `None` leaves the choice to the routing table.
+    local: Option<IpAddr>,
+    /// For other datacenters.
+    wan: Option<IpAddr>,
+}
+
+impl SourceAddress {
+    pub(crate) fn of(listen: &Listen) -> SourceAddress {
+        let specified = |addr: SocketAddr| Some(addr.ip()).filter(|ip| !ip.is_unspecified());
+
+        SourceAddress {
+            local: specified(listen.rpc.unwrap_or(listen.serf_lan)),
+            wan: listen.serf_wan.and_then(specified),
+        }
+    }
+
+    /// The source for connections to other datacenters.
+    pub(super) fn for_wan(self) -> SourceAddress {
+        SourceAddress {
+            local: self.wan,
+            ..self
+        }
+    }
+
+    pub(super) async fn connect<R: Runtime>(self, peer: SocketAddr) -> io::Result<R::TcpStream> {
+        match self.local.filter(|source| can_reach(*source, peer.ip())) {
+            Some(source) => R::tcp_connect_from(source, peer).await,
+            None => R::tcp_connect(peer).await,
+        }
+    }
+}
+
+fn can_reach(source: IpAddr, peer: IpAddr) -> bool {
+    source.is_ipv4() == peer.is_ipv4() && (peer.is_loopback() || !source.is_loopback())
+}
