@@ -1,7 +1,7 @@
 //! Blocking query logic: timeouts, and when to respond.
 
-use super::Answer;
 use super::fingerprint::Fingerprint;
+use super::{Answer, Query};
 use crate::model::Index;
 use std::time::Duration;
 
@@ -55,6 +55,8 @@ pub struct Wait {
     min_index: Index,
     /// Fingerprint of the client's rows. Set after an unchanged result from a view at least as new as the client's.
     seen: Option<Fingerprint>,
+    /// Whether a newer index ends the wait even if the rows are the same.
+    follows_index: bool,
 }
 
 impl Wait {
@@ -63,6 +65,15 @@ impl Wait {
         Wait {
             min_index,
             seen: None,
+            follows_index: false,
+        }
+    }
+
+    /// Like [`new`](Wait::new), with the rules of `query`.
+    pub(crate) fn of_query(query: &Query, min_index: Index) -> Wait {
+        Wait {
+            follows_index: matches!(query, Query::CatalogServices { choice } if choice.takes_all()),
+            ..Wait::new(min_index)
         }
     }
 
@@ -73,7 +84,7 @@ impl Wait {
     pub fn look(&mut self, as_of: Index, answer: &Answer) -> BlockingDecision {
         match judge(self.min_index, answer) {
             BlockingDecision::Wait => {
-                if as_of >= self.min_index {
+                if as_of >= self.min_index && !self.follows_index {
                     self.seen = answer.rows.fingerprint();
                 }
                 BlockingDecision::Wait

@@ -26,7 +26,9 @@ pub(super) fn nodes(state: &State, choice: &RowFilter) -> Answer {
 pub(super) fn services(state: &State, choice: &RowFilter, visible: &dyn VisibleRows) -> Answer {
     if choice.takes_all() {
         let names = state.services_listed().collect();
-        return Answer::new(state.services().marks_of_list(), Rows::ServiceNames(names));
+        // Gateways such as APISIX block on this list, and take its index as the signal that any instance has changed.
+        let marks = IndexMarks::at(state.services().index());
+        return Answer::new(marks, Rows::ServiceNames(names));
     }
     let chooser = choice.ready(RowShape::CatalogServices);
     let mut names = BTreeMap::new();

@@ -285,7 +285,7 @@ impl Query {
             }
             Query::CatalogNodes { .. } => vec![Topic::Table(Table::Nodes)],
             Query::CatalogServices { choice } if choice.takes_all() => {
-                vec![Topic::Table(Table::ServiceNames)]
+                vec![Topic::Table(Table::Services)]
             }
             Query::CatalogServices { .. } => {
                 vec![Topic::Table(Table::Services), Topic::Table(Table::Nodes)]

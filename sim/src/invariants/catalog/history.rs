@@ -127,6 +127,13 @@ impl History {
     /// The index ranges after `after` in which the result differs from the one at `after`.
     pub fn differences(&self, subject: &Subject, after: Index) -> Vec<(Index, Option<Index>)> {
         let marks = self.marks(subject);
+
+        // The list of services signals every change of an instance.
+        if *subject == Subject::Services {
+            let change = marks.grounds.iter().find(|index| **index > after);
+            return change.map(|index| (*index, None)).into_iter().collect();
+        }
+
         let known = self.at(after).answer(subject);
         let mut found: Vec<(Index, Option<Index>)> = Vec::new();
         for index in &marks.answers[marks.answers.partition_point(|index| *index <= after)..] {

@@ -432,7 +432,7 @@ impl<R: Runtime> Router<R> {
     ) -> Result<Answer, Refusal> {
         let (requester, restored_before) = (&options.requester, view.state.restored_at());
         let (mut wait, mut is_over, mut registered, mut planted_rows) =
-            (Wait::new(options.min_index), false, None, None);
+            (Wait::of_query(query, options.min_index), false, None, None);
         let mut _held_list = None;
         loop {
             if raft.is_quarantined() || is_consuls(query, &view) {

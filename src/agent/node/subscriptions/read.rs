@@ -415,7 +415,7 @@ impl<R: Runtime> Subscriptions<R> {
         mut copy: Arc<Answer>,
         watched: &mut watch::Receiver<CachedView>,
     ) -> Option<Answer> {
-        let (begun, mut wait) = (copy.marks.index, Wait::new(options.min_index));
+        let (begun, mut wait) = (copy.marks.index, Wait::of_query(query, options.min_index));
         let (mut until, mut is_over) = (None, false);
         let mut _held_selection = None;
         loop {
