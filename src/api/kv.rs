@@ -35,6 +35,24 @@ pub enum EntryForm {
     Raw,
 }
 
+/// The key to which Consul redirects a request for `key`, if that is another: without empty, `.` and `..` segments.
+pub(crate) fn cleaned_key(key: &[u8]) -> Option<Vec<u8>> {
+    let mut segments = Vec::new();
+    for segment in key.split(|byte| *byte == b'/') {
+        match segment {
+            b"" | b"." => {}
+            b".." => drop(segments.pop()),
+            name => segments.push(name),
+        }
+    }
+
+    let mut cleaned = segments.join(&b'/');
+    if key.ends_with(b"/") && !cleaned.is_empty() {
+        cleaned.push(b'/');
+    }
+    (cleaned != key).then_some(cleaned)
+}
+
 /// Reads the parameters of a `GET` for the path `key`.
 pub fn lookup(key: &[u8], params: &Params<'_>) -> Result<KvRead, ApiError> {
     if params.has("keys") {

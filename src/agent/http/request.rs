@@ -179,7 +179,10 @@ pub(super) async fn serve<R: Runtime, B: Backend>(
     if head.method == Method::OPTIONS {
         return with_allow(reply::empty(StatusCode::OK), route);
     }
-    let verb = Verb::parse(&head.method);
+
+    // Load balancers and `wget --spider` probe the root by HEAD.
+    let is_probe = head.method == Method::HEAD && route.endpoint == Endpoint::Root;
+    let verb = Verb::parse(if is_probe { &Method::GET } else { &head.method });
     let Some((verb, need)) = verb.and_then(|verb| Some((verb, route.need(verb)?))) else {
         let text = format!("method {} not allowed", head.method);
         return with_allow(reply::text(StatusCode::METHOD_NOT_ALLOWED, text), route);

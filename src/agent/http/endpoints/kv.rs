@@ -45,43 +45,70 @@ async fn lookup<R: Runtime, B: Backend>(
         return Box::pin(history::answer::<R, B>(call, asked)).await;
     }
     let options = call.read_options()?;
-    match kv::lookup(call.segment, call.params)? {
-        KvRead::Entry { form } => {
-            let answered = read(
-                call,
-                Query::KvGet {
-                    key: Key::new(call.segment),
-                },
-                options,
-            )
-            .await?;
-            Ok(reply::mark(one(call.layout, form, &answered), &answered))
+    let asked = kv::lookup(call.segment, call.params)?;
+
+    let key = Key::new(call.segment);
+    let query = match &asked {
+        KvRead::Entry { .. } => Query::KvGet { key },
+        KvRead::Entries => Query::KvList { prefix: key },
+        KvRead::Keys { separator } => Query::KvKeys {
+            prefix: key,
+            separator: separator.clone(),
+        },
+    };
+    let answered = read(call, query, options).await?;
+
+    if !has_keys(&answered)
+        && let Some(cleaned) = kv::cleaned_key(call.segment)
+    {
+        Box::pin(refuse_if_stored(call, &asked, &cleaned)).await?;
+    }
+
+    let reply = match asked {
+        KvRead::Entry { form } => one(call.layout, form, &answered),
+        KvRead::Entries | KvRead::Keys { .. } => list::<R, B>(call, &answered).await?,
+    };
+    Ok(reply::mark(reply, &answered))
+}
+
+fn has_keys(answered: &QueryAnswer) -> bool {
+    let rows = &*answered.answer.rows;
+    matches!(rows, Rows::Entry(Some(_))) || rows.count() > 0
+}
+
+/// Fails if the caller may read something at `cleaned`. Consul redirects there, so a 404 would make an application that
+/// joins its paths carelessly fall back to its defaults.
+async fn refuse_if_stored<B: Backend>(
+    call: &RequestContext<'_, B>,
+    asked: &KvRead,
+    cleaned: &[u8],
+) -> Result<(), ApiError> {
+    let key = Key::new(cleaned);
+    let query = match asked {
+        KvRead::Entry { .. } => Query::KvGet { key },
+        KvRead::Entries | KvRead::Keys { .. } => {
+            let separator = Key::new(b"/");
+            Query::KvKeys {
+                prefix: key,
+                separator,
+            }
         }
-        KvRead::Entries => {
-            let answered = read(
-                call,
-                Query::KvList {
-                    prefix: Key::new(call.segment),
-                },
-                options,
-            )
-            .await?;
-            let reply = list::<R, B>(call, &answered).await?;
-            Ok(reply::mark(reply, &answered))
+    };
+    let options = ReadOptions {
+        min_index: 0,
+        ..call.read_options()?
+    };
+
+    match read(call, query, options).await {
+        Ok(found) if has_keys(&found) => {
+            let [given, cleaned] = [call.segment, cleaned].map(String::from_utf8_lossy);
+            let text = format!(
+                "Nothing is stored at {given:?}, but {cleaned:?} exists. Keys are taken literally: read that one"
+            );
+            Err(ApiError::new(400, text))
         }
-        KvRead::Keys { separator } => {
-            let answered = read(
-                call,
-                Query::KvKeys {
-                    prefix: Key::new(call.segment),
-                    separator,
-                },
-                options,
-            )
-            .await?;
-            let reply = list::<R, B>(call, &answered).await?;
-            Ok(reply::mark(reply, &answered))
-        }
+        Err(error) if error.status != 403 => Err(error),
+        Ok(_) | Err(_) => Ok(()),
     }
 }
 
