@@ -355,19 +355,26 @@ pub(super) fn decoded<T: DeserializeOwned>(body: &[u8]) -> Result<T, String> {
 }
 
 fn token(args: &Args, env: &dyn CommandEnvironment) -> Result<Option<String>, String> {
-    let file = args.value("token-file").map(str::to_owned);
-    let given = args.value("token").map(str::to_owned);
-    match (given, file) {
-        (Some(token), _) => Ok(Some(token).filter(|token| !token.is_empty())),
-        (None, Some(file)) => read_token(&file).map(Some),
-        (None, None) => match (
-            env.var("CONSUL_HTTP_TOKEN"),
-            env.var("CONSUL_HTTP_TOKEN_FILE"),
-        ) {
-            (_, Some(file)) => read_token(&file).map(Some),
-            (token, None) => Ok(token),
-        },
+    match (token_file(args, env), args.value("token")) {
+        (Some(file), _) => read_token(&file).map(Some),
+        (None, Some(token)) => Ok(Some(token.to_owned()).filter(|token| !token.is_empty())),
+        (None, None) => Ok(env.var("CONSUL_HTTP_TOKEN")),
     }
+}
+
+/// The file that the token comes from, unless `-token` gives one.
+fn token_file(args: &Args, env: &dyn CommandEnvironment) -> Option<String> {
+    let named = args.value("token-file").map(str::to_owned);
+    named
+        .or_else(|| env.var("CONSUL_HTTP_TOKEN_FILE"))
+        .filter(|_| args.value("token").is_none())
+}
+
+/// The token file, if it holds no token. A pipe does not count, because it can be read only once.
+pub(super) fn empty_token_file(args: &Args, env: &dyn CommandEnvironment) -> Option<String> {
+    token_file(args, env)
+        .filter(|file| std::path::Path::new(file).is_file())
+        .filter(|file| read_token(file).is_ok_and(|token| token.is_empty()))
 }
 
 fn read_token(file: &str) -> Result<String, String> {

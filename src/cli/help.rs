@@ -1,6 +1,8 @@
 //! Command lookup and help texts.
 
+use super::args::FlagSpec;
 use super::call::CliCommand;
+use super::client::CLIENT_FLAGS;
 use super::command::{GROUPS, children, commands, public_commands, summaries};
 use super::program::ProgramName;
 use super::report::{Report, UNKNOWN_COMMAND};
@@ -132,7 +134,24 @@ pub(super) fn of_command(command: &CliCommand, program: ProgramName) -> String {
         "Usage: {usage}\n\n  {}\n\nExample:\n  $ {example}\n",
         command.about
     );
-    text.push_str(if flags.is_empty() { "" } else { "\nFlags:\n" });
+
+    let has_flag = |name| flags.iter().any(|flag| flag.name == name);
+    let connects = CLIENT_FLAGS.iter().all(|flag| has_flag(flag.name));
+    let (connection, own): (Vec<_>, Vec<_>) = flags
+        .into_iter()
+        .partition(|flag| connects && CLIENT_FLAGS.iter().any(|it| it.name == flag.name));
+
+    text.push_str(&flag_section("Flags", &own));
+    text.push_str(&flag_section("Connection flags", &connection));
+    text
+}
+
+fn flag_section(heading: &str, flags: &[FlagSpec]) -> String {
+    if flags.is_empty() {
+        return String::new();
+    }
+
+    let mut text = format!("\n{heading}:\n");
     for (synopsis, about) in flags.iter().map(|flag| flag.help()) {
         text.push_str(&format!("  {synopsis}\n     "));
         let mut column = 5;

@@ -130,11 +130,11 @@ fn call(command: &CliCommand, args: &[String], env: &dyn CommandEnvironment) -> 
         }
     };
     match command.action {
-        Action::Report(run) => CommandEnd::Report(
-            run(&Invocation { args, env })
-                .unwrap_or_else(Report::failed)
-                .advised(),
-        ),
+        Action::Report(run) => {
+            let call = Invocation { args, env };
+            let report = run(&call).unwrap_or_else(Report::failed);
+            CommandEnd::Report(report.advised(|| client::empty_token_file(&call.args, env)))
+        }
         Action::Serve => match agent::configuration(&args) {
             Ok(config) => CommandEnd::Serve(Box::new(config), args),
             Err(error) => CommandEnd::Report(Report::failed(format!("==> {error}"))),

@@ -95,10 +95,16 @@ impl Report {
     }
 
     /// Appends a hint if the command failed because of a missing ACL permission.
-    pub(super) fn advised(mut self) -> Report {
-        if self.code != 0 && self.err.contains("lacks permission") {
-            self.err.push_str("Give a token that has this permission with -token, -token-file or CONSUL_HTTP_TOKEN\n");
+    pub(super) fn advised(mut self, empty_token_file: impl FnOnce() -> Option<String>) -> Report {
+        if self.code == 0 || !self.err.contains("lacks permission") {
+            return self;
         }
+
+        let hint = match empty_token_file() {
+            Some(file) => format!("The token file {file:?} is empty: write a token that has this permission into it\n"),
+            None => "Give a token that has this permission with -token, -token-file or CONSUL_HTTP_TOKEN\n".to_owned(),
+        };
+        self.err.push_str(&hint);
         self
     }
 }

@@ -261,6 +261,7 @@ fn node_name(reader: &mut SettingsReader<'_>) -> Option<NodeName> {
     let name = reader
         .settings
         .text("node_name")
+        .filter(|name| !name.is_empty())
         .unwrap_or(&reader.host.name)
         .trim();
     match NodeName::parse(name) {

@@ -33,7 +33,8 @@ pub(super) fn bootstrap_expect(
             "bootstrap_expect cannot be {expect}. Must be greater than or equal to zero"
         ));
     }
-    if expect > 0 && profile == DefaultsProfile::Dev {
+    // A value of 1 means the same as `bootstrap`, and so conflicts with nothing.
+    if expect > 1 && profile == DefaultsProfile::Dev {
         reader.broken("'bootstrap_expect > 0' not allowed in dev mode");
     }
     if expect > 0 && role == AgentRole::Client {
@@ -42,7 +43,7 @@ pub(super) fn bootstrap_expect(
     if alone && role == AgentRole::Client {
         reader.broken("'bootstrap = true' requires 'server = true'");
     }
-    if expect > 0 && alone {
+    if expect > 1 && alone {
         reader.broken("'bootstrap_expect > 0' and 'bootstrap = true' are mutually exclusive");
     }
     warn_of_size(reader, expect, alone);

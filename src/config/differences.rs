@@ -2,7 +2,7 @@
 
 use super::load::Sources;
 use super::settings::{SettingValue, Settings};
-use super::tree::ConfigTree;
+use super::tree::{ConfigTree, children};
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -312,25 +312,6 @@ fn asks_for_something(settings: &Settings, key: &str) -> bool {
     }
 }
 
-/// The values under `key`, with lists flattened. As in definitions, case and underscores do not matter.
-fn children<'a>(tree: &'a ConfigTree, key: &str) -> Vec<&'a ConfigTree> {
-    let ConfigTree::Object(object) = tree else {
-        return Vec::new();
-    };
-    let values = object.iter().filter(|(name, value)| {
-        name.replace('_', "").eq_ignore_ascii_case(key) && **value != ConfigTree::Null
-    });
-    values
-        .flat_map(|(_, value)| {
-            if let ConfigTree::List(items) = value {
-                items.as_slice()
-            } else {
-                std::slice::from_ref(value)
-            }
-        })
-        .collect()
-}
-
 /// The name of a service that is part of a mesh, and whether it has a sidecar.
 fn mesh_service(service: &ConfigTree) -> Option<(String, bool)> {
     let in_connect = |key| {
@@ -370,7 +351,14 @@ fn mesh(settings: &Settings, services: Vec<(String, bool)>, keys: Vec<String>) -
         .iter()
         .flat_map(|block| children(block, "enablemeshgatewaywanfederation"))
         .any(|on| !on.is_blank());
-    let (impact, effect, advice) = if services.is_empty() && !has_entries && !has_gateways {
+    let uses_mesh = !services.is_empty() || has_entries || has_gateways;
+    let (impact, effect, advice) = if !uses_mesh && keys.iter().any(|key| key.contains("grpc")) {
+        (
+            Harmless,
+            "There is no gRPC port and no service mesh. The Helm chart's ACL job and catalog sync wait for that port forever, and so do sidecars and consul-dataplane.",
+            "Nothing, unless you run those. With the Helm chart, turn off global.acls.manageSystemACLs, syncCatalog and connectInject: see docs/integrations.md.",
+        )
+    } else if !uses_mesh {
         (
             Harmless,
             "You lose nothing: there is no service mesh and no gRPC port, and these files use neither.",

@@ -18,10 +18,12 @@ const MAX_STALE: Duration = Duration::from_secs(87_600 * 3_600);
 
 /// Reads all keys that are about DNS.
 pub(super) fn dns(reader: &mut SettingsReader<'_>) -> DnsTuning {
+    let (recursors, unresolved_recursors) = recursors(reader);
     DnsTuning {
         domain: domain(reader, "domain").unwrap_or_else(|| "consul".to_owned()),
         alt_domain: domain(reader, "alt_domain"),
-        recursors: recursors(reader),
+        recursors,
+        unresolved_recursors,
         recursor_strategy: strategy(reader),
         recursor_timeout: reader.span(
             "dns_config.recursor_timeout",
@@ -83,23 +85,32 @@ fn domain(reader: &mut SettingsReader<'_>, key: &'static str) -> Option<String> 
 
 /// The distinct recursors in order; a template may expand to several. If none is set and the agent serves containers,
 /// the host's resolvers are used, since the containers have no other DNS server.
-fn recursors(reader: &mut SettingsReader<'_>) -> Vec<SocketAddr> {
+/// The recursors' addresses, and the host names among them that the host has not resolved.
+fn recursors(reader: &mut SettingsReader<'_>) -> (Vec<SocketAddr>, Vec<String>) {
     let mut recursors: Vec<SocketAddr> = Vec::new();
+    let mut unresolved = Vec::new();
+
     for text in reader.settings.texts("recursors") {
         let expanded = template::expand(reader.host, "recursors", text);
         for word in reader.or(expanded, String::new()).split_whitespace() {
-            match address(word) {
-                Some(addr) if recursors.contains(&addr) => {}
-                Some(addr) => recursors.push(addr),
-                None => reader.problems.push(Problem::value(
+            let named = name_and_port(word);
+            let resolved = named
+                .and_then(|(name, port)| Some((*reader.host.resolved.get(name)?, port).into()));
+
+            match (address(word).or(resolved), named) {
+                (Some(addr), _) if recursors.contains(&addr) => {}
+                (Some(addr), _) => recursors.push(addr),
+                (None, Some((name, _))) => unresolved.push(name.to_owned()),
+                (None, None) => reader.problems.push(Problem::value(
                     "recursors",
                     format!("{word:?}"),
-                    "must be an ip address, or ip:port",
+                    "must be an ip address or a host name, with or without :port",
                 )),
             }
         }
     }
-    if recursors.is_empty() && reader.switch("docker.dns", false) {
+
+    if recursors.is_empty() && unresolved.is_empty() && reader.switch("docker.dns", false) {
         recursors.extend(
             reader
                 .host
@@ -112,7 +123,22 @@ fn recursors(reader: &mut SettingsReader<'_>) -> Vec<SocketAddr> {
     if recursors.len() > MAX_RECURSORS {
         reader.broken(format!("recursors cannot be more than {MAX_RECURSORS}"));
     }
-    recursors
+    (recursors, unresolved)
+}
+
+/// A host name and its port. A mistyped address is no name, because its last label is a number.
+fn name_and_port(text: &str) -> Option<(&str, u16)> {
+    let (name, port) = match text.split_once(':') {
+        Some((name, port)) => (name, port.parse().ok().filter(|port| *port != 0)?),
+        None => (text, PORT),
+    };
+
+    let last_label = name.trim_end_matches('.').rsplit('.').next()?;
+    let is_name = name
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte))
+        && !last_label.bytes().all(|byte| byte.is_ascii_digit());
+    is_name.then_some((name, port))
 }
 
 fn address(text: &str) -> Option<SocketAddr> {
@@ -188,6 +214,7 @@ mod tests {
             name: "box".to_owned(),
             addresses: vec![eth0],
             resolvers: vec!["10.0.0.2".parse().unwrap()],
+            ..Host::default()
         };
         load(&sources, &host).map_err(|error| error.to_string())
     }
@@ -297,10 +324,12 @@ mod tests {
             ]
         );
         assert!(
-            parse(r#"recursors = ["dns.example"]"#)
+            parse(r#"recursors = ["10.0.0"]"#)
                 .unwrap_err()
-                .contains("recursors \"dns.example\" must be an ip address, or ip:port")
+                .contains("recursors \"10.0.0\" must be an ip address or a host name")
         );
+        let named = parse(r#"recursors = ["dns.example:54"]"#).unwrap().dns;
+        assert_eq!(named.unresolved_recursors, ["dns.example"]);
         assert_eq!(
             ["0.0.0.0", "1.2.3.4:0", "", "[::1]"].map(|text| address(text).is_some()),
             [false, false, false, true]

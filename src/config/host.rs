@@ -13,6 +13,8 @@ pub struct Host {
     pub addresses: Vec<HostAddress>,
     /// The system's DNS resolvers.
     pub resolvers: Vec<IpAddr>,
+    /// The addresses of host names that the configuration uses, as far as they have been resolved.
+    pub resolved: std::collections::BTreeMap<String, IpAddr>,
 }
 
 /// One address of an interface.

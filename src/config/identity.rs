@@ -121,12 +121,12 @@ pub(super) fn identity(reader: &mut SettingsReader<'_>, server: bool) -> Identit
     for key in ["auto_encrypt.ip_san", "auto_config.ip_sans"] {
         for text in reader.settings.texts(key) {
             for word in reader.expanded(key, text).split_whitespace() {
-                ip_sans.extend(reader.or(
-                    word.parse::<IpAddr>().map(Some).map_err(|_| {
-                        Problem::value(key, format!("{word:?}"), "must be an IP address")
-                    }),
-                    None,
-                ));
+                match word.parse::<IpAddr>() {
+                    Ok(ip) => ip_sans.push(ip),
+                    Err(_) => reader.warnings.push(format!(
+                        "{key} {word:?} is not an IP address: it is left out of the certificate"
+                    )),
+                }
             }
         }
     }

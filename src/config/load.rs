@@ -3,7 +3,9 @@
 use super::error::{ConfigError, Problem};
 use super::flags::{self, Flag};
 use super::host::Host;
-use super::settings::Settings;
+use super::keys::{self, KeyLookup};
+use super::registration::unknown_statuses;
+use super::settings::{Settings, negative_durations};
 use super::tree::{ConfigTree, Object};
 use super::{Config, hcl};
 use crate::model::ServiceDefinition;
@@ -73,6 +75,21 @@ impl ConfigSource {
             .collect())
     }
 
+    /// Whether this is another program's file: it has keys, but none of ours. Vault's shares some, such as `ui`, and is
+    /// known by its blocks.
+    pub(crate) fn is_foreign(&self) -> bool {
+        let Ok((tree, _)) = self.tree() else {
+            return false;
+        };
+
+        let is_unknown =
+            |name: &String| matches!(keys::find(&name.to_ascii_lowercase()), KeyLookup::Nothing);
+        let is_vaults = ["listener", "storage"]
+            .iter()
+            .any(|block| tree.contains_key(*block));
+        is_vaults || !tree.is_empty() && tree.keys().all(is_unknown)
+    }
+
     /// The parsed text, and warnings about its syntax.
     pub(super) fn tree(&self) -> Result<(Object, Vec<String>), String> {
         match self.format {
@@ -87,7 +104,11 @@ impl ConfigSource {
             problems: vec![Problem::Syntax(error)],
         };
         let (tree, typos) = self.tree().map_err(refused)?;
-        warnings.extend(typos.iter().map(|typo| format!("{}: {typo}", self.name)));
+        let remarks = typos
+            .into_iter()
+            .chain(unknown_statuses(&tree))
+            .chain(negative_durations(&tree, ""));
+        warnings.extend(remarks.map(|remark| format!("{}: {remark}", self.name)));
         Settings::read(&self.name, &tree)
     }
 }

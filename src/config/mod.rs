@@ -402,6 +402,8 @@ pub struct DnsTuning {
     pub alt_domain: Option<String>,
     /// `recursors`: distinct upstream servers for names outside the zone, in order.
     pub recursors: Vec<SocketAddr>,
+    /// The host names in `recursors` that [`Host::resolved`] lacks.
+    pub unresolved_recursors: Vec<String>,
     /// `dns_config.recursor_strategy`.
     pub recursor_strategy: RecursorStrategy,
     /// `dns_config.recursor_timeout`: the timeout for each recursor.

@@ -11,6 +11,28 @@ use std::time::Duration;
 /// The capacity of `sockaddr_un` on Linux (unix(7)).
 const MAX_SOCKET_PATH_LEN: usize = 107;
 
+/// The beginnings of keys that have no minimum in Consul. Files in use set them to zero or below, so such a value is
+/// replaced with a warning and does not refuse the start.
+const WITHOUT_MINIMUM: [&str; 13] = [
+    "default_query_time",
+    "dns_config.recursor_timeout",
+    "gossip_lan.",
+    "gossip_wan.",
+    "limits.http_max_conns_per_client",
+    "limits.https_handshake_timeout",
+    "limits.rpc_max_conns_per_client",
+    "max_query_time",
+    "raft_snapshot_threshold",
+    "raft_trailing_logs",
+    "reconnect_timeout",
+    "retry_interval",
+    "retry_max",
+];
+
+fn has_minimum(path: &str) -> bool {
+    !WITHOUT_MINIMUM.iter().any(|key| path.starts_with(key))
+}
+
 /// The settings being read.
 pub(super) struct SettingsReader<'a> {
     pub(super) settings: &'a Settings,
@@ -45,6 +67,13 @@ impl SettingsReader<'_> {
         match self.settings.int(path) {
             None => default,
             Some(n) if (min..=max).contains(&n) => n,
+            Some(n) if n < min && !has_minimum(path) => {
+                // Where zero is allowed it means "no limit", as a negative number does in Consul.
+                let used = if min == 0 { 0 } else { default };
+                self.warnings
+                    .push(format!("{path} {n} is below {min}: using {used}"));
+                used
+            }
             Some(n) => {
                 self.problems.push(Problem::value(
                     path,
@@ -86,6 +115,13 @@ impl SettingsReader<'_> {
         match self.settings.span(path) {
             None => default,
             Some(d) if d >= min => d,
+            Some(d) if !has_minimum(path) => {
+                let used = if d.is_zero() { default } else { min };
+                let [given, min, shown] = [d, min, used].map(crate::model::duration::format);
+                self.warnings
+                    .push(format!("{path} {given} is below {min}: using {shown}"));
+                used
+            }
             Some(d) => {
                 let rule = format!("must be at least {}", crate::model::duration::format(min));
                 self.problems.push(Problem::value(

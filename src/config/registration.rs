@@ -3,6 +3,8 @@
 use super::Config;
 use super::reader::SettingsReader;
 use super::source_location::{Placed, SourceLocation, SourceLocations};
+use super::tree::{ConfigTree, Object, children};
+use crate::model::CheckStatus;
 use crate::model::{CheckDefinition, Probe, ProbeTree, ServiceDefinition, VerdictSource};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -38,6 +40,35 @@ pub(super) struct Definitions {
     pub(super) services: Vec<ServiceDefinition>,
     pub(super) checks: Vec<CheckDefinition>,
     pub(super) places: SourceLocations,
+}
+
+/// Warnings about the checks of a file whose `status` is no status. They start as critical.
+pub(super) fn unknown_statuses(file: &Object) -> Vec<String> {
+    fn blocks<'a>(tree: &'a ConfigTree, names: [&str; 2]) -> Vec<&'a ConfigTree> {
+        names
+            .into_iter()
+            .flat_map(|name| children(tree, name))
+            .collect()
+    }
+
+    let file = ConfigTree::Object(file.clone());
+    let owners = blocks(&file, ["service", "services"])
+        .into_iter()
+        .chain([&file]);
+    let checks = owners.flat_map(|owner| blocks(owner, ["check", "checks"]));
+
+    let mut warnings = Vec::new();
+    for status in checks.flat_map(|check| children(check, "status")) {
+        if let ConfigTree::Text(word) = status
+            && !word.is_empty()
+            && CheckStatus::parse(word).is_none()
+        {
+            warnings.push(format!(
+                "a check's status {word:?} is not passing, warning or critical: the check starts as critical"
+            ));
+        }
+    }
+    warnings
 }
 
 pub(super) fn definitions(reader: &mut SettingsReader<'_>) -> Definitions {

@@ -59,6 +59,13 @@ impl Settings {
             let path = format!("{block}{separator}{}", name.to_ascii_lowercase());
             match (keys::find(&path), tree) {
                 (KeyLookup::Key(_) | KeyLookup::Block, ConfigTree::Null) => {}
+                // Templates write an empty list or string for a value that is not set.
+                (KeyLookup::Key(key), ConfigTree::List(items))
+                    if items.is_empty() && key.kind.is_scalar() => {}
+                (KeyLookup::Key(key), ConfigTree::Text(text))
+                    if text.is_empty()
+                        && key.kind == ValueType::Span
+                        && key.effect == KeyEffect::NotYet => {}
                 (KeyLookup::Key(key), tree) if key.kind == ValueType::Services => {
                     let services =
                         definitions(source, key, tree, definition::service_from_file, problems);
@@ -342,35 +349,58 @@ fn setting(key: &'static ConfigKey, tree: &ConfigTree) -> Result<SettingValue, P
         ))
     };
     match (key.kind, tree) {
-        (ValueType::Services | ValueType::Checks | ValueType::Watches | ValueType::Proxies, _) => wrong("a block in a file or fragment"),
+        (ValueType::Services | ValueType::Checks | ValueType::Watches | ValueType::Proxies, _) => {
+            wrong("a block in a file or fragment")
+        }
         (ValueType::Open, ConfigTree::List(items)) => Ok(SettingValue::Open(items.clone())),
         (ValueType::Open, tree) => Ok(SettingValue::Open(vec![tree.clone()])),
-        (ValueType::Texts, ConfigTree::List(items)) => {
-            items.iter().map(|item| string(key, item)).collect::<Result<_, _>>().map(SettingValue::Texts)
-        }
+        (ValueType::Texts, ConfigTree::List(items)) => items
+            .iter()
+            .map(|item| string(key, item))
+            .collect::<Result<_, _>>()
+            .map(SettingValue::Texts),
         (ValueType::Texts, _) => wrong("a list of strings"),
-        (_, ConfigTree::List(items)) if items.len() == 1 && key.kind != ValueType::TextMap => setting(key, &items[0]),
+        (_, ConfigTree::List(items)) if items.len() == 1 && key.kind != ValueType::TextMap => {
+            setting(key, &items[0])
+        }
+        (ValueType::Span, ConfigTree::Text(text)) if is_negative(text) => {
+            Ok(SettingValue::Span(Duration::ZERO))
+        }
         (ValueType::Bool, ConfigTree::Bool(on)) => Ok(SettingValue::Bool(*on)),
         (ValueType::Bool, _) => wrong("true or false"),
         (ValueType::Int, ConfigTree::Int(n)) => Ok(SettingValue::Int(*n)),
-        (ValueType::Int, ConfigTree::Float(x)) if x.fract() == 0.0 && x.abs() < 9e15 => Ok(SettingValue::Int(*x as i64)),
-        (ValueType::Int, ConfigTree::Float(x)) => Err(Problem::value(key.path, x, "must be a whole number")),
-        (ValueType::Int, ConfigTree::Text(text)) => match definition::written_number(text).map(i64::try_from) {
-            Some(Ok(n)) => Ok(SettingValue::Int(n)),
-            Some(Err(_)) | None => wrong("a whole number"),
-        },
+        (ValueType::Int, ConfigTree::Float(x)) if x.fract() == 0.0 && x.abs() < 9e15 => {
+            Ok(SettingValue::Int(*x as i64))
+        }
+        (ValueType::Int, ConfigTree::Float(x)) => {
+            Err(Problem::value(key.path, x, "must be a whole number"))
+        }
+        (ValueType::Int, ConfigTree::Text(text)) => {
+            match definition::written_number(text).map(i64::try_from) {
+                Some(Ok(n)) => Ok(SettingValue::Int(n)),
+                Some(Err(_)) | None => wrong("a whole number"),
+            }
+        }
         (ValueType::Int, _) => wrong("a whole number"),
         (ValueType::Float, ConfigTree::Float(x)) => Ok(SettingValue::Float(*x)),
         (ValueType::Float, ConfigTree::Int(n)) => Ok(SettingValue::Float(*n as f64)),
         (ValueType::Float, _) => wrong("a number"),
         (ValueType::Text, ConfigTree::Text(text)) => Ok(SettingValue::Text(text.clone())),
         (ValueType::Text, _) => wrong("a string"),
-        (ValueType::Span, ConfigTree::Text(text)) => duration::parse(text)
-            .map(SettingValue::Span)
-            .map_err(|_| Problem::value(key.path, tree, "must be a duration, not negative, with a unit: \"300ms\", \"10s\" or \"1h30m\"")),
+        (ValueType::Span, ConfigTree::Text(text)) => {
+            duration::parse(text).map(SettingValue::Span).map_err(|_| {
+                Problem::value(
+                    key.path,
+                    tree,
+                    "must be a duration with a unit: \"300ms\", \"10s\" or \"1h30m\"",
+                )
+            })
+        }
         (ValueType::Span, _) => wrong("a string with a unit, like \"10s\""),
         (ValueType::TextMap, ConfigTree::Object(object)) => text_map(key, [object]),
-        (ValueType::TextMap, ConfigTree::List(blocks)) if blocks.iter().all(|b| object_of(b).is_some()) => {
+        (ValueType::TextMap, ConfigTree::List(blocks))
+            if blocks.iter().all(|b| object_of(b).is_some()) =>
+        {
             text_map(key, blocks.iter().filter_map(object_of))
         }
         (ValueType::TextMap, _) => wrong("a block of strings"),
@@ -410,6 +440,38 @@ fn definitions<T>(
         }
     }
     found
+}
+
+fn is_negative(duration: &str) -> bool {
+    let magnitude = duration.strip_prefix('-');
+    magnitude.is_some_and(|it| duration::parse(it).is_ok())
+}
+
+/// Warnings about the negative durations below `block`, which count as zero.
+pub(super) fn negative_durations(object: &Object, block: &str) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (name, tree) in object {
+        let path = format!("{block}{}", name.to_ascii_lowercase());
+        let values = match tree {
+            ConfigTree::List(items) => items.as_slice(),
+            one => std::slice::from_ref(one),
+        };
+
+        for value in values {
+            match (keys::find(&path), value) {
+                (KeyLookup::Block, ConfigTree::Object(inner)) => {
+                    warnings.extend(negative_durations(inner, &format!("{path}.")))
+                }
+                (KeyLookup::Key(key), ConfigTree::Text(text))
+                    if key.kind == ValueType::Span && is_negative(text) =>
+                {
+                    warnings.push(format!("{path} {text:?} is negative, and counts as 0s"));
+                }
+                _ => {}
+            }
+        }
+    }
+    warnings
 }
 
 fn string(key: &ConfigKey, tree: &ConfigTree) -> Result<String, Problem> {

@@ -56,6 +56,66 @@ fn flag(name: &str, value: &str) -> (&'static Flag, String) {
 }
 
 #[test]
+fn values_that_consul_starts_with_are_replaced_with_a_warning() {
+    for (given, used, warning) in [
+        (
+            r#"retry_interval = "0s""#,
+            "",
+            "retry_interval 0s is below 10ms: using 30s",
+        ),
+        (
+            r#"max_query_time = "1ns""#,
+            r#"max_query_time = "1s""#,
+            "is below 1s: using 1s",
+        ),
+        ("retry_max = -1", "", "retry_max -1 is below 0: using 0"),
+        (
+            "gossip_lan { gossip_nodes = 0 }",
+            "",
+            "gossip_nodes 0 is below 1",
+        ),
+        (
+            r#"dns_config { node_ttl = "-1s" }"#,
+            "",
+            "dns_config.node_ttl \"-1s\" is negative",
+        ),
+        (
+            r#"auto_encrypt { ip_san = ["a"] }"#,
+            "",
+            "\"a\" is not an IP address",
+        ),
+        (
+            r#"service { name = "a" check { ttl = "9s" status = "failing" } }"#,
+            r#"service { name = "a" check { ttl = "9s" status = "critical" } }"#,
+            "status \"failing\" is not",
+        ),
+        (
+            "server = true bootstrap = true bootstrap_expect = 1",
+            "server = true bootstrap = true",
+            "forms a cluster of its own",
+        ),
+    ] {
+        let config = parse(given).unwrap();
+        assert!(
+            config.warnings.iter().any(|it| it.contains(warning)),
+            "{given}: {:?}",
+            config.warnings
+        );
+
+        let expected = Config {
+            given: config.given.clone(),
+            warnings: config.warnings.clone(),
+            ..parse(used).unwrap()
+        };
+        assert!(config == expected, "{given}");
+    }
+
+    let unset = parse(r#"node_name = "" datacenter = []"#).unwrap();
+    assert_eq!(unset.node_name.as_str(), "box-1");
+    assert_eq!(unset.datacenter.as_str(), "dc1");
+}
+
+#[test]
 fn an_agent_that_only_knows_its_directory_is_a_client_on_the_usual_ports() {
     let config = parse("").unwrap();
     assert_eq!(config.node_name.as_str(), "box-1");
@@ -374,11 +434,7 @@ fn a_refusal_says_the_key_the_value_and_the_rule() {
             "primary_datacenter = \"dc 2\"",
             "primary_datacenter \"dc 2\" must consist of letters, digits, '-' and '_'",
         ),
-        (
-            "reconnect_timeout = \"0s\"",
-            "reconnect_timeout 0s must be at least 1s",
-        ),
-        ("node_name = \"\"", "node_name cannot be empty"),
+        ("node_name = \" \"", "node_name cannot be empty"),
         (
             "node_id = \"x\"",
             "node_id \"x\" must be a UUID such as adf4238a-882b-9ddc-4a9d-5b6758e4159e",
@@ -388,8 +444,8 @@ fn a_refusal_says_the_key_the_value_and_the_rule() {
             "log_level \"inof\" must be one of trace, debug, info, warn, error; did you mean info?",
         ),
         (
-            "retry_max = -1",
-            "retry_max -1 must be between 0 and 4294967295",
+            "retry_max = 4294967296",
+            "retry_max 4294967296 must be between 0 and 4294967295",
         ),
         (
             "http_config { allow_write_http_from = [\"10.0.0.0\"] }",
@@ -408,7 +464,7 @@ fn what_a_file_gets_wrong_is_told_all_at_once_with_the_nearest_known_key() {
         "failed to parse a.hcl: 7 errors occurred:\
          \n\t* invalid config key bogus\
          \n\t* invalid config key data_dri; did you mean data_dir?\
-         \n\t* max_query_time \"1\" must be a duration, not negative, with a unit: \"300ms\", \"10s\" or \"1h30m\"\
+         \n\t* max_query_time \"1\" must be a duration with a unit: \"300ms\", \"10s\" or \"1h30m\"\
          \n\t* invalid config key ports.htp; did you mean ports.http?\
          \n\t* recursors \"a\" must be a list of strings, not a string\
          \n\t* retry_interval 10 must be a string with a unit, like \"10s\", not a number\

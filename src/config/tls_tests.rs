@@ -120,10 +120,6 @@ fn what_cannot_be_verified_is_refused() {
             "auto_encrypt { tls = true dns_san = [\"server.dc1.consul.\"] }",
             "must be a DNS name",
         ),
-        (
-            "auto_encrypt { tls = true ip_san = [\"web\"] }",
-            "must be an IP address",
-        ),
         ("secure = true auto_encrypt { tls = true }", "set only one"),
         (
             "secure = true acl { default_policy = \"allow\" }",

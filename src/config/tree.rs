@@ -27,6 +27,25 @@ pub enum ConfigTree {
     Object(Object),
 }
 
+/// The values under `key`, with lists flattened. As in definitions, case and underscores do not matter.
+pub(super) fn children<'a>(tree: &'a ConfigTree, key: &str) -> Vec<&'a ConfigTree> {
+    let ConfigTree::Object(object) = tree else {
+        return Vec::new();
+    };
+    let values = object.iter().filter(|(name, value)| {
+        name.replace('_', "").eq_ignore_ascii_case(key) && **value != ConfigTree::Null
+    });
+    values
+        .flat_map(|(_, value)| {
+            if let ConfigTree::List(items) = value {
+                items.as_slice()
+            } else {
+                std::slice::from_ref(value)
+            }
+        })
+        .collect()
+}
+
 impl ConfigTree {
     /// Parses JSON. Empty input is an empty object, as in Consul.
     pub fn from_json(text: &str) -> Result<Object, String> {

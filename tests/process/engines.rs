@@ -378,6 +378,7 @@ fn muster_image(folder: &Path) -> Result<ImageFile, String> {
     };
     let settings = described
         .lines()
+        .skip_while(|line| *line != "FROM $BASE")
         .filter(of_build)
         .map(|line| format!("--change={}", line.replace("$IMAGE", "muster")));
     Ok(ImageFile {

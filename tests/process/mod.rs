@@ -11,6 +11,7 @@ mod diagnose;
 mod dns;
 mod dns_clients;
 mod docker;
+mod drop_in;
 mod encryption;
 mod engines;
 mod events;

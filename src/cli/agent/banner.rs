@@ -73,6 +73,9 @@ pub(in crate::cli) fn banner(config: &Config, id: NodeId) -> String {
     ];
     let mut text = "==> Muster agent running!\n".to_owned();
     text.extend(rows.map(|(name, value)| format!("{name:>16}: {value}\n")));
+    if config.dev {
+        text.push_str("\n==> Development mode: nothing is kept. All keys and services are lost when the agent stops.\n");
+    }
     text.push_str("\n==> Log data will now stream in as it occurs:\n\n");
     text
 }

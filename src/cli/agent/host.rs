@@ -4,7 +4,8 @@ use crate::cli::docker::of_host;
 use crate::config::{Host, HostAddress};
 use if_addrs::IfAddr;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use std::net::Ipv4Addr;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs};
 
 /// The desired limit of open files, capped by the hard limit.
 const OPEN_FILES: u64 = 65_536;
@@ -24,6 +25,14 @@ pub(in crate::cli) fn raise_open_files() {
             },
         );
     }
+}
+
+/// An address of a host name: IPv4 if it has one, as in Consul.
+pub(super) fn resolve(name: &str) -> io::Result<IpAddr> {
+    let addresses = (name, 0).to_socket_addrs()?.map(|addr| addr.ip());
+    addresses
+        .min_by_key(IpAddr::is_ipv6)
+        .ok_or_else(|| io::Error::other("it has no address"))
 }
 
 /// The hostname and addresses. Anything undetectable is omitted; the configuration reports an error if it needs it.
@@ -58,6 +67,7 @@ pub(super) fn ask() -> Host {
         name,
         addresses: addresses.collect(),
         resolvers: of_host(),
+        ..Host::default()
     }
 }
 

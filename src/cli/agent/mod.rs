@@ -48,9 +48,19 @@ pub(super) fn configuration(args: &Args) -> Result<Config, String> {
         ));
     }
     let sources = sources::read(args)?;
-    load(&sources, &host::ask())
-        .map(super::docker::with_second_dns_port)
-        .map_err(|e| e.to_string())
+    let mut host = host::ask();
+    let mut config = load(&sources, &host).map_err(|e| e.to_string())?;
+
+    if !config.dns.unresolved_recursors.is_empty() {
+        for name in config.dns.unresolved_recursors {
+            let address = host::resolve(&name)
+                .map_err(|error| format!("recursors: cannot resolve {name:?}: {error}"))?;
+            host.resolved.insert(name, address);
+        }
+        config = load(&sources, &host).map_err(|e| e.to_string())?;
+    }
+
+    Ok(super::docker::with_second_dns_port(config))
 }
 
 /// Loads configuration files as an agent would, for `validate`.

@@ -19,6 +19,11 @@ pub(super) const SOURCE_FLAGS: &[FlagSpec] = &[
         "Load the .json and .hcl files of this directory in lexical order. May be repeated.",
     ),
     value(
+        "config-dir-shared",
+        "dir",
+        "Like -config-dir, but skip the files of other programs with a warning.",
+    ),
+    value(
         "config-env",
         "name",
         "Load HCL or JSON from this environment variable, if it is set. May be repeated.",
@@ -63,6 +68,7 @@ pub(in crate::cli) fn read(args: &Args) -> Result<Sources, String> {
     for (name, given) in &args.flags {
         match *name {
             "config-file" | "config-dir" => read_path(Path::new(given), format, &mut sources)?,
+            "config-dir-shared" => read_shared_dir(Path::new(given), format, &mut sources)?,
             "config-env" => sources
                 .files
                 .extend(read_variable(given, std::env::var_os(given))?),
@@ -170,6 +176,22 @@ fn read_path(
                 names.join(", ")
             ));
         }
+    }
+    Ok(())
+}
+
+/// Adds the files of a directory that other programs use too.
+fn read_shared_dir(
+    path: &Path,
+    format: Option<SourceFormat>,
+    sources: &mut Sources,
+) -> Result<(), String> {
+    let first = sources.files.len();
+    read_path(path, format, sources)?;
+
+    for file in sources.files.extract_if(first.., |file| file.is_foreign()) {
+        let warning = format!("{} is not read: its keys are not an agent's", file.name);
+        sources.skipped.push(warning);
     }
     Ok(())
 }

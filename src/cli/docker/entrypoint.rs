@@ -2,7 +2,7 @@
 
 use super::account::{self, ContainerPaths};
 use super::launch::{self, AgentForm};
-use super::{init, run_line, variables};
+use super::{bitnami, init, run_line, variables};
 use crate::cli::args::FlagSpec;
 use crate::cli::call::Invocation;
 use crate::cli::client::CommandEnvironment;
@@ -46,6 +46,7 @@ impl ContainerTask {
             rest.is_empty() && matches!(first.as_str(), "-v" | "-version" | "--version");
         match (first.as_str(), rest.split_first()) {
             ("cmd:run", _) => ContainerTask::PrintRunLine(rest.to_vec()),
+            (bitnami::START_SCRIPT, _) => ContainerTask::Agent(AgentForm::Bitnami, rest.to_vec()),
             ("agent", _) => ContainerTask::Agent(AgentForm::Agent, rest.to_vec()),
             (_, Some((second, args))) if is_ours && second == "agent" => ContainerTask::Agent(
                 AgentForm::Program {
@@ -101,8 +102,8 @@ pub(in crate::cli) fn run(call: &Invocation<'_>) -> CommandResult {
     let program = command.get_program().display().to_string();
     let end = Tokio::block_on(async { init::run(command).await }).map_err(|error| match error.kind() {
         ErrorKind::NotFound => format!(
-            "==> {program:?} is neither a command of Muster nor a program in this image. For sh, curl or wget, build the image on a \
-             base that has them: BASE=IMAGE scripts/image"
+            "==> {program:?} is neither a command of Muster nor a program in this image. Build the image on a base that has it: \
+             BASE=IMAGE scripts/image"
         ),
         _ => format!("==> cannot start {program}: {error}"),
     })?;

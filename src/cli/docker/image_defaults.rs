@@ -28,8 +28,12 @@ impl ImageDefaults {
         }))
     }
 
+    /// Sets a key, which is dotted if it is in a block.
     pub(super) fn set(&mut self, key: &str, value: impl Into<Value>) {
-        self.0[key] = value.into();
+        let place = key
+            .split('.')
+            .fold(&mut self.0, |block, name| &mut block[name]);
+        *place = value.into();
     }
 
     pub(super) fn set_unless_set(&mut self, key: &str, value: impl Into<Value>) {
@@ -39,7 +43,7 @@ impl ImageDefaults {
     }
 
     pub(super) fn set_dns_port(&mut self, port: u16) {
-        self.0["ports"]["dns"] = port.into();
+        self.set("ports.dns", port);
     }
 
     pub(super) fn text(&self) -> String {

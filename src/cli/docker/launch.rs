@@ -6,7 +6,7 @@ use super::account::{self, ContainerPaths};
 use super::image_defaults::{self, DEFAULTS, ImageDefaults, SECOND_DNS_PORT};
 use super::variables::{self, ConsulVariables, LOCAL};
 use super::volumes::{self, Volumes};
-use super::{bridge, health, init, resolvers};
+use super::{bitnami, bridge, health, init, resolvers};
 use crate::agent::docker::USUAL_SOCKET;
 use crate::agent::refuse_consul_server;
 use crate::cli::agent;
@@ -31,6 +31,8 @@ const UNSET: &str = "/(unset)";
 pub(super) enum AgentForm {
     /// No arguments.
     Bare,
+    /// The start script of Bitnami's image.
+    Bitnami,
     /// Flags alone, as `cmd:run` prints them. Consul's image has no such form.
     Flags,
     /// `agent FLAGS`, to which Consul's image adds its directories and variables as flags.
@@ -74,11 +76,18 @@ pub(super) fn prepare(
         args,
         defaults: ImageDefaults::new(&resolvers::for_agent()),
     };
-    let dirs = config_dirs(form, &given, env);
-    let has_input = dirs.iter().any(|dir| !config_files(dir).is_empty())
-        || LOCAL.iter().any(|name| env.var(name).is_some());
+
+    let mut dirs = config_dirs(form, &given, env);
+    let has_files = dirs.iter().any(|dir| !config_files(dir).is_empty());
+    let is_bitnami = launch.add_bitnami(has_files, &volumes, env)?;
+    if is_bitnami && Path::new(bitnami::CONFIG_DIR).is_dir() {
+        dirs.push(bitnami::CONFIG_DIR.into());
+    }
+
+    let has_input = is_bitnami || has_files || LOCAL.iter().any(|name| env.var(name).is_some());
     let has_state = volumes.has_state() || variables.dir.as_deref().is_some_and(volumes::has_state);
     let is_dev = given.is_on("dev") || (form == AgentForm::Bare && !has_input && !has_state);
+
     launch.add_sources(&dirs, &given, env)?;
     launch.add_variables(&variables, is_dev);
     if !is_dev {
@@ -137,6 +146,41 @@ pub(super) fn prepare(
 }
 
 impl AgentLaunch {
+    /// Takes the defaults of Bitnami's image if the container was written for it, and returns whether it was.
+    ///
+    /// Other images ignore its variables, and users set them for scripts of their own. So they count only where nothing
+    /// else configures the agent.
+    fn add_bitnami(
+        &mut self,
+        has_files: bool,
+        volumes: &Volumes,
+        env: &dyn CommandEnvironment,
+    ) -> Result<bool, String> {
+        let var = |name: &str| env.var(name);
+        let inputs = bitnami::inputs(&var, volumes);
+        let is_configured = has_files || env.var(LOCAL[1]).is_some();
+
+        let applies = match self.form {
+            AgentForm::Bitnami => true,
+            AgentForm::Bare => bitnami::has_volume(volumes) || !inputs.is_empty() && !is_configured,
+            AgentForm::Flags | AgentForm::Agent | AgentForm::Program { .. } => false,
+        };
+        if !applies {
+            let is_named = |input: &&String| self.args.iter().any(|arg| arg.contains(*input));
+            for input in inputs.iter().filter(|input| !is_named(input)) {
+                say(format!(
+                    "==> {input} has no effect by itself: Bitnami's settings apply only without a command or other configuration"
+                ));
+            }
+            return Ok(false);
+        }
+
+        for (key, value) in bitnami::settings(&var, volumes)? {
+            self.defaults.set(key, value);
+        }
+        Ok(true)
+    }
+
     fn add_sources(
         &mut self,
         dirs: &[PathBuf],
@@ -165,10 +209,17 @@ impl AgentLaunch {
                 ));
             }
         }
-        self.added.extend(
-            dirs.iter()
-                .map(|dir| format!("-config-dir={}", dir.display())),
-        );
+        for dir in dirs {
+            // Consul's image does not read this one, so other programs keep their files there.
+            let is_shared = dir == Path::new(variables::OWN_CONFIG_DIR)
+                && !is_same(dir, &variables::config_dir(env));
+            let flag = if is_shared {
+                "config-dir-shared"
+            } else {
+                "config-dir"
+            };
+            self.added.push(format!("-{flag}={}", dir.display()));
+        }
         self.added
             .extend(LOCAL.map(|name| format!("-config-env={name}")));
         Ok(())
@@ -190,7 +241,7 @@ impl AgentLaunch {
                 {
                     self.added.push(format!("-client={address} 127.0.0.1"));
                 }
-                AgentForm::Bare | AgentForm::Flags | AgentForm::Agent => {
+                AgentForm::Bare | AgentForm::Bitnami | AgentForm::Flags | AgentForm::Agent => {
                     self.added.push(format!("-{flag}={address}"))
                 }
             }
@@ -263,7 +314,10 @@ impl AgentLaunch {
                  Set retry_join, or give the command: agent -dev",
             );
         }
-        if config.dns.recursors.is_empty() && resolvers::is_only_the_host() {
+        if config.dns.recursors.is_empty()
+            && config.dns.unresolved_recursors.is_empty()
+            && resolvers::is_only_the_host()
+        {
             say(
                 "==> Names outside of the cluster's domain are refused, because Docker names no DNS server but this host. \
                  Give the agent -recursor=ADDRESS",
@@ -342,9 +396,12 @@ impl AgentLaunch {
 
     /// Sets the default DNS port, and returns a second one. A port that the user configured is the only one.
     fn choose_dns_ports(&mut self, config: Option<&Config>) -> Option<u16> {
-        let is_configured = config.is_some_and(|config| !config.listen.dns.is_empty());
+        if config.is_some_and(|config| !config.listen.dns.is_empty()) {
+            return None;
+        }
+
         self.defaults.set_dns_port(image_defaults::DNS_PORTS[0]);
-        let config = self.load().filter(|_| !is_configured)?;
+        let config = self.load()?;
         let (first, second) = image_defaults::free_dns_ports(&config.listen);
         self.defaults.set_dns_port(first);
         second
@@ -375,12 +432,13 @@ fn config_dirs(form: AgentForm, given: &Args, env: &dyn CommandEnvironment) -> V
 
 fn named_sources(args: &Args) -> impl Iterator<Item = PathBuf> {
     args.values("config-dir")
+        .chain(args.values("config-dir-shared"))
         .chain(args.values("config-file"))
         .map(PathBuf::from)
 }
 
 /// The files that an agent reads in a directory.
-fn config_files(dir: &Path) -> Vec<PathBuf> {
+pub(super) fn config_files(dir: &Path) -> Vec<PathBuf> {
     let paths = fs::read_dir(dir)
         .into_iter()
         .flatten()

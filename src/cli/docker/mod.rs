@@ -1,6 +1,7 @@
 //! `docker`: the image's entrypoint, and commands that set up an agent's container and DNS for other containers.
 
 mod account;
+mod bitnami;
 mod bridge;
 pub(super) mod dns_setup;
 pub(super) mod entrypoint;

@@ -42,7 +42,7 @@ impl Volumes {
         !self.used.is_empty()
     }
 
-    fn is_mounted(&self, dir: &str) -> bool {
+    pub(super) fn is_mounted(&self, dir: &str) -> bool {
         self.mounted.iter().any(|mounted| mounted == Path::new(dir))
     }
 

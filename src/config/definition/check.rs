@@ -34,9 +34,13 @@ pub(super) fn status(
     if word.is_empty() {
         return Ok(None);
     }
-    CheckStatus::parse(&word)
-        .map(Some)
-        .ok_or_else(|| fields.broken("Status", refusal))
+
+    match (CheckStatus::parse(&word), fields.dialect) {
+        (Some(status), _) => Ok(Some(status)),
+        // Consul validates it only in requests, and packages write "failing".
+        (None, Dialect::File) => Ok(Some(CheckStatus::Critical)),
+        (None, Dialect::Http) => Err(fields.broken("Status", refusal)),
+    }
 }
 
 /// Reads a check whose id and name have been chosen.

@@ -359,7 +359,7 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "recursors",
         Texts,
         "",
-        "upstream DNS servers for names outside the domain",
+        "upstream DNS servers for names outside the domain. A host name is resolved at startup and on reload",
     ),
     used(
         "rejoin_after_leave",

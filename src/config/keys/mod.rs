@@ -37,6 +37,13 @@ pub(super) enum ValueType {
     Open,
 }
 
+impl ValueType {
+    pub(super) fn is_scalar(self) -> bool {
+        use ValueType::{Bool, Float, Int, Span, Text};
+        matches!(self, Bool | Int | Float | Text | Span)
+    }
+}
+
 /// The effect of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum KeyEffect {

@@ -52,6 +52,9 @@ fn await_writes(agent: &Agent) {
 
 #[test]
 fn auto_encrypt_needs_node_write_and_the_certificate_outlives_a_restart() {
+    if !crate::skip::has_programs(&["curl"]) {
+        return;
+    }
     let site = Site::new("auto-encrypt");
     let (mut server, trust) = issuing_server(&site, &["-hcl=auto_encrypt { allow_tls = true }"]);
     let wanted = format!(

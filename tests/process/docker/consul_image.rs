@@ -243,16 +243,96 @@ fn files_variables_and_ports_are_honoured() {
 }
 
 #[test]
-fn the_variant_on_a_base_runs_shell_commands() {
+fn bitnamis_variables_and_paths_give_a_cluster_that_keeps_its_state() {
+    let Some(engines) = engines("bitnami", 1) else {
+        return;
+    };
+    let host = &engines.hosts[0];
+
+    start(host, "-v kept:/bitnami muster", "consul kv put a 1");
+    remove(host);
+    start(
+        host,
+        "-v kept:/bitnami --user 8500 muster /opt/bitnami/scripts/consul/run.sh",
+        "consul kv get a",
+    );
+    remove(host);
+
+    let key = "CONSUL_GOSSIP_ENCRYPTION_KEY=AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
+    let shared = format!(
+        "-e CONSUL_BOOTSTRAP_EXPECT=2 -e CONSUL_DATACENTER=west -e CONSUL_GOSSIP_ENCRYPTION=yes -e {key}"
+    );
+    start(
+        host,
+        &format!("{shared} -e CONSUL_DNS_PORT_NUMBER=5353 -v first:/bitnami muster"),
+        "consul members",
+    );
+    let join =
+        "-e CONSUL_RETRY_JOIN_ADDRESS=$(docker inspect -f {{.NetworkSettings.IPAddress}} one)";
+    must(
+        host,
+        &format!("docker run -d --name two {shared} {join} muster"),
+    );
+
+    let has_leader = || shell(host, "docker exec two consul kv put -datacenter=west a 1").0;
+    eventually("the servers form a cluster", LONG, has_leader, || {
+        shell(host, "docker logs two").1
+    });
+    let log = remove(host);
+    assert!(
+        log.contains("Gossip: true") && log.contains("DNS: 5353"),
+        "{log}"
+    );
+
+    must(
+        host,
+        "mkdir conf scripts && echo 'node_name = \"mine\"' > conf/a.hcl && touch scripts/a.sh",
+    );
+    start(
+        host,
+        "-v $PWD/conf:/opt/bitnami/consul/conf muster",
+        "consul kv put a 1",
+    );
+    let log = remove(host);
+    assert!(
+        log.contains("'mine'") && !log.contains("nothing is kept"),
+        "{log}"
+    );
+
+    start(
+        host,
+        "-e CONSUL_DATACENTER=west muster agent -dev",
+        "consul members",
+    );
+    let log = remove(host);
+    assert!(
+        log.contains("CONSUL_DATACENTER has no effect") && log.contains("nothing is kept"),
+        "{log}"
+    );
+
+    for (arguments, why) in [
+        (
+            "-e CONSUL_AGENT_MODE=both muster",
+            "CONSUL_AGENT_MODE=\"both\" must be",
+        ),
+        (
+            "-v $PWD/scripts:/docker-entrypoint-initdb.d -v new:/bitnami muster",
+            "a.sh would not be run",
+        ),
+    ] {
+        let said = refusal(host, arguments);
+        assert!(said.contains(why), "{arguments}: {said}");
+    }
+}
+
+#[test]
+fn the_default_image_runs_shell_commands() {
     let Some(engines) = engines("variant", 1) else {
         return;
     };
     let host = &engines.hosts[0];
-    must(
-        host,
-        &engines.in_checkout("BASE=busybox scripts/image muster:shell"),
-    );
-    let leader = "sh -c 'wget -qO- http://127.0.0.1:8500/v1/status/leader | grep 8300'";
+    must(host, &engines.in_checkout("scripts/image muster:shell"));
+    let leader = "sh -c 'wget -qO- http://127.0.0.1:8500/v1/status/leader | grep 8300 && curl -f 127.0.0.1:8500'";
     let local = format!("-e CONSUL_LOCAL_CONFIG='{SERVER_JSON}'");
     for arguments in [
         "muster:shell".to_owned(),
