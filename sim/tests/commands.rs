@@ -71,9 +71,22 @@ fn every_command_has_help_with_an_example_and_stands_in_the_manual() {
     let names: Vec<&str> = help
         .lines()
         .skip(2)
+        .filter(|line| !line.starts_with("   "))
         .map_while(|line| line.split_whitespace().next())
         .collect();
     assert!(names.contains(&"shrink"));
+    assert!(help.lines().count() <= 40, "{help}");
+    assert!(help.lines().all(|line| line.len() <= 100), "{help}");
+
+    assert!(sim("version", 0).contains(env!("CARGO_PKG_VERSION")));
+    for (topic, value) in [
+        ("scenarios", "chaos"),
+        ("faults", "crash"),
+        ("bugs", "own-lease"),
+    ] {
+        assert!(sim(&format!("help {topic}"), 0).contains(value), "{topic}");
+    }
+
     for name in names {
         let help = sim(&format!("{name} -h"), 0);
         assert!(

@@ -7,6 +7,7 @@ mod commands;
 mod determinism;
 mod etcd;
 mod gossip;
+mod help;
 mod live;
 mod mass_restart;
 mod planted;
@@ -21,13 +22,11 @@ mod tally;
 mod terminal;
 mod what_if;
 
-use crate::harness::report::invocation;
-use crate::plan::FaultKind;
-use crate::plan::planted::{ALL, Planted};
-use crate::scenarios;
+use crate::plan::planted::Planted;
 use args::Args;
 use choice::{in_turn, jobs_of, json_of, scenarios_of};
 use commands::{COMMANDS, Command};
+use help::{usage, usage_of};
 use std::process::ExitCode;
 
 /// The exit status of a command.
@@ -71,7 +70,7 @@ impl<T: Into<String>> From<T> for Failure {
 }
 
 const HELP: [&str; 3] = ["--help", "-h", "-help"];
-const EXIT_CODES: &str = "Exit codes: 0 passed, 1 a run failed, 2 bad flags or a bad file, 3 nondeterminism, 6 a history is undecided";
+const VERSION: [&str; 4] = ["version", "--version", "-version", "-V"];
 
 impl From<Exit> for ExitCode {
     fn from(ending: Exit) -> ExitCode {
@@ -100,7 +99,13 @@ pub fn main(given: Vec<String>, muster: fn(&[String]) -> ExitCode) -> ExitCode {
         return Exit::Usage.into();
     };
     if name == "help" || HELP.contains(&name.as_str()) {
-        terminal::print(find(rest).map_or_else(usage, |(command, _)| usage_of(command)));
+        let of_command = find(rest).map(|(command, _)| usage_of(command));
+        let text = of_command.or_else(|| help::list(rest.first()?));
+        terminal::print(text.unwrap_or_else(usage));
+        return Exit::Success.into();
+    }
+    if VERSION.contains(&name.as_str()) {
+        terminal::print(concat!("muster-sim ", env!("CARGO_PKG_VERSION")));
         return Exit::Success.into();
     }
     if name == "agent" {
@@ -167,69 +172,4 @@ fn agent(mut rest: &[String], muster: fn(&[String]) -> ExitCode) -> ExitCode {
         rest = others;
     }
     muster(&[&["agent".to_owned()], rest].concat())
-}
-
-fn usage() -> String {
-    let mut text = format!("Usage: {} COMMAND [flags]\n\n", invocation());
-    for command in COMMANDS {
-        text.push_str(&format!("  {:<14} {}\n", command.name, command.about));
-    }
-    text.push_str("\nDeterministic simulation: a seed decides the cluster, the faults and the workload of a run, so every failure can be replayed.\nStart with `run`. A failed run leaves a plan file for `replay`, `shrink` and `explain`.\n`agent [--plant FAULT] FLAGS` runs a real agent for `check live`, optionally with a planted fault.\n");
-    text.push_str("\nScenarios for run, determinism and speed:\n");
-    for scenario in scenarios::ALL {
-        text.push_str(&format!("  {:<16} {}\n", scenario.name, scenario.about));
-    }
-    text.push_str(&format!(
-        "\nFor speed:\n  {:<16} {}\n",
-        scenarios::STEADY.name,
-        scenarios::STEADY.about
-    ));
-    text.push_str("\nKinds of faults for --only and --without:\n");
-    FaultKind::WORDS
-        .chunks(9)
-        .for_each(|kinds| text.push_str(&format!("  {}\n", kinds.join(" "))));
-    text.push_str("\nPlanted faults (deliberate bugs) for --plant:\n");
-    for planted in ALL {
-        text.push_str(&format!("  {:<28} {}\n", planted.name, planted.about));
-    }
-    text.push_str("\nScenarios for gossip:\n");
-    for scenario in crate::scenarios::gossip_scale::scenarios() {
-        text.push_str(&format!("  {:<16} {}\n", scenario.name, scenario.goal));
-    }
-    format!(
-        "{text}\n`{} COMMAND -h` shows its flags and an example.\n{EXIT_CODES}",
-        invocation()
-    )
-}
-
-fn usage_of(command: &Command) -> String {
-    let mut text = format!(
-        "Usage: {} {} {}\n  {}\n\n",
-        invocation(),
-        command.name,
-        command.words,
-        command.about
-    );
-    for flag in command.flags {
-        text.push_str(&format!(
-            "  --{:<26} {}\n",
-            format!("{} {}", flag.name, flag.value),
-            flag.about
-        ));
-    }
-    let program = invocation().replace("cargo sim", "cargo sim --");
-    let codes = match command.name.split(' ').next() {
-        Some("check") => {
-            "Exit codes: 0 linearizable, 1 not linearizable, 2 bad flags, a bad file or no cluster, 6 undecided"
-        }
-        Some("play") => {
-            "Exit codes: 0 as expected, 1 an expectation is not met or a run failed, 2 bad flags or a bad file"
-        }
-        Some("determinism") => "Exit codes: 0 identical, 2 bad flags, 3 nondeterminism",
-        _ => "Exit codes: 0 passed, 1 a run failed, 2 bad flags or a bad file",
-    };
-    format!(
-        "{text}\nExample: {program} {} {}\n{codes}",
-        command.name, command.example
-    )
 }

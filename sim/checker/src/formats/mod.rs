@@ -76,6 +76,12 @@ pub struct Recording {
 /// About ten million operations.
 const MAX_FILE_BYTES: u64 = 2 << 30;
 
+/// An EDN map begins with a keyword, not with a string.
+fn begins_json_object(text: &str) -> bool {
+    let inside = text.trim_start().strip_prefix('{');
+    inside.is_some_and(|rest| rest.trim_start().starts_with('"'))
+}
+
 impl Recording {
     /// Reads a text in any of the formats. A failed `:cas` only means that it did not happen.
     pub fn parse(text: &str) -> Result<Recording, LineError> {
@@ -88,11 +94,17 @@ impl Recording {
         if text.contains('\r') && !text.contains('\n') {
             return Recording::parse_as(&text.replace('\r', "\n"), failed_cas);
         }
-        let is_json = text
-            .trim_start()
-            .strip_prefix('{')
-            .is_some_and(|rest| rest.trim_start().starts_with('"'));
-        if is_json {
+
+        let start = text.trim_start();
+        if start.strip_prefix('[').is_some_and(begins_json_object) {
+            return Err(LineError {
+                line: 1 + text[..text.len() - start.len()].matches('\n').count(),
+                rule: "must be JSON lines, not a JSON array: convert it with jq -c '.[]'"
+                    .to_owned(),
+            });
+        }
+
+        if begins_json_object(text) {
             jsonl::read(text)
         } else {
             jepsen::read(text, failed_cas)

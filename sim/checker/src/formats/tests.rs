@@ -23,6 +23,15 @@ const LINES: &str = r#"{"client":1,"asked":"s1","key":"k","op":"put","value":"a"
 "#;
 
 #[test]
+fn a_json_array_is_refused_with_the_remedy() {
+    let why = refusal("\n[\n  {\"client\": 1}\n]");
+    assert!(
+        why.starts_with("line 2: must be JSON lines") && why.contains("jq"),
+        "{why}"
+    );
+}
+
+#[test]
 fn what_is_written_is_what_was_read() {
     let recording = Recording::parse(&format!("\u{feff}{}", LINES.replace('\n', "\r\n"))).unwrap();
     assert_eq!(

@@ -1,0 +1,104 @@
+//! Help texts: the first screen, each command's flags, and the lists that flags choose from.
+
+use super::commands::{COMMANDS, Command};
+use crate::harness::report::invocation;
+use crate::plan::{FaultKind, planted};
+use crate::scenarios;
+
+const WIDTH: usize = 100;
+
+/// The first screen.
+pub(super) fn usage() -> String {
+    let program = invocation();
+    let commands = table(COMMANDS.iter().map(|it| (it.name, it.about)));
+
+    format!(
+        "Usage: {program} COMMAND [flags]\n\n{commands}
+A seed decides the cluster, the faults and the workload of a run, so every failure can be replayed.
+Start with `run`. A failed run leaves a plan file for `replay`, `shrink` and `explain`.
+
+`COMMAND -h` shows a command's flags and an example, and `version` the release.
+`help scenarios`, `help faults` and `help bugs` list the values of --scenario, --only and --plant.
+`agent [--plant FAULT] FLAGS` runs a real agent for `check live`.
+
+Exit codes: 0 passed, 1 a run failed, 2 bad flags or a bad file, 3 nondeterminism, 6 undecided"
+    )
+}
+
+/// The list that `help TOPIC` prints.
+pub(super) fn list(topic: &str) -> Option<String> {
+    let text = match topic {
+        "scenarios" => {
+            let all = table(scenarios::ALL.iter().map(|it| (it.name, it.about)));
+            let steady = table([(scenarios::STEADY.name, scenarios::STEADY.about)]);
+            let gossip = scenarios::gossip_scale::scenarios();
+            let gossip = table(gossip.iter().map(|it| (it.name, it.goal)));
+
+            format!(
+                "For run, search, determinism and speed:\n{all}\nFor speed:\n{steady}\nFor gossip:\n{gossip}"
+            )
+        }
+        "faults" => format!(
+            "For --only and --without:\n{}",
+            table([("", FaultKind::WORDS.join(" ").as_str())])
+        ),
+        "bugs" => {
+            let all = table(planted::ALL.iter().map(|it| (it.name, it.about)));
+            format!("Planted faults (deliberate bugs) for --plant:\n{all}")
+        }
+        _ => return None,
+    };
+    Some(text.trim_end().to_owned())
+}
+
+/// Two columns, of which the second is wrapped.
+fn table<'a>(rows: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
+    let rows: Vec<_> = rows.into_iter().collect();
+    let indent = 3 + rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
+
+    let mut text = String::new();
+    for (name, about) in rows {
+        let mut line = format!("{:<indent$}", format!("  {name}"));
+        for word in about.split(' ') {
+            if line.len() + 1 + word.len() > WIDTH {
+                text.extend([line.as_str(), "\n"]);
+                line = " ".repeat(indent);
+            }
+            line.extend([" ", word]);
+        }
+        text.extend([line.as_str(), "\n"]);
+    }
+    text
+}
+
+pub(super) fn usage_of(command: &Command) -> String {
+    let mut text = format!(
+        "Usage: {} {} {}\n  {}\n\n",
+        invocation(),
+        command.name,
+        command.words,
+        command.about
+    );
+    for flag in command.flags {
+        text.push_str(&format!(
+            "  --{:<26} {}\n",
+            format!("{} {}", flag.name, flag.value),
+            flag.about
+        ));
+    }
+    let program = invocation().replace("cargo sim", "cargo sim --");
+    let codes = match command.name.split(' ').next() {
+        Some("check") => {
+            "Exit codes: 0 linearizable, 1 not linearizable, 2 bad flags, a bad file or no cluster, 6 undecided"
+        }
+        Some("play") => {
+            "Exit codes: 0 as expected, 1 an expectation is not met or a run failed, 2 bad flags or a bad file"
+        }
+        Some("determinism") => "Exit codes: 0 identical, 2 bad flags, 3 nondeterminism",
+        _ => "Exit codes: 0 passed, 1 a run failed, 2 bad flags or a bad file",
+    };
+    format!(
+        "{text}\nExample: {program} {} {}\n{codes}",
+        command.name, command.example
+    )
+}
