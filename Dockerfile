@@ -1,14 +1,22 @@
-# Muster's image: one static binary and the root certificates. `scripts/image` makes both and builds it.
-# Commands and health checks that use sh, curl or wget need a BASE that has them.
-ARG BASE=scratch
+# Muster's image: one static binary and the root certificates, on a base with sh, curl, wget and jq.
+# `--build-arg BASE=scratch` leaves the base out.
+ARG BASE=tools
+
+FROM rust:1.95-bookworm AS build
+WORKDIR /muster
+COPY . .
+RUN FILES_ONLY=/files scripts/image && mv /files/* /image
+
+FROM alpine:3.22 AS tools
+RUN apk add --no-cache curl jq
+
+# For a given binary, `scripts/image` replaces everything above this stage.
 FROM $BASE
 
-# amd64 or arm64. Nobody has tried arm64 yet.
-ARG TARGETARCH
 # A base's /bin may be a link, which must not be replaced.
-COPY target/image/$TARGETARCH/bin/ /bin/
-COPY target/image/$TARGETARCH/root/ /
-COPY --chown=100:1000 target/image/$TARGETARCH/consul/ /consul/
+COPY --from=build /image/bin/ /bin/
+COPY --from=build /image/root/ /
+COPY --from=build --chown=100:1000 /image/consul/ /consul/
 
 # The name under which `cmd:run` starts it.
 ARG IMAGE=muster

@@ -1,18 +1,15 @@
 # A whole datacenter on one machine: three servers, the machine's own agent, two services and a client.
 #
-#     scripts/image && docker compose up -d
-#     docker compose exec client wget -qO- http://web/
+#     docker compose up -d
+#     docker compose exec client wget -qO- http://web.service.consul/
 #
-# Docker's bridge is the machine's address for its containers. If it is not 172.17.0.1, say so: BRIDGE=10.0.0.1.
+# The web UI is at http://localhost:8500/ui/. If 10.213.0.0/24 is taken, choose another network: NET=10.99.0.
 
-x-server: &server
+x-muster: &muster
   image: muster
+  pull_policy: never
   restart: unless-stopped
-  network_mode: bridge
-  command: &join
-    - -retry-join=${BRIDGE:-172.17.0.1}:8301
-    - -retry-join=${BRIDGE:-172.17.0.1}:8311
-    - -retry-join=${BRIDGE:-172.17.0.1}:8321
+  command: [-retry-join=s1, -retry-join=s2, -retry-join=s3, -retry-interval=1s]
   environment:
     MUSTER_LOCAL_CONFIG: |
       server           = true
@@ -20,38 +17,38 @@ x-server: &server
 
 services:
   s1:
-    <<: *server
+    <<: *muster
+    build: .
     hostname: s1
-    ports: ["${BRIDGE:-172.17.0.1}:8301:8301"]
     volumes: ["s1:/data"]
   s2:
-    <<: *server
+    <<: *muster
+    depends_on: [s1]
     hostname: s2
-    ports: ["${BRIDGE:-172.17.0.1}:8311:8301"]
     volumes: ["s2:/data"]
   s3:
-    <<: *server
+    <<: *muster
+    depends_on: [s1]
     hostname: s3
-    ports: ["${BRIDGE:-172.17.0.1}:8321:8301"]
     volumes: ["s3:/data"]
 
-  # It registers this machine's containers, and answers their DNS questions.
+  # It registers this machine's containers, and answers their DNS queries.
   agent:
-    image: muster
-    restart: unless-stopped
-    network_mode: bridge
+    <<: *muster
+    depends_on: [s1]
     hostname: agent
-    command: *join
     environment:
       MUSTER_LOCAL_CONFIG: |
+        ui_config { enabled = true }
+        recursors = ["127.0.0.11"]
         docker {
           enabled  = true
           internal = true
         }
-    ports:
-      - "127.0.0.1:8500:8500"
-      - "${BRIDGE:-172.17.0.1}:53:53"
-      - "${BRIDGE:-172.17.0.1}:53:53/udp"
+    networks:
+      default:
+        ipv4_address: ${NET:-10.213.0}.253
+    ports: ["127.0.0.1:8500:8500"]
     volumes:
       - "agent:/data"
       - "${DOCKER_SOCKET:-/var/run/docker.sock}:/var/run/docker.sock"
@@ -60,7 +57,6 @@ services:
   web:
     image: busybox
     restart: unless-stopped
-    network_mode: bridge
     command: sh -c "echo hello from web > /tmp/index.html; exec httpd -f -p 80 -h /tmp"
     expose: ["80"]
     environment:
@@ -72,7 +68,6 @@ services:
   api:
     image: busybox
     restart: unless-stopped
-    network_mode: bridge
     command: sh -c "echo hello from api > /tmp/index.html; exec httpd -f -p 8080 -h /tmp"
     expose: ["8080"]
     environment:
@@ -84,11 +79,15 @@ services:
   client:
     image: busybox
     restart: unless-stopped
-    network_mode: bridge
     command: sleep 1000000
-    dns: ["${BRIDGE:-172.17.0.1}"]
+    dns: ["${NET:-10.213.0}.253"]
     dns_search: ["service.consul"]
     stop_signal: SIGKILL
+
+networks:
+  default:
+    ipam:
+      config: [{ subnet: "${NET:-10.213.0}.0/24" }]
 
 volumes:
   s1:

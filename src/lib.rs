@@ -7,6 +7,11 @@
 //! here. `ARCHITECTURE.md` describes them.
 
 #[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
+#[cfg(not(target_os = "linux"))]
+compile_error!(
+    "Muster runs only on Linux. Use its image: `docker build -t muster .`, see docs/docker.md"
+);
+
 pub mod acl;
 pub mod agent;
 #[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
