@@ -16,7 +16,7 @@ use crate::agent::cluster::leader::LeaderTerms;
 use crate::agent::cluster::requests::Router;
 use crate::agent::gossip::GossipPool;
 use crate::model::{Table, Topic};
-use crate::raft::{Consistency, Raft, View};
+use crate::raft::{Consistency, ProposeError, Raft, View};
 use crate::runtime::{Runtime, sleep};
 use crate::state::Command;
 use crate::state::migration::{Migration, MigrationCommand, MigrationPhase, MigrationStep};
@@ -28,6 +28,7 @@ use tokio::sync::Semaphore;
 
 const GATE_PERMITS: u32 = 1 << 20;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const UNSETTLED_DELAY: Duration = Duration::from_millis(20);
 /// For a quorum to confirm this leader or commit a step.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -69,8 +70,18 @@ async fn until<R: Runtime>(raft: &Raft<R>, wanted: impl Fn(&Migration) -> bool) 
 
 /// Commits `command` if this server is the leader. It is never forwarded, because another leader has plans of its own.
 async fn commit<R: Runtime>(raft: &Raft<R>, command: Command) -> Result<(), String> {
+    // A switch takes many entries, and one that is rejected for a moment must not fail it.
+    let proposal = async {
+        loop {
+            match raft.propose(command.clone()).await {
+                Err(ProposeError::Unsettled) => sleep::<R>(UNSETTLED_DELAY).await,
+                outcome => return outcome,
+            }
+        }
+    };
+
     let proposed = raft
-        .commit_timeout(QUORUM_TIMEOUT, raft.propose(command))
+        .commit_timeout(QUORUM_TIMEOUT, proposal)
         .await
         .map_err(|_| "no quorum acknowledged the step in time")?;
     proposed
