@@ -17,6 +17,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 const MAX_REQUEST_BYTES: usize = 64 << 10;
 /// Leaves room for a full revocation list.
 const MAX_REPLY_BYTES: usize = 2 << 20;
+/// Allows for one lost SYN on the longest supported link. An agent whose certificate has expired serves nothing while it
+/// waits for a dead server.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(2_600);
+/// Includes the TLS handshake.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A server may wait for a leader and fetch a JWT's keys before it replies.
@@ -53,16 +57,11 @@ pub(crate) async fn enroll_from<R: Runtime>(
         ));
     }
     let dial = async {
-        tls.enroll(
-            source
-                .connect::<R>(to)
-                .await
-                .map_err(|error| os_text(&error))?,
-            to.ip(),
-            key,
-            trust,
-        )
-        .await
+        let connected = timeout::<R, _>(CONNECT_TIMEOUT, source.connect::<R>(to)).await;
+        let stream = connected
+            .map_err(|late| late.to_string())?
+            .map_err(|error| os_text(&error))?;
+        tls.enroll(stream, to.ip(), key, trust).await
     };
     let mut wire = FrameStream::new(
         timeout::<R, _>(DIAL_TIMEOUT, dial)
