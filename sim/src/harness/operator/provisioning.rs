@@ -117,7 +117,12 @@ pub(crate) fn note_refusal(host: HostId, error: &str) {
     INVENTORY.with_borrow_mut(|inventory| {
         if says(&["is already enrolled"]) {
             inventory.name_conflicts.insert(host);
-        } else if says(&["revoked", "already used", "expired at"]) {
+        } else if says(&[
+            "revoked",
+            "already used",
+            "expired at",
+            "unknown to this cluster",
+        ]) {
             inventory.turned_away.insert(host);
             inventory.started.remove(&installation);
         }

@@ -2,11 +2,17 @@
 //! other nodes. If it stops passing in the catalog, its own behaviour or a fault of its agent explains that.
 
 use super::history::History;
-use super::observed::CatalogObservations;
-use super::truth::GroundTruth;
+use super::observed::{CatalogObservations, CatalogWrite};
+use super::truth::{GroundTruth, SPREAD};
+use crate::checker::Nanos;
 use crate::invariants::Availability;
 use crate::record::Violation;
 use crate::record::judgements::{judged, judges};
+use muster::state::CatalogCommand;
+use std::cmp::Reverse;
+
+/// The longest `rpc_hold_timeout` that plans draw.
+const MAX_HOLD: Nanos = 9_000_000_000;
 
 pub(super) fn violations(
     seen: &CatalogObservations,
@@ -22,7 +28,8 @@ pub(super) fn violations(
             let at = history.first_applied(index).unwrap_or(0);
             judged("C2-living-stays", usize::from(shown && passes));
             if shown && !passes && truth.reason(at).is_none() {
-                let excused = availability.may_seem_dead(truth.instance.agent, at);
+                let excused = availability.may_seem_dead(truth.instance.agent, at)
+                    || was_held(seen, &truth, availability, index, at);
                 found.extend(
                     judges("C2-living-stays", !excused)
                         .then(|| violation(&truth, index, at, catalog.nodes.get(&node))),
@@ -32,6 +39,38 @@ pub(super) fn violations(
         }
     }
     found
+}
+
+/// Whether the write at `index` was true when its agent sent it, and has waited for a leader since. A write that has
+/// overtaken a newer result of its check is not.
+fn was_held(
+    seen: &CatalogObservations,
+    truth: &GroundTruth<'_>,
+    availability: &Availability,
+    index: u64,
+    at: Nanos,
+) -> bool {
+    let agent = truth.instance.agent;
+    let is_result = |write: &&CatalogWrite| match &write.command {
+        Some(CatalogCommand::Register { node, checks, .. }) => {
+            node.name.as_str() == agent.to_string()
+                && checks
+                    .iter()
+                    .any(|check| *check.service_id == *truth.instance.id)
+        }
+        _ => false,
+    };
+
+    let earlier = seen
+        .applied
+        .iter()
+        .filter(|write| write.index < index)
+        .filter(is_result);
+    let previous = earlier.min_by_key(|write| (Reverse(write.index), write.at));
+    let since = previous.map_or(0, |write| write.at) + SPREAD;
+
+    let mut sent = (since.max(at.saturating_sub(MAX_HOLD))..at).step_by(SPREAD as usize / 10);
+    sent.any(|sent| truth.reason(sent).is_some() && !availability.is_prompt(agent, &(sent..at)))
 }
 
 fn violation(

@@ -435,6 +435,36 @@ fn a_late_write_that_hides_what_is_well_is_found_whatever_befell_a_server_and_ho
 }
 
 #[test]
+fn a_result_that_waited_for_a_leader_is_excused_unless_it_overtook_a_newer_one() {
+    // The endpoint is broken from 100 s to 101 s, and that result is applied at 106 s.
+    let is_found = |has_outage: bool, is_overtaking: bool| {
+        let found = checked(http(), |seen| {
+            let recovery = BehaviorChange {
+                at: 101 * SECOND,
+                behavior: EndpointBehavior::Well,
+                ..seen.behavior_changes[0].clone()
+            };
+            seen.behavior_changes.push(recovery);
+
+            seen.applied.retain(|write| write.index < 11);
+            if is_overtaking {
+                seen.applied.extend(written(104 * SECOND, 11, passing()));
+            }
+            seen.applied.extend(written(106 * SECOND, 12, critical()));
+
+            let mute = Fault::Mute(FaultTarget::At(HostId(1)));
+            seen.injected
+                .extend(has_outage.then(|| injected(mute, 101 * SECOND, 105 * SECOND)));
+        });
+        found.contains(&"C2-living-stays")
+    };
+
+    assert!(!is_found(true, false));
+    assert!(is_found(true, true));
+    assert!(is_found(false, false));
+}
+
+#[test]
 fn a_ttl_that_expires_early_or_late_is_found() {
     let expires = |at: u64| {
         checked(ttl(), |seen| {
