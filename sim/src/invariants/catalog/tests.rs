@@ -442,7 +442,7 @@ fn a_result_that_waited_for_a_leader_is_excused_unless_it_overtook_a_newer_one()
             let recovery = BehaviorChange {
                 at: 101 * SECOND,
                 behavior: EndpointBehavior::Well,
-                ..seen.behavior_changes[0].clone()
+                ..seen.behavior_changes[0]
             };
             seen.behavior_changes.push(recovery);
 
