@@ -17,7 +17,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 const MAX_REQUEST_BYTES: usize = 64 << 10;
 /// Leaves room for a full revocation list.
 const MAX_REPLY_BYTES: usize = 2 << 20;
-/// Allows for one lost SYN on the longest supported link. An agent whose certificate has expired serves nothing while it
+/// Allows for one lost SYN on the longest supported link. An agent with an expired certificate serves nothing while it
 /// waits for a dead server.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(2_600);
 /// Includes the TLS handshake.

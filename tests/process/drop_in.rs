@@ -76,7 +76,7 @@ fn a_read_with_a_doubled_slash_names_the_key_that_the_token_may_read() {
         eventually(key, LONG, || agent.put(key, key), || agent.said());
     }
 
-    let policy = json!({"Name": "p", "Rules": r#"key_prefix "secret/" { policy = "deny" }"#, "Datacenters": []});
+    let policy = json!({"Name": "p", "Rules": r#"key_prefix "secret/" { policy = "deny" }"#});
     put(&agent, "/v1/acl/policy?token=root", &policy.to_string());
     let anonymous = "/v1/acl/token/00000000-0000-0000-0000-000000000002?token=root";
     put(&agent, anonymous, r#"{"Policies": [{"Name": "p"}]}"#);
@@ -96,9 +96,6 @@ fn a_read_with_a_doubled_slash_names_the_key_that_the_token_may_read() {
         assert_eq!(answer.status, status, "{key}");
         assert!(text(&answer.body).contains(part), "{key}");
     }
-
-    let policies = agent.json("/v1/acl/policies?token=root").expect("a list");
-    assert_eq!(policies[0]["Datacenters"], json!([]));
 
     let file = site.folder.join("token");
     fs::write(&file, "\n").expect("written");

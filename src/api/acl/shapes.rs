@@ -76,9 +76,11 @@ impl AclShape<'_> {
                 if let AclShape::Whole(_) = self {
                     map.serialize_entry("Rules", &policy.spec.rules)?;
                 }
-                // Tools that send an empty list compare it with the one in the listing.
-                if matches!(self, AclShape::Listed(_)) || !policy.spec.datacenters.is_empty() {
-                    map.serialize_entry("Datacenters", &policy.spec.datacenters)?;
+                match self {
+                    AclShape::Listed(_) if policy.spec.datacenters.is_empty() => {
+                        map.serialize_entry("Datacenters", &())?
+                    }
+                    _ => list(&mut map, "Datacenters", &policy.spec.datacenters)?,
                 }
                 policy.version
             }
