@@ -67,7 +67,7 @@ fn was_held(
         .filter(|write| write.index < index)
         .filter(is_result);
     let previous = earlier.min_by_key(|write| (Reverse(write.index), write.at));
-    let since = previous.map_or(0, |write| write.at) + SPREAD;
+    let since = previous.map_or(0, |write| write.at) + truth.reason_lag();
 
     let mut sent = (since.max(at.saturating_sub(MAX_HOLD))..at).step_by(SPREAD as usize / 10);
     sent.any(|sent| truth.reason(sent).is_some() && !availability.is_prompt(agent, &(sent..at)))

@@ -197,6 +197,14 @@ impl<'a> GroundTruth<'a> {
             .or_else(|| self.order_reason(at))
     }
 
+    /// How long [`reason`](GroundTruth::reason) outlasts its cause.
+    pub(super) fn reason_lag(&self) -> Nanos {
+        match self.instance.probe {
+            Probe::Ttl(_) => SPREAD,
+            _ => at_most(self.instance.probe.verdict_within()) + SPREAD,
+        }
+    }
+
     /// A check result may lag by its time limit, so any behaviour of the endpoint since then counts.
     fn endpoint_reason(&self, at: Nanos) -> Option<String> {
         let from = at.saturating_sub(at_most(self.instance.probe.verdict_within()) + SPREAD);
