@@ -97,7 +97,9 @@ impl<R: Runtime> Raft<R> {
             assert!(held >= last, "an accepted append is held");
 
             let held_index = held.map_or(0, |id| id.index());
-            self.0.freshness.note(R::boot_time(), held_index, committed);
+            let term = vote.leader_id.term;
+            let freshness = &self.0.freshness;
+            freshness.note(R::boot_time(), term, held_index, committed);
             self.0.integrity.note_held(&vote, held, leader_commit);
         }
 
