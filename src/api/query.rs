@@ -6,9 +6,9 @@ use crate::config::definition::{
     self as bodies, DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape,
     field,
 };
-use crate::model::{Index, duration, quote};
+use crate::model::{EmptyFields, Index, duration, quote};
 use crate::state::queries::{QuerySpec, ServiceQuery, TemplateSpec};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Placeholder for a redacted token. It is never stored.
 const HIDDEN: &str = crate::model::Secret::HIDDEN;
@@ -123,7 +123,10 @@ pub fn parse(body: &[u8]) -> Result<SentQuery, ApiError> {
     let fields = Fields::open(&value, &QUERY, Dialect::Http, String::new()).map_err(unread)?;
     let text = |name| fields.text(name).map_err(unread);
     let template = part(&fields, "Template", &TEMPLATE)?;
-    let (service, nearest_n) = service(&part(&fields, "Service", &SERVICE)?)?;
+
+    let mut sent_empty = EmptyFields::default();
+    let (service, nearest_n) = service(&part(&fields, "Service", &SERVICE)?, &mut sent_empty)?;
+
     let spec = QuerySpec {
         name: text("Name")?,
         session: text("Session")?,
@@ -135,6 +138,7 @@ pub fn parse(body: &[u8]) -> Result<SentQuery, ApiError> {
         },
         service,
         dns_ttl: part(&fields, "DNS", &DNS)?.text("TTL").map_err(unread)?,
+        sent_empty,
     };
     Ok(SentQuery {
         id: text("ID")?,
@@ -143,8 +147,17 @@ pub fn parse(body: &[u8]) -> Result<SentQuery, ApiError> {
     })
 }
 
-fn service(fields: &Fields<'_>) -> Result<(ServiceQuery, i64), ApiError> {
+fn service(
+    fields: &Fields<'_>,
+    sent_empty: &mut EmptyFields,
+) -> Result<(ServiceQuery, i64), ApiError> {
     let failover = part(fields, "Failover", &FAILOVER)?;
+    failover.note_empty(&["Datacenters"], sent_empty);
+    fields.note_empty(
+        &["IgnoreCheckIDs", "Tags", "NodeMeta", "ServiceMeta"],
+        sent_empty,
+    );
+
     let mut datacenters = failover.texts("Datacenters").map_err(unread)?;
     for (target, _) in failover.objects("Targets").map_err(unread)? {
         let target = Fields::open(target, &TARGET, Dialect::Http, String::new()).map_err(unread)?;
@@ -291,41 +304,49 @@ pub fn write_query(
     to.raw(",\"RemoveEmptyTags\":");
     to.truth(spec.template.remove_empty_tags);
     to.raw("},\"Service\":");
-    write_service(to, &spec.service);
+    write_service(to, &spec.service, &spec.sent_empty);
     text(to, ",\"DNS\":{\"TTL\":", &spec.dns_ttl);
     to.raw("}");
     super::catalog::write_indexes(to, create_index, modify_index);
 }
 
-fn write_service(to: &mut Document, service: &ServiceQuery) {
+fn write_service(to: &mut Document, service: &ServiceQuery, sent_empty: &EmptyFields) {
+    let list = |to: &mut Document, name: &str, texts: &[String]| {
+        if texts.is_empty() && !sent_empty.contains(name) {
+            to.raw("null");
+        } else {
+            to.texts(texts.iter().map(String::as_str));
+        }
+    };
+    let map = |to: &mut Document, name: &str, pairs: &BTreeMap<String, String>| {
+        if pairs.is_empty() && sent_empty.contains(name) {
+            to.raw("{}");
+        } else {
+            to.map_or_null(pairs);
+        }
+    };
+
     to.raw("{\"Service\":");
     to.text(&service.service);
     to.raw(",\"Failover\":{\"NearestN\":");
     to.number(service.nearest_n.into());
     to.raw(",\"Datacenters\":");
-    texts_or_null(to, &service.datacenters);
+    list(to, "Datacenters", &service.datacenters);
     to.raw("},\"OnlyPassing\":");
     to.truth(service.only_passing);
     to.raw(",\"IgnoreCheckIDs\":");
-    texts_or_null(to, &service.ignore_check_ids);
+    list(to, "IgnoreCheckIDs", &service.ignore_check_ids);
     to.raw(",\"Near\":");
     to.text(&service.near);
     to.raw(",\"Tags\":");
-    texts_or_null(to, &service.tags);
+    list(to, "Tags", &service.tags);
     to.raw(",\"NodeMeta\":");
-    to.map_or_null(&service.node_meta);
+    map(to, "NodeMeta", &service.node_meta);
     to.raw(",\"ServiceMeta\":");
-    to.map_or_null(&service.service_meta);
+    map(to, "ServiceMeta", &service.service_meta);
     to.raw(",\"Connect\":");
     to.truth(service.connect);
     to.raw("}");
-}
-
-fn texts_or_null(to: &mut Document, texts: &[String]) {
-    match texts {
-        [] => to.raw("null"),
-        texts => to.texts(texts.iter().map(String::as_str)),
-    }
 }
 
 #[cfg(test)]

@@ -108,6 +108,17 @@ fn encode_whole_with<T: Serialize + ?Sized>(
     }
 }
 
+/// `value` as a reader of `level` decodes it: without the optional fields that its layout has no room for.
+pub(crate) fn as_read_at<T: Serialize + DeserializeOwned>(level: FormatLevel, value: T) -> T {
+    let mut bytes = Vec::new();
+    let has_omitted = encode_with(options(), &mut bytes, level.version(), &value);
+    if !has_omitted {
+        return value;
+    }
+
+    decode("a value", level.version(), &bytes).expect("what was just encoded")
+}
+
 /// Returns whether an optional field was set that `version` has no room for.
 fn encode_with<T: Serialize + ?Sized>(
     options: impl Options,

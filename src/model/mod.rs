@@ -7,6 +7,7 @@ pub mod codec;
 mod coordinate;
 mod definition;
 pub mod duration;
+mod empty_fields;
 mod error_kind;
 mod format;
 mod gossip_key;
@@ -40,6 +41,7 @@ pub use definition::{
     CertificateTrust, CheckDefinition, HttpExpectation, HttpProbe, NativeProbe, Probe, ProbeTree,
     Protocol, Redirects, ServiceDefinition, Thresholds, TlsProbe, VerdictSource,
 };
+pub use empty_fields::EmptyFields;
 pub use error_kind::ErrorKind;
 pub(crate) use error_kind::RequestOutcome;
 pub use format::FormatLevel;

@@ -9,7 +9,7 @@ use super::setup::PROPOSALS;
 use super::types::{ProposalResponder, Types};
 use crate::logic::admission::WriteClass;
 use crate::model::simulation::{is_planted, takes_rare_turn};
-use crate::model::{FormatLevel, Index};
+use crate::model::{FormatLevel, Index, codec};
 use crate::rpc::{FRAME_BYTES, transfer_time};
 use crate::runtime::{Elapsed, Runtime, timeout};
 use crate::state::acl::AclCommand;
@@ -101,6 +101,10 @@ impl<R: Runtime> Raft<R> {
         };
         if self.0.published.format() >= FormatLevel::OPTIONAL_FIELDS {
             stamped.checksum = Some(checksum_of(&stamped));
+        } else if !matches!(stamped.command, Command::Kv(_)) {
+            // The leader applies the command in its memory, and followers what the entry's layout holds. Keys have no
+            // optional fields, and their values are large.
+            stamped.command = codec::as_read_at(FormatLevel::FIRST, stamped.command);
         }
 
         let (answer, outcome) = oneshot::channel();

@@ -6,7 +6,7 @@ use crate::config::definition::{
     self as bodies, DefinitionError, DefinitionValue, Dialect, FieldSpec, Fields, ObjectShape,
     field,
 };
-use crate::model::{AclId, Secret, Timestamp, duration, quote};
+use crate::model::{AclId, EmptyFields, Secret, Timestamp, duration, quote};
 use crate::state::acl::{
     AclLink, AclLinks, PolicySpec, RoleSpec, TemplatedPolicy, TokenSpec, TokenSpelling,
 };
@@ -295,6 +295,10 @@ pub fn parse_policy(body: &[u8]) -> Result<(String, PolicySpec), ApiError> {
     decode(body, "Bad request: Policy decoding failed", |value| {
         let fields = open_row(value, &POLICY)?;
         let (name, description) = (fields.text("Name")?, fields.text("Description")?);
+
+        let mut sent_empty = EmptyFields::default();
+        fields.note_empty(&["Datacenters"], &mut sent_empty);
+
         Ok((
             fields.text("ID")?,
             PolicySpec {
@@ -302,6 +306,7 @@ pub fn parse_policy(body: &[u8]) -> Result<(String, PolicySpec), ApiError> {
                 description,
                 rules: fields.text("Rules")?.into(),
                 datacenters: fields.texts("Datacenters")?,
+                sent_empty,
             },
         ))
     })

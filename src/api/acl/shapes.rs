@@ -77,6 +77,9 @@ impl AclShape<'_> {
                     map.serialize_entry("Rules", &policy.spec.rules)?;
                 }
                 match self {
+                    AclShape::Listed(_) if policy.spec.sent_empty.contains("Datacenters") => {
+                        map.serialize_entry("Datacenters", &policy.spec.datacenters)?
+                    }
                     AclShape::Listed(_) if policy.spec.datacenters.is_empty() => {
                         map.serialize_entry("Datacenters", &())?
                     }

@@ -80,6 +80,10 @@ fn what_nobody_set_is_shown_as_null_and_what_was_set_comes_back() {
          \"Near\":\"_agent\",\"Tags\":[\"!v1\"],\"NodeMeta\":{\"a\":\"b\"},\"ServiceMeta\":{\"c\":\"d\"},\"Connect\":true},\
          \"DNS\":{\"TTL\":\"5s\"},\"CreateIndex\":3,\"ModifyIndex\":4}";
     assert_eq!(shown(full), full);
+    let empty = shown("{}")
+        .replace("Meta\":null", "Meta\":{}")
+        .replace("null", "[]");
+    assert_eq!(shown(&empty), empty);
     let targets =
         r#"{"Service":{"Failover":{"Targets":[{"Datacenter":"dc3","Peer":""},{"Peer":"p"}]}}}"#;
     assert!(shown(targets).contains("\"Datacenters\":[\"dc3\"]"));

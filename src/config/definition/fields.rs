@@ -3,7 +3,7 @@
 use super::error::{DefinitionError, MistakeKind};
 use super::value::DefinitionValue;
 use crate::config::nearest;
-use crate::model::duration;
+use crate::model::{EmptyFields, duration};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -269,6 +269,15 @@ impl<'a> Fields<'a> {
             Dialect::Http => known.name,
             Dialect::File => known.file,
         })
+    }
+
+    /// Adds those of the lists and maps `names` that are given, but empty.
+    pub(crate) fn note_empty(&self, names: &[&'static str], empty: &mut EmptyFields) {
+        for name in names {
+            if self.given(name).is_some_and(DefinitionValue::is_blank) {
+                empty.insert(name);
+            }
+        }
     }
 
     /// A field's value, if it is given and not null.

@@ -187,6 +187,7 @@ pub(crate) fn read_policy(row: ConsulRow<'_>) -> Result<Vec<AuthRow>, String> {
         description: row.field("Description")?,
         rules: rules.into(),
         datacenters: row.field("Datacenters")?,
+        ..PolicySpec::default()
     };
     let policy = AclPolicy {
         id: row.id("ID", AclId::parse)?,

@@ -112,6 +112,7 @@ pub(crate) fn read_query(row: ConsulRow<'_>) -> Result<Option<PreparedQuery>, St
             connect: service.field("Connect")?,
         },
         dns_ttl: row.child("DNS").field("TTL")?,
+        ..QuerySpec::default()
     };
     check_template(&spec).map_err(|error| format!("template {}: {error}", quote(&spec.name)))?;
     Ok(Some(PreparedQuery::imported(
@@ -129,6 +130,7 @@ pub(crate) fn query_json(spec: &QuerySpec) -> Value {
         template,
         service,
         dns_ttl,
+        sent_empty: _,
     } = spec;
     let [node_meta, service_meta] = [&service.node_meta, &service.service_meta]
         .map(|pairs| (!pairs.is_empty()).then_some(pairs));

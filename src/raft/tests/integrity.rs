@@ -10,7 +10,8 @@ use crate::rpc::Method;
 use crate::runtime::tokio::Tokio;
 use crate::runtime::tokio::virtual_time::block_on;
 use crate::runtime::{Incidents, Runtime, sleep};
-use crate::state::{Command, Stamped};
+use crate::state::queries::QuerySpec;
+use crate::state::{Command, QueryCommand, Stamped};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use std::collections::{BTreeMap, BTreeSet};
@@ -411,6 +412,31 @@ fn an_entry_that_changes_after_its_proposal_is_sent_again() {
         servers.all_have(2).await;
         assert!((1..3).any(|n| servers.has_seen(n, IncidentKind::CorruptEntry)));
     });
+}
+
+#[test]
+fn optional_fields_reach_all_servers_or_none() {
+    for (level, is_stored) in [(FormatLevel::IDENTITY, false), (FormatLevel::NEWEST, true)] {
+        block_on(async {
+            let servers = Servers::new().await;
+            let leader = servers.raft(0);
+            leader.propose(Command::RaiseFormat(level)).await.unwrap();
+
+            let mut query = QuerySpec::default();
+            query.sent_empty.insert("Tags");
+            let id = "00000000-0000-0000-0000-000000000001".to_owned();
+            let create = Command::Query(QueryCommand::Create { id, query });
+            leader.propose(create).await.unwrap();
+            servers.write(1..2).await;
+            servers.all_have(2).await;
+
+            for server in 0..3 {
+                let view = servers.raft(server).view();
+                let row = view.state.queries().iter().next().unwrap();
+                assert_eq!(row.spec.sent_empty.contains("Tags"), is_stored, "{server}");
+            }
+        });
+    }
 }
 
 #[test]

@@ -191,7 +191,7 @@ impl AclEdit<'_> {
                     name,
                     description,
                     rules: rules_for_everything(access).into(),
-                    datacenters: Vec::new(),
+                    ..PolicySpec::default()
                 },
             );
         }

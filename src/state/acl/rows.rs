@@ -1,7 +1,7 @@
 //! Tokens, policies and roles as they are stored.
 
 use crate::acl::PolicyTemplate;
-use crate::model::{AclId, Index, Secret, Timestamp};
+use crate::model::{AclId, EmptyFields, Index, Secret, Timestamp};
 use blake2::digest::consts::U32;
 use blake2::{Blake2b, Digest};
 use serde::{Deserialize, Serialize};
@@ -41,6 +41,8 @@ pub struct PolicySpec {
     pub rules: Arc<str>,
     /// Datacenters in which it applies; all if empty.
     pub datacenters: Vec<String>,
+    /// What was sent empty rather than omitted.
+    pub sent_empty: EmptyFields,
 }
 
 /// A named set of rules.
@@ -70,7 +72,7 @@ impl AclPolicy {
                 name: format!("synthetic-policy-{id}"),
                 description,
                 rules: rules.into(),
-                datacenters: Vec::new(),
+                ..PolicySpec::default()
             },
             version,
         }

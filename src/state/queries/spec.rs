@@ -1,6 +1,6 @@
 //! The definition of a prepared query.
 
-use crate::model::Secret;
+use crate::model::{EmptyFields, Secret};
 use crate::state::checks::Check;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -24,6 +24,8 @@ pub struct QuerySpec {
     pub service: ServiceQuery,
     /// TTL of DNS responses, as a duration; if empty, the agent's default.
     pub dns_ttl: String,
+    /// What was sent empty rather than omitted.
+    pub sent_empty: EmptyFields,
 }
 
 impl QuerySpec {

@@ -1,6 +1,6 @@
 //! Tokens at client agents: revocations, outages, and the agent's own work.
 
-use super::{Agent, CLOSED, ROOT, Site, client, secrets, server, text};
+use super::{Agent, CLOSED, ROOT, Site, client, secrets, server, string, text};
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
 use std::{fs, thread};
@@ -240,6 +240,27 @@ fn listing_keys_and_unknown_words_follow_the_servers_settings() {
             .status
     });
     assert_eq!(statuses, [404, 403, 403, 403, 404]);
+}
+
+#[test]
+fn a_policy_lists_its_datacenters_as_they_were_sent() {
+    let site = Site::new("acl-empty");
+    let (server, client) = (server(&site, &[]), client(&site, 2, &[CLOSED]));
+
+    for sent in [json!([]), json!(null), json!(["dc1"])] {
+        let policy = json!({"Name": "p", "Datacenters": sent});
+        let id = string(&client.must(ROOT, "PUT /v1/acl/policy", &policy)["ID"]);
+
+        let listed = client.must(ROOT, "GET /v1/acl/policies", &json!(null));
+        let row = listed
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|row| row["ID"] == id);
+        assert_eq!(row.unwrap()["Datacenters"], sent);
+
+        server.must(ROOT, &format!("DELETE /v1/acl/policy/{id}"), &json!(null));
+    }
 }
 
 #[test]

@@ -135,6 +135,16 @@ pub(super) fn comparable(command: &Command) -> Command {
         ) => spec.spelling = Default::default(),
         _ => {}
     }
+
+    // Whether these are stored depends on the format level.
+    match &mut command {
+        Command::Acl(AclCommand::SetPolicy(_, spec)) => spec.sent_empty = Default::default(),
+        Command::Query(QueryCommand::Create { query, .. } | QueryCommand::Update { query, .. }) => {
+            query.sent_empty = Default::default();
+        }
+        _ => {}
+    }
+
     command
 }
 
@@ -426,7 +436,7 @@ fn query(body: &Value) -> QuerySpec {
         token: text(&body["Token"]),
         template,
         service,
-        dns_ttl: String::new(),
+        ..QuerySpec::default()
     }
 }
 
@@ -477,6 +487,7 @@ fn acl(path: &[&str], body: &Value, is_delete: bool) -> Option<AclCommand> {
                 description,
                 rules: text(&body["Rules"]).into(),
                 datacenters: texts(&body["Datacenters"]),
+                ..PolicySpec::default()
             },
         ),
         ["role", ..] => AclCommand::SetRole(

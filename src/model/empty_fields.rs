@@ -1,0 +1,25 @@
+//! Which lists and maps of a row were sent empty.
+//!
+//! Consul returns `[]` for a list that it was sent empty, and `null` for an omitted one. Puppet and Terraform compare
+//! what they read with what they sent.
+
+use super::codec::optional_fields;
+use std::collections::BTreeSet;
+
+optional_fields! {
+    /// The lists and maps of a row that were sent empty rather than omitted. Before format level 5 none is stored.
+    pub struct EmptyFields {
+        1 => names: BTreeSet<String>,
+    }
+}
+
+impl EmptyFields {
+    /// Records the field with this name in the HTTP API.
+    pub(crate) fn insert(&mut self, name: &str) {
+        self.names.insert(name.to_owned());
+    }
+
+    pub(crate) fn contains(&self, name: &str) -> bool {
+        self.names.contains(name)
+    }
+}
