@@ -2,6 +2,7 @@
 
 use super::launch::config_files;
 use super::volumes::{self, Volumes};
+use crate::cli::files::read_file;
 use crate::model::decode_text;
 use serde_json::{Value, json};
 use std::fs;
@@ -16,6 +17,8 @@ const DATA_DIR: &str = "/bitnami/consul";
 const SCRIPTS_DIR: &str = "/docker-entrypoint-initdb.d";
 /// A mounted file of this name replaces the image's default configuration.
 const MAIN_FILE: &str = "consul.json";
+/// The largest file that a `NAME_FILE` variable may name.
+const MAX_VALUE_FILE_BYTES: u64 = 64 * 1024;
 
 const MODE: &str = "CONSUL_AGENT_MODE";
 const ENCRYPTION: &str = "CONSUL_GOSSIP_ENCRYPTION";
@@ -191,7 +194,7 @@ fn read(var: Environment<'_>, name: &str) -> Result<Option<String>, String> {
 
     let failed =
         |error: &dyn std::fmt::Display| format!("cannot read {name}_FILE={path:?}: {error}");
-    let bytes = fs::read(&path).map_err(|error| failed(&error))?;
+    let bytes = read_file(&path, MAX_VALUE_FILE_BYTES).map_err(|error| failed(&error))?;
     let text = decode_text(bytes).map_err(|error| failed(&error))?;
     match text.trim() {
         "" => Err(failed(&"the file is empty")),
@@ -303,6 +306,7 @@ mod tests {
                 "NODE_NAME_FILE=/dev/null",
                 "CONSUL_NODE_NAME_FILE=\"/dev/null\": the file is empty",
             ),
+            ("NODE_NAME_FILE=/dev/zero", "at most 65536 bytes"),
         ] {
             let why = settings(given).unwrap_err();
             assert!(why.contains(named), "{why}");
