@@ -40,6 +40,8 @@ services:
     environment:
       MUSTER_LOCAL_CONFIG: |
         ui_config { enabled = true }
+        # Docker's own resolver answers for other names. The agent would ignore it if it listened on loopback too.
+        addresses { dns = "${NET:-10.213.0}.253" }
         recursors = ["127.0.0.11"]
         docker {
           enabled  = true

@@ -346,12 +346,11 @@ fn an_agent_of_the_host_answers_in_every_bridge() {
 
 #[test]
 fn the_demo_shows_it_all() {
-    if !has_programs(&["docker-compose"]) {
+    if !(has_programs(&["docker-compose"]) && has_docker()) {
         return;
     }
-    let Some(engines) = engines("demo", 1) else {
-        return;
-    };
+    let engines = Engines::without_dns("demo", 1)
+        .unwrap_or_else(|why| panic!("the engines could not be set up: {why}"));
     let host = &engines.hosts[0];
     let start = Instant::now();
     let script = format!(

@@ -20,6 +20,9 @@ const TIMEOUT: Duration = Duration::from_secs(40);
 /// The address of the hosts' DNS server.
 const RESOLVER: &str = "10.78.0.254";
 
+/// The network of `compose.yaml`, which runs on the first host.
+const COMPOSE_NETWORK: &str = "10.213.0.0/24";
+
 /// Runs a program. Returns its standard output, or the reason it failed.
 pub(super) fn ran(command: &mut Command) -> Result<String, String> {
     let name = format!("{command:?}");
@@ -171,6 +174,11 @@ impl Engines {
         ip(&format!(
             "-n {wire} route add 10.79.{number}.0/24 via {address}"
         ))?;
+        if number == 1 {
+            ip(&format!(
+                "-n {wire} route add {COMPOSE_NETWORK} via {address}"
+            ))?;
+        }
         for other in (1..=count).filter(|other| *other != number) {
             ip(&format!(
                 "-n {namespace} route add 10.79.{other}.0/24 via 10.78.0.{other}"
