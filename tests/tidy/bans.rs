@@ -124,7 +124,7 @@ pub fn breaches(source: &Source) -> Vec<Breach> {
         waits,
         found,
     };
-    syntax.visit_file(&source.tree);
+    syntax.visit_file(source.tree());
     syntax.found
 }
 

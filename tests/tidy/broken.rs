@@ -6,7 +6,7 @@ use super::{Breach, bans, comments, layers, names, sizes, skips, unique};
 type Rule = fn(&Source) -> Vec<Breach>;
 
 fn said(rule: Rule, path: &str, text: &str) -> String {
-    let breaches = rule(&Source::parse(path, text));
+    let breaches = rule(&Source::new(path, text));
     breaches
         .iter()
         .map(Breach::to_string)
@@ -148,7 +148,7 @@ fn the_layers_inside_the_agent_and_the_simulator_are_enforced() {
         "use crate::world::World; use muster::cli::run;",
     );
     assert_eq!(
-        layers::unknown_modules(&Source::parse("src/agent/mod.rs", "mod wire; mod attic;")).len(),
+        layers::unknown_modules(&Source::new("src/agent/mod.rs", "mod wire; mod attic;")).len(),
         1
     );
 }
@@ -176,7 +176,7 @@ fn a_glob_of_the_root_is_caught() {
 
 #[test]
 fn a_module_without_a_layer_is_caught() {
-    let root = Source::parse("src/lib.rs", "pub mod model; pub mod attic;");
+    let root = Source::new("src/lib.rs", "pub mod model; pub mod attic;");
     assert_eq!(layers::unknown_modules(&root).len(), 1);
 }
 
@@ -414,8 +414,8 @@ fn a_read_without_a_test_of_all_values_is_caught() {
 fn a_type_name_in_two_files_is_caught_and_tests_are_free() {
     let files = |other: &str, text: &str| {
         [
-            Source::parse("src/gossip/mod.rs", "pub struct Row;"),
-            Source::parse(other, text),
+            Source::new("src/gossip/mod.rs", "pub struct Row;"),
+            Source::new(other, text),
         ]
     };
     let found = unique::breaches(&files("src/state/mod.rs", "mod inner { type Row = u8; }"));

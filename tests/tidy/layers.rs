@@ -126,7 +126,7 @@ pub fn unknown_modules(source: &Source) -> Vec<Breach> {
     let Some(layering) = LAYERINGS.iter().find(is_root) else {
         return Vec::new();
     };
-    let modules = source.tree.items.iter().filter_map(|item| {
+    let modules = source.tree().items.iter().filter_map(|item| {
         if let syn::Item::Mod(m) = item {
             Some(m)
         } else {

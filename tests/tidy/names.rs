@@ -21,7 +21,7 @@ pub fn breaches(source: &Source) -> Vec<Breach> {
         source,
         found: Vec::new(),
     };
-    names.visit_file(&source.tree);
+    names.visit_file(source.tree());
     names.found
 }
 

@@ -28,10 +28,10 @@ pub fn mentions(source: &Source) -> Vec<Mention> {
     };
     let mut survey = Survey {
         crate_name,
-        scopes: vec![Scope::of(&source.module, &source.tree.items)],
+        scopes: vec![Scope::of(&source.module, &source.tree().items)],
         found: Vec::new(),
     };
-    survey.visit_file(&source.tree);
+    survey.visit_file(source.tree());
     survey.found
 }
 

@@ -20,7 +20,7 @@ pub fn breaches(source: &Source) -> Vec<Breach> {
         source,
         found: Vec::new(),
     };
-    functions.visit_file(&source.tree);
+    functions.visit_file(source.tree());
     let mut found = functions.found;
 
     let lines = code_lines(source, 1, source.lines);

@@ -1,9 +1,10 @@
 //! Sources: text, syntax tree, place in the tree of modules.
 
+use std::cell::OnceCell;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// One parsed file.
+/// One Rust file.
 pub struct Source {
     /// Relative to the repository, with `/`.
     pub path: String,
@@ -13,22 +14,27 @@ pub struct Source {
     pub lines: usize,
     /// The file as it is written, with its comments.
     pub text: String,
-    /// Its syntax tree.
-    pub tree: syn::File,
+    tree: OnceCell<syn::File>,
 }
 
 impl Source {
-    /// Parses `text` as the file at `path`.
-    pub fn parse(path: &str, text: &str) -> Source {
-        let tree = syn::parse_file(text)
-            .unwrap_or_else(|e| panic!("{path}:{}: {e}", e.span().start().line));
+    /// The file at `path` with this `text`.
+    pub fn new(path: &str, text: &str) -> Source {
         Source {
             path: path.to_owned(),
             module: module_of(path),
             lines: text.lines().count(),
             text: text.to_owned(),
-            tree,
+            tree: OnceCell::new(),
         }
+    }
+
+    /// Its syntax tree. Parsing takes most of these tests' time, and some rules need only the text.
+    pub fn tree(&self) -> &syn::File {
+        self.tree.get_or_init(|| {
+            syn::parse_file(&self.text)
+                .unwrap_or_else(|e| panic!("{}:{}: {e}", self.path, e.span().start().line))
+        })
     }
 
     /// The first module below the root, or the root file itself.
@@ -69,7 +75,7 @@ pub fn below(dir: &str) -> Vec<Source> {
     files
         .iter()
         .map(|file| {
-            Source::parse(
+            Source::new(
                 &relative(file),
                 &fs::read_to_string(file).expect("a readable source"),
             )

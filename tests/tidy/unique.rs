@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 pub fn breaches(sources: &[Source]) -> Vec<Breach> {
     let mut places: BTreeMap<String, BTreeMap<&str, Breach>> = BTreeMap::new();
     for source in sources.iter().filter(|source| !is_of_tests(source)) {
-        for (name, line) in declared(&source.tree.items) {
+        for (name, line) in declared(&source.tree().items) {
             let breach = Breach::at(
                 source,
                 line,
