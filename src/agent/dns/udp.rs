@@ -62,19 +62,22 @@ impl<R: Runtime> Dns<R> {
             );
             return;
         };
-        let (dns, socket) = (self.clone(), socket.clone());
+
+        // A query that still waits must not keep the port bound after a shutdown.
+        let socket = Arc::downgrade(socket);
+        let dns = self.clone();
         drop(R::spawn(async move {
             let counters = dns.shared.counters(worker);
             let mut buffer = ResponseBuffer::default();
-            match dns
+            let action = dns
                 .answer_in_time(&message, at(client, counters), &mut buffer)
-                .await
+                .await;
+
+            if let MessageAction::Answered(standing) = action
+                && let Some(socket) = socket.upgrade()
             {
-                MessageAction::Answered(standing) => {
-                    dns.send(&socket, client, standing, counters, &mut buffer.reply)
-                        .await
-                }
-                MessageAction::Silence | MessageAction::Wait(_) => {}
+                dns.send(&socket, client, standing, counters, &mut buffer.reply)
+                    .await;
             }
             drop(place);
         }));
