@@ -246,6 +246,8 @@ const KEY_READ: Guard = Guard::PerRow(Resource::Key.read());
 const KEY_WRITE: Guard = Guard::PerRow(Resource::Key.write());
 const NODE_READ: Guard = Guard::PerRow(Resource::Node.read());
 const NODE_WRITE: Guard = Guard::PerRow(Resource::Node.write());
+const OPERATOR_ROW_READ: Guard = Guard::PerRow(Resource::Operator.read());
+const OPERATOR_ROW_WRITE: Guard = Guard::PerRow(Resource::Operator.write());
 const QUERY_READ: Guard = Guard::PerRow(Resource::Query.read());
 const QUERY_WRITE: Guard = Guard::PerRow(Resource::Query.write());
 const SERVICE_READ: Guard = Guard::PerRow(Resource::Service.read());
@@ -761,7 +763,10 @@ pub(super) static ROUTES: &[Route] = &[
     route(
         "/v1/operator/autopilot/configuration",
         Endpoint::AutopilotConfiguration,
-        &[(Verb::Get, OPERATOR_READ), (Verb::Put, OPERATOR_WRITE)],
+        &[
+            (Verb::Get, OPERATOR_ROW_READ),
+            (Verb::Put, OPERATOR_ROW_WRITE),
+        ],
     ),
     route(
         "/v1/operator/autopilot/health",
@@ -856,7 +861,7 @@ pub(super) static ROUTES: &[Route] = &[
     route(
         "/v1/operator/usage",
         Endpoint::Usage,
-        &[(Verb::Get, OPERATOR_READ)],
+        &[(Verb::Get, OPERATOR_ROW_READ)],
     ),
     route(
         "/v1/operator/usage/state",

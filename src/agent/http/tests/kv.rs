@@ -170,8 +170,12 @@ fn a_key_is_what_follows_the_route_whatever_is_asked_of_it() {
             assert_eq!(ask("DELETE", "?recurse", b"").await, done, "{name}");
 
             let (status, text) = ask("GET", "", b"").await;
-            let is_named = status == 400 && text.contains("\"a/b\" exists");
-            assert!(status == 404 || is_named, "{name}: {status} {text}");
+            if ["a//b", "a/./b", "a/../a/b", "/a/b", "a/b/.", "a/b/c/.."].contains(&name) {
+                assert_eq!(status, 400, "{name}");
+                assert!(text.contains("\"a/b\" exists"), "{name}: {text}");
+            } else {
+                assert_eq!(status, 404, "{name}: {text}");
+            }
             assert_eq!(
                 ask("PUT", "?ttl-refresh", b"").await,
                 (200, "false".to_owned()),
