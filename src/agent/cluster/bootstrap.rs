@@ -23,6 +23,7 @@ use crate::model::simulation::is_planted;
 use crate::model::{IncidentKind, Instant, NodeId, NodeName};
 use crate::raft::{BootstrapError, Server};
 use crate::runtime::{Runtime, sleep};
+use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -182,20 +183,22 @@ impl<R: Runtime> Bootstrap<R> {
 
     /// Checks that no other live server already belongs to a cluster.
     async fn check_free(&self, known: &[ServerEntry]) -> Result<(), BootstrapObstacle> {
-        for server in known
+        let others: Vec<&ServerEntry> = known
             .iter()
             .filter(|server| server.id != self.node_id && server.is_alive())
-        {
-            match self
-                .router
-                .ask(
-                    server.addr,
-                    &AgentRequest::Peers,
-                    Repeat::Always,
-                    RPC_TIMEOUT,
-                )
-                .await
-            {
+            .collect();
+
+        // All at once: each new connection takes several round trips.
+        let request = AgentRequest::Peers;
+        let mut asking = Vec::new();
+        for server in &others {
+            let router = &self.router;
+            asking.push(router.ask(server.addr, &request, Repeat::Always, RPC_TIMEOUT));
+        }
+        let answers = join_all(asking).await;
+
+        for (server, answer) in others.into_iter().zip(answers) {
+            match answer {
                 AttemptEnd::Done(Ok(AgentResponse::Peers(peers))) if peers.voters.is_empty() => {}
                 AttemptEnd::Done(Ok(AgentResponse::Peers(_))) => {
                     return Err(BootstrapObstacle::ClusterExists {
