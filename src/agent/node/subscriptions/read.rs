@@ -228,15 +228,16 @@ impl<R: Runtime> Subscriptions<R> {
         if !matches!(applied, Ok(Ok(()))) {
             return Ok(None);
         }
+
         let age = if self.router.keeps_up(raft) {
-            Duration::ZERO
+            Some(Duration::ZERO)
         } else {
-            raft.last_contact().unwrap_or(Duration::MAX)
+            raft.last_contact()
         };
         // `read` checks `max_stale` and the client's index for every read of a server's own state.
         let (client_index, refresh) = (ClientIndex::Reached, RefreshAttempt::NotTried);
         let held = HeldFreshness {
-            age,
+            age: age.unwrap_or(Duration::MAX),
             behind: Duration::ZERO,
             is_outdated: false,
             client_index,
@@ -255,9 +256,11 @@ impl<R: Runtime> Subscriptions<R> {
             ..options.clone()
         };
         let answered = self.router.read(query, &stale, None).await?;
-        let origin = match first {
-            ViewUse::First => CacheStatus::Fetched,
-            ViewUse::Again => CacheStatus::Held { age },
+
+        // Without an age the server had just started, and the read has waited for a leader.
+        let origin = match (first, age) {
+            (ViewUse::Again, Some(age)) => CacheStatus::Held { age },
+            (ViewUse::First, _) | (_, None) => CacheStatus::Fetched,
         };
         Ok(Some(shown(
             answered,
