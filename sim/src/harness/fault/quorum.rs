@@ -4,6 +4,7 @@
 //! while the faults of the other servers last, and it must serve writes.
 
 use crate::harness::workload::Connection;
+use crate::plan::{Feature, Plan};
 use crate::record::observation::QuorumTrial;
 use crate::record::{Fault, HostId, PlanSyntax, Prng};
 use crate::world::runtime::{JoinHandle, KernelWait};
@@ -48,17 +49,26 @@ pub(super) fn is_impaired_by(quorum: &[HostId], fault: &Fault) -> bool {
 }
 
 /// Writes through each server of a quorum that is healed for `lasts`, and records the outcome for R19.
-pub(super) fn try_writes(quorum: Vec<HostId>, lasts: Duration) {
+pub(super) fn try_writes(plan: &Plan, quorum: Vec<HostId>, lasts: Duration) {
     world::with(|w| w.note(Topic::Fault, format!("{} are healed", quorum.words())));
     if lasts < START + SERVED_WITHIN {
         return;
     }
 
+    // A migration starts only in a cluster without keys.
+    let method = if plan.has(Feature::Migration) {
+        Method::DELETE
+    } else {
+        Method::PUT
+    };
+
     drop(JoinHandle::spawn(async move {
         KernelWait::after(START).await;
         let time = now()..now() + SERVED_WITHIN.as_nanos() as u64;
 
-        let writes = quorum.iter().map(|server| write(*server, time.end));
+        let writes = quorum
+            .iter()
+            .map(|server| write(*server, &method, time.end));
         let served = futures_util::future::join_all(writes).await;
         let unserved = quorum
             .iter()
@@ -74,12 +84,12 @@ pub(super) fn try_writes(quorum: Vec<HostId>, lasts: Duration) {
     }));
 }
 
-async fn write(server: HostId, deadline: u64) -> bool {
+async fn write(server: HostId, method: &Method, deadline: u64) -> bool {
     while now() < deadline {
         let left = Duration::from_nanos(deadline - now());
         let mut connection = Connection::new(server);
         let request = connection.ask(
-            Method::PUT,
+            method.clone(),
             "/v1/kv/trial/quorum",
             "1".into(),
             REQUEST_TIMEOUT.min(left),

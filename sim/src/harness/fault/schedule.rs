@@ -152,7 +152,7 @@ impl Injector<'_> {
             }
         }
 
-        quorum::try_writes(quorum.clone(), lasts);
+        quorum::try_writes(self.plan, quorum.clone(), lasts);
         self.healed = Some((quorum, end));
     }
 }

@@ -107,7 +107,9 @@ fn is_internal(command: &Command, before: &StateModel) -> bool {
             | CatalogCommand::DeregisterCheck { node, .. },
         ) => is_member(node),
         // The trials of the recovery phase.
-        Command::Kv(KvCommand::Put { key, .. }) => key.starts_with(b"trial/"),
+        Command::Kv(KvCommand::Put { key, .. } | KvCommand::Delete { key, .. }) => {
+            key.starts_with(b"trial/")
+        }
         Command::Acl(AclCommand::CreateToken { spec, .. }) => {
             spec.description == AGENT_TOKEN_DESCRIPTION
         }

@@ -116,8 +116,11 @@ impl StateModel {
 
     pub(super) fn locate(&mut self, located: &Located) {
         if self.catalog.node(located.node.as_str()).is_some() {
+            let name = located.node.as_str();
             self.coordinates
-                .insert(located.node.as_str().to_lowercase(), located.coordinate);
+                .insert(name.to_lowercase(), located.coordinate);
+            self.coordinate_names
+                .insert(name.to_lowercase(), name.to_owned());
         }
     }
 

@@ -109,6 +109,8 @@ pub struct StateModel {
     pub versions: BTreeMap<String, Arc<NodeVersions>>,
     /// Network coordinates, by lower-case node name.
     pub coordinates: BTreeMap<String, Coordinate>,
+    /// How the last update of each coordinate spelled its node.
+    pub(crate) coordinate_names: BTreeMap<String, String>,
     /// Prepared queries by ID.
     pub queries: Arc<BTreeMap<String, Versioned<QuerySpec>>>,
     /// Tokens, policies and roles.

@@ -278,6 +278,11 @@ impl StateModel {
             .iter()
             .map(|row| (row.node.as_str().to_lowercase(), row.coordinate))
             .collect();
+        model.coordinate_names = state
+            .coordinates()
+            .iter()
+            .map(|row| (row.node.as_str().to_lowercase(), row.node.to_string()))
+            .collect();
         model.acl = Arc::new(AclModel::of(state.acl()));
         model.copy_catalog(state);
         // The timers of keys that a large deletion has removed are cleared later.

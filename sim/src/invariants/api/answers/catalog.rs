@@ -283,7 +283,14 @@ impl<'a> ModelRead<'a> {
     }
 
     fn coordinate(self, node: ModelNode<'_>) -> Option<Value> {
-        let coordinate = self.model.coordinates.get(&node.name().to_lowercase())?;
+        let key = node.name().to_lowercase();
+        let coordinate = self.model.coordinates.get(&key)?;
+
+        // ACL rules are case-sensitive, and the row shows the name as its update spelled it.
+        if !self.may.reads("node", &self.model.coordinate_names[&key]) {
+            return None;
+        }
+
         Some(json!({"Coord": {"Error": coordinate.error, "Height": coordinate.height}}))
     }
 
