@@ -8,6 +8,10 @@ use serde_json::Value;
 /// Maximum size of a bearer token.
 pub const MAX_BEARER_BYTES: usize = 64 << 10;
 
+/// Google issues JWTs under both names, and its discovery document has only the first.
+const GOOGLE: &str = "https://accounts.google.com";
+const GOOGLE_WITHOUT_SCHEME: &str = "accounts.google.com";
+
 impl JwtConfig {
     /// The mapped claims of `token`, if one of `keys` has signed it and it is valid at `now`.
     pub fn verify(
@@ -16,7 +20,8 @@ impl JwtConfig {
         token: &str,
         now: Timestamp,
     ) -> Result<MappedClaims, LoginError> {
-        let token = token.trim();
+        // Tools that encode base64 wrap its lines.
+        let token = &token.trim().replace(['\r', '\n'], "");
         let header = self.header(token).map_err(LoginError::Rejected)?;
         self.accept(&keys.signed_claims(&header, token)?, now)
             .map_err(LoginError::Rejected)
@@ -120,7 +125,9 @@ impl JwtConfig {
             ("BoundIssuer", self.issuer.as_str()),
             ("OIDCDiscoveryURL", discovered),
         ] {
-            if !issuer.is_empty() && claims["iss"] != issuer {
+            let is_googles = issuer == GOOGLE && claims["iss"] == GOOGLE_WITHOUT_SCHEME;
+            let is_alias = is_googles && issuer == discovered;
+            if !issuer.is_empty() && claims["iss"] != issuer && !is_alias {
                 return Err(format!(
                     "the JWT's iss {} is not the {setting}",
                     claims["iss"]

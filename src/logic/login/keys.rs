@@ -193,28 +193,34 @@ impl IssuerKey {
         let text = |name: &str| jwk[name].as_str().filter(|text| !text.is_empty());
         // Some issuers pad their base64.
         let number = |name: &str| Some(text(name)?.trim_end_matches('='));
-        let (mut algorithms, key) = match (text("use").unwrap_or("sig"), text("kty")?, text("crv"))
-        {
-            ("sig", "RSA", _) => (
+
+        // Signing keys may name other uses than "sig", such as SPIFFE's "jwt-svid".
+        if text("use") == Some("enc") {
+            return None;
+        }
+
+        let (mut algorithms, key) = match (text("kty")?, text("crv")) {
+            ("RSA", _) => (
                 AlgorithmFamily::Rsa.algorithms().to_vec(),
                 DecodingKey::from_rsa_components(number("n")?, number("e")?),
             ),
-            ("sig", "EC", Some("P-256")) => (
+            ("EC", Some("P-256")) => (
                 vec![ES256],
                 DecodingKey::from_ec_components(number("x")?, number("y")?),
             ),
-            ("sig", "EC", Some("P-384")) => (
+            ("EC", Some("P-384")) => (
                 vec![ES384],
                 DecodingKey::from_ec_components(number("x")?, number("y")?),
             ),
-            ("sig", "OKP", Some("Ed25519")) => {
+            ("OKP", Some("Ed25519")) => {
                 (vec![EdDSA], DecodingKey::from_ed_components(number("x")?))
             }
             _ => return None,
         };
-        algorithms.retain(|algorithm| {
-            text("alg").is_none_or(|only| only.parse().ok() == Some(*algorithm))
-        });
+        if let Some(only) = text("alg").and_then(|name| name.parse::<Algorithm>().ok()) {
+            algorithms.retain(|algorithm| *algorithm == only);
+        }
+
         Some(IssuerKey {
             id: text("kid").map(str::to_owned),
             algorithms,

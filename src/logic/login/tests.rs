@@ -94,6 +94,23 @@ fn a_token_cannot_choose_its_algorithm_or_key() {
 }
 
 #[test]
+fn other_uses_unknown_algorithms_and_wrapped_lines_are_accepted() {
+    let (sample, any) = (&samples()["RS256"], config(json!({})));
+    let token = sample["token"].as_str().unwrap();
+    let expected = any.verify(&set_of(&sample["jwk"]), token, NOW);
+    assert!(expected.is_ok(), "{expected:?}");
+
+    for (field, value) in [("use", "jwt-svid"), ("alg", "RSA")] {
+        let mut jwk = sample["jwk"].clone();
+        jwk[field] = value.into();
+        assert_eq!(any.verify(&set_of(&jwk), token, NOW), expected, "{field}");
+    }
+
+    let wrapped = format!("{}\r\n{}", &token[..76], &token[76..]);
+    assert_eq!(any.verify(&set_of(&sample["jwk"]), &wrapped, NOW), expected);
+}
+
+#[test]
 fn times_issuer_and_audience_are_enforced() {
     let oidc = json!({"OIDCDiscoveryURL": "https://i"});
     for (settings, claims, why) in [
@@ -153,6 +170,16 @@ fn times_issuer_and_audience_are_enforced() {
             oidc.clone(),
             json!({"exp": 99_999, "iss": "https://other"}),
             "OIDCDiscoveryURL",
+        ),
+        (
+            oidc.clone(),
+            json!({"exp": 99_999, "iss": "accounts.google.com"}),
+            "OIDCDiscoveryURL",
+        ),
+        (
+            json!({"OIDCDiscoveryURL": "https://accounts.google.com"}),
+            json!({"exp": 99_999, "iss": "accounts.google.com"}),
+            "",
         ),
         (oidc, json!({"iat": 10_000, "iss": "https://i"}), "no exp"),
     ] {
