@@ -210,7 +210,7 @@ pub(super) fn rotate(call: &Invocation<'_>) -> Result<String, String> {
         .map(|ring| ring.num_nodes)
         .sum();
     Ok(format!(
-        "All {members} members use only the new gossip key. New agents need it as encrypt: 'muster keyring -list' shows it."
+        "All {members} members use only the new gossip key. Agents with -secure or auto_config get it when they enroll. For other new agents, 'muster keyring -list' shows the value for encrypt."
     ))
 }
 

@@ -32,6 +32,10 @@ pub trait Disk: Clone + Send + Sync + 'static {
     fn lock(&self) -> io::Result<()>;
     /// The free space available to this process.
     fn free_bytes(&self) -> io::Result<u64>;
+    /// Lets all users read a file. A new file is for its owner alone.
+    fn make_public(&self, _name: &str) -> io::Result<()> {
+        Ok(())
+    }
     /// A syncer for a task that syncs continuously.
     fn syncer(&self) -> impl FileSyncer<Self::File> {
         PlainSyncer

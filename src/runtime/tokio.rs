@@ -23,11 +23,11 @@ use blocking::may_block;
 use descriptors::opened;
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use rustix::fs::{FallocateFlags, FlockOperation};
-use std::fs::{File, OpenOptions};
+use std::fs::{File, OpenOptions, Permissions};
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -426,6 +426,10 @@ impl Disk for TokioDisk {
     fn free_bytes(&self) -> io::Result<u64> {
         let stat = may_block(|| rustix::fs::statvfs(&self.root))?;
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
+    }
+
+    fn make_public(&self, name: &str) -> io::Result<()> {
+        may_block(|| std::fs::set_permissions(self.root.join(name), Permissions::from_mode(0o644)))
     }
 
     fn syncer(&self) -> impl FileSyncer<Arc<File>> {

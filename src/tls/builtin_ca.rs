@@ -195,11 +195,11 @@ fn draft<R: Runtime>(
 pub fn generate_root<R: Runtime>(
     previous: Option<&PrivateScalar>,
 ) -> Result<(CaRoot, PrivateScalar), String> {
-    let (secret, not_before, not_after) = (
-        generate_key::<R>(),
-        backdated(R::wall()),
-        R::wall().after(ROOT_TTL),
-    );
+    // A root from a clock that was ahead must stay valid when the clock is corrected: replacing it needs a leader.
+    let not_before = Timestamp::from_unix_nanos(0);
+    let not_after = R::wall().after(ROOT_TTL);
+
+    let secret = generate_key::<R>();
     let key = P256Key::new(&secret)?;
     let mut params = draft::<R>(key.root_name(), [not_before, not_after], 0);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

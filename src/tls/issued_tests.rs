@@ -41,6 +41,17 @@ fn ca(previous: Option<&BuiltInCa>) -> BuiltInCa {
     }
 }
 
+#[test]
+fn a_root_is_valid_however_far_the_clock_is_set_back() {
+    let rotated = ca(Some(&ca(None)));
+    let root = &rotated.trust.active;
+
+    for der in [&root.certificate, root.cross_signed.as_ref().unwrap()] {
+        let (_, parsed) = x509_parser::parse_x509_certificate(der).unwrap();
+        assert_eq!(parsed.validity().not_before.timestamp(), 0);
+    }
+}
+
 /// An agent that is named after its role. It does not have `verify_server_hostname`.
 fn agent(ca: &BuiltInCa, role: NodeRole) -> AgentTls {
     let rpc = TlsFiles {

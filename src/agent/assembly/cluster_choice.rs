@@ -90,6 +90,13 @@ impl ClusterChoice {
         self.history().current.as_ref().map(|current| current.id)
     }
 
+    /// The gossip addresses of the current cluster's servers, as last seen.
+    pub(super) fn servers(&self) -> Vec<SocketAddr> {
+        let history = self.history();
+        let current = history.current.as_ref();
+        current.map_or_else(Vec::new, |current| current.servers.clone())
+    }
+
     fn history(&self) -> MutexGuard<'_, ClusterHistory> {
         self.history.lock().expect("no panic while held")
     }

@@ -221,6 +221,16 @@ fn auto_config_gives_the_gossip_key_a_token_and_a_certificate_for_a_valid_jwt() 
     fs::write(&file, jwt(&key, "n2") + "\r\n").expect("a file");
     await_writes(&client);
 
+    for (host, name, claim) in [(3, "Web-3", "web-3"), (4, "Web-4", "Web-4")] {
+        fs::write(&file, jwt(&key, claim)).expect("a file");
+        let node = format!("-node={name}");
+        let mut other = site.agent(host, &[&trust, &asks, &node]).started();
+        await_writes(&other);
+
+        other.signal(rustix::process::Signal::TERM);
+        assert_eq!(other.ended(LONG), Some(0));
+    }
+
     fs::remove_file(&file).expect("the JWT");
     client.kill();
     client

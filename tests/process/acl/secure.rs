@@ -3,6 +3,7 @@
 use super::{Agent, LONG, Site, string, text};
 use serde_json::{Value, json};
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 /// The first server, the management token, and the commands that it has printed.
@@ -157,6 +158,66 @@ fn the_first_server_remembers_a_use_before_the_quorum_and_may_be_lost_after_it()
     first.kill();
     await_writes(&third, &root);
     await_writes(&run_line(&site, 4, &new_line(&third, &root, &[])), &root);
+}
+
+#[test]
+fn a_client_agent_restarts_without_the_server_in_its_command() {
+    let site = Site::new("secure-restart");
+    let (mut agents, root) = cluster(&site, "-log-level=info");
+    agents[0].kill();
+
+    let client = &mut agents[3];
+    await_writes(client, &root);
+    client.signal(rustix::process::Signal::TERM);
+    assert_eq!(client.ended(LONG), Some(0));
+
+    client.start();
+    await_writes(client, &root);
+}
+
+#[test]
+fn a_foreign_server_among_the_addresses_stops_no_enrollment() {
+    let site = Site::new("secure-foreign");
+    let (_foreign, ..) = first_server(&site, 1, &["-bootstrap"]);
+    let (mut server, root, lines) = first_server(&site, 2, &["-bootstrap"]);
+    await_writes(&server, &root);
+    server.kill();
+
+    let line = format!("{} -retry-join={}", lines[0], site.address(1));
+    let client = run_line(&site, 3, &line);
+    client.until("it has met the foreign server", || {
+        client.said().contains("does not have the CA")
+    });
+
+    server.start();
+    await_writes(&client, &root);
+}
+
+#[test]
+fn a_lost_credentials_file_opens_nothing_and_the_advice_repairs_it() {
+    let site = Site::new("secure-lost");
+    let (mut server, root, lines) = first_server(&site, 1, &["-bootstrap"]);
+    let mut client = run_line(&site, 2, &lines[0]);
+    await_writes(&client, &root);
+
+    let roots = fs::metadata(site.folder.join("n2/identity/ca.pem")).expect("the roots");
+    assert_eq!(roots.permissions().mode() & 0o777, 0o644);
+
+    client.kill();
+    assert_refused(run_line(&site, 2, "-secure -node=other"), "-node=n2");
+    fs::remove_file(site.folder.join("n2/identity/credentials")).expect("the credentials");
+    assert_refused(run_line(&site, 2, ""), "would be open without -secure");
+    assert_refused(run_line(&site, 2, "-secure"), "muster node revoke");
+
+    server.prints(&root, "node revoke", &["n2"]);
+    await_writes(&run_line(&site, 2, &new_line(&server, &root, &[])), &root);
+
+    server.kill();
+    fs::remove_file(site.folder.join("n1/identity/credentials")).expect("the credentials");
+    assert_refused(
+        run_line(&site, 1, "-server -bootstrap"),
+        "would be open without -secure",
+    );
 }
 
 #[test]

@@ -18,6 +18,8 @@ const FILE: &str = "identity/credentials";
 pub const CA_FILE: &str = "identity/ca.pem";
 /// The file in the first server's data directory with the management token.
 pub const MANAGEMENT_TOKEN_FILE: &str = "identity/management-token";
+/// An empty file that repeats [`AgentCredentials::is_secure`], so that the loss of one file opens no agent.
+const SECURE_MARK: &str = "identity/secure";
 const VERSION: u8 = 1;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -78,6 +80,14 @@ impl AgentCredentials {
         {
             write(disk, CA_FILE, roots.as_bytes()).await?;
         }
+
+        // Also for a file that an earlier release wrote. Some file systems have no modes.
+        if self.trust.is_some()
+            && let Err(error) = disk.make_public(CA_FILE)
+        {
+            tracing::debug!(%error, "cannot let other users read {CA_FILE}");
+        }
+
         write(disk, FILE, &bytes).await
     }
 
@@ -151,7 +161,7 @@ impl ClusterSettings {
                 config.encryption.verify_outgoing,
             ) = self.verifies_gossip;
         }
-        // The printed command names only one server, and a client agent that has left remembers no members.
+        // A client agent that has left remembers no members.
         if config.retry_join.is_empty() || !config.server {
             let others: Vec<String> = self
                 .join
@@ -170,6 +180,23 @@ impl ClusterSettings {
             }
         }
     }
+}
+
+pub(super) fn is_marked_secure<D: Disk>(disk: &D) -> Result<bool, String> {
+    let names = disk
+        .list(DIRECTORY)
+        .map_err(|error| format!("data_dir: cannot list {DIRECTORY}: {error}"))?;
+
+    Ok(names
+        .iter()
+        .any(|name| format!("{DIRECTORY}/{name}") == SECURE_MARK))
+}
+
+pub(super) async fn mark_secure<D: Disk>(disk: &D) -> Result<(), String> {
+    if is_marked_secure(disk)? {
+        return Ok(());
+    }
+    write(disk, SECURE_MARK, &[]).await
 }
 
 /// Replaces a file of this directory durably. Only the agent's user can read it.

@@ -81,10 +81,12 @@ pub(super) struct EnrollmentAttempt<'a> {
     /// Verifies the servers by this pin instead of by the trusted roots.
     pub pin: Option<[u8; 32]>,
     pub acl_token: Option<Secret>,
+    /// The gossip addresses of servers that the agent has known. The configured ones may have been replaced.
+    pub remembered: Vec<SocketAddr>,
 }
 
 impl EnrollmentAttempt<'_> {
-    /// Tries `servers` in random order, or the configured ones if it is empty.
+    /// Tries `servers` in random order, or the configured and remembered ones if it is empty.
     pub async fn run<R: Runtime>(
         &self,
         mut servers: Vec<SocketAddr>,
@@ -106,11 +108,27 @@ impl EnrollmentAttempt<'_> {
             servers = self.configured_servers::<R>(&mut failures).await;
         }
         servers.shuffle(&mut RuntimeRng::<R>::new());
+
+        let mut is_all_foreign = failures.is_empty() && servers.len() <= MAX_SERVERS_TRIED;
         for server in servers.into_iter().take(MAX_SERVERS_TRIED) {
             match self.ask::<R>(server, &request).await {
-                Err(Unavailable(why)) => failures.push(format!("server {server}: {why}")),
-                decided => return decided,
+                Ok(Some(enrollment)) => return Ok(enrollment),
+                Ok(None) => failures.push(format!(
+                    "server {server} does not have the CA that the join token pins"
+                )),
+                Err(Unavailable(why)) => {
+                    is_all_foreign = false;
+                    failures.push(format!("server {server}: {why}"));
+                }
+                Err(refusal) => return Err(refusal),
             }
+        }
+
+        if is_all_foreign && !failures.is_empty() {
+            return Err(Refused(format!(
+                "the join token is of another cluster: {}. Check -retry-join",
+                failures.join("; ")
+            )));
         }
         Err(Unavailable(if failures.is_empty() {
             "no server is known".to_owned()
@@ -149,14 +167,21 @@ impl EnrollmentAttempt<'_> {
                 }));
             }
         }
+
+        for known in &self.remembered {
+            if servers.iter().all(|server| server.ip() != known.ip()) {
+                servers.push(SocketAddr::new(known.ip(), port));
+            }
+        }
         servers
     }
 
+    /// Returns `None` if the server belongs to another cluster than the join token.
     async fn ask<R: Runtime>(
         &self,
         server: SocketAddr,
         request: &EnrollmentRequest,
-    ) -> Result<Enrollment, EnrollmentError> {
+    ) -> Result<Option<Enrollment>, EnrollmentError> {
         let (mut root, unexpected) = (None, || Unavailable("response of another kind".to_owned()));
         if let Some(pin) = self.pin {
             let EnrollmentResponse::Roots(roots) = self
@@ -169,17 +194,11 @@ impl EnrollmentAttempt<'_> {
             else {
                 return Err(unexpected());
             };
-            let foreign = || {
-                Refused(format!(
-                    "the join token is of another cluster: server {server} does not have the CA that it pins. Check -retry-join"
-                ))
-            };
-            root = Some(
-                roots
-                    .into_iter()
-                    .find(|root| sha256(root) == pin)
-                    .ok_or_else(foreign)?,
-            );
+
+            root = roots.into_iter().find(|root| sha256(root) == pin);
+            if root.is_none() {
+                return Ok(None);
+            }
         }
         match self
             .exchange::<R>(
@@ -190,7 +209,7 @@ impl EnrollmentAttempt<'_> {
             )
             .await?
         {
-            EnrollmentResponse::Issued(enrollment) => Ok(*enrollment),
+            EnrollmentResponse::Issued(enrollment) => Ok(Some(*enrollment)),
             EnrollmentResponse::Failed(error) => Err(error),
             EnrollmentResponse::Roots(_) => Err(unexpected()),
         }

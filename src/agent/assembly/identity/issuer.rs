@@ -57,10 +57,14 @@ impl IntroVerifier {
             .verify::<R>(token)
             .await
             .map_err(|why| format!("the JWT is not accepted: {why}"))?;
-        let failed = self
-            .assertions
-            .iter()
-            .find(|assertion| holds(assertion, &claims, node.as_str()) != Ok(true));
+
+        // Consul uses the name in lower case, and 0.3.0 as it is spelled. Both are the same node.
+        let failed_for = |name: &str| {
+            self.assertions
+                .iter()
+                .find(|assertion| holds(assertion, &claims, name) != Ok(true))
+        };
+        let failed = failed_for(node.as_str()).and(failed_for(&node.as_str().to_lowercase()));
         failed.map_or(Ok(()), |assertion| {
             Err(format!(
                 "the JWT fails the claim assertion {assertion:?} for node {node}"
@@ -329,7 +333,8 @@ impl<R: Runtime> Agent<R> {
         (node, join_token): (&EnrolledNode, Option<SecretDigest>),
     ) -> Result<(), EnrollmentError> {
         match (&join_token, &request.intro_token, &identity.intro) {
-            (Some(digest), ..) if table.awaits_token(digest) => {
+            // A revoked node must learn of it, even if the first server never returns.
+            (Some(digest), ..) if table.awaits_token(digest) && !table.is_revoked(&node.name) => {
                 return Err(Unavailable("only the first server may know this join token: start it, or create another token".to_owned()));
             }
             (Some(_), ..) => {}

@@ -1,6 +1,6 @@
 //! Gets an agent's credentials before it opens any port.
 
-use super::credentials::AgentCredentials;
+use super::credentials::{AgentCredentials, is_marked_secure, mark_secure};
 use super::enroll::{EnrollmentAttempt, INITIAL_BACKOFF, adopt_keys, intro_token, subject_of};
 use super::{AgentIdentity, IntroVerifier};
 use crate::agent::assembly::certificates::load_certificates;
@@ -21,6 +21,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 const WAS_OPEN: &str = "-secure is for new nodes, and this data directory belongs to an agent that ran without it. To close a running \
     cluster, follow the steps in docs/security.md. To start over, use an empty data directory";
 const WAS_SECURE: &str = "this data directory belongs to a secure cluster, and the agent would be open without -secure: add that flag";
+const LOST_CREDENTIALS: &str = "this data directory belongs to a secure cluster, and identity/credentials is missing. Restore that \
+    file, or enroll again: revoke this node with 'muster node revoke', and start it with a new -join-token";
 const NEEDS_TOKEN: &str = "this agent needs -join-token, from the first server's output or 'muster join-token create'. Only the first \
     server of a new cluster starts without one: with -bootstrap-expect, and without -retry-join";
 
@@ -33,7 +35,8 @@ impl<R: Runtime> AgentIdentity<R> {
         hooks: &AgentHooks,
     ) -> Result<Option<AgentIdentity<R>>, String> {
         let (mode, stored) = (config.identity.mode, AgentCredentials::load(disk).await?);
-        let was_secure = stored.as_ref().is_some_and(|stored| stored.is_secure);
+        let has_identity = stored.as_ref().is_some_and(|stored| stored.is_secure);
+        let was_secure = has_identity || is_marked_secure(disk)?;
         match mode {
             IdentityMode::Secure if !was_secure && has_run(disk)? => {
                 return Err(WAS_OPEN.to_owned());
@@ -43,6 +46,10 @@ impl<R: Runtime> AgentIdentity<R> {
             IdentityMode::Files if !config.tls.accepts_enrollment => return Ok(None),
             IdentityMode::Files | IdentityMode::AutoEncrypt | IdentityMode::AutoConfig => {}
         }
+        if was_secure && !has_identity && config.identity.join_token.is_none() {
+            return Err(LOST_CREDENTIALS.to_owned());
+        }
+
         let (is_new, intro) = (stored.is_none(), IntroVerifier::of(config)?);
         let credentials = stored.unwrap_or_else(|| AgentCredentials::new(generate_key::<R>()));
         if is_new {
@@ -53,6 +60,22 @@ impl<R: Runtime> AgentIdentity<R> {
             (&leaf.subject.node, leaf.subject.role) == (&wanted.node, wanted.role)
         });
         let is_enrolled = is_own && credentials.settings.is_some();
+
+        let former_name = credentials
+            .certificate
+            .as_ref()
+            .map(|leaf| &leaf.subject.node)
+            .filter(|name| **name != wanted.node);
+        if let Some(name) = former_name
+            && was_secure
+            && config.identity.join_token.is_none()
+        {
+            return Err(format!(
+                "this data directory is enrolled as node {name}, not {}: start it with -node={name}, or with a new -join-token",
+                wanted.node
+            ));
+        }
+
         let (changing, news, is_cut_off, invitations, revoked) = Default::default();
         let (credentials, signing) = (
             ArcSwap::from_pointee(credentials),
@@ -88,6 +111,10 @@ impl<R: Runtime> AgentIdentity<R> {
                 identity.enroll_at_start(config, hooks).await?
             }
         }
+        if mode == IdentityMode::Secure {
+            mark_secure(disk).await?;
+        }
+
         identity.invitations = identity.invite(config).await?;
         identity.configure(config);
         if let Some(settings) = &identity.credentials.load_full().settings {
@@ -169,6 +196,7 @@ impl<R: Runtime> AgentIdentity<R> {
             key: &key,
             pin,
             acl_token: None,
+            remembered: Vec::new(),
         };
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {

@@ -250,6 +250,10 @@ impl<R: Runtime> Agent<R> {
             .secret()
             .filter(|_| config.identity.mode == IdentityMode::AutoEncrypt)
             .cloned();
+
+        let mut remembered = self.0.cluster_choice.servers();
+        remembered.extend(known.settings.iter().flat_map(|settings| &settings.join));
+
         let attempt = EnrollmentAttempt {
             config,
             shell: &self.0.hooks.shell,
@@ -257,6 +261,7 @@ impl<R: Runtime> Agent<R> {
             key: &known.key,
             pin: None,
             acl_token,
+            remembered,
         };
         let enrollment = attempt.run::<R>(servers).await?;
         tracing::info!(
