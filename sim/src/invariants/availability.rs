@@ -164,6 +164,21 @@ impl Availability {
             .collect()
     }
 
+    /// Until when an attempt of a request that lasted `time` may arrive. An agent repeats a request that a cut link
+    /// holds up, and TCP still delivers the first attempt once the link is back.
+    pub(crate) fn last_arrival(&self, time: &Range<Nanos>) -> Nanos {
+        let was_repeated = time.end - time.start >= SECOND;
+        if !was_repeated {
+            return time.end;
+        }
+
+        let holds_traffic = |what| matches!(what, Impairment::Cut(..) | Impairment::Clogged);
+        self.times_of(holds_traffic)
+            .filter(|its| overlap(its, time))
+            .map(|its| with_recovery(its.clone()).end)
+            .fold(time.end, Nanos::max)
+    }
+
     /// The times of the impairments that `is_wanted` selects.
     pub(crate) fn times_of(
         &self,

@@ -56,7 +56,7 @@ pub struct Renewal {
     pub session: SessionId,
     /// When the request was sent.
     pub invoked: Nanos,
-    /// When it completed or timed out.
+    /// When it completed or timed out, or later if the network still held an attempt then.
     pub over: Nanos,
     /// [`Outcome::Failed`] if the session is gone.
     pub outcome: Outcome,

@@ -57,7 +57,13 @@ pub async fn locks(plan: Arc<Plan>) -> Findings {
     let record = world::with(|w| w.take_record());
     let (mut seen, history) = recorder.take();
     seen.ends = ends;
-    seen.delayed_commits = Availability::of(&record).delayed_commits();
+
+    let availability = Availability::of(&record);
+    seen.delayed_commits = availability.delayed_commits();
+    for renewal in &mut seen.renewals {
+        renewal.over = availability.last_arrival(&(renewal.invoked..renewal.over));
+    }
+
     seen.roles.clone_from(&record.roles);
     seen.applied.clone_from(&record.applied);
     seen.end = world::with(|w| w.now());
