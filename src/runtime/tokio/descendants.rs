@@ -56,7 +56,12 @@ fn row(stat: &str) -> Option<DescendantRow> {
         .skip(1)
         .map(|field| field.parse::<i32>().ok());
     let (parent, group) = (fields.next()??, fields.next()??);
-    // A kernel thread has no group.
+
+    // A kernel thread has the group 0, and a process that is being reaped -1.
+    if group <= 0 {
+        return None;
+    }
+
     Some((
         Descendant {
             id: Pid::from_raw(id.parse().ok()?)?,
@@ -87,6 +92,11 @@ mod tests {
             (row("2 (kthreadd) S 0 0 0 0"), row("12 (a"), row("")),
             (None, None, None)
         );
+    }
+
+    #[test]
+    fn a_process_that_is_being_reaped_is_skipped() {
+        assert_eq!(row("12 (a) X 0 -1 -1 0 -1"), None);
     }
 
     #[test]
