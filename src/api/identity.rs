@@ -3,10 +3,10 @@
 use super::ApiError;
 use crate::config::{Config, IdentityMode};
 use crate::model::{
-    CaRoot, Index, JoinToken, NodeName, NodeRole, Secret, Timestamp, TrustBundle, duration,
-    short_id,
+    CaRoot, FormatLevel, Index, JoinToken, NodeName, NodeRole, Secret, Timestamp, TrustBundle,
+    duration, short_id,
 };
-use crate::state::identity::StoredJoinToken;
+use crate::state::identity::{EnrolledNode, JoinTokenFields, StoredJoinToken};
 use sec1::der::pem::{LineEnding, encode_string};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -16,6 +16,10 @@ use std::time::Duration;
 /// How long a join token lasts by default.
 pub const JOIN_TOKEN_TTL: Duration = Duration::from_secs(3600);
 const MAX_JOIN_TOKEN_TTL: Duration = Duration::from_secs(30 * 24 * 3600);
+/// A launch template is seldom rebuilt.
+const MAX_REUSABLE_TTL: Duration = Duration::from_secs(365 * 24 * 3600);
+const MAX_USES: u32 = 1_000_000;
+const MAX_PATTERN_BYTES: usize = 128;
 
 /// An operator's request, which the leader executes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +32,7 @@ pub enum IdentityOperation {
     RevokeJoinToken(String),
     /// Starts a CA rotation, unless one is in progress.
     StartRotation,
-    /// Ends the rotation if every member uses the new root.
+    /// Ends the rotation if every member uses the new root. Starts another if a revoked server has that root's key.
     FinishRotation,
     /// Revokes a node.
     RevokeNode {
@@ -37,6 +41,93 @@ pub enum IdentityOperation {
         /// Whether to accept a name that the cluster does not know.
         force: bool,
     },
+    /// Creates a join token for several client agents, or for certain names.
+    CreateClientToken {
+        /// Its lifetime.
+        ttl: Duration,
+        /// How many nodes it admits.
+        uses: u32,
+        /// The names that it admits, with `*` for any text; empty for all.
+        name_pattern: String,
+    },
+    /// Lists the enrolled nodes.
+    ListNodes,
+    /// Revokes the node with this name if it is a server.
+    PruneNode(NodeName),
+    /// Revokes a node, and withdraws the join tokens that it may know.
+    RevokeCompromised {
+        /// Its name.
+        node: NodeName,
+        /// Whether to accept a name that the cluster does not know.
+        force: bool,
+    },
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct JoinTokenBody {
+    #[serde(rename = "Role", alias = "role")]
+    role: Option<NodeRole>,
+    #[serde(rename = "TTL", alias = "ttl")]
+    ttl: Option<String>,
+    #[serde(rename = "Uses", alias = "uses")]
+    uses: Option<i64>,
+    #[serde(rename = "NamePattern", alias = "name_pattern")]
+    name_pattern: Option<String>,
+}
+
+impl JoinTokenBody {
+    fn operation(self) -> Result<IdentityOperation, String> {
+        let role = self.role.unwrap_or(NodeRole::Client);
+
+        let given = self.uses.unwrap_or(1);
+        let uses = u32::try_from(given)
+            .ok()
+            .filter(|uses| (1..=MAX_USES).contains(uses));
+        let uses = uses.ok_or_else(|| format!("Uses {given} must be from 1 to {MAX_USES}"))?;
+
+        let max_ttl = if uses > 1 {
+            MAX_REUSABLE_TTL
+        } else {
+            MAX_JOIN_TOKEN_TTL
+        };
+        let ttl = match self.ttl {
+            None => JOIN_TOKEN_TTL,
+            Some(text) => {
+                let is_allowed = |ttl: &Duration| (Duration::from_secs(1)..=max_ttl).contains(ttl);
+                let hours = max_ttl.as_secs() / 3600;
+                let ttl = duration::parse(&text).ok().filter(is_allowed);
+                ttl.ok_or_else(|| format!("TTL {text:?} must be a duration from 1s to {hours}h"))?
+            }
+        };
+
+        let is_limited = uses > 1 || self.name_pattern.is_some();
+        if !is_limited {
+            return Ok(IdentityOperation::CreateJoinToken(role, ttl));
+        }
+        if role == NodeRole::Server {
+            return Err(
+                "Uses and NamePattern are only for the role client: a server gets the CA's key"
+                    .to_owned(),
+            );
+        }
+
+        if let Some(pattern) = &self.name_pattern {
+            let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.*".contains(c);
+            if !(1..=MAX_PATTERN_BYTES).contains(&pattern.len()) || !pattern.chars().all(is_plain) {
+                return Err(format!(
+                    "NamePattern {} must have 1 to {MAX_PATTERN_BYTES} letters, digits, '-', '_', '.' or '*', such as web-*",
+                    crate::model::quote(pattern)
+                ));
+            }
+        }
+        let name_pattern = self.name_pattern.unwrap_or_default();
+        Ok(IdentityOperation::CreateClientToken {
+            ttl,
+            uses,
+            name_pattern,
+        })
+    }
 }
 
 impl IdentityOperation {
@@ -45,29 +136,27 @@ impl IdentityOperation {
     /// # Errors
     /// 400, with the field and its rule.
     pub fn create_join_token(body: &[u8]) -> Result<IdentityOperation, ApiError> {
-        #[derive(Deserialize)]
-        #[serde(deny_unknown_fields)]
-        struct JoinTokenBody {
-            #[serde(rename = "Role", alias = "role")]
-            role: Option<NodeRole>,
-            #[serde(rename = "TTL", alias = "ttl")]
-            ttl: Option<String>,
-        }
         let read = serde_json::from_slice(if body.is_empty() { b"{}" } else { body });
-        let JoinTokenBody { role, ttl } =
+        let body: JoinTokenBody =
             read.map_err(|error| ApiError::bad_request(format!("Request decode failed: {error}")))?;
-        let ttl = ttl.map_or(Ok(JOIN_TOKEN_TTL), |text| {
-            let ttl = duration::parse(&text)
-                .ok()
-                .filter(|ttl| (Duration::from_secs(1)..=MAX_JOIN_TOKEN_TTL).contains(ttl));
-            ttl.ok_or_else(|| {
-                ApiError::bad_request(format!("TTL {text:?} must be a duration from 1s to 720h"))
-            })
-        })?;
-        Ok(IdentityOperation::CreateJoinToken(
-            role.unwrap_or(NodeRole::Client),
-            ttl,
-        ))
+
+        body.operation().map_err(ApiError::bad_request)
+    }
+
+    /// The format level required to decode it.
+    pub(crate) const fn needs(&self) -> FormatLevel {
+        match self {
+            IdentityOperation::CreateJoinToken(..)
+            | IdentityOperation::ListJoinTokens
+            | IdentityOperation::RevokeJoinToken(_)
+            | IdentityOperation::StartRotation
+            | IdentityOperation::FinishRotation
+            | IdentityOperation::RevokeNode { .. } => FormatLevel::IDENTITY,
+            IdentityOperation::CreateClientToken { .. }
+            | IdentityOperation::ListNodes
+            | IdentityOperation::PruneNode(_)
+            | IdentityOperation::RevokeCompromised { .. } => FormatLevel::RENEWALS,
+        }
     }
 }
 
@@ -84,6 +173,8 @@ pub enum IdentityOutcome {
     Rotation(CaRotation),
     /// A node was revoked.
     Revoked(NodeRevocation),
+    /// The enrolled nodes, by name.
+    Nodes(Vec<ListedNode>),
 }
 
 /// A join token with its secret, which is shown only once.
@@ -143,6 +234,19 @@ impl NewJoinToken {
             flags,
         }
     }
+
+    /// Adds the gossip addresses of further servers, so that the command depends on none.
+    pub(crate) fn add_servers(&mut self, servers: &[SocketAddr]) {
+        let first = self
+            .flags
+            .iter()
+            .position(|it| it.starts_with("-retry-join="));
+        let Some(first) = first else { return };
+
+        let mut others = Vec::from_iter(servers.iter().map(|it| format!("-retry-join={it}")));
+        others.retain(|flag| !self.flags.contains(flag));
+        self.flags.splice(first + 1..first + 1, others);
+    }
 }
 
 /// A join token without its secret.
@@ -156,10 +260,13 @@ pub struct ListedJoinToken {
     pub role: NodeRole,
     /// RFC 3339.
     pub expiration_time: String,
-    /// `unused`, `used`, `revoked` or `expired`.
+    /// `unused`, `used`, `revoked` or `expired`; `active` for a reusable token that has uses left.
     pub status: String,
-    /// The node that has used it.
+    /// The node that has used it up.
     pub node: Option<NodeName>,
+    /// Its uses and its name pattern.
+    #[serde(default)]
+    pub fields: JoinTokenFields,
 }
 
 impl ListedJoinToken {
@@ -173,6 +280,7 @@ impl ListedJoinToken {
                 is_revoked: true, ..
             } => "revoked",
             _ if token.expires <= now => "expired",
+            _ if token.fields.used > 0 => "active",
             _ => "unused",
         };
         let (id, expiration_time) = (short_id(&token.digest), to_seconds(token.expires));
@@ -181,7 +289,43 @@ impl ListedJoinToken {
             role: token.role,
             expiration_time,
             status: status.to_owned(),
-            node: token.used_by.clone(),
+            node: token.used_by.clone().filter(|_| !token.is_reusable()),
+            fields: token.fields.clone(),
+        }
+    }
+
+    pub(crate) fn to_json(&self) -> Value {
+        let used = self.fields.used.max(u32::from(self.node.is_some()));
+        json!({
+            "ID": self.id, "Role": self.role, "ExpirationTime": self.expiration_time, "Status": self.status,
+            "Node": self.node, "Uses": self.fields.uses.max(1), "Used": used, "NamePattern": self.fields.name_pattern,
+        })
+    }
+}
+
+/// An enrolled node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ListedNode {
+    pub(crate) node: NodeName,
+    pub(crate) role: NodeRole,
+    /// In gossip: `alive`, `failed` or `left`; `absent` if it is no member.
+    pub(crate) status: String,
+    /// RFC 3339. `None` before its first renewal at format level 5.
+    pub(crate) last_renewal: Option<String>,
+    /// The reusable join token that admitted it.
+    #[serde(rename = "JoinTokenID")]
+    pub(crate) join_token: Option<String>,
+}
+
+impl ListedNode {
+    pub(crate) fn of(node: &EnrolledNode, status: &str) -> ListedNode {
+        ListedNode {
+            node: node.name.clone(),
+            role: node.role,
+            status: status.to_owned(),
+            last_renewal: node.fields.renewed.map(to_seconds),
+            join_token: node.fields.reusable_token.as_ref().map(short_id),
         }
     }
 }
@@ -193,7 +337,7 @@ pub struct CaRotation {
     /// The root that signs.
     #[serde(rename = "ActiveRootID")]
     pub active_root: String,
-    /// Whether the previous root is no longer trusted.
+    /// Whether the previous root is no longer trusted, and no revoked server has the key of the active one.
     pub finished: bool,
     /// The members that do not use the active root yet.
     pub pending: Vec<NodeName>,

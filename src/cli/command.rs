@@ -47,7 +47,7 @@ pub(super) const GROUPS: &[(&str, &str)] = &[
     ("join-token", "Manages the tokens that admit new agents."),
     ("kv", "Reads and writes the key-value store."),
     ("migrate", "Moves a running Consul cluster to Muster."),
-    ("node", "Revokes the credentials of a node."),
+    ("node", "Lists and revokes the nodes of the built-in CA."),
     ("operator", "Manages Raft peers, autopilot and upgrades."),
     (
         "operator autopilot",

@@ -2,11 +2,15 @@
 
 use super::args::{FlagSpec, switch};
 use super::call::Invocation;
-use super::client::{QueryParams, path};
+use super::client::{QueryParams, decoded, path};
 use super::report::{CommandResult, Report};
+use crate::api::identity::NodeRevocation;
 
 pub(super) const FORCE_FLAGS: &[FlagSpec] = &[
-    switch("prune", "Also remove the member from the member list."),
+    switch(
+        "prune",
+        "Also remove the member from the member list, and revoke a server of a -secure cluster.",
+    ),
     switch("wan", "Act on the WAN pool."),
 ];
 
@@ -32,6 +36,15 @@ pub(super) fn force(call: &Invocation<'_>) -> CommandResult {
         query,
         Vec::new(),
     );
-    answer.map_err(|e| format!("Error force leaving: {e}"))?;
-    Ok(Report::default())
+    let body = answer.map_err(|e| format!("Error force leaving: {e}"))?;
+    if body.is_empty() {
+        return Ok(Report::default());
+    }
+
+    let mut lines = decoded::<NodeRevocation>(&body)?.warnings;
+    lines.insert(
+        0,
+        format!("Revoked the server {node}. It needs a new join token to return."),
+    );
+    Ok(Report::line(lines.join("\n")))
 }

@@ -82,10 +82,12 @@ pub enum AgentTokenKind {
     FileRegistration,
     /// DNS queries.
     Dns,
+    /// The services of containers.
+    Containers,
 }
 
-/// Each kind with its keys, the newest first. The last part of a key is also its name in `/v1/agent/token/`.
-const TOKEN_KEYS: [(AgentTokenKind, &[&str]); 6] = [
+/// Each kind with its keys, the newest first. The last part of an `acl` key is its name in `/v1/agent/token/`.
+const TOKEN_KEYS: [(AgentTokenKind, &[&str]); 7] = [
     (
         AgentTokenKind::Default,
         &["acl.tokens.default", "acl_token"],
@@ -111,15 +113,16 @@ const TOKEN_KEYS: [(AgentTokenKind, &[&str]); 6] = [
         &["acl.tokens.config_file_service_registration"],
     ),
     (AgentTokenKind::Dns, &["acl.tokens.dns"]),
+    (AgentTokenKind::Containers, &["docker.token"]),
 ];
 
 impl AgentTokenKind {
     /// Parses a current or legacy name.
     pub fn parse(name: &str) -> Option<AgentTokenKind> {
-        let is_named = |keys: &[&str]| keys.iter().any(|key| key.rsplit('.').next() == Some(name));
+        let has_name = |key: &&str| key.starts_with("acl") && key.rsplit('.').next() == Some(name);
         TOKEN_KEYS
             .iter()
-            .find(|(_, keys)| is_named(keys))
+            .find(|(_, keys)| keys.iter().any(has_name))
             .map(|(kind, _)| *kind)
     }
 
@@ -132,6 +135,7 @@ impl AgentTokenKind {
             AgentTokenKind::Replication => "replication",
             AgentTokenKind::FileRegistration => "config_file_service_registration",
             AgentTokenKind::Dns => "dns",
+            AgentTokenKind::Containers => "docker",
         }
     }
 }

@@ -52,7 +52,7 @@ fn hint(nearest: &Option<&'static str>) -> String {
 impl Problem {
     /// A value that breaks a rule. It is not shown if it may be a secret.
     pub(super) fn value(key: &str, value: impl fmt::Display, rule: impl Into<String>) -> Problem {
-        let is_secret = ["encrypt", "acl"].contains(&key)
+        let is_secret = ["encrypt", "acl", "bootstrap_secret"].contains(&key)
             || key.starts_with("acl.tokens")
             || key.ends_with("token");
         let is_secret = is_secret || (key.contains("_join") && value.to_string().contains("exec="));

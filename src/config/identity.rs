@@ -3,8 +3,8 @@
 use super::error::Problem;
 use super::reader::SettingsReader;
 use super::settings::SettingValue;
-use super::{Config, ConfigTree, DefaultPolicy, DownPolicy, cluster};
-use crate::model::{JoinToken, Secret, duration};
+use super::{AclSettings, Config, ConfigTree, DefaultPolicy, DownPolicy, cluster};
+use crate::model::{BootstrapSecret, JoinToken, Secret, duration};
 use serde_json::json;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -55,6 +55,12 @@ pub struct IdentitySettings {
     pub certificate_ttl: Duration,
     /// The ID of the root that the agent uses. The agent sets it, no key does.
     pub root_in_use: Option<String>,
+    /// `bootstrap_secret`.
+    pub bootstrap_secret: Option<BootstrapSecret>,
+    /// `client_identity_ttl`; `None` if identities never expire.
+    pub client_identity_ttl: Option<Duration>,
+    /// The ACL settings of the files, once the agent has added what the servers sent. No key sets it.
+    pub local_acl: Option<Box<AclSettings>>,
 }
 
 /// How a server verifies the JWTs of `auto_config`.
@@ -72,6 +78,7 @@ pub(super) fn mode(reader: &SettingsReader<'_>) -> IdentityMode {
         () if reader.switch("auto_config.enabled", false) => IdentityMode::AutoConfig,
         () if reader.switch("auto_encrypt.tls", false) => IdentityMode::AutoEncrypt,
         () if given(reader, "join_token").is_some() => IdentityMode::Secure,
+        () if given(reader, "bootstrap_secret").is_some() => IdentityMode::Secure,
         () => IdentityMode::Files,
     }
 }
@@ -131,6 +138,12 @@ pub(super) fn identity(reader: &mut SettingsReader<'_>, server: bool) -> Identit
         }
     }
     let is_mesh_on = |block: &ConfigTree| matches!(block, ConfigTree::Object(keys) if keys.get("enabled") == Some(&ConfigTree::Bool(true)));
+    let bootstrap_secret = given(reader, "bootstrap_secret")
+        .map(BootstrapSecret::parse)
+        .transpose()
+        .map_err(|rule| Problem::Rule(format!("bootstrap_secret {rule}")));
+    let client_identity_ttl = reader.settings.span("client_identity_ttl");
+
     IdentitySettings {
         mode: mode(reader),
         join_token: reader.or(
@@ -162,6 +175,9 @@ pub(super) fn identity(reader: &mut SettingsReader<'_>, server: bool) -> Identit
             HOUR * 24 * 365,
         ),
         root_in_use: None,
+        bootstrap_secret: reader.or(bootstrap_secret, None),
+        client_identity_ttl: client_identity_ttl.filter(|ttl| !ttl.is_zero()),
+        local_acl: None,
     }
 }
 
@@ -258,6 +274,20 @@ pub(super) fn complete(reader: &mut SettingsReader<'_>, mut config: Config) -> C
     {
         reader.broken(rule);
     }
+    if let Some(ttl) = identity.client_identity_ttl
+        && ttl < identity.certificate_ttl
+    {
+        let rule = format!(
+            "must be at least certificate_ttl, {}, because an agent shows that it is present by its renewals",
+            duration::format(identity.certificate_ttl)
+        );
+        let problem = Problem::value("client_identity_ttl", duration::format(ttl), rule);
+        reader.problems.push(problem);
+    }
+    if identity.bootstrap_secret.is_some() && !reader.is_part {
+        check_founder(reader, &config);
+    }
+
     match identity.mode {
         IdentityMode::Secure => close(reader, &mut config),
         IdentityMode::AutoConfig if identity.server_addresses.is_empty() && !reader.is_part => {
@@ -275,6 +305,24 @@ pub(super) fn complete(reader: &mut SettingsReader<'_>, mut config: Config) -> C
     config
 }
 
+fn check_founder(reader: &mut SettingsReader<'_>, config: &Config) {
+    let has_peers = !config.retry_join.is_empty() || !config.start_join.is_empty();
+
+    if !config.server {
+        reader.broken("bootstrap_secret is only for servers: give a client agent a join_token");
+    } else if config.identity.join_token.is_some() {
+        // A later server may share the founders' file.
+    } else if config.bootstrap_expect == 0 {
+        reader.broken("bootstrap_secret needs bootstrap_expect, the number of servers");
+    } else if !config.start_join.is_empty() {
+        reader.broken(
+            "bootstrap_secret cannot be combined with start_join (-join), which fails until the servers share a gossip key: use retry_join",
+        );
+    } else if config.bootstrap_expect > 1 && !has_peers {
+        reader.broken("bootstrap_secret needs retry_join with the servers' addresses");
+    }
+}
+
 fn close(reader: &mut SettingsReader<'_>, config: &mut Config) {
     let settings = reader.settings;
     let is_off = |keys: &str| {
@@ -286,7 +334,7 @@ fn close(reader: &mut SettingsReader<'_>, config: &mut Config) {
     for (conflicts, what) in [
         (
             is_off("secure"),
-            "secure = false, which a join token contradicts",
+            "secure = false, which a join token or a bootstrap secret contradicts",
         ),
         (is_off("acl.enabled"), "acl.enabled = false"),
         (

@@ -3,6 +3,7 @@
 
 use super::lamport::MAX_LAMPORT;
 use super::machine::{Gossip, GossipOutput};
+use super::member::LastingCondition;
 use super::packet::{ProbeMessage, Rumor};
 use super::user_event::{MAX_SAID, Scope};
 use crate::model::{Instant, NodeName, octets};
@@ -107,7 +108,7 @@ pub struct QuestionSpec {
 /// The outcome of a query.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct QuestionResult {
-    /// Live members when the query started, including the originator.
+    /// Live members that were not leaving when the query started, including the originator.
     pub members: usize,
     /// Those that sent no final response.
     pub silent: Vec<NodeName>,
@@ -149,16 +150,17 @@ impl OwnQueries {
 impl Gossip {
     /// Broadcasts a query. Emits [`GossipOutput::Said`] for each response and [`GossipOutput::Finished`] at the end.
     pub(super) fn start_query(&mut self, now: Instant, ticket: u64, id: u128, ask: QuestionSpec) {
+        // A dead member that was forced to leave stays `leaving` until probes confirm it: a minute in the WAN pool.
         let members: BTreeSet<NodeName> = self
             .table
             .live()
             .iter()
-            .map(|id| self.table[*id].profile.name.clone())
-            .collect();
-        let members: BTreeSet<NodeName> = members
-            .into_iter()
+            .map(|id| &self.table[*id])
+            .filter(|slot| slot.mark() != LastingCondition::Leaving)
+            .map(|slot| slot.profile.name.clone())
             .chain([self.setup.name.clone()])
             .collect();
+
         if self.asked.waiting.len() >= MAX_ASKED {
             let tally = QuestionResult {
                 members: members.len(),

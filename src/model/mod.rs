@@ -1,6 +1,7 @@
 //! Layer 0: the types shared by all other layers. No I/O, clock or randomness.
 
 mod backoff;
+mod bootstrap_secret;
 mod catalog_fields;
 #[cfg_attr(all(doc, not(document_internals)), doc(hidden))]
 pub mod codec;
@@ -34,6 +35,8 @@ mod verification;
 mod voter_sets;
 
 pub(crate) use backoff::Backoff;
+pub(crate) use bootstrap_secret::BootstrapMac;
+pub use bootstrap_secret::BootstrapSecret;
 pub use catalog_fields::CatalogFields;
 pub(crate) use catalog_fields::{WithCatalogFields, is_reserved_key};
 pub use coordinate::{Coordinate, CoordinateError, DIMENSIONS};

@@ -22,7 +22,8 @@ impl Command {
     pub fn needs(&self) -> FormatLevel {
         match self {
             Command::Nothing | Command::Autopilot { .. } | Command::Locate(_) => FIRST,
-            Command::Identity(_) | Command::Migration(_) => FormatLevel::IDENTITY,
+            Command::Identity(command) => command.needs(),
+            Command::Migration(_) => FormatLevel::IDENTITY,
             Command::Kv(command) | Command::Fenced { then: command, .. } => command.needs(),
             Command::Sequence { write, .. } => write.needs().max(FormatLevel::new(2)),
             Command::Catalog(command) | Command::Ordered { command, .. } => command.needs(),

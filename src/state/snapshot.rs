@@ -83,7 +83,7 @@ enum SnapshotSection {
 impl SnapshotSection {
     /// The format level required to decode this section. A section may be written only while its level is active. An
     /// archive declares its level, and a cluster below that rejects it.
-    const fn needs(&self) -> FormatLevel {
+    fn needs(&self) -> FormatLevel {
         match self {
             SnapshotSection::Entries(_)
             | SnapshotSection::TombstoneBatches(_)
@@ -101,7 +101,11 @@ impl SnapshotSection {
             SnapshotSection::Format(level) => *level,
             SnapshotSection::Acl(section) => section.needs(),
             SnapshotSection::CheckHistories(_) => FormatLevel::ACL,
-            SnapshotSection::Identity(..) | SnapshotSection::Migration(_) => FormatLevel::IDENTITY,
+            SnapshotSection::Identity(rows, _) => rows
+                .iter()
+                .map(IdentityRow::needs)
+                .fold(FormatLevel::IDENTITY, FormatLevel::max),
+            SnapshotSection::Migration(_) => FormatLevel::IDENTITY,
             SnapshotSection::TreeTombstones(_) => FormatLevel::SLICED_DELETES,
             SnapshotSection::Cluster(_) | SnapshotSection::AclReplication(_) => {
                 FormatLevel::FEDERATION

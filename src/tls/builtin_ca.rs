@@ -195,7 +195,7 @@ fn draft<R: Runtime>(
 pub fn generate_root<R: Runtime>(
     previous: Option<&PrivateScalar>,
 ) -> Result<(CaRoot, PrivateScalar), String> {
-    // A root from a clock that was ahead must stay valid when the clock is corrected: replacing it needs a leader.
+    // HTTPS clients must accept a root from a clock that was ahead.
     let not_before = Timestamp::from_unix_nanos(0);
     let not_after = R::wall().after(ROOT_TTL);
 
@@ -218,6 +218,11 @@ pub fn generate_root<R: Runtime>(
         },
         secret,
     ))
+}
+
+/// Whether `root` must be replaced: two thirds of its life are over, or it is from a clock that was ahead.
+pub(crate) fn is_root_due(root: &CaRoot, now: Timestamp) -> bool {
+    root.not_after.since(now) < ROOT_TTL / 3 || now < root.not_before
 }
 
 /// Whom a certificate is for.

@@ -25,6 +25,8 @@ pub(super) struct CertificateLimits {
     pub(super) may_sign: bool,
     /// How many intermediate CAs may follow it.
     pub(super) max_path_length: usize,
+    /// Whether its validity period is enforced.
+    pub(super) is_dated: bool,
     for_servers: bool,
     for_clients: bool,
 }
@@ -57,6 +59,7 @@ impl CertificateLimits {
             max_path_length: constraints
                 .and_then(|constraints| constraints.path_len_constraint)
                 .map_or(usize::MAX, |max| max as usize),
+            is_dated: true,
             for_servers: usage.is_none_or(|usage| usage.any || usage.server_auth),
             for_clients: usage.is_none_or(|usage| usage.any || usage.client_auth),
         })
@@ -69,6 +72,7 @@ impl CertificateLimits {
             ))
         });
         match time {
+            _ if !self.is_dated => Ok(()),
             _ if time < not_before => Err(webpki::Error::CertNotValidYet { time, not_before }),
             _ if time > not_after => Err(webpki::Error::CertExpired { time, not_after }),
             _ => Ok(()),

@@ -51,7 +51,7 @@ impl AgentTls {
                 .for_servers(setup.required_names()),
             // The role in the certificate is checked below. A server explains a wrong datacenter better than TLS does.
             EnrollmentTrust::Pinned(root) => {
-                Authorities::new(vec![root.to_vec().into()], files.provider.clone())
+                Authorities::with_built_in(&[], &[root.to_vec().into()], &files.provider)
                     .ok_or(NO_CA)?
                     .for_servers(CertificateNames::Any)
             }

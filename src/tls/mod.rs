@@ -27,6 +27,7 @@ mod tests;
 mod verifier;
 
 pub use accept_any::AcceptAny;
+pub(crate) use builtin_ca::is_root_due;
 pub use builtin_ca::{
     CertificateSubject, IssuedPeer, LeafCertificate, PublicPoint, generate_key, generate_root,
     secret_bytes,

@@ -402,13 +402,11 @@ impl LoadedFiles {
     fn with_issued(&self, issued: Option<&IssuedTls>) -> LoadedFiles {
         let mut files = self.clone();
         if let Some(issued) = issued {
-            files.trusted.extend(
-                issued
-                    .trust
-                    .trusted()
-                    .map(|root| root.certificate.clone().into()),
-            );
-            files.authorities = Authorities::new(files.trusted.clone(), files.provider.clone());
+            let roots = issued.trust.trusted();
+            let roots = Vec::from_iter(roots.map(|root| root.certificate.clone().into()));
+
+            files.authorities = Authorities::with_built_in(&files.trusted, &roots, &files.provider);
+            files.trusted.extend(roots);
             files.identity = files.identity.or_else(|| issued.identity.clone());
         }
         files

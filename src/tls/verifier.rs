@@ -51,6 +51,16 @@ impl Authorities {
         certificates: Vec<CertificateDer<'static>>,
         provider: Arc<CryptoProvider>,
     ) -> Option<Authorities> {
+        Authorities::with_built_in(&certificates, &[], &provider)
+    }
+
+    /// Also trusts roots of the built-in CA, whatever their dates. Only a leader can replace such a root, so one from a
+    /// wrong clock must not prevent an election. The trust bundle says how long it counts.
+    pub(super) fn with_built_in(
+        certificates: &[CertificateDer<'static>],
+        built_in: &[CertificateDer<'static>],
+        provider: &CryptoProvider,
+    ) -> Option<Authorities> {
         let (anchors, anchor_limits, all, subjects) = Default::default();
         let mut store = TrustStore {
             anchors,
@@ -59,13 +69,15 @@ impl Authorities {
             subjects,
             algorithms: provider.signature_verification_algorithms,
         };
-        for certificate in &certificates {
-            let (Ok(anchor), Some(limits)) = (
+        for certificate in certificates.iter().chain(built_in) {
+            let (Ok(anchor), Some(mut limits)) = (
                 webpki::anchor_from_trusted_cert(certificate),
                 CertificateLimits::of(certificate),
             ) else {
                 continue;
             };
+            limits.is_dated = !built_in.contains(certificate);
+
             store
                 .subjects
                 .push(DistinguishedName::in_sequence(&anchor.subject));

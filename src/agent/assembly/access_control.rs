@@ -1,10 +1,27 @@
 //! Starts and reconfigures the ACL tasks.
 
 use crate::agent::assembly::handle::Agent;
-use crate::config::AclSettings;
+use crate::agent::support::directory::{ACL_POLICY_TAG, SECURE_TAG};
+use crate::config::{AclSettings, Config, DefaultPolicy, IdentityMode};
+use crate::gossip::Tags;
 use crate::runtime::Runtime;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+
+/// Adds to a server's tags what client agents need to know of its ACLs, if that fits.
+pub(super) fn with_acl_tags(tags: Tags, config: &Config) -> Tags {
+    let denies = config.acl.enabled && config.acl.default_policy == DefaultPolicy::Deny;
+    if !config.server || !denies {
+        return tags;
+    }
+
+    let mut pairs = tags.as_map().clone();
+    pairs.insert(ACL_POLICY_TAG.to_owned(), "deny".to_owned());
+    if config.identity.mode == IdentityMode::Secure {
+        pairs.insert(SECURE_TAG.to_owned(), "1".to_owned());
+    }
+    Tags::parse(pairs).unwrap_or(tags)
+}
 
 impl<R: Runtime> Agent<R> {
     /// Starts the ACL tasks the first time that ACLs are enabled.

@@ -186,7 +186,7 @@ impl<R: Runtime> Agent<R> {
             .0
             .identity
             .as_ref()
-            .and_then(|identity| identity.revoked.get())
+            .and_then(|identity| identity.refusal.get())
         {
             return Err(StartError::Identity(why.clone()));
         }

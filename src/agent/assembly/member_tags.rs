@@ -1,5 +1,6 @@
 //! Changes this agent's member tags at run time.
 
+use crate::agent::assembly::access_control::with_acl_tags;
 use crate::agent::assembly::cluster_mark::with_cluster_tags;
 use crate::agent::assembly::handle::Agent;
 use crate::agent::cluster::identity_admin::ROOT_TAG;
@@ -56,7 +57,7 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    /// Tells the pool this server's cluster and epoch.
+    /// Tells the pool this agent's present tags, such as its cluster and epoch.
     pub(super) async fn announce_cluster(&self) {
         let state = self.0.member_tags.lock().await;
         self.announce_tags(&state.current).await;
@@ -76,6 +77,7 @@ impl<R: Runtime> Agent<R> {
         config.identity.root_in_use = self.root_in_use();
         let tags = Agent::<R>::tags(&config, self.node_id());
         let of_lan = with_cluster_tags(tags.clone(), &config, self.guard().cluster());
+        let of_lan = with_acl_tags(of_lan, &config);
         self.lan().set_tags(self.with_restore_tag(&of_lan)).await;
         if let Some(wan) = self.wan() {
             wan.set_tags(self.wan_tags(&tags)).await;

@@ -109,7 +109,7 @@ impl<R: Runtime> Agent<R> {
         }
     }
 
-    fn knows_server_with_log(&self) -> bool {
+    pub(super) fn knows_server_with_log(&self) -> bool {
         let members = self.lan().members();
         members.iter().any(|member| member.profile.may_hold_log())
     }

@@ -1,5 +1,6 @@
 //! Agent startup: identity, sockets and the Raft log, then the background tasks.
 
+use crate::agent::assembly::access_control::with_acl_tags;
 use crate::agent::assembly::certificates::{CertificatesDigest, load_certificates};
 use crate::agent::assembly::cluster_choice::ClusterChoice;
 use crate::agent::assembly::cluster_mark::{open_guard, settle_guard, with_cluster_tags};
@@ -34,7 +35,7 @@ use crate::agent::support::hooks::AgentHooks;
 use crate::agent::support::lifecycle::Lifecycle;
 use crate::agent::support::start_error::{StartError, check_scripts};
 use crate::agent::wire::PoolKind;
-use crate::config::{Config, ScriptChecks};
+use crate::config::{AgentTokenKind, Config, IdentityMode, ScriptChecks};
 use crate::gossip::Tags;
 use crate::logic::registrar::{HostScripts, RegistrarOptions};
 use crate::logic::watches::check_filters;
@@ -447,6 +448,14 @@ impl<R: Runtime> Agent<R> {
 
     fn container_registrar(&self) -> ContainerRegistrar<LocalRegistry<R>> {
         let config = self.config();
+        let tokens = [AgentTokenKind::Containers, AgentTokenKind::Default];
+        let has_token = tokens.iter().any(|it| config.acl.tokens.contains_key(it));
+        if config.identity.mode == IdentityMode::Secure && !has_token {
+            tracing::warn!(
+                "containers will not reach the catalog: set docker.token to a token with service:write (docs/registrator.md)"
+            );
+        }
+
         // Keyed by node ID, so that a renamed node still finds its registrations.
         let registrar = self.node_id().to_string();
         let scripts = match config.check_tuning.scripts {
@@ -565,7 +574,10 @@ async fn start_gossip<R: Runtime>(
     let keys = keyring::<R>(config, disk, LAN_KEYRING).await?;
     let mut lan = setup(
         config.node_name.clone(),
-        with_cluster_tags(tags.clone(), config, guard.cluster()),
+        with_acl_tags(
+            with_cluster_tags(tags.clone(), config, guard.cluster()),
+            config,
+        ),
         bind,
         LAN_MEMBERS,
         keys,

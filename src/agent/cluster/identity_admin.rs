@@ -1,34 +1,45 @@
-//! The leader's side of `join-token`, `tls rotate-ca` and `node revoke`.
+//! The leader's side of `join-token`, `tls rotate-ca` and `node`.
 
 use crate::agent::cluster::raft_admin::{remove, transfer};
 use crate::agent::cluster::requests::{AttemptEnd, Router};
+use crate::agent::support::directory::ServerEntry;
 use crate::agent::wire::{AgentResponse, Refusal};
 use crate::api::identity::{
-    CaRotation, IdentityOperation, IdentityOutcome, ListedJoinToken, NewJoinToken, NodeRevocation,
+    CaRotation, IdentityOperation, IdentityOutcome, ListedJoinToken, ListedNode, NewJoinToken,
+    NodeRevocation,
 };
 use crate::config::{Config, IdentityMode};
 use crate::gossip::{Member, MemberStatus};
-use crate::model::{JoinToken, NodeName, NodeRole, Requester, TrustBundle, sha256};
+use crate::model::{
+    JoinToken, NodeId, NodeName, NodeRole, Requester, Timestamp, TrustBundle, sha256, short_id,
+};
 use crate::raft::Raft;
 use crate::runtime::Runtime;
 use crate::state::Command;
-use crate::state::checks::SERF_HEALTH;
-use crate::state::identity::{IdentityCommand, IdentityTable, StoredJoinToken};
+use crate::state::identity::{
+    BuiltInCa, IdentityCommand, IdentityTable, JoinTokenFields, StoredJoinToken,
+};
 use crate::state::nodes::fold;
-use crate::tls::{generate_root, secret_bytes};
+use crate::tls::secret_bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 /// The gossip tag with the ID of the root that a member uses.
 pub(crate) const ROOT_TAG: &str = "ca_root";
 
-fn no_ca() -> Refusal {
-    Refusal::Refused("this datacenter has no built-in CA: it needs -secure, auto_encrypt or auto_config (docs/identity.md)".to_owned())
+/// The most servers that a new agent's command names.
+const MAX_JOIN_ADDRESSES: usize = 5;
+
+pub(super) fn ca_of(table: &IdentityTable) -> Result<&BuiltInCa, Refusal> {
+    const NO_CA: &str = "this datacenter has no built-in CA: it needs -secure, auto_encrypt or auto_config (docs/identity.md)";
+    table.ca().ok_or_else(|| Refusal::Refused(NO_CA.to_owned()))
 }
 
-/// A new join token: what to store, and what to show.
+/// A new single-use join token: what to store, and what to show.
 pub(crate) fn generate_join_token<R: Runtime>(
     config: &Config,
     trust: &TrustBundle,
@@ -46,9 +57,26 @@ pub(crate) fn generate_join_token<R: Runtime>(
         expires: R::wall().after(ttl),
         used_by: None,
         is_revoked: false,
+        fields: JoinTokenFields::default(),
     };
     let shown = NewJoinToken::of(&token, &stored, config);
     (stored, shown)
+}
+
+/// The server with this name in the Raft configuration.
+pub(super) fn seat_of<R: Runtime>(raft: &Raft<R>, node: &NodeName) -> Option<NodeId> {
+    let servers = raft.configuration().servers;
+    let mut servers = servers.iter();
+    let (id, _) = servers.find(|(_, one)| fold(one.server.name.as_str()) == fold(node.as_str()))?;
+    Some(*id)
+}
+
+fn status_of(member: &Member) -> &'static str {
+    match member.status {
+        MemberStatus::Alive | MemberStatus::Leaving => "alive",
+        MemberStatus::Failed => "failed",
+        MemberStatus::Left | MemberStatus::None => "left",
+    }
 }
 
 impl<R: Runtime> Router<R> {
@@ -67,18 +95,43 @@ impl<R: Runtime> Router<R> {
         command: IdentityCommand,
     ) -> BoxFuture<'_, Result<Result<(), String>, Refusal>> {
         async move {
-            Ok(self
-                .write(
-                    &Requester::Server,
-                    Command::Identity(Box::new(command)),
-                    None,
-                )
-                .await?
-                .1
-                .settled()
-                .map(drop))
+            let command = Command::Identity(Box::new(command));
+            let (_, reply) = self.write(&Requester::Server, command, None).await?;
+            Ok(reply.settled().map(drop))
         }
         .boxed()
+    }
+
+    pub(super) async fn commit_identity(&self, command: IdentityCommand) -> Result<(), Refusal> {
+        self.change_identity(command)
+            .await?
+            .map_err(Refusal::Refused)
+    }
+
+    /// The gossip addresses of the live servers.
+    pub(crate) fn live_server_addresses(&self) -> Vec<SocketAddr> {
+        let is_live_server = |member: &&Member| {
+            ServerEntry::of(member, &self.config().datacenter)
+                .is_some_and(|server| server.is_alive())
+        };
+
+        let members = self.directory().members();
+        members
+            .iter()
+            .filter(is_live_server)
+            .map(Member::addr)
+            .collect()
+    }
+
+    /// The member with this name, ignoring case. A live one wins.
+    pub(crate) fn member_named(&self, node: &NodeName) -> Option<Member> {
+        let name = fold(node.as_str());
+        let members = self.directory().members();
+
+        let namesakes = members.iter().filter(|it| fold(it.name().as_str()) == name);
+        namesakes
+            .max_by_key(|it| it.status == MemberStatus::Alive)
+            .cloned()
     }
 
     pub(super) async fn manage_identity(
@@ -86,188 +139,289 @@ impl<R: Runtime> Router<R> {
         raft: &Raft<R>,
         operation: &IdentityOperation,
     ) -> AttemptEnd<AgentResponse> {
-        if let IdentityOperation::RevokeNode { node, .. } = operation
-            && let Some((id, _)) = raft
-                .configuration()
-                .servers
-                .iter()
-                .find(|(_, one)| fold(one.server.name.as_str()) == fold(node.as_str()))
-        {
-            if self.config().identity.mode != IdentityMode::Secure {
+        let is_secure = self.config().identity.mode == IdentityMode::Secure;
+        let revoked = match operation {
+            IdentityOperation::RevokeNode { node, .. }
+            | IdentityOperation::RevokeCompromised { node, .. } => Some(node),
+            IdentityOperation::PruneNode(node) => Some(node),
+            _ => None,
+        };
+
+        let seat = revoked.and_then(|node| seat_of(raft, node));
+        if let Some((node, id)) = revoked.zip(seat) {
+            if !is_secure {
                 let why = format!(
                     "{node} is a server, whose certificate is from cert_file: replace the CA in ca_file to exclude it"
                 );
                 return AttemptEnd::refused(Refusal::Refused(why));
             }
+
             // It leaves Raft first, which is refused if the quorum needs it.
-            match if *id == raft.id() {
+            let is_leader = id == raft.id();
+            let left = if is_leader {
                 transfer(raft, None).await
             } else {
-                remove(raft, *id).await
-            } {
-                AttemptEnd::Done(Ok(_)) if *id == raft.id() => return AttemptEnd::Again,
+                remove(raft, id).await
+            };
+            match left {
+                AttemptEnd::Done(Ok(_)) if is_leader => return AttemptEnd::Again,
                 AttemptEnd::Done(Ok(_)) => {}
                 failed => return failed,
             }
         }
-        AttemptEnd::Done(
-            self.execute_identity(raft, operation)
-                .await
-                .map(AgentResponse::Identity),
-        )
+
+        let outcome = self.execute_identity(raft, operation, seat.is_some()).await;
+        AttemptEnd::Done(outcome.map(AgentResponse::Identity))
     }
 
+    /// `had_seat` says whether the node of a revocation has just been removed from Raft.
     async fn execute_identity(
         &self,
         raft: &Raft<R>,
         operation: &IdentityOperation,
+        had_seat: bool,
     ) -> Result<IdentityOutcome, Refusal> {
         let table = self.current_identity(raft).await?;
-        let ca = table.ca().ok_or_else(no_ca)?;
-        let commit = |command| {
-            self.change_identity(command)
-                .map(|done| done?.map_err(Refusal::Refused))
-        };
-        Ok(match operation {
-            IdentityOperation::CreateJoinToken(NodeRole::Server, _)
-                if self.config().identity.mode != IdentityMode::Secure =>
-            {
-                return Err(Refusal::Refused(
-                    "only a cluster that was started with -secure admits servers by join token"
-                        .to_owned(),
-                ));
-            }
+        let ca = ca_of(&table)?;
+
+        match operation {
             IdentityOperation::CreateJoinToken(role, ttl) => {
-                let (stored, shown) =
-                    generate_join_token::<R>(self.config(), &ca.trust, *role, *ttl);
-                commit(IdentityCommand::CreateJoinToken(stored)).await?;
-                IdentityOutcome::Created(shown)
+                self.create_join_token(ca, *role, *ttl, JoinTokenFields::default())
+                    .await
+            }
+            IdentityOperation::CreateClientToken {
+                ttl,
+                uses,
+                name_pattern,
+            } => {
+                let fields = JoinTokenFields {
+                    uses: *uses,
+                    used: 0,
+                    name_pattern: name_pattern.clone(),
+                };
+                self.create_join_token(ca, NodeRole::Client, *ttl, fields)
+                    .await
             }
             IdentityOperation::ListJoinTokens => {
-                let mut listed: Vec<_> = table
-                    .join_tokens()
-                    .map(|token| ListedJoinToken::of(token, R::wall()))
-                    .collect();
+                let tokens = table.join_tokens();
+                let mut listed =
+                    Vec::from_iter(tokens.map(|it| ListedJoinToken::of(it, R::wall())));
                 listed.sort_unstable_by(|one, other| {
                     (&one.expiration_time, &one.id).cmp(&(&other.expiration_time, &other.id))
                 });
-                IdentityOutcome::Listed(listed)
+                Ok(IdentityOutcome::Listed(listed))
             }
             IdentityOperation::RevokeJoinToken(id) => {
-                commit(IdentityCommand::RevokeJoinToken(id.clone())).await?;
-                IdentityOutcome::Done
+                self.commit_identity(IdentityCommand::RevokeJoinToken(id.clone()))
+                    .await?;
+                Ok(IdentityOutcome::Done)
             }
             IdentityOperation::StartRotation => {
-                let (root, key) = generate_root::<R>(Some(&ca.key)).map_err(Refusal::Refused)?;
-                commit(IdentityCommand::Rotate {
-                    replaces: ca.trust.active.id.clone(),
-                    root,
-                    key,
-                })
-                .await?;
-                IdentityOutcome::Rotation(
-                    self.rotation(raft, &*self.current_identity(raft).await?)?,
-                )
+                self.start_rotation(ca).await?;
+                self.report_rotation(raft).await
             }
             IdentityOperation::FinishRotation => {
-                let mut rotation = self.rotation(raft, &table)?;
-                if !rotation.finished && rotation.pending.is_empty() {
-                    commit(IdentityCommand::FinishRotation(
-                        rotation.active_root.clone(),
-                    ))
-                    .await?;
-                    rotation.finished = true;
-                }
-                IdentityOutcome::Rotation(rotation)
+                self.advance_rotation(raft, &table).await?;
+                self.report_rotation(raft).await
             }
+            IdentityOperation::ListNodes => Ok(IdentityOutcome::Nodes(self.list_nodes(&table))),
             IdentityOperation::RevokeNode { node, force } => {
-                let revocation = self.revocation(&table, node, *force)?;
-                commit(IdentityCommand::RevokeNode(node.clone())).await?;
-                if !table.is_revoked(node) {
-                    tracing::info!(%node, "revoked a node");
-                }
-                IdentityOutcome::Revoked(revocation)
+                self.check_known(&table, node, *force || had_seat)?;
+                self.revoke(&table, node, self.warnings(&table, node)).await
             }
-        })
+            IdentityOperation::PruneNode(node) => {
+                let is_server = match table.node(node) {
+                    Some(row) => row.role == NodeRole::Server,
+                    None => self
+                        .member_named(node)
+                        .is_some_and(|it| it.profile.is_server()),
+                };
+                if !is_server && !had_seat {
+                    return Ok(IdentityOutcome::Done);
+                }
+                self.revoke(&table, node, self.warnings(&table, node)).await
+            }
+            IdentityOperation::RevokeCompromised { node, force } => {
+                self.check_known(&table, node, *force || had_seat)?;
+                let withdrawn = self.withdraw_known_tokens(&table, node).await?;
+
+                let tasks = withdrawn
+                    .into_iter()
+                    .chain(self.remaining_tasks(&table, node));
+                self.revoke(&table, node, tasks.collect()).await
+            }
+        }
     }
 
-    fn rotation(&self, raft: &Raft<R>, table: &IdentityTable) -> Result<CaRotation, Refusal> {
-        let (trust, members) = (
-            &table.ca().ok_or_else(no_ca)?.trust,
-            self.directory().members(),
-        );
-        let is_behind = |member: &&Member| {
-            member.status != MemberStatus::Left
-                && member.tag(ROOT_TAG).is_some_and(|id| id != trust.active.id)
-        };
-        // A leader that has just started may not know every member yet. The catalog and Raft do.
-        let view = raft.view();
-        let in_catalog = view
-            .state
-            .nodes()
-            .iter()
-            .map(|node| node.spec.name.clone())
-            .filter(|name| {
-                view.state
-                    .checks()
-                    .get(name.as_str(), SERF_HEALTH)
-                    .is_some()
-            });
-        let expected = in_catalog.chain(
-            raft.configuration()
-                .servers
-                .into_values()
-                .map(|one| one.server.name),
-        );
-        let unknown = expected.filter(|name| {
-            members
-                .binary_search_by(|member| member.name().cmp(name))
-                .is_err()
-        });
-        let behind = members
-            .iter()
-            .filter(is_behind)
-            .map(|member| member.name().clone());
-        let mut pending: Vec<NodeName> = behind
-            .chain(unknown)
-            .filter(|name| !table.is_revoked(name))
-            .collect();
-        pending.sort_unstable();
-        pending.dedup();
-        Ok(CaRotation {
+    async fn create_join_token(
+        &self,
+        ca: &BuiltInCa,
+        role: NodeRole,
+        ttl: Duration,
+        fields: JoinTokenFields,
+    ) -> Result<IdentityOutcome, Refusal> {
+        if role == NodeRole::Server && self.config().identity.mode != IdentityMode::Secure {
+            let why = "only a cluster that was started with -secure admits servers by join token";
+            return Err(Refusal::Refused(why.to_owned()));
+        }
+
+        let (mut stored, mut shown) = generate_join_token::<R>(self.config(), &ca.trust, role, ttl);
+        stored.fields = fields;
+        self.commit_identity(IdentityCommand::CreateJoinToken(stored))
+            .await?;
+
+        let mut servers = self.live_server_addresses();
+        servers.truncate(MAX_JOIN_ADDRESSES);
+        shown.add_servers(&servers);
+        Ok(IdentityOutcome::Created(shown))
+    }
+
+    async fn report_rotation(&self, raft: &Raft<R>) -> Result<IdentityOutcome, Refusal> {
+        let table = self.current_identity(raft).await?;
+        let trust = &ca_of(&table)?.trust;
+
+        let is_rotating = trust.rotating_since.is_some();
+        Ok(IdentityOutcome::Rotation(CaRotation {
             active_root: trust.active.id.clone(),
-            finished: trust.rotating_since.is_none(),
-            pending,
-        })
+            finished: !is_rotating && table.root_holders().is_empty(),
+            pending: self.without_active_root(raft, &table, trust),
+        }))
     }
 
-    fn revocation(
+    fn list_nodes(&self, table: &IdentityTable) -> Vec<ListedNode> {
+        let mut statuses = BTreeMap::new();
+        for member in self.directory().members().iter() {
+            let status = statuses.entry(fold(member.name().as_str())).or_default();
+            if *status != "alive" {
+                *status = status_of(member);
+            }
+        }
+
+        let status = |name: &NodeName| {
+            statuses
+                .get(&fold(name.as_str()))
+                .copied()
+                .unwrap_or("absent")
+        };
+        table
+            .nodes()
+            .map(|node| ListedNode::of(node, status(&node.name)))
+            .collect()
+    }
+
+    fn check_known(
         &self,
         table: &IdentityTable,
         node: &NodeName,
         force: bool,
-    ) -> Result<NodeRevocation, Refusal> {
-        let (members, enrolled) = (self.directory().members(), table.node(node));
-        let member = members
-            .iter()
-            .find(|member| fold(member.name().as_str()) == fold(node.as_str()));
-        let is_external = enrolled.is_none() && !table.is_revoked(node);
-        if is_external && member.is_none() && !force {
-            return Err(Refusal::Refused(format!(
-                "no node is named {node}: check the name, or use -force to revoke it anyway"
-            )));
+    ) -> Result<(), Refusal> {
+        let is_known = table.node(node).is_some() || table.is_revoked(node);
+        if is_known || force || self.member_named(node).is_some() {
+            return Ok(());
         }
-        let warnings = [
-            (
-                enrolled.is_some_and(|one| one.role == NodeRole::Server),
-                "A server has the CA's key and every ACL token: run 'muster tls rotate-ca', and replace the tokens.",
-            ),
+        Err(Refusal::Refused(format!(
+            "no node is named {node}: check the name, or use -force to revoke it anyway"
+        )))
+    }
+
+    async fn revoke(
+        &self,
+        table: &IdentityTable,
+        node: &NodeName,
+        warnings: Vec<String>,
+    ) -> Result<IdentityOutcome, Refusal> {
+        let status = self.member_named(node).as_ref().map(status_of);
+
+        self.commit_identity(IdentityCommand::RevokeNode(node.clone()))
+            .await?;
+        if !table.is_revoked(node) {
+            tracing::info!(%node, "revoked a node");
+        }
+
+        Ok(IdentityOutcome::Revoked(NodeRevocation {
+            member_status: status.filter(|it| *it != "left").map(str::to_owned),
+            warnings,
+        }))
+    }
+
+    /// Withdraws the join tokens that a stolen node can abuse. Returns what the operator must then do.
+    ///
+    /// A server has seen reusable tokens, and can pose as the cluster to any token that pins its root.
+    async fn withdraw_known_tokens(
+        &self,
+        table: &IdentityTable,
+        node: &NodeName,
+    ) -> Result<Option<String>, Refusal> {
+        let has_root = table
+            .root_holders()
+            .iter()
+            .any(|name| fold(name) == fold(node.as_str()));
+        if table.may_be_server(node) && (has_root || !table.is_revoked(node)) {
+            self.commit_identity(IdentityCommand::RevokeAllJoinTokens)
+                .await?;
+        }
+
+        let Some(id) = valid_reusable_token(table, node, R::wall()) else {
+            return Ok(None);
+        };
+        self.commit_identity(IdentityCommand::RevokeJoinToken(id.clone()))
+            .await?;
+        Ok(Some(format!(
+            "Replace the join token {id} in your launch template. It was withdrawn, because {node} had it."
+        )))
+    }
+
+    /// What an ordinary revocation does not cover.
+    fn warnings(&self, table: &IdentityTable, node: &NodeName) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if table.may_be_server(node) && !table.is_revoked(node) {
+            warnings.push(format!(
+                "A server has the CA's key and every ACL token. Run 'muster tls rotate-ca', or if its disk may be in other hands, \
+                 'muster node revoke -compromised {node}'."
+            ));
+        }
+        if let Some(id) = valid_reusable_token(table, node, R::wall()) {
+            warnings.push(format!(
+                "It has the reusable join token {id}, which admits it under another name: 'muster join-token revoke {id}' withdraws that."
+            ));
+        }
+
+        warnings.extend(self.gaps(table, node));
+        warnings
+    }
+
+    /// What is left after the revocation of a stolen node and the rotations that follow it.
+    fn remaining_tasks(&self, table: &IdentityTable, node: &NodeName) -> Vec<String> {
+        let tasks: &[&str] = if table.may_be_server(node) {
+            &[
+                "Replace every ACL token but the agents' own, management tokens first, also in acl.tokens.initial_management.",
+                "Replace the secrets in the KV store, and in the configuration of that host.",
+                "Give HTTPS clients the new identity/ca.pem. Their copies trust the stolen root.",
+                "Create new join tokens. All unused ones were withdrawn.",
+                "Look for tokens, auth methods and nodes that you do not know: 'muster acl token list', 'muster acl auth-method list', 'muster node list'.",
+                "Take a new backup. Restoring an older one brings the stolen tokens back.",
+            ]
+        } else {
+            &[
+                "Replace the ACL tokens that were stored on that host or sent through its agent, and the secrets that they can read.",
+            ]
+        };
+
+        let tasks = tasks.iter().map(|task| (*task).to_owned());
+        tasks.chain(self.gaps(table, node)).collect()
+    }
+
+    /// Where the cluster's settings weaken a revocation.
+    fn gaps(&self, table: &IdentityTable, node: &NodeName) -> impl Iterator<Item = String> {
+        let is_external = table.node(node).is_none() && !table.is_revoked(node);
+        let gaps = [
             (
                 is_external && self.access().is_enabled(),
                 "Only tokens with its node identity were deleted. Replace any other token that it had.",
             ),
             (
-                member.is_some_and(|one| one.tag(ROOT_TAG).is_none()),
+                self.member_named(node)
+                    .is_some_and(|one| one.tag(ROOT_TAG).is_none()),
                 "It uses no certificate of the built-in CA. One from cert_file stays valid.",
             ),
             (
@@ -275,18 +429,15 @@ impl<R: Runtime> Router<R> {
                 "The servers do not have verify_incoming, so they accept agents without a certificate.",
             ),
         ];
-        let member_status = member.and_then(|member| match member.status {
-            MemberStatus::Alive | MemberStatus::Leaving => Some("alive".to_owned()),
-            MemberStatus::Failed => Some("failed".to_owned()),
-            MemberStatus::Left | MemberStatus::None => None,
-        });
-        Ok(NodeRevocation {
-            member_status,
-            warnings: warnings
-                .iter()
-                .filter(|(applies, _)| *applies)
-                .map(|(_, text)| (*text).to_owned())
-                .collect(),
-        })
+
+        gaps.into_iter()
+            .filter(|(applies, _)| *applies)
+            .map(|(_, text)| text.to_owned())
     }
+}
+
+/// The ID of the join token that admitted `node`, if it would admit another.
+fn valid_reusable_token(table: &IdentityTable, node: &NodeName, now: Timestamp) -> Option<String> {
+    let token = table.join_token(table.node(node)?.fields.reusable_token.as_ref()?)?;
+    token.is_valid(now).then(|| short_id(&token.digest))
 }

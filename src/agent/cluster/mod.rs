@@ -8,6 +8,7 @@ pub(crate) mod coordinates;
 pub(crate) mod federation;
 pub(crate) mod formats;
 pub(crate) mod identity_admin;
+mod identity_duties;
 pub(crate) mod leader;
 pub(crate) mod migration;
 pub(crate) mod raft_admin;

@@ -5,7 +5,6 @@ use super::last_known::HeldAction;
 use super::settings::Freshness;
 use crate::agent::node::subscriptions::LocalAnswer;
 use crate::agent::wire::Refusal;
-use crate::config::AgentTokenKind;
 use crate::logic::local::OwnVerdicts;
 use crate::logic::query::{Answer, Execution, Query, ReadOptions};
 use crate::model::Requester;
@@ -50,10 +49,8 @@ fn whoever_asks(query: &Query) -> Query {
 }
 
 impl<R: Runtime> Dns<R> {
-    /// The identity of all DNS queries. They need the same permissions as the same reads over HTTP.
     pub(super) fn requester(&self) -> Requester {
-        let access = self.subscriptions.router().access();
-        access.or_default(access.token(AgentTokenKind::Dns))
+        self.subscriptions.router().dns_requester()
     }
 
     /// The answer from local data, if that is fresh enough.

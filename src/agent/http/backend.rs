@@ -9,7 +9,7 @@ use crate::api::agent::{AgentSelf, HostShape, MemberShape, Version};
 use crate::api::coordinate::DatacenterMap;
 use crate::api::event::GossipAnswers;
 use crate::api::explain::{Diagnosis, ExplainRequest};
-use crate::api::identity::{IdentityOperation, IdentityOutcome};
+use crate::api::identity::{IdentityOperation, IdentityOutcome, NodeRevocation};
 use crate::api::keyring::{KeyringCall, RingReport};
 use crate::api::metrics::Metric;
 use crate::api::migration::{MigrationOperation, MigrationStatus};
@@ -48,6 +48,19 @@ pub trait Backend: Clone + Send + Sync + 'static {
         &self,
         requester: &Requester,
     ) -> impl Future<Output = Result<Rights, RequestError>> + Send;
+
+    /// The same for what this agent knows of the whole cluster, where the servers may be stricter.
+    fn cluster_rights(
+        &self,
+        requester: &Requester,
+    ) -> impl Future<Output = Result<Rights, RequestError>> + Send {
+        self.rights(requester)
+    }
+
+    /// Whether this agent or its servers have ACLs enabled.
+    fn has_acls(&self) -> bool {
+        self.acl().enabled
+    }
 
     /// Sets or clears one of the agent's own tokens.
     fn set_agent_token(
@@ -359,6 +372,16 @@ pub trait Backend: Clone + Send + Sync + 'static {
         pool: PoolKind,
         trace: LeaveTrace,
     ) -> impl Future<Output = Result<(), RequestError>> + Send;
+
+    /// Revokes a node that is being pruned, if it is a server of a `secure` cluster. Default: it is none.
+    fn revoke_pruned(
+        &self,
+        requester: &Requester,
+        node: &str,
+    ) -> impl Future<Output = Result<Option<NodeRevocation>, RequestError>> + Send {
+        let _ = (requester, node);
+        std::future::ready(Ok(None))
+    }
 
     /// The body of `/v1/agent/host`.
     fn host(&self) -> impl Future<Output = Result<HostShape, RequestError>> + Send;

@@ -132,7 +132,9 @@ pub(super) enum IdentityRoute {
     Rotate,
     FinishRotation,
     JoinTokens,
+    Nodes,
     RevokeNode,
+    RevokeCompromised,
 }
 
 /// The endpoints below `/v1/catalog/`.
@@ -824,9 +826,19 @@ pub(super) static ROUTES: &[Route] = &[
         &[(Verb::Put, MANAGEMENT)],
     ),
     route(
+        "/v1/operator/node/compromised/",
+        Endpoint::Identity(IdentityRoute::RevokeCompromised),
+        &[(Verb::Put, MANAGEMENT)],
+    ),
+    route(
         "/v1/operator/node/revoke/",
         Endpoint::Identity(IdentityRoute::RevokeNode),
         &[(Verb::Put, MANAGEMENT)],
+    ),
+    route(
+        "/v1/operator/nodes",
+        Endpoint::Identity(IdentityRoute::Nodes),
+        &[(Verb::Get, Guard::First(Resource::Acl.read()))],
     ),
     route(
         "/v1/operator/raft/configuration",

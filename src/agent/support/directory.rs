@@ -1,5 +1,6 @@
 //! The servers of this datacenter, according to gossip and to heartbeats.
 
+use crate::config::DefaultPolicy;
 use crate::gossip::{Member, MemberStatus};
 use crate::logic::server_tags::ServerTags;
 use crate::model::{Datacenter, FormatLevel, NodeId, NodeName};
@@ -9,6 +10,11 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// The gossip tag of a server whose ACLs deny by default.
+pub(crate) const ACL_POLICY_TAG: &str = "acl_policy";
+/// The gossip tag of a `secure` server.
+pub(crate) const SECURE_TAG: &str = "secure_mode";
 
 /// A server, from its gossip tags.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,6 +30,9 @@ pub(crate) struct ServerEntry {
     pub read_replica: bool,
     /// The newest format level that it reads.
     pub format: FormatLevel,
+    /// Its default policy, if it has ACLs enabled. Releases before 0.4.0 do not tell, and count as `allow`.
+    pub acl_policy: Option<DefaultPolicy>,
+    pub is_secure: bool,
 }
 
 impl ServerEntry {
@@ -35,7 +44,14 @@ impl ServerEntry {
             read_replica,
             format,
         } = ServerTags::of(member, datacenter)?;
+        let policy = match member.tag(ACL_POLICY_TAG) {
+            Some("deny") => DefaultPolicy::Deny,
+            _ => DefaultPolicy::Allow,
+        };
+
         Some(ServerEntry {
+            acl_policy: (member.tag("acls") == Some("1")).then_some(policy),
+            is_secure: member.tag(SECURE_TAG).is_some(),
             id: member.profile.id()?,
             name: member.name().clone(),
             addr: SocketAddr::new(member.addr().ip(), port),
@@ -164,6 +180,19 @@ impl Directory {
             .map(|server| server.format)
             .min()
             .unwrap_or(FormatLevel::FIRST)
+    }
+
+    /// The strictest default policy among the servers that have ACLs enabled.
+    pub fn acl_policy(&self) -> Option<DefaultPolicy> {
+        let servers = self.servers.load();
+        let staying = servers.iter().filter(|it| it.status != MemberStatus::Left);
+        let policies = staying.filter_map(|server| server.acl_policy);
+        policies.max_by_key(|policy| *policy == DefaultPolicy::Deny)
+    }
+
+    /// Whether the servers run with `secure`.
+    pub fn is_secure(&self) -> bool {
+        self.servers.load().iter().any(|server| server.is_secure)
     }
 
     /// The format level that the server at `addr` has announced.

@@ -58,16 +58,20 @@ impl AgentRequest {
                 Operation::RemoveServer(_) | Operation::TransferLeader(_) | Operation::Verify => {
                     CallAccess::Needs(Resource::Operator.write(), "")
                 }
-                Operation::Identity(IdentityOperation::ListJoinTokens) => {
-                    CallAccess::Needs(Resource::Acl.read(), "")
-                }
                 Operation::Identity(
-                    IdentityOperation::StartRotation | IdentityOperation::FinishRotation,
+                    IdentityOperation::ListJoinTokens | IdentityOperation::ListNodes,
+                ) => CallAccess::Needs(Resource::Acl.read(), ""),
+                Operation::Identity(
+                    IdentityOperation::StartRotation
+                    | IdentityOperation::FinishRotation
+                    | IdentityOperation::PruneNode(_),
                 ) => CallAccess::Needs(Resource::Operator.write(), ""),
                 Operation::Identity(
                     IdentityOperation::CreateJoinToken(..)
                     | IdentityOperation::RevokeJoinToken(_)
-                    | IdentityOperation::RevokeNode { .. },
+                    | IdentityOperation::CreateClientToken { .. }
+                    | IdentityOperation::RevokeNode { .. }
+                    | IdentityOperation::RevokeCompromised { .. },
                 ) => CallAccess::Needs(Resource::Acl.write(), ""),
                 Operation::Locate(located) => {
                     CallAccess::Needs(Resource::Node.write(), located.node.as_str())

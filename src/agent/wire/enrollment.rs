@@ -2,7 +2,7 @@
 
 use crate::config::{DefaultPolicy, DownPolicy};
 use crate::model::codec::{self, CodecError};
-use crate::model::{Datacenter, PrivateScalar, Secret, TrustBundle};
+use crate::model::{BootstrapMac, Datacenter, PrivateScalar, Secret, Timestamp, TrustBundle};
 use crate::state::identity::IdentityRow;
 use crate::tls::{CertificateSubject, LeafCertificate};
 use bytes::Bytes;
@@ -20,6 +20,10 @@ pub enum EnrollmentRequest {
     Roots,
     /// A certificate for the key of this connection.
     Certificate(Box<CertificateRequest>),
+    /// How far the server is in forming a cluster by its bootstrap secret. The response's MAC covers this nonce.
+    FoundingStatus([u8; 32]),
+    /// A server's certificate before the cluster has formed, with a MAC by the bootstrap secret.
+    Founder(Box<CertificateRequest>, [u8; 32]),
 }
 
 /// A request for a certificate, with all credentials that the agent has. An enrolled key needs none.
@@ -40,6 +44,27 @@ pub(crate) enum EnrollmentResponse {
     Roots(Vec<Vec<u8>>),
     Issued(Box<Enrollment>),
     Failed(EnrollmentError),
+    FoundingStatus(FoundingStatus, BootstrapMac),
+}
+
+/// The CA of a server that has a bootstrap secret.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FoundingStatus {
+    pub phase: FoundingPhase,
+    pub trust_domain: String,
+    /// The SHA-256 of the active root.
+    pub pin: [u8; 32],
+    /// When that root expires, which tells its age.
+    pub not_after: Timestamp,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum FoundingPhase {
+    /// It would still exchange its CA for another.
+    Open,
+    /// It has agreed to form a cluster with servers of this CA.
+    Claimed,
+    Formed,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
@@ -51,6 +76,9 @@ pub(crate) enum EnrollmentError {
     Refused(String),
     #[error("{0}")]
     Revoked(String),
+    /// No server has the root that a join token pins. The agent concludes this itself.
+    #[error("{0}")]
+    Foreign(String),
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -77,7 +105,7 @@ pub(crate) struct ClusterSettings {
     /// The default policy, the down policy and the token TTL, if ACLs are enabled.
     pub acl: Option<(DefaultPolicy, DownPolicy, Duration)>,
     pub agent_token: Option<Secret>,
-    /// The servers' gossip addresses.
+    /// The servers' gossip addresses. Empty if the issuer gossips with no quorum, so that its keys may be outdated.
     pub join: Vec<SocketAddr>,
 }
 

@@ -152,7 +152,11 @@ impl AgentRequest {
                 query.needs().max(FormatLevel::SHARED_ANSWERS)
             }
             AgentRequest::Operate {
-                operation: Operation::Identity(_) | Operation::Migration(_),
+                operation: Operation::Identity(operation),
+                ..
+            } => operation.needs(),
+            AgentRequest::Operate {
+                operation: Operation::Migration(_),
                 ..
             } => FormatLevel::IDENTITY,
             AgentRequest::Operate {

@@ -149,10 +149,22 @@ const METRICS: &[(&str, MetricKind, &str, &str)] = &[
         "Seconds until this agent's certificate expires.",
     ),
     (
+        "agent.tls.cert.file_expiry",
+        Gauge,
+        "",
+        "Seconds until this agent's certificate expires, if it is from a file.",
+    ),
+    (
         "agent.tls.cert.invalid",
         Gauge,
         "",
         "Certificate files in use that are expired or not yet valid.",
+    ),
+    (
+        "agent.tls.cert.renewal_overdue",
+        Gauge,
+        "",
+        "1 while this agent fails to renew its certificate from the built-in CA.",
     ),
     (
         "api.http",

@@ -2,8 +2,8 @@
 
 use super::in_datacenter;
 use crate::agent::{CA_FILE, MANAGEMENT_TOKEN_FILE};
-use crate::api::identity::{ListedJoinToken, NewJoinToken};
-use crate::cli::args::{FlagSpec, value};
+use crate::api::identity::NewJoinToken;
+use crate::cli::args::{FlagSpec, switch, value};
 use crate::cli::call::Invocation;
 use crate::cli::client::{CommandEnvironment, decoded, path};
 use crate::cli::docker::for_eval;
@@ -11,7 +11,7 @@ use crate::cli::report::{CommandResult, OutputFormat, Report};
 use crate::cli::table::{header, table};
 use crate::config::Config;
 use crate::model::{JoinToken, NodeRole, short_id};
-use serde_json::json;
+use serde_json::{Value, json};
 
 pub(super) const CREATE_FLAGS: &[FlagSpec] = &[
     value(
@@ -23,9 +23,19 @@ pub(super) const CREATE_FLAGS: &[FlagSpec] = &[
     value(
         "ttl",
         "duration",
-        "Time within which it must be used, up to 720h.",
+        "Time within which it must be used, up to 720h, or 8760h with -uses.",
     )
     .or("1h"),
+    value("uses", "n", "Number of client agents that it admits.").or("1"),
+    value(
+        "name-pattern",
+        "pattern",
+        "Node names that it admits, such as web-*.",
+    ),
+    switch(
+        "config",
+        "Print a line for a configuration file instead of a command.",
+    ),
 ];
 
 pub(super) fn create(call: &Invocation<'_>) -> CommandResult {
@@ -39,58 +49,91 @@ pub(super) fn create(call: &Invocation<'_>) -> CommandResult {
             "invalid value {role:?} for flag -role: must be client or server"
         ));
     }
-    let body = json!({"Role": role, "TTL": call.args.value("ttl")}).to_string();
+    if format == OutputFormat::Json && call.args.is_on("config") {
+        return Err("-config cannot be combined with -format=json".to_owned());
+    }
+
+    // Release 0.3.0 refuses fields that it does not know.
+    let mut body = json!({"Role": role, "TTL": call.args.value("ttl")});
+    let uses = call.args.value("uses").unwrap_or("1");
+    let uses: u32 = uses
+        .parse()
+        .map_err(|_| format!("invalid value {uses:?} for flag -uses: must be a number"))?;
+    if uses != 1 {
+        body["Uses"] = uses.into();
+    }
+    if let Some(pattern) = call.args.value("name-pattern") {
+        body["NamePattern"] = pattern.into();
+    }
+
     let answer = call.client()?.succeed(
         "PUT",
         "/v1/operator/join-token",
         in_datacenter(call),
-        body.into(),
+        body.to_string().into(),
     );
     let token: NewJoinToken =
         decoded(&answer.map_err(|e| format!("Error creating a join token: {e}"))?)?;
     if format == OutputFormat::Json {
         return Ok(Report::json(&token));
     }
-    let advice = if token.flags.is_empty() {
-        "Add this flag to it"
+
+    let (advice, line) = if call.args.is_on("config") {
+        (
+            "Put this into its configuration",
+            format!("join_token = {:?}", token.token.reveal()),
+        )
+    } else if token.flags.is_empty() {
+        ("Add this flag to it", command(&token, call.env))
     } else {
-        "Run this on the new machine"
+        ("Run this on the new machine", command(&token, call.env))
     };
-    let err = format!(
-        "Join token {} admits one {role} agent until {}. {advice}:\n",
-        token.id, token.expiration_time
-    );
+    let admitted = if uses == 1 {
+        format!("one {role} agent")
+    } else {
+        format!("{uses} {role} agents")
+    };
+
     Ok(Report {
-        err,
-        ..Report::line(command(&token, call.env))
+        err: format!(
+            "Join token {} admits {admitted} until {}. {advice}:\n",
+            token.id, token.expiration_time
+        ),
+        ..Report::line(line)
     })
 }
 
 pub(super) fn list(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
     let format = OutputFormat::of(&call.args)?;
-    let tokens: Vec<ListedJoinToken> = call
+
+    let tokens = call
         .client()?
-        .json("/v1/operator/join-tokens", in_datacenter(call))
-        .map_err(|e| format!("Error listing join tokens: {e}"))?;
+        .json("/v1/operator/join-tokens", in_datacenter(call));
+    let tokens: Vec<Value> = tokens.map_err(|e| format!("Error listing join tokens: {e}"))?;
     if format == OutputFormat::Json {
         return Ok(Report::json(&tokens));
     }
+
     let mut rows = vec![header(["ID", "Role", "Expires", "Status", "Node"])];
-    for ListedJoinToken {
-        id,
-        role,
-        expiration_time,
-        status,
-        node,
-    } in tokens
-    {
+    for token in &tokens {
+        let text = |field: &str| token[field].as_str().unwrap_or_default().to_owned();
+
+        let mut nodes = text("Node");
+        if token["Uses"].as_u64() > Some(1) {
+            nodes = format!("{} of {}", token["Used"], token["Uses"]);
+        }
+        if !text("NamePattern").is_empty() {
+            nodes = format!("{nodes} ({})", text("NamePattern"))
+                .trim_start()
+                .to_owned();
+        }
         rows.push([
-            id,
-            role.to_string(),
-            expiration_time,
-            status,
-            node.map(|name| name.to_string()).unwrap_or_default(),
+            text("ID"),
+            text("Role"),
+            text("ExpirationTime"),
+            text("Status"),
+            nodes,
         ]);
     }
     Ok(Report::text(table(&rows)))
@@ -162,8 +205,27 @@ pub(in crate::cli) fn founding_notice(
     };
     let [management, ca] = [MANAGEMENT_TOKEN_FILE, CA_FILE]
         .map(|file| for_eval(&directory.join(file).display().to_string()).unwrap_or_default());
+
+    // In the image, the reader is outside of the container that `cmd:run` has named.
+    let program = env.program();
+    let (export, create, trust) = if env.var("MUSTER_IMAGE").is_some() {
+        (
+            format!(
+                "docker cp consul:{management} . && export CONSUL_HTTP_TOKEN_FILE=$PWD/management-token"
+            ),
+            format!("docker exec consul {program} join-token create -token-file={management}"),
+            format!("{ca}: docker cp consul:{ca} ."),
+        )
+    } else {
+        (
+            format!("export CONSUL_HTTP_TOKEN_FILE={management}"),
+            format!("{program} join-token create"),
+            ca,
+        )
+    };
+
     let mut text = format!(
-        "==> This is the first server of a secure cluster. Its management token is in a file:\n\n    export CONSUL_HTTP_TOKEN_FILE={management}\n\n"
+        "==> This is the first server of a secure cluster. Its management token is in a file:\n\n    {export}\n\n"
     );
     for (role, heading) in [
         (NodeRole::Server, "Run one of these on each other server:"),
@@ -178,8 +240,9 @@ pub(in crate::cli) fn founding_notice(
             text += &format!("==> {heading}\n\n{lines}");
         }
     }
-    let (expires, program) = (&first.expiration_time, env.program());
+
+    let expires = &first.expiration_time;
     text + &format!(
-        "==> Each line admits one machine until {expires}; '{program} join-token create' prints more.\n    HTTPS clients trust {ca}\n\n"
+        "==> Each line admits one machine until {expires}; '{create}' prints more.\n    HTTPS clients trust {trust}\n\n"
     )
 }

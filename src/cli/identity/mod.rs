@@ -1,6 +1,7 @@
-//! The commands of the built-in CA: `join-token`, `tls rotate-ca` and `node revoke`.
+//! The commands of the built-in CA: `join-token`, `tls rotate-ca` and `node`.
 
 mod join_token;
+mod nodes;
 mod revoke;
 mod rotate;
 
@@ -14,7 +15,7 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "join-token create",
         arguments: "",
-        about: "Creates a token that admits one new agent, and prints its command.",
+        about: "Creates a token that admits new agents, and prints their command.",
         example: "-role=server",
         flags: || {
             [
@@ -44,10 +45,18 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         action: Action::Report(join_token::revoke),
     },
     CliCommand {
+        name: "node list",
+        arguments: "",
+        about: "Lists the enrolled nodes with their last renewal.",
+        example: "",
+        flags: || [&[FORMAT], DATACENTER, CLIENT_FLAGS].concat(),
+        action: Action::Report(nodes::list),
+    },
+    CliCommand {
         name: "node revoke",
         arguments: "NAME",
         about: "Revokes a node's certificate and agent token.",
-        example: "-rotate-gossip-key web-7",
+        example: "-compromised web-7",
         flags: || [revoke::FLAGS, CLIENT_FLAGS].concat(),
         action: Action::Report(revoke::run),
     },

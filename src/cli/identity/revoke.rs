@@ -1,16 +1,29 @@
 //! `node revoke`.
 
+use super::rotate;
 use crate::api::identity::NodeRevocation;
-use crate::cli::args::{FlagSpec, switch};
+use crate::cli::args::{FlagSpec, switch, value};
 use crate::cli::call::Invocation;
 use crate::cli::client::{QueryParams, decoded, path};
 use crate::cli::keyring;
 use crate::cli::report::{CommandResult, Report};
+use serde_json::Value;
+use std::fmt::Write;
 use std::time::Duration;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
+    switch(
+        "compromised",
+        "Also replace every secret of the cluster that the node knew.",
+    ),
     switch("force", "Revoke a name that the cluster does not know."),
     switch("rotate-gossip-key", "Then rotate the gossip key.").or("ask on a terminal"),
+    value(
+        "timeout",
+        "duration",
+        "How long each step of a rotation waits for all members.",
+    )
+    .or("1m"),
 ];
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -19,51 +32,129 @@ const MAX_POLLS: usize = 20;
 
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let name = call.args.only_word("NAME")?;
-    let warnings: String = revoke(call, name)?
-        .warnings
-        .iter()
-        .map(|warning| format!("{warning}\n"))
-        .collect();
-    let mut text = format!(
-        "Revoked node {name}. It gets no new certificate without a new join token.\n{warnings}It still has the gossip key, which must be rotated.\n"
-    );
+    call.args.duration("timeout")?;
+    if call.args.is_on("compromised") {
+        return recover(call, name);
+    }
+
+    let mut text =
+        format!("Revoked node {name}. It gets no new certificate without a new join token.\n");
+    for warning in revoke(call, "revoke", name)?.warnings {
+        let _ = writeln!(text, "{warning}");
+    }
+    text += "It still has the gossip key, which must be rotated.\n";
+
     let asks = call.args.value("rotate-gossip-key").is_none() && call.env.stdin_is_terminal();
-    if !(call.args.is_on("rotate-gossip-key")
+    let is_wanted = call.args.is_on("rotate-gossip-key")
         || asks
             && call
                 .env
-                .confirm(&(std::mem::take(&mut text) + "Rotate it now?")))
-    {
+                .confirm(&(std::mem::take(&mut text) + "Rotate it now?"));
+    if !is_wanted {
+        let program = call.env.program();
         return Ok(Report::line(format!(
-            "{text}To do that, run: {} node revoke -rotate-gossip-key {name}",
-            call.env.program()
+            "{text}To do that, run: {program} node revoke -rotate-gossip-key {name}"
         )));
     }
-    let rotated = remove_member(call, name)
-        .and_then(|()| keyring::rotate(call))
-        .map_or_else(Report::failed, Report::line);
-    Ok(Report {
-        out: [text.into_bytes(), rotated.out].concat(),
-        ..rotated
+
+    let rotated = remove_member(call, name).and_then(|()| keyring::rotate(call));
+    Ok(after(text, rotated))
+}
+
+/// Revokes a stolen node, and replaces what it knew. Each step can be repeated.
+fn recover(call: &Invocation<'_>, name: &str) -> CommandResult {
+    if call.args.value("rotate-gossip-key").is_some() && !call.args.is_on("rotate-gossip-key") {
+        return Err("-compromised always rotates the gossip key".to_owned());
+    }
+
+    let old_root = active_root(call);
+    let tasks = revoke(call, "compromised", name)?.warnings;
+    let mut text = format!("Revoked node {name}.\n");
+    let replaced = replace_secrets(call, name, old_root.as_deref(), &mut text);
+
+    // Also after a failure, because the next run no longer knows the node's join token.
+    text += "\nWhat you must still do:\n";
+    for (number, task) in (1..).zip(tasks) {
+        let _ = writeln!(text, "  {number}. {task}");
+    }
+
+    let program = call.env.program();
+    Ok(match replaced {
+        Ok(()) => Report::text(text),
+        Err(why) => after(
+            text,
+            Err(format!(
+                "{why}\nNot every secret is replaced yet: run '{program} node revoke -compromised {name}' again."
+            )),
+        ),
     })
 }
 
+/// Adds a line to `done` for each step.
+fn replace_secrets(
+    call: &Invocation<'_>,
+    name: &str,
+    old_root: Option<&str>,
+    done: &mut String,
+) -> Result<(), String> {
+    remove_member(call, name)?;
+
+    let root = rotate::finish(call)?.active_root;
+    if old_root == Some(&root) {
+        let _ = writeln!(
+            done,
+            "No revoked server has the key of the CA's root {root}, or a valid agent token."
+        );
+    } else {
+        let _ = writeln!(
+            done,
+            "Every member uses the new root {root}, and has a new agent token."
+        );
+    }
+
+    // A cluster with `auto_encrypt` may gossip in plaintext.
+    let own: Value = call
+        .client()?
+        .json("/v1/agent/self", QueryParams::default())?;
+    if own["Stats"]["serf_lan"]["encrypted"] == "false" {
+        *done += "Gossip is not encrypted, so the node can still join the pool.\n";
+    } else {
+        let _ = writeln!(done, "{}", keyring::rotate(call)?);
+    }
+    Ok(())
+}
+
+fn active_root(call: &Invocation<'_>) -> Option<String> {
+    let roots: Value = call
+        .client()
+        .ok()?
+        .json("/v1/connect/ca/roots", QueryParams::default())
+        .ok()?;
+    Some(roots["ActiveRootID"].as_str()?.to_owned())
+}
+
+/// The report of the last step, preceded by `text`.
+fn after(text: String, last_step: Result<String, String>) -> Report {
+    let report = last_step.map_or_else(Report::failed, Report::line);
+    Report {
+        out: [text.into_bytes(), report.out].concat(),
+        ..report
+    }
+}
+
 /// Idempotent, so it also serves to poll the member's status.
-fn revoke(call: &Invocation<'_>, name: &str) -> Result<NodeRevocation, String> {
+fn revoke(call: &Invocation<'_>, route: &str, name: &str) -> Result<NodeRevocation, String> {
     let query = QueryParams::default().with_some("force", call.args.is_on("force").then_some(true));
-    let answer = call.client()?.succeed(
-        "PUT",
-        &format!("/v1/operator/node/revoke/{}", path(name)),
-        query,
-        Vec::new(),
-    );
+    let target = format!("/v1/operator/node/{route}/{}", path(name));
+
+    let answer = call.client()?.succeed("PUT", &target, query, Vec::new());
     decoded(&answer.map_err(|e| format!("Error revoking the node: {e}"))?)
 }
 
 /// New keys travel by gossip, so the node must be out of the pool first.
 fn remove_member(call: &Invocation<'_>, name: &str) -> Result<(), String> {
     for _ in 0..MAX_POLLS {
-        match revoke(call, name)?.member_status.as_deref() {
+        match revoke(call, "revoke", name)?.member_status.as_deref() {
             None => {
                 return call
                     .env

@@ -6,13 +6,16 @@ use crate::cli::client::QueryParams;
 use crate::cli::report::{CommandResult, Report};
 use crate::cli::upload::FileBody;
 use crate::logic::consul::ImportAction;
-use crate::model::visible;
+use crate::model::{ErrorKind, visible};
 use rustix::fs::{MemfdFlags, memfd_create};
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
 /// The largest archive that a server accepts.
 const MAX_PIPED_BYTES: u64 = 16 << 30;
+
+const TOKEN_GONE: &str = "Warning: the archive's ACL tokens apply now, and this command's token is not among them. Use a management \
+    token of the cluster that made the backup.\n";
 
 /// Verifies a snapshot and uploads it. The servers verify it again.
 pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
@@ -47,10 +50,22 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
     let left_out = report
         .texts(ImportAction::LeftOut)
         .map(|rows| format!("\nLeft out: {}", visible(&rows)));
-    Ok(Report::line(format_args!(
-        "Restored snapshot{}",
-        left_out.collect::<String>()
-    )))
+    let restored = format!("Restored snapshot{}", left_out.collect::<String>());
+
+    let own_token = client.send(
+        "GET",
+        "/v1/acl/token/self",
+        QueryParams::default(),
+        Vec::new(),
+    );
+    let is_token_gone =
+        own_token.is_ok_and(|reply| reply.error_kind() == Some(ErrorKind::TokenNotFound));
+    let warning = if is_token_gone { TOKEN_GONE } else { "" };
+
+    Ok(Report {
+        err: warning.to_owned(),
+        ..Report::line(restored)
+    })
 }
 
 /// Writes all that is read to `copy`.

@@ -255,6 +255,18 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "node UUID. Default: generated at first start and persisted",
     ),
     used(
+        "bootstrap_secret",
+        Text,
+        "",
+        "on servers: lets them [form a secure cluster](identity.md#start-from-one-file) from one shared file. Implies `secure`",
+    ),
+    used(
+        "client_identity_ttl",
+        Span,
+        "0s",
+        "on servers: an absent client agent's [identity expires](identity.md#autoscaling) this long after its last renewal. 0 is never",
+    ),
+    used(
         "certificate_ttl",
         Span,
         "72h",

@@ -528,6 +528,12 @@ pub(super) const KEYS: &[ConfigKey] = &[
         "Docker Engine socket. Default: `DOCKER_HOST`, or `/var/run/docker.sock`",
     ),
     used("docker.tags", Text, "", "tags added to every service"),
+    live(
+        "docker.token",
+        Text,
+        "",
+        "[ACL token](registrator.md#acls) that registers the containers' services",
+    ),
     used(
         "docker.use_ip_from_label",
         Text,

@@ -3,8 +3,8 @@
 use super::net::{Net, addr, machine_among, name, packets, say, start};
 use crate::gossip::packet::{ProbeMessage, Rumor};
 use crate::gossip::{
-    GossipInput, GossipOutput, Question, QuestionReply, QuestionResult, QuestionSpec, RelayedReply,
-    Scope,
+    GossipInput, GossipOutput, Prune, Question, QuestionReply, QuestionResult, QuestionSpec,
+    RelayedReply, Scope,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -144,6 +144,28 @@ fn who_kept_silent_is_told_when_the_timeout_ends() {
         }]
     );
     assert!((6.4..6.5).contains(&ends_at(&net)), "at {}", ends_at(&net));
+}
+
+#[test]
+fn nobody_waits_for_a_member_that_was_forced_to_leave() {
+    let mut net = Net::formed(4);
+    net.machines.remove(&4);
+    let force_leave = GossipInput::ForceLeave {
+        name: name(4),
+        prune: Prune::Keep,
+    };
+    net.input(2, force_leave);
+
+    let query = GossipInput::Ask {
+        ticket: 7,
+        id: 99,
+        ask: ask(100, 0),
+    };
+    net.input(2, query);
+    answer_all(&mut net, &[]);
+
+    let result = &finished(&net)[0];
+    assert_eq!((result.members, result.silent.len()), (3, 0));
 }
 
 #[test]

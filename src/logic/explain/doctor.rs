@@ -87,6 +87,7 @@ impl Inquiry {
         }
         self.judge_incidents(servers, agents);
         self.judge_budget(servers);
+        self.judge_identities(servers);
         self.judge_agents(agents);
         self.judge_clocks(agents);
         self.judge_members(servers, catalog);
@@ -330,6 +331,43 @@ impl Inquiry {
             )
             .about(node, "")
             .advise("Free space or grow the disk. A full disk rejects writes.");
+        }
+    }
+
+    fn judge_identities(&mut self, servers: &[ServerEvidence]) {
+        let identity = servers
+            .iter()
+            .find_map(|server| server.vitals.as_ref()?.identity.as_ref());
+        let Some(identity) = identity.filter(|_| self.rights.reads_all(Resource::Node)) else {
+            return;
+        };
+
+        if !identity.root_holders.is_empty() {
+            let names = listed(&identity.root_holders);
+            let summary = format!("The CA's key is on the disk of a revoked server: {names}.");
+            self.add(Severity::Warning, "root-exposed", summary).advise(
+                "Run 'muster tls rotate-ca'. If that disk may be in other hands, run 'muster node revoke -compromised NAME'.",
+            );
+        }
+        for name in &identity.absent_servers {
+            let summary = format!(
+                "The server {name} is gone but not revoked, so it gets the CA's key if it returns."
+            );
+            let advice = format!(
+                "Start it, or run 'muster force-leave -prune {}'.",
+                argument(name)
+            );
+            self.add(Severity::Warning, "absent-server", summary)
+                .about(name, "")
+                .advise(advice);
+        }
+        if !identity.pending.is_empty() {
+            let names = listed(&identity.pending);
+            let summary = format!(
+                "A CA rotation waits for {names}. Until it ends, the previous root is trusted too."
+            );
+            self.add(Severity::Warning, "rotation-pending", summary)
+                .advise("Start those agents, or remove them with 'muster force-leave'.");
         }
     }
 

@@ -19,7 +19,7 @@ pub(crate) use leader::{RaftOpinion, SLOW_LINK, ServerEvidence};
 pub(crate) use lock::{LockEvidence, semaphore_of};
 pub(crate) use service::ServiceEvidence;
 pub(crate) use vitals::{
-    AgentEvidence, AgentVitals, Exposure, LockTimers, ServerVitals, UnsyncedRow,
+    AgentEvidence, AgentVitals, Exposure, IdentityVitals, LockTimers, ServerVitals, UnsyncedRow,
 };
 pub(crate) use words::{listed, suggestion};
 

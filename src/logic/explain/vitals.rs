@@ -156,9 +156,22 @@ pub(crate) struct ServerVitals {
     pub link_advice: Option<String>,
     pub load: LoadCounters,
     pub incidents: Vec<IncidentReport>,
+    pub identity: Option<IdentityVitals>,
     pub lock: Option<LockTimers>,
     /// When each check of a node last changed its status.
     pub changed: BTreeMap<String, Timestamp>,
+}
+
+/// What the leader knows of the built-in CA.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct IdentityVitals {
+    /// The revoked servers that have the active root's key.
+    pub root_holders: Vec<String>,
+    /// The enrolled servers that are neither alive nor in the Raft configuration.
+    pub absent_servers: Vec<String>,
+    /// The members that a rotation waits for.
+    pub pending: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]

@@ -1,8 +1,8 @@
 //! Keeps the ACL tokens of enrolled nodes in step with the identity table, within the same log entry.
 
-use super::{EnrolledNode, IdentityCommand, IdentityRow};
+use super::{EnrolledNode, IdentityCommand, IdentityRow, IdentityTable};
 use crate::acl::PolicyTemplate;
-use crate::model::{Table, Topic, Touched};
+use crate::model::{NodeName, Table, Topic, Touched};
 use crate::state::acl::{AclCommand, AclLinks, AclToken, TemplatedPolicy, TokenSpec};
 use crate::state::nodes::fold;
 use crate::state::{AppliedAt, Reply, State};
@@ -18,7 +18,7 @@ pub(in crate::state) fn apply(
 ) -> Reply {
     let before = state.identity.clone();
     let table = Arc::make_mut(&mut state.identity);
-    if let Err(why) = table.change(at.at, command) {
+    if let Err(why) = table.change_at(at.format, at.at, command) {
         return Reply::Refused(why);
     }
     table.marks.0 = at.index;
@@ -26,35 +26,25 @@ pub(in crate::state) fn apply(
         table.marks.1 = at.index;
         touched.add(Topic::Table(Table::Trust));
     }
-    let names = match command {
-        IdentityCommand::Enroll {
-            node: EnrolledNode { name, .. },
-            ..
-        }
-        | IdentityCommand::RevokeNode(name) => vec![name],
-        IdentityCommand::Import(rows) => rows
-            .iter()
-            .filter_map(|row| {
-                if let IdentityRow::Node(node) = row {
-                    Some(&node.name)
-                } else {
-                    None
-                }
-            })
-            .collect(),
-        _ => Vec::new(),
-    };
+
     let mut changes = Vec::new();
-    for (old, new) in names
-        .into_iter()
-        .map(|name| (before.node(name), table.node(name)))
-        .filter(|(old, new)| old != new)
-    {
-        changes.extend(
-            old.and_then(|old| old.token.as_ref())
-                .map(|token| AclCommand::DeleteToken(token.ids.accessor)),
-        );
-        changes.extend(new.and_then(creation));
+    for name in affected_nodes(&before, command) {
+        let new = state.identity.node(name);
+        let old_token = before.node(name).and_then(|node| node.token.as_ref());
+        if old_token == new.and_then(|node| node.token.as_ref()) {
+            continue;
+        }
+
+        let accessor = old_token.map(|token| token.ids.accessor);
+        changes.extend(accessor.map(AclCommand::DeleteToken));
+
+        // The same node keeps the policies that an operator has added to its token.
+        let is_renewal = matches!(command, IdentityCommand::Renew { .. });
+        let replaced = accessor
+            .filter(|_| is_renewal)
+            .and_then(|it| state.acl.token(it));
+        let links = replaced.map(|token| state.acl.current(&token.spec.links));
+        changes.extend(new.and_then(|node| creation(node, links)));
     }
     if let IdentityCommand::RevokeNode(name) = command {
         changes.extend(deletions(state, |token| {
@@ -63,6 +53,33 @@ pub(in crate::state) fn apply(
     }
     change_acls(state, at, &changes, touched);
     Reply::Done
+}
+
+/// The nodes whose tokens `command` may change.
+fn affected_nodes<'a>(
+    before: &'a IdentityTable,
+    command: &'a IdentityCommand,
+) -> Vec<&'a NodeName> {
+    match command {
+        IdentityCommand::Enroll { node, .. } => vec![&node.name],
+        IdentityCommand::RevokeNode(node) | IdentityCommand::Renew { node, .. } => vec![node],
+        IdentityCommand::Expire(nodes) => nodes.iter().map(|(name, _)| name).collect(),
+        IdentityCommand::Import(rows) => rows
+            .iter()
+            .filter_map(|row| match row {
+                IdentityRow::Node(node) => Some(&node.name),
+                _ => None,
+            })
+            .collect(),
+        IdentityCommand::FinishRotation(_) => {
+            let exposed = before.nodes().filter(|node| node.fields.has_exposed_token);
+            exposed.map(|node| &node.name).collect()
+        }
+        IdentityCommand::CreateJoinToken(_)
+        | IdentityCommand::RevokeJoinToken(_)
+        | IdentityCommand::RevokeAllJoinTokens
+        | IdentityCommand::Rotate { .. } => Vec::new(),
+    }
 }
 
 /// Moves the identity table into a restored state. The archive may be older than a node's enrollment or revocation, or
@@ -93,7 +110,12 @@ pub(in crate::state) fn carry_over(
         is_replaced || sole_node(old, token).is_some_and(|name| table.revoked.contains_key(&name))
     });
     // Creating a token that the archive has is refused, and changes nothing.
-    changes.extend(table.nodes().filter(has_token).filter_map(creation));
+    changes.extend(
+        table
+            .nodes()
+            .filter(has_token)
+            .filter_map(|node| creation(node, None)),
+    );
     change_acls(restored, at, &changes, touched);
 }
 
@@ -103,7 +125,8 @@ fn change_acls(state: &mut State, at: AppliedAt, changes: &[AclCommand], touched
     }
 }
 
-fn creation(node: &EnrolledNode) -> Option<AclCommand> {
+/// Creates the token of `node`, by default with its node identity.
+fn creation(node: &EnrolledNode, links: Option<AclLinks>) -> Option<AclCommand> {
     let token = node.token.as_ref()?;
     let identity = TemplatedPolicy {
         template: PolicyTemplate::Node,
@@ -115,11 +138,11 @@ fn creation(node: &EnrolledNode) -> Option<AclCommand> {
         name: String::new(),
         datacenters: Vec::new(),
     });
-    let links = AclLinks {
+    let links = links.unwrap_or_else(|| AclLinks {
         identities: vec![identity],
         templated: dns.into_iter().collect(),
         ..AclLinks::default()
-    };
+    });
     let spec = TokenSpec {
         description: format!("{DESCRIPTION}{}", node.name),
         links,

@@ -1,25 +1,23 @@
-//! The changes to the identity table, and the rules of join tokens.
+//! The changes to the identity table.
 
-use super::{BuiltInCa, EnrolledNode, IdentityRow, IdentityTable, StoredJoinToken};
-use crate::model::simulation::if_planted;
+use super::{
+    BuiltInCa, EnrolledNode, IdentityRow, IdentityTable, JoinTokenFields, NodeToken,
+    StoredJoinToken,
+};
 use crate::model::{
-    CaRoot, NodeName, NodeRole, PrivateScalar, SecretDigest, Timestamp, TrustBundle, quote,
-    short_id,
+    AclId, CaRoot, FormatLevel, NodeName, NodeRole, PrivateScalar, SecretDigest, Timestamp,
+    TrustBundle,
 };
 use crate::state::nodes::fold;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
-use std::time::Duration;
 
-const MAX_JOIN_TOKENS: usize = 10_000;
 /// Applies to enrolled nodes, and to revoked names.
 const MAX_NODES: usize = 100_000;
 /// Every agent holds the revocation list.
 const MAX_REVOCATIONS: usize = 4_096;
 /// Each adds a cross-signed certificate to every chain, and webpki follows at most six.
 const MAX_PREVIOUS_ROOTS: usize = 4;
-/// How long an expired join token is remembered, to tell its holder what happened.
-const EXPIRED_RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The error for a revoked node.
 pub const REVOKED_NODE: &str =
@@ -39,7 +37,7 @@ pub enum IdentityCommand {
     Enroll {
         /// The new row.
         node: EnrolledNode,
-        /// The join token to use up. `None` if a server has verified a JWT instead.
+        /// The join token to use up. `None` if a server has verified a JWT instead, or enrolls itself.
         join_token: Option<SecretDigest>,
     },
     /// Revokes a node's certificates and agent tokens.
@@ -55,95 +53,117 @@ pub enum IdentityCommand {
     },
     /// Ends the rotation to the root with this ID: the previous root is no longer trusted.
     FinishRotation(String),
+    /// Records that a node has got a certificate.
+    Renew {
+        /// Its name.
+        node: NodeName,
+        /// The key with which it must still be enrolled.
+        key: [u8; 32],
+        /// Its new agent token, if it needs one.
+        token: Option<NodeToken>,
+        /// The accessor of its present token. If that has changed meanwhile, `token` is ignored.
+        replaces: Option<AclId>,
+    },
+    /// Forgets these client agents, unless they have renewed since the given time.
+    Expire(Vec<(NodeName, Option<Timestamp>)>),
+    /// Withdraws every join token that is not used up.
+    RevokeAllJoinTokens,
+}
+
+impl IdentityCommand {
+    /// The format level required to decode it.
+    pub(in crate::state) fn needs(&self) -> FormatLevel {
+        match self {
+            IdentityCommand::CreateJoinToken(token)
+                if token.fields != JoinTokenFields::default() =>
+            {
+                FormatLevel::RENEWALS
+            }
+            IdentityCommand::Import(rows) => rows
+                .iter()
+                .map(IdentityRow::needs)
+                .fold(FormatLevel::IDENTITY, FormatLevel::max),
+            IdentityCommand::CreateJoinToken(_)
+            | IdentityCommand::RevokeJoinToken(_)
+            | IdentityCommand::Enroll { .. }
+            | IdentityCommand::RevokeNode(_)
+            | IdentityCommand::Rotate { .. }
+            | IdentityCommand::FinishRotation(_) => FormatLevel::IDENTITY,
+            IdentityCommand::Renew { .. }
+            | IdentityCommand::Expire(_)
+            | IdentityCommand::RevokeAllJoinTokens => FormatLevel::RENEWALS,
+        }
+    }
 }
 
 impl IdentityTable {
-    /// Applies `command` at the time `now`. After an error nothing has changed.
+    /// Applies `command` at the time `now`, as format level 4 does. After an error nothing has changed.
     pub fn change(&mut self, now: Timestamp, command: &IdentityCommand) -> Result<(), String> {
+        self.change_at(FormatLevel::IDENTITY, now, command)
+    }
+
+    /// Below level 5 the result must equal that of release 0.3.0, which may run on other servers.
+    pub(super) fn change_at(
+        &mut self,
+        level: FormatLevel,
+        now: Timestamp,
+        command: &IdentityCommand,
+    ) -> Result<(), String> {
+        let has_fields = level >= FormatLevel::RENEWALS;
+
         match command {
             IdentityCommand::Import(rows) => self.import(rows),
             IdentityCommand::CreateJoinToken(token) => self.create_join_token(now, token)?,
-            IdentityCommand::RevokeJoinToken(id) => {
-                let token = self
-                    .join_tokens()
-                    .find(|token| short_id(&token.digest) == *id)
-                    .cloned();
-                let token = token.ok_or_else(|| {
-                    format!(
-                        "no join token has the ID {}: 'muster join-token list' shows them",
-                        quote(id)
-                    )
-                })?;
-                if let Some(node) = &token.used_by {
-                    return Err(format!(
-                        "node {node} has already used this join token: 'muster node revoke {node}' removes it"
-                    ));
-                }
-                self.join_tokens.insert(
-                    token.digest,
-                    StoredJoinToken {
-                        is_revoked: true,
-                        ..token
-                    },
-                );
-            }
+            IdentityCommand::RevokeJoinToken(id) => self.revoke_join_token(id)?,
+            IdentityCommand::RevokeAllJoinTokens => self.revoke_all_join_tokens(),
             IdentityCommand::Enroll { node, .. } if self.enrolled(node).is_some() => {}
             IdentityCommand::Enroll { node, join_token } => {
-                self.enroll(now, node, join_token.as_ref())?
+                self.enroll(now, node, join_token.as_ref(), has_fields)?;
             }
             IdentityCommand::RevokeNode(name) if self.is_revoked(name) => {}
-            IdentityCommand::RevokeNode(name) => self.revoke(now, name)?,
+            IdentityCommand::RevokeNode(name) => self.revoke(now, name, has_fields)?,
             IdentityCommand::Rotate {
                 replaces,
                 root,
                 key,
             } => {
-                let ca = self.ca.as_mut().ok_or(NO_CA)?;
-                if ca.trust.rotating_since.is_none() && ca.trust.active.id == *replaces {
-                    ca.key = key.clone();
-                    let trust = ca.next_version(now);
-                    trust
-                        .previous
-                        .insert(0, std::mem::replace(&mut trust.active, root.clone()));
-                    trust.previous.truncate(MAX_PREVIOUS_ROOTS);
-                    trust.rotating_since = Some(trust.version);
+                let exposes_tokens = has_fields && !self.root_holders().is_empty();
+                let has_begun = self
+                    .ca
+                    .as_mut()
+                    .ok_or(NO_CA)?
+                    .rotate(now, replaces, root, key);
+                if has_begun && exposes_tokens {
+                    self.mark_tokens_exposed();
                 }
             }
             IdentityCommand::FinishRotation(root) => {
-                let ca = self.ca.as_mut().ok_or(NO_CA)?;
-                if let Some(began) = ca
-                    .trust
-                    .rotating_since
-                    .filter(|_| ca.trust.active.id == *root)
-                {
-                    let trust = ca.next_version(now);
-                    trust.rotating_since = None;
-                    // Certificates revoked before the rotation are all from roots that are no longer trusted.
-                    trust.revoked.retain(|_, since| *since > began);
+                if self.ca.as_mut().ok_or(NO_CA)?.finish_rotation(now, root) {
+                    self.forget_exposures();
+                }
+            }
+            IdentityCommand::Renew {
+                node,
+                key,
+                token,
+                replaces,
+            } => {
+                let row = self.nodes.get_mut(&fold(node.as_str()));
+                if let Some(row) = row.filter(|row| row.key == *key) {
+                    row.renew(now, token.as_ref(), *replaces);
+                }
+            }
+            IdentityCommand::Expire(nodes) => {
+                for (name, renewed) in nodes {
+                    let is_absent = |row: &EnrolledNode| {
+                        row.role == NodeRole::Client && row.fields.renewed == *renewed
+                    };
+                    if self.node(name).is_some_and(is_absent) {
+                        self.forget(name);
+                    }
                 }
             }
         }
-        Ok(())
-    }
-
-    fn create_join_token(&mut self, now: Timestamp, token: &StoredJoinToken) -> Result<(), String> {
-        let is_full = self.join_tokens.len() >= MAX_JOIN_TOKENS;
-        let is_spent =
-            |old: &StoredJoinToken| old.expires <= now || old.used_by.is_some() || old.is_revoked;
-        let forgotten = self
-            .join_tokens()
-            .filter(|old| now.since(old.expires) > EXPIRED_RETENTION || is_full && is_spent(old));
-        for digest in forgotten.map(|old| old.digest).collect::<Vec<_>>() {
-            self.join_tokens.remove(&digest);
-        }
-        if self.join_tokens.len() >= MAX_JOIN_TOKENS {
-            return Err(format!(
-                "there are {MAX_JOIN_TOKENS} unused join tokens, the limit: revoke some"
-            ));
-        }
-        self.join_tokens
-            .entry(token.digest)
-            .or_insert_with(|| token.clone());
         Ok(())
     }
 
@@ -154,49 +174,33 @@ impl IdentityTable {
         node: &EnrolledNode,
         join_token: Option<&SecretDigest>,
     ) -> Result<(), String> {
-        match join_token {
-            Some(digest) => self.check_join_token(now, node.role, digest)?,
+        let token = match join_token {
+            Some(digest) => Some(self.check_join_token(now, node, digest)?),
             None if self.is_revoked(&node.name) => return Err(REVOKED_NODE.to_owned()),
-            None => {}
-        }
-        match self.node(&node.name) {
-            // A JWT vouches for the name, so a reinstalled machine may take it over. A join token vouches for none.
-            Some(holder) if join_token.is_some() || holder.role == NodeRole::Server => {
-                Err(format!(
-                    "the node name {0} is already enrolled: choose another, or run 'muster node revoke {0}' first",
-                    node.name
-                ))
-            }
-            None if self.nodes.len() >= MAX_NODES => Err(format!(
-                "{MAX_NODES} nodes are enrolled, the limit: revoke those that are gone"
-            )),
-            Some(_) | None => Ok(()),
-        }
-    }
-
-    fn check_join_token(
-        &self,
-        now: Timestamp,
-        role: NodeRole,
-        digest: &SecretDigest,
-    ) -> Result<(), String> {
-        let fault = match self.join_tokens.get(digest) {
-            None => "is unknown to this cluster".to_owned(),
-            Some(StoredJoinToken {
-                used_by: Some(node),
-                ..
-            }) => format!("was already used by node {node}"),
-            Some(token) if token.is_revoked => "was revoked".to_owned(),
-            Some(token) if token.expires <= now => {
-                format!("expired at {}", token.expires.rfc3339())
-            }
-            Some(token) if token.role != role => {
-                format!("is for the role {}, and this agent is a {role}", token.role)
-            }
-            Some(_) => return Ok(()),
+            None => None,
         };
+
+        let Some(holder) = self.node(&node.name) else {
+            if self.nodes.len() >= MAX_NODES {
+                return Err(format!(
+                    "{MAX_NODES} nodes are enrolled, the limit: revoke those that are gone, or set client_identity_ttl"
+                ));
+            }
+            return Ok(());
+        };
+
+        let takes_over = match token {
+            // A JWT vouches for the name, so a reinstalled machine may have it.
+            None => holder.role == NodeRole::Client,
+            // Autoscaling reuses host names. A node that an operator has admitted by hand keeps its own.
+            Some(token) => token.is_reusable() && holder.fields.reusable_token.is_some(),
+        };
+        if takes_over {
+            return Ok(());
+        }
         Err(format!(
-            "the join token {fault}: get another with 'muster join-token create -role={role}'"
+            "the node name {0} is already enrolled: choose another, or run 'muster node revoke {0}' first",
+            node.name
         ))
     }
 
@@ -205,23 +209,38 @@ impl IdentityTable {
         now: Timestamp,
         node: &EnrolledNode,
         join_token: Option<&SecretDigest>,
+        has_fields: bool,
     ) -> Result<(), String> {
-        self.check_enrollment(now, node, join_token)?;
-        if let Some(token) = join_token.and_then(|digest| self.join_tokens.get_mut(digest)) {
-            token.used_by = Some(node.name.clone());
-            if_planted!("reusable-join-token" => token.used_by = None);
+        // Its certificate has let it propose this. The row may be of a machine that was reinstalled before the quorum.
+        let enrolls_itself = has_fields && node.role == NodeRole::Server && join_token.is_none();
+        if !enrolls_itself || self.is_revoked(&node.name) {
+            self.check_enrollment(now, node, join_token)?;
         }
+
+        let mut row = node.clone();
+        row.fields.renewed = has_fields.then_some(now);
+        if let Some(token) = join_token.and_then(|digest| self.join_tokens.get_mut(digest)) {
+            token.count_use(&node.name);
+            row.fields.reusable_token = token.is_reusable().then_some(token.digest);
+        }
+
         let folded = fold(node.name.as_str());
         // A readmitted server replays its own revocation, and recognises by the version that this is in the past.
         if let (Some(_), Some(ca)) = (self.revoked.remove(&folded), &mut self.ca) {
             ca.next_version(now);
         }
-        self.nodes.insert(folded, node.clone());
+        self.nodes.insert(folded, row);
         Ok(())
     }
 
-    fn revoke(&mut self, now: Timestamp, name: &NodeName) -> Result<(), String> {
-        let (ca, folded) = (self.ca.as_mut().ok_or(NO_CA)?, fold(name.as_str()));
+    fn revoke(&mut self, now: Timestamp, name: &NodeName, has_fields: bool) -> Result<(), String> {
+        let folded = fold(name.as_str());
+        let is_client = self
+            .node(name)
+            .is_some_and(|it| it.role == NodeRole::Client);
+        let was_server_before = self.root_holders().iter().any(|it| fold(it) == folded);
+
+        let ca = self.ca.as_mut().ok_or(NO_CA)?;
         if ca.trust.revoked.len() >= MAX_REVOCATIONS {
             return Err(format!(
                 "the revocation list has {MAX_REVOCATIONS} nodes, the limit: 'muster tls rotate-ca' empties it"
@@ -231,6 +250,13 @@ impl IdentityTable {
         trust
             .revoked
             .insert(name.as_str().to_lowercase(), trust.version);
+
+        if has_fields && is_client && !was_server_before {
+            self.revoked_clients.insert(folded.clone());
+        } else {
+            self.revoked_clients.remove(&folded);
+        }
+
         if self.revoked.len() >= MAX_NODES
             && let Some(oldest) = self
                 .revoked
@@ -244,9 +270,88 @@ impl IdentityTable {
         self.revoked.insert(folded, now);
         Ok(())
     }
+
+    /// Every member renews during a rotation, and gets its new token with its certificate.
+    fn mark_tokens_exposed(&mut self) {
+        let holders = self.nodes.iter().filter(|(_, node)| node.token.is_some());
+        for name in Vec::from_iter(holders.map(|(name, _)| name.clone())) {
+            self.nodes[&name].fields.has_exposed_token = true;
+        }
+    }
+
+    /// At the end of a rotation: drops the exposed tokens of absent nodes, and the roles that no longer matter.
+    fn forget_exposures(&mut self) {
+        let absent = self
+            .nodes
+            .iter()
+            .filter(|(_, it)| it.fields.has_exposed_token);
+        for name in Vec::from_iter(absent.map(|(name, _)| name.clone())) {
+            let node = &mut self.nodes[&name];
+            node.token = None;
+            node.fields.has_exposed_token = false;
+        }
+
+        let listed = self.ca.iter().flat_map(|ca| ca.trust.revoked.keys());
+        let needed = listed
+            .map(|name| fold(name))
+            .chain(self.revoked.keys().cloned());
+        self.revoked_clients = needed
+            .filter(|name| self.revoked_clients.contains(name))
+            .collect();
+    }
+}
+
+impl EnrolledNode {
+    fn renew(&mut self, now: Timestamp, token: Option<&NodeToken>, replaces: Option<AclId>) {
+        self.fields.renewed = Some(now);
+
+        let present = self.token.as_ref().map(|token| token.ids.accessor);
+        if token.is_some() && present == replaces {
+            self.token = token.cloned();
+            self.fields.has_exposed_token = false;
+        }
+    }
 }
 
 impl BuiltInCa {
+    /// Returns whether the rotation has begun.
+    fn rotate(
+        &mut self,
+        now: Timestamp,
+        replaces: &str,
+        root: &CaRoot,
+        key: &PrivateScalar,
+    ) -> bool {
+        if self.trust.rotating_since.is_some() || self.trust.active.id != replaces {
+            return false;
+        }
+
+        self.key = key.clone();
+        let trust = self.next_version(now);
+        let previous = std::mem::replace(&mut trust.active, root.clone());
+        trust.previous.insert(0, previous);
+        trust.previous.truncate(MAX_PREVIOUS_ROOTS);
+        trust.rotating_since = Some(trust.version);
+        true
+    }
+
+    /// Returns whether the rotation to `root` was in progress.
+    fn finish_rotation(&mut self, now: Timestamp, root: &str) -> bool {
+        let Some(began) = self
+            .trust
+            .rotating_since
+            .filter(|_| self.trust.active.id == root)
+        else {
+            return false;
+        };
+
+        let trust = self.next_version(now);
+        trust.rotating_since = None;
+        // Certificates revoked before the rotation are all from roots that are no longer trusted.
+        trust.revoked.retain(|_, since| *since > began);
+        true
+    }
+
     /// The version follows the clock, so that it also overtakes changes that a recovery from a lost majority dropped.
     fn next_version(&mut self, now: Timestamp) -> &mut TrustBundle {
         let trust = Arc::make_mut(&mut self.trust);

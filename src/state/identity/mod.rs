@@ -5,6 +5,7 @@
 
 mod agent_tokens;
 mod command;
+mod join_tokens;
 #[cfg(test)]
 mod tests;
 
@@ -13,10 +14,12 @@ pub use command::{IdentityCommand, REVOKED_NODE};
 
 use super::acl::TokenIds;
 use super::nodes::fold;
+use crate::model::codec::optional_fields;
 use crate::model::{
-    Datacenter, Index, NodeName, NodeRole, PrivateScalar, SecretDigest, Timestamp, TrustBundle,
+    Datacenter, FormatLevel, Index, NodeName, NodeRole, PrivateScalar, SecretDigest, Timestamp,
+    TrustBundle,
 };
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -40,10 +43,24 @@ pub struct StoredJoinToken {
     pub role: NodeRole,
     /// It must be used before this.
     pub expires: Timestamp,
-    /// The node that has used it.
+    /// The node that has used it up.
     pub used_by: Option<NodeName>,
     /// Whether an operator has withdrawn it.
     pub is_revoked: bool,
+    /// What format level 5 has added.
+    pub fields: JoinTokenFields,
+}
+
+optional_fields! {
+    /// The optional fields of a join token.
+    pub struct JoinTokenFields {
+        /// How many nodes it admits; 0 for a single-use token.
+        1 => pub(crate) uses: u32,
+        /// How many a reusable token has admitted.
+        2 => pub(crate) used: u32,
+        /// The names that it admits, with `*` for any text; empty for all.
+        3 => pub(crate) name_pattern: String,
+    }
 }
 
 /// A node that was admitted by a join token or a JWT. Its key is its credential from then on.
@@ -57,6 +74,20 @@ pub struct EnrolledNode {
     pub key: [u8; 32],
     /// Its agent token, if ACLs are enabled.
     pub token: Option<NodeToken>,
+    /// What format level 5 has added.
+    pub fields: EnrolledNodeFields,
+}
+
+optional_fields! {
+    /// The optional fields of an enrolled node.
+    pub struct EnrolledNodeFields {
+        /// When it last got a certificate.
+        1 => pub(crate) renewed: Option<Timestamp>,
+        /// The reusable join token that admitted it.
+        2 => pub(crate) reusable_token: Option<SecretDigest>,
+        /// Whether a revoked server knows its agent token, which the rotation in progress therefore replaces.
+        3 => pub(crate) has_exposed_token: bool,
+    }
 }
 
 /// The ACL token that is created for an enrolled node.
@@ -83,6 +114,22 @@ pub enum IdentityRow {
     Revoked(Arc<str>, Timestamp),
     /// No join token is still recorded on the first server alone.
     HandedOver,
+    /// A lowercase name whose revoked holders are known to have been client agents.
+    RevokedClient(Arc<str>),
+}
+
+impl IdentityRow {
+    /// The format level required to decode it.
+    pub(super) fn needs(&self) -> FormatLevel {
+        match self {
+            IdentityRow::Ca(_)
+            | IdentityRow::JoinToken(_)
+            | IdentityRow::Node(_)
+            | IdentityRow::Revoked(..)
+            | IdentityRow::HandedOver => FormatLevel::IDENTITY,
+            IdentityRow::RevokedClient(_) => FormatLevel::RENEWALS,
+        }
+    }
 }
 
 /// The table.
@@ -94,6 +141,8 @@ pub struct IdentityTable {
     nodes: OrdMap<Arc<str>, EnrolledNode>,
     /// Lowercase names that need a new join token. Unlike the CA's revocation list, a rotation does not clear it.
     revoked: OrdMap<Arc<str>, Timestamp>,
+    /// Every other revoked name counts as a server's, because format level 4 records no role.
+    revoked_clients: OrdSet<Arc<str>>,
     is_handed_over: bool,
     /// The indexes of the last change to any row, and to the trust bundle.
     pub(super) marks: (Index, Index),
@@ -141,6 +190,38 @@ impl IdentityTable {
         self.revoked.contains_key(&fold(name.as_str()))
     }
 
+    /// Whether this enrolled or revoked name is a server's, or may be.
+    pub(crate) fn may_be_server(&self, name: &NodeName) -> bool {
+        match self.node(name) {
+            Some(node) => node.role == NodeRole::Server,
+            None => !self.revoked_clients.contains(&fold(name.as_str())) && self.enrolls_servers(),
+        }
+    }
+
+    /// The revoked servers that have the key of the active root.
+    pub(crate) fn root_holders(&self) -> Vec<&str> {
+        let Some(ca) = &self.ca else {
+            return Vec::new();
+        };
+
+        // The end of a rotation drops the revocations from before its start.
+        let began = ca.trust.rotating_since.unwrap_or(0);
+        let later = ca.trust.revoked.iter().filter(|(_, since)| **since > began);
+        let mut holders = Vec::from_iter(later.map(|(name, _)| name.as_str()));
+        holders.retain(|name| !self.revoked_clients.contains(&fold(name)));
+
+        if holders.is_empty() || self.enrolls_servers() {
+            holders
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// Without `-secure`, servers have their certificates from files and cannot be revoked.
+    fn enrolls_servers(&self) -> bool {
+        self.nodes().any(|node| node.role == NodeRole::Server)
+    }
+
     /// All rows, in a fixed order.
     pub fn rows(&self) -> impl Iterator<Item = IdentityRow> {
         (self.ca.clone().map(IdentityRow::Ca).into_iter())
@@ -152,6 +233,17 @@ impl IdentityTable {
             .chain(self.join_tokens().cloned().map(IdentityRow::JoinToken))
             .chain(self.nodes().cloned().map(IdentityRow::Node))
             .chain(self.is_handed_over.then_some(IdentityRow::HandedOver))
+            .chain(
+                self.revoked_clients
+                    .iter()
+                    .cloned()
+                    .map(IdentityRow::RevokedClient),
+            )
+    }
+
+    /// Frees a name in the table of a server that has no quorum yet, where no node can be revoked.
+    pub(crate) fn forget(&mut self, name: &NodeName) {
+        self.nodes.remove(&fold(name.as_str()));
     }
 
     /// A table of these rows.
@@ -176,6 +268,7 @@ impl IdentityTable {
                 IdentityRow::Revoked(name, _) if self.nodes.contains_key(&name) => {}
                 IdentityRow::Revoked(name, at) => _ = self.revoked.entry(name).or_insert(at),
                 IdentityRow::HandedOver => self.is_handed_over = true,
+                IdentityRow::RevokedClient(name) => _ = self.revoked_clients.insert(name),
             }
         }
     }

@@ -1,6 +1,9 @@
 //! Join tokens, revocation, rotation and restores, through the state machine.
 
-use super::{BuiltInCa, EnrolledNode, IdentityCommand, IdentityRow, NodeToken, StoredJoinToken};
+use super::{
+    BuiltInCa, EnrolledNode, EnrolledNodeFields, IdentityCommand, IdentityRow, JoinTokenFields,
+    NodeToken, StoredJoinToken,
+};
 use crate::model::{
     AclId, CaRoot, Datacenter, FormatLevel, NodeName, NodeRole, PrivateScalar, Secret, Timestamp,
     TrustBundle, short_id,
@@ -87,6 +90,7 @@ fn founding_rows() -> IdentityCommand {
         },
         used_by: None,
         is_revoked: false,
+        fields: JoinTokenFields::default(),
     });
     IdentityCommand::Import(
         tokens
@@ -108,25 +112,63 @@ fn founded() -> State {
     state
 }
 
-fn enroll(state: &mut State, node: &str, key: u8, join_token: Option<u8>) -> Result<(), String> {
-    let token = Some(NodeToken {
+fn node_token(key: u8) -> NodeToken {
+    NodeToken {
         ids: ids(key),
         datacenter: Datacenter::parse("dc1").unwrap(),
         serves_dns: true,
-    });
+    }
+}
+
+/// Names that begin with `s` are servers.
+fn enroll(state: &mut State, node: &str, key: u8, join_token: Option<u8>) -> Result<(), String> {
     let node = EnrolledNode {
         name: name(node),
-        role: NodeRole::Client,
+        role: if node.starts_with('s') {
+            NodeRole::Server
+        } else {
+            NodeRole::Client
+        },
         key: [key; 32],
-        token,
+        token: Some(node_token(key)),
+        fields: EnrolledNodeFields::default(),
     };
+    let join_token = join_token.map(|number| [number; 32]);
+    change(state, IdentityCommand::Enroll { node, join_token })
+}
+
+fn revoke(state: &mut State, node: &str) {
+    change(state, IdentityCommand::RevokeNode(name(node))).unwrap();
+}
+
+fn begin_rotation(state: &mut State, to: &str) {
+    let replaces = trust(state).active.id.clone();
+    let key = PrivateScalar([2; 32]);
     change(
         state,
-        IdentityCommand::Enroll {
-            node,
-            join_token: join_token.map(|number| [number; 32]),
+        IdentityCommand::Rotate {
+            replaces,
+            root: root(to),
+            key,
         },
     )
+    .unwrap();
+}
+
+fn finish_rotation(state: &mut State) {
+    let root = trust(state).active.id.clone();
+    change(state, IdentityCommand::FinishRotation(root)).unwrap();
+}
+
+/// Offers `node`, whose key and first token have the number `key`, the token `new` in place of that one.
+fn renew(state: &mut State, node: &str, key: u8, new: u8) {
+    let renewal = IdentityCommand::Renew {
+        node: name(node),
+        key: [key; 32],
+        token: Some(node_token(new)),
+        replaces: Some(ids(key).accessor),
+    };
+    change(state, renewal).unwrap();
 }
 
 fn has_token(state: &State, key: u8) -> bool {
@@ -279,5 +321,139 @@ fn an_archive_has_no_key_and_restoring_it_undoes_no_enrollment_or_revocation() {
     assert!(
         state.acl().is_bootstrapped() && has_token(&state, 2),
         "an archive without ACLs does not open the cluster"
+    );
+}
+
+#[test]
+fn a_root_is_exposed_until_a_rotation_begins_after_the_last_revocation_of_a_server() {
+    let mut state = founded();
+    for (node, key) in [("s1", 1), ("s2", 2), ("s3", 3), ("a", 4)] {
+        enroll(&mut state, node, key, None).unwrap();
+    }
+
+    revoke(&mut state, "a");
+    assert!(state.identity().root_holders().is_empty());
+    revoke(&mut state, "s3");
+    assert_eq!(state.identity().root_holders(), ["s3"]);
+
+    begin_rotation(&mut state, "second");
+    revoke(&mut state, "s2");
+    finish_rotation(&mut state);
+    assert_eq!(state.identity().root_holders(), ["s2"]);
+
+    begin_rotation(&mut state, "third");
+    finish_rotation(&mut state);
+    assert!(state.identity().root_holders().is_empty());
+    assert!(
+        state.identity().may_be_server(&name("s2")) && !state.identity().may_be_server(&name("a"))
+    );
+}
+
+#[test]
+fn the_rotation_after_a_revoked_server_leaves_no_agent_token_that_it_knew() {
+    let mut state = founded();
+    for (node, key) in [("s1", 1), ("s2", 2), ("present", 3), ("absent", 4)] {
+        enroll(&mut state, node, key, None).unwrap();
+    }
+    begin_rotation(&mut state, "second");
+    finish_rotation(&mut state);
+    assert!([1, 2, 3, 4].iter().all(|key| has_token(&state, *key)));
+
+    revoke(&mut state, "s2");
+    begin_rotation(&mut state, "third");
+    renew(&mut state, "s1", 1, 11);
+    renew(&mut state, "present", 3, 13);
+    renew(&mut state, "present", 3, 23);
+    finish_rotation(&mut state);
+
+    let valid = Vec::from_iter((1..30).filter(|key| has_token(&state, *key)));
+    assert_eq!(valid, [11, 13]);
+}
+
+#[test]
+fn a_reusable_token_counts_its_uses_and_admits_neither_a_revoked_nor_a_foreign_name() {
+    let mut state = founded();
+    let token = StoredJoinToken {
+        digest: [9; 32],
+        role: NodeRole::Client,
+        expires: Timestamp::from_unix_nanos(1_001),
+        used_by: None,
+        is_revoked: false,
+        fields: JoinTokenFields {
+            uses: 4,
+            used: 0,
+            name_pattern: "web-*".to_owned(),
+        },
+    };
+    change(&mut state, IdentityCommand::CreateJoinToken(token)).unwrap();
+    enroll(&mut state, "web-by-hand", 1, Some(1)).unwrap();
+
+    for (node, key) in [("web-1", 2), ("web-2", 3), ("web-2", 4)] {
+        enroll(&mut state, node, key, Some(9)).unwrap();
+    }
+    assert!(!has_token(&state, 3) && has_token(&state, 4));
+
+    revoke(&mut state, "web-1");
+    let mut refusal = |node| {
+        enroll(&mut state, node, 5, Some(9))
+            .err()
+            .unwrap_or_default()
+    };
+    assert!(refusal("web-1").contains("needs a single-use token"));
+    assert!(refusal("db-1").contains("names that match"));
+    assert!(refusal("web-by-hand").contains("already enrolled"));
+    assert_eq!(refusal("web-3"), "");
+    assert!(refusal("web-4").contains("by 4 nodes, its limit"));
+}
+
+#[test]
+fn an_expiry_spares_servers_and_nodes_that_have_renewed_since() {
+    let mut state = founded();
+    for (node, key) in [("s1", 1), ("a", 2), ("b", 3)] {
+        enroll(&mut state, node, key, None).unwrap();
+    }
+
+    let expired = vec![
+        (name("s1"), Some(NOW)),
+        (name("a"), Some(NOW)),
+        (name("b"), None),
+    ];
+    change(&mut state, IdentityCommand::Expire(expired)).unwrap();
+
+    assert_eq!(
+        [1, 2, 3].map(|key| has_token(&state, key)),
+        [true, false, true]
+    );
+    assert_eq!(
+        enroll(&mut state, "a", 4, Some(1)),
+        Ok(()),
+        "the name is free, and not revoked"
+    );
+}
+
+#[test]
+fn level_4_stores_nothing_that_release_0_3_0_would_not() {
+    let mut state = State::default();
+    apply(&mut state, Command::RaiseFormat(FormatLevel::IDENTITY)).unwrap();
+    change(&mut state, founding_rows()).unwrap();
+
+    // `apply` compares the table with its snapshot, which has no optional fields here.
+    enroll(&mut state, "s1", 1, Some(5)).unwrap();
+    enroll(&mut state, "a", 2, Some(1)).unwrap();
+    revoke(&mut state, "a");
+    assert_eq!(
+        state.identity().root_holders(),
+        ["a"],
+        "its role is unknown"
+    );
+
+    begin_rotation(&mut state, "second");
+    finish_rotation(&mut state);
+    assert!(has_token(&state, 1));
+    assert!(
+        state
+            .identity()
+            .rows()
+            .all(|row| row.needs() == FormatLevel::IDENTITY)
     );
 }

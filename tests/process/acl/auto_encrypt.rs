@@ -170,19 +170,24 @@ fn jwt(key: &KeyPair, node: &str) -> String {
     )
 }
 
-#[test]
-fn auto_config_gives_the_gossip_key_a_token_and_a_certificate_for_a_valid_jwt() {
-    let site = Site::new("auto-config");
-    let [key, other] = [(); 2].map(|()| KeyPair::generate_for(&PKCS_ED25519).expect("a key"));
+/// The flag by which a server accepts the JWTs of `key`.
+fn authorization(key: &KeyPair) -> String {
     let public = format!(
         "-----BEGIN PUBLIC KEY-----\n{}\n-----END PUBLIC KEY-----\n",
         STANDARD.encode(key.subject_public_key_info())
     );
-    let authorization = format!(
+    format!(
         r#"-hcl=auto_config {{ authorization {{ enabled = true static {{
             jwt_validation_pub_keys = [{public:?}] jwt_supported_algs = ["EdDSA"] bound_issuer = "issuer" bound_audiences = ["cluster"]
             claim_mappings {{ sub = "name" }} claim_assertions = ["value.name == \"${{node}}\""] }} }} }}"#
-    );
+    )
+}
+
+#[test]
+fn auto_config_gives_the_gossip_key_a_token_and_a_certificate_for_a_valid_jwt() {
+    let site = Site::new("auto-config");
+    let [key, other] = [(); 2].map(|()| KeyPair::generate_for(&PKCS_ED25519).expect("a key"));
+    let authorization = authorization(&key);
     let gossip_key = format!(
         "-encrypt={}",
         text(
@@ -247,4 +252,58 @@ fn auto_config_gives_the_gossip_key_a_token_and_a_certificate_for_a_valid_jwt() 
         "it has the servers' ACL settings"
     );
     server.prints(ROOT, "tls rotate-ca", &[]);
+}
+
+fn configured_client(site: &Site, key: &KeyPair, trust: &str) -> Agent {
+    let (token, server) = (jwt(key, "n2"), site.address(1));
+    let asks = format!(
+        "-hcl=auto_config {{ enabled = true intro_token = {token:?} server_addresses = [{server:?}] }}"
+    );
+    site.agent(2, &[trust, &asks]).started()
+}
+
+#[test]
+fn auto_config_follows_the_acl_settings_of_the_servers() {
+    let site = Site::new("auto-config-acls");
+    let key = KeyPair::generate_for(&PKCS_ED25519).expect("a key");
+    let (mut server, trust) = issuing_server(&site, &[&authorization(&key)]);
+    let mut restart_with = |acl: &str| {
+        server.kill();
+        server.flags.push(format!("-hcl=acl {{ {acl} }}"));
+        server.start();
+    };
+
+    restart_with("enabled = false");
+    let client = configured_client(&site, &key, &trust);
+    await_writes(&client);
+    let status = || client.ask("", "GET /v1/agent/self", "").status;
+    assert_eq!(status(), 200);
+
+    restart_with("enabled = true");
+    client.until("it denies", || status() == 403);
+    client.until("it has a token", || {
+        client.has("/v1/acl/tokens", "Agent token of the enrolled node n2")
+    });
+
+    restart_with(r#"default_policy = "allow""#);
+    client.until("it allows", || status() == 200);
+}
+
+#[test]
+fn auto_config_serves_dns_in_a_secure_cluster() {
+    let site = Site::new("auto-config-secure");
+    let key = KeyPair::generate_for(&PKCS_ED25519).expect("a key");
+    let (server, root, _) =
+        super::secure::first_server(&site, 1, &["-bootstrap", &authorization(&key)]);
+    super::secure::await_writes(&server, &root);
+
+    let trust = format!(
+        "-hcl=ca_file = {:?}",
+        site.folder.join("n1/identity/ca.pem")
+    );
+    let client = configured_client(&site, &key, &trust);
+    super::secure::await_writes(&client, &root);
+    client.until("DNS answers", || {
+        client.resolves("consul.service.consul", 1) == (0, true)
+    });
 }

@@ -3,11 +3,10 @@
 use super::{Agent, LONG, Site, string, text};
 use serde_json::{Value, json};
 use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 /// The first server, the management token, and the commands that it has printed.
-fn first_server(site: &Site, host: u8, flags: &[&str]) -> (Agent, String, Vec<String>) {
+pub(super) fn first_server(site: &Site, host: u8, flags: &[&str]) -> (Agent, String, Vec<String>) {
     let agent = site
         .agent(host, &[&["-server", "-secure"], flags].concat())
         .started();
@@ -29,7 +28,7 @@ fn first_server(site: &Site, host: u8, flags: &[&str]) -> (Agent, String, Vec<St
 }
 
 /// Runs a printed command. All hosts share one disk, so each keeps its own data directory.
-fn run_line(site: &Site, host: u8, line: &str) -> Agent {
+pub(super) fn run_line(site: &Site, host: u8, line: &str) -> Agent {
     let flags: Vec<&str> = line
         .split_whitespace()
         .filter(|word| word.starts_with('-') && !word.starts_with("-data-dir"))
@@ -37,7 +36,7 @@ fn run_line(site: &Site, host: u8, line: &str) -> Agent {
     site.agent(host, &flags).started()
 }
 
-fn new_line(agent: &Agent, root: &str, flags: &[&str]) -> String {
+pub(super) fn new_line(agent: &Agent, root: &str, flags: &[&str]) -> String {
     agent
         .prints(root, "join-token create", flags)
         .lines()
@@ -46,7 +45,7 @@ fn new_line(agent: &Agent, root: &str, flags: &[&str]) -> String {
         .to_owned()
 }
 
-fn await_writes(agent: &Agent, root: &str) {
+pub(super) fn await_writes(agent: &Agent, root: &str) {
     agent.until("it serves writes", || {
         agent.leader().is_some() && agent.ask(root, "PUT /v1/kv/a", "1").status == 200
     });
@@ -55,7 +54,7 @@ fn await_writes(agent: &Agent, root: &str) {
     });
 }
 
-fn assert_refused(mut agent: Agent, error: &str) {
+pub(super) fn assert_refused(mut agent: Agent, error: &str) {
     assert!(
         agent.ended(LONG) == Some(1) && agent.said().contains(error),
         "{error}{}",
@@ -64,7 +63,7 @@ fn assert_refused(mut agent: Agent, error: &str) {
 }
 
 /// Three servers and a client agent, and the management token.
-fn cluster(site: &Site, flag: &str) -> (Vec<Agent>, String) {
+pub(super) fn cluster(site: &Site, flag: &str) -> (Vec<Agent>, String) {
     let (first, root, lines) = first_server(site, 1, &["-bootstrap-expect=3", flag]);
     let agents: Vec<Agent> = [first]
         .into_iter()
@@ -191,33 +190,6 @@ fn a_foreign_server_among_the_addresses_stops_no_enrollment() {
 
     server.start();
     await_writes(&client, &root);
-}
-
-#[test]
-fn a_lost_credentials_file_opens_nothing_and_the_advice_repairs_it() {
-    let site = Site::new("secure-lost");
-    let (mut server, root, lines) = first_server(&site, 1, &["-bootstrap"]);
-    let mut client = run_line(&site, 2, &lines[0]);
-    await_writes(&client, &root);
-
-    let roots = fs::metadata(site.folder.join("n2/identity/ca.pem")).expect("the roots");
-    assert_eq!(roots.permissions().mode() & 0o777, 0o644);
-
-    client.kill();
-    assert_refused(run_line(&site, 2, "-secure -node=other"), "-node=n2");
-    fs::remove_file(site.folder.join("n2/identity/credentials")).expect("the credentials");
-    assert_refused(run_line(&site, 2, ""), "would be open without -secure");
-    assert_refused(run_line(&site, 2, "-secure"), "muster node revoke");
-
-    server.prints(&root, "node revoke", &["n2"]);
-    await_writes(&run_line(&site, 2, &new_line(&server, &root, &[])), &root);
-
-    server.kill();
-    fs::remove_file(site.folder.join("n1/identity/credentials")).expect("the credentials");
-    assert_refused(
-        run_line(&site, 1, "-server -bootstrap"),
-        "would be open without -secure",
-    );
 }
 
 #[test]
@@ -367,8 +339,10 @@ fn a_rotation_names_who_is_down_and_that_agent_catches_up_later() {
         server.prints(&root, "members", &[]).contains("failed")
     });
     server.prints(&root, "force-leave", &["n2"]);
-    server.prints(&root, "tls rotate-ca", &[]);
-    assert!(roots()["ActiveRootID"] == begun["ActiveRootID"] && roots()["Roots"][1].is_null());
+    server.until("the leader finishes the rotation", || {
+        roots()["Roots"][1].is_null()
+    });
+    assert_eq!(roots()["ActiveRootID"], begun["ActiveRootID"]);
     server.prints(&root, "keyring rotate", &[]);
     client.start();
     await_writes(&client, &root);

@@ -19,6 +19,7 @@ pub(super) struct Machines {
     pub(super) package: PathBuf,
     /// The hosts' network in the docs: 10.0.0.x or 10.0.1.x.
     pub(super) network: u8,
+    is_secure: bool,
     // Last, so that the agents are dropped before their directories.
     pub(super) site: Site,
 }
@@ -30,14 +31,61 @@ impl Machines {
     }
 
     pub(super) fn installed_from(test: &str, package: PathBuf) -> Machines {
-        let mut machines = Machines {
+        let mut machines = Machines::new(test, package);
+        machines.follow(&section("install.md", "Form a cluster"), 1..);
+        machines
+    }
+
+    /// The same with `-secure`. Each later host is admitted as that page says, before its first start.
+    pub(super) fn secured(test: &str) -> Machines {
+        let mut machines = Machines::new(&format!("{test}-secure"), MUSTER.into());
+        machines.is_secure = true;
+
+        machines.follow(&section("install.md", "Form a cluster"), 1..=2);
+        machines.follow(&section("install.md", "Form a secure cluster"), 2..);
+        machines
+    }
+
+    fn new(test: &str, package: PathBuf) -> Machines {
+        Machines {
             agents: BTreeMap::new(),
             package,
             network: 0,
+            is_secure: false,
             site: Site::new(test),
+        }
+    }
+
+    /// The management token; empty without `-secure`.
+    pub(super) fn token(&self) -> String {
+        let file = fs::read_to_string(self.site.folder.join("management-token"));
+        file.unwrap_or_default().trim().to_owned()
+    }
+
+    /// Gives `host` a join token from a running server.
+    pub(super) fn admit(&mut self, host: &str) {
+        let mut running = self.agents.iter_mut().filter(|(name, _)| *name != host);
+        let server = running.find_map(|(name, agent)| {
+            (name.starts_with('s') && agent.is_running()).then_some(name)
+        });
+        let server = server.expect("a running server").clone();
+        self.until(
+            &server,
+            "muster kv put admitting yes > /dev/null && echo led",
+            "led",
+        );
+
+        let role = if host.starts_with('s') {
+            "-role=server"
+        } else {
+            "-role=client"
         };
-        machines.follow(&section("install.md", "Form a cluster"), 1..);
-        machines
+        let names = [
+            ("s1", server.as_str()),
+            ("c1", host),
+            ("-role=client", role),
+        ];
+        self.follow_renamed(&section("install.md", "Admit a host"), .., &names);
     }
 
     pub(super) fn agent(&self, host: &str) -> &Agent {
@@ -134,6 +182,7 @@ impl Machines {
             "{line} is not played"
         );
         let output = shell(&line, &agent.program, &self.site.folder, &agent.http)
+            .env("CONSUL_HTTP_TOKEN", self.token())
             .output()
             .expect("a shell runs");
         if output.status.success() {
@@ -198,6 +247,18 @@ impl Machines {
     }
 
     fn start(&mut self, host: &str) {
+        let has = |name: &str| {
+            self.site
+                .folder
+                .join(host)
+                .join("etc/muster.d")
+                .join(name)
+                .exists()
+        };
+        if self.is_secure && !has("secure.hcl") && !has("join-token.hcl") {
+            self.admit(host);
+        }
+
         let (unit, address) = (source("scripts/debian/muster.service"), self.settle(host));
         let line = unit
             .lines()
@@ -214,7 +275,7 @@ impl Machines {
         eventually(
             "it serves",
             LONG,
-            || agent.json("/v1/agent/self").is_some(),
+            || agent.json("/v1/agent/version").is_some(),
             || agent.said(),
         );
     }

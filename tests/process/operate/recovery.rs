@@ -23,11 +23,63 @@ fn a_lost_server_is_replaced() {
 }
 
 #[test]
+fn all_original_servers_are_replaced_with_secure() {
+    let mut machines = Machines::secured("replace");
+    let replace = steps("Replace a lost server");
+
+    for (old, new, others) in [
+        ("s3", "s4", ["1", "2"]),
+        ("s1", "s5", ["2", "4"]),
+        ("s2", "s6", ["4", "5"]),
+    ] {
+        machines.kill(old);
+        let addresses = format!(r#""10.0.0.{}", "10.0.0.{}""#, others[0], others[1]);
+        let names = [
+            ("s4", new),
+            ("s3", old),
+            (r#""10.0.0.1", "10.0.0.2""#, &addresses),
+        ];
+        machines.follow_renamed(&replace, 2.., &names);
+    }
+
+    // Its configuration names only servers that are gone, and it misses two rotations.
+    machines.until(
+        "c1",
+        "muster members | cut -d ' ' -f 1",
+        "Node\nc1\ns4\ns5\ns6",
+    );
+    machines.run("c1", "sudo systemctl stop muster");
+    machines.until(
+        "s4",
+        "muster doctor | grep -q 'revoked server: s1, s2' && echo warned",
+        "warned",
+    );
+    machines.run("s4", "muster tls rotate-ca && muster keyring rotate");
+    machines.run("c1", "sudo systemctl start muster");
+
+    machines.are_whole(&["s4", "s5", "s6"]);
+    machines.until(
+        "c1",
+        "muster node list | cut -d ' ' -f 1; muster catalog services",
+        "Node\nc1\ns4\ns5\ns6\nconsul\nweb",
+    );
+}
+
+#[test]
 fn the_last_server_of_three_becomes_a_cluster_again() {
-    let mut machines = Machines::installed("majority");
+    recover_majority(Machines::installed("majority"));
+}
+
+#[test]
+fn the_last_server_of_three_becomes_a_cluster_again_with_secure() {
+    recover_majority(Machines::secured("majority"));
+}
+
+fn recover_majority(mut machines: Machines) {
     machines.until("s1", "muster kv get -stale app/greeting", "hello");
     machines.kill("s2");
     machines.kill("s3");
+    machines.run("s1", "sudo systemctl restart muster");
     machines.follow(&steps("Recover from a lost majority"), 1..);
     assert!(
         !machines
@@ -125,8 +177,31 @@ fn a_backup_is_restored_into_a_new_cluster() {
 }
 
 #[test]
+fn a_backup_is_restored_into_a_new_cluster_with_secure() {
+    let mut machines = Machines::secured("restore");
+    machines.run("s1", "muster snapshot save backup.snap");
+    machines.run("c1", "muster kv put app/greeting later");
+
+    machines.follow(&steps("Restore into a new cluster"), 1..=4);
+    machines.admit("c1");
+    machines.run("c1", "sudo systemctl restart muster");
+
+    machines.are_whole(&["s1", "s2", "s3"]);
+    machines.until("c1", "muster node list | grep -c alive", "4");
+}
+
+#[test]
 fn a_cluster_moves_to_new_addresses() {
-    let (mut machines, steps) = (Machines::installed("move"), steps("Move to new addresses"));
+    move_cluster(Machines::installed("move"));
+}
+
+#[test]
+fn a_cluster_moves_to_new_addresses_with_secure() {
+    move_cluster(Machines::secured("move"));
+}
+
+fn move_cluster(mut machines: Machines) {
+    let steps = steps("Move to new addresses");
     machines.follow(&steps, 1..2);
     machines.network = 1;
     machines.follow(&steps, 3..);

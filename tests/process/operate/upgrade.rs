@@ -131,6 +131,19 @@ fn the_steps_lose_no_write() {
 }
 
 #[test]
+fn the_steps_lose_no_write_with_secure() {
+    let mut machines = Machines::secured("restarts");
+
+    // The writers send no token.
+    let setting = format!("acl {{ tokens {{ default = {:?} }} }}", machines.token());
+    machines.run(
+        "c1",
+        &format!("echo '{setting}' > /etc/muster.d/default.hcl && muster reload"),
+    );
+    upgraded(machines, &["c1"], &[]);
+}
+
+#[test]
 fn from_the_old_release_no_write_is_lost_and_every_read_is_answered() {
     let Some(old) = old_binary() else { return };
     let machines = Machines::installed_from("rolling", old);

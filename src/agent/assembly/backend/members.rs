@@ -4,9 +4,11 @@ use crate::agent::assembly::handle::{Agent, ShutdownMode};
 use crate::agent::http::LeaveTrace;
 use crate::agent::wire::PoolKind;
 use crate::api::agent::{MemberShape, MemberStatusCode};
+use crate::api::identity::IdentityOperation;
+use crate::config::IdentityMode;
 use crate::gossip::{self, Prune};
 use crate::logic::reconcile::SERF_PROTOCOL;
-use crate::model::NodeName;
+use crate::model::{FormatLevel, NodeName};
 use crate::runtime::Runtime;
 
 /// Serf's delegate protocol versions. Clients read them; our gossip has no such layer, so they are constants.
@@ -30,6 +32,26 @@ impl<R: Runtime> Agent<R> {
             agent.shutdown(ShutdownMode::Leave).await
         }));
         self.left().await;
+    }
+
+    /// What the leader must do when `node` is pruned. Gossip cannot carry that, because it has no ACLs.
+    pub(super) fn revocation_for_prune(&self, node: &str) -> Option<IdentityOperation> {
+        let is_secure = self.config().identity.mode == IdentityMode::Secure
+            || self.router().directory().is_secure();
+        let node = NodeName::parse(node).ok().filter(|_| is_secure)?;
+
+        let members = self.lan().members();
+        let member = members.iter().find(|member| *member.name() == node);
+        let is_server = member.map(|member| member.profile.is_server());
+
+        match is_server {
+            Some(false) => None,
+            _ if self.router().format_in_force() >= FormatLevel::RENEWALS => {
+                Some(IdentityOperation::PruneNode(node))
+            }
+            Some(true) => Some(IdentityOperation::RevokeNode { node, force: false }),
+            None => None,
+        }
     }
 
     pub(super) async fn declare_left(

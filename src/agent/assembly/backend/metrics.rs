@@ -4,6 +4,7 @@ use crate::agent::assembly::handle::Agent;
 use crate::api::metrics::{Metric, Reading};
 use crate::gossip::MemberStatus;
 use crate::model::IncidentKind;
+use crate::model::Timestamp;
 use crate::runtime::Runtime;
 use crate::state::State;
 
@@ -58,16 +59,25 @@ impl<R: Runtime> Agent<R> {
             .into_iter()
             .chain(self.0.tls.issued_expires())
             .min();
-        let left = expires.map(|expires| {
-            expires
-                .as_unix_nanos()
-                .saturating_sub(R::wall().as_unix_nanos())
-        });
-        metrics.extend(
-            left.map(|nanos| {
-                Metric::gauge("agent.tls.cert.expiry", (nanos / 1_000_000_000) as f64)
-            }),
-        );
+        let seconds_until = |time: Timestamp| time.since(R::wall()).as_secs() as f64;
+        let left = expires.map(seconds_until);
+        metrics.extend(left.map(|left| Metric::gauge("agent.tls.cert.expiry", left)));
+
+        let left_of_files = self.0.tls.expires().map(seconds_until);
+        metrics.extend(left_of_files.map(|left| Metric::gauge("agent.tls.cert.file_expiry", left)));
+        if let Some(identity) = self
+            .0
+            .identity
+            .as_ref()
+            .filter(|_| self.0.tls.issued_expires().is_some())
+        {
+            let is_overdue = identity.overdue_expiry().is_some();
+            metrics.push(Metric::gauge(
+                "agent.tls.cert.renewal_overdue",
+                f64::from(is_overdue),
+            ));
+        }
+
         let invalid = self.0.tls.outside_dates::<R>().len();
         metrics.extend(
             (left.is_some() || invalid > 0)

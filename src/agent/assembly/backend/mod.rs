@@ -19,7 +19,7 @@ use crate::api::agent::{AgentSelf, HostShape, MemberShape, Version};
 use crate::api::coordinate::{DatacenterMap, datacenter_maps};
 use crate::api::event::GossipAnswers;
 use crate::api::explain::{Diagnosis, ExplainRequest};
-use crate::api::identity::{IdentityOperation, IdentityOutcome};
+use crate::api::identity::{IdentityOperation, IdentityOutcome, NodeRevocation};
 use crate::api::keyring::{KeyringCall, RingReport};
 use crate::api::metrics::Metric;
 use crate::api::migration::{MigrationOperation, MigrationStatus};
@@ -61,6 +61,14 @@ impl<R: Runtime> Backend for Agent<R> {
 
     async fn rights(&self, requester: &Requester) -> Result<Rights, RequestError> {
         Ok(self.subscriptions().rights(requester).await?)
+    }
+
+    async fn cluster_rights(&self, requester: &Requester) -> Result<Rights, RequestError> {
+        Ok(self.subscriptions().cluster_rights(requester).await?)
+    }
+
+    fn has_acls(&self) -> bool {
+        self.router().access().is_enabled() || self.router().stricter_policy().is_some()
     }
 
     async fn set_agent_token(
@@ -563,7 +571,7 @@ impl<R: Runtime> Backend for Agent<R> {
         dc: Option<String>,
     ) -> Result<GossipAnswers, RequestError> {
         let Some(datacenter) = self.router().federation().other_datacenter(dc.as_deref()) else {
-            let rights = self.subscriptions().rights(requester).await?;
+            let rights = self.subscriptions().cluster_rights(requester).await?;
             return Ok(ask_for(&rights, self.lan(), ask)
                 .await
                 .map_err(Refusal::from)?);
@@ -648,6 +656,21 @@ impl<R: Runtime> Backend for Agent<R> {
         self.declare_left(&node, pool, trace)
             .await
             .map_err(RequestError::Refused)
+    }
+
+    async fn revoke_pruned(
+        &self,
+        requester: &Requester,
+        node: &str,
+    ) -> Result<Option<NodeRevocation>, RequestError> {
+        let Some(operation) = self.revocation_for_prune(node) else {
+            return Ok(None);
+        };
+
+        match self.manage_identity(requester, operation, None).await? {
+            IdentityOutcome::Revoked(revocation) => Ok(Some(revocation)),
+            _ => Ok(None),
+        }
     }
 
     async fn host(&self) -> Result<HostShape, RequestError> {

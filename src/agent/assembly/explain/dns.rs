@@ -6,7 +6,6 @@ use crate::agent::http::Backend;
 use crate::agent::wire::Refusal;
 use crate::api::ApiError;
 use crate::api::explain::Severity;
-use crate::config::AgentTokenKind;
 use crate::dns::{OwnedName, has_label, target_of};
 use crate::logic::explain::DnsTarget;
 use crate::logic::query::{Execution, Query, ReadOptions, RowFilter, Rows};
@@ -21,8 +20,7 @@ fn settled(name: String, severity: Severity, code: &'static str, outcome: String
 
 impl<R: Runtime> Collector<'_, R> {
     fn dns_requester(&self) -> Requester {
-        let access = self.agent.router().access();
-        access.or_default(access.token(AgentTokenKind::Dns))
+        self.agent.router().dns_requester()
     }
 
     /// The rights of the DNS token. If it has none, that is reported, and they restrict nothing further.
@@ -42,7 +40,7 @@ impl<R: Runtime> Collector<'_, R> {
     async fn dns_rights(&self) -> Result<Rights, Refusal> {
         self.agent
             .subscriptions()
-            .rights(&self.dns_requester())
+            .cluster_rights(&self.dns_requester())
             .await
     }
 

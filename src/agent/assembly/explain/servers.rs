@@ -459,6 +459,7 @@ impl<R: Runtime> Agent<R> {
             budget: self.router().budget_status(),
             incidents: self.0.incidents.reports(),
             upgrade: Some(self.router().upgrade_status(raft)),
+            identity: self.router().identity_vitals(raft),
             ..vitals
         }
     }

@@ -2,24 +2,27 @@
 
 use crate::agent::wire::enrollment::{ClusterSettings, Enrollment, FoundingRecord};
 use crate::api::identity::roots_pem;
-use crate::config::{AgentTokenKind, Config, DefaultPolicy, IdentityMode};
-use crate::model::{GossipKey, PrivateScalar, TrustBundle, codec};
+use crate::config::{AclSettings, AgentTokenKind, Config, DefaultPolicy, IdentityMode};
+use crate::model::{GossipKey, PrivateScalar, Secret, TrustBundle, codec, sha256};
 use crate::runtime::{Disk, replace_file};
 use crate::state::identity::BuiltInCa;
 use crate::tls::LeafCertificate;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
 
 const DIRECTORY: &str = "identity";
-/// One file, so that a key and its certificate change together: the encoded credentials, then their CRC-32.
+/// One file, so that a key and its certificate change together.
 const FILE: &str = "identity/credentials";
+/// A `secure` node proves who it is by its key alone, so no peer could replace that file.
+const COPY: &str = "identity/credentials.copy";
 /// The file in the data directory with the trusted roots, for HTTPS clients.
 pub const CA_FILE: &str = "identity/ca.pem";
 /// The file in the first server's data directory with the management token.
 pub const MANAGEMENT_TOKEN_FILE: &str = "identity/management-token";
-/// An empty file that repeats [`AgentCredentials::is_secure`], so that the loss of one file opens no agent.
-const SECURE_MARK: &str = "identity/secure";
+/// An empty file that repeats [`AgentCredentials::is_secure`], so that removing `identity/` opens no agent.
+const SECURE_MARK: &str = "secure";
 const VERSION: u8 = 1;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -49,35 +52,40 @@ impl AgentCredentials {
         }
     }
 
+    /// Reads the credentials, and repairs what is missing or damaged of their files.
     pub async fn load<D: Disk>(disk: &D) -> Result<Option<AgentCredentials>, String> {
-        let bytes = match disk.read(FILE) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            read => read.map_err(unusable)?,
+        let original = read_checked::<AgentCredentials, D>(disk, FILE);
+        let copy = read_checked::<AgentCredentials, D>(disk, COPY)
+            .ok()
+            .flatten();
+
+        let is_intact = matches!(original, Ok(Some(_)));
+        let credentials = match (original, copy.clone()) {
+            (Ok(Some(original)), _) => original,
+            (_, Some(copy)) => {
+                tracing::warn!("{FILE} is missing or damaged: restoring it from {COPY}");
+                copy
+            }
+            (Ok(None), None) => return Ok(None),
+            (Err(why), None) => return Err(why),
         };
-        // The previous process may have died between renaming the file and syncing its directory.
-        disk.sync_dir(DIRECTORY).await.map_err(unusable)?;
-        let content = bytes
-            .split_last_chunk()
-            .filter(|(content, sum)| crc32fast::hash(content).to_le_bytes() == **sum);
-        let damaged = || {
-            format!(
-                "data_dir: {FILE} is damaged: restore it, or start this node with an empty data directory"
-            )
-        };
-        codec::decode("agent credentials", VERSION, content.ok_or_else(damaged)?.0)
-            .map(Some)
-            .map_err(unusable)
+
+        // The previous process may have died between renaming a file and syncing its directory.
+        disk.sync_dir(DIRECTORY)
+            .await
+            .map_err(|error| unusable(FILE, error))?;
+
+        let lacks_copy = credentials.is_secure && copy.as_ref() != Some(&credentials);
+        if (!is_intact || lacks_copy || credentials.outdated_roots(disk).is_some())
+            && let Err(why) = credentials.save(disk).await
+        {
+            tracing::warn!(why, "cannot repair the agent's credentials");
+        }
+        Ok(Some(credentials))
     }
 
     pub async fn save<D: Disk>(&self, disk: &D) -> Result<(), String> {
-        let mut bytes = codec::encode(VERSION, self);
-        bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
-        if let Some(roots) = self
-            .trust
-            .as_deref()
-            .map(roots_pem)
-            .filter(|roots| disk.read(CA_FILE).ok().as_deref() != Some(roots.as_bytes()))
-        {
+        if let Some(roots) = self.outdated_roots(disk) {
             write(disk, CA_FILE, roots.as_bytes()).await?;
         }
 
@@ -88,7 +96,28 @@ impl AgentCredentials {
             tracing::debug!(%error, "cannot let other users read {CA_FILE}");
         }
 
-        write(disk, FILE, &bytes).await
+        // The copy first, so that it is never the older one.
+        if self.is_secure {
+            write_checked(disk, COPY, self).await?;
+        }
+        write_checked(disk, FILE, self).await
+    }
+
+    /// What the file with the roots must hold, unless it does.
+    fn outdated_roots<D: Disk>(&self, disk: &D) -> Option<String> {
+        let roots = roots_pem(self.trust.as_deref()?);
+        let is_current = disk.read(CA_FILE).is_ok_and(|it| it == roots.as_bytes());
+        (!is_current).then_some(roots)
+    }
+
+    pub fn agent_token(&self) -> Option<&Secret> {
+        self.settings.as_ref()?.agent_token.as_ref()
+    }
+
+    /// Whether the root with this hash is the active one or a previous one.
+    pub fn knows_root(&self, pin: &[u8; 32]) -> bool {
+        let mut roots = self.trust.iter().flat_map(|trust| trust.roots());
+        roots.any(|root| sha256(&root.certificate) == *pin)
     }
 
     pub fn ca(&self, config: &Config) -> Option<BuiltInCa> {
@@ -114,24 +143,65 @@ impl AgentCredentials {
         }
     }
 
+    /// Takes the result of a renewal.
     pub fn accept(&mut self, enrollment: Enrollment) {
+        let mut settings = enrollment.settings;
+        if let (Some(new), Some(old)) = (&mut settings, &self.settings)
+            && new.join.is_empty()
+        {
+            new.join.clone_from(&old.join);
+            new.gossip_keys.clone_from(&old.gossip_keys);
+        }
+
         self.follow(enrollment.trust, enrollment.ca_key);
-        (self.certificate, self.settings) = (Some(enrollment.certificate), enrollment.settings);
+        self.certificate = Some(enrollment.certificate);
+        self.settings = settings;
     }
 
+    /// The credentials of a new enrollment, which owe nothing to earlier ones.
+    pub fn enrolled(
+        key: PrivateScalar,
+        mode: IdentityMode,
+        enrollment: Enrollment,
+    ) -> AgentCredentials {
+        AgentCredentials {
+            key,
+            is_secure: mode == IdentityMode::Secure,
+            certificate: Some(enrollment.certificate),
+            trust: Some(enrollment.trust),
+            settings: enrollment.settings,
+            ca_key: enrollment.ca_key,
+            founding: enrollment.founding,
+        }
+    }
+
+    /// Adds to `config` what the servers have sent, in place of what an earlier call has added.
     pub fn configure(&self, config: &mut Config) {
+        let local = config
+            .identity
+            .local_acl
+            .get_or_insert_with(|| Box::new(config.acl.clone()));
+        config.acl = AclSettings::clone(local);
         config.identity.root_in_use = self.root_in_use();
+
         if let Some(founding) = &self.founding {
             config.acl.initial_management = Some(founding.management_token.clone());
         }
-        let (mode, Some(settings)) = (config.identity.mode, &self.settings) else {
+        let Some(settings) = &self.settings else {
             return;
         };
-        let kinds = [AgentTokenKind::Agent]
-            .into_iter()
-            .chain((mode == IdentityMode::Secure).then_some(AgentTokenKind::Dns));
-        for (kind, token) in kinds.filter_map(|kind| Some((kind, settings.agent_token.clone()?))) {
-            config.acl.tokens.entry(kind).or_insert(token);
+
+        let mode = config.identity.mode;
+        if let Some(token) = &settings.agent_token {
+            let tokens = &mut config.acl.tokens;
+            tokens
+                .entry(AgentTokenKind::Agent)
+                .or_insert_with(|| token.clone());
+            if mode == IdentityMode::Secure {
+                tokens
+                    .entry(AgentTokenKind::Dns)
+                    .or_insert_with(|| token.clone());
+            }
         }
         if mode == IdentityMode::AutoConfig {
             settings.configure(config);
@@ -182,14 +252,21 @@ impl ClusterSettings {
     }
 }
 
-pub(super) fn is_marked_secure<D: Disk>(disk: &D) -> Result<bool, String> {
-    let names = disk
-        .list(DIRECTORY)
-        .map_err(|error| format!("data_dir: cannot list {DIRECTORY}: {error}"))?;
+fn has_file<D: Disk>(disk: &D, name: &str) -> Result<bool, String> {
+    match disk.read(name) {
+        Ok(_) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(unusable(name, error)),
+    }
+}
 
-    Ok(names
-        .iter()
-        .any(|name| format!("{DIRECTORY}/{name}") == SECURE_MARK))
+pub(super) fn is_marked_secure<D: Disk>(disk: &D) -> Result<bool, String> {
+    has_file(disk, SECURE_MARK)
+}
+
+/// Whether the agent has had a certificate. In a directory of release 0.3.0, only this outlasts the credentials.
+pub(super) fn has_roots<D: Disk>(disk: &D) -> Result<bool, String> {
+    has_file(disk, CA_FILE)
 }
 
 pub(super) async fn mark_secure<D: Disk>(disk: &D) -> Result<(), String> {
@@ -197,6 +274,40 @@ pub(super) async fn mark_secure<D: Disk>(disk: &D) -> Result<(), String> {
         return Ok(());
     }
     write(disk, SECURE_MARK, &[]).await
+}
+
+/// Reads what [`write_checked`] wrote. `None` if the file is missing.
+pub(super) fn read_checked<T: DeserializeOwned, D: Disk>(
+    disk: &D,
+    name: &str,
+) -> Result<Option<T>, String> {
+    let bytes = match disk.read(name) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        read => read.map_err(|error| unusable(name, error))?,
+    };
+
+    let parts = bytes.split_last_chunk();
+    let Some((content, _)) =
+        parts.filter(|(content, sum)| crc32fast::hash(content).to_le_bytes() == **sum)
+    else {
+        return Err(format!(
+            "data_dir: {name} is damaged: restore it, or remove it and start this node with a new -join-token"
+        ));
+    };
+
+    let value = codec::decode("agent credentials", VERSION, content);
+    value.map(Some).map_err(|error| unusable(name, error))
+}
+
+/// Writes the encoded `value`, then its CRC-32.
+pub(super) async fn write_checked<D: Disk>(
+    disk: &D,
+    name: &str,
+    value: &impl Serialize,
+) -> Result<(), String> {
+    let mut bytes = codec::encode(VERSION, value);
+    bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
+    write(disk, name, &bytes).await
 }
 
 /// Replaces a file of this directory durably. Only the agent's user can read it.
@@ -211,8 +322,8 @@ pub(super) async fn write<D: Disk>(disk: &D, name: &str, bytes: &[u8]) -> Result
         .map_err(|error| format!("data_dir: cannot write {name}: {error}"))
 }
 
-fn unusable(error: impl std::fmt::Display) -> String {
-    format!("data_dir: cannot read {FILE}: {error}")
+fn unusable(name: &str, error: impl std::fmt::Display) -> String {
+    format!("data_dir: cannot read {name}: {error}")
 }
 
 #[cfg(test)]

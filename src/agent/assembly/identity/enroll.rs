@@ -3,19 +3,21 @@
 use crate::agent::assembly::discover::hosts_of;
 use crate::agent::assembly::membership::addresses_of;
 use crate::agent::gossip::PoolEncryption;
-use crate::agent::wire::enrollment::EnrollmentError::{self, Refused, Unavailable};
+use crate::agent::wire::enrollment::EnrollmentError::{self, Foreign, Unavailable};
 use crate::agent::wire::enrollment::{
     CertificateRequest, Enrollment, EnrollmentRequest, EnrollmentResponse,
 };
 use crate::config::{Config, IdentityMode, JoinEntry};
 use crate::gossip::KeyringChange;
 use crate::logic::login::MAX_BEARER_BYTES;
-use crate::model::{GossipKey, JoinToken, NodeRole, PrivateScalar, Secret, decode_text, sha256};
+use crate::model::{
+    BootstrapMac, GossipKey, JoinToken, NodeRole, PrivateScalar, Secret, decode_text, sha256,
+};
 use crate::rpc;
 use crate::runtime::{Runtime, RuntimeRng};
 use crate::tls::{AgentTls, CertificateSubject, EnrollmentTrust};
 use rand::seq::SliceRandom;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 /// Limits one round of attempts. The next round picks others.
@@ -72,72 +74,133 @@ pub(super) async fn intro_token<R: Runtime>(config: &Config) -> Result<Secret, S
         .map_err(|why| format!("auto_config.intro_token_file {}: {why}", path.display()))
 }
 
-/// One round of requests for a certificate.
-pub(super) struct EnrollmentAttempt<'a> {
+/// What a request shows besides its key. A JWT and the token of `auto_encrypt` are always sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Admission {
+    /// Nothing, which is enough for an enrolled key.
+    None,
+    JoinToken,
+    /// The MAC of a server that has the bootstrap secret.
+    Founder(BootstrapMac),
+}
+
+/// Finds the servers, and asks them for certificates.
+pub(super) struct EnrollmentClient<'a> {
     pub config: &'a Config,
     pub shell: &'a str,
     pub tls: &'a AgentTls,
-    pub key: &'a PrivateScalar,
-    /// Verifies the servers by this pin instead of by the trusted roots.
-    pub pin: Option<[u8; 32]>,
     pub acl_token: Option<Secret>,
-    /// The gossip addresses of servers that the agent has known. The configured ones may have been replaced.
-    pub remembered: Vec<SocketAddr>,
+    /// The RPC addresses of the servers that are asked first.
+    pub live: Vec<SocketAddr>,
+    /// The addresses of servers that the agent has known, with any port. The configured ones may have been replaced.
+    pub remembered: Vec<IpAddr>,
 }
 
-impl EnrollmentAttempt<'_> {
-    /// Tries `servers` in random order, or the configured and remembered ones if it is empty.
+/// One request for a certificate.
+pub(super) struct EnrollmentAttempt<'a> {
+    pub key: &'a PrivateScalar,
+    /// Verifies the servers by the root with this hash instead of by the trusted roots.
+    pub pin: Option<[u8; 32]>,
+    pub admission: Admission,
+}
+
+/// Why the servers that were asked have issued nothing.
+#[derive(Default)]
+struct RoundFailures {
+    reasons: Vec<String>,
+    /// How many of the reasons are servers of another cluster.
+    foreign: usize,
+}
+
+impl EnrollmentClient<'_> {
+    /// Tries the live servers in random order, and then the configured and the remembered ones.
     pub async fn run<R: Runtime>(
         &self,
-        mut servers: Vec<SocketAddr>,
+        attempt: &EnrollmentAttempt<'_>,
     ) -> Result<Enrollment, EnrollmentError> {
-        let identity = &self.config.identity;
-        let request = EnrollmentRequest::Certificate(Box::new(CertificateRequest {
-            subject: subject_of(self.config),
-            join_token: identity.join_token.as_ref().map(JoinToken::text),
-            // An enrolled node renews by its key, so its JWT may be gone.
-            intro_token: if identity.mode == IdentityMode::AutoConfig {
-                intro_token::<R>(self.config).await.ok()
-            } else {
-                None
-            },
-            acl_token: self.acl_token.clone(),
-        }));
-        let mut failures = Vec::new();
-        if servers.is_empty() {
-            servers = self.configured_servers::<R>(&mut failures).await;
-        }
-        servers.shuffle(&mut RuntimeRng::<R>::new());
+        let request = self.request::<R>(attempt.admission).await;
+        let mut failures = RoundFailures::default();
 
-        let mut is_all_foreign = failures.is_empty() && servers.len() <= MAX_SERVERS_TRIED;
-        for server in servers.into_iter().take(MAX_SERVERS_TRIED) {
-            match self.ask::<R>(server, &request).await {
-                Ok(Some(enrollment)) => return Ok(enrollment),
-                Ok(None) => failures.push(format!(
-                    "server {server} does not have the CA that the join token pins"
-                )),
-                Err(Unavailable(why)) => {
-                    is_all_foreign = false;
-                    failures.push(format!("server {server}: {why}"));
-                }
-                Err(refusal) => return Err(refusal),
-            }
+        let live = self.live.clone();
+        if let Some(decided) = self
+            .ask_some::<R>(live, attempt, &request, &mut failures)
+            .await
+        {
+            return decided;
         }
 
-        if is_all_foreign && !failures.is_empty() {
-            return Err(Refused(format!(
-                "the join token is of another cluster: {}. Check -retry-join",
-                failures.join("; ")
-            )));
+        let mut others = self.configured_servers::<R>(&mut failures.reasons).await;
+        others.retain(|server| !self.live.contains(server));
+        let is_complete = others.len().max(self.live.len()) <= MAX_SERVERS_TRIED;
+        if let Some(decided) = self
+            .ask_some::<R>(others, attempt, &request, &mut failures)
+            .await
+        {
+            return decided;
         }
-        Err(Unavailable(if failures.is_empty() {
-            "no server is known".to_owned()
-        } else {
-            failures.join("; ")
-        }))
+
+        let reasons = failures.reasons.join("; ");
+        Err(match failures.reasons.len() {
+            0 => Unavailable("no server is known".to_owned()),
+            all if is_complete && all == failures.foreign => Foreign(format!(
+                "the join token is of another cluster: {reasons}. Check -retry-join"
+            )),
+            _ => Unavailable(reasons),
+        })
     }
 
-    async fn configured_servers<R: Runtime>(&self, failures: &mut Vec<String>) -> Vec<SocketAddr> {
+    async fn request<R: Runtime>(&self, admission: Admission) -> EnrollmentRequest {
+        let identity = &self.config.identity;
+        let join_token = identity
+            .join_token
+            .as_ref()
+            .filter(|_| admission == Admission::JoinToken);
+
+        let mut request = Box::new(CertificateRequest {
+            subject: subject_of(self.config),
+            join_token: join_token.map(JoinToken::text),
+            intro_token: None,
+            acl_token: self.acl_token.clone(),
+        });
+        if identity.mode == IdentityMode::AutoConfig {
+            // An enrolled node renews by its key, so its JWT may be gone.
+            request.intro_token = intro_token::<R>(self.config).await.ok();
+        }
+
+        match admission {
+            Admission::Founder(mac) => EnrollmentRequest::Founder(request, mac),
+            Admission::None | Admission::JoinToken => EnrollmentRequest::Certificate(request),
+        }
+    }
+
+    /// The first answer that issues or refuses a certificate.
+    async fn ask_some<R: Runtime>(
+        &self,
+        mut servers: Vec<SocketAddr>,
+        attempt: &EnrollmentAttempt<'_>,
+        request: &EnrollmentRequest,
+        failures: &mut RoundFailures,
+    ) -> Option<Result<Enrollment, EnrollmentError>> {
+        servers.shuffle(&mut RuntimeRng::<R>::new());
+
+        for server in servers.into_iter().take(MAX_SERVERS_TRIED) {
+            match self.ask::<R>(server, attempt, request).await {
+                Err(Unavailable(why)) => failures.reasons.push(format!("server {server}: {why}")),
+                Err(Foreign(why)) => {
+                    failures.foreign += 1;
+                    failures.reasons.push(format!("server {server} {why}"));
+                }
+                decided => return Some(decided),
+            }
+        }
+        None
+    }
+
+    /// The RPC addresses of the configured and the remembered servers, without this agent's own.
+    pub async fn configured_servers<R: Runtime>(
+        &self,
+        failures: &mut Vec<String>,
+    ) -> Vec<SocketAddr> {
         let (config, identity, mut servers) = (self.config, &self.config.identity, Vec::new());
         let names_rpc_ports = identity.mode == IdentityMode::AutoConfig;
         let port = identity
@@ -169,55 +232,62 @@ impl EnrollmentAttempt<'_> {
         }
 
         for known in &self.remembered {
-            if servers.iter().all(|server| server.ip() != known.ip()) {
-                servers.push(SocketAddr::new(known.ip(), port));
+            if servers.iter().all(|server| server.ip() != *known) {
+                servers.push(SocketAddr::new(*known, port));
             }
         }
+
+        let own = config.listen.rpc.filter(|_| config.server);
+        let own = own.map(|rpc| SocketAddr::new(config.advertise_addr, rpc.port()));
+        servers.retain(|server| Some(*server) != own);
         servers
     }
 
-    /// Returns `None` if the server belongs to another cluster than the join token.
     async fn ask<R: Runtime>(
         &self,
         server: SocketAddr,
+        attempt: &EnrollmentAttempt<'_>,
         request: &EnrollmentRequest,
-    ) -> Result<Option<Enrollment>, EnrollmentError> {
-        let (mut root, unexpected) = (None, || Unavailable("response of another kind".to_owned()));
-        if let Some(pin) = self.pin {
-            let EnrollmentResponse::Roots(roots) = self
-                .exchange::<R>(
-                    server,
-                    EnrollmentTrust::Unverified,
-                    &EnrollmentRequest::Roots,
-                )
-                .await?
-            else {
+    ) -> Result<Enrollment, EnrollmentError> {
+        let mut root = None;
+        if let Some(pin) = attempt.pin {
+            let asked = self.exchange::<R>(
+                server,
+                attempt.key,
+                EnrollmentTrust::Unverified,
+                &EnrollmentRequest::Roots,
+            );
+            let EnrollmentResponse::Roots(roots) = asked.await? else {
                 return Err(unexpected());
             };
 
             root = roots.into_iter().find(|root| sha256(root) == pin);
             if root.is_none() {
-                return Ok(None);
+                return Err(Foreign(
+                    "does not have the CA that the join token pins".to_owned(),
+                ));
             }
         }
+
+        let trust = root
+            .as_deref()
+            .map_or(EnrollmentTrust::Configured, EnrollmentTrust::Pinned);
         match self
-            .exchange::<R>(
-                server,
-                root.as_deref()
-                    .map_or(EnrollmentTrust::Configured, EnrollmentTrust::Pinned),
-                request,
-            )
+            .exchange::<R>(server, attempt.key, trust, request)
             .await?
         {
-            EnrollmentResponse::Issued(enrollment) => Ok(Some(*enrollment)),
+            EnrollmentResponse::Issued(enrollment) => Ok(*enrollment),
             EnrollmentResponse::Failed(error) => Err(error),
-            EnrollmentResponse::Roots(_) => Err(unexpected()),
+            EnrollmentResponse::Roots(_) | EnrollmentResponse::FoundingStatus(..) => {
+                Err(unexpected())
+            }
         }
     }
 
-    async fn exchange<R: Runtime>(
+    pub async fn exchange<R: Runtime>(
         &self,
         server: SocketAddr,
+        key: &PrivateScalar,
         trust: EnrollmentTrust<'_>,
         request: &EnrollmentRequest,
     ) -> Result<EnrollmentResponse, EnrollmentError> {
@@ -225,7 +295,7 @@ impl EnrollmentAttempt<'_> {
             rpc::SourceAddress::of(&self.config.listen),
             self.tls,
             server,
-            self.key,
+            key,
             trust,
             request.encode(),
         ))
@@ -233,6 +303,10 @@ impl EnrollmentAttempt<'_> {
         .map_err(Unavailable)?;
         EnrollmentResponse::decode(&body).map_err(|error| Unavailable(error.to_string()))
     }
+}
+
+fn unexpected() -> EnrollmentError {
+    Unavailable("response of another kind".to_owned())
 }
 
 /// Replaces a pool's keys by `keys`, whose first is the primary.

@@ -3,21 +3,23 @@
 //! The servers of a `secure` cluster need certificates to form a quorum, so its first server keeps the identity table
 //! in its own credentials file until there is one. It then stops deciding on join tokens, durably, and only afterwards
 //! imports its rows. At no time can both the file and Raft accept the same token.
+//!
+//! With a bootstrap secret there is no first server and no token: see `founders.rs`.
 
 use super::AgentIdentity;
-use super::credentials::{MANAGEMENT_TOKEN_FILE, write};
+use super::credentials::{AgentCredentials, MANAGEMENT_TOKEN_FILE, write};
 use super::enroll::subject_of;
 use super::issuer::{cluster_settings, new_node, random_id};
 use crate::agent::assembly::handle::Agent;
 use crate::agent::cluster::identity_admin::generate_join_token;
 use crate::agent::wire::enrollment::FoundingRecord;
 use crate::api::identity::{JOIN_TOKEN_TTL, NewJoinToken};
-use crate::config::{AclSettings, Config};
+use crate::config::Config;
 use crate::model::{FormatLevel, GossipKey, NodeRole, Secret, TrustBundle};
 use crate::raft::Raft;
 use crate::runtime::{Runtime, sleep};
 use crate::state::identity::{BuiltInCa, IdentityCommand, IdentityRow, IdentityTable};
-use crate::tls::{LeafCertificate, PublicPoint, generate_root, secret_bytes};
+use crate::tls::{LeafCertificate, PublicPoint, generate_key, generate_root, secret_bytes};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,49 +46,64 @@ fn generate_ca<R: Runtime>(config: &Config) -> Result<BuiltInCa, String> {
 }
 
 impl<R: Runtime> AgentIdentity<R> {
-    /// Generates the CA, the gossip key and the management token on the first server.
+    /// Generates the CA, the gossip key and the management token: on the first server, or on each that has a bootstrap
+    /// secret.
     pub(super) async fn found_cluster(&self, config: &Config) -> Result<(), String> {
-        let (ca, subject, key) = (
-            generate_ca::<R>(config)?,
-            subject_of(config),
-            PublicPoint::of(&self.credentials.load().key)?,
-        );
-        let node = new_node::<R>(config, &config.acl, &subject, &key)?;
+        let ca = generate_ca::<R>(config)?;
+        let subject = subject_of(config);
+        let key = generate_key::<R>();
+        let public_key = PublicPoint::of(&key)?;
+
+        let node = new_node::<R>(config, &config.acl, &subject, &public_key)?;
         let gossip_key =
             GossipKey::of(&secret_bytes::<R, 32>()).map_err(|error| error.to_string())?;
-        let settings = cluster_settings(config, &config.acl, &node, &[gossip_key], Vec::new());
-        let certificate =
-            LeafCertificate::issue::<R>(&ca, subject, &key, config.identity.certificate_ttl)?;
-        let management_token = config
-            .acl
-            .initial_management
-            .clone()
-            .unwrap_or_else(|| Secret::new(&random_id::<R>().to_string()));
-        write(
-            &self.disk,
-            MANAGEMENT_TOKEN_FILE,
-            format!("{}\n", management_token.reveal()).as_bytes(),
-        )
-        .await?;
-        let rows = vec![
-            IdentityRow::Ca(ca.clone()),
-            IdentityRow::Node(node),
-            IdentityRow::HandedOver,
-        ];
-        self.commit(|credentials| {
-            (
-                credentials.is_secure,
-                credentials.certificate,
-                credentials.settings,
-            ) = (true, Some(certificate), Some(settings));
-            credentials.founding = Some(FoundingRecord {
-                management_token,
-                rows,
-                is_authoritative: true,
-            });
-            credentials.follow(ca.trust, Some(ca.key));
-        })
-        .await
+        let settings = cluster_settings(
+            config,
+            &config.acl,
+            &node,
+            std::slice::from_ref(&gossip_key),
+            Vec::new(),
+        );
+        let certificate = LeafCertificate::issue::<R>(
+            &ca,
+            subject,
+            &public_key,
+            config.identity.certificate_ttl,
+        )?;
+        self.store_gossip_keys(config, &[gossip_key]).await?;
+
+        let is_first_server = config.identity.bootstrap_secret.is_none();
+        let management_token = config.acl.initial_management.clone();
+        let management_token =
+            management_token.unwrap_or_else(|| Secret::new(&random_id::<R>().to_string()));
+        if is_first_server {
+            self.store_management_token(&management_token).await?;
+        }
+
+        let founding = FoundingRecord {
+            management_token,
+            rows: vec![
+                IdentityRow::Ca(ca.clone()),
+                IdentityRow::Node(node),
+                IdentityRow::HandedOver,
+            ],
+            is_authoritative: is_first_server,
+        };
+        let founded = AgentCredentials {
+            key,
+            is_secure: true,
+            certificate: Some(certificate),
+            trust: Some(ca.trust),
+            settings: Some(settings),
+            ca_key: Some(ca.key),
+            founding: Some(founding),
+        };
+        self.commit(|credentials| *credentials = founded).await
+    }
+
+    async fn store_management_token(&self, token: &Secret) -> Result<(), String> {
+        let line = format!("{}\n", token.reveal());
+        write(&self.disk, MANAGEMENT_TOKEN_FILE, line.as_bytes()).await
     }
 
     /// Changes the first server's own table durably. `None` on other servers, and once Raft decides.
@@ -110,21 +127,17 @@ impl<R: Runtime> AgentIdentity<R> {
         .await
     }
 
-    /// Creates a join token for each missing server and one for a client agent. Only hashes are stored, so each start
-    /// before the first quorum creates new ones.
+    /// Creates a join token for each other server and one for a client agent. Each start before the first quorum
+    /// creates new ones, because only hashes are stored, and because a server that has enrolled may be lost again.
     pub(super) async fn invite(&self, config: &Config) -> Result<Vec<NewJoinToken>, String> {
-        let Some(trust) = self.credentials.load().trust.clone() else {
+        let trust = self.credentials.load().trust.clone();
+        let Some(trust) = trust.filter(|_| config.identity.bootstrap_secret.is_none()) else {
             return Ok(Vec::new());
         };
+
         let invited = self.change_founding(|table| {
-            let enrolled = table
-                .nodes()
-                .filter(|node| node.role == NodeRole::Server)
-                .count();
-            let roles = std::iter::repeat_n(
-                NodeRole::Server,
-                (config.bootstrap_expect as usize).saturating_sub(enrolled),
-            );
+            let others = config.bootstrap_expect.saturating_sub(1);
+            let roles = std::iter::repeat_n(NodeRole::Server, others as usize);
             let tokens = roles
                 .chain([NodeRole::Client])
                 .map(|role| generate_join_token::<R>(config, &trust, role, JOIN_TOKEN_TTL));
@@ -189,19 +202,39 @@ impl<R: Runtime> Agent<R> {
         let sealed = identity.commit(|credentials| {
             let founding = credentials.founding.as_mut()?;
             founding.is_authoritative = false;
-            Some(founding.rows.clone())
+            Some(founding.clone())
         });
-        let import = IdentityCommand::Import(sealed.await?.unwrap_or_default());
-        self.router()
-            .change_identity(import)
-            .await
-            .map_err(|why| why.to_string())??;
+        let Some(founding) = sealed.await? else {
+            return Ok(());
+        };
+
+        // Only now is it certain whose token the cluster has. A configured one needs no file.
+        let settings = &self.config().identity;
+        let is_configured = settings
+            .local_acl
+            .as_ref()
+            .is_some_and(|it| it.initial_management.is_some());
+        if settings.bootstrap_secret.is_some() && !is_configured {
+            identity
+                .store_management_token(&founding.management_token)
+                .await?;
+            tracing::info!(
+                file = MANAGEMENT_TOKEN_FILE,
+                "the cluster has formed; its management token is in data_dir"
+            );
+        }
+
+        let imported = self
+            .router()
+            .change_identity(IdentityCommand::Import(founding.rows))
+            .await;
+        imported.map_err(|why| why.to_string())??;
         identity
             .commit(|credentials| credentials.founding = None)
             .await?;
+
         // Otherwise every new term would recreate the management token after an operator has deleted it.
-        self.reconfigure_acl(|acl: &mut AclSettings| acl.initial_management = None)
-            .await;
+        self.reconfigure_acl(identity).await;
         Ok(())
     }
 

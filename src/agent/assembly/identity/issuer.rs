@@ -1,102 +1,38 @@
 //! A server's answers to agents that ask for a certificate.
 
 use super::AgentIdentity;
-use crate::acl::{PolicyTemplate, Resource};
+use super::intro::check_name;
+use crate::acl::Resource;
 use crate::agent::assembly::handle::Agent;
-use crate::agent::cluster::access::JwtValidator;
-use crate::agent::support::directory::ServerEntry;
 use crate::agent::wire::enrollment::EnrollmentError::{self, Refused, Revoked, Unavailable};
 use crate::agent::wire::enrollment::{
     CertificateRequest, ClusterSettings, Enrollment, EnrollmentRequest, EnrollmentResponse,
     FoundingRecord,
 };
 use crate::config::{AclSettings, Config, IdentityMode, check_sans};
-use crate::logic::login::{JwtConfig, LoginIdentity, MappedClaims};
+use crate::gossip::MemberStatus;
+use crate::model::simulation::{if_planted, reached};
 use crate::model::{
-    AclId, GossipKey, JoinToken, NodeName, NodeRole, Requester, Secret, SecretDigest,
+    AclId, BootstrapMac, FormatLevel, GossipKey, JoinToken, NodeName, NodeRole, Requester, Secret,
+    SecretDigest,
 };
-use crate::runtime::Runtime;
+use crate::raft::Raft;
+use crate::runtime::{Runtime, timeout};
 use crate::state::acl::TokenIds;
 use crate::state::identity::{
-    EnrolledNode, IdentityCommand, IdentityRow, IdentityTable, NodeToken, REVOKED_NODE,
+    EnrolledNode, EnrolledNodeFields, IdentityCommand, IdentityRow, IdentityTable, NodeToken,
+    REVOKED_NODE,
 };
 use crate::tls::{CertificateSubject, LeafCertificate, PublicPoint, secret_bytes};
 use bytes::Bytes;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-/// Verifies the JWTs of `auto_config`.
-pub(crate) struct IntroVerifier {
-    validator: Arc<JwtValidator>,
-    assertions: Vec<String>,
-}
-
-impl IntroVerifier {
-    pub fn of(config: &Config) -> Result<Option<IntroVerifier>, String> {
-        let Some(authorizer) = &config.identity.authorizer else {
-            return Ok(None);
-        };
-        let invalid = |why| format!("auto_config.authorization.static: {why}");
-        let validator = JwtValidator::new(
-            JwtConfig::from_json(&authorizer.method.to_string()).map_err(invalid)?,
-        );
-        for assertion in &authorizer.claim_assertions {
-            holds(assertion, &MappedClaims::default(), "node").map_err(invalid)?;
-        }
-        Ok(Some(IntroVerifier {
-            validator,
-            assertions: authorizer.claim_assertions.clone(),
-        }))
-    }
-
-    async fn verify<R: Runtime>(&self, token: &Secret, node: &NodeName) -> Result<(), String> {
-        // The name becomes part of a selector, so it must not be able to close a string there.
-        check_name(node)?;
-        let claims = self
-            .validator
-            .verify::<R>(token)
-            .await
-            .map_err(|why| format!("the JWT is not accepted: {why}"))?;
-
-        // Consul uses the name in lower case, and 0.3.0 as it is spelled. Both are the same node.
-        let failed_for = |name: &str| {
-            self.assertions
-                .iter()
-                .find(|assertion| holds(assertion, &claims, name) != Ok(true))
-        };
-        let failed = failed_for(node.as_str()).and(failed_for(&node.as_str().to_lowercase()));
-        failed.map_or(Ok(()), |assertion| {
-            Err(format!(
-                "the JWT fails the claim assertion {assertion:?} for node {node}"
-            ))
-        })
-    }
-}
-
-fn holds(assertion: &str, claims: &MappedClaims, node: &str) -> Result<bool, String> {
-    let selector = assertion
-        .replace("${node}", node)
-        .replace("${segment}", "")
-        .replace("${partition}", "default");
-    let verdict = match selector.contains("${") {
-        true => Err("the variables are ${node}, ${segment} and ${partition}".to_owned()),
-        false => LoginIdentity::Jwt(claims.clone())
-            .matches(&selector)
-            .map_err(|error| error.to_string()),
-    };
-    verdict.map_err(|why| format!("claim_assertions {assertion:?}: {why}"))
-}
-
-fn check_name(node: &NodeName) -> Result<(), String> {
-    PolicyTemplate::Node
-        .check_name(node.as_str())
-        .map_err(|rule| {
-            format!(
-                "node_name {:?} cannot have a node identity. {rule}",
-                node.as_str()
-            )
-        })
-}
+/// An agent that is cut off asks again and again. Its renewals cause at most one log entry in this time.
+const MAX_RECORD_INTERVAL: Duration = Duration::from_secs(60);
+/// A certificate must not depend on a write, which a full disk or an overloaded leader may hold up.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) fn random_id<R: Runtime>() -> AclId {
     AclId::from_random(secret_bytes::<R, 16>())
@@ -123,6 +59,7 @@ pub(super) fn new_node<R: Runtime>(
         role: subject.role,
         key: key.digest(),
         token,
+        fields: EnrolledNodeFields::default(),
     })
 }
 
@@ -161,59 +98,69 @@ impl<R: Runtime> Agent<R> {
         key: PublicPoint,
         body: Bytes,
     ) -> Result<Bytes, String> {
-        let identity = self
-            .0
-            .identity
-            .as_ref()
-            .ok_or("this server issues no certificates until it is restarted")?;
-        let response = match EnrollmentRequest::decode(&body).map_err(|error| error.to_string())? {
-            EnrollmentRequest::Roots => {
-                // A token that pins the newest root must not look foreign because this server lags.
-                let known = identity.credentials.load_full();
-                let trust = match self.raft().filter(|_| known.founding.is_none()) {
-                    Some(raft) => self
-                        .router()
-                        .current_identity(raft)
-                        .await
-                        .map_err(|why| why.to_string())?
-                        .ca()
-                        .map(|ca| ca.trust.clone()),
-                    None => known.trust.clone(),
-                };
-                EnrollmentResponse::Roots(
-                    trust
-                        .ok_or_else(|| not_ready().to_string())?
-                        .roots()
-                        .map(|root| root.certificate.clone())
-                        .collect(),
-                )
-            }
-            EnrollmentRequest::Certificate(request) => {
-                match self.issue(identity, &request, key).await {
-                    Ok(enrollment) => EnrollmentResponse::Issued(Box::new(enrollment)),
-                    Err(error) => {
-                        if let Refused(why) | Revoked(why) = &error {
-                            tracing::warn!(%peer, node = request.subject.node.as_str(), why, "refused a certificate");
-                        }
-                        EnrollmentResponse::Failed(error)
-                    }
+        let identity = self.0.identity.as_ref();
+        let identity =
+            identity.ok_or("this server issues no certificates until it is restarted")?;
+
+        let (request, founder_mac) =
+            match EnrollmentRequest::decode(&body).map_err(|error| error.to_string())? {
+                EnrollmentRequest::Roots => return Ok(self.roots(identity).await?.encode()),
+                EnrollmentRequest::FoundingStatus(nonce) => {
+                    return Ok(self
+                        .answer_founding_status(identity, &nonce)
+                        .await?
+                        .encode());
                 }
+                EnrollmentRequest::Certificate(request) => (request, None),
+                EnrollmentRequest::Founder(request, mac) => (request, Some(mac)),
+            };
+
+        let response = match self.issue(identity, &request, key, founder_mac).await {
+            Ok(enrollment) => EnrollmentResponse::Issued(Box::new(enrollment)),
+            Err(error) => {
+                if let Refused(why) | Revoked(why) = &error {
+                    tracing::warn!(%peer, node = request.subject.node.as_str(), why, "refused a certificate");
+                }
+                EnrollmentResponse::Failed(error)
             }
         };
         Ok(response.encode())
     }
 
-    async fn issue(
+    async fn roots(&self, identity: &AgentIdentity<R>) -> Result<EnrollmentResponse, String> {
+        let known = identity.credentials.load_full();
+        let has_replicated_ca = |raft: &&Raft<R>| raft.view().state.identity().ca().is_some();
+
+        // A token that pins the newest root must not look foreign because this server lags.
+        let trust = match self
+            .raft()
+            .filter(|raft| known.founding.is_none() || has_replicated_ca(raft))
+        {
+            Some(raft) => {
+                let table = self.router().current_identity(raft).await;
+                table
+                    .map_err(|why| why.to_string())?
+                    .ca()
+                    .map(|ca| ca.trust.clone())
+            }
+            None => known.trust.clone(),
+        };
+
+        let trust = trust.ok_or_else(|| not_ready().to_string())?;
+        let roots = trust.roots().map(|root| root.certificate.clone());
+        Ok(EnrollmentResponse::Roots(roots.collect()))
+    }
+
+    /// `founder_mac` is the proof of a server that has the bootstrap secret.
+    pub(super) async fn issue(
         &self,
         identity: &AgentIdentity<R>,
         request: &CertificateRequest,
         key: PublicPoint,
+        founder_mac: Option<BootstrapMac>,
     ) -> Result<Enrollment, EnrollmentError> {
-        let (config, subject, acl) = (
-            self.config(),
-            request.subject.clone(),
-            Arc::clone(&self.router().access().settings()),
-        );
+        let config = self.config();
+        let subject = request.subject.clone();
         if subject.server_name != config.tls.server_name {
             let (own, wanted) = (&config.tls.server_name, &subject.server_name);
             return Err(Refused(format!(
@@ -221,56 +168,68 @@ impl<R: Runtime> Agent<R> {
             )));
         }
         check_sans(&subject.dns_sans, &subject.ip_sans, &subject.server_name).map_err(Refused)?;
+
+        let acl = Arc::clone(&self.router().access().settings());
         let node = new_node::<R>(config, &acl, &subject, &key);
-        let table = self.admit(identity, request, &node).await?;
-        let node = node.ok().and_then(|node| table.enrolled(&node));
-        if node.is_none() {
+        let table = match founder_mac {
+            Some(mac) => {
+                self.admit_founder(identity, node.clone().map_err(Refused)?, &mac)
+                    .await?
+            }
+            None => self.admit(identity, request, &node).await?,
+        };
+
+        let row = node.as_ref().ok().and_then(|node| table.enrolled(node));
+        let mut is_admitted = row.is_some();
+        if_planted!("secrets-for-the-revoked" => is_admitted |= table.is_revoked(&subject.node));
+        if !is_admitted {
             self.authorize_auto_encrypt(&table, request).await?;
         }
+
         let ca = table.ca().ok_or_else(not_ready)?;
-        let keys: Vec<GossipKey> = self
-            .lan()
-            .encryption()
-            .keyring()
-            .map(|ring| ring.keys().cloned().collect())
-            .unwrap_or_default();
+        let ring = self.lan().encryption().keyring();
+        let keys = Vec::from_iter(ring.iter().flat_map(|ring| ring.keys().cloned()));
+        let mut join = self.router().live_server_addresses();
+        if self.lacks_gossip_quorum() {
+            join.clear();
+        }
+
         let is_server = subject.role == NodeRole::Server;
-        let founding = identity
-            .credentials
-            .load()
-            .founding
-            .clone()
-            .filter(|_| is_server)
-            .map(|mut record| {
-                record
-                    .rows
-                    .retain(|row| matches!(row, IdentityRow::Ca(_) | IdentityRow::Node(_)));
-                FoundingRecord {
-                    is_authoritative: false,
-                    ..record
-                }
-            });
-        let (signer, ttl, _turn) = (
-            ca.clone(),
-            config.identity.certificate_ttl,
-            identity.signing.acquire().await,
-        );
+        let founding = self.founding_for_peer(identity).filter(|_| is_server);
+
+        let signer = ca.clone();
+        let ttl = config.identity.certificate_ttl;
+        let _turn = identity.signing.acquire().await;
         let signed =
             R::spawn_blocking(move || LeafCertificate::issue::<R>(&signer, subject, &key, ttl))
                 .await;
+
         Ok(Enrollment {
             certificate: signed
                 .unwrap_or_else(|error| Err(error.to_string()))
                 .map_err(Unavailable)?,
             trust: ca.trust.clone(),
-            settings: node
-                .map(|node| cluster_settings(config, &acl, node, &keys, self.servers_to_join())),
+            settings: row.map(|row| cluster_settings(config, &acl, row, &keys, join)),
             ca_key: is_server.then(|| ca.key.clone()),
             founding,
         })
     }
 
-    /// Enrolls `node` if it is new and has a join token or a JWT. Returns the table as of then.
+    /// What another server needs before the first quorum, so that the cluster does not depend on this one afterwards.
+    fn founding_for_peer(&self, identity: &AgentIdentity<R>) -> Option<FoundingRecord> {
+        let mut record = identity.credentials.load().founding.clone()?;
+        let has_no_tokens =
+            self.config().identity.bootstrap_secret.is_some() && !record.is_authoritative;
+
+        record.is_authoritative = false;
+        record.rows.retain(|row| {
+            matches!(row, IdentityRow::Ca(_) | IdentityRow::Node(_))
+                || has_no_tokens && *row == IdentityRow::HandedOver
+        });
+        Some(record)
+    }
+
+    /// Enrolls `node` if it is new and has a join token or a JWT, or records its renewal. Returns the table as of then.
     async fn admit(
         &self,
         identity: &AgentIdentity<R>,
@@ -280,49 +239,149 @@ impl<R: Runtime> Agent<R> {
         let join_token = request
             .join_token
             .as_ref()
-            .map(|text| JoinToken::parse(text.reveal()).map(|token| token.digest()))
-            .transpose();
-        let join_token = join_token.map_err(|rule| Refused(format!("the join token {rule}")))?;
-        let enroll = || {
-            node.clone()
-                .map(|node| IdentityCommand::Enroll { node, join_token })
-        };
-        if join_token.is_some() {
-            let recorded = identity.change_founding(|table| {
-                table
-                    .change(R::wall(), &enroll()?)
-                    .map(|()| Arc::new(table.clone()))
-            });
-            if let Some(decided) = recorded.await.map_err(Unavailable)? {
-                return decided.map_err(Refused);
-            }
-        }
-        let raft = self
-            .raft()
-            .filter(|raft| raft.view().state.identity().ca().is_some())
-            .ok_or_else(not_ready)?;
-        // A stale table could give the new gossip key to a revoked node.
-        let table = self.router().current_identity(raft).await?;
-        if node
-            .as_ref()
-            .is_ok_and(|node| table.enrolled(node).is_some())
-            || join_token.is_none() && request.intro_token.is_none()
-        {
+            .map(|text| JoinToken::parse(text.reveal()));
+        let join_token = join_token
+            .transpose()
+            .map_err(|rule| Refused(format!("the join token {rule}")))?;
+        let join_token = join_token.as_ref().map(JoinToken::digest);
+
+        if let Some(table) = self.admit_before_quorum(identity, node, join_token).await? {
             return Ok(table);
         }
-        self.check_credentials(
-            identity,
-            &table,
-            request,
-            (&node.clone().map_err(Refused)?, join_token),
-        )
-        .await?;
+
+        let raft = self
+            .raft()
+            .filter(|raft| raft.view().state.identity().ca().is_some());
+        let raft = raft.ok_or_else(not_ready)?;
+        // A stale table could give the new gossip key to a revoked node.
+        let table = self.router().current_identity(raft).await?;
+
+        if let Ok(node) = node
+            && let Some(row) = table.enrolled(node)
+        {
+            self.record_renewal(raft, row, node.token.as_ref()).await;
+            return Ok(self.router().current_identity(raft).await?);
+        }
+        if join_token.is_none() && request.intro_token.is_none() {
+            return Ok(table);
+        }
+
+        let node = node.clone().map_err(Refused)?;
+        self.check_credentials(identity, &table, request, (&node, join_token))
+            .await?;
+
+        let enroll = IdentityCommand::Enroll { node, join_token };
         self.router()
-            .change_identity(enroll().map_err(Refused)?)
+            .change_identity(enroll)
             .await?
             .map_err(Refused)?;
         tracing::info!(node = %request.subject.node, role = %request.subject.role, "enrolled a node");
         Ok(self.router().current_identity(raft).await?)
+    }
+
+    /// The first server's decision, while its file stands in for Raft. `None` leaves it to Raft.
+    async fn admit_before_quorum(
+        &self,
+        identity: &AgentIdentity<R>,
+        node: &Result<EnrolledNode, String>,
+        join_token: Option<SecretDigest>,
+    ) -> Result<Option<Arc<IdentityTable>>, EnrollmentError> {
+        let decide = |table: &mut IdentityTable| {
+            if node
+                .as_ref()
+                .is_ok_and(|node| table.enrolled(node).is_some())
+            {
+                return Ok(Some(Arc::new(table.clone())));
+            }
+            // The other servers may have formed the cluster and created this token.
+            let Some(token) = join_token.and_then(|digest| table.join_token(&digest)) else {
+                return Ok(None);
+            };
+            let node = node.clone().map_err(Refused)?;
+
+            // Without a leader, nobody could revoke a server that was reinstalled.
+            let is_reinstalled = table
+                .node(&node.name)
+                .is_some_and(|it| it.role == NodeRole::Server);
+            if is_reinstalled
+                && token.role == NodeRole::Server
+                && token.is_valid(R::wall())
+                && node.role == token.role
+            {
+                self.check_name_is_idle(&node.name)?;
+                table.forget(&node.name);
+            }
+
+            let enroll = IdentityCommand::Enroll { node, join_token };
+            table.change(R::wall(), &enroll).map_err(Refused)?;
+            Ok(Some(Arc::new(table.clone())))
+        };
+
+        let decided = identity
+            .change_founding(decide)
+            .await
+            .map_err(Unavailable)?;
+        decided.unwrap_or(Ok(None))
+    }
+
+    /// A name passes to another machine only while no live member has it.
+    fn check_name_is_idle(&self, node: &NodeName) -> Result<(), EnrollmentError> {
+        if *node == self.config().node_name {
+            return Err(Refused(format!(
+                "the node name {node} is already enrolled, for this server: choose another"
+            )));
+        }
+
+        match self.router().member_named(node) {
+            Some(member) if member.status == MemberStatus::Alive => Err(Unavailable(format!(
+                "the node name {node} is in use at {}: stop that agent, or choose another name",
+                member.addr()
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// Notes the time of a renewal, and gives the node `spare_token` if its own is deleted or exposed.
+    async fn record_renewal(
+        &self,
+        raft: &Raft<R>,
+        row: &EnrolledNode,
+        spare_token: Option<&NodeToken>,
+    ) {
+        let accessor = row.token.as_ref().map(|token| token.ids.accessor);
+        let (format, has_token) = {
+            let state = &raft.view().state;
+            (
+                state.format(),
+                accessor.is_some_and(|it| state.acl().token(it).is_some()),
+            )
+        };
+        let mut token = spare_token.filter(|_| !has_token || row.fields.has_exposed_token);
+        if_planted!("irreplaceable-agent-token" => token = None);
+
+        let interval = (self.config().identity.certificate_ttl / 4).min(MAX_RECORD_INTERVAL);
+        let now = R::wall();
+        let is_recorded = row
+            .fields
+            .renewed
+            .is_some_and(|at| at <= now && now.since(at) < interval);
+        if format < FormatLevel::RENEWALS || is_recorded && token.is_none() {
+            return;
+        }
+
+        let renew = IdentityCommand::Renew {
+            node: row.name.clone(),
+            key: row.key,
+            token: token.cloned(),
+            replaces: accessor,
+        };
+        let written = timeout::<R, _>(RECORD_TIMEOUT, self.router().change_identity(renew)).await;
+        if reached(
+            "replaced-agent-token",
+            matches!(written, Ok(Ok(Ok(())))) && token.is_some(),
+        ) {
+            tracing::info!(node = %row.name, "replaced an agent token");
+        }
     }
 
     async fn check_credentials(
@@ -338,25 +397,30 @@ impl<R: Runtime> Agent<R> {
                 return Err(Unavailable("only the first server may know this join token: start it, or create another token".to_owned()));
             }
             (Some(_), ..) => {}
-            (None, Some(token), Some(intro)) if node.role == NodeRole::Client => intro
-                .verify::<R>(token, &node.name)
-                .await
-                .map_err(Refused)?,
+            (None, Some(token), Some(intro)) if node.role == NodeRole::Client => {
+                intro
+                    .verify::<R>(token, &node.name)
+                    .await
+                    .map_err(Refused)?;
+            }
             (None, ..) => {
                 return Err(Unavailable(
                     "it does not have auto_config.authorization.enabled".to_owned(),
                 ));
             }
         }
-        table
-            .check_enrollment(R::wall(), node, join_token.as_ref())
-            .map_err(|why| match table.is_revoked(&node.name) {
-                true if join_token.is_some() => {
-                    Revoked(format!("this node was revoked, and {why}"))
-                }
-                true => Revoked(why),
-                false => Refused(why),
-            })
+
+        match table.check_enrollment(R::wall(), node, join_token.as_ref()) {
+            Ok(()) if join_token.is_some() && table.node(&node.name).is_some() => {
+                self.check_name_is_idle(&node.name)
+            }
+            Ok(()) => Ok(()),
+            Err(why) if !table.is_revoked(&node.name) => Err(Refused(why)),
+            Err(why) if join_token.is_some() => {
+                Err(Revoked(format!("this node was revoked, and {why}")))
+            }
+            Err(why) => Err(Revoked(why)),
+        }
     }
 
     async fn authorize_auto_encrypt(
@@ -394,17 +458,5 @@ impl<R: Runtime> Agent<R> {
             Err(refusal) if refusal.is_denial() => Err(denied(refusal.to_string())),
             Err(refusal) => Err(refusal.into()),
         }
-    }
-
-    fn servers_to_join(&self) -> Vec<SocketAddr> {
-        let members = self.router().directory().members();
-        members
-            .iter()
-            .filter(|member| {
-                ServerEntry::of(member, &self.config().datacenter)
-                    .is_some_and(|server| server.is_alive())
-            })
-            .map(|member| member.addr())
-            .collect()
     }
 }

@@ -2,22 +2,28 @@
 
 mod credentials;
 mod enroll;
+mod founders;
 mod founding;
+mod intro;
 mod issuer;
+mod join_record;
+mod renewal;
 mod startup;
 mod upkeep;
 
 pub use credentials::{CA_FILE, MANAGEMENT_TOKEN_FILE};
-pub(super) use issuer::IntroVerifier;
+pub(super) use intro::IntroVerifier;
 
 use crate::api::identity::NewJoinToken;
 use crate::config::Config;
+use crate::model::Secret;
 use crate::model::simulation::if_planted;
 use crate::runtime::Runtime;
 use crate::runtime::panics::ChangeInProgress;
 use crate::tls::AgentTls;
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use credentials::AgentCredentials;
+use join_record::JoinRecord;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use tokio::sync::{Mutex, Notify, Semaphore};
@@ -26,19 +32,24 @@ use tokio::sync::{Mutex, Notify, Semaphore};
 pub(crate) struct AgentIdentity<R: Runtime> {
     disk: R::Disk,
     credentials: ArcSwap<AgentCredentials>,
+    join_record: ArcSwap<JoinRecord>,
     /// Held while the credentials change.
     changing: Mutex<()>,
     /// Wakes the task that renews the certificate.
     news: Notify,
     /// Whether the servers may be refusing this agent. Enrolling again repairs that, or tells why.
     is_cut_off: AtomicBool,
+    /// The agent token that the servers have rejected since the last renewal.
+    rejected_token: ArcSwapOption<Secret>,
+    /// Signals a renewal, which may have brought another agent token.
+    renewed: Notify,
     /// Limits concurrent signing, so that a mass restart leaves CPU time for Raft.
     signing: Semaphore,
     intro: Option<IntroVerifier>,
     /// The join tokens that the first server has created at this start.
     invitations: Vec<NewJoinToken>,
-    /// Set when the agent stops because its node was revoked.
-    pub revoked: OnceLock<String>,
+    /// Set when the agent stops because it needs a join token.
+    pub refusal: OnceLock<String>,
 }
 
 impl<R: Runtime> AgentIdentity<R> {

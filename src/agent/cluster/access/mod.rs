@@ -20,7 +20,7 @@ pub(crate) use jwt::JwtValidator;
 use crate::acl::{Denial, Rights};
 use crate::agent::cluster::requests::Router;
 use crate::agent::wire::Refusal;
-use crate::config::{AclSettings, AgentTokenKind, Config};
+use crate::config::{AclSettings, AgentTokenKind, Config, DefaultPolicy, IdentityMode};
 use crate::logic::access::{AccessContext, RightsCache, rights_in_outage};
 use crate::logic::query::{AclQuery, Query, ReaderRole};
 use crate::model::{Requester, Secret};
@@ -185,6 +185,32 @@ impl<R: Runtime> AccessContext for AccessControl<R> {
 
     fn key_list_policy(&self) -> bool {
         self.settings().key_list_policy
+    }
+}
+
+impl<R: Runtime> Router<R> {
+    /// On a client agent: the servers' default policy, if they hide more than its own settings would.
+    pub(crate) fn stricter_policy(&self) -> Option<DefaultPolicy> {
+        let own = self.access().settings();
+        if self.config().server || own.enabled && own.default_policy == DefaultPolicy::Deny {
+            return None;
+        }
+
+        let policy = self.directory().acl_policy()?;
+        (!own.enabled || policy == DefaultPolicy::Deny).then_some(policy)
+    }
+
+    /// The identity of all DNS queries. They need the same permissions as the same reads over HTTP.
+    pub(crate) fn dns_requester(&self) -> Requester {
+        let access = self.access();
+        let requester = access.or_default(access.token(AgentTokenKind::Dns));
+
+        // Only `secure` servers issue agent tokens that may read all nodes and services.
+        let has_issued_token = self.config().identity.mode == IdentityMode::AutoConfig;
+        if requester == Requester::Anonymous && has_issued_token && self.directory().is_secure() {
+            return access.itself();
+        }
+        requester
     }
 }
 

@@ -9,6 +9,7 @@ use crate::agent::wire::{AgentRequest, AgentResponse, ArchiveOffer, Refusal};
 use crate::api::read::{ReadMode, ReadOptions};
 use crate::logic::migration::writes::NO_SNAPSHOTS;
 use crate::logic::query::Query;
+use crate::model::Instant;
 use crate::model::Requester;
 use crate::raft::View;
 use crate::runtime::{Runtime, timeout};
@@ -155,7 +156,18 @@ impl<R: Runtime> SnapshotArchives<R> {
             mode,
             ..ReadOptions::default()
         };
-        let answered = Box::pin(self.router.read(&Query::LastChange, &options, None)).await?;
+        let answered = match Box::pin(self.router.read(&Query::LastChange, &options, None)).await {
+            // A survivor that has restarted answers no query, and yet its state is all that is left.
+            Err(Refusal::NoLeader)
+                if mode == (ReadMode::Stale { max_age: None })
+                    && !raft.is_quarantined()
+                    && raft.view().index > 0 =>
+            {
+                let uptime = R::now().since(Instant::ZERO);
+                return Ok((raft.view(), false, uptime));
+            }
+            read => read?,
+        };
         if raft.is_quarantined() {
             return Err(Refusal::Refused("this server's state differs from the cluster's: save the snapshot at another server, and run 'muster doctor'".to_owned()));
         }

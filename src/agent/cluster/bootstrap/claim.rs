@@ -116,6 +116,11 @@ impl<R: Runtime> Bootstrap<R> {
         }
     }
 
+    /// Whether this server has agreed to a set of servers, or may have.
+    pub(crate) fn has_claim(&self) -> bool {
+        self.held_claim().is_none_or(|held| !held.is_empty())
+    }
+
     /// Withdraws this server's proposal.
     pub(super) async fn give_claim_up(&self) {
         let mut writes = self.claims.lock().await;

@@ -5,6 +5,8 @@ use crate::model::{FormatLevel, NodeId, NodeName};
 
 fn server(n: u64, expect: u32) -> ServerEntry {
     ServerEntry {
+        acl_policy: None,
+        is_secure: false,
         id: NodeId::from(n),
         name: NodeName::parse(&format!("s{n}")).unwrap(),
         addr: ([10, 0, 0, n as u8], 8300).into(),

@@ -34,8 +34,14 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
     body: ApiBody,
 ) -> Result<HttpReply, ApiError> {
-    if !call.backend.acl().enabled {
+    if !call.backend.has_acls() {
         return Err(ApiError::new(401, DISABLED));
+    }
+    if !call.backend.acl().enabled {
+        let text = format!(
+            "{DISABLED} on this agent, although its servers have it: set acl.enabled here too"
+        );
+        return Err(ApiError::new(401, text));
     }
     call.check_namespace()?;
     let is_row = matches!(

@@ -13,6 +13,7 @@ use crate::api::monitor::{LogLevelShape, wanted_level};
 use crate::api::reload::ReloadReport;
 use crate::filter::Filter;
 use crate::logic::query::is_long;
+use crate::model::quote;
 use crate::runtime::{Runtime, sleep};
 use futures_util::StreamExt;
 use hyper::StatusCode;
@@ -166,10 +167,30 @@ pub(super) async fn force_leave<B: Backend>(
     } else {
         PoolKind::Lan
     };
-    call.backend
-        .force_leave(call.name().into_owned(), pool, trace)
-        .await?;
-    Ok(reply::empty(StatusCode::OK))
+    let name = call.name();
+
+    // First, because the leader recognises a server by its entry in the pool.
+    let mut revoked = Ok(None);
+    if trace == LeaveTrace::Pruned && pool == PoolKind::Lan {
+        revoked = call.backend.revoke_pruned(call.requester, &name).await;
+    }
+    let left = call
+        .backend
+        .force_leave(name.to_string(), pool, trace)
+        .await;
+
+    match revoked.map_err(ApiError::from) {
+        Ok(Some(revocation)) => Ok(reply::json(call.layout, &revocation)),
+        Ok(None) => Ok(left.map(|()| reply::empty(StatusCode::OK))?),
+        Err(mut error) => {
+            error.text = format!(
+                "{} may keep its identity, and would get the cluster's secrets if it returned: {}. Prune it again when that is solved",
+                quote(&name),
+                error.text
+            ).into();
+            Err(error)
+        }
+    }
 }
 
 /// Any value of `wan` selects the WAN pool, even `false`.

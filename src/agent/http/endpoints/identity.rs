@@ -6,7 +6,9 @@ use crate::agent::http::body::ApiBody;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::{IdentityRoute, Verb};
 use crate::api::ApiError;
-use crate::api::identity::{IdentityOperation, IdentityOutcome, roots_json, roots_pem};
+use crate::api::identity::{
+    IdentityOperation, IdentityOutcome, ListedJoinToken, roots_json, roots_pem,
+};
 use crate::logic::query::{Query, Rows};
 use crate::model::NodeName;
 use crate::runtime::Runtime;
@@ -27,14 +29,15 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
         (IdentityRoute::JoinTokens, _) => {
             IdentityOperation::create_join_token(&call.body::<R>(body, MAX_JSON_BODY).await?)?
         }
-        (IdentityRoute::RevokeNode, _) => {
-            let node = NodeName::parse(&call.needed("Missing node name")?)
-                .map_err(|error| ApiError::bad_request(error.to_string()))?;
-            IdentityOperation::RevokeNode {
-                node,
-                force: is_on(call, "force"),
-            }
-        }
+        (IdentityRoute::Nodes, _) => IdentityOperation::ListNodes,
+        (IdentityRoute::RevokeNode, _) => IdentityOperation::RevokeNode {
+            node: node_of(call)?,
+            force: is_on(call, "force"),
+        },
+        (IdentityRoute::RevokeCompromised, _) => IdentityOperation::RevokeCompromised {
+            node: node_of(call)?,
+            force: is_on(call, "force"),
+        },
     };
     Ok(
         match call
@@ -43,12 +46,21 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
             .await?
         {
             IdentityOutcome::Created(token) => reply::json(call.layout, &token),
-            IdentityOutcome::Listed(tokens) => reply::json(call.layout, &tokens),
+            IdentityOutcome::Listed(tokens) => reply::json(
+                call.layout,
+                &Vec::from_iter(tokens.iter().map(ListedJoinToken::to_json)),
+            ),
+            IdentityOutcome::Nodes(nodes) => reply::json(call.layout, &nodes),
             IdentityOutcome::Done => reply::json(call.layout, &true),
             IdentityOutcome::Rotation(rotation) => reply::json(call.layout, &rotation),
             IdentityOutcome::Revoked(revocation) => reply::json(call.layout, &revocation),
         },
     )
+}
+
+fn node_of<B: Backend>(call: &RequestContext<'_, B>) -> Result<NodeName, ApiError> {
+    let name = call.needed("Missing node name")?;
+    NodeName::parse(&name).map_err(|error| ApiError::bad_request(error.to_string()))
 }
 
 pub(super) fn is_on<B>(call: &RequestContext<'_, B>, name: &str) -> bool {

@@ -213,7 +213,7 @@ async fn route(
                 .unwrap_or_default()
                 .trim_end_matches('/')
         ),
-        has_acls: visitor.host.acl().enabled,
+        has_acls: visitor.host.has_acls(),
         is_logged_in: visitor.handle.is_some(),
     };
     if path == "@live" {

@@ -4,12 +4,13 @@
 //! |---|---|
 //! | the node | the agent's |
 //! | a service or check with a token | that one |
-//! | one without | the config file token if it comes from a file, the default token, the agent's |
-//! | a removal | the agent's, the one that it was registered with, the config file token, the default token |
+//! | one without | the token for its source, a file or a container; the default token; the agent's |
+//! | a removal | the agent's, the one that it was registered with, those for files and containers, the default token |
 
 use super::driver::RegistrationDriver;
 use crate::config::AgentTokenKind;
 use crate::logic::local::{LocalView, NODE_MAINTENANCE, RegistrationOrigin};
+use crate::logic::registrar::REGISTRATION_KEY;
 use crate::model::{Requester, Secret};
 use crate::runtime::Runtime;
 use crate::state::CatalogCommand;
@@ -72,6 +73,7 @@ impl<R: Runtime> RegistrationDriver<R> {
                 Some(access.itself()),
                 own,
                 of_kind(AgentTokenKind::FileRegistration),
+                of_kind(AgentTokenKind::Containers),
                 Some(access.or_default(None)),
             ]
         };
@@ -117,19 +119,23 @@ impl<R: Runtime> RegistrationDriver<R> {
                                     .get(checks.first()?.id.as_str())
                                     .map(|check| check.origin)
                             };
-                            let origin = view
-                                .services
-                                .get(service_id.as_str())
-                                .map(|service| service.origin)
-                                .or_else(of_check);
-                            let for_files = of_kind(AgentTokenKind::FileRegistration)
-                                .filter(|_| origin == Some(RegistrationOrigin::File));
+                            let service = view.services.get(service_id.as_str());
+                            let origin = service.map(|service| service.origin).or_else(of_check);
+                            let is_of_container = service
+                                .is_some_and(|it| it.spec.meta.contains_key(REGISTRATION_KEY));
+                            let of_source = match origin {
+                                Some(RegistrationOrigin::File) => {
+                                    of_kind(AgentTokenKind::FileRegistration)
+                                }
+                                _ if is_of_container => of_kind(AgentTokenKind::Containers),
+                                _ => None,
+                            };
                             let agent = if service_id.is_empty() {
                                 Some(access.itself())
                             } else {
                                 of_kind(AgentTokenKind::Agent)
                             };
-                            vec![for_files, Some(access.or_default(None)), agent]
+                            vec![of_source, Some(access.or_default(None)), agent]
                         }
                     }
                 }
