@@ -16,6 +16,8 @@ pub(crate) const ISSUER_KEY: &str = "-----BEGIN PUBLIC KEY-----\nMCowBQYDK2VwAyE
 pub(crate) const WEB_JWT: &str = "eyJhbGciOiJFZERTQSJ9.eyJzdWIiOiJ3ZWIiLCJpYXQiOjEsImV4cCI6OTAwMDAwMDAwMH0.\
     9_1AtStwuzHlbYvzMLGfbW8xnTaRRYpRXG0F01CIWndMc0-VOT_LIAc_gNSu2aHf97AW4wwOdg23IVLmUgSTCg";
 
+const BOOTSTRAP_SECRET: &str = "the-secret-of-the-simulated-founders";
+
 /// Adapts a configuration with certificate files and the management token to the features of `plan`.
 pub(super) fn configure(plan: &Plan, host: HostId, config: &mut Value) {
     if !plan.agents().contains(&host) {
@@ -61,7 +63,7 @@ pub(super) fn configure(plan: &Plan, host: HostId, config: &mut Value) {
     }
 }
 
-/// With `-secure` an agent has no secret in its files but a join token.
+/// With `-secure` an agent has no secret in its files but a join token or the bootstrap secret.
 fn close(host: HostId, config: &mut Value) {
     remove(config, &["ca_file", "cert_file", "key_file", "encrypt"]);
     remove(config, &["verify_incoming", "verify_server_hostname"]);
@@ -72,7 +74,9 @@ fn close(host: HostId, config: &mut Value) {
     if config["acl"]["tokens"]["dns"] == TOKEN {
         remove_tokens(config, &["dns"]);
     }
-    if provisioning::is_founder(host) {
+    if provisioning::has_bootstrap_secret(host) {
+        config["bootstrap_secret"] = json!(BOOTSTRAP_SECRET);
+    } else if provisioning::is_founder(host) {
         config["retry_join"] = json!([]);
     } else {
         remove_tokens(config, &["initial_management"]);

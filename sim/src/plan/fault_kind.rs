@@ -130,6 +130,10 @@ pub enum FaultKind {
     Migration,
     /// The whole cluster is powered off for days.
     Downtime,
+    /// An operator replaces the cluster's secrets while an agent is down.
+    Absence,
+    /// An operator recovers from the theft of an agent.
+    Compromise,
 }
 
 words!(FaultKind, "a kind of fault";
@@ -146,7 +150,7 @@ words!(FaultKind, "a kind of fault";
     "stalled-connection" => StalledConnection, "black-hole" => BlackHole, "trap" => Trap, "heal-quorum" => HealQuorum,
     "server-replacement" => ServerReplacement, "peers-recovery" => PeersRecovery, "key-rotation" => KeyRotation,
     "ca-rotation" => CaRotation, "revocation" => Revocation, "upgrade" => Upgrade, "migration" => Migration,
-    "downtime" => Downtime,
+    "downtime" => Downtime, "absence" => Absence, "compromise" => Compromise,
 );
 
 /// Durations in milliseconds: of partitions, of process faults, of degradations, and of instantaneous faults.
@@ -233,6 +237,8 @@ impl FaultKind {
         FaultKind::Upgrade,
         FaultKind::Migration,
         FaultKind::Downtime,
+        FaultKind::Absence,
+        FaultKind::Compromise,
     ];
     /// Those after which every agent still has its disk, as the invariants of registrations assume.
     pub(crate) const MAINTENANCE: &[FaultKind] = &[

@@ -32,11 +32,14 @@ pub enum Feature {
     Ipv6,
     /// The cluster starts in a live migration from another.
     Migration,
+    /// The servers of a `-secure` cluster form it by a bootstrap secret.
+    BootstrapSecret,
 }
 
 words!(Feature, "a feature";
     "gossip-key" => GossipKey, "tls" => Tls, "acls" => Acls, "secure" => Secure, "auto-encrypt" => AutoEncrypt,
     "auto-config" => AutoConfig, "node-tokens" => NodeTokens, "logins" => Logins, "ipv6" => Ipv6, "migration" => Migration,
+    "bootstrap-secret" => BootstrapSecret,
 );
 
 impl Feature {
@@ -53,11 +56,18 @@ impl Feature {
         Feature::NodeTokens,
         Feature::Logins,
         Feature::Ipv6,
+        Feature::BootstrapSecret,
     ];
 
     fn implies(self, other: Feature) -> bool {
         let implied: &[Feature] = match self {
             Feature::Secure => &Feature::BASIC,
+            Feature::BootstrapSecret => &[
+                Feature::Secure,
+                Feature::GossipKey,
+                Feature::Tls,
+                Feature::Acls,
+            ],
             Feature::AutoEncrypt | Feature::AutoConfig => &[Feature::Tls],
             Feature::NodeTokens => &[Feature::Acls],
             Feature::Logins => &[Feature::NodeTokens, Feature::Acls],
@@ -88,13 +98,16 @@ impl Plan {
         let revokes = runbooks.contains(&FaultKind::Revocation);
         let needs_ca = revokes || runbooks.contains(&FaultKind::CaRotation);
 
-        let identity = rng.weighted([
+        let mut identity = rng.weighted([
             (if needs_ca { 0 } else { 12 }, None),
             (3, Some(Feature::Secure)),
             (1, Some(Feature::AutoConfig)),
             // A revoked agent of this kind does not exit, and so would never get its new join token.
             (u64::from(!revokes), Some(Feature::AutoEncrypt)),
         ]);
+        if runbooks.contains(&FaultKind::Absence) || runbooks.contains(&FaultKind::Compromise) {
+            identity = Some(Feature::Secure);
+        }
         let mut drawn = Vec::from_iter(identity);
 
         let gets_tokens = matches!(identity, Some(Feature::Secure | Feature::AutoConfig));
@@ -103,6 +116,9 @@ impl Plan {
             drawn.extend(rng.chance(300_000).then_some(Feature::Logins));
         }
         drawn.extend(rng.chance(200_000).then_some(Feature::Ipv6));
+        if identity == Some(Feature::Secure) && rng.chance(400_000) {
+            drawn.push(Feature::BootstrapSecret);
+        }
         drawn.retain(|feature| supported.contains(feature));
 
         if runbooks.contains(&FaultKind::KeyRotation) {
@@ -156,6 +172,7 @@ impl Plan {
 
         self.features.retain(|feature| match feature {
             Feature::Secure => !has_outsiders && !is_federated,
+            Feature::BootstrapSecret => !has_outsiders && !is_federated && self.older.is_empty(),
             Feature::AutoEncrypt | Feature::AutoConfig => !has_outsiders,
             Feature::NodeTokens | Feature::Logins => !has_outsiders && !restores,
             Feature::Migration => !is_damaged,
@@ -227,6 +244,14 @@ impl Plan {
                 (self.has(Feature::Migration), "the feature migration")
             }
             Runbook::Downtime(days) => (days > 0, "at least one day"),
+            Runbook::Absence(host) | Runbook::Compromise(host) => (
+                self.has(Feature::Secure)
+                    && self.older.is_empty()
+                    && !self.finalizes_by_itself()
+                    && (self.clients.contains(&host)
+                        || has_spare_servers && self.servers.contains(&host)),
+                "a client agent or one of three or more servers, no upgrade, and the feature secure",
+            ),
         };
 
         if is_possible {

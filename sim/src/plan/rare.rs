@@ -95,6 +95,10 @@ pub const PLACES: &[(&str, &str)] = &[
         "an agent moves a request away from a server that has no leader",
     ),
     (
+        "adopted-ca",
+        "a server with a bootstrap secret takes over another's CA",
+    ),
+    (
         "before-proposal",
         "a leader has authorized a write, and has not proposed it",
     ),
@@ -109,6 +113,10 @@ pub const PLACES: &[(&str, &str)] = &[
     (
         "converted-rows",
         "rows that all callers share are encoded again for an older one",
+    ),
+    (
+        "exposed-root",
+        "a leader replaces a root whose key a revoked server has",
     ),
     ("finalized-upgrade", "a leader finalizes an upgrade"),
     (
@@ -136,6 +144,14 @@ pub const PLACES: &[(&str, &str)] = &[
         "a leader begins to change Raft's configuration",
     ),
     ("mid-frame", "a part of a large RPC frame is sent"),
+    (
+        "missed-gossip-key",
+        "an agent replaces its gossip keys by those of a server",
+    ),
+    (
+        "replaced-agent-token",
+        "a renewal replaces an agent token that is deleted or exposed",
+    ),
     (
         "resumed-replication",
         "replication to a follower works again after it failed for seconds",
@@ -191,8 +207,9 @@ pub const RUNS: (&[&str], Range<u64>) = (
         "chaos",
         "everything",
         "turnover",
+        "first-year",
     ],
-    0..250,
+    0..290,
 );
 
 /// With this point a follower may apply an entry before its leader. K3 and K6 date an entry by the first server that

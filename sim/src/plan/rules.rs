@@ -126,6 +126,8 @@ fn kind_of(runbook: Runbook) -> FaultKind {
         Runbook::Upgrade | Runbook::Rollback | Runbook::Finalize => FaultKind::Upgrade,
         Runbook::Migrate | Runbook::AbortMigration => FaultKind::Migration,
         Runbook::Downtime(_) => FaultKind::Downtime,
+        Runbook::Absence(_) => FaultKind::Absence,
+        Runbook::Compromise(_) => FaultKind::Compromise,
     }
 }
 

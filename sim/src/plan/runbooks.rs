@@ -17,8 +17,14 @@ pub(super) fn generate_kinds(
     overrides: &ScenarioOverrides,
 ) -> Vec<FaultKind> {
     let is_on = |kind: &FaultKind| {
-        // The reference model does not know a migration, so few runs should have one.
-        let rarity = if *kind == FaultKind::Migration { 2 } else { 1 };
+        // The reference model does not know a migration, and the other two rule out every feature but `secure`.
+        let is_rare = [
+            FaultKind::Migration,
+            FaultKind::Absence,
+            FaultKind::Compromise,
+        ]
+        .contains(kind);
+        let rarity = if is_rare { 2 } else { 1 };
         match overrides.kinds {
             [] => Prng::new(seed, kind.word(), 0).chance(profile.runbook_ppm / rarity),
             only => only.contains(kind),
@@ -52,6 +58,8 @@ impl FaultKind {
             ]),
             FaultKind::Migration => *rng.pick(&[Runbook::Migrate, Runbook::AbortMigration]),
             FaultKind::Downtime => Runbook::Downtime(*rng.pick(&[1, 4, 30])),
+            FaultKind::Absence => Runbook::Absence(*rng.pick(&plan.agents())),
+            FaultKind::Compromise => Runbook::Compromise(*rng.pick(&plan.agents())),
             _ => unreachable!("{self:?} is no kind of runbook"),
         };
 
@@ -106,6 +114,10 @@ impl Plan {
                 Runbook::RotateCa => {
                     ca_rotations += 1;
                     ca_rotations <= MAX_CA_ROTATIONS
+                }
+                Runbook::Absence(_) | Runbook::Compromise(_) => {
+                    ca_rotations += 1;
+                    ca_rotations <= MAX_CA_ROTATIONS && !has_turnover
                 }
                 // An agent that is no member meanwhile, or a server of another datacenter, could miss the new key.
                 Runbook::RotateKey => !has_turnover && !is_federated,

@@ -286,7 +286,7 @@ impl InjectedFault {
         match self.fault {
             Fault::Stop(_) | Fault::Leave(_) => self.disturbs(from, to),
             // The agent shuts down by itself, whenever it learns of its revocation.
-            Fault::Runbook(Runbook::Revoke(_)) => self.from <= to,
+            Fault::Runbook(Runbook::Revoke(_) | Runbook::Compromise(_)) => self.from <= to,
             _ => false,
         }
     }

@@ -28,12 +28,17 @@ pub enum Runbook {
     AbortMigration,
     /// All agents are powered off for this many days.
     Downtime(u8),
+    /// While the agent is down, it is forced to leave, its token is deleted, and the gossip key and the CA are rotated.
+    Absence(HostId),
+    /// The agent is stolen and revoked, and what it knew is replaced. Its disk is started again, and later readmitted.
+    Compromise(HostId),
 }
 
 words!(Runbook, "a runbook";
     "replace-server" => ReplaceServer(server), "recover-by-peers" => RecoverByPeers, "rotate-key" => RotateKey,
     "rotate-ca" => RotateCa, "revoke" => Revoke(client), "upgrade" => Upgrade, "rollback" => Rollback,
     "finalize" => Finalize, "migrate" => Migrate, "abort-migration" => AbortMigration, "downtime" => Downtime(days "days"),
+    "absence" => Absence(node), "compromise" => Compromise(node),
 );
 
 impl Runbook {
@@ -41,7 +46,11 @@ impl Runbook {
     pub(crate) fn changes_members(self) -> bool {
         matches!(
             self,
-            Runbook::ReplaceServer(_) | Runbook::RecoverByPeers | Runbook::Revoke(_)
+            Runbook::ReplaceServer(_)
+                | Runbook::RecoverByPeers
+                | Runbook::Revoke(_)
+                | Runbook::Absence(_)
+                | Runbook::Compromise(_)
         )
     }
 }

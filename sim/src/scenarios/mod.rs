@@ -247,6 +247,20 @@ const PRIMARY_GONE: Scenario = with_script("primary-gone", |_| {
 })
 .about("a federation whose primary is cut off for an hour");
 
+/// Not among [`ALL`], which has these runbooks in `operator`.
+const FIRST_YEAR: Scenario = with_profile("first-year", &chaos::OPERATOR, |plan| {
+    Box::pin(chaos::chaos(plan))
+})
+.with_overrides(ScenarioOverrides::only(&[
+    FaultKind::Absence,
+    FaultKind::Compromise,
+    FaultKind::Partition,
+    FaultKind::PowerLoss,
+]))
+.about(
+    "agents of a `-secure` cluster miss rotations or are stolen, under partitions and power losses",
+);
+
 impl Scenario {
     const fn about(self, about: &'static str) -> Scenario {
         Scenario { about, ..self }
@@ -260,7 +274,7 @@ impl Scenario {
     pub fn named(name: &str) -> Option<Scenario> {
         ALL.iter()
             .copied()
-            .chain([STEADY, PRIMARY_GONE])
+            .chain([STEADY, PRIMARY_GONE, FIRST_YEAR])
             .find(|scenario| scenario.name == name)
     }
 

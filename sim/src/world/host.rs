@@ -53,7 +53,7 @@ pub struct Host {
     pub is_stopping: bool,
     /// Whether its files hold the second of its two certificates.
     pub has_next_certificate: bool,
-    /// Whether an operator has revoked its agent, and has not admitted it again.
+    /// Whether its agent lacks credentials: an operator has revoked it, or has replaced them in its absence.
     pub is_revoked: bool,
     /// Whether its HTTP port is forwarded to loopback, the only place where a `-secure` agent serves plain HTTP.
     pub forwards_http: bool,

@@ -3,6 +3,7 @@
 //! It uses the HTTP API, the agents' error messages and their files, as the manual tells a person to. Where it stops a
 //! host, it injects an ordinary fault, so that the invariants need not know of runbooks.
 
+mod absences;
 mod maintenance;
 mod migration;
 pub(crate) mod provisioning;
@@ -48,6 +49,8 @@ struct Logbook {
     /// Whether agents may differ in their gossip keys. A new agent could then get the wrong one.
     has_open_key_rotation: bool,
     is_rotating_key: bool,
+    /// The agent that is kept down while secrets are replaced.
+    absent: Option<HostId>,
     /// Whether the servers may have left the format level of the older release.
     may_be_finalized: bool,
 }
@@ -91,6 +94,8 @@ pub(crate) async fn finish(faults: &Faults) {
 
         match runbook {
             Runbook::ReplaceServer(_) | Runbook::RecoverByPeers => has_replaced_servers = true,
+            // They are abandoned only before their first step.
+            Runbook::Absence(_) | Runbook::Compromise(_) => {}
             _ if has_finished || abandoned.contains(&runbook) => {}
             _ => abandoned.push(runbook),
         }
@@ -166,6 +171,8 @@ impl Operator {
             Runbook::RotateKey => self.rotate_key().await,
             Runbook::RotateCa => self.rotate_ca().await,
             Runbook::Revoke(host) => self.revoke(host).await,
+            Runbook::Absence(host) => self.rotate_during_absence(host).await,
+            Runbook::Compromise(host) => self.recover_from_theft(host).await,
             Runbook::Upgrade => self.upgrade().await,
             Runbook::Rollback => self.roll_back().await,
             Runbook::Finalize => self.finalize().await,
@@ -176,6 +183,12 @@ impl Operator {
                 Ok(())
             }
         }
+    }
+
+    /// Makes this operator carry on until the faults are over, and for the usual time afterwards.
+    fn commit_to_finish(&mut self) {
+        let storm_left = (self.plan.storm.as_nanos() as u64).saturating_sub(now());
+        self.deadline = now() + storm_left + FINISHES_WITHIN.as_nanos() as u64;
     }
 
     fn time_left(&self) -> Duration {

@@ -63,8 +63,23 @@ fn has_credentials(plan: &Plan) -> bool {
 pub(crate) fn is_founder(host: HostId) -> bool {
     let plan = current_plan();
     plan.has(Feature::Secure)
+        && !plan.has(Feature::BootstrapSecret)
         && plan.servers[0] == host
         && !INVENTORY.with_borrow(|inventory| inventory.is_founded)
+}
+
+/// Whether `host` has the file that the first servers share. A reinstalled one has it too, unless the operator has set
+/// it up as a later server.
+pub(crate) fn has_bootstrap_secret(host: HostId) -> bool {
+    let plan = current_plan();
+    let is_set_up_later = world::with(|w| {
+        let own = w.settings.get(&host);
+        own.is_some_and(|it| {
+            it.contains_key("node_name") || it.get("bootstrap_expect") == Some(&json!(0))
+        })
+    });
+
+    plan.has(Feature::BootstrapSecret) && plan.servers.contains(&host) && !is_set_up_later
 }
 
 pub(crate) fn agent_token(host: HostId) -> Option<String> {
@@ -78,7 +93,10 @@ fn needs_node_token(plan: &Plan, host: HostId) -> bool {
 fn lacks_credentials(host: HostId) -> bool {
     let plan = current_plan();
     let needs_join_token = plan.has(Feature::Secure) && plan.agents().contains(&host);
-    if !needs_join_token && !needs_node_token(&plan, host) || is_founder(host) {
+    if !needs_join_token && !needs_node_token(&plan, host)
+        || is_founder(host)
+        || has_bootstrap_secret(host)
+    {
         return false;
     }
 
@@ -122,6 +140,8 @@ pub(crate) fn note_refusal(host: HostId, error: &str) {
             "already used",
             "expired at",
             "unknown to this cluster",
+            "needs -join-token",
+            "admits no more servers",
         ]) {
             inventory.turned_away.insert(host);
             inventory.started.remove(&installation);
@@ -136,6 +156,11 @@ pub(super) fn is_admitted(host: HostId) -> bool {
     let has_started = INVENTORY.with_borrow(|inventory| inventory.started.contains(&installation));
 
     has_started && !world::with(|w| w.host(host).is_revoked)
+}
+
+/// Whether the agent has refused to start until it gets a new join token.
+pub(super) fn is_turned_away(host: HostId) -> bool {
+    INVENTORY.with_borrow(|inventory| inventory.turned_away.contains(&host))
 }
 
 pub(super) fn begin_revocation(host: HostId) {
@@ -154,7 +179,7 @@ pub(super) fn end_revocation(host: HostId) {
     });
 }
 
-fn set_revoked(host: HostId, is_revoked: bool) {
+pub(super) fn set_revoked(host: HostId, is_revoked: bool) {
     world::with(|w| {
         w.host(host).is_revoked = is_revoked;
         w.note_impairments();

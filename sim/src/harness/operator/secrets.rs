@@ -1,8 +1,7 @@
 //! Rotating the gossip key and the built-in CA, and revoking a node, in the steps that the command line takes.
 
 use super::{
-    Abandoned, FINISHES, FINISHES_WITHIN, LOGBOOK, Operator, RETRY_DELAY, fail, items, node_name,
-    provisioning,
+    Abandoned, FINISHES, LOGBOOK, Operator, RETRY_DELAY, fail, items, node_name, provisioning,
 };
 use crate::harness::script::configure;
 use crate::plan::Feature;
@@ -19,7 +18,7 @@ const KEYS_PART_NOBODY: &str = "G8-new-keys-part-nobody";
 const REVOKED_IN_TIME: &str = "I4-revoked-within-a-second";
 
 /// A live member's `Status`.
-const ALIVE: u64 = 1;
+pub(super) const ALIVE: u64 = 1;
 
 impl Operator {
     pub(super) async fn rotate_key(&mut self) -> Result<(), Abandoned> {
@@ -30,10 +29,11 @@ impl Operator {
         LOGBOOK.with_borrow_mut(|log| log.is_rotating_key = true);
         let outcome = self.replace_keys().await;
         LOGBOOK.with_borrow_mut(|log| log.is_rotating_key = false);
-        outcome
+        outcome.map(drop)
     }
 
-    async fn replace_keys(&mut self) -> Result<(), Abandoned> {
+    /// Returns the new key.
+    pub(super) async fn replace_keys(&mut self) -> Result<String, Abandoned> {
         LOGBOOK.with_borrow_mut(|log| log.has_open_key_rotation = true);
         let old = keys_of(&self.keyring("GET", None).await?);
 
@@ -62,7 +62,7 @@ impl Operator {
             configure(host, "encrypt", json!(new));
         }
         LOGBOOK.with_borrow_mut(|log| log.has_open_key_rotation = false);
-        Ok(())
+        Ok(new)
     }
 
     /// Repeats a request of the keyring until every agent has acknowledged it.
@@ -84,6 +84,7 @@ impl Operator {
                 Err(step) => self.pause(RETRY_DELAY, step).await?,
             }
             self.prune_members().await?;
+            self.keep_absent_out().await;
         }
     }
 
@@ -94,7 +95,10 @@ impl Operator {
             ("GET agent/members?wan=1", self.plan.servers.clone(), ".dc1"),
         ];
 
-        for (line, hosts, suffix) in pools {
+        let absent = LOGBOOK.with_borrow(|log| log.absent);
+        for (line, mut hosts, suffix) in pools {
+            hosts.retain(|host| Some(*host) != absent);
+
             let members = self.ask(server, line, &Value::Null).await?;
             let is_alive = |host: &HostId| {
                 let name = node_name(*host) + suffix;
@@ -109,20 +113,7 @@ impl Operator {
 
     pub(super) async fn rotate_ca(&mut self) -> Result<(), Abandoned> {
         let started = self.insist("PUT operator/ca/rotate", &Value::Null).await?;
-
-        loop {
-            let line = "PUT operator/ca/finish-rotation";
-            let rotation = self.insist(line, &Value::Null).await?;
-            if rotation["Finished"] == true {
-                break;
-            }
-
-            for name in items(&rotation["Pending"]).filter_map(Value::as_str) {
-                self.prune_if_gone(name).await;
-                self.deregister_if_stray(name).await;
-            }
-            self.pause(RETRY_DELAY, rotation).await?;
-        }
+        self.finish_ca_rotation().await?;
 
         // Another operator may have begun the next rotation.
         let line = "GET connect/ca/roots?consistent";
@@ -134,13 +125,33 @@ impl Operator {
         Ok(())
     }
 
+    /// Returns the ID of the root that is left.
+    pub(super) async fn finish_ca_rotation(&mut self) -> Result<String, Abandoned> {
+        loop {
+            let line = "PUT operator/ca/finish-rotation";
+            let rotation = self.insist(line, &Value::Null).await?;
+            if rotation["Finished"] == true {
+                return Ok(rotation["ActiveRootID"]
+                    .as_str()
+                    .unwrap_or_default()
+                    .to_owned());
+            }
+
+            for name in items(&rotation["Pending"]).filter_map(Value::as_str) {
+                self.prune_if_gone(name).await;
+                self.deregister_if_stray(name).await;
+            }
+            self.keep_absent_out().await;
+            self.pause(RETRY_DELAY, rotation).await?;
+        }
+    }
+
     pub(super) async fn revoke(&mut self, host: HostId) -> Result<(), Abandoned> {
         let is_member = || provisioning::is_admitted(host);
         self.wait_for("the agent's start", is_member).await?;
 
         // Nobody leaves it in doubt whether a node is revoked.
-        let storm_left = (self.plan.storm.as_nanos() as u64).saturating_sub(now());
-        self.deadline = now() + storm_left + FINISHES_WITHIN.as_nanos() as u64;
+        self.commit_to_finish();
 
         provisioning::begin_revocation(host);
         let line = format!("PUT operator/node/revoke/{}", node_name(host));

@@ -65,7 +65,7 @@ impl Operator {
     }
 
     /// Whether every server votes with its present disk, and a new one could be given the right gossip key.
-    fn may_destroy_disks(&self) -> bool {
+    pub(super) fn may_destroy_disks(&self) -> bool {
         let present: Option<BTreeSet<NodeId>> =
             self.plan.servers.iter().copied().map(node_id).collect();
 
@@ -75,7 +75,7 @@ impl Operator {
                 pending < Some(index) && sets.len() == 1 && sets.first() == present.as_ref()
             })
         });
-        are_voters && !LOGBOOK.with_borrow(|log| log.has_open_key_rotation)
+        are_voters && !LOGBOOK.with_borrow(|log| log.has_open_key_rotation || log.absent.is_some())
     }
 
     /// The running servers whose logs end with the last entry that was applied anywhere.

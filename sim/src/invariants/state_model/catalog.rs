@@ -115,8 +115,8 @@ impl StateModel {
     }
 
     pub(super) fn locate(&mut self, located: &Located) {
-        if self.catalog.node(located.node.as_str()).is_some() {
-            let name = located.node.as_str();
+        if let Some(rows) = self.catalog.node(located.node.as_str()) {
+            let name = rows.node.name.as_str();
             self.coordinates
                 .insert(name.to_lowercase(), located.coordinate);
             self.coordinate_names

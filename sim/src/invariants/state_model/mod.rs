@@ -109,7 +109,7 @@ pub struct StateModel {
     pub versions: BTreeMap<String, Arc<NodeVersions>>,
     /// Network coordinates, by lower-case node name.
     pub coordinates: BTreeMap<String, Coordinate>,
-    /// How the last update of each coordinate spelled its node.
+    /// How the catalog spelled each node at the last update of its coordinate.
     pub(crate) coordinate_names: BTreeMap<String, String>,
     /// Prepared queries by ID.
     pub queries: Arc<BTreeMap<String, Versioned<QuerySpec>>>,

@@ -135,6 +135,12 @@ pub const ALL: &[Planted] = &[
     planted("reusable-join-token", "secure", &["I2-single-use"], 10).about("a join token is not marked as used"),
     planted("unsaved-enrollment", "secure", &["I2-single-use"], 100)
         .about("the first server records the use of a join token only in memory"),
+    planted("secrets-for-the-revoked", "first-year", &["I7-revoked-learns-nothing"], 20)
+        .about("a server issues a certificate to the key of a revoked node"),
+    planted("irreplaceable-agent-token", "first-year", &["I6-returns-unaided"], 20)
+        .about("a renewal resends an agent token that was deleted"),
+    planted("server-keeps-gossip-key", "first-year", &["I6-returns-unaided"], 20)
+        .about("a server that has missed a rotation does not take over the new gossip key"),
     planted("container-without-check", "containers", &["D1-what-runs"], 300)
         .about("a container's service that reappears without its check is not repaired"),
     planted("unnoticed-port", "containers", &["D1-what-runs"], 100)

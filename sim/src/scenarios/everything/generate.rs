@@ -38,6 +38,7 @@ pub const PROFILE: FaultProfile = FaultProfile {
         Feature::AutoConfig,
         Feature::NodeTokens,
         Feature::Ipv6,
+        Feature::BootstrapSecret,
     ],
     runbooks: FaultKind::MAINTENANCE,
     runbook_ppm: 100_000,

@@ -286,7 +286,7 @@ impl<'a> ModelRead<'a> {
         let key = node.name().to_lowercase();
         let coordinate = self.model.coordinates.get(&key)?;
 
-        // ACL rules are case-sensitive, and the row shows the name as its update spelled it.
+        // ACL rules are case-sensitive, and the row keeps the spelling that the node had at its update.
         if !self.may.reads("node", &self.model.coordinate_names[&key]) {
             return None;
         }
