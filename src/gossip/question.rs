@@ -1,9 +1,9 @@
 //! Queries, as in Serf: they spread like user events, and responses go directly to the originator. Members that do not
 //! match the filters respond too, so that the originator knows when it has all responses.
 
+use super::frame::LastingCondition;
 use super::lamport::MAX_LAMPORT;
 use super::machine::{Gossip, GossipOutput};
-use super::member::LastingCondition;
 use super::packet::{ProbeMessage, Rumor};
 use super::user_event::{MAX_SAID, Scope};
 use crate::model::{Instant, NodeName, octets};
