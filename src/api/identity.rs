@@ -174,7 +174,7 @@ pub enum IdentityOutcome {
     /// A node was revoked.
     Revoked(NodeRevocation),
     /// The enrolled nodes, by name.
-    Nodes(Vec<ListedNode>),
+    Nodes(Vec<ListedIdentity>),
 }
 
 /// A join token with its secret, which is shown only once.
@@ -306,7 +306,7 @@ impl ListedJoinToken {
 /// An enrolled node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct ListedNode {
+pub struct ListedIdentity {
     pub(crate) node: NodeName,
     pub(crate) role: NodeRole,
     /// In gossip: `alive`, `failed` or `left`; `absent` if it is no member.
@@ -318,9 +318,9 @@ pub struct ListedNode {
     pub(crate) join_token: Option<String>,
 }
 
-impl ListedNode {
-    pub(crate) fn of(node: &EnrolledNode, status: &str) -> ListedNode {
-        ListedNode {
+impl ListedIdentity {
+    pub(crate) fn of(node: &EnrolledNode, status: &str) -> ListedIdentity {
+        ListedIdentity {
             node: node.name.clone(),
             role: node.role,
             status: status.to_owned(),

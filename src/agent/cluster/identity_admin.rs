@@ -5,7 +5,7 @@ use crate::agent::cluster::requests::{AttemptEnd, Router};
 use crate::agent::support::directory::ServerEntry;
 use crate::agent::wire::{AgentResponse, Refusal};
 use crate::api::identity::{
-    CaRotation, IdentityOperation, IdentityOutcome, ListedJoinToken, ListedNode, NewJoinToken,
+    CaRotation, IdentityOperation, IdentityOutcome, ListedIdentity, ListedJoinToken, NewJoinToken,
     NodeRevocation,
 };
 use crate::config::{Config, IdentityMode};
@@ -288,7 +288,7 @@ impl<R: Runtime> Router<R> {
         }))
     }
 
-    fn list_nodes(&self, table: &IdentityTable) -> Vec<ListedNode> {
+    fn list_nodes(&self, table: &IdentityTable) -> Vec<ListedIdentity> {
         let mut statuses = BTreeMap::new();
         for member in self.directory().members().iter() {
             let status = statuses.entry(fold(member.name().as_str())).or_default();
@@ -305,7 +305,7 @@ impl<R: Runtime> Router<R> {
         };
         table
             .nodes()
-            .map(|node| ListedNode::of(node, status(&node.name)))
+            .map(|node| ListedIdentity::of(node, status(&node.name)))
             .collect()
     }
 

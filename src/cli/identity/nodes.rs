@@ -1,7 +1,7 @@
 //! `node list`.
 
 use super::in_datacenter;
-use crate::api::identity::ListedNode;
+use crate::api::identity::ListedIdentity;
 use crate::cli::call::Invocation;
 use crate::cli::report::{CommandResult, OutputFormat, Report};
 use crate::cli::table::{header, table};
@@ -13,7 +13,8 @@ pub(super) fn list(call: &Invocation<'_>) -> CommandResult {
     let nodes = call
         .client()?
         .json("/v1/operator/nodes", in_datacenter(call));
-    let nodes: Vec<ListedNode> = nodes.map_err(|e| format!("Error listing enrolled nodes: {e}"))?;
+    let nodes: Vec<ListedIdentity> =
+        nodes.map_err(|e| format!("Error listing enrolled nodes: {e}"))?;
     if format == OutputFormat::Json {
         return Ok(Report::json(&nodes));
     }

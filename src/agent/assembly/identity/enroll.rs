@@ -76,7 +76,7 @@ pub(super) async fn intro_token<R: Runtime>(config: &Config) -> Result<Secret, S
 
 /// What a request shows besides its key. A JWT and the token of `auto_encrypt` are always sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Admission {
+pub(super) enum EnrollmentProof {
     /// Nothing, which is enough for an enrolled key.
     None,
     JoinToken,
@@ -101,7 +101,7 @@ pub(super) struct EnrollmentAttempt<'a> {
     pub key: &'a PrivateScalar,
     /// Verifies the servers by the root with this hash instead of by the trusted roots.
     pub pin: Option<[u8; 32]>,
-    pub admission: Admission,
+    pub admission: EnrollmentProof,
 }
 
 /// Why the servers that were asked have issued nothing.
@@ -149,12 +149,12 @@ impl EnrollmentClient<'_> {
         })
     }
 
-    async fn request<R: Runtime>(&self, admission: Admission) -> EnrollmentRequest {
+    async fn request<R: Runtime>(&self, admission: EnrollmentProof) -> EnrollmentRequest {
         let identity = &self.config.identity;
         let join_token = identity
             .join_token
             .as_ref()
-            .filter(|_| admission == Admission::JoinToken);
+            .filter(|_| admission == EnrollmentProof::JoinToken);
 
         let mut request = Box::new(CertificateRequest {
             subject: subject_of(self.config),
@@ -168,8 +168,10 @@ impl EnrollmentClient<'_> {
         }
 
         match admission {
-            Admission::Founder(mac) => EnrollmentRequest::Founder(request, mac),
-            Admission::None | Admission::JoinToken => EnrollmentRequest::Certificate(request),
+            EnrollmentProof::Founder(mac) => EnrollmentRequest::Founder(request, mac),
+            EnrollmentProof::None | EnrollmentProof::JoinToken => {
+                EnrollmentRequest::Certificate(request)
+            }
         }
     }
 

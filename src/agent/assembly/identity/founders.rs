@@ -10,7 +10,7 @@
 
 use super::AgentIdentity;
 use super::credentials::AgentCredentials;
-use super::enroll::{Admission, EnrollmentAttempt, EnrollmentClient};
+use super::enroll::{EnrollmentAttempt, EnrollmentClient, EnrollmentProof};
 use crate::agent::assembly::handle::Agent;
 use crate::agent::wire::enrollment::EnrollmentError::{self, Refused, Revoked, Unavailable};
 use crate::agent::wire::enrollment::{
@@ -232,7 +232,7 @@ impl<R: Runtime> Agent<R> {
         let attempt = EnrollmentAttempt {
             key: &key,
             pin: Some(best.pin),
-            admission: Admission::Founder(
+            admission: EnrollmentProof::Founder(
                 secret.sign(&founder_message(&best.pin, &public_key.digest())),
             ),
         };

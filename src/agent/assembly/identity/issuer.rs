@@ -179,10 +179,9 @@ impl<R: Runtime> Agent<R> {
             None => self.admit(identity, request, &node).await?,
         };
 
-        let row = node.as_ref().ok().and_then(|node| table.enrolled(node));
-        let mut is_admitted = row.is_some();
-        if_planted!("secrets-for-the-revoked" => is_admitted |= table.is_revoked(&subject.node));
-        if !is_admitted {
+        let mut row = node.as_ref().ok().and_then(|node| table.enrolled(node));
+        if_planted!("secrets-for-the-revoked" => row = node.as_ref().ok().filter(|it| table.is_revoked(&it.name)).or(row));
+        if row.is_none() {
             self.authorize_auto_encrypt(&table, request).await?;
         }
 

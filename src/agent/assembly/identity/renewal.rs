@@ -7,7 +7,7 @@
 use super::AgentIdentity;
 use super::credentials::AgentCredentials;
 use super::enroll::{
-    Admission, EnrollmentAttempt, EnrollmentClient, INITIAL_BACKOFF, adopt_keys, subject_of,
+    EnrollmentAttempt, EnrollmentClient, EnrollmentProof, INITIAL_BACKOFF, adopt_keys, subject_of,
 };
 use super::founders::secret_of;
 use super::issuer::new_node;
@@ -294,7 +294,7 @@ impl<R: Runtime> Agent<R> {
             let attempt = EnrollmentAttempt {
                 key: &known.key,
                 pin: None,
-                admission: Admission::None,
+                admission: EnrollmentProof::None,
             };
             match client.run::<R>(&attempt).await {
                 Ok(enrollment) => return self.take_renewal(identity, enrollment).await,
@@ -408,7 +408,7 @@ impl<R: Runtime> Agent<R> {
         let attempt = EnrollmentAttempt {
             key: &known.key,
             pin: Some(token.pin),
-            admission: Admission::None,
+            admission: EnrollmentProof::None,
         };
 
         match client.run::<R>(&attempt).await {
@@ -445,7 +445,7 @@ impl<R: Runtime> Agent<R> {
         let attempt = EnrollmentAttempt {
             key: &key,
             pin,
-            admission: Admission::JoinToken,
+            admission: EnrollmentProof::JoinToken,
         };
         let enrollment = client.run::<R>(&attempt).await?;
 

@@ -2,7 +2,7 @@
 
 use super::credentials::{AgentCredentials, has_roots, is_marked_secure, mark_secure};
 use super::enroll::{
-    Admission, EnrollmentAttempt, EnrollmentClient, INITIAL_BACKOFF, adopt_keys, intro_token,
+    EnrollmentAttempt, EnrollmentClient, EnrollmentProof, INITIAL_BACKOFF, adopt_keys, intro_token,
     subject_of,
 };
 use super::founders::{FounderSurvey, HAS_FORMED, secret_of};
@@ -81,7 +81,7 @@ impl<R: Runtime> AgentIdentity<R> {
         // The others have their gossip key, so they find the servers while they run.
         let needs_enrollment = matches!(mode, IdentityMode::Secure | IdentityMode::AutoConfig);
         if needs_enrollment && !identity.is_enrolled(config, was_secure)? {
-            Box::pin(identity.get_identity(config, hooks, was_secure)).await?;
+            Box::pin(identity.obtain_identity(config, hooks, was_secure)).await?;
             identity.spend(config.identity.join_token.as_ref()).await;
         } else if needs_enrollment && !has_join_record {
             // Release 0.3.0 kept no record, and its command lines keep their tokens.
@@ -120,7 +120,7 @@ impl<R: Runtime> AgentIdentity<R> {
     }
 
     /// Enrolls this node, or makes it a founder of a new cluster.
-    async fn get_identity(
+    async fn obtain_identity(
         &self,
         config: &Config,
         hooks: &AgentHooks,
@@ -178,7 +178,7 @@ impl<R: Runtime> AgentIdentity<R> {
             pin: token
                 .filter(|_| mode == IdentityMode::Secure)
                 .map(|token| token.pin),
-            admission: Admission::JoinToken,
+            admission: EnrollmentProof::JoinToken,
         };
         let enrollment = wait_for_enrollment::<R>(client, &attempt).await?;
 
