@@ -1,8 +1,9 @@
 //! `/v1/operator/migration`: a live migration from Consul.
 
-use crate::model::NodeName;
+use crate::model::{FormatLevel, NodeName};
 use crate::state::migration::{MigrationPhase, MigrationSource};
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// An operator's request. Each can be repeated, and returns the [`MigrationStatus`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +26,52 @@ pub enum MigrationOperation {
     },
     /// Cancels any switch, so that the hosts can move back.
     Abort,
+    /// Changes nothing. The status has what [`Start`](Self::Start) would refuse, and its warnings.
+    Check(Box<MigrationSource>),
+    /// Begins the switch, with more options.
+    SwitchWith(SwitchOptions),
+    /// Ends the bridge of a host.
+    CancelHost(NodeName),
+    /// Gives Consul up, unless it responds. The next restore of a snapshot completes the switch.
+    TakeOver,
+}
+
+/// What an operator allows a switch.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SwitchOptions {
+    /// Whether to go on although the fence cannot hold or hosts have not moved.
+    pub force: bool,
+    /// Whether to go on without the rows that are set aside.
+    pub drop_set_aside: bool,
+    /// The longest time for which requests may be held.
+    pub max_pause: Option<Duration>,
+}
+
+impl MigrationOperation {
+    pub(crate) fn needs(&self) -> FormatLevel {
+        match self {
+            MigrationOperation::Status
+            | MigrationOperation::Start(_)
+            | MigrationOperation::Host { .. }
+            | MigrationOperation::Switch { .. }
+            | MigrationOperation::Abort => FormatLevel::IDENTITY,
+            MigrationOperation::Check(_)
+            | MigrationOperation::SwitchWith(_)
+            | MigrationOperation::CancelHost(_)
+            | MigrationOperation::TakeOver => FormatLevel::STAGED_SWITCH,
+        }
+    }
+
+    /// A switch, in the form that older servers read if that can express it.
+    pub(crate) fn switch(options: SwitchOptions) -> MigrationOperation {
+        if options.drop_set_aside || options.max_pause.is_some() {
+            MigrationOperation::SwitchWith(options)
+        } else {
+            MigrationOperation::Switch {
+                force: options.force,
+            }
+        }
+    }
 }
 
 /// Which agent a host runs.
@@ -73,6 +120,85 @@ pub struct MigrationStatus {
     pub hosts: Vec<MigrationHost>,
     /// What the operator should do now.
     pub next_step: String,
+    /// The rows that one cluster cannot take from the other, each with the reason.
+    #[serde(default)]
+    pub set_aside: Vec<String>,
+    /// What works differently through Muster.
+    #[serde(default)]
+    pub warnings: Vec<String>,
+    /// Why the fence cannot hold, so that the switch needs `-force`.
+    #[serde(default)]
+    pub fence_gaps: Vec<String>,
+}
+
+/// The layout of a [`MigrationStatus`] between agents, where its newer fields are optional.
+pub(crate) mod status_layout {
+    use super::{MigrationHost, MigrationPhase, MigrationStatus};
+    use crate::model::codec::optional_fields;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    optional_fields! {
+        struct StatusFields {
+            1 => set_aside: Vec<String>,
+            2 => warnings: Vec<String>,
+            3 => fence_gaps: Vec<String>,
+        }
+    }
+
+    #[derive(Serialize, Deserialize)]
+    struct StatusLayout {
+        phase: Option<MigrationPhase>,
+        aborted: bool,
+        addresses: Vec<String>,
+        lag_millis: Option<u64>,
+        errors: Vec<String>,
+        failure: String,
+        hosts: Vec<MigrationHost>,
+        next_step: String,
+        optional: StatusFields,
+    }
+
+    pub(crate) fn serialize<S: Serializer>(
+        status: &MigrationStatus,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        let status = status.clone();
+        let layout = StatusLayout {
+            phase: status.phase,
+            aborted: status.aborted,
+            addresses: status.addresses,
+            lag_millis: status.lag_millis,
+            errors: status.errors,
+            failure: status.failure,
+            hosts: status.hosts,
+            next_step: status.next_step,
+            optional: StatusFields {
+                set_aside: status.set_aside,
+                warnings: status.warnings,
+                fence_gaps: status.fence_gaps,
+            },
+        };
+        layout.serialize(serializer)
+    }
+
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Box<MigrationStatus>, D::Error> {
+        let layout = StatusLayout::deserialize(deserializer)?;
+        Ok(Box::new(MigrationStatus {
+            phase: layout.phase,
+            aborted: layout.aborted,
+            addresses: layout.addresses,
+            lag_millis: layout.lag_millis,
+            errors: layout.errors,
+            failure: layout.failure,
+            hosts: layout.hosts,
+            next_step: layout.next_step,
+            set_aside: layout.optional.set_aside,
+            warnings: layout.optional.warnings,
+            fence_gaps: layout.optional.fence_gaps,
+        }))
+    }
 }
 
 impl MigrationStatus {
@@ -116,7 +242,8 @@ impl MigrationStatus {
                 )
             }
             _ if !self.errors.is_empty() => {
-                "Fix the errors. 'muster migrate start' replaces Consul's addresses and token."
+                "Fix the errors. 'muster migrate start' replaces Consul's addresses and token. If Consul is lost for good, \
+                 run 'muster migrate takeover BACKUP'."
                     .to_owned()
             }
             (Some(MigrationPhase::Switching), ..) => {
@@ -125,7 +252,7 @@ impl MigrationStatus {
             (Some(MigrationPhase::Lifting), ..) => "Wait until the fence is lifted.".to_owned(),
             _ if self.lag_millis.is_none() => "Wait for the first copy.".to_owned(),
             (_, Some(host), _) => format!(
-                "Replace the agent of {}, and wait until its checks have run.",
+                "Replace the agent of {0}, and wait until its checks have run. 'muster migrate host -cancel {0}' cancels the move.",
                 host.node
             ),
             _ if self.aborted && pending.is_empty() => {
@@ -138,6 +265,13 @@ impl MigrationStatus {
             (_, _, Some(host)) => format!(
                 "Run 'muster migrate host {}', then replace its agent.",
                 host.node
+            ),
+            _ if !self.set_aside.is_empty() => {
+                "Fix the rows that are set aside, or run 'muster migrate switch -drop-set-aside'.".to_owned()
+            }
+            _ if pending.is_empty() && !self.fence_gaps.is_empty() => format!(
+                "Keep all programs from writing to Consul, and run 'muster migrate switch -force': {}.",
+                self.fence_gaps.join("; ")
             ),
             _ if pending.is_empty() => "Run 'muster migrate switch'.".to_owned(),
             _ => format!(

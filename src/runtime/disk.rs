@@ -36,6 +36,8 @@ pub trait Disk: Clone + Send + Sync + 'static {
     fn make_public(&self, _name: &str) -> io::Result<()> {
         Ok(())
     }
+    /// From now on, keeps new files usable for the owner of their directory, who may be another user.
+    fn share_with_owner(&self) {}
     /// A syncer for a task that syncs continuously.
     fn syncer(&self) -> impl FileSyncer<Self::File> {
         PlainSyncer

@@ -5,6 +5,7 @@ mod command;
 pub mod descendants;
 mod descriptors;
 mod memory;
+mod ownership;
 mod profile;
 mod sync_thread;
 mod udp;
@@ -29,6 +30,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -315,6 +317,7 @@ impl Runtime for Tokio {
         Ok(TokioDisk {
             root: root.into(),
             lock: Arc::default(),
+            is_shared: Arc::default(),
         })
     }
 }
@@ -356,6 +359,8 @@ impl TcpListener for tokio::net::TcpListener {
 pub struct TokioDisk {
     root: PathBuf,
     lock: Arc<Mutex<Option<DirectoryLock>>>,
+    /// See [`Disk::share_with_owner`].
+    is_shared: Arc<AtomicBool>,
 }
 
 /// The file whose `flock` marks the directory as in use.
@@ -371,6 +376,12 @@ impl Disk for TokioDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<File>> {
+        if self.is_shared.load(Ordering::Relaxed) {
+            return may_block(|| {
+                opened(|| ownership::create_file(&self.root.join(name)).map(Arc::new))
+            });
+        }
+
         let mut options = OpenOptions::new();
         // These files hold keys and user data, so only their owner may read them.
         options
@@ -391,6 +402,9 @@ impl Disk for TokioDisk {
     }
 
     fn create_dir(&self, dir: &str) -> io::Result<()> {
+        if self.is_shared.load(Ordering::Relaxed) {
+            return may_block(|| ownership::create_directories(&self.root.join(dir)));
+        }
         may_block(|| std::fs::create_dir_all(self.root.join(dir)))
     }
 
@@ -430,6 +444,10 @@ impl Disk for TokioDisk {
 
     fn make_public(&self, name: &str) -> io::Result<()> {
         may_block(|| std::fs::set_permissions(self.root.join(name), Permissions::from_mode(0o644)))
+    }
+
+    fn share_with_owner(&self) {
+        self.is_shared.store(true, Ordering::Relaxed);
     }
 
     fn syncer(&self) -> impl FileSyncer<Arc<File>> {

@@ -3,13 +3,14 @@
 //! Until [`MigrationStep::Activate`], Consul decides about keys, sessions, ACLs and prepared queries. This state has no
 //! keys or sessions then, and its ACLs and queries are copies.
 
-use super::acl::{AclCommand, AclRow, AclRowId};
+use super::acl::{AclCommand, AclRow, AclRowId, AclTables, AuthRow};
 use super::nodes::NodeSpec;
 use super::restore::ReplacementKind;
 use super::{
     AppliedAt, CatalogCommand, Command, QueryCommand, State, TxnOp, catalog, queries, sessions,
 };
-use crate::model::{Index, NodeName, Secret, Table, Topic, Touched};
+use crate::model::codec::optional_fields;
+use crate::model::{FormatLevel, Index, NodeName, Secret, Table, Topic, Touched};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -44,14 +45,38 @@ pub enum MigrationPhase {
     /// Requests are forwarded to Consul.
     #[default]
     Following,
-    /// Requests wait while Consul is fenced and its state is staged. The copied ACLs are its original rights.
+    /// Consul is fenced and its state is staged, see [`SwitchStage`]. The copied ACLs are its original rights.
     Switching,
-    /// Requests wait while the fence of a failed or aborted switch is lifted.
+    /// The fence of a failed or aborted switch is lifted. Requests are forwarded.
     Lifting,
     /// Muster decides. The copies in its catalog are being released.
     Finishing,
     /// The migration is over.
     Switched,
+}
+
+/// How far a switch is.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SwitchStage {
+    /// Requests wait from the beginning, as in a cluster below format level 5.
+    #[default]
+    Undivided,
+    /// The fence is being set, and requests are forwarded.
+    Fencing,
+    /// The fence is set. Requests wait while Consul's snapshot is staged.
+    Paused,
+    /// Consul is lost. Requests wait until an operator restores its backup.
+    AwaitingBackup,
+}
+
+optional_fields! {
+    /// The fields of a [`Migration`] that need format level 5.
+    pub struct MigrationFields {
+        /// It has a meaning only in [`MigrationPhase::Switching`].
+        1 => pub stage: SwitchStage,
+        /// Whether Consul had other datacenters at the switch.
+        2 => pub is_federated: bool,
+    }
 }
 
 /// A migration, running or finished.
@@ -63,7 +88,7 @@ pub struct Migration {
     pub has_acls: bool,
     /// The current stage.
     pub phase: MigrationPhase,
-    /// Rises with every change of `phase`.
+    /// Rises with every change of the phase or the stage.
     pub epoch: u64,
     /// Whether the hosts are to move back. Forwarding continues for those that have not.
     pub is_aborted: bool,
@@ -73,6 +98,8 @@ pub struct Migration {
     pub failure: String,
     /// The ACL rows that came from Consul. Others are this cluster's own, and survive the switch.
     pub copied: BTreeSet<AclRowId>,
+    /// The newer fields.
+    pub optional: MigrationFields,
 }
 
 impl Migration {
@@ -82,6 +109,18 @@ impl Migration {
             self.phase,
             MigrationPhase::Following | MigrationPhase::Switching | MigrationPhase::Lifting
         )
+    }
+
+    fn begin_switch(&mut self, stage: SwitchStage, is_forced: bool) {
+        self.optional.stage = stage;
+        self.is_forced = is_forced;
+        self.is_aborted = false;
+        self.failure.clear();
+    }
+
+    /// The stage of the running switch.
+    pub(crate) fn stage(&self) -> Option<SwitchStage> {
+        (self.phase == MigrationPhase::Switching).then_some(self.optional.stage)
     }
 }
 
@@ -117,6 +156,37 @@ pub enum MigrationStep {
     Activate(u128),
     /// Ends the migration.
     Finish,
+    /// Begins a switch in [`SwitchStage::Fencing`].
+    Fence {
+        /// Whether it goes on without a complete fence.
+        is_forced: bool,
+        /// Whether Consul has other datacenters.
+        is_federated: bool,
+    },
+    /// Enters [`SwitchStage::Paused`].
+    Pause,
+    /// Enters [`SwitchStage::AwaitingBackup`], from any phase in which Consul decides.
+    AwaitBackup,
+}
+
+impl MigrationStep {
+    pub(super) fn needs(&self) -> FormatLevel {
+        match self {
+            MigrationStep::Start(..)
+            | MigrationStep::Abort
+            | MigrationStep::CopyAcls(..)
+            | MigrationStep::CopyQueries(_)
+            | MigrationStep::Mirror(_)
+            | MigrationStep::Freeze(_)
+            | MigrationStep::Lift(_)
+            | MigrationStep::Follow
+            | MigrationStep::Activate(_)
+            | MigrationStep::Finish => FormatLevel::IDENTITY,
+            MigrationStep::Fence { .. } | MigrationStep::Pause | MigrationStep::AwaitBackup => {
+                FormatLevel::STAGED_SWITCH
+            }
+        }
+    }
 }
 
 impl NodeSpec {
@@ -176,6 +246,12 @@ impl State {
             .is_some_and(|migration| migration.is_following())
     }
 
+    /// Whether the next restore takes the place of a Consul cluster that is lost.
+    pub(crate) fn awaits_backup(&self) -> bool {
+        let stage = self.migration.as_ref().and_then(|it| it.stage());
+        stage == Some(SwitchStage::AwaitingBackup)
+    }
+
     /// Whether the catalog has this node, and not as a copy.
     pub fn owns_node(&self, name: &str) -> bool {
         self.nodes
@@ -195,6 +271,8 @@ impl State {
             return self.start_migration(source, *has_acls, touched);
         }
         let mut next = self.migration.clone().ok_or("no migration was started")?;
+        let before = (next.phase, next.stage());
+
         let phase = match (&command.step, next.phase) {
             (MigrationStep::Abort, Finishing | Switched) => {
                 return Err("the switch is done: go back with 'muster snapshot save -format=consul' (docs/migrate.md)".to_owned());
@@ -229,8 +307,27 @@ impl State {
                 return Ok(());
             }
             (MigrationStep::Freeze(is_forced), Following) if !next.is_aborted => {
-                Arc::make_mut(&mut next).is_forced = *is_forced;
-                Arc::make_mut(&mut next).failure.clear();
+                Arc::make_mut(&mut next).begin_switch(SwitchStage::Undivided, *is_forced);
+                Switching
+            }
+            (
+                MigrationStep::Fence {
+                    is_forced,
+                    is_federated,
+                },
+                Following,
+            ) if !next.is_aborted => {
+                let next = Arc::make_mut(&mut next);
+                next.begin_switch(SwitchStage::Fencing, *is_forced);
+                next.optional.is_federated = *is_federated;
+                Switching
+            }
+            (MigrationStep::Pause, Switching) if next.stage() == Some(SwitchStage::Fencing) => {
+                Arc::make_mut(&mut next).optional.stage = SwitchStage::Paused;
+                Switching
+            }
+            (MigrationStep::AwaitBackup, Following | Switching | Lifting) => {
+                Arc::make_mut(&mut next).begin_switch(SwitchStage::AwaitingBackup, true);
                 Switching
             }
             (MigrationStep::Lift(why), Switching) => {
@@ -250,6 +347,10 @@ impl State {
                 next = Arc::new(Migration {
                     source,
                     epoch: next.epoch,
+                    optional: MigrationFields {
+                        is_federated: next.optional.is_federated,
+                        ..MigrationFields::default()
+                    },
                     ..Migration::default()
                 });
                 Finishing
@@ -261,13 +362,48 @@ impl State {
                 );
             }
         };
-        if phase != next.phase {
-            let next = Arc::make_mut(&mut next);
-            (next.phase, next.epoch) = (phase, next.epoch + 1);
+
+        let changed = Arc::make_mut(&mut next);
+        changed.phase = phase;
+        if (phase, changed.stage()) != before {
+            changed.epoch += 1;
         }
         self.migration = Some(next);
         touched.add(Topic::Table(Table::Migration));
         Ok(())
+    }
+
+    /// Completes a takeover with the staged `restore`.
+    pub(super) fn take_over_from_backup(
+        &mut self,
+        log: Index,
+        at: AppliedAt,
+        restore: u128,
+        touched: &mut Touched,
+    ) -> Result<(), String> {
+        let command = MigrationCommand {
+            epoch: self.migration.as_ref().map_or(0, |it| it.epoch),
+            step: MigrationStep::Activate(restore),
+        };
+        self.migrate(log, at, &command, touched)
+    }
+
+    /// Fails unless a migration can be started, or its source replaced.
+    pub(crate) fn check_migration_start(&self) -> Result<(), String> {
+        let (keys, sessions, queries) = (
+            self.kv.len(),
+            self.sessions.len(),
+            self.queries.iter().count(),
+        );
+
+        match self.migration.as_deref() {
+            Some(running) if running.is_following() => Ok(()),
+            Some(_) => Err("this cluster has already switched".to_owned()),
+            None if keys + sessions + queries > 0 => Err(format!(
+                "the switch would delete this cluster's {keys} keys, {sessions} sessions and {queries} prepared queries: use a new cluster"
+            )),
+            None => Ok(()),
+        }
     }
 
     fn start_migration(
@@ -276,21 +412,9 @@ impl State {
         has_acls: bool,
         touched: &mut Touched,
     ) -> Result<(), String> {
-        let (keys, sessions, queries) = (
-            self.kv.len(),
-            self.sessions.len(),
-            self.queries.iter().count(),
-        );
-        let running = match self.migration.as_deref() {
-            Some(running) if running.is_following() => running.clone(),
-            Some(_) => return Err("this cluster has already switched".to_owned()),
-            None if keys + sessions + queries > 0 => {
-                return Err(format!(
-                    "the switch would delete this cluster's {keys} keys, {sessions} sessions and {queries} prepared queries: use a new cluster"
-                ));
-            }
-            None => Migration::default(),
-        };
+        self.check_migration_start()?;
+
+        let running = self.migration.as_deref().cloned().unwrap_or_default();
         self.migration = Some(Arc::new(Migration {
             source: source.clone(),
             has_acls,
@@ -315,11 +439,20 @@ impl State {
             kv,
             sessions,
             timers,
-            queries,
+            mut queries,
             mut acl,
             ..
         } = self.take_staged(restore)?;
-        Arc::make_mut(&mut acl).keep_own_rows(&self.acl, &migration.copied);
+
+        let is_backup = migration.stage() == Some(SwitchStage::AwaitingBackup);
+        if is_backup {
+            // The copies are newer than the backup, which could bring back a revoked token.
+            acl = self.acls_with_logins_of(&acl, at.index)?;
+            queries = self.queries.clone();
+        } else {
+            Arc::make_mut(&mut acl).keep_own_rows(&self.acl, &migration.copied);
+        }
+
         let merged = State {
             kv,
             sessions,
@@ -350,10 +483,31 @@ impl State {
         let homeless: Vec<_> = self
             .sessions
             .iter()
-            .filter(|session| is_homeless(&session.spec.node))
+            // A backup's locks may have had other holders since.
+            .filter(|session| is_backup || is_homeless(&session.spec.node))
             .map(|session| session.id)
             .collect();
         sessions::end_all(self, at, homeless, touched);
         Ok(())
+    }
+
+    /// This state's ACLs with the auth methods and binding rules of `backup`, of which it has no copies.
+    fn acls_with_logins_of(
+        &self,
+        backup: &AclTables,
+        index: Index,
+    ) -> Result<Arc<AclTables>, String> {
+        let is_of_logins = |row: &AuthRow| !matches!(row, AuthRow::Acl(..));
+        let logins = Vec::from_iter(backup.rows().filter(is_of_logins));
+        if logins.is_empty() || !self.acl.is_initialized() {
+            return Ok(self.acl.clone());
+        }
+
+        let rows = self
+            .acl
+            .rows()
+            .filter(|row| !is_of_logins(row))
+            .chain(logins);
+        AclTables::from_rows(rows.collect(), self.acl.bootstrap_index(), index).map(Arc::new)
     }
 }

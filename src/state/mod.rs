@@ -144,6 +144,9 @@ impl State {
             format: self.format,
         };
         let reply = match &stamped.command {
+            Command::Restore(RestoreCommand::Commit { restore }) if self.awaits_backup() => self
+                .take_over_from_backup(log, at, *restore, &mut touched)
+                .map_or_else(Reply::Refused, |()| Reply::Took(true)),
             // It was proposed just before the migration began. The switch would lose it.
             command if self.is_following() && command.is_consuls() => {
                 Reply::Refused("a migration has just begun: try again".to_owned())

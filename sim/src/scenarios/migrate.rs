@@ -2,6 +2,9 @@
 //! power and are partitioned, while users count with `?cas=`, compete for a held lock and look up services.
 //!
 //! A third of the runs have no ACLs, and so no fence. Half abort their first switch, and move a host back and forth.
+//!
+//! Like a real Consul, the old cluster has a far higher index and a policy that Muster cannot read. In some runs it has a
+//! rate limit, and in some the users abandon more watches than it has connections for.
 
 use super::secure::{pause, violation};
 use crate::checker::rounds::Budget;
@@ -13,10 +16,15 @@ use crate::record::judgements::{judged, judges};
 use crate::record::{Crash, Fault, FaultTarget, HostId, Prng, Violation};
 use crate::world::runtime::{KernelWait, Sim};
 use crate::world::{self, now};
+use bytes::Bytes;
 use muster::agent::ShutdownMode;
+use muster::model::AclId;
 use muster::runtime::sleep;
+use muster::state::acl::{AclPolicy, AclRow, AclVersion, AuthRow, PolicySpec};
+use muster::state::archive::{ArchiveReader, Meta, write_encoded};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::io::Cursor;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -31,6 +39,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// For each old server: enough to last until the fence is set.
 const DIRECT_WRITES: u32 = 60;
+const OLD_INDEX: u64 = 50_000_000;
+/// More than may wait at the old cluster.
+const WATCHED_KEYS: u32 = 140;
+/// For a read from the cache of an agent that has just forwarded a read.
+const CACHED_READ_TIME: Duration = Duration::from_secs(3);
 const STATUS: &str = "GET operator/migration";
 
 /// Runs the operator's steps, and checks the users' history.
@@ -45,6 +58,15 @@ pub async fn migrate() -> Findings {
     for host in SERVERS {
         configure(host, "bootstrap_expect", json!(3));
         assign(host, if OLD.contains(&host) { OLD } else { NEW });
+    }
+    if plan.seed % 5 == 1 {
+        for host in OLD {
+            configure(
+                host,
+                "limits",
+                json!({"request_limits": {"mode": "enforcing", "write_rate": 15}}),
+            );
+        }
     }
     for host in CLIENTS {
         let check = json!({"tcp": host.addr(8500).to_string(), "interval": "4s"});
@@ -107,6 +129,7 @@ struct MigrationRun {
 
 impl MigrationRun {
     async fn operate(&self) -> Result<(), Violation> {
+        self.age_old_cluster().await?;
         for host in CLIENTS {
             self.insist(OLD, &lookup(host), json!({}), |found| found[0].is_object())
                 .await?;
@@ -123,7 +146,17 @@ impl MigrationRun {
                 .take();
         }
         self.under_faults(0, self.start(&source)).await?;
+        self.check_index_spaces().await?;
+
         let running = Arc::new(());
+        let watched_keys = if self.seed % 8 == 3 { WATCHED_KEYS } else { 2 };
+        for key in 0..watched_keys {
+            drop(
+                self.cluster
+                    .nodes
+                    .spawn(USER, abandon_watches(key, Arc::downgrade(&running))),
+            );
+        }
         // Only the fence keeps the last user, who writes to the old cluster, from losing writes.
         let users = (1..).zip([NEW, NEW].into_iter().chain(self.has_acls.then_some(OLD)));
         let users: Vec<_> = users
@@ -153,11 +186,89 @@ impl MigrationRun {
         self.must(NEW, "PUT kv/rights", json!({})).await.map(drop)
     }
 
+    /// Restores the old cluster from a snapshot of itself, with a higher index and an unreadable policy.
+    async fn age_old_cluster(&self) -> Result<(), Violation> {
+        self.must(OLD, "PUT kv/watched", json!({})).await?;
+        let failed = |what: &str| {
+            violation(
+                "V3-migration-makes-progress",
+                format!("cannot {what} the old cluster"),
+            )
+        };
+
+        let (_, archive) = self
+            .send(OLD[0], "GET snapshot", Bytes::new())
+            .await
+            .ok_or_else(|| failed("save"))?;
+        let state = ArchiveReader::open(&archive[..]).and_then(ArchiveReader::load);
+        let mut rows = state.map_err(|_| failed("read"))?.rows();
+
+        rows.index += OLD_INDEX;
+        for entry in &mut rows.entries {
+            Arc::make_mut(entry).modify_index = rows.index;
+        }
+        if self.has_acls {
+            let policy = AclPolicy {
+                id: AclId::from_u128(0x0dd),
+                spec: PolicySpec {
+                    name: "odd".to_owned(),
+                    rules: r#"service_prefix { policy = "read" }"#.into(),
+                    ..PolicySpec::default()
+                },
+                version: AclVersion {
+                    hash: [0; 32],
+                    create_index: rows.index,
+                    modify_index: rows.index,
+                },
+            };
+            rows.acl
+                .push(AuthRow::Acl(AclRow::Policy(Arc::new(policy)), None));
+        }
+
+        let mut aged = Cursor::new(Vec::new());
+        let meta = Meta::new(rows.index, 1, 0);
+        write_encoded(
+            &mut aged,
+            rows.encode().expect("rows of a state").into_iter(),
+            meta,
+        )
+        .expect("it is in memory");
+
+        match self
+            .send(OLD[0], "PUT snapshot", aged.into_inner().into())
+            .await
+        {
+            Some((200, _)) => Ok(()),
+            _ => Err(failed("restore")),
+        }
+    }
+
+    /// A server that took the old cluster's index for its own would wait for it before every cached read.
+    async fn check_index_spaces(&self) -> Result<(), Violation> {
+        let cached = format!("{}&cached", lookup(CLIENTS[0]));
+        self.must([NEW[0]; 3], "GET kv/watched", json!({})).await?;
+
+        let mut fastest = Duration::MAX;
+        for _ in 0..3 {
+            let began = now();
+            self.must([NEW[0]; 3], &cached, json!({})).await?;
+            fastest = fastest.min(Duration::from_nanos(now() - began));
+        }
+
+        if fastest > CACHED_READ_TIME {
+            return Err(violation(
+                "V3-migration-makes-progress",
+                format!("a cached read takes {fastest:?}"),
+            ));
+        }
+        Ok(())
+    }
+
     async fn start(&self, source: &Value) -> Result<(), Violation> {
         self.must(NEW, "PUT operator/migration/start", source.clone())
             .await?;
         self.insist(NEW, STATUS, json!({}), |status| {
-            status["LagMillis"].is_u64()
+            status["LagMillis"].is_u64() && status["SetAside"][0].is_string() == self.has_acls
         })
         .await
         .map(drop)
@@ -192,7 +303,10 @@ impl MigrationRun {
                 "a rival has acquired the held lock".to_owned(),
             ))
         };
-        let switch = format!("PUT operator/migration/switch?force={}", !self.has_acls);
+        let switch = format!(
+            "PUT operator/migration/switch?drop-set-aside=true&force={}",
+            !self.has_acls
+        );
         let rest = async {
             self.under_faults(2, self.move_host(CLIENTS[1], NEW))
                 .await?;
@@ -388,26 +502,31 @@ impl MigrationRun {
 
     /// Whether the request succeeded, and the body. `line` is a method and a path below `/v1/`.
     async fn ask(&self, server: HostId, line: &str, body: &Value) -> (bool, Value) {
-        let (method, path) = line.split_once(' ').expect("a method and a path");
-        let body = if method == "GET" {
+        let body = if line.starts_with("GET") {
             String::new()
         } else {
             body.to_string()
         };
-        let (method, path) = (method.parse().expect("a method"), format!("/v1/{path}"));
-        let asked = self.cluster.nodes.spawn(USER, async move {
-            Connection::new(server)
-                .ask(method, &path, body.into(), REQUEST_TIMEOUT)
-                .await
-        });
-        let Ok(Ok(reply)) = asked.await else {
+        let Some((status, body)) = self.send(server, line, body.into()).await else {
             return (false, Value::Null);
         };
-        (
-            reply.status == 200,
-            serde_json::from_slice(&reply.body)
-                .unwrap_or_else(|_| String::from_utf8_lossy(&reply.body).into()),
-        )
+
+        let json =
+            serde_json::from_slice(&body).unwrap_or_else(|_| String::from_utf8_lossy(&body).into());
+        (status == 200, json)
+    }
+
+    async fn send(&self, server: HostId, line: &str, body: Bytes) -> Option<(u16, Bytes)> {
+        let (method, path) = line.split_once(' ').expect("a method and a path");
+        let (method, path) = (method.parse().expect("a method"), format!("/v1/{path}"));
+
+        let asked = self.cluster.nodes.spawn(USER, async move {
+            Connection::new(server)
+                .ask(method, &path, body, REQUEST_TIMEOUT)
+                .await
+        });
+        let reply = asked.await.ok()?.ok()?;
+        Some((reply.status, reply.body))
     }
 
     async fn must(
@@ -453,6 +572,28 @@ impl MigrationRun {
 
 fn lookup(host: HostId) -> String {
     format!("GET health/service/{host}?passing")
+}
+
+/// Watches a prefix that never changes, and hangs up long before the wait is over.
+async fn abandon_watches(key: u32, running: Weak<()>) {
+    let server = NEW[key as usize % NEW.len()];
+    let mut index = 0;
+
+    while running.strong_count() > 0 {
+        let path = format!("/v1/kv/watched?keys&separator={key}&index={index}");
+        let method = "GET".parse().expect("a method");
+
+        if let Ok(reply) = Connection::new(server)
+            .ask(method, &path, Bytes::new(), REQUEST_TIMEOUT)
+            .await
+        {
+            let header = reply.headers.get("x-consul-index");
+            index = header
+                .and_then(|it| it.to_str().ok()?.parse().ok())
+                .unwrap_or(0_u64);
+        }
+        sleep::<Sim>(Duration::from_secs(1)).await;
+    }
 }
 
 /// Reads and swaps one key. The old cluster is only written, because its reads are stale after the switch.

@@ -234,6 +234,13 @@ pub(super) async fn serve<R: Runtime, B: Backend>(
     };
     match answered {
         Ok(reply) => reply,
+        // During a migration: Consul has no keys with `//` or `..`.
+        Err(error) if error.status == StatusCode::MOVED_PERMANENTLY => {
+            match path::cleaned(head.uri.path().as_bytes(), |_| false) {
+                Some(clean) => moved(&head.method, &clean, head.uri.query()),
+                None => reply::refusal(ApiError::rejected(error.text.into_owned())),
+            }
+        }
         Err(error) => reply::refusal(Box::pin(explained(&shared.backend, error)).await),
     }
 }

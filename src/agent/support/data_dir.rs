@@ -2,6 +2,7 @@
 
 use super::file_sum;
 use crate::config::Config;
+use crate::logic::consul::is_member_file;
 use crate::model::NodeId;
 use crate::runtime::{Disk, Runtime, replace_file};
 use std::io;
@@ -119,6 +120,9 @@ pub async fn open<R: Runtime>(
     if config.server {
         refuse_consul_server(&disk, &path)?;
     }
+    if is_shared_with_consul(&disk) {
+        disk.share_with_owner();
+    }
     disk.lock().map_err(|e| match e.kind() {
         io::ErrorKind::AddrInUse => DataDirError::InUse(path.clone()),
         _ => io_error(e),
@@ -166,6 +170,12 @@ pub async fn open<R: Runtime>(
         }
     };
     Ok(DataDir { disk, node_id })
+}
+
+/// Whether a Consul agent has run here, and may run here again.
+fn is_shared_with_consul<D: Disk>(disk: &D) -> bool {
+    disk.read("serf/local.snapshot")
+        .is_ok_and(|bytes| is_member_file(&bytes))
 }
 
 /// Refuses a directory with a Consul server's log. The empty cluster that would form there has none of Consul's

@@ -126,6 +126,13 @@ impl From<Refusal> for RequestError {
             Refusal::Denied(denial) => RequestError::Denied(denial),
             Refusal::ServerRateLimited => ApiError::over_limit(429, refusal.to_string()).into(),
             Refusal::LeaderRateLimited => ApiError::over_limit(503, refusal.to_string()).into(),
+            Refusal::ByConsul(status, _) => RequestError::Status(ApiError {
+                status: Some(status)
+                    .filter(|it| (300..600).contains(it))
+                    .unwrap_or(500),
+                text: refusal.to_string().into(),
+                kind: Some(refusal.kind()),
+            }),
             Refusal::AclDisabled | Refusal::NoSession(_) | Refusal::Overloaded(_) => {
                 ApiError::of_kind(refusal.kind(), refusal.to_string()).into()
             }

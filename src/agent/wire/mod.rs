@@ -19,7 +19,7 @@ pub(crate) use refusal::OF_DATACENTER;
 pub use refusal::Refusal;
 
 use crate::api::identity::{IdentityOperation, IdentityOutcome};
-use crate::api::migration::{MigrationOperation, MigrationStatus};
+use crate::api::migration::{MigrationOperation, MigrationStatus, status_layout};
 use crate::api::operator::{AutopilotState, PeerSelector, RaftConfiguration, ServersHealth};
 use crate::api::read::{ReadMode, ReadOptions};
 use crate::api::upgrade::{UpgradeOperation, UpgradeStatus};
@@ -28,6 +28,7 @@ use crate::logic::budget::StateUsage;
 use crate::logic::expiry::RenewalResult;
 use crate::logic::query::{Answer, Query, SharedRows};
 use crate::logic::subscriptions::{self, Delta, SubscriptionReply, SubscriptionRequest, ViewState};
+use crate::model::codec::optional_fields;
 use crate::model::codec::{self, CodecError};
 use crate::model::{FormatLevel, Index, NodeId, Requester, Verification, octets};
 use crate::raft::{LeaderHint, Server};
@@ -156,9 +157,9 @@ impl AgentRequest {
                 ..
             } => operation.needs(),
             AgentRequest::Operate {
-                operation: Operation::Migration(_),
+                operation: Operation::Migration(operation),
                 ..
-            } => FormatLevel::IDENTITY,
+            } => operation.needs(),
             AgentRequest::Operate {
                 operation: Operation::Upgrade(_) | Operation::Verify | Operation::StateUsage,
                 ..
@@ -232,6 +233,9 @@ impl Operation {
     pub(crate) fn extra_time(&self) -> Duration {
         match self {
             Operation::Verify => Duration::from_secs(75),
+            Operation::Migration(MigrationOperation::Status) => Duration::ZERO,
+            // These read all of Consul.
+            Operation::Migration(_) => Duration::from_secs(600),
             _ => Duration::ZERO,
         }
     }
@@ -264,7 +268,7 @@ pub(crate) enum AgentResponse {
     OfferedRows(#[serde(with = "octets")] Bytes),
     Federation(FederationResponse),
     Identity(IdentityOutcome),
-    Migration(Box<MigrationStatus>),
+    Migration(#[serde(with = "status_layout")] Box<MigrationStatus>),
     /// A log position, which a restore does not shift.
     ReadIndex(Index),
     Upgrade(UpgradeStatus),
@@ -391,6 +395,23 @@ pub struct Answered {
     pub last_contact: Duration,
     /// The effective consistency mode. A stale read that would have been too old goes to the leader.
     pub mode: ReadMode,
+    /// The newer fields.
+    pub optional: AnsweredFields,
+}
+
+optional_fields! {
+    /// The optional fields of [`Answered`].
+    pub struct AnsweredFields {
+        /// Whether a migration got the answer from Consul, so that its index is Consul's.
+        1 => pub is_of_consul: bool,
+    }
+}
+
+impl Answered {
+    /// The answer's index, if it is a position in this cluster's log.
+    pub(crate) fn raft_index(&self) -> Option<Index> {
+        (!self.optional.is_of_consul).then_some(self.answer.marks.index)
+    }
 }
 
 /// The Raft configuration, as one server knows it.
@@ -596,6 +617,7 @@ mod tests {
                 known_leader: true,
                 last_contact: Duration::from_millis(12),
                 mode: ReadMode::Consistent,
+                optional: Default::default(),
             }),
             AgentResponse::Written {
                 index: 9,

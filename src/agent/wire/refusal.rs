@@ -65,6 +65,9 @@ pub enum Refusal {
         "rate limit exceeded: the leader has reached limits.request_limits.write_rate; retry later"
     )]
     LeaderRateLimited,
+    /// During a migration, Consul rejected the request with this HTTP status. It had no effect.
+    #[error("{1}")]
+    ByConsul(u16, String),
 }
 
 impl Refusal {
@@ -86,7 +89,8 @@ impl Refusal {
             Refusal::Unknown(_) => ErrorKind::UnknownOutcome,
             Refusal::Overloaded(_) => ErrorKind::Overloaded,
             Refusal::UnknownRemote(_) => ErrorKind::UnknownRemoteOutcome,
-            Refusal::Refused(_) => ErrorKind::Rejected,
+            Refusal::ByConsul(429 | 503, _) => ErrorKind::RateLimited,
+            Refusal::Refused(_) | Refusal::ByConsul(..) => ErrorKind::Rejected,
             Refusal::NoSession(_) => ErrorKind::SessionNotFound,
             Refusal::AclDisabled => ErrorKind::AclDisabled,
             Refusal::Denied(denial) => denial.kind(),
@@ -171,6 +175,8 @@ optional_fields! {
         1 => kind: Option<u16>,
         /// Set if a server's request limit was reached: whether that of the leader, for a write.
         2 => is_leaders_limit: Option<bool>,
+        /// The status of [`Refusal::ByConsul`].
+        3 => consul_status: Option<u16>,
     }
 }
 
@@ -195,11 +201,17 @@ impl From<Refusal> for RefusalLayout {
             _ => None,
         };
 
+        let consul_status = match refusal {
+            Refusal::ByConsul(status, _) => Some(status),
+            _ => None,
+        };
+
         RefusalLayout {
             base,
             optional: RefusalFields {
                 kind: Some(refusal.kind().code()),
                 is_leaders_limit,
+                consul_status,
             },
         }
     }
@@ -216,6 +228,10 @@ impl From<RefusalLayout> for Refusal {
             BaseRefusal::Unknown(message) => (ErrorKind::UnknownOutcome, message),
             BaseRefusal::Rejected(message) => (ErrorKind::Rejected, message),
         };
+
+        if let Some(status) = optional.consul_status {
+            return Refusal::ByConsul(status, message);
+        }
 
         let refusal = match optional.kind {
             Some(code) => Refusal::of_kind(ErrorKind::of_code(code).unwrap_or(base_kind), message),
@@ -279,6 +295,8 @@ mod tests {
             Refusal::RateLimited,
             Refusal::ServerRateLimited,
             Refusal::LeaderRateLimited,
+            Refusal::ByConsul(404, "no such token".to_owned()),
+            Refusal::ByConsul(429, "too many connections".to_owned()),
         ];
 
         for refusal in refusals {
@@ -299,7 +317,7 @@ mod tests {
             base: BaseRefusal::Unknown("why".to_owned()),
             optional: RefusalFields {
                 kind: Some(999),
-                is_leaders_limit: None,
+                ..RefusalFields::default()
             },
         };
 

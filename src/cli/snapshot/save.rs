@@ -29,6 +29,9 @@ pub(super) const FLAGS: &[FlagSpec] = &[
     .or("muster"),
 ];
 
+const REPLACES_MESH: &str = "Restoring it replaces all of Consul's state, and deletes its intentions, configuration entries, mesh CA \
+    and peerings. Export those first.";
+
 /// What `-append-filename` can add, in the order in which it does.
 const NAME_PARTS: [&str; 4] = ["version", "dc", "node", "status"];
 
@@ -77,6 +80,9 @@ pub(crate) fn run(call: &Invocation<'_>) -> CommandResult {
         ));
     }
     lines.extend(lost.iter().map(|line| format!("Only in Muster: {line}")));
+    if is_for_consul {
+        lines.push(REPLACES_MESH.to_owned());
+    }
 
     Ok(Report::line(lines.join("\n")))
 }

@@ -26,6 +26,13 @@ fn read_version(row: ConsulRow<'_>) -> Result<AclVersion, String> {
     })
 }
 
+/// A template's only variable. Snapshots spell it `Name`, and the HTTP API `name`.
+fn read_variable(variables: ConsulRow<'_>) -> Result<Option<&str>, String> {
+    Ok(variables
+        .field::<Option<&str>>("Name")?
+        .or(variables.field("name")?))
+}
+
 fn read_links(row: ConsulRow<'_>) -> Result<AclLinks, String> {
     let link = |one: ConsulRow<'_>| {
         Ok(AclLink {
@@ -70,7 +77,7 @@ fn read_links(row: ConsulRow<'_>) -> Result<AclLinks, String> {
         templated: row.child("TemplatedPolicies").each(|one| {
             templated(
                 PolicyTemplate::parse(one.text("TemplateName")?)?,
-                one.child("TemplateVariables").text("Name")?,
+                read_variable(one.child("TemplateVariables"))?.unwrap_or_default(),
                 one.field("Datacenters")?,
             )
         })?,
@@ -111,6 +118,60 @@ pub(crate) fn links_json(links: &AclLinks) -> Value {
 /// anonymous token has the ID of a built-in policy.
 pub(crate) fn legacy_twin(id: AclId) -> AclId {
     AclId::from_u128(!id.as_u128())
+}
+
+/// Rules that no release can parse. A token with such a policy is denied everything.
+const UNREADABLE_RULES: &str = "set aside by the migration: replace these rules {";
+
+/// What stands in for a policy that cannot be read. Without it, its tokens could lose a `deny`.
+pub(crate) fn denying_policy(row: ConsulRow<'_>) -> Result<Vec<AuthRow>, String> {
+    let rules = row.text("Rules")?;
+    let is_parsed = parse_rules(rules, UnknownWords::Ignored).is_ok();
+
+    let policy = AclPolicy {
+        id: row.id("ID", AclId::parse)?,
+        spec: PolicySpec {
+            name: row.field("Name")?,
+            description: row.field("Description")?,
+            rules: if is_parsed {
+                format!("{rules}\n{UNREADABLE_RULES}").into()
+            } else {
+                rules.into()
+            },
+            ..PolicySpec::default()
+        },
+        version: read_version(row)?,
+    };
+    Ok(vec![AuthRow::Acl(AclRow::Policy(Arc::new(policy)), None)])
+}
+
+/// The same for a role, followed by the policy that it links.
+pub(crate) fn denying_role(row: ConsulRow<'_>) -> Result<Vec<AuthRow>, String> {
+    let id = row.id("ID", AclId::parse)?;
+    let version = read_version(row)?;
+
+    let policy = AclPolicy {
+        id: legacy_twin(id),
+        spec: PolicySpec {
+            name: format!("set-aside-{id}"),
+            rules: UNREADABLE_RULES.into(),
+            ..PolicySpec::default()
+        },
+        version,
+    };
+    let spec = RoleSpec {
+        name: row.field("Name")?,
+        description: row.field("Description")?,
+        links: AclLinks {
+            policies: vec![policy.id.into()],
+            ..AclLinks::default()
+        },
+    };
+
+    let role = AclRow::Role(Arc::new(AclRole { id, spec, version }));
+    Ok([role, AclRow::Policy(Arc::new(policy))]
+        .map(|row| AuthRow::Acl(row, None))
+        .into())
 }
 
 /// A token, followed by a policy if it is a legacy token with rules of its own.
@@ -285,7 +346,7 @@ pub(crate) fn read_rule(row: ConsulRow<'_>) -> Result<Vec<AuthRow>, String> {
             .find(|known| known.as_str() == kind)
             .ok_or_else(|| format!("BindType {} is unknown", quote(kind)))?,
         bind_name: row.field("BindName")?,
-        bind_variable: row.child("BindVars").field("Name")?,
+        bind_variable: read_variable(row.child("BindVars"))?.map(str::to_owned),
     };
     let [create_index, modify_index] = row.indexes()?;
     Ok(vec![AuthRow::Rule(

@@ -1,11 +1,15 @@
 //! The files in the data directory of a Consul client agent.
 
-use super::catalog::read_service;
-use super::record::{ConsulRow, compact, merged};
+use super::catalog::{drop_rejected_meta, is_proxy, read_service, service_json};
+use super::record::{ConsulRow, compact, merged, nanos};
 use crate::config::definition::check_from_json;
 use crate::logic::local::{CheckState, Embedding, RecordFolder, StoredRecord, is_maintenance};
-use crate::model::{CheckDefinition, CheckStatus, Probe, Timestamp, quote};
+use crate::model::{
+    CertificateTrust, CheckDefinition, CheckStatus, Probe, Redirects, Timestamp, TlsProbe, quote,
+};
+use md5::{Digest, Md5};
 use serde_json::{Value, json};
+use std::time::Duration;
 
 /// The fields of `ChkType` that a registration has too.
 const PROBE_FIELDS: &str = "HTTP Method Header Body DisableRedirects TCP TCPUseTLS UDP H2PING GRPC GRPCUseTLS OSService TLSServerName \
@@ -118,4 +122,128 @@ fn read_check(file: ConsulRow<'_>) -> Result<StoredRecord, String> {
             Embedding::InService
         },
     })
+}
+
+/// The name and content of Consul's file for `record`, if Consul can take it.
+///
+/// Every release finds a file under the MD5 of its ID, and newer ones rename it. Empty fields are left out, because
+/// older releases reject those that they do not know.
+pub(crate) fn write_agent_file(record: &StoredRecord) -> Option<(String, Value)> {
+    let (id, token, fields) = match record {
+        StoredRecord::Service { spec, .. } if is_proxy(spec) => return None,
+        StoredRecord::Service { spec, token } => {
+            // Consul would refuse to start.
+            let mut spec = spec.clone();
+            drop_rejected_meta(&mut spec);
+            (
+                spec.id.clone(),
+                token,
+                json!({"Service": service_json(&spec)}),
+            )
+        }
+        StoredRecord::Check { definition, .. } => (
+            definition.id.clone(),
+            &definition.token,
+            check_fields(definition),
+        ),
+        StoredRecord::State(_) | StoredRecord::Life(_) => return None,
+    };
+
+    let name = format!("{:032x}", u128::from_be_bytes(Md5::digest(id).into()));
+    Some((
+        name,
+        merged(fields, json!({"Token": token, "Source": "remote"})),
+    ))
+}
+
+fn check_fields(definition: &CheckDefinition) -> Value {
+    let mut check = json!({
+        "CheckID": definition.id, "Name": definition.name, "Notes": definition.notes, "ServiceID": definition.service_id,
+        "Status": "critical",
+    });
+    if definition.probe == Probe::Maintenance {
+        check["Type"] = "maintenance".into();
+        return json!({"Check": check, "ChkType": null});
+    }
+
+    let thresholds = definition.thresholds;
+    let common = json!({
+        "Timeout": definition.timeout.map(nanos), "DeregisterCriticalServiceAfter": definition.deregister_after.map(nanos),
+        "SuccessBeforePassing": thresholds.success_before_passing, "FailuresBeforeCritical": thresholds.failures_before_critical,
+        "FailuresBeforeWarning": thresholds.failures_before_warning, "OutputMaxSize": definition.output_limit,
+    });
+
+    let kind = match probe_fields(&definition.probe, definition.interval) {
+        Some((kind, probe)) => {
+            check["Type"] = kind.into();
+            compact(merged(probe, common))
+        }
+        // Without the check, its service would pass.
+        None => {
+            check["Notes"] =
+                "Consul cannot run this check of Muster's, so it stays critical: register another"
+                    .into();
+            json!({"TTL": nanos(Duration::from_secs(1))})
+        }
+    };
+    json!({"Check": check, "ChkType": kind})
+}
+
+/// Consul's type of a check, and its fields.
+fn probe_fields(probe: &Probe, interval: Duration) -> Option<(&'static str, Value)> {
+    let with_tls = |fields, tls: Option<&TlsProbe>| {
+        let tls = tls.map(|it| json!({"TLSServerName": it.server_name, "TLSSkipVerify": it.trust != CertificateTrust::Verified}));
+        merged(fields, tls.unwrap_or_default())
+    };
+
+    let (kind, fields) = match probe {
+        Probe::Ttl { ttl } => return Some(("ttl", json!({"TTL": nanos(*ttl)}))),
+        Probe::Alias { node, service } => {
+            return Some(("alias", json!({"AliasNode": node, "AliasService": service})));
+        }
+        Probe::Script { args } => ("script", json!({"ScriptArgs": args})),
+        Probe::Docker {
+            container,
+            shell,
+            args,
+        } => (
+            "docker",
+            json!({"DockerContainerID": container, "Shell": shell, "ScriptArgs": args}),
+        ),
+        Probe::Http(http) if http.expect.is_none() => {
+            let fields = json!({
+                "HTTP": http.url, "Method": http.method, "Header": (!http.headers.is_empty()).then_some(&http.headers),
+                "Body": http.body, "DisableRedirects": http.redirects == Redirects::Refuse,
+            });
+            ("http", with_tls(fields, Some(&http.tls)))
+        }
+        Probe::Tcp { addr, tls } => (
+            "tcp",
+            with_tls(
+                json!({"TCP": addr, "TCPUseTLS": tls.is_some()}),
+                tls.as_ref(),
+            ),
+        ),
+        Probe::Udp { addr } => ("udp", json!({"UDP": addr})),
+        Probe::Grpc { target, tls } => (
+            "grpc",
+            with_tls(
+                json!({"GRPC": target, "GRPCUseTLS": tls.is_some()}),
+                tls.as_ref(),
+            ),
+        ),
+        Probe::H2Ping {
+            addr,
+            tls: Some(tls),
+        } => (
+            "h2ping",
+            with_tls(json!({"H2PING": addr, "H2PingUseTLS": true}), Some(tls)),
+        ),
+        Probe::H2Ping { tls: None, .. }
+        | Probe::Http(_)
+        | Probe::Native(_)
+        | Probe::Tree(_)
+        | Probe::Maintenance => return None,
+    };
+    Some((kind, merged(fields, json!({"Interval": nanos(interval)}))))
 }

@@ -12,6 +12,11 @@ use crate::state::nodes::NodeSpec;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
+/// Consul's limits for the metadata of a service.
+const MAX_META_PAIRS: usize = 64;
+const MAX_META_KEY_BYTES: usize = 128;
+const MAX_META_VALUE_BYTES: usize = 512;
+
 type MetaPairs = BTreeMap<String, String>;
 
 /// The metadata in the field `name`, and the optional fields that nodes and services share.
@@ -62,7 +67,7 @@ pub(crate) fn node_json(node: &NodeSpec) -> Value {
 /// `None` for a proxy or gateway, which cannot work without the service mesh.
 pub(crate) fn read_service(row: ConsulRow<'_>) -> Result<Option<ServiceSpec>, String> {
     row.check_tenancy()?;
-    if !row.text("Kind")?.is_empty() {
+    if !matches!(row.text("Kind")?, "" | "typical") {
         return Ok(None);
     }
     if row.text("ID")?.is_empty() || row.text("Service")?.is_empty() {
@@ -125,6 +130,21 @@ pub(crate) fn read_service(row: ConsulRow<'_>) -> Result<Option<ServiceSpec>, St
         }),
         ..ServiceSpec::new(row.text("ID")?, row.text("Service")?)
     }))
+}
+
+/// Removes the metadata for which Consul would reject a service.
+pub(crate) fn drop_rejected_meta(service: &mut ServiceSpec) {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    let mut kept = 0;
+
+    service.meta.retain(|key, value| {
+        let is_valid = (1..=MAX_META_KEY_BYTES).contains(&key.len())
+            && key.bytes().all(is_plain)
+            && !key.starts_with("consul-")
+            && value.len() <= MAX_META_VALUE_BYTES;
+        kept += usize::from(is_valid);
+        is_valid && kept <= MAX_META_PAIRS
+    });
 }
 
 pub(crate) fn is_proxy(service: &ServiceSpec) -> bool {

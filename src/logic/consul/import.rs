@@ -27,6 +27,7 @@ const MAX_RECORD_BYTES: usize = 32 << 20;
 const MAX_DEPTH: usize = 32;
 const PIECE: usize = 1 << 20;
 const NO_MESH: &str = "Muster has no service mesh";
+const PROXIES: &str = "proxies and gateways";
 const NO_PEERING: &str = "Muster has no cluster peering";
 
 /// The type bytes of the records that are imported.
@@ -117,7 +118,7 @@ struct PackedKey<'a> {
 /// The contents of one of Consul's snapshots.
 #[derive(Debug, Default)]
 pub struct ConsulSnapshot {
-    /// What can be imported. It must not be used if the report refuses anything.
+    /// What can be imported. It lacks what the report refuses, and has policies that deny in place of refused ones.
     pub rows: StateRows,
     /// What is taken, left out and refused.
     pub report: ImportReport,
@@ -334,8 +335,10 @@ impl ConsulSnapshot {
                 return Err("SecretID must not be empty".to_owned());
             }
             kind::TOKEN => self.rows.acl.extend(acl::read_token(row)?),
-            kind::POLICY => self.rows.acl.extend(acl::read_policy(row)?),
-            kind::ROLE => self.rows.acl.extend(acl::read_role(row)?),
+            kind::POLICY => {
+                self.take_or_deny(acl::read_policy(row), || acl::denying_policy(row))?
+            }
+            kind::ROLE => self.take_or_deny(acl::read_role(row), || acl::denying_role(row))?,
             kind::RULE => self.rows.acl.extend(acl::read_rule(row)?),
             kind::METHOD if matches!(row.text("Type")?, "jwt" | "kubernetes") => {
                 self.rows.acl.extend(acl::read_method(row)?)
@@ -348,6 +351,17 @@ impl ConsulSnapshot {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Keeps a stand-in for a refused policy or role, in case that the operator goes on without it.
+    fn take_or_deny(
+        &mut self,
+        read: Result<Vec<AuthRow>, String>,
+        stand_in: impl FnOnce() -> Result<Vec<AuthRow>, String>,
+    ) -> Result<(), String> {
+        let refusal = read.as_ref().err().cloned();
+        self.rows.acl.extend(read.or_else(|_| stand_in())?);
+        refusal.map_or(Ok(()), Err)
     }
 
     /// Each record repeats the node, and has at most one service or check.
@@ -400,7 +414,7 @@ impl ConsulSnapshot {
                 "the new servers register the service consul themselves",
             ),
             Some(Some(spec)) => drop(rows.services.insert(spec.id.clone(), (spec, of_service))),
-            Some(None) => self.leave_out("proxies and gateways", 1, NO_MESH),
+            Some(None) => self.leave_out(PROXIES, 1, NO_MESH),
             None => {}
         }
         Ok(())
@@ -527,6 +541,24 @@ impl ConsulSnapshot {
     /// # Errors
     /// What is refused.
     pub fn check(&self, datacenter: &str) -> Result<(), String> {
+        self.check_datacenter(datacenter)?;
+        self.report.check()
+    }
+
+    /// The number of instances that need the service mesh.
+    pub(crate) fn mesh_instances(&self) -> u64 {
+        let proxies = self.report.0.iter().filter(|line| line.rows == PROXIES);
+        let services = self
+            .rows
+            .catalog
+            .values()
+            .flat_map(|node| node.services.values());
+        let native = services.filter(|(service, _)| service.mesh.is_some());
+
+        proxies.map(|line| line.count).sum::<u64>() + native.count() as u64
+    }
+
+    pub(crate) fn check_datacenter(&self, datacenter: &str) -> Result<(), String> {
         // Policies and identities that name a datacenter would grant and deny something else.
         if let Some(saved) = self
             .datacenter
@@ -538,7 +570,7 @@ impl ConsulSnapshot {
                 "the snapshot is from the datacenter {saved}, and this is {own}: start the servers with datacenter = {saved}"
             ));
         }
-        self.report.check()
+        Ok(())
     }
 }
 

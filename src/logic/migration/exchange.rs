@@ -5,7 +5,7 @@ use crate::model::{ErrorKind, Index};
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use serde_json::Value;
-use std::fmt::Display;
+use std::fmt::{self, Display};
 
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
@@ -17,6 +17,32 @@ const MAX_ERROR_BYTES: usize = 1_024;
 /// Escapes a user's text for a path or query.
 pub(crate) fn escaped(text: impl AsRef<[u8]>) -> String {
     percent_encode(text.as_ref(), ESCAPED).to_string()
+}
+
+/// A position in Consul's log. It says nothing about this cluster's, which is usually far shorter.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, serde::Deserialize)]
+pub(crate) struct ConsulIndex(u64);
+
+impl ConsulIndex {
+    /// The index of a forwarded blocking query, which its client got from an earlier one.
+    pub fn of_client(index: Index) -> Option<ConsulIndex> {
+        (index > 0).then_some(ConsulIndex(index))
+    }
+
+    /// What a client is told. An answer with it must be marked as Consul's.
+    pub fn for_client(self) -> Index {
+        self.0
+    }
+
+    pub fn parse(header: &str) -> Option<ConsulIndex> {
+        header.parse().ok().map(ConsulIndex)
+    }
+}
+
+impl Display for ConsulIndex {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
 }
 
 #[derive(Clone)]
@@ -65,7 +91,7 @@ impl ConsulRequest {
 pub(crate) struct ConsulResponse {
     pub status: u16,
     /// `X-Consul-Index`.
-    pub index: Option<Index>,
+    pub index: Option<ConsulIndex>,
     /// `X-Consul-Results-Filtered-By-ACLs`, which older releases never send.
     pub is_filtered: bool,
     /// `X-Consul-Default-Acl-Policy`, likewise.
@@ -107,6 +133,18 @@ impl ConsulResponse {
             rest => rest.unwrap_or(&message).trim_start_matches(": "),
         };
         Some(Denial::Forbidden(reason.to_owned()))
+    }
+
+    /// Whether one of Consul's limits on connections or rates was reached. The request then had no effect.
+    pub fn is_rate_limited(&self) -> bool {
+        self.status == 429 || self.status >= 500 && self.message().contains("rate limit exceeded")
+    }
+
+    /// Whether the token lacks a permission, also for an operation of a transaction.
+    pub fn is_forbidden(&self) -> bool {
+        let words = b"Permission denied";
+        matches!(self.denial(), Some(Denial::Forbidden(_)))
+            || self.status == 409 && self.body.windows(words.len()).any(|it| it == words)
     }
 
     /// Whether the response reports that the request's session does not exist.

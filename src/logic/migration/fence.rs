@@ -121,6 +121,18 @@ pub(crate) fn lifted_fields(original: &AclRow, own: &AclTables) -> Value {
     merged(fields, json!({"Description": description(original)}))
 }
 
+/// The same with the rules spelled anew. Newer releases of Consul apply some texts that they refuse to write.
+pub(crate) fn respelled_fields(original: &AclRow, own: &AclTables) -> Option<Value> {
+    let AclRow::Policy(policy) = original else {
+        return None;
+    };
+    let rules = parse_rules(&policy.spec.rules, UnknownWords::Ignored).ok()?;
+    Some(merged(
+        lifted_fields(original, own),
+        json!({"Rules": write_rules(&rules)}),
+    ))
+}
+
 /// The legacy token whose rules are `row`, if they can write. Consul converts such a token when it is updated, so a
 /// fence on it could not be lifted.
 pub(crate) fn legacy_writer(row: &AclRow) -> Option<AclId> {

@@ -1,17 +1,13 @@
 //! Mirrors the two catalogs. A node belongs to the cluster that its agent is in, and the other has a marked copy.
-//!
-//! While a host's agent is replaced, neither cluster has its node, and then its checks start critical. A *bridge*
-//! covers that time: a node `NAME-moving` in both catalogs, with the host's last known services. Muster's catalog
-//! stores it, so every round is planned from the two catalogs alone.
 
+use super::bridge::{BRIDGE, BRIDGE_SUFFIX, Bridges, TARGET_KEY};
 use crate::api::migration::{HostPlace, MigrationHost};
 use crate::logic::consul::catalog::{
-    drop_orphaned_checks, is_proxy, read_check, read_node, read_service,
+    drop_orphaned_checks, drop_rejected_meta, is_proxy, read_check, read_node, read_service,
 };
 use crate::logic::consul::record::ConsulRow;
 use crate::logic::reconcile::SERVERS;
-use crate::model::simulation::if_planted;
-use crate::model::{CatalogFields, Instant, NodeId, NodeName, StoredMeta, Timestamp};
+use crate::model::{CatalogFields, Instant, NodeId, NodeName, StoredMeta, Timestamp, quote};
 use crate::state::checks::{CheckSpec, SERF_HEALTH};
 use crate::state::migration::ORIGIN_KEY;
 use crate::state::nodes::{NodeSpec, fold};
@@ -19,21 +15,12 @@ use crate::state::sessions::SessionSpec;
 use crate::state::{CatalogCommand, CatalogRows, NodeRows, NodeUpdate, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// A copy's `serfHealth`. Either leader would remove a node that has that check and no agent.
 pub(crate) const STAND_IN: &str = "migrate-agent";
-/// A bridge's health is frozen once the old agent is gone, so it must not last.
-const BRIDGE_TTL: Duration = Duration::from_secs(5 * 60);
-/// A bridge outlives a move by this much: Consul deregisters a pruned member some time later, copy and all.
-const SETTLING: Duration = Duration::from_secs(3);
-const BRIDGE_SUFFIX: &str = "-moving";
 const ID_KEY: &str = "migrate-node-id";
-const TARGET_KEY: &str = "migrate-to";
-const DEADLINE_KEY: &str = "migrate-until";
-const CONSUL: &str = "consul";
-const MUSTER: &str = "muster";
-const BRIDGE: &str = "bridge";
+pub(super) const CONSUL: &str = "consul";
+pub(super) const MUSTER: &str = "muster";
 
 /// One cluster. All keys are lowercase names.
 #[derive(Debug, Clone, Default)]
@@ -41,10 +28,12 @@ pub(crate) struct MirrorSide {
     pub nodes: CatalogRows,
     /// Each gossip member's name, and whether it is alive or leaving.
     pub members: BTreeMap<Arc<str>, (NodeName, bool)>,
+    /// The nodes and instances that could not be read, each with the reason.
+    pub set_aside: Vec<String>,
 }
 
 impl MirrorSide {
-    fn own(&self, name: &str) -> Option<&NodeRows> {
+    pub(super) fn own(&self, name: &str) -> Option<&NodeRows> {
         self.nodes
             .get(name)
             .filter(|rows| rows.node.0.origin().is_none() || rows.checks.contains_key(SERF_HEALTH))
@@ -59,7 +48,7 @@ impl MirrorSide {
             .collect()
     }
 
-    fn is_alive(&self, name: &str) -> bool {
+    pub(super) fn is_alive(&self, name: &str) -> bool {
         self.members
             .get(name)
             .is_some_and(|(_, is_alive)| *is_alive)
@@ -79,44 +68,71 @@ pub(crate) struct SideChanges {
 /// Plans the rounds of one leader.
 #[derive(Debug, Default)]
 pub(crate) struct CatalogMirror {
-    /// Since when the host of each bridge has been complete in both catalogs.
-    arrived: BTreeMap<Arc<str>, Instant>,
+    bridges: Bridges,
 }
 
 /// Parses Consul's dump of its catalog.
-pub(crate) fn read_catalog(body: ConsulRow<'_>) -> Result<CatalogRows, String> {
-    let nodes = body.each(|row| {
-        let services = row
-            .child("Services")
-            .each(read_service)?
-            .into_iter()
-            .flatten()
-            .map(|spec| (spec.id.clone(), (spec, [0; 2])));
-        let checks = row
-            .child("Checks")
-            .each(read_check)?
-            .into_iter()
-            .map(|spec| (spec.id.clone(), (spec, [0; 2])));
-        let mut node = read_node(row, "Meta")?;
-        // A client may have written back what it read in Muster. That makes no copy of the original.
-        node.meta
-            .retain(|key, value| key != ORIGIN_KEY || value == MUSTER);
-        let rows = NodeRows {
-            node: (node, [0; 2]),
-            services: services.collect(),
-            checks: checks.collect(),
-        };
-        Ok(row
-            .text("PeerName")?
-            .is_empty()
-            .then(|| (fold(rows.node.0.name.as_str()), rows)))
-    });
-    let nodes: CatalogRows = nodes?.into_iter().flatten().collect();
-    nodes
+pub(crate) fn read_catalog(body: ConsulRow<'_>) -> Result<MirrorSide, String> {
+    let mut side = MirrorSide::default();
+    for row in body.each(Ok)? {
+        if !row.text("PeerName")?.is_empty() {
+            continue;
+        }
+
+        let name = format!("node {}", quote(row.text("Node")?));
+        let mut set_aside = Vec::new();
+        match read_node_rows(row, &mut set_aside) {
+            Ok(rows) => drop(side.nodes.insert(fold(rows.node.0.name.as_str()), rows)),
+            Err(why) => set_aside = vec![why],
+        }
+        side.set_aside
+            .extend(set_aside.iter().map(|why| format!("{name}: {why}")));
+    }
+
+    if !side
+        .nodes
         .values()
-        .find(|rows| rows.services.contains_key(SERVERS))
-        .ok_or("Consul's catalog lacks its own servers, so it is incomplete")?;
-    Ok(nodes)
+        .any(|rows| rows.services.contains_key(SERVERS))
+    {
+        return Err("Consul's catalog lacks its own servers, so it is incomplete".to_owned());
+    }
+    Ok(side)
+}
+
+/// An instance is set aside with any of its checks, and a node with any of its own, or they could pass wrongly.
+fn read_node_rows(row: ConsulRow<'_>, set_aside: &mut Vec<String>) -> Result<NodeRows, String> {
+    let mut node = read_node(row, "Meta")?;
+    // A client may have written back what it read in Muster. That makes no copy of the original.
+    node.meta
+        .retain(|key, value| key != ORIGIN_KEY || value == MUSTER);
+    let mut rows = NodeRows {
+        node: (node, [0; 2]),
+        services: BTreeMap::new(),
+        checks: BTreeMap::new(),
+    };
+
+    for service in row.child("Services").each(Ok)? {
+        match read_service(service) {
+            Ok(spec) => rows
+                .services
+                .extend(spec.map(|spec| (spec.id.clone(), (spec, [0; 2])))),
+            Err(why) => set_aside.push(format!("instance {}: {why}", quote(service.text("ID")?))),
+        }
+    }
+
+    for check in row.child("Checks").each(Ok)? {
+        let (id, service) = (quote(check.text("CheckID")?), check.text("ServiceID")?);
+        match read_check(check) {
+            Ok(spec) => drop(rows.checks.insert(spec.id.clone(), (spec, [0; 2]))),
+            Err(why) if service.is_empty() => return Err(format!("check {id}: {why}")),
+            Err(why) => {
+                rows.services
+                    .retain(|known, _| !known.eq_ignore_ascii_case(service));
+                set_aside.push(format!("instance {}: check {id}: {why}", quote(service)));
+            }
+        }
+    }
+    Ok(rows)
 }
 
 pub(crate) fn rename_check(spec: &mut SessionSpec, from: &str, to: &str) {
@@ -127,7 +143,7 @@ pub(crate) fn rename_check(spec: &mut SessionSpec, from: &str, to: &str) {
 }
 
 /// A copy has no ID: Consul would rename the node that has it.
-fn copy_of(rows: &NodeRows, origin: &str) -> NodeRows {
+pub(super) fn copy_of(rows: &NodeRows, origin: &str) -> NodeRows {
     let mut copy = rows.clone();
     let external = copy
         .node
@@ -162,6 +178,7 @@ fn copy_of(rows: &NodeRows, origin: &str) -> NodeRows {
         // Consul 1.7 rejects these fields.
         copy.node.0.optional = CatalogFields::default();
         for (service, _) in copy.services.values_mut() {
+            drop_rejected_meta(service);
             service.socket_path.clear();
             service.optional = CatalogFields::default();
         }
@@ -188,7 +205,7 @@ pub(super) fn unmark(node: &mut NodeSpec) {
         .and_then(|id| NodeId::parse(&id).ok()));
 }
 
-fn register(node: NodeSpec, checks: Vec<CheckSpec>) -> CatalogCommand {
+pub(super) fn register(node: NodeSpec, checks: Vec<CheckSpec>) -> CatalogCommand {
     CatalogCommand::Register {
         node,
         update: NodeUpdate::Apply,
@@ -259,73 +276,6 @@ fn difference(current: Option<&NodeRows>, wanted: &NodeRows) -> [Vec<CatalogComm
     ]
 }
 
-/// The command that begins or extends the bridge of a host; `None` if that is where it should go.
-pub(crate) fn announce(
-    state: &State,
-    host: &NodeName,
-    back: bool,
-    now: Timestamp,
-) -> Result<Option<CatalogCommand>, String> {
-    let agent = [SERF_HEALTH, STAND_IN]
-        .into_iter()
-        .find_map(|check| state.checks().get(host.as_str(), check));
-    let node = state
-        .nodes()
-        .get(host.as_str())
-        .filter(|node| agent.is_some() && node.spec.origin() != Some(BRIDGE));
-    let node = &node
-        .ok_or_else(|| {
-            format!("no agent is named {host}: 'muster migrate status' lists the hosts")
-        })?
-        .spec;
-    let name = NodeName::parse(&format!("{}{BRIDGE_SUFFIX}", node.name))
-        .map_err(|error| error.to_string())?;
-    if state
-        .nodes()
-        .get(name.as_str())
-        .is_some_and(|other| other.spec.origin() != Some(BRIDGE))
-    {
-        return Err(format!(
-            "the move needs the node name {name}, which is taken"
-        ));
-    }
-    let mut bridge = NodeSpec {
-        id: None,
-        name,
-        ..node.clone()
-    };
-    let marks = [
-        (ORIGIN_KEY, BRIDGE),
-        (TARGET_KEY, if back { CONSUL } else { MUSTER }),
-        (DEADLINE_KEY, &now.after(BRIDGE_TTL).rfc3339()),
-    ];
-    bridge
-        .meta
-        .extend(marks.map(|(key, value)| (key.to_owned(), value.to_owned())));
-    Ok((node.origin().is_none() == back).then(|| register(bridge, Vec::new())))
-}
-
-/// Whether the new agent has a verdict on every instance that is healthy in `bridge`. A check has no output until it
-/// has run.
-fn has_taken_over(bridge: &NodeRows, host: &NodeRows) -> bool {
-    let fails = |rows: &NodeRows, id: &str, counts: fn(&CheckSpec) -> bool| {
-        rows.checks.values().any(|(check, _)| {
-            ["", id].contains(&&*check.service_id) && check.status.is_critical() && counts(check)
-        })
-    };
-    let is_known = |id: &String| {
-        host.services.contains_key(id)
-            && !fails(host, id, |check| {
-                check.output.is_empty() && check.kind != "maintenance"
-            })
-    };
-    !host.checks.contains_key(STAND_IN)
-        && bridge
-            .services
-            .keys()
-            .all(|id| fails(bridge, id, |_| true) || is_known(id))
-}
-
 impl CatalogMirror {
     /// The changes to Muster and to Consul. Muster's nodes in `hidden` get no copy.
     pub fn plan(
@@ -335,85 +285,12 @@ impl CatalogMirror {
         consul: &MirrorSide,
         hidden: &BTreeSet<Arc<str>>,
     ) -> [SideChanges; 2] {
-        let bridges = self.bridges(now, muster, consul);
+        let bridges = self.bridges.plan(now, muster, consul);
         [
             changes_to(muster, MUSTER, consul, &bridges, &BTreeSet::new()),
             changes_to(consul, CONSUL, muster, &bridges, hidden),
         ]
     }
-
-    /// The bridges that are still needed, by host.
-    fn bridges(
-        &mut self,
-        (now, wall): (Instant, Timestamp),
-        muster: &MirrorSide,
-        consul: &MirrorSide,
-    ) -> CatalogRows {
-        let (before, mut needed) = (std::mem::take(&mut self.arrived), CatalogRows::new());
-        for (name, bridge) in muster
-            .nodes
-            .iter()
-            .filter(|(_, rows)| rows.node.0.origin() == Some(BRIDGE))
-        {
-            let (host, meta) = (
-                name.strip_suffix(BRIDGE_SUFFIX).unwrap_or(name),
-                &bridge.node.0.meta,
-            );
-            let (old, new, target) = if meta.stored_value(TARGET_KEY) == Some(CONSUL) {
-                (muster, consul, CONSUL)
-            } else {
-                (consul, muster, MUSTER)
-            };
-            let is_copied = |rows: &NodeRows| {
-                old.own(host).is_none()
-                    && old
-                        .nodes
-                        .get(host)
-                        .is_some_and(|copy| is_as_healthy(copy, &copy_of(rows, target)))
-            };
-            let mut has_arrived = new
-                .own(host)
-                .is_some_and(|rows| has_taken_over(bridge, rows) && is_copied(rows));
-            if_planted!("early-bridge-removal" => has_arrived = !old.is_alive(host));
-            let since = has_arrived.then(|| {
-                *self
-                    .arrived
-                    .entry(name.clone())
-                    .or_insert(before.get(name).copied().unwrap_or(now))
-            });
-            let is_late = meta
-                .stored_value(DEADLINE_KEY)
-                .and_then(Timestamp::parse_rfc3339)
-                .is_none_or(|deadline| deadline <= wall);
-            if is_late || since.is_some_and(|since| now.since(since) >= SETTLING) {
-                continue;
-            }
-            let running = old.own(host).filter(|rows| {
-                rows.checks
-                    .get(SERF_HEALTH)
-                    .is_some_and(|(check, _)| check.status.is_passing())
-            });
-            needed.insert(
-                host.into(),
-                NodeRows {
-                    node: bridge.node.clone(),
-                    ..copy_of(running.unwrap_or(bridge), BRIDGE)
-                },
-            );
-        }
-        needed
-    }
-}
-
-/// Outputs are ignored, because they may change all the time.
-fn is_as_healthy(one: &NodeRows, other: &NodeRows) -> bool {
-    let statuses = |rows: &NodeRows| {
-        rows.checks
-            .values()
-            .map(|(check, _)| (check.id.clone(), check.status.clone()))
-            .collect::<Vec<_>>()
-    };
-    one.services.keys().eq(other.services.keys()) && statuses(one) == statuses(other)
 }
 
 fn changes_to(

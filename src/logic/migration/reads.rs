@@ -1,6 +1,6 @@
 //! Translates queries into requests to Consul, and its responses into answers.
 
-use super::exchange::{ConsulRequest, ConsulResponse, escaped};
+use super::exchange::{ConsulIndex, ConsulRequest, ConsulResponse, escaped};
 use super::mirror::{STAND_IN, rename_check};
 use super::writes::{ONLY_IN_MUSTER, txn_read};
 use crate::api::from_base64;
@@ -70,9 +70,9 @@ pub(crate) fn request(query: &Query) -> Option<Result<ConsulRequest, String>> {
 /// Permissions, and what older releases have no route for, come from the copies.
 fn acl_route(query: &AclQuery) -> Option<(String, AclParser)> {
     Some(match query {
-        AclQuery::Policy(AclLink { id: Some(id), .. }) => {
-            (format!("policy/{id}"), acl::read_policy)
-        }
+        AclQuery::Policy(AclLink { id: Some(id), .. }) => (format!("policy/{id}"), |row| {
+            acl::read_policy(row).or_else(|_| acl::denying_policy(row))
+        }),
         AclQuery::Policies => ("policies".to_owned(), acl::read_policy),
         AclQuery::Role(AclLink { id: Some(id), .. }) => (format!("role/{id}"), acl::read_role),
         AclQuery::Role(link) => (format!("role/name/{}", escaped(&link.name)), acl::read_role),
@@ -113,7 +113,7 @@ pub(crate) fn answer(query: &Query, response: &ConsulResponse) -> Result<Answer,
             body.each(|key| Ok(Key::from(key.0.as_str().ok_or("a key must be a string")?)))?,
         ),
         Query::PreparedQueries { .. } => Rows::PreparedQueries(
-            body.each(sessions::read_query)?
+            readable(body, sessions::read_query)?
                 .into_iter()
                 .flatten()
                 .map(Arc::new)
@@ -124,7 +124,7 @@ pub(crate) fn answer(query: &Query, response: &ConsulResponse) -> Result<Answer,
             let rows = if json.is_object() {
                 vec![parse(body)?]
             } else {
-                body.each(parse)?
+                readable(body, parse)?
             };
             let rows = rows.into_iter().filter_map(|rows| rows.into_iter().next());
             match query {
@@ -143,11 +143,24 @@ pub(crate) fn answer(query: &Query, response: &ConsulResponse) -> Result<Answer,
         }
         _ => Rows::Sessions(body.each(read_session)?),
     };
-    let index = response.index.or(json["Index"].as_u64()).unwrap_or(1);
+    let index = response.index.map(ConsulIndex::for_client);
+    let index = index.or(json["Index"].as_u64()).unwrap_or(1);
     Ok(Answer {
         filtered: response.is_filtered,
         ..Answer::new(IndexMarks::at(index), rows)
     })
+}
+
+/// The items of a list, without those that the migration sets aside. A single row that cannot be read is an error.
+fn readable<'a, T>(
+    list: ConsulRow<'a>,
+    parse: impl Fn(ConsulRow<'a>) -> Result<T, String>,
+) -> Result<Vec<T>, String> {
+    let rows = list.each(|row| Ok(parse(row)))?;
+    if rows.len() == 1 {
+        return rows.into_iter().collect();
+    }
+    Ok(rows.into_iter().flatten().collect())
 }
 
 pub(crate) fn read_session(row: ConsulRow<'_>) -> Result<Arc<Session>, String> {

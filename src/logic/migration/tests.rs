@@ -1,14 +1,21 @@
 //! Responses and orders of events that running clusters seldom produce.
 
-use super::exchange::ConsulResponse;
-use super::mirror::{CatalogMirror, MirrorSide, announce, read_catalog};
+use super::bridge::{announce, cancel};
+use super::copies::{AclCopies, QueryCopies};
+use super::exchange::{ConsulIndex, ConsulResponse};
+use super::limits::ConsulLimits;
+use super::mirror::{CatalogMirror, MirrorSide, read_catalog};
 use super::reads;
+use crate::acl::{UnknownWords, parse_rules};
+use crate::logic::consul::acl::read_rule;
 use crate::logic::consul::record::ConsulRow;
 use crate::logic::query::Query;
+use crate::model::AclId;
 use crate::model::{FormatLevel, Instant, Key, NodeName, Timestamp};
+use crate::state::acl::{AclRow, AclRowId, AuthRow};
 use crate::state::migration::{MigrationCommand, MigrationSource, MigrationStep};
-use crate::state::{Command, Condition, KvCommand, RestoreCommand, Stamped, State};
-use serde_json::json;
+use crate::state::{CatalogCommand, Command, Condition, KvCommand, RestoreCommand, Stamped, State};
+use serde_json::{Value, json};
 
 fn apply(state: &mut State, command: Command) -> bool {
     let reply = state
@@ -101,14 +108,14 @@ fn the_log_decides_between_a_start_and_a_write_and_between_an_abort_and_the_swit
 
 #[test]
 fn an_empty_answer_needs_evidence() {
-    let read = |status, index| {
+    let read = |status, index: Option<u64>| {
         reads::answer(
             &Query::KvGet {
                 key: Key::from("a"),
             },
             &ConsulResponse {
                 status,
-                index,
+                index: index.and_then(ConsulIndex::of_client),
                 ..ConsulResponse::default()
             },
         )
@@ -129,7 +136,7 @@ fn the_bridge_of_a_host_that_never_returns_ends() {
     });
     let round = |state: &mut State, seconds, names: &[&str]| {
         let consul = read_catalog(ConsulRow(&names.iter().copied().map(node).collect())).unwrap();
-        let [muster, consul] = [state.catalog_rows(), consul].map(|nodes| MirrorSide {
+        let [muster, consul] = [state.catalog_rows(), consul.nodes].map(|nodes| MirrorSide {
             nodes,
             ..MirrorSide::default()
         });
@@ -158,5 +165,208 @@ fn the_bridge_of_a_host_that_never_returns_ends() {
     step(&mut state, 0, MigrationStep::Mirror(vec![bridge]));
     assert_eq!(round(&mut state, 1, &["consul", "web"]), "web web-moving");
     assert_eq!(round(&mut state, 299, &["consul"]), "web-moving");
+
+    let mut cancelled = state.clone();
+    let expiry = cancel(&state, &NodeName::parse("web").unwrap()).unwrap();
+    step(&mut cancelled, 0, MigrationStep::Mirror(vec![expiry]));
+    assert_eq!(round(&mut cancelled, 299, &["consul", "web"]), "web");
+
     assert_eq!(round(&mut state, 300, &["consul"]), "");
+}
+
+/// A node with a passing agent. Each instance is its ID, its tag, and its check's status and output.
+fn node_with(name: &str, meta: &Value, instances: &[[&str; 4]]) -> Value {
+    let services: Value = instances
+        .iter()
+        .map(|[id, tag, ..]| json!({"ID": id, "Service": id, "Tags": [tag]}))
+        .collect();
+    let checks = instances.iter().map(|[id, _, status, output]| json!({"CheckID": id, "ServiceID": id, "Status": status, "Output": output}));
+    let agent = meta
+        .is_null()
+        .then(|| json!({"CheckID": "serfHealth", "Status": "passing"}));
+
+    json!({"Node": name, "Meta": meta, "Services": services, "Checks": checks.chain(agent).collect::<Value>()})
+}
+
+#[test]
+fn the_bridge_gives_way_instance_by_instance() {
+    let side = |nodes: &[Value]| {
+        let server = node_with("server", &Value::Null, &[["consul", "", "passing", "ok"]]);
+        read_catalog(ConsulRow(&nodes.iter().cloned().chain([server]).collect())).unwrap()
+    };
+    let last_known = ["db", "job", "slow", "web"].map(|id| [id, "old", "passing", "ok"]);
+    let mut mirror = CatalogMirror::default();
+
+    let mut changes = |seconds: u64, instances: &[[&str; 4]]| {
+        let marks = json!({"migrate-to": "muster", "migrate-until": "2100-01-01T00:00:00Z"});
+        let mut muster = side(&[
+            node_with("h", &Value::Null, instances),
+            node_with("h-moving", &marks, &last_known),
+        ]);
+        let bridge = &mut muster.nodes.get_mut("h-moving").unwrap().node.0;
+        bridge
+            .meta
+            .insert("migrate-origin".to_owned(), "bridge".to_owned());
+
+        let now = (
+            Instant::from_nanos(seconds * 1_000_000_000),
+            Timestamp::from_unix_nanos(0),
+        );
+        let [here, _] = mirror.plan(now, &muster, &side(&[]), &Default::default());
+
+        let words = [here.writes, here.deletions]
+            .concat()
+            .concat()
+            .into_iter()
+            .filter_map(|change| match change {
+                CatalogCommand::Register { service, .. } => {
+                    service.map(|it| format!("{}={}", it.id, it.tags[0]))
+                }
+                CatalogCommand::DeregisterService { service, .. } => Some(format!("-{service}")),
+                _ => None,
+            });
+        words.collect::<Vec<_>>().join(" ")
+    };
+
+    let (unchecked, failed) = (
+        ["db", "new", "critical", ""],
+        ["web", "old", "critical", "refused"],
+    );
+    assert_eq!(
+        changes(0, &[unchecked, failed, ["job", "old", "critical", ""]]),
+        "db=new -web"
+    );
+    assert_eq!(
+        changes(1, &[unchecked, failed]),
+        "db=new -job -web",
+        "job was deregistered"
+    );
+    assert_eq!(
+        changes(10, &[unchecked, failed]),
+        "db=new -job -slow -web",
+        "the agent never had slow"
+    );
+}
+
+#[test]
+fn an_unreadable_row_is_set_aside_and_denies_its_tokens() {
+    let id = |number| AclId::from_u128(number);
+    let unknown = json!([{"TemplateName": "builtin/future"}]);
+    let rows = [
+        (
+            AclRowId::Policy(id(7)),
+            json!({"ID": id(7).to_string(), "Name": "odd", "Rules": r#"service_prefix { policy = "read" }"#}),
+        ),
+        (
+            AclRowId::Policy(id(8)),
+            json!({"ID": id(8).to_string(), "Name": "plain", "Rules": r#"operator = "read""#}),
+        ),
+        (
+            AclRowId::Policy(id(9)),
+            json!({"ID": id(9).to_string(), "Name": "old", "Rules": r#"operator = "read""#, "Syntax": 1}),
+        ),
+        (
+            AclRowId::Role(id(10)),
+            json!({"ID": id(10).to_string(), "Name": "r", "TemplatedPolicies": unknown}),
+        ),
+        (
+            AclRowId::Token(id(11)),
+            json!({"AccessorID": id(11).to_string(), "SecretID": "s", "TemplatedPolicies": unknown}),
+        ),
+    ];
+    let copies = AclCopies::parse(&rows).unwrap();
+
+    let kinds = copies.rows.iter().map(|row| match row {
+        AclRow::Policy(policy)
+            if parse_rules(&policy.spec.rules, UnknownWords::Ignored).is_ok() =>
+        {
+            "grants"
+        }
+        AclRow::Policy(_) => "denies",
+        AclRow::Role(_) => "role",
+        AclRow::Token(_) => "token",
+    });
+    assert_eq!(
+        Vec::from_iter(kinds),
+        ["denies", "grants", "denies", "denies", "role"]
+    );
+    assert_eq!(copies.set_aside.len(), 4);
+
+    let template = json!({"Type": "name_prefix_match", "Regexp": "("});
+    let queries =
+        QueryCopies::parse(&json!([{"ID": "a", "Template": template}, {"ID": "b"}])).unwrap();
+    assert_eq!((queries.specs.len(), queries.set_aside.len()), (1, 1));
+
+    let odd_check = json!({"CheckID": "c", "ServiceID": "a", "Status": 7});
+    let services = json!([{"ID": "consul", "Service": "consul"}, {"ID": "a", "Service": "a"}, {"ID": "b", "Service": "b", "Kind": "typical"}]);
+    let catalog = read_catalog(ConsulRow(
+        &json!([{"Node": "n", "Services": services, "Checks": [odd_check]}, {"Node": ""}]),
+    ))
+    .unwrap();
+    assert_eq!(
+        Vec::from_iter(catalog.nodes["n"].services.keys()),
+        ["b", "consul"]
+    );
+    assert_eq!(catalog.set_aside.len(), 2);
+}
+
+#[test]
+fn nothing_in_the_http_api_of_consul_1_21_is_set_aside() {
+    let answers: Value =
+        serde_json::from_str(include_str!("../../../tests/consul/answers-1.21.json")).unwrap();
+    let rows = |list: &str, kind: fn(AclId) -> AclRowId| {
+        let rows = answers[list].as_array().unwrap().iter().cloned();
+        Vec::from_iter(rows.map(|row| (kind(AclId::from_u128(7)), row)))
+    };
+
+    let acls = AclCopies::parse(
+        &[
+            rows("acl/tokens", AclRowId::Token),
+            rows("acl/roles", AclRowId::Role),
+        ]
+        .concat(),
+    )
+    .unwrap();
+    let is_of_web = |row: &AclRow| matches!(row, AclRow::Token(it) if it.spec.links.templated.iter().any(|it| it.name == "web-1"));
+    assert!(acls.set_aside.is_empty() && acls.rows.iter().any(is_of_web));
+
+    let rule = read_rule(ConsulRow(&answers["acl/binding-rules"][1])).unwrap();
+    assert!(
+        matches!(&rule[..], [AuthRow::Rule(_, it)] if it.spec.bind_variable.as_deref() == Some("${value.s}"))
+    );
+
+    assert!(
+        QueryCopies::parse(&answers["query"])
+            .unwrap()
+            .set_aside
+            .is_empty()
+    );
+    assert!(
+        read_catalog(ConsulRow(&answers["internal/ui/nodes"]))
+            .unwrap()
+            .set_aside
+            .is_empty()
+    );
+}
+
+#[test]
+fn the_shares_of_connections_fit_any_limit() {
+    for limit in 20..2_000 {
+        let shares = ConsulLimits::parse(&json!({"HTTPMaxConnsPerClient": limit})).shares();
+        let all = [
+            shares.requests,
+            shares.renewals,
+            shares.polls,
+            shares.watches,
+        ];
+        assert!(
+            !all.contains(&0) && all.iter().sum::<usize>() + 6 < limit,
+            "{limit}: {shares:?}"
+        );
+    }
+    assert!(
+        ConsulLimits::parse(&json!({"HTTPMaxConnsPerClient": 19}))
+            .check()
+            .is_err()
+    );
 }

@@ -17,8 +17,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 pub(crate) const ONLY_IN_MUSTER: &str = "Consul has no key TTLs, fencing tokens, sequences, history or key streams: they work after 'muster migrate switch'";
-pub(crate) const NO_SNAPSHOTS: &str =
-    "Consul holds the state until 'muster migrate switch': save and restore snapshots there";
+pub(crate) const NO_SNAPSHOTS: &str = "Consul holds the state until 'muster migrate switch': save and restore snapshots there. If Consul is lost, run 'muster migrate takeover BACKUP'";
 const NO_OWNER: &str = "until 'muster migrate switch', a transaction may use either keys or the catalog of hosts that have moved";
 
 /// Whether the migration handles `command`. Nodes without an agent stay Consul's, so that an abort loses none.
@@ -39,7 +38,7 @@ pub(crate) fn is_forwarded(command: &Command, state: &State) -> bool {
         && match command {
             Command::Catalog(change) => !state.owns_node(change.node().as_str()),
             Command::Txn(ops) => !ops.iter().all(is_local),
-            Command::Restore(_) => true,
+            Command::Restore(_) => !state.awaits_backup(),
             other => other.is_consuls(),
         }
 }

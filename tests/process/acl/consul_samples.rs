@@ -140,7 +140,7 @@ fn a_cut_snapshot_or_that_of_another_datacenter_changes_nothing() {
 }
 
 #[test]
-fn a_client_agent_takes_up_consuls_files_once_and_leaves_them_untouched() {
+fn a_client_agent_takes_up_consuls_files_once_and_changes_only_what_it_must() {
     let site = Site::new("consul-data-dir");
     let (sample, own) = (format!("{SAMPLES}/client-data-dir"), site.folder.join("n2"));
     assert!(
@@ -189,8 +189,6 @@ fn a_client_agent_takes_up_consuls_files_once_and_leaves_them_untouched() {
         "{}",
         agent.said()
     );
-    agent.must("", "PUT /v1/agent/service/deregister/web-1", &Value::Null);
-    assert_eq!(restart(&mut agent).0, "in-maintenance meshed odd/id:1");
     let compared = super::text(
         &Command::new("diff")
             .args(["-rq", &sample])
@@ -201,6 +199,18 @@ fn a_client_agent_takes_up_consuls_files_once_and_leaves_them_untouched() {
             .stdout,
     );
     assert!(!compared.contains(&sample), "{compared}");
+
+    agent.must("", "PUT /v1/agent/service/deregister/web-1", &Value::Null);
+    assert_eq!(restart(&mut agent).0, "in-maintenance meshed odd/id:1");
+    let is_of_web = |file: fs::DirEntry| {
+        fs::read_to_string(file.path()).is_ok_and(|text| text.contains(r#""ID":"web-1""#))
+    };
+    agent.until("Consul's file is gone too", || {
+        !fs::read_dir(own.join("services"))
+            .expect("a folder")
+            .flatten()
+            .any(is_of_web)
+    });
 
     // Consul has run here again, and has deregistered a service.
     fs::write(own.join("serf/local.snapshot"), "clock: 2\n").expect("written");
@@ -214,5 +224,5 @@ fn a_client_agent_takes_up_consuls_files_once_and_leaves_them_untouched() {
                 .is_ok_and(|text| text.starts_with('{') && text.contains("odd/id"))
         })
         .for_each(|file| fs::remove_file(file).expect("removed"));
-    assert_eq!(restart(&mut agent).0, "in-maintenance meshed web-1");
+    assert_eq!(restart(&mut agent).0, "in-maintenance meshed");
 }

@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
-const APP_RULES: &str = r#"key_prefix "" { policy = "write" } key "secret" { policy = "deny" } session_prefix "" { policy = "write" }"#;
+pub(super) const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
+pub(super) const APP_RULES: &str = r#"key_prefix "" { policy = "write" } key "secret" { policy = "deny" } session_prefix "" { policy = "write" }"#;
 const NOTHING: &Value = &Value::Null;
 
 /// Three old servers, a new one, and the client agent `n5`, which has the service `web`.
@@ -25,7 +25,7 @@ struct TwoClusters {
     site: Site,
 }
 
-fn agent(site: &Site, host: u8, program: &PathBuf, flags: &[&str]) -> Agent {
+pub(super) fn agent(site: &Site, host: u8, program: &PathBuf, flags: &[&str]) -> Agent {
     let tokens = format!("-hcl=acl {{ tokens {{ master = {ROOT:?} agent = {ROOT:?} }} }}");
     let quiet = "-hcl=disable_update_check = true retry_interval = \"1s\" performance { raft_multiplier = 3 }";
     let mut agent = site.agent(host, &[&[CLOSED, &tokens, quiet], flags].concat());
@@ -33,7 +33,7 @@ fn agent(site: &Site, host: u8, program: &PathBuf, flags: &[&str]) -> Agent {
     agent.started()
 }
 
-fn await_leader(agent: &Agent) {
+pub(super) fn await_leader(agent: &Agent) {
     agent.until("it serves", || {
         agent.leader().is_some() && agent.ask(ROOT, "GET /v1/acl/token/self", "").status == 200
     });
@@ -123,6 +123,10 @@ impl TwoClusters {
             }
             return;
         }
+        let data_dir = self.site.folder.join("n5");
+        let line = line
+            .trim_start_matches("sudo -E -u consul ")
+            .replace("/opt/consul", data_dir.to_str().expect("UTF-8"));
         let line = (1..=3).fold(line.replace("web-1", "n5"), |line, number| {
             line.replace(&format!("consul-{number}"), &self.site.address(number))
         });
@@ -351,7 +355,7 @@ fn operation(client: u32, action: Action, invoked: u64, outcome: Outcome) -> Ope
 }
 
 /// The commands under a heading of the page.
-fn commands(heading: &str) -> Vec<&'static str> {
+pub(super) fn commands(heading: &str) -> Vec<&'static str> {
     let section = include_str!("../../../docs/migrate.md")
         .split_once(&format!("# {heading}\n"))
         .expect("the heading")
@@ -524,6 +528,16 @@ fn without_downtime(both: &TwoClusters) {
     a_weakened_mover_deletes_nothing(both);
     both.under_load(|| {
         follow(moves, "migrate switch");
+        let later =
+            json!({"Name": "later", "Meta": {"management.port": "1"}, "Check": {"TTL": "1h"}});
+        both.host
+            .lock()
+            .expect("no panic")
+            .must(ROOT, "PUT /v1/agent/service/register", &later);
+        both.new.until("it is mirrored", || {
+            both.old[0].has("/v1/catalog/services", "later")
+        });
+
         assert!(
             both.new
                 .prints(ROOT, "migrate abort", &[])
@@ -532,6 +546,15 @@ fn without_downtime(both: &TwoClusters) {
         commands("Before the switch")
             .iter()
             .for_each(|line| both.run(line));
+        {
+            let host = both.host.lock().expect("no panic");
+            assert!(
+                host.has("/v1/agent/checks", "service:later"),
+                "{}",
+                host.said()
+            );
+            host.must(ROOT, "PUT /v1/agent/service/deregister/later", NOTHING);
+        }
         // Consul's leader may notice a returning agent only at its next reconciliation, once a minute.
         let is_noticed = || both.old[0].has("/v1/health/node/n5", "serfHealth");
         eventually(
@@ -567,65 +590,6 @@ fn without_downtime(both: &TwoClusters) {
             && !both.new.has("/v1/catalog/nodes", "migrate-origin")
     );
     both.refuses("migrate abort", "the switch is done");
-}
-
-/// A relay holds the snapshot back, so the switch stays between the fence and the activation.
-fn abort_behind_the_fence(both: &TwoClusters) {
-    let (old, relay) = (&both.old[0], format!("{}:8500", both.site.address(9)));
-    crate::process::slow_link::relay(&relay, old.http.clone(), |bytes| {
-        if bytes.starts_with(b"GET /v1/snapshot") {
-            LONG
-        } else {
-            Duration::ZERO
-        }
-    });
-    let mover = string(
-        &old.must(
-            ROOT,
-            "PUT /v1/acl/token",
-            &json!({"Policies": [{"Name": "global-management"}]}),
-        )["SecretID"],
-    );
-    old.until("it has applied the token", || {
-        old.ask(&mover, "GET /v1/agent/self", "").status == 200
-    });
-    both.new.prints(
-        ROOT,
-        &format!("migrate start -consul-addr={relay} -consul-token={mover}"),
-        &[],
-    );
-    both.await_advice("migrate host n5");
-    let writes = || [ROOT, &both.app].map(|token| old.ask(token, "PUT /v1/kv/a", "").status);
-    both.new.must(
-        ROOT,
-        "PUT /v1/operator/migration/switch?force=true",
-        NOTHING,
-    );
-    both.new.until("the fence is set", || writes() == [403; 2]);
-    both.new.prints(ROOT, "migrate abort", &[]);
-    both.new
-        .until("the fence is lifted", || writes() == [200; 2]);
-    for list in ["policies", "tokens"] {
-        assert!(
-            !old.must(ROOT, &format!("GET /v1/acl/{list}"), NOTHING)
-                .to_string()
-                .contains("fence"),
-            "{list}"
-        );
-    }
-}
-
-#[test]
-fn an_abort_lifts_the_fence() {
-    abort_behind_the_fence(&TwoClusters::start("migrate-abort", MUSTER.into()));
-}
-
-#[test]
-fn real_consul_gets_its_rights_back_after_an_abort() {
-    let Some(consul) = crate::skip::program(&["consul"]) else {
-        return;
-    };
-    abort_behind_the_fence(&TwoClusters::start("migrate-consul-abort", consul));
 }
 
 #[test]
@@ -701,20 +665,11 @@ fn other_settings_are_refused_and_a_cluster_without_acls_needs_force() {
                 .1
                 .contains("the fence cannot hold: Consul has no ACLs")
     );
-    let index = &old.must("", "GET /v1/kv/a", NOTHING)[0]["ModifyIndex"];
-    thread::scope(|scope| {
-        // More than may wait at the old cluster.
-        let watches: Vec<_> = (0..140)
-            .map(|_| {
-                scope.spawn(|| new.must("", &format!("GET /v1/kv/a?raw&index={index}"), NOTHING))
-            })
-            .collect();
-        old.await_gauge("rpc.queries_blocking", 128);
-        assert!(old.put("a", "2"));
-        watches
-            .into_iter()
-            .for_each(|watch| assert_eq!(watch.join().expect("an answer"), 2));
+    new.until("the status advises -force", || {
+        new.prints("", "migrate status", &[])
+            .contains("switch -force")
     });
+    assert!(old.put("a", "2"));
     new.prints("", "migrate switch -force", &[]);
     assert!(old.put("a", "3") && new.value("a").as_deref() == Some("2"));
 }

@@ -15,6 +15,7 @@ mod member_events;
 mod migrate;
 mod routes;
 mod secure;
+mod side_by_side;
 mod turning_on;
 
 use super::{Agent, LONG, Site, eventually, text};

@@ -137,7 +137,7 @@ fn an_agent_that_is_not_there_is_named_with_how_to_name_another() {
     let site = furnished("unreachable");
     let address = format!("http://{}:8500", site.address(1));
     let wrong = wrong(&site, |name, code, message| match name {
-        "acl translate-rules" => code == Some(0),
+        "acl translate-rules" | "migrate check" => code == Some(0),
         "doctor" => code == Some(3) && message.contains(&address),
         _ => {
             code == Some(1)
@@ -158,6 +158,7 @@ fn a_refusal_names_the_permission_and_how_to_give_a_token() {
         | "catalog datacenters"
         | "explain leader"
         | "kv export"
+        | "migrate check"
         | "services lint"
         | "top" => code == Some(0),
         "catalog nodes" | "catalog services" => {

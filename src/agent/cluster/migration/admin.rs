@@ -4,15 +4,20 @@ use super::copies::CopyKind;
 use super::{ConsulClient, Migrator, QUORUM_TIMEOUT, commit_step};
 use crate::agent::cluster::requests::{AttemptEnd, Router};
 use crate::agent::wire::{AgentResponse, Refusal};
-use crate::api::migration::{MigrationOperation, MigrationStatus};
-use crate::logic::migration::mirror::{MirrorSide, announce, hosts};
+use crate::api::migration::{MigrationOperation, MigrationStatus, SwitchOptions};
+use crate::logic::migration::bridge::{announce, cancel};
+use crate::logic::migration::mirror::{MirrorSide, hosts};
 use crate::model::{FormatLevel, NodeName, quote};
 use crate::raft::{Consistency, Raft};
 use crate::runtime::{Runtime, timeout};
 use crate::state::State;
-use crate::state::migration::{MigrationPhase, MigrationSource, MigrationStep};
+use crate::state::migration::{Migration, MigrationPhase, MigrationSource, MigrationStep};
 use crate::state::nodes::fold;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
+
+const KEEP_FEDERATED: &str = "Keep Consul's servers until the other datacenters have moved: those still use them (docs/migrate.md).";
+const AWAITS_BACKUP: &str =
+    "Run 'muster migrate takeover BACKUP' again, or 'muster migrate abort' if Consul is back.";
 
 impl<R: Runtime> Router<R> {
     pub(crate) fn manage_migration<'a>(
@@ -27,46 +32,98 @@ impl<R: Runtime> Router<R> {
             else {
                 return AttemptEnd::Again;
             };
-            let (phase, migrator) = (
-                view.state.migration().map(|migration| migration.phase),
-                self.migrator().load_full(),
-            );
+            let state = &view.state;
+
             // A new cluster's leader is about to do both.
-            let awaits_format = view.state.format() < FormatLevel::IDENTITY
+            let awaits_format = state.format() < FormatLevel::IDENTITY
                 && self.directory().format() >= FormatLevel::IDENTITY;
             let is_new =
-                awaits_format || self.access().is_enabled() && !view.state.acl().is_initialized();
-            let done = match (operation, phase, migrator) {
-                (MigrationOperation::Status, ..) => Ok(()),
-                (MigrationOperation::Start(_), ..) if is_new => return AttemptEnd::Again,
-                (MigrationOperation::Start(source), ..) => self.start_migration(raft, &view.state, source).await,
-                (_, None, _) => Err("no migration was started: run 'muster migrate start'".to_owned()),
-                (MigrationOperation::Abort, _, migrator) => {
-                    let aborted = commit_step(raft, 0, MigrationStep::Abort).await;
-                    if let Some(migrator) = migrator {
-                        _ = timeout::<R, _>(QUORUM_TIMEOUT, migrator.refresh(CopyKind::Catalog)).await;
-                    }
-                    aborted
+                awaits_format || self.access().is_enabled() && !state.acl().is_initialized();
+            let migrator = self.migrator().current.load_full();
+
+            let done = match (operation, state.migration()) {
+                (MigrationOperation::Status, _) => Ok(self.migration_status(state)),
+                (MigrationOperation::Check(_) | MigrationOperation::Start(_), _) if is_new => {
+                    return AttemptEnd::Again;
                 }
-                (MigrationOperation::Switch { force }, Some(MigrationPhase::Following), Some(migrator)) => {
-                    migrator.begin_switch(*force).await
+                (MigrationOperation::Check(source), _) => {
+                    let checked = self.check_source(raft, state, source).await;
+                    Ok(MigrationStatus {
+                        errors: checked.clone().err().into_iter().collect(),
+                        warnings: checked.unwrap_or_default(),
+                        ..self.migration_status(state)
+                    })
                 }
-                (MigrationOperation::Host { node, back }, Some(MigrationPhase::Following), Some(migrator)) => {
-                    migrator.announce(node, *back).await
+                (MigrationOperation::Start(source), _) => {
+                    self.start_migration(raft, state, source).await
                 }
-                (_, Some(MigrationPhase::Following), None) => return AttemptEnd::Again,
-                (_, Some(MigrationPhase::Lifting), _) => {
-                    Err("the fence of the last switch is still being lifted: see 'muster migrate status'".to_owned())
+                (_, None) => Err("no migration was started: run 'muster migrate start'".to_owned()),
+                (_, Some(migration)) if migration.is_following() && migrator.is_none() => {
+                    return AttemptEnd::Again;
                 }
-                (MigrationOperation::Switch { .. }, ..) => Ok(()),
-                (MigrationOperation::Host { .. }, ..) => Err("the switch has begun: just replace the host's agent".to_owned()),
+                (_, Some(migration)) => {
+                    self.steer_migration(raft, migration, migrator.as_deref(), operation)
+                        .await
+                }
             };
-            AttemptEnd::Done(
-                done.map(|()| {
-                    AgentResponse::Migration(Box::new(self.migration_status(&raft.view().state)))
-                })
-                .map_err(Refusal::Refused),
-            )
+
+            let response = done.map(|status| AgentResponse::Migration(Box::new(status)));
+            AttemptEnd::Done(response.map_err(Refusal::Refused))
+        })
+    }
+
+    /// Executes an operation on a migration that was started. `migrator` is there while Consul decides.
+    async fn steer_migration(
+        &self,
+        raft: &Raft<R>,
+        migration: &Migration,
+        migrator: Option<&Migrator<R>>,
+        operation: &MigrationOperation,
+    ) -> Result<MigrationStatus, String> {
+        let following = migrator.filter(|_| migration.phase == MigrationPhase::Following);
+        let mut dropped = None;
+
+        match (operation, following) {
+            (MigrationOperation::Abort, _) => {
+                commit_step(raft, 0, MigrationStep::Abort).await?;
+                if let Some(migrator) = migrator {
+                    _ = timeout::<R, _>(QUORUM_TIMEOUT, migrator.refresh(CopyKind::Catalog)).await;
+                }
+            }
+            (MigrationOperation::TakeOver, _) => give_consul_up(raft, migration).await?,
+            (MigrationOperation::Switch { force }, Some(migrator)) => {
+                let options = SwitchOptions {
+                    force: *force,
+                    ..SwitchOptions::default()
+                };
+                migrator.begin_switch(options).await?;
+            }
+            (MigrationOperation::SwitchWith(options), Some(migrator)) => {
+                dropped = Some(migrator.begin_switch(*options).await?)
+            }
+            (MigrationOperation::Host { node, back }, Some(migrator)) => {
+                migrator.announce(node, *back).await?
+            }
+            (MigrationOperation::CancelHost(node), Some(migrator)) => {
+                migrator.cancel_move(node).await?
+            }
+            _ if migration.phase == MigrationPhase::Lifting => {
+                return Err("the fence of the last switch is still being lifted: see 'muster migrate status'".to_owned());
+            }
+            (MigrationOperation::Host { .. } | MigrationOperation::CancelHost(_), None) => {
+                return Err("the switch has begun: just replace the host's agent".to_owned());
+            }
+            // The switch has begun already.
+            _ => {}
+        }
+
+        let status = self.migration_status(&raft.view().state);
+        Ok(match dropped {
+            Some(set_aside) => MigrationStatus {
+                set_aside,
+                ..status
+            },
+            None => status,
         })
     }
 
@@ -74,76 +131,103 @@ impl<R: Runtime> Router<R> {
         let Some(migration) = state.migration() else {
             return MigrationStatus::default().advised();
         };
-        let migrator = self.migrator().load_full().filter(|migrator| {
-            migration.is_following() && migrator.consul.source == migration.source
-        });
+        let migrator = self.migrator().current.load_full();
+        let migrator =
+            migrator.filter(|it| migration.is_following() && it.consul.source == migration.source);
+
         let mut status = migrator
-            .map(|migrator| migrator.copies.report(R::now()))
+            .as_ref()
+            .map(|it| it.copies.report(R::now()))
             .unwrap_or_default();
-        if status.hosts.is_empty() {
-            status.hosts = hosts(
-                &MirrorSide {
-                    nodes: state.catalog_rows(),
-                    ..MirrorSide::default()
-                },
-                &MirrorSide::default(),
-            );
+        if let Some(survey) = migrator.as_ref().and_then(|it| it.survey.get()) {
+            status.warnings = survey.limits.differences(self.config());
+            status.fence_gaps = survey.fence_gaps(state.acl().rows());
         }
-        let (addresses, failure) = (
-            migration.source.addresses.clone(),
-            migration.failure.clone(),
-        );
-        MigrationStatus {
+        if status.hosts.is_empty() {
+            let muster = MirrorSide {
+                nodes: state.catalog_rows(),
+                ..MirrorSide::default()
+            };
+            status.hosts = hosts(&muster, &MirrorSide::default());
+        }
+
+        let mut status = MigrationStatus {
             phase: Some(migration.phase),
             aborted: migration.is_aborted,
-            addresses,
-            failure,
+            addresses: migration.source.addresses.clone(),
+            failure: migration.failure.clone(),
             ..status
         }
-        .advised()
+        .advised();
+
+        if state.awaits_backup() {
+            AWAITS_BACKUP.clone_into(&mut status.next_step);
+        }
+        if migration.phase == MigrationPhase::Switched && migration.optional.is_federated {
+            KEEP_FEDERATED.clone_into(&mut status.next_step);
+        }
+        status
     }
 
-    /// Changes neither cluster unless every address passes.
     async fn start_migration(
         &self,
         raft: &Raft<R>,
         state: &State,
         source: &MigrationSource,
-    ) -> Result<(), String> {
-        let (settings, datacenter) = (self.access().settings(), self.config().datacenter.as_str());
+    ) -> Result<MigrationStatus, String> {
+        self.check_source(raft, state, source).await?;
+
+        let has_acls = self.access().settings().enabled;
+        commit_step(raft, 0, MigrationStep::Start(source.clone(), has_acls)).await?;
+        Ok(self.migration_status(&raft.view().state))
+    }
+
+    /// Fails unless this cluster can follow `source` at each of its addresses. Returns the settings that differ.
+    async fn check_source(
+        &self,
+        raft: &Raft<R>,
+        state: &State,
+        source: &MigrationSource,
+    ) -> Result<Vec<String>, String> {
         if state.acl().replicated().is_some() {
             return Err("this datacenter replicates its ACLs from a primary: move it with a snapshot (docs/migrate.md)".to_owned());
         }
+        state.check_migration_start()?;
+
         let consul = ConsulClient::<R>::new(source.clone()).await?;
+        let settings = self.access().settings();
+        let datacenter = self.config().datacenter.as_str();
         let acls = |policy: Option<&str>| {
             policy.map_or("no ACLs".to_owned(), |policy| {
                 format!("ACLs with default_policy = {}", quote(policy))
             })
         };
+
+        let mut differences = Vec::new();
         for address in &source.addresses {
-            let survey = ConsulClient::<R>::new(MigrationSource {
-                addresses: vec![address.clone()],
-                ..source.clone()
-            })
-            .await?
-            .survey()
-            .await?;
+            let survey = ConsulClient::<R>::at(source, address)
+                .await?
+                .survey()
+                .await?;
+            survey.check()?;
+
             if !survey.datacenter.eq_ignore_ascii_case(datacenter) {
                 let [old, new] = [&survey.datacenter, datacenter].map(quote);
                 return Err(format!(
                     "{address} is in the datacenter {old}, and this is {new}: start Muster's servers with datacenter = {old}"
                 ));
             }
-            let (old, new) = (
-                acls(survey.default_policy.as_deref()),
-                acls(settings.enabled.then(|| settings.default_policy.as_str())),
-            );
+
+            let old = acls(survey.default_policy.as_deref());
+            let new = acls(settings.enabled.then(|| settings.default_policy.as_str()));
             if old != new {
                 return Err(format!(
                     "Consul has {old}, and Muster has {new}: give Muster's agents Consul's acl block"
                 ));
             }
+            differences = survey.limits.differences(self.config());
         }
+
         let catalog = consul.catalog().await?.nodes;
         let is_taken = |name: &&NodeName| {
             catalog
@@ -161,13 +245,32 @@ impl<R: Runtime> Router<R> {
                 "the old cluster has a node named {name} too: check the address, or give Muster's servers other node names"
             ));
         }
-        commit_step(
-            raft,
-            0,
-            MigrationStep::Start(source.clone(), settings.enabled),
-        )
-        .await
+        Ok(differences)
     }
+}
+
+/// A server without a quorum counts as alive too: it could regain one, and two clusters would then grant each lock.
+async fn give_consul_up<R: Runtime>(raft: &Raft<R>, migration: &Migration) -> Result<(), String> {
+    if !migration.is_following() {
+        return Err(
+            "the switch is done: restore backups with 'muster snapshot restore'".to_owned(),
+        );
+    }
+
+    let source = &migration.source;
+    let pings = source.addresses.iter().map(|address| async move {
+        Ok::<_, String>(ConsulClient::<R>::at(source, address).await?.ping().await)
+    });
+    for (address, responds) in source.addresses.iter().zip(join_all(pings).await) {
+        if responds? {
+            return Err(format!(
+                "Consul still responds at {address}. If it has a leader, run 'muster migrate switch', which loses nothing. \
+                 Otherwise stop its remaining servers first"
+            ));
+        }
+    }
+
+    commit_step(raft, migration.epoch, MigrationStep::AwaitBackup).await
 }
 
 impl<R: Runtime> Migrator<R> {
@@ -189,5 +292,20 @@ impl<R: Runtime> Migrator<R> {
             self.refresh(CopyKind::Catalog).await?;
         }
         Ok(())
+    }
+
+    async fn cancel_move(&self, node: &NodeName) -> Result<(), String> {
+        let (view, migration) = self.current().await?;
+        let expiry = cancel(&view.state, node)?;
+        commit_step(
+            &self.raft,
+            migration.epoch,
+            MigrationStep::Mirror(vec![expiry]),
+        )
+        .await?;
+
+        // The first round removes the bridge, and the second notices that.
+        self.refresh(CopyKind::Catalog).await?;
+        self.refresh(CopyKind::Catalog).await
     }
 }

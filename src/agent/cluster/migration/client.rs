@@ -1,11 +1,12 @@
-//! The HTTP client for Consul's servers. It never retries a request that may have arrived.
+//! The HTTP client for Consul's servers. It repeats only requests that Consul has rate-limited.
 
+use super::connections::{ConnectionBudget, RequestClass, WatchLedger};
 use crate::agent::checks::dial;
 use crate::agent::cluster::cloud_client::tls_from_memory;
 use crate::config::TlsFiles;
-use crate::logic::migration::exchange::{ConsulRequest, ConsulResponse};
-use crate::model::{Instant, Secret, quote, without_credentials};
-use crate::runtime::{Runtime, timeout};
+use crate::logic::migration::exchange::{ConsulIndex, ConsulRequest, ConsulResponse};
+use crate::model::{Backoff, Instant, Secret, quote, without_credentials};
+use crate::runtime::{Runtime, sleep, timeout, watch};
 use crate::state::migration::MigrationSource;
 use crate::tls::{MaybeTls, ServerTrust, handshake_text};
 use bytes::Bytes;
@@ -18,11 +19,9 @@ use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use serde_json::Value;
 use std::io::{self, Read};
-use std::marker::PhantomData;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::Semaphore;
 use tokio_rustls::TlsConnector;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -32,9 +31,14 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 const BYTE_TIME: Duration = Duration::from_micros(8);
 /// A write on a connection that the other end has dropped has an unknown outcome, so only fresh ones are reused.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Requests that do not block. Together with the blocking ones they stay below Consul's default limit of 200
-/// connections from one address.
-const MAX_IN_FLIGHT: usize = 32;
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
+/// A server answers the heartbeat by itself, even during an election.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(6);
+/// For the mover's requests: the wait for a connection, and the retries of one that is rate-limited.
+const MOVER_PATIENCE: Duration = Duration::from_secs(30);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
+const TIMEOUT: &str = "timeout";
 const MAX_ADDRESSES: usize = 16;
 /// A snapshot is the largest response.
 const MAX_BODY_BYTES: usize = 2 << 30;
@@ -42,12 +46,16 @@ const MAX_BODY_BYTES: usize = 2 << 30;
 type ConsulConnection = SendRequest<Full<Bytes>>;
 
 /// Why a request has no response.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, Clone, thiserror::Error)]
 pub(crate) enum ConsulError {
     #[error("cannot reach Consul at {0}")]
     NotSent(String),
     #[error("no response from Consul at {0}")]
     Lost(String),
+    #[error(
+        "busy: all connections that Consul's limits.http_max_conns_per_client allows are in use"
+    )]
+    Busy,
 }
 
 impl From<ConsulError> for String {
@@ -56,17 +64,38 @@ impl From<ConsulError> for String {
     }
 }
 
-pub(crate) struct ConsulClient<R> {
+pub(crate) struct ConsulClient<R: Runtime> {
     pub(super) source: MigrationSource,
     servers: Vec<(Authority, Option<Arc<ClientConfig>>)>,
     /// The server in use, and its idle connections.
     pool: Mutex<(usize, Vec<(Instant, ConsulConnection)>)>,
-    in_flight: Semaphore,
-    runtime: PhantomData<fn() -> R>,
+    pub(super) budget: ConnectionBudget<R>,
+    /// How often each server was found dead.
+    deaths: watch::Sender<[u64; MAX_ADDRESSES]>,
 }
 
 impl<R: Runtime> ConsulClient<R> {
     pub async fn new(source: MigrationSource) -> Result<ConsulClient<R>, String> {
+        ConsulClient::with_ledger(source, Arc::default()).await
+    }
+
+    /// A client for just one of the addresses of `source`.
+    pub(super) async fn at(
+        source: &MigrationSource,
+        address: &str,
+    ) -> Result<ConsulClient<R>, String> {
+        let addresses = vec![address.to_owned()];
+        ConsulClient::new(MigrationSource {
+            addresses,
+            ..source.clone()
+        })
+        .await
+    }
+
+    pub(super) async fn with_ledger(
+        source: MigrationSource,
+        ledger: Arc<WatchLedger>,
+    ) -> Result<ConsulClient<R>, String> {
         if !(1..=MAX_ADDRESSES).contains(&source.addresses.len()) {
             return Err(format!(
                 "{} addresses are given, and there must be 1 to {MAX_ADDRESSES}",
@@ -109,19 +138,26 @@ impl<R: Runtime> ConsulClient<R> {
             source,
             servers,
             pool: Mutex::default(),
-            in_flight: Semaphore::new(MAX_IN_FLIGHT),
-            runtime: PhantomData,
+            budget: ConnectionBudget::new(ledger),
+            deaths: watch::channel([0; MAX_ADDRESSES]).0,
         })
     }
 
-    /// Sends `request` with the mover's token.
+    /// Sends `request` with the mover's token. `wait` is how long Consul may take for it.
     pub async fn send(
         &self,
         request: &ConsulRequest,
         wait: Duration,
     ) -> Result<ConsulResponse, ConsulError> {
-        self.send_as(self.source.token.as_ref(), request, wait)
-            .await
+        let token = self.source.token.as_ref();
+        self.send_as(
+            token,
+            request,
+            RequestClass::Ordinary,
+            wait,
+            R::now() + MOVER_PATIENCE,
+        )
+        .await
     }
 
     /// The body of the mover's request, which must succeed and be complete.
@@ -141,24 +177,97 @@ impl<R: Runtime> ConsulClient<R> {
         })
     }
 
-    /// `wait` is how long Consul may block.
-    pub async fn send_as(
+    /// Sends `request` within the connections of its `class`, and repeats it until `deadline` while it is rate-limited.
+    pub(super) async fn send_as(
+        &self,
+        token: Option<&Secret>,
+        request: &ConsulRequest,
+        class: RequestClass,
+        wait: Duration,
+        deadline: Instant,
+    ) -> Result<ConsulResponse, ConsulError> {
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
+        loop {
+            let permit = self.budget.acquire(class, deadline).await?;
+            let response = self.exchange(token, request, wait).await?;
+            drop(permit);
+
+            if !response.is_rate_limited() {
+                return Ok(response);
+            }
+            let pause = backoff.next_delay(R::random());
+            if R::now() + pause >= deadline {
+                return Ok(response);
+            }
+            sleep::<R>(pause).await;
+        }
+    }
+
+    /// Sends a blocking query, for which the caller has a place in the budget. It ends when its server is found dead.
+    pub(super) async fn watch(
+        &self,
+        token: Option<&Secret>,
+        request: &ConsulRequest,
+        index: ConsulIndex,
+        wait: Duration,
+    ) -> Result<ConsulResponse, ConsulError> {
+        let blocking = request
+            .clone()
+            .with("index", index)
+            .with("wait", format_args!("{}ms", wait.as_millis()));
+        let (server, connection) = self.connection().await.map_err(ConsulError::NotSent)?;
+
+        let mut deaths = self.deaths.subscribe();
+        let before = deaths.borrow_and_update()[server];
+        let has_died = async { _ = deaths.wait_for(|deaths| deaths[server] != before).await };
+
+        tokio::select! {
+            biased;
+            response = self.exchange_on(server, connection, token, &blocking, wait) => response,
+            () = has_died => Err(ConsulError::Lost(format!("{}: timeout", self.servers[server].0))),
+        }
+    }
+
+    /// Whether a server responds in any way.
+    pub(super) async fn ping(&self) -> bool {
+        let request = ConsulRequest::new("GET", "status/leader").with("stale", "");
+        let exchange = self.exchange(self.source.token.as_ref(), &request, Duration::ZERO);
+        matches!(
+            timeout::<R, _>(HEARTBEAT_TIMEOUT, exchange).await,
+            Ok(Ok(_))
+        )
+    }
+
+    /// Leaves a server that is silent. A blocking query alone could not tell that from a lack of changes.
+    pub(super) async fn keep_heartbeat(&self) {
+        loop {
+            let server = self.pool.lock().expect("no panic while held").0;
+            if !self.ping().await {
+                self.leave_dead(server);
+            }
+            sleep::<R>(HEARTBEAT_INTERVAL).await;
+        }
+    }
+
+    async fn exchange(
         &self,
         token: Option<&Secret>,
         request: &ConsulRequest,
         wait: Duration,
     ) -> Result<ConsulResponse, ConsulError> {
-        let permit = timeout::<R, _>(
-            CONNECT_TIMEOUT,
-            self.in_flight.acquire_many(wait.is_zero().into()),
-        )
-        .await;
-        let _permit = permit.map_err(|_| {
-            ConsulError::NotSent(format!(
-                "present: {MAX_IN_FLIGHT} requests are in flight, the limit"
-            ))
-        })?;
-        let (server, mut connection) = self.connection().await.map_err(ConsulError::NotSent)?;
+        let (server, connection) = self.connection().await.map_err(ConsulError::NotSent)?;
+        self.exchange_on(server, connection, token, request, wait)
+            .await
+    }
+
+    async fn exchange_on(
+        &self,
+        server: usize,
+        mut connection: ConsulConnection,
+        token: Option<&Secret>,
+        request: &ConsulRequest,
+        wait: Duration,
+    ) -> Result<ConsulResponse, ConsulError> {
         let at = &self.servers[server].0;
         let head = http::Request::builder()
             .method(request.method)
@@ -186,20 +295,34 @@ impl<R: Runtime> ConsulClient<R> {
         let response = match timeout::<R, _>(limit, connection.send_request(built)).await {
             Ok(Ok(response)) => receive::<R>(response).await,
             Ok(Err(error)) => Err(error.to_string()),
-            Err(_) => Err("timeout".to_owned()),
+            Err(_) => Err(TIMEOUT.to_owned()),
         };
-        if !response
-            .as_ref()
-            .is_ok_and(|response| response.status < 500)
-        {
+        let response = response.map_err(|why| {
+            if why == TIMEOUT {
+                self.leave_dead(server);
+            } else {
+                self.leave(server);
+            }
+            ConsulError::Lost(format!("{at}: {why}"))
+        })?;
+        if response.status >= 500 && !response.is_rate_limited() {
             self.leave(server);
         }
-        let response = response.map_err(|why| ConsulError::Lost(format!("{at}: {why}")))?;
+
+        // A connection is opened only if none is idle, so the pool stays within the budget.
         let mut pool = self.pool.lock().expect("no panic while held");
-        if pool.0 == server && pool.1.len() < MAX_IN_FLIGHT {
+        if pool.0 == server && response.status != 429 {
             pool.1.push((R::now(), connection));
         }
         Ok(response)
+    }
+
+    fn leave_dead(&self, server: usize) {
+        self.leave(server);
+        self.deaths.send_if_modified(|deaths| {
+            deaths[server] += 1;
+            true
+        });
     }
 
     fn leave(&self, server: usize) {
@@ -225,12 +348,12 @@ impl<R: Runtime> ConsulClient<R> {
         for server in (first..self.servers.len()).chain(0..first) {
             match timeout::<R, _>(CONNECT_TIMEOUT, Box::pin(self.connect(server)))
                 .await
-                .unwrap_or_else(|_| Err("timeout".to_owned()))
+                .unwrap_or_else(|_| Err(TIMEOUT.to_owned()))
             {
                 Ok(connection) => return Ok((server, connection)),
                 Err(why) => failures.push(format!("{}: {why}", self.servers[server].0)),
             }
-            self.leave(server);
+            self.leave_dead(server);
         }
         Err(failures.join("; "))
     }
@@ -272,7 +395,7 @@ async fn receive<R: Runtime>(response: http::Response<Incoming>) -> Result<Consu
     let ((head, mut incoming), mut body) = (response.into_parts(), Vec::new());
     while let Some(frame) = timeout::<R, _>(SILENCE_TIMEOUT, incoming.frame())
         .await
-        .map_err(|_| "timeout")?
+        .map_err(|_| TIMEOUT)?
     {
         body.extend_from_slice(
             &frame
@@ -295,7 +418,7 @@ async fn receive<R: Runtime>(response: http::Response<Incoming>) -> Result<Consu
     }
     Ok(ConsulResponse {
         status: head.status.as_u16(),
-        index: header("x-consul-index").and_then(|index| index.parse().ok()),
+        index: header("x-consul-index").and_then(ConsulIndex::parse),
         is_filtered: header("x-consul-results-filtered-by-acls") == Some("true"),
         default_policy: header("x-consul-default-acl-policy").map(str::to_owned),
         body: body.into(),

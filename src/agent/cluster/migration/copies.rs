@@ -1,28 +1,22 @@
 //! Keeps the copies current. A blocking query triggers a round, which reads both sides and writes the difference.
 
+use super::copy_acls::AclMemory;
 use super::survey::CATALOG;
-use super::{Migrator, RETRY_INTERVAL, commit_step};
+use super::{Migrator, RETRY_INTERVAL, try_commit};
 use crate::api::migration::{HostPlace, MigrationHost, MigrationStatus};
-use crate::gossip::{MemberStatus, Prune};
-use crate::logic::consul::record::ConsulRow;
-use crate::logic::consul::sessions::read_query;
-use crate::logic::migration::exchange::{ConsulRequest, escaped};
-use crate::logic::migration::mirror::{CatalogMirror, MirrorSide, SideChanges, hosts};
-use crate::logic::migration::writes::catalog_request;
-use crate::logic::reconcile::SERVERS;
-use crate::model::{Index, Instant, Table, Topic};
+use crate::logic::migration::copies::QueryCopies;
+use crate::logic::migration::exchange::ConsulRequest;
+use crate::logic::migration::mirror::CatalogMirror;
+use crate::model::{Instant, Table, Topic};
 use crate::runtime::panics::ChangeInProgress;
 use crate::runtime::{Runtime, sleep, timeout};
-use crate::state::acl::AclRowId;
-use crate::state::migration::MigrationStep;
-use crate::state::nodes::fold;
-use crate::state::queries::QuerySpec;
-use crate::state::{CatalogCommand, QueryCommand, batches};
+use crate::state::migration::{MigrationCommand, MigrationStep};
+use crate::state::{Command, QueryCommand, batches};
 use arc_swap::ArcSwap;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::{FutureExt, StreamExt, stream};
 use serde::Serialize;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -30,6 +24,8 @@ const WATCH_WAIT: Duration = Duration::from_secs(20);
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 /// Concurrent writes to Consul, which can commit them together.
 const MAX_PARALLEL: usize = 8;
+/// Further rows that are set aside are only counted in the status.
+const MAX_LISTED: usize = 100;
 
 /// What a round copies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,7 +40,7 @@ pub(super) struct CopyRounds {
     /// Rounds of one kind take turns, or an older one could undo a newer one.
     turns: [tokio::sync::Mutex<RoundMemory>; 3],
     progress: Mutex<[RoundProgress; 3]>,
-    hosts: Mutex<Vec<MigrationHost>>,
+    pub hosts: Mutex<Vec<MigrationHost>>,
     /// Muster's nodes that Consul had a copy of in the last round.
     pub in_consul: ArcSwap<BTreeSet<Arc<str>>>,
 }
@@ -52,8 +48,7 @@ pub(super) struct CopyRounds {
 /// What a round leaves for the next.
 #[derive(Default)]
 struct RoundMemory {
-    /// Consul's `ModifyIndex` of each copied ACL row.
-    versions: BTreeMap<AclRowId, Index>,
+    acls: AclMemory,
     mirror: CatalogMirror,
 }
 
@@ -64,6 +59,8 @@ struct RoundProgress {
     completed: u64,
     behind_since: Option<Instant>,
     error: Option<String>,
+    /// As of the last round that succeeded.
+    set_aside: Vec<String>,
 }
 
 impl CopyRounds {
@@ -78,7 +75,15 @@ impl CopyRounds {
             .filter_map(|one| one.behind_since)
             .min()
             .map_or(0, |since| now.since(since).as_millis() as u64);
+
+        let mut set_aside = Vec::from_iter(progress.iter().flat_map(|one| &one.set_aside).cloned());
+        if set_aside.len() > MAX_LISTED {
+            let more = set_aside.split_off(MAX_LISTED).len();
+            set_aside.push(format!("{more} more rows, which the leader has logged"));
+        }
+
         MigrationStatus {
+            set_aside,
             lag_millis: progress.iter().all(|one| one.completed > 0).then_some(lag),
             errors: progress
                 .iter()
@@ -128,13 +133,21 @@ impl<R: Runtime> Migrator<R> {
                 progress.behind_since.get_or_insert(R::now());
             }
             let copied = match kind {
-                CopyKind::Acls => self.copy_acls(&mut memory.versions).await,
+                CopyKind::Acls => self.copy_acls(&mut memory.acls).await,
                 CopyKind::Queries => self.copy_queries().await,
                 CopyKind::Catalog => self.mirror_catalogs(&mut memory.mirror).await,
             };
             let progress = &mut self.copies.progress()[at];
             match &copied {
-                Ok(()) => (progress.completed, progress.behind_since) = (progress.begun, None),
+                Ok(set_aside) => {
+                    let known = BTreeSet::from_iter(&progress.set_aside);
+                    for row in set_aside.iter().filter(|row| !known.contains(row)) {
+                        tracing::warn!(row, "migration: a row is set aside");
+                    }
+                    progress.set_aside.clone_from(set_aside);
+                    progress.completed = progress.begun;
+                    progress.behind_since = None;
+                }
                 Err(error) if progress.error.as_ref() != Some(error) => {
                     tracing::warn!(
                         ?kind,
@@ -144,8 +157,8 @@ impl<R: Runtime> Migrator<R> {
                 }
                 Err(_) => {}
             }
-            progress.error = copied.clone().err();
-            copied
+            progress.error = copied.as_ref().err().cloned();
+            copied.map(drop)
         })
     }
 
@@ -178,12 +191,11 @@ impl<R: Runtime> Migrator<R> {
     async fn watch_consul(&self, list: &str, kind: CopyKind) {
         let mut known = None;
         loop {
-            let request = ConsulRequest::new("GET", list)
-                .with("index", known.unwrap_or(0))
-                .with("wait", format_args!("{}s", WATCH_WAIT.as_secs()));
+            let request = ConsulRequest::new("GET", list);
+            let token = self.consul.source.token.as_ref();
             let index = self
                 .consul
-                .send(&request, WATCH_WAIT)
+                .watch(token, &request, known.unwrap_or_default(), WATCH_WAIT)
                 .await
                 .ok()
                 .filter(|response| response.status == 200)
@@ -221,28 +233,15 @@ impl<R: Runtime> Migrator<R> {
         }
     }
 
-    /// Muster executes prepared queries itself. Their sessions are in Consul, which deletes a query with its session.
-    async fn copy_queries(&self) -> Result<(), String> {
-        let listed = self
-            .consul
-            .unfiltered(self.consul.json(ConsulRequest::read("query")))
-            .await?;
-        listed
-            .as_array()
-            .ok_or("Consul's prepared queries are not a list")?;
-        let listed = ConsulRow(&listed).each(read_query)?.into_iter().flatten();
-        let mut wanted: BTreeMap<String, QuerySpec> = listed
-            .map(|row| {
-                (
-                    row.id,
-                    QuerySpec {
-                        session: String::new(),
-                        ..row.spec
-                    },
-                )
-            })
-            .collect();
-        let ((view, migration), mut changes) = (self.current().await?, Vec::new());
+    /// Muster executes prepared queries itself. Returns those that are set aside.
+    async fn copy_queries(&self) -> Result<Vec<String>, String> {
+        let QueryCopies {
+            specs: mut wanted,
+            mut set_aside,
+        } = self.consul.queries().await?;
+        let (view, migration) = self.current().await?;
+
+        let mut changes = Vec::new();
         for copy in view.state.queries().iter() {
             match wanted.get(&copy.id) {
                 Some(spec) if *spec == copy.spec => drop(wanted.remove(&copy.id)),
@@ -258,115 +257,46 @@ impl<R: Runtime> Migrator<R> {
                 .into_iter()
                 .map(|(id, query)| QueryCommand::Create { id, query }),
         );
-        for batch in in_batches(changes) {
-            commit_step(
-                &self.raft,
-                migration.epoch,
-                MigrationStep::CopyQueries(batch),
-            )
+
+        let rejected = self
+            .commit_rows(migration.epoch, changes, MigrationStep::CopyQueries)
             .await?;
-        }
-        Ok(())
-    }
-
-    async fn mirror_catalogs(&self, mirror: &mut CatalogMirror) -> Result<(), String> {
-        let consul = self.consul.catalog().await?;
-        self.copies.in_consul.store(consul.lasting_copies().into());
-        let (view, migration) = self.current().await?;
-        let mut hidden = BTreeSet::new();
-        if migration.is_aborted {
-            // Nobody would remove the copies of Muster's servers once those are stopped.
-            let sessions = self
-                .consul
-                .unfiltered(self.consul.json(ConsulRequest::read("session/list")))
-                .await?;
-            let in_use = ConsulRow(&sessions).each(|session| session.text("Node").map(fold))?;
-            let servers = view
-                .state
-                .services()
-                .named(SERVERS)
-                .map(|row| fold(row.folded_node()));
-            hidden.extend(servers.filter(|name| {
-                view.state.services().on(name).count() == 1 && !in_use.contains(name)
-            }));
-        }
-        let is_alive = |status| matches!(status, MemberStatus::Alive | MemberStatus::Leaving);
-        let members = self
-            .lan
-            .members()
-            .iter()
-            .map(|one| {
-                (
-                    fold(one.name().as_str()),
-                    (one.name().clone(), is_alive(one.status)),
-                )
-            })
-            .collect();
-        let (mut planner, now) = (std::mem::take(mirror), (R::now(), R::wall()));
-        let planned = R::spawn_blocking(move || {
-            let muster = MirrorSide {
-                nodes: view.state.catalog_rows(),
-                members,
-            };
-            (
-                planner.plan(now, &muster, &consul, &hidden),
-                hosts(&muster, &consul),
-                planner,
-            )
-        });
-        let ([here, there], hosts, planner) = planned.await.map_err(|error| error.to_string())?;
-        (
-            *mirror,
-            *self.copies.hosts.lock().expect("no panic while held"),
-        ) = (planner, hosts);
-        for name in &here.prunes {
-            _ = self.lan.force_leave(name, Prune::Forget).await;
-        }
-        for batch in in_batches([here.writes, here.deletions].concat().concat()) {
-            commit_step(&self.raft, migration.epoch, MigrationStep::Mirror(batch)).await?;
-        }
-        self.change_consul(there).await
-    }
-
-    /// A node or instance that Consul rejects does not hold up the others.
-    async fn change_consul(&self, changes: SideChanges) -> Result<(), String> {
-        let mut outcome = Ok(());
-        for name in changes.prunes {
-            let request = ConsulRequest::new(
-                "PUT",
-                format!("agent/force-leave/{}?prune=1", escaped(name.as_str())),
-            );
-            outcome = outcome.and(self.consul.json(request).await.map(drop));
-        }
-        for nodes in [changes.writes, changes.deletions] {
-            let tasks = nodes
-                .into_iter()
-                .map(|commands| self.change_node(commands).boxed())
-                .collect();
-            outcome = outcome.and(in_parallel(tasks).await.map(drop));
-        }
-        outcome
-    }
-
-    async fn change_node(&self, commands: Vec<CatalogCommand>) -> Result<(), String> {
-        let mut outcome = Ok(());
-        for command in commands {
-            let response = self
-                .consul
-                .send(&catalog_request(&command), Duration::ZERO)
-                .await?;
-            outcome = outcome.and(
-                response
-                    .json()
-                    .map(drop)
-                    .map_err(|why| format!("node {}: {why}", command.node())),
-            );
-            // Without its node's checks, an instance could pass wrongly.
-            if outcome.is_err() && matches!(command, CatalogCommand::Register { service: None, .. })
-            {
-                break;
+        for (change, why) in rejected {
+            if let QueryCommand::Create { id, .. } = change {
+                set_aside.push(format!("prepared query {id:?}: {why}"));
             }
         }
-        outcome
+        Ok(set_aside)
+    }
+
+    /// Commits `rows` in batches, and one by one where a batch is rejected. Returns the rejected rows.
+    pub(super) async fn commit_rows<T: Serialize + Clone>(
+        &self,
+        epoch: u64,
+        rows: Vec<T>,
+        step: impl Fn(Vec<T>) -> MigrationStep,
+    ) -> Result<Vec<(T, String)>, String> {
+        let commit = |rows| {
+            let command = MigrationCommand {
+                epoch,
+                step: step(rows),
+            };
+            try_commit(&self.raft, Command::Migration(Box::new(command)))
+        };
+
+        let mut rejected = Vec::new();
+        for batch in in_batches(rows) {
+            let Err(why) = commit(batch.clone()).await? else {
+                continue;
+            };
+            for row in batch {
+                let outcome = commit(vec![row.clone()]).await?;
+                if outcome.is_err() && !self.is_still(epoch).await {
+                    return Err(why);
+                }
+                rejected.extend(outcome.err().map(|why| (row, why)));
+            }
+        }
+        Ok(rejected)
     }
 }

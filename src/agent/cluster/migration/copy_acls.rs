@@ -1,14 +1,16 @@
 //! Copies Consul's tokens, policies and roles. Muster needs them for the catalog and DNS, and to lift the fence.
 
+use super::client::ConsulClient;
 use super::copies::{in_batches, in_parallel};
 use super::{Migrator, commit_step};
-use crate::logic::consul::acl::{legacy_twin, read_policy, read_role, read_token};
+use crate::logic::consul::acl::legacy_twin;
 use crate::logic::consul::record::{ConsulRow, compact, merged};
-use crate::logic::migration::exchange::ConsulRequest;
+use crate::logic::migration::copies::AclCopies;
+use crate::logic::migration::exchange::{ConsulIndex, ConsulRequest};
 use crate::logic::migration::fence;
-use crate::model::{AclId, Index};
+use crate::model::AclId;
 use crate::runtime::Runtime;
-use crate::state::acl::{AclRow, AclRowId, AuthRow};
+use crate::state::acl::{AclRow, AclRowId, AclTables};
 use crate::state::migration::{MigrationPhase, MigrationStep};
 use futures_util::FutureExt;
 use serde_json::Value;
@@ -16,13 +18,20 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Consul's `ModifyIndex` of each row.
-type RowVersions = BTreeMap<AclRowId, Index>;
+type RowVersions = BTreeMap<AclRowId, ConsulIndex>;
 
-impl<R: Runtime> Migrator<R> {
+/// What a round leaves for the next.
+#[derive(Default)]
+pub(super) struct AclMemory {
+    /// Without the rows that are set aside, so that every round tries them again.
+    versions: RowVersions,
+    set_aside: Vec<String>,
+}
+
+impl<R: Runtime> ConsulClient<R> {
     /// `None` if the row has been deleted or has expired.
     async fn fetch_row(&self, id: AclRowId) -> Result<Option<Value>, String> {
         let response = self
-            .consul
             .send(&ConsulRequest::read(fence::path(id)), Duration::ZERO)
             .await?;
         if response.status == 404 || response.denial() == Some(crate::acl::Denial::NotFound) {
@@ -32,22 +41,44 @@ impl<R: Runtime> Migrator<R> {
         }
     }
 
-    /// Replaces some fields of a row in Consul. The others are sent back as they are, since many must not change.
-    pub(super) async fn patch_row(&self, id: AclRowId, fields: Value) -> Result<(), String> {
+    /// Replaces some fields of a row. The others are sent back as they are, since many must not change. The inner error
+    /// is Consul's rejection.
+    pub(super) async fn patch_row(
+        &self,
+        id: AclRowId,
+        fields: Value,
+    ) -> Result<Result<(), String>, String> {
         let Some(row) = self.fetch_row(id).await? else {
-            return Ok(());
+            return Ok(Ok(()));
         };
-        self.consul
-            .json(ConsulRequest::put(
-                fence::path(id),
-                &compact(merged(row, fields)),
-            ))
-            .await
-            .map(drop)
+        let request = ConsulRequest::put(fence::path(id), &compact(merged(row, fields)));
+        let written = self.write_row(&request).await?;
+        Ok(written.map_err(|why| format!("/v1/{}: {why}", fence::path(id))))
+    }
+
+    /// Gives a fenced row its `original` rights. Returns the row if Consul rejects that.
+    async fn lift_fence(
+        &self,
+        original: AclRow,
+        own: &AclTables,
+    ) -> Result<Option<(AclRowId, String)>, String> {
+        let id = original.id();
+
+        let mut lifted = self
+            .patch_row(id, fence::lifted_fields(&original, own))
+            .await?;
+        if lifted.is_err()
+            && let Some(fields) = fence::respelled_fields(&original, own)
+        {
+            lifted = self.patch_row(id, fields).await?;
+        }
+        Ok(lifted
+            .err()
+            .map(|why| (id, format!("the fence stays on {why}"))))
     }
 
     /// The versions of all rows, and the rows whose version is not `known`, each after those that it links.
-    async fn read_acls(
+    pub(super) async fn read_acls(
         &self,
         known: &RowVersions,
     ) -> Result<(RowVersions, Vec<(AclRowId, Value)>), String> {
@@ -58,7 +89,7 @@ impl<R: Runtime> Migrator<R> {
             ("acl/roles", "ID", AclRowId::Role),
             ("acl/policies", "ID", AclRowId::Policy),
         ] {
-            let Value::Array(listed) = self.consul.json(ConsulRequest::read(list)).await? else {
+            let Value::Array(listed) = self.json(ConsulRequest::read(list)).await? else {
                 return Err(format!("/v1/{list} is not a list"));
             };
             let mut fetches = Vec::new();
@@ -89,14 +120,25 @@ impl<R: Runtime> Migrator<R> {
         changed.reverse();
         Ok((versions, changed))
     }
+}
 
-    /// Copies what has changed. A fenced row is not copied, but gets its original rights back.
-    pub(super) async fn copy_acls(&self, known: &mut RowVersions) -> Result<(), String> {
+impl<R: Runtime> Migrator<R> {
+    /// Copies what has changed, and returns the rows that are set aside. A fenced row is not copied, but gets its
+    /// original rights back.
+    pub(super) async fn copy_acls(&self, memory: &mut AclMemory) -> Result<Vec<String>, String> {
         let (view, migration) = self.current().await?;
         if !migration.has_acls || migration.phase == MigrationPhase::Switching {
-            return Ok(());
+            return Ok(memory.set_aside.clone());
         }
-        let (versions, changed) = self.consul.unfiltered(self.read_acls(known)).await?;
+
+        let consul = &self.consul;
+        let (mut versions, changed) = consul
+            .unfiltered(consul.read_acls(&memory.versions))
+            .await?;
+        let AclCopies {
+            rows: parsed,
+            mut set_aside,
+        } = AclCopies::parse(&changed)?;
         let copy = |rows, deleted| {
             commit_step(
                 &self.raft,
@@ -104,72 +146,70 @@ impl<R: Runtime> Migrator<R> {
                 MigrationStep::CopyAcls(rows, deleted),
             )
         };
-        let is_legacy = |id: &AclRowId| matches!(id, AclRowId::Policy(id) if versions.contains_key(&AclRowId::Token(legacy_twin(*id))));
-        let gone = migration
-            .copied
-            .iter()
-            .filter(|id| !versions.contains_key(id) && !is_legacy(id));
-        let (revoked, unlinked): (Vec<_>, Vec<_>) = gone
-            .copied()
-            .partition(|id| matches!(id, AclRowId::Token(_)));
-        // Before the other rows are parsed: an unreadable one must not keep a deleted token alive.
+
+        // A legacy token and a role that is set aside each have a policy that only Muster knows.
+        let is_wanted = |id: &AclRowId| match id {
+            AclRowId::Token(_) => versions.contains_key(id) && !set_aside.contains_key(id),
+            AclRowId::Role(_) => versions.contains_key(id),
+            AclRowId::Policy(policy) => {
+                versions.contains_key(id)
+                    || versions.contains_key(&AclRowId::Token(legacy_twin(*policy)))
+                    || set_aside.contains_key(&AclRowId::Role(legacy_twin(*policy)))
+            }
+        };
+        let gone = migration.copied.iter().filter(|id| !is_wanted(id)).copied();
+        let (revoked, unlinked): (Vec<_>, Vec<_>) =
+            gone.partition(|id| matches!(id, AclRowId::Token(_)));
         for batch in in_batches(revoked) {
             copy(Vec::new(), batch).await?;
         }
-        let (own, mut rows, mut lifts, mut fence_policy) =
-            (view.state.acl(), Vec::new(), Vec::new(), None);
-        for row in parse(changed)? {
+
+        let own = view.state.acl();
+        let (mut rows, mut lifts, mut fence_policy) = (Vec::new(), Vec::new(), None);
+        for row in parsed {
             let is_copied = migration.copied.contains(&row.id())
                 && own
                     .row(row.id())
                     .is_some_and(|old| old.with_indexes(0, 0) == row.with_indexes(0, 0));
+
             match fence::original(&row, own) {
-                Some(original) => lifts.push(
-                    self.patch_row(row.id(), fence::lifted_fields(&original, own))
-                        .boxed(),
-                ),
+                Some(original) => lifts.push(consul.lift_fence(original, own).boxed()),
                 None if fence::is_fence_policy(&row) => fence_policy = Some(row.id()),
                 None if is_copied
                     || matches!(&row, AclRow::Policy(policy) if policy.is_built_in()) => {}
                 None => rows.push(row),
             }
         }
-        // The fence may be that of a switch which began during this round.
-        if self.current().await?.1.epoch != migration.epoch {
-            return Err("the migration has entered another phase meanwhile".to_owned());
-        }
-        in_parallel(lifts).await?;
-        if let Some(id) = fence_policy {
-            self.consul
-                .json(ConsulRequest::new("DELETE", fence::path(id)))
-                .await?;
-        }
+
+        // Before the lifting, which may take long, because requests are authorized by the copies meanwhile.
         for batch in in_batches(rows) {
             copy(batch, Vec::new()).await?;
         }
         for batch in in_batches(unlinked) {
             copy(Vec::new(), batch).await?;
         }
-        *known = versions;
-        Ok(())
-    }
-}
 
-fn parse(changed: Vec<(AclRowId, Value)>) -> Result<Vec<AclRow>, String> {
-    let mut rows = Vec::new();
-    for (id, json) in changed {
-        let parsed = match id {
-            AclRowId::Token(_) => read_token(ConsulRow(&json))?,
-            AclRowId::Policy(_) => read_policy(ConsulRow(&json))?,
-            AclRowId::Role(_) => read_role(ConsulRow(&json))?,
+        // The fence may be that of a switch which began during this round.
+        if !self.is_still(migration.epoch).await {
+            return Err("the migration has entered another phase meanwhile".to_owned());
+        }
+        let still_fenced = Vec::from_iter(in_parallel(lifts).await?.into_iter().flatten());
+        match fence_policy {
+            Some(id) if still_fenced.is_empty() => drop(
+                consul
+                    .json(ConsulRequest::new("DELETE", fence::path(id)))
+                    .await?,
+            ),
+            Some(id) => drop(versions.remove(&id)),
+            None => {}
+        }
+        set_aside.extend(still_fenced);
+
+        versions.retain(|id, _| !set_aside.contains_key(id));
+        *memory = AclMemory {
+            versions,
+            set_aside: set_aside.into_values().collect(),
         };
-        rows.extend(parsed.into_iter().rev().filter_map(|row| {
-            if let AuthRow::Acl(row, _) = row {
-                Some(row)
-            } else {
-                None
-            }
-        }));
+        Ok(memory.set_aside.clone())
     }
-    Ok(rows)
 }

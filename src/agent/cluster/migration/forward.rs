@@ -1,39 +1,51 @@
 //! Forwards requests to Consul, with the caller's token.
 //!
-//! A response counts only if no switch has begun since the request was sent. That alone keeps the promises to Muster's
-//! clients, whatever happens to the fence, the gate or this leader: a write that Consul acknowledged before a switch
-//! began is in that switch's snapshot.
+//! A response counts only if no switch has paused requests since the request was sent. That alone keeps the promises to
+//! Muster's clients, whatever happens to the fence, the gate or this leader: a write that Consul acknowledged before
+//! the pause of a switch began is in that switch's snapshot.
+//!
+//! While a fence may be in place, Consul denies the caller's token. Muster's copies have its original rights, so the
+//! leader then authorizes the request itself, and sends it again with the mover's token.
 
 use super::client::ConsulError;
+use super::connections::RequestClass;
 use super::copies::CopyKind;
 use super::{Migrator, until};
+use crate::acl::{Resource, Rights};
 use crate::agent::cluster::requests::{AttemptEnd, Router};
 use crate::agent::support::leader_wait::LeaderWait;
-use crate::agent::wire::{Answered, Refusal};
+use crate::agent::wire::{Answered, AnsweredFields, Refusal};
 use crate::api::read::ReadOptions;
 use crate::gossip::MemberStatus;
+use crate::logic::access::{authorize_write, filter_txn};
 use crate::logic::consul::record::ConsulRow;
 use crate::logic::expiry::RenewalResult;
-use crate::logic::migration::exchange::{ConsulRequest, ConsulResponse};
+use crate::logic::migration::exchange::{ConsulIndex, ConsulRequest, ConsulResponse};
 use crate::logic::migration::{reads, writes};
 use crate::logic::query::Query;
 use crate::model::simulation::is_planted;
-use crate::model::{Index, NodeName, Requester};
-use crate::runtime::{Runtime, sleep, timeout};
+use crate::model::{Index, Instant, NodeName, Requester, SessionId};
+use crate::runtime::{Runtime, timeout};
 use crate::state::checks::SERF_HEALTH;
-use crate::state::migration::MigrationPhase;
+use crate::state::migration::{Migration, MigrationPhase, SwitchStage};
 use crate::state::nodes::fold;
+use crate::state::sessions::SessionSpec;
 use crate::state::timers::Timer;
-use crate::state::{Command, Reply, SessionCommand};
+use crate::state::{Command, QueryCommand, Reply, SessionCommand, TxnOp, TxnRead};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use std::sync::Arc;
 use std::time::Duration;
 
-/// Each takes a connection. Further blocking queries poll instead.
-pub(super) const MAX_WATCHES: usize = 128;
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a write waits for its copy, so that its client can use it at once.
 const COPY_TIMEOUT: Duration = Duration::from_secs(2);
+/// This long before its hold timeout a request fails with its own reason. It would otherwise blame a lack of a leader.
+const LAST_ATTEMPT: Duration = Duration::from_millis(400);
+
+const IS_SWITCHING: &str =
+    "the migration from Consul is switching, and holds this request: try again";
+const IS_TAKING_OVER: &str =
+    "Consul is lost, and this request waits for its backup: run 'muster migrate takeover BACKUP'";
 
 /// `None` if the request had no effect and is to be retried.
 type ForwardedAttempt<T> = Option<Result<T, Refusal>>;
@@ -46,22 +58,40 @@ fn attempt<'a, T>(
         .boxed()
 }
 
+/// One attempt at a client's request.
+struct Forwarding<'a, R: Runtime> {
+    router: &'a Router<R>,
+    migrator: Arc<Migrator<R>>,
+    requester: &'a Requester,
+    /// Until then it may wait for a switch, a connection or a rate limit.
+    deadline: Instant,
+}
+
 impl<R: Runtime> Router<R> {
+    fn forwarding<'a>(
+        &'a self,
+        requester: &'a Requester,
+        hold: &LeaderWait,
+    ) -> Option<Forwarding<'a, R>> {
+        Some(Forwarding {
+            router: self,
+            migrator: self.migrator().current.load_full()?,
+            requester,
+            deadline: R::now() + hold.left::<R>().saturating_sub(LAST_ATTEMPT),
+        })
+    }
+
     pub(crate) fn forward_write<'a>(
         &'a self,
         requester: &'a Requester,
         command: &'a Command,
         hold: &LeaderWait,
     ) -> BoxFuture<'a, AttemptEnd<(Index, Reply)>> {
-        let left = hold.left::<R>();
+        let forwarding = self.forwarding(requester, hold);
         attempt(async move {
-            let migrator = self.migrator().load_full()?;
-            Some(
-                migrator
-                    .write(requester, command, left)
-                    .await?
-                    .map(|reply| (migrator.raft.view().index, reply)),
-            )
+            let forwarding = forwarding?;
+            let written = forwarding.write(command).await?;
+            Some(written.map(|reply| (forwarding.migrator.raft.view().index, reply)))
         })
     }
 
@@ -69,28 +99,39 @@ impl<R: Runtime> Router<R> {
         &'a self,
         query: &'a Query,
         options: &'a ReadOptions,
+        hold: &LeaderWait,
     ) -> BoxFuture<'a, AttemptEnd<Answered>> {
+        let forwarding = self.forwarding(&options.requester, hold);
         attempt(async move {
-            let (migrator, request) = (self.migrator().load_full()?, reads::request(query)?);
-            let read = migrator.read(
-                &options.requester,
-                request,
-                options.min_index,
-                self.plain_wait(options),
-            );
+            let mut forwarding = forwarding?;
+            let request = match reads::request(query)? {
+                Ok(request) => request,
+                Err(why) => return Some(Err(Refusal::Refused(why))),
+            };
+
+            // A transaction is told apart from others only by its body, and cannot block.
+            let index =
+                ConsulIndex::of_client(options.min_index).filter(|_| request.body.is_empty());
+            let watch = index.map(|index| (index, R::now() + self.plain_wait(options)));
+            if let Some((_, end)) = watch {
+                forwarding.deadline = forwarding.deadline.max(end);
+            }
+
             let response = tokio::select! {
                 biased;
-                response = read => response?,
+                response = forwarding.read(&request, watch) => response?,
                 () = self.stopping() => return Some(Err(Refusal::NotLeader(None))),
             };
             let answer = response.and_then(|response| {
                 reads::answer(query, &response).map_err(|message| refusal(&response, message))
             });
+
             Some(answer.map(|answer| Answered {
                 answer,
                 known_leader: true,
                 last_contact: Duration::ZERO,
                 mode: options.mode,
+                optional: AnsweredFields { is_of_consul: true },
             }))
         })
     }
@@ -99,48 +140,331 @@ impl<R: Runtime> Router<R> {
         &'a self,
         requester: &'a Requester,
         timer: &'a Timer,
+        hold: &LeaderWait,
     ) -> BoxFuture<'a, AttemptEnd<RenewalResult>> {
+        let forwarding = self.forwarding(requester, hold);
         attempt(async move {
-            let request = match timer {
-                Timer::Session(id) => Ok(ConsulRequest::new("PUT", format!("session/renew/{id}"))),
-                Timer::Key(_) | Timer::LockDelay(_) => Err(writes::ONLY_IN_MUSTER.to_owned()),
-            };
-            let renewed = |response: &ConsulResponse| match response.status {
-                404 if response.body.starts_with(b"Session id") => Ok(RenewalResult::Gone),
-                _ => ConsulRow(&response.json()?)
-                    .each(reads::read_session)?
-                    .pop()
-                    .map(RenewalResult::Session)
-                    .ok_or_else(|| response.error()),
-            };
-            let response = self
-                .migrator()
-                .load_full()?
-                .read(requester, request, 0, Duration::ZERO)
-                .await?;
-            Some(response.and_then(|response| {
-                renewed(&response).map_err(|message| refusal(&response, message))
-            }))
+            match timer {
+                Timer::Session(id) => forwarding?.renew(*id).await,
+                Timer::Key(_) | Timer::LockDelay(_) => {
+                    Some(Err(Refusal::Refused(writes::ONLY_IN_MUSTER.to_owned())))
+                }
+            }
         })
     }
 }
 
-impl<R: Runtime> Migrator<R> {
-    /// The epoch in which a request may be sent. During a switch there is none, and this waits for a while.
-    async fn open_epoch(&self) -> Option<u64> {
-        let migration = self.current().await.ok()?.1;
-        if migration.phase == MigrationPhase::Following || is_planted("forwarding-during-switch") {
-            return Some(migration.epoch);
-        }
-        _ = timeout::<R, _>(
-            POLL_INTERVAL,
-            until(&self.raft, |now| now.epoch != migration.epoch),
-        )
-        .await;
-        None
+/// Whether a request for keys or sessions may be sent.
+fn is_open(migration: &Migration) -> bool {
+    matches!(migration.stage(), None | Some(SwitchStage::Fencing))
+        || is_planted("forwarding-during-switch")
+}
+
+impl<R: Runtime> Forwarding<'_, R> {
+    /// Retries while there is time, and then fails with `why`.
+    fn retry<T>(&self, why: impl ToString) -> ForwardedAttempt<T> {
+        (R::now() >= self.deadline).then(|| Err(Refusal::Full(why.to_string())))
     }
 
-    async fn is_still(&self, epoch: u64) -> bool {
+    /// Waits for the next epoch, before a retry.
+    async fn hold<T>(&self, migration: &Migration) -> ForwardedAttempt<T> {
+        let next = until(&self.migrator.raft, |now| now.epoch != migration.epoch);
+        // In slices, because a leader that is cut off learns of no new epoch.
+        let slice = self.deadline.since(R::now()).min(Duration::from_secs(4));
+        timeout::<R, _>(slice, next).await.err()?;
+
+        let is_taking_over = migration.stage() == Some(SwitchStage::AwaitingBackup);
+        self.retry(if is_taking_over {
+            IS_TAKING_OVER
+        } else {
+            IS_SWITCHING
+        })
+    }
+
+    async fn send(
+        &self,
+        request: &ConsulRequest,
+        class: RequestClass,
+    ) -> Result<ConsulResponse, ConsulError> {
+        let consul = &self.migrator.consul;
+        consul
+            .send_as(
+                self.requester.secret(),
+                request,
+                class,
+                Duration::ZERO,
+                self.deadline,
+            )
+            .await
+    }
+
+    async fn send_as_mover(
+        &self,
+        request: &ConsulRequest,
+        class: RequestClass,
+    ) -> Result<ConsulResponse, ConsulError> {
+        let consul = &self.migrator.consul;
+        consul
+            .send_as(
+                consul.source.token.as_ref(),
+                request,
+                class,
+                Duration::ZERO,
+                self.deadline,
+            )
+            .await
+    }
+
+    /// The caller's original rights, if a fence may be the reason for `response`.
+    fn rights_behind_fence(
+        &self,
+        migration: &Migration,
+        response: &ConsulResponse,
+    ) -> Option<Rights> {
+        if migration.phase == MigrationPhase::Following
+            || !migration.has_acls
+            || !response.is_forbidden()
+        {
+            return None;
+        }
+        self.router
+            .access()
+            .rights_in(&self.migrator.raft.view().state, self.requester)
+            .ok()
+    }
+
+    /// Whether `rights` may renew or destroy a session. Only Consul knows its node.
+    async fn may_use_session(
+        &self,
+        rights: &Rights,
+        id: SessionId,
+        class: RequestClass,
+    ) -> Result<bool, ConsulError> {
+        let response = self
+            .send_as_mover(&ConsulRequest::read(format!("session/info/{id}")), class)
+            .await?;
+        let sessions = response
+            .json()
+            .and_then(|json| ConsulRow(&json).each(reads::read_session));
+        let sessions = sessions.map_err(ConsulError::NotSent)?;
+
+        Ok(sessions
+            .iter()
+            .all(|it| rights.allows(Resource::Session.write(), it.spec.node.as_str())))
+    }
+
+    async fn may_write(&self, rights: &Rights, command: &Command) -> Result<bool, ConsulError> {
+        let is_allowed = authorize_write(command, &self.migrator.raft.view().state, rights).is_ok();
+        let hides = |op: &TxnOp| match op {
+            TxnOp::Read(TxnRead::Get { key } | TxnRead::GetOrEmpty { key }) => {
+                !rights.allows(Resource::Key.read(), &**key)
+            }
+            _ => false,
+        };
+
+        match command {
+            Command::Session(SessionCommand::Destroy { id }) => {
+                // Whatever became of this read, the write was not sent.
+                let may_use = self
+                    .may_use_session(rights, *id, RequestClass::Ordinary)
+                    .await;
+                may_use.map_err(|error| ConsulError::NotSent(error.to_string()))
+            }
+            Command::Txn(ops) => Ok(is_allowed && !ops.iter().any(hides)),
+            Command::Kv(_) | Command::Session(_) => Ok(is_allowed),
+            // The copy of an unnamed query lacks the session that decides on it.
+            Command::Query(QueryCommand::Create { query, .. }) => {
+                Ok(is_allowed && query.is_named())
+            }
+            _ => Ok(false),
+        }
+    }
+
+    async fn write(&self, command: &Command) -> ForwardedAttempt<Reply> {
+        let migrator = &self.migrator;
+        let copied_kind = match command {
+            Command::Acl(_) => Some(CopyKind::Acls),
+            Command::Query(_) => Some(CopyKind::Queries),
+            Command::Catalog(_) => Some(CopyKind::Catalog),
+            _ => None,
+        };
+
+        let passing = migrator.gate.pass(copied_kind.is_some());
+        let Ok(pass) = timeout::<R, _>(self.deadline.since(R::now()), passing).await else {
+            return self.retry(IS_SWITCHING);
+        };
+        let migration = migrator.current().await.ok()?.1;
+
+        // The copied ACLs must stay the original rights.
+        let changes_fence =
+            copied_kind == Some(CopyKind::Acls) && migration.phase == MigrationPhase::Switching;
+        if !is_open(&migration) || changes_fence {
+            drop(pass);
+            return self.hold(&migration).await;
+        }
+        if let Command::Session(SessionCommand::Create { spec, .. }) = command
+            && migrator.lacks_copy(&spec.node)
+        {
+            let node = &spec.node;
+            return self.retry(format!("Consul has no copy of the node {node} yet: see 'muster migrate status', and try again"));
+        }
+
+        let request = match writes::request(command, &migrator.raft.view().state) {
+            Ok(request) => request,
+            Err(why) => return Some(Err(Refusal::Refused(why))),
+        };
+        let (response, rights) = match self.send_write(&migration, command, &request).await {
+            Ok(sent) => sent,
+            Err(error @ (ConsulError::NotSent(_) | ConsulError::Busy)) => {
+                return Some(Err(Refusal::Full(error.to_string())));
+            }
+            Err(error @ ConsulError::Lost(_)) => {
+                return Some(Err(Refusal::Unknown(format!(
+                    "{error}; the write may still take effect"
+                ))));
+            }
+        };
+
+        if let Command::Session(SessionCommand::Create { spec, .. }) = command
+            && R::now() < self.deadline
+            && migrator.has_outdated_checks(spec, &response)
+        {
+            return None;
+        }
+        if let Some(kind) = copied_kind.filter(|_| response.status == 200) {
+            _ = timeout::<R, _>(COPY_TIMEOUT, migrator.refresh(kind)).await;
+        }
+
+        let now = migrator.current().await.ok().map(|(_, now)| now);
+        drop(pass);
+        let is_current = now.as_ref().is_some_and(|now| now.epoch == migration.epoch);
+
+        // These need rights that only Consul can judge, once its fence is gone.
+        let is_fenced = migration.phase != MigrationPhase::Following
+            && matches!(command, Command::Acl(_) | Command::Query(_));
+        if response.is_forbidden() && (is_fenced || !is_current) {
+            return self.hold(&migration).await;
+        }
+
+        // A pause has an epoch of its own, so there was none between two consecutive ones that are open.
+        let is_unpaused = now.is_some_and(|now| now.epoch == migration.epoch + 1 && is_open(&now))
+            && copied_kind.is_none();
+        if !is_current && !is_unpaused && !response.is_rate_limited() {
+            let why = "leadership lost, or a switch began, while Consul had the write; it may still take effect";
+            return Some(Err(Refusal::Unknown(why.to_owned())));
+        }
+        Some(reply(command, &response, rights.as_ref()))
+    }
+
+    /// Also returns the caller's rights, if the response is the mover's.
+    async fn send_write(
+        &self,
+        migration: &Migration,
+        command: &Command,
+        request: &ConsulRequest,
+    ) -> Result<(ConsulResponse, Option<Rights>), ConsulError> {
+        let response = self.send(request, RequestClass::Ordinary).await?;
+
+        match self.rights_behind_fence(migration, &response) {
+            Some(rights) if self.may_write(&rights, command).await? => Ok((
+                self.send_as_mover(request, RequestClass::Ordinary).await?,
+                Some(rights),
+            )),
+            _ => Ok((response, None)),
+        }
+    }
+
+    /// Sends a request that can be repeated. With `watch` it blocks on that index until that time.
+    async fn read(
+        &self,
+        request: &ConsulRequest,
+        watch: Option<(ConsulIndex, Instant)>,
+    ) -> ForwardedAttempt<ConsulResponse> {
+        let migrator = &self.migrator;
+        let migration = migrator.current().await.ok()?.1;
+        if !is_open(&migration) {
+            return self.hold(&migration).await;
+        }
+
+        let exchange = async {
+            match watch {
+                Some((index, end)) => {
+                    let token = self.requester.secret();
+                    migrator
+                        .watches
+                        .wait(&migrator.consul, token, request, index, end)
+                        .await
+                }
+                None => self.send(request, RequestClass::Ordinary).await,
+            }
+        };
+        let response = tokio::select! {
+            biased;
+            response = exchange => response,
+            _ = until(&migrator.raft, |now| now.epoch != migration.epoch || now.source != migration.source) => return None,
+            () = migrator.ended() => return None,
+        };
+
+        match response {
+            Ok(response) => migrator
+                .is_still(migration.epoch)
+                .await
+                .then_some(Ok(response)),
+            Err(ConsulError::Lost(_)) => None,
+            Err(error @ (ConsulError::NotSent(_) | ConsulError::Busy)) => {
+                Some(Err(Refusal::Full(error.to_string())))
+            }
+        }
+    }
+
+    /// A renewal is sent even during the pause. It changes no row, and the activation restarts every TTL.
+    async fn renew(&self, id: SessionId) -> ForwardedAttempt<RenewalResult> {
+        let migration = self.migrator.current().await.ok()?.1;
+        if migration.stage() == Some(SwitchStage::AwaitingBackup) {
+            return self.hold(&migration).await;
+        }
+
+        let request = ConsulRequest::new("PUT", format!("session/renew/{id}"));
+        let class = RequestClass::Renewal;
+        let exchange = async {
+            let response = self.send(&request, class).await?;
+            match self.rights_behind_fence(&migration, &response) {
+                Some(rights) if self.may_use_session(&rights, id, class).await? => {
+                    self.send_as_mover(&request, class).await
+                }
+                _ => Ok(response),
+            }
+        };
+        let response = match exchange.await {
+            Ok(response) => response,
+            Err(error) => return self.retry(error),
+        };
+        if !self.migrator.is_still(migration.epoch).await {
+            return None;
+        }
+
+        if response.status == 404 && response.body.starts_with(b"Session id") {
+            // It may have ended after the snapshot was saved.
+            return if is_open(&migration) {
+                Some(Ok(RenewalResult::Gone))
+            } else {
+                self.hold(&migration).await
+            };
+        }
+        let sessions = response
+            .json()
+            .and_then(|json| ConsulRow(&json).each(reads::read_session));
+        let session = sessions.and_then(|mut all| all.pop().ok_or_else(|| response.error()));
+        Some(
+            session
+                .map(RenewalResult::Session)
+                .map_err(|message| refusal(&response, message)),
+        )
+    }
+}
+
+impl<R: Runtime> Migrator<R> {
+    pub(super) async fn is_still(&self, epoch: u64) -> bool {
         self.current()
             .await
             .is_ok_and(|(_, migration)| migration.epoch == epoch)
@@ -157,134 +481,52 @@ impl<R: Runtime> Migrator<R> {
         is_ours && !self.copies.in_consul.load().contains(&name)
     }
 
-    async fn write(
-        &self,
-        requester: &Requester,
-        command: &Command,
-        left: Duration,
-    ) -> ForwardedAttempt<Reply> {
-        let _pass = timeout::<R, _>(POLL_INTERVAL, self.gate.acquire())
-            .await
-            .ok()?;
-        let epoch = self.open_epoch().await?;
-        if let Command::Session(SessionCommand::Create { spec, .. }) = command
-            && self.lacks_copy(&spec.node)
-        {
-            let why = format!(
-                "Consul has no copy of the node {} yet: see 'muster migrate status', and try again",
-                spec.node
-            );
-            return (left <= POLL_INTERVAL).then_some(Err(Refusal::Full(why)));
+    /// Whether Consul has rejected a session for a check that is new or has just recovered.
+    fn has_outdated_checks(&self, spec: &SessionSpec, response: &ConsulResponse) -> bool {
+        let reasons = ["Missing node", "Missing check", "critical state"];
+        if response.status != 500 || !reasons.iter().any(|words| response.error().contains(words)) {
+            return false;
         }
-        let request = match writes::request(command, &self.raft.view().state) {
-            Ok(request) => request,
-            Err(why) => return Some(Err(Refusal::Refused(why))),
+
+        let state = &self.raft.view().state;
+        let is_sound = |id| {
+            let check = state.checks().get(spec.node.as_str(), id);
+            check.is_some_and(|check| !check.status().is_critical())
         };
-        let response = match self
-            .consul
-            .send_as(requester.secret(), &request, Duration::ZERO)
-            .await
-        {
-            Ok(response) => response,
-            Err(error @ ConsulError::NotSent(_)) => {
-                return Some(Err(Refusal::Full(error.to_string())));
-            }
-            Err(error @ ConsulError::Lost(_)) => {
-                return Some(Err(Refusal::Unknown(format!(
-                    "{error}; the write may still take effect"
-                ))));
-            }
-        };
-        let changed = match command {
-            Command::Session(SessionCommand::Create { spec, .. })
-                if response.status == 500 && left > POLL_INTERVAL =>
-            {
-                // The check is new or has just recovered, and Consul's copy is behind.
-                let state = &self.raft.view().state;
-                let is_sound = |id| {
-                    state
-                        .checks()
-                        .get(spec.node.as_str(), id)
-                        .is_some_and(|check| !check.status().is_critical())
-                };
-                let is_behind = ["Missing node", "Missing check", "critical state"]
-                    .iter()
-                    .any(|words| response.error().contains(words));
-                if is_behind && is_sound(SERF_HEALTH) && spec.checks().into_iter().all(is_sound) {
-                    return None;
-                }
-                None
-            }
-            Command::Acl(_) => Some(CopyKind::Acls),
-            Command::Query(_) => Some(CopyKind::Queries),
-            Command::Catalog(_) => Some(CopyKind::Catalog),
-            _ => None,
-        };
-        if let Some(kind) = changed.filter(|_| response.status == 200) {
-            _ = timeout::<R, _>(COPY_TIMEOUT, self.refresh(kind)).await;
-        }
-        Some(match (response.status, self.is_still(epoch).await) {
-            (403, false) => return None,
-            (_, false) => {
-                Err(Refusal::Unknown("leadership lost, or a switch began, while Consul had the write; it may still take effect".to_owned()))
-            }
-            (500, true) if response.lacks_session() => Err(Refusal::NoSession(response.error())),
-            (200 | 409 | 500.., true) => response.json().and_then(|json| writes::reply(command, &json)).map_err(Refusal::Unknown),
-            (_, true) => Err(refusal(&response, response.error())),
-        })
+        is_sound(SERF_HEALTH) && spec.checks().into_iter().all(is_sound)
+    }
+}
+
+/// The reply to a write. With `rights`, it has only the rows that they may read.
+fn reply(
+    command: &Command,
+    response: &ConsulResponse,
+    rights: Option<&Rights>,
+) -> Result<Reply, Refusal> {
+    if response.status == 500 && response.lacks_session() {
+        return Err(Refusal::NoSession(response.error()));
+    }
+    if !matches!(response.status, 200 | 409 | 500..) || response.is_rate_limited() {
+        return Err(refusal(response, response.error()));
     }
 
-    /// Sends a request that can be repeated. With an `index` it blocks for up to `wait`.
-    async fn read(
-        &self,
-        requester: &Requester,
-        request: Result<ConsulRequest, String>,
-        index: Index,
-        wait: Duration,
-    ) -> ForwardedAttempt<ConsulResponse> {
-        let (epoch, deadline) = (self.open_epoch().await?, R::now() + wait);
-        let request = match request {
-            Ok(request) => request,
-            Err(why) => return Some(Err(Refusal::Refused(why))),
-        };
-        let exchange = async {
-            loop {
-                let left = deadline.since(R::now());
-                if let Some(_permit) = self.watches.try_acquire().ok().filter(|_| index > 0) {
-                    let blocking = request
-                        .with("index", index)
-                        .with("wait", format_args!("{}ms", left.as_millis().max(1)));
-                    return self
-                        .consul
-                        .send_as(requester.secret(), &blocking, left)
-                        .await;
-                }
-                let response = self
-                    .consul
-                    .send_as(requester.secret(), &request, Duration::ZERO)
-                    .await?;
-                if index == 0 || response.index != Some(index) || left.is_zero() {
-                    return Ok(response);
-                }
-                sleep::<R>(left.min(POLL_INTERVAL)).await;
-            }
-        };
-        let response = tokio::select! {
-            biased;
-            response = exchange => response,
-            _ = until(&self.raft, |now| now.epoch != epoch) => return None,
-        };
-        match response {
-            Ok(response) => self.is_still(epoch).await.then_some(Ok(response)),
-            Err(ConsulError::Lost(_)) => None,
-            Err(error @ ConsulError::NotSent(_)) => Some(Err(Refusal::Full(error.to_string()))),
-        }
+    let reply = response
+        .json()
+        .and_then(|json| writes::reply(command, &json));
+    let mut reply = reply.map_err(Refusal::Unknown)?;
+    if let (Reply::Txn(rows), Some(rights)) = (&mut reply, rights) {
+        filter_txn(rows, rights);
     }
+    Ok(reply)
 }
 
 /// The refusal for a response of Consul that was of no use.
 fn refusal(response: &ConsulResponse, message: String) -> Refusal {
-    response
-        .denial()
-        .map_or(Refusal::Refused(message), Refusal::Denied)
+    match (response.denial(), response.status) {
+        (Some(denial), 403) => Refusal::Denied(denial),
+        (_, 503) if response.is_rate_limited() => Refusal::ByConsul(503, message),
+        _ if response.is_rate_limited() => Refusal::ByConsul(429, message),
+        (_, status @ 300..500) => Refusal::ByConsul(status, message),
+        _ => Refusal::Refused(message),
+    }
 }

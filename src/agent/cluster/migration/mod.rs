@@ -4,48 +4,68 @@
 
 mod admin;
 mod client;
+mod connections;
 mod copies;
 mod copy_acls;
 mod forward;
+mod gate;
+mod mirror;
+mod rehearsal;
 mod survey;
 mod switch;
+mod watches;
 
 pub(crate) use client::ConsulClient;
+pub(crate) use rehearsal::Rehearsal;
 
 use crate::agent::cluster::leader::LeaderTerms;
 use crate::agent::cluster::requests::Router;
 use crate::agent::gossip::GossipPool;
 use crate::model::{Table, Topic};
 use crate::raft::{Consistency, ProposeError, Raft, View};
-use crate::runtime::{Runtime, sleep};
+use crate::runtime::{Runtime, sleep, watch};
 use crate::state::Command;
 use crate::state::migration::{Migration, MigrationCommand, MigrationPhase, MigrationStep};
 use arc_swap::ArcSwapOption;
 use futures_util::FutureExt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
-use tokio::sync::Semaphore;
 
-const GATE_PERMITS: u32 = 1 << 20;
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const UNSETTLED_DELAY: Duration = Duration::from_millis(20);
 /// For a quorum to confirm this leader or commit a step.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The migration that this server leads, if any.
-pub(crate) type MigratorSlot<R> = ArcSwapOption<Migrator<R>>;
+/// A server's part in migrations.
+pub(crate) struct MigratorSlot<R: Runtime> {
+    /// The migration that it leads, if any.
+    current: ArcSwapOption<Migrator<R>>,
+    ledger: Arc<connections::WatchLedger>,
+}
+
+impl<R: Runtime> Default for MigratorSlot<R> {
+    fn default() -> MigratorSlot<R> {
+        MigratorSlot {
+            current: ArcSwapOption::empty(),
+            ledger: Arc::default(),
+        }
+    }
+}
 
 /// A leader's side of a migration, for one term and one source.
 pub(crate) struct Migrator<R: Runtime> {
     raft: Raft<R>,
     lan: GossipPool<R>,
     datacenter: String,
-    consul: ConsulClient<R>,
-    /// Each forwarded write holds a permit. The switch takes all, to let those writes end.
-    gate: Semaphore,
-    /// Blocking queries that wait at Consul.
-    watches: Semaphore,
+    consul: Arc<ConsulClient<R>>,
+    /// As of the beginning of the term.
+    survey: OnceLock<survey::ConsulSurvey>,
+    gate: gate::WriteGate,
+    watches: watches::SharedWatches,
     copies: copies::CopyRounds,
+    /// What the operator has allowed the switch that this leader began. A new leader allows nothing.
+    allowance: Mutex<switch::SwitchAllowance>,
+    has_ended: watch::Sender<bool>,
 }
 
 /// Waits until this server's view has a migration that is `wanted`.
@@ -70,6 +90,14 @@ async fn until<R: Runtime>(raft: &Raft<R>, wanted: impl Fn(&Migration) -> bool) 
 
 /// Commits `command` if this server is the leader. It is never forwarded, because another leader has plans of its own.
 async fn commit<R: Runtime>(raft: &Raft<R>, command: Command) -> Result<(), String> {
+    try_commit(raft, command).await?
+}
+
+/// The same. The inner error is the state machine's rejection.
+async fn try_commit<R: Runtime>(
+    raft: &Raft<R>,
+    command: Command,
+) -> Result<Result<(), String>, String> {
     // A switch takes many entries, and one that is rejected for a moment must not fail it.
     let proposal = async {
         loop {
@@ -84,11 +112,8 @@ async fn commit<R: Runtime>(raft: &Raft<R>, command: Command) -> Result<(), Stri
         .commit_timeout(QUORUM_TIMEOUT, proposal)
         .await
         .map_err(|_| "no quorum acknowledged the step in time")?;
-    proposed
-        .map_err(|error| error.to_string())?
-        .1
-        .settled()
-        .map(drop)
+    let (_, reply) = proposed.map_err(|error| error.to_string())?;
+    Ok(reply.settled().map(drop))
 }
 
 async fn commit_step<R: Runtime>(
@@ -128,7 +153,9 @@ impl<R: Runtime> Router<R> {
                 () = over => {}
                 () = lead => {}
             }
-            self.migrator().store(None);
+            if let Some(migrator) = self.migrator().current.swap(None) {
+                migrator.has_ended.send(true);
+            }
         }
     }
 
@@ -142,20 +169,27 @@ impl<R: Runtime> Router<R> {
         if !migration.is_following() {
             return switch::finish(raft, migration.epoch).await;
         }
+
+        let ledger = self.migrator().ledger.clone();
         let migrator = Arc::new(Migrator {
             raft: raft.clone(),
             lan: lan.clone(),
             datacenter: self.config().datacenter.to_string(),
-            consul: ConsulClient::new(migration.source.clone()).await?,
-            gate: Semaphore::new(GATE_PERMITS as usize),
-            watches: Semaphore::new(forward::MAX_WATCHES),
+            consul: Arc::new(ConsulClient::with_ledger(migration.source.clone(), ledger).await?),
+            survey: OnceLock::new(),
+            gate: gate::WriteGate::default(),
+            watches: watches::SharedWatches::default(),
             copies: copies::CopyRounds::default(),
+            allowance: Mutex::default(),
+            has_ended: watch::channel(false).0,
         });
-        self.migrator().store(Some(migrator.clone()));
+        self.migrator().current.store(Some(migrator.clone()));
+
         tokio::select! {
             biased;
             _ = until(raft, |now| now.source != migration.source || !now.is_following()) => {}
             () = migrator.run_switches().boxed() => {}
+            () = migrator.keep_in_touch().boxed() => {}
             () = migrator.keep_copies(migration.has_acls).boxed() => {}
         }
         Ok(())
@@ -163,6 +197,29 @@ impl<R: Runtime> Router<R> {
 }
 
 impl<R: Runtime> Migrator<R> {
+    /// Learns Consul's limits, and watches for a dead server.
+    async fn keep_in_touch(&self) {
+        let learn = async {
+            while self.survey.get().is_none() {
+                match self.consul.survey().await {
+                    Ok(survey) => _ = self.survey.set(survey),
+                    // The copies report why.
+                    Err(_) => sleep::<R>(RETRY_INTERVAL).await,
+                }
+            }
+        };
+        tokio::join!(biased; learn, self.consul.keep_heartbeat());
+    }
+
+    /// Completes when this server no longer leads with this source.
+    async fn ended(&self) {
+        _ = self
+            .has_ended
+            .subscribe()
+            .wait_for(|has_ended| *has_ended)
+            .await;
+    }
+
     /// A linearizable view in which Consul decides. A deposed leader gets none, so it stops changing Consul.
     async fn current(&self) -> Result<(Arc<View>, Arc<Migration>), String> {
         let view = self

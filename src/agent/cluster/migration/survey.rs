@@ -4,10 +4,12 @@ use super::client::ConsulClient;
 use crate::acl::GLOBAL_MANAGEMENT;
 use crate::logic::consul::record::ConsulRow;
 use crate::logic::consul::{ConsulSnapshot, import_archive};
-use crate::logic::migration::exchange::ConsulRequest;
-use crate::logic::migration::fence::legacy_writer;
+use crate::logic::migration::copies::QueryCopies;
+use crate::logic::migration::exchange::{ConsulIndex, ConsulRequest};
+use crate::logic::migration::fence::{FENCE_POLICY, legacy_writer};
+use crate::logic::migration::limits::ConsulLimits;
 use crate::logic::migration::mirror::{MirrorSide, read_catalog};
-use crate::model::{AclId, Index, NodeName};
+use crate::model::{AclId, NodeName, quote};
 use crate::runtime::Runtime;
 use crate::state::acl::AuthRow;
 use crate::state::archive::ArchiveReader;
@@ -20,7 +22,7 @@ const SNAPSHOT_WAIT: Duration = Duration::from_secs(50);
 pub(super) const CATALOG: &str = "internal/ui/nodes";
 
 /// The settings of the old cluster that matter to a migration.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, PartialEq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct ConsulSurvey {
     pub datacenter: String,
@@ -28,9 +30,25 @@ pub(crate) struct ConsulSurvey {
     /// `allow` or `deny`; `None` without ACLs.
     pub default_policy: Option<String>,
     pub federated: bool,
+    /// The datacenter that decides on ACLs, if that is another one.
+    #[serde(skip)]
+    pub primary: Option<String>,
+    #[serde(skip)]
+    pub limits: ConsulLimits,
 }
 
 impl ConsulSurvey {
+    /// Fails if no Muster cluster could follow this one.
+    pub fn check(&self) -> Result<(), String> {
+        if let Some(primary) = &self.primary {
+            return Err(format!(
+                "Consul's ACLs belong to the datacenter {}: move a federation with a short stop (docs/migrate.md)",
+                quote(primary)
+            ));
+        }
+        self.limits.check()
+    }
+
     /// Why a fence cannot hold, given the cluster's ACL rows.
     pub fn fence_gaps(&self, rows: impl Iterator<Item = AuthRow>) -> Vec<String> {
         let policy = match self.default_policy.as_deref() {
@@ -63,7 +81,7 @@ impl ConsulSurvey {
 
 impl<R: Runtime> ConsulClient<R> {
     /// Shows that the mover's token has management rights, and returns its accessor and version. `None` without ACLs.
-    pub(super) async fn mover(&self) -> Result<Option<(AclId, Index)>, String> {
+    pub(super) async fn mover(&self) -> Result<Option<(AclId, ConsulIndex)>, String> {
         let response = self
             .send(&ConsulRequest::read("acl/token/self"), Duration::ZERO)
             .await?;
@@ -122,8 +140,21 @@ impl<R: Runtime> ConsulClient<R> {
         let datacenters = self
             .json(ConsulRequest::new("GET", "catalog/datacenters"))
             .await?;
+
+        let limits = ConsulLimits::parse(&agent["DebugConfig"]);
+        self.budget.grow_to(limits.shares());
+
+        let datacenter: String = config.field("Datacenter")?;
+        let primary = config.0["PrimaryDatacenter"]
+            .as_str()
+            .or(agent["DebugConfig"]["PrimaryDatacenter"].as_str());
+        let primary = primary
+            .filter(|it| has_acls && !it.is_empty() && !it.eq_ignore_ascii_case(&datacenter));
+
         Ok(ConsulSurvey {
-            datacenter: config.field("Datacenter")?,
+            primary: primary.map(str::to_owned),
+            limits,
+            datacenter,
             version: config.field("Version")?,
             default_policy: has_acls
                 .then(|| policy.ok_or("Consul does not report its default policy"))
@@ -159,20 +190,52 @@ impl<R: Runtime> ConsulClient<R> {
         };
         let (nodes, members) = self.unfiltered(read).await?;
         let members = ConsulRow(&members).each(|one| {
-            Ok((
-                fold(one.text("Name")?),
-                (
-                    one.id("Name", NodeName::parse)?,
-                    one.field::<u8>("Status")? <= 2,
-                ),
-            ))
+            let is_alive = one.field::<u8>("Status")? <= 2;
+            // Its node is set aside for the same name.
+            let name = one.id("Name", NodeName::parse).ok();
+            Ok(name.map(|name| (fold(name.as_str()), (name, is_alive))))
         })?;
-        let nodes = R::spawn_blocking(move || read_catalog(ConsulRow(&nodes)))
-            .await
-            .map_err(|error| error.to_string())??;
+
+        let side = R::spawn_blocking(move || read_catalog(ConsulRow(&nodes))).await;
         Ok(MirrorSide {
-            nodes,
-            members: members.into_iter().collect(),
+            members: members.into_iter().flatten().collect(),
+            ..side.map_err(|error| error.to_string())??
         })
+    }
+
+    pub(super) async fn queries(&self) -> Result<QueryCopies, String> {
+        QueryCopies::parse(
+            &self
+                .unfiltered(self.json(ConsulRequest::read("query")))
+                .await?,
+        )
+    }
+
+    /// A write that changes nothing, since no key has the index 1. It is applied after all that Consul has queued.
+    pub(super) async fn barrier(&self) -> Result<(), String> {
+        let request = ConsulRequest::new("PUT", format!("kv/{FENCE_POLICY}")).with("cas", 1);
+        self.json(request).await.map(drop)
+    }
+
+    /// Sends a write that can be repeated. The inner error says that Consul rejects this row.
+    ///
+    /// Consul responds with 500 both to an invalid row and without a leader. So a rejection must recur after another
+    /// write has succeeded.
+    pub(super) async fn write_row(
+        &self,
+        request: &ConsulRequest,
+    ) -> Result<Result<(), String>, String> {
+        let first = self.send(request, Duration::ZERO).await?;
+        if first.status == 200 {
+            return Ok(Ok(()));
+        }
+        self.barrier().await?;
+
+        let second = self.send(request, Duration::ZERO).await?;
+        match second.status {
+            200 => Ok(Ok(())),
+            _ if second.is_rate_limited() || second.body != first.body => Err(second.error()),
+            _ => Ok(Err(second.error())),
+        }
     }
 }

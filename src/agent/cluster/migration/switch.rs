@@ -1,23 +1,27 @@
-//! The switch: hold requests, fence Consul, stage its snapshot, and activate that in one log entry.
+//! The switch: fence Consul, pause requests, stage its snapshot, and activate that in one log entry.
+//!
+//! The fence takes two requests for each policy, so it is set before the pause. Keys cannot be copied earlier: only a
+//! snapshot has them all at one index, together with their sessions.
 
 use super::copies::{CopyKind, in_batches, in_parallel};
-use super::{GATE_PERMITS, Migrator, RETRY_INTERVAL, commit, commit_step, until};
+use super::{Migrator, RETRY_INTERVAL, commit, commit_step, until};
 use crate::agent::cluster::archives::restore_pieces;
-use crate::api::migration::HostPlace;
+use crate::api::migration::{HostPlace, SwitchOptions};
 use crate::logic::consul::ImportAction;
 use crate::logic::consul::record::ConsulRow;
 use crate::logic::migration::exchange::ConsulRequest;
 use crate::logic::migration::fence;
 use crate::logic::migration::mirror::{STAND_IN, release, rename_check};
-use crate::model::AclId;
 use crate::model::simulation::{if_planted, is_planted};
+use crate::model::{AclId, FormatLevel, duration};
 use crate::raft::Raft;
 use crate::runtime::{Runtime, sleep, timeout};
 use crate::state::acl::{AclRow, AclTables, AuthRow};
 use crate::state::checks::SERF_HEALTH;
-use crate::state::migration::{Migration, MigrationPhase, MigrationStep};
+use crate::state::migration::{Migration, MigrationPhase, MigrationStep, SwitchStage};
 use crate::state::{Command, RestoreCommand, SessionCommand};
 use futures_util::FutureExt;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,71 +33,137 @@ const COPY_FACTOR: u32 = 3;
 const DRAIN_TIME: Duration = Duration::from_millis(200);
 const MAX_NAMES_IN_ERROR: usize = 10;
 
+/// What an operator has allowed one switch.
+#[derive(Default, Clone)]
+pub(super) struct SwitchAllowance {
+    /// The reasons of the snapshot's rows that may be dropped.
+    dropped: BTreeSet<String>,
+    max_pause: Option<Duration>,
+}
+
+fn some_of(mut names: Vec<&str>, separator: &str) -> String {
+    if names.len() > MAX_NAMES_IN_ERROR {
+        names.truncate(MAX_NAMES_IN_ERROR);
+        names.push("…");
+    }
+    names.join(separator)
+}
+
 impl<R: Runtime> Migrator<R> {
-    /// Commits Consul's current rights, and begins the switch.
-    pub(super) async fn begin_switch(&self, force: bool) -> Result<(), String> {
+    /// Rehearses the switch, and begins it. Returns the rows that it drops.
+    pub(super) async fn begin_switch(&self, options: SwitchOptions) -> Result<Vec<String>, String> {
         let survey = self.consul.survey().await?;
-        // Also before the gate is shut, so that little is left to copy then.
-        let refresh = || {
-            in_parallel(vec![
-                self.refresh(CopyKind::Acls),
-                self.refresh(CopyKind::Catalog),
-            ])
-        };
-        let began = R::now();
-        refresh().await?;
-        let limit = GATE_TIMEOUT + R::now().since(began) * COPY_FACTOR;
-        let ((view, migration), status) = (self.current().await?, self.copies.report(R::now()));
-        let (gaps, mut pending) = (
-            survey.fence_gaps(view.state.acl().rows()),
-            status.pending(HostPlace::Muster),
-        );
+        let kinds = [CopyKind::Acls, CopyKind::Queries, CopyKind::Catalog];
+        in_parallel(kinds.map(|kind| self.refresh(kind)).into()).await?;
+
+        let (view, migration) = self.current().await?;
+        let status = self.copies.report(R::now());
+        let gaps = survey.fence_gaps(view.state.acl().rows());
+        let pending = status.pending(HostPlace::Muster);
+
         if let Some(host) = status
             .hosts
             .iter()
             .find(|host| host.agent == HostPlace::Moving)
         {
             return Err(format!(
-                "{} is still moving: replace its agent, and wait until its checks have run",
+                "{0} is still moving: replace its agent and wait until its checks have run, or run 'muster migrate host -cancel {0}'",
                 host.node
             ));
         }
-        if !force && !pending.is_empty() {
-            pending.truncate(MAX_NAMES_IN_ERROR);
+        if !options.force && !pending.is_empty() {
             return Err(format!(
                 "hosts have not moved ({}): move them, or use -force, which freezes their health",
-                pending.join(", ")
+                some_of(pending, ", ")
             ));
         }
-        if !force && !gaps.is_empty() {
+        if !options.force && !gaps.is_empty() {
             return Err(format!(
                 "the fence cannot hold: {}. Keep all programs from writing to Consul, such as by a firewall, and use -force",
                 gaps.join("; ")
             ));
         }
-        let freeze = async {
-            let _shut = self.gate.acquire_many(GATE_PERMITS).await;
-            refresh().await?;
-            commit_step(
-                &self.raft,
-                migration.epoch,
-                MigrationStep::Freeze(force && !gaps.is_empty()),
-            )
-            .await
+
+        let trial = self.consul.try_snapshot(&survey).await?;
+        let refused = trial
+            .report
+            .0
+            .iter()
+            .filter(|line| line.action == ImportAction::Refused);
+        let dropped = BTreeSet::from_iter(refused.map(|line| line.reason.clone()));
+
+        let mut set_aside = status.set_aside;
+        for reason in &dropped {
+            if !set_aside.iter().any(|row| row.ends_with(reason)) {
+                set_aside.push(reason.clone());
+            }
+        }
+        if !options.drop_set_aside && !set_aside.is_empty() {
+            return Err(format!(
+                "rows are set aside: {}. Fix them, or use -drop-set-aside",
+                some_of(set_aside.iter().map(String::as_str).collect(), "; ")
+            ));
+        }
+        if let Some(max) = options.max_pause.filter(|max| trial.pause > *max) {
+            return Err(format!(
+                "the pause would last about {}, and -max-pause is {}: nothing was changed",
+                duration::format(trial.pause),
+                duration::format(max)
+            ));
+        }
+
+        *self.allowance.lock().expect("no panic while held") = SwitchAllowance {
+            dropped,
+            max_pause: options.max_pause,
         };
-        timeout::<R, _>(limit, freeze)
+        let is_forced = options.force && !gaps.is_empty();
+        if view.state.format() >= FormatLevel::STAGED_SWITCH {
+            let step = MigrationStep::Fence {
+                is_forced,
+                is_federated: survey.federated,
+            };
+            self.enter_stage(migration.epoch, &[CopyKind::Acls], step)
+                .await?;
+        } else {
+            self.enter_stage(migration.epoch, &kinds, MigrationStep::Freeze(is_forced))
+                .await?;
+        }
+        Ok(set_aside)
+    }
+
+    /// Commits `step` when no forwarded write is in flight, and the copies of these `kinds` are current.
+    async fn enter_stage(
+        &self,
+        epoch: u64,
+        kinds: &[CopyKind],
+        step: MigrationStep,
+    ) -> Result<(), String> {
+        let refresh = || in_parallel(kinds.iter().map(|kind| self.refresh(*kind)).collect());
+
+        // Also before the gate is shut, so that little is left to copy then.
+        let began = R::now();
+        refresh().await?;
+        let limit = GATE_TIMEOUT + R::now().since(began) * COPY_FACTOR;
+
+        let enter = async {
+            let _no_copied_writes = self.gate.shut_for_copied_writes().await;
+            refresh().await?;
+            let _no_writes = self.gate.shut().await;
+            commit_step(&self.raft, epoch, step).await
+        };
+        timeout::<R, _>(limit, enter)
             .await
-            .map_err(|_| "Consul is too slow to begin the switch: try again")?
+            .map_err(|_| "Consul is too slow for the switch: try again")?
     }
 
     /// Completes each switch, or lifts its fence.
     pub(super) async fn run_switches(&self) {
         loop {
             let migration = until(&self.raft, |now| {
-                matches!(
-                    now.phase,
-                    MigrationPhase::Switching | MigrationPhase::Lifting
-                )
+                now.phase == MigrationPhase::Lifting
+                    || now
+                        .stage()
+                        .is_some_and(|it| it != SwitchStage::AwaitingBackup)
             })
             .await;
             let step = async {
@@ -101,7 +171,7 @@ impl<R: Runtime> Migrator<R> {
                     self.refresh(CopyKind::Acls).await?;
                     return commit_step(&self.raft, migration.epoch, MigrationStep::Follow).await;
                 }
-                let Err(why) = self.switch(&migration).await else {
+                let Err(why) = self.complete_stage(&migration).await else {
                     return Ok(());
                 };
                 tracing::warn!(
@@ -119,7 +189,7 @@ impl<R: Runtime> Migrator<R> {
         }
     }
 
-    async fn switch(&self, migration: &Migration) -> Result<(), String> {
+    async fn complete_stage(&self, migration: &Migration) -> Result<(), String> {
         let own = self
             .current()
             .await
@@ -137,10 +207,43 @@ impl<R: Runtime> Migrator<R> {
             self.consul.mover().await?.map(|(accessor, _)| accessor)
         };
         let mover = mover.filter(|_| !is_planted("switch-without-fence"));
-        if let Some(mover) = mover {
+
+        let stage = migration.optional.stage;
+        if let Some(mover) = mover.filter(|_| stage != SwitchStage::Paused) {
             self.fence(migration, mover, &own).await?;
         }
+        if stage == SwitchStage::Fencing {
+            return self
+                .enter_stage(migration.epoch, &[CopyKind::Catalog], MigrationStep::Pause)
+                .await;
+        }
+
+        let allowance = self.allowance.lock().expect("no panic while held").clone();
+        let activation = self.activate(migration, mover, own, &allowance.dropped);
+        match allowance.max_pause {
+            None => activation.await,
+            Some(max) => timeout::<R, _>(max, activation).await.map_err(|_| {
+                format!(
+                    "the pause has reached -max-pause, {}",
+                    duration::format(max)
+                )
+            })?,
+        }
+    }
+
+    /// Stages Consul's snapshot with the rights in `own`, and activates it.
+    async fn activate(
+        &self,
+        migration: &Migration,
+        mover: Option<AclId>,
+        own: AclTables,
+        dropped: &BTreeSet<String>,
+    ) -> Result<(), String> {
         let mut snapshot = self.consul.snapshot().await?;
+        snapshot
+            .report
+            .0
+            .retain(|line| line.action != ImportAction::Refused || !dropped.contains(&line.reason));
         snapshot.check(&self.datacenter)?;
         snapshot
             .report
@@ -225,8 +328,11 @@ impl<R: Runtime> Migrator<R> {
             .copied
             .iter()
             .filter_map(|id| {
+                let fields = fence::fenced_fields(&own.row(*id)?, mover, own)?;
                 Some(
-                    self.patch_row(*id, fence::fenced_fields(&own.row(*id)?, mover, own)?)
+                    self.consul
+                        .patch_row(*id, fields)
+                        .map(Result::flatten)
                         .boxed(),
                 )
             })
@@ -234,12 +340,9 @@ impl<R: Runtime> Migrator<R> {
         in_parallel(patches).await?;
         if_planted!("undrained-fence" => return Ok(()));
         // Consul checks rights before a write enters its log. So writes can follow the fence there, and a snapshot does
-        // not wait for them. This one is applied after them, and changes nothing: no key has the index 1.
+        // not wait for them.
         sleep::<R>(DRAIN_TIME).await;
-        self.consul
-            .json(ConsulRequest::new("PUT", format!("kv/{}", fence::FENCE_POLICY)).with("cas", 1))
-            .await
-            .map(drop)
+        self.consul.barrier().await
     }
 }
 

@@ -115,7 +115,9 @@ impl<R: Runtime> Router<R> {
                 }
                 (ReadSource::Leader | ReadSource::AnyServer | ReadSource::OwnState { .. }, _) => {
                     match self.route_to_leader(relay)? {
-                        RouteTarget::Here(raft) => self.read_proven(raft, query, options).await,
+                        RouteTarget::Here(raft) => {
+                            self.read_proven(raft, query, options, &hold).await
+                        }
                         RouteTarget::There { addr, relay } => {
                             Box::pin(self.read_there(addr, relay, query, options, &hold)).await
                         }
@@ -296,6 +298,7 @@ impl<R: Runtime> Router<R> {
         raft: &Raft<R>,
         query: &Query,
         options: &ReadOptions,
+        hold: &LeaderWait,
     ) -> AttemptEnd<Answered> {
         // A partitioned leader never gets its quorum. Once it notices, the retry finds the new leader.
         match raft
@@ -304,7 +307,7 @@ impl<R: Runtime> Router<R> {
         {
             Ok(Ok(view)) if is_consuls(query, &view) => {
                 drop(view);
-                self.forward_read(query, options).await
+                self.forward_read(query, options, hold).await
             }
             Ok(Ok(view)) => {
                 self.read_current(raft, view, ViewProof::OfLeader, query, options)
@@ -337,6 +340,7 @@ impl<R: Runtime> Router<R> {
                 known_leader: true,
                 last_contact: Duration::ZERO,
                 mode: options.mode,
+                optional: Default::default(),
             })),
             Err(Refusal::NotLeader(_)) => AttemptEnd::Again,
             Err(refusal) => AttemptEnd::refused(refusal),
@@ -376,6 +380,7 @@ impl<R: Runtime> Router<R> {
             known_leader,
             last_contact,
             mode: options.mode,
+            optional: Default::default(),
         }))
     }
 

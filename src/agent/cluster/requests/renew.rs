@@ -24,7 +24,7 @@ impl<R: Runtime> Router<R> {
         let mut hold = LeaderWait::new::<R>(self.config().rpc_hold_timeout);
         loop {
             let step = match self.route_to_leader(relay)? {
-                RouteTarget::Here(raft) => self.renew_here(requester, raft, timer).await,
+                RouteTarget::Here(raft) => self.renew_here(requester, raft, timer, &hold).await,
                 RouteTarget::There { addr, relay } => {
                     Box::pin(self.renew_there(requester, addr, relay, timer, &hold)).await
                 }
@@ -76,6 +76,7 @@ impl<R: Runtime> Router<R> {
         requester: &Requester,
         raft: &Raft<R>,
         timer: &Timer,
+        hold: &LeaderWait,
     ) -> AttemptEnd<RenewalResult> {
         let term = raft.leadership().term;
         match raft
@@ -83,7 +84,7 @@ impl<R: Runtime> Router<R> {
             .await
         {
             Ok(Ok(view)) if view.state.is_following() => {
-                self.forward_renewal(requester, timer).await
+                self.forward_renewal(requester, timer, hold).await
             }
             Ok(Ok(view)) => {
                 if let Err(refusal) = self.cluster_acl().look_up(requester).await {

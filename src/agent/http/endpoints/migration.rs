@@ -8,8 +8,8 @@ use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
 use crate::api::ApiError;
 use crate::api::limit::BodyLimit;
-use crate::api::migration::MigrationOperation;
-use crate::model::{NodeName, quote};
+use crate::api::migration::{MigrationOperation, SwitchOptions};
+use crate::model::{NodeName, duration, quote};
 use crate::runtime::Runtime;
 use crate::state::Reply;
 
@@ -20,30 +20,40 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
     call: &RequestContext<'_, B>,
     body: ApiBody,
 ) -> Result<HttpReply, ApiError> {
-    let (body, step) = (call.body::<R>(body, MAX_BODY).await?, call.name());
+    let body = call.body::<R>(body, MAX_BODY).await?;
+    let source = || {
+        serde_json::from_slice(&body)
+            .map_err(|error| ApiError::bad_request(format!("Request decode failed: {error}")))
+    };
+
+    let step = call.name();
     let operation = match (&*step, step.strip_prefix("host/")) {
         _ if call.verb == Verb::Get => MigrationOperation::Status,
-        ("start", _) => {
-            MigrationOperation::Start(serde_json::from_slice(&body).map_err(|error| {
-                ApiError::bad_request(format!("Request decode failed: {error}"))
-            })?)
-        }
-        ("switch", _) => MigrationOperation::Switch {
-            force: is_on(call, "force"),
-        },
+        ("check", _) => MigrationOperation::Check(source()?),
+        ("start", _) => MigrationOperation::Start(source()?),
+        ("switch", _) => MigrationOperation::switch(switch_options(call)?),
         ("abort", _) => MigrationOperation::Abort,
-        (_, Some(name)) => MigrationOperation::Host {
-            node: NodeName::parse(name)
-                .map_err(|error| ApiError::bad_request(error.to_string()))?,
-            back: is_on(call, "back"),
-        },
+        ("takeover", _) => MigrationOperation::TakeOver,
+        (_, Some(name)) => {
+            let node =
+                NodeName::parse(name).map_err(|error| ApiError::bad_request(error.to_string()))?;
+            if is_on(call, "cancel") {
+                MigrationOperation::CancelHost(node)
+            } else {
+                MigrationOperation::Host {
+                    node,
+                    back: is_on(call, "back"),
+                }
+            }
+        }
         (other, None) => {
             return Err(ApiError::bad_request(format!(
-                "the step {} must be start, host/NAME, switch or abort",
+                "the step {} must be check, start, host/NAME, switch, abort or takeover",
                 quote(other)
             )));
         }
     };
+
     Ok(reply::json(
         call.layout,
         &call
@@ -51,6 +61,19 @@ pub(super) async fn answer<R: Runtime, B: Backend>(
             .manage_migration(call.requester, operation, call.dc())
             .await?,
     ))
+}
+
+fn switch_options<B: Backend>(call: &RequestContext<'_, B>) -> Result<SwitchOptions, ApiError> {
+    let max_pause = call.params.value("max-pause").map(|text| {
+        duration::parse(&String::from_utf8_lossy(text.as_ref()))
+            .map_err(|error| ApiError::bad_request(format!("max-pause: {error}")))
+    });
+
+    Ok(SwitchOptions {
+        force: is_on(call, "force"),
+        drop_set_aside: is_on(call, "drop-set-aside"),
+        max_pause: max_pause.transpose()?,
+    })
 }
 
 /// The ID of a new session or prepared query: the `proposed` one, unless Consul has chosen it.

@@ -146,6 +146,7 @@ impl<R: Runtime> RegistrationDriver<R> {
             tokio::join!(
                 self.drive(),
                 self.local.write_states_as_they_change(),
+                Box::pin(self.local.keep_consuls_files()),
                 self.follow_aliases(),
                 self.notify_members()
             );

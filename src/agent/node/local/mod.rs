@@ -60,6 +60,10 @@ struct SharedLocal<R: Runtime> {
     /// The same, for the task that resolves the tokens of alias checks of this agent's own services.
     alias_tokens: Notify,
     disk: R::Disk,
+    /// Whether a Consul agent has run in the data directory.
+    is_shared_with_consul: bool,
+    /// Signals that Consul's files are outdated.
+    registrations_written: Notify,
     /// The last persisted restart counter. Held during a write.
     life: tokio::sync::Mutex<u64>,
     /// Held while check states are written, because a round may outlive the task that started it.
@@ -186,6 +190,8 @@ impl<R: Runtime> LocalAgent<R> {
             urgent: Notify::new(),
             aliases: Notify::new(),
             alias_tokens: Notify::new(),
+            is_shared_with_consul: consul_files::is_shared(&disk),
+            registrations_written: Notify::new(),
             disk,
             life: tokio::sync::Mutex::new(life),
             writing: Arc::default(),
@@ -273,6 +279,7 @@ impl<R: Runtime> LocalAgent<R> {
         let (runs, states) = self.step(|core, now| (core.runs.take_all(), core.rest(now)));
         runs.iter().for_each(R::abort);
         self.write_last_states(states).await;
+        Box::pin(self.update_consuls_files()).await;
     }
 
     /// Runs one step under the lock, publishes the changes and wakes the affected tasks.

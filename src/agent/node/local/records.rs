@@ -180,7 +180,7 @@ pub(super) fn existing<D: Disk>(disk: &D, path: &str) -> io::Result<Option<Vec<u
 }
 
 /// Removes a file. Returns whether it existed.
-fn remove<D: Disk>(disk: &D, path: &str) -> io::Result<bool> {
+pub(super) fn remove<D: Disk>(disk: &D, path: &str) -> io::Result<bool> {
     match disk.remove(path) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),

@@ -142,7 +142,9 @@ impl<R: Runtime> Subscriptions<R> {
             .read(query, options, None)
             .await?;
         // A view that is filled from now on must not be older than what this client has just seen.
-        self.cache.saw(answered.answer.marks.index);
+        if let Some(index) = answered.raft_index() {
+            self.cache.saw(index);
+        }
         let query_backend = self.query_backend(query, options);
         Ok(shown(answered, CacheStatus::Servers, query_backend))
     }
@@ -495,6 +497,7 @@ fn shown(
         known_leader,
         last_contact,
         mode,
+        ..
     } = answered;
     QueryAnswer {
         has_own_verdicts: false,

@@ -1,19 +1,20 @@
 //! `migrate`: a live migration from Consul. Its state is replicated, so every command can be run again.
 
+mod check;
+mod host;
+mod takeover;
+
 use super::args::{FlagSpec, switch, value};
 use super::call::{Action, CliCommand, Invocation};
-use super::client::{CLIENT_FLAGS, QueryParams, decoded, path};
+use super::client::{CLIENT_FLAGS, QueryParams, decoded};
 use super::report::{CommandResult, FORMAT, OutputFormat, Report};
-use super::snapshot::inspect::import_table;
 use super::table::{header, table};
-use crate::agent::ConsulClient;
-use crate::api::migration::{HostPlace, MigrationStatus};
-use crate::logic::consul::ImportAction;
-use crate::logic::reconcile::SERVERS;
-use crate::model::{Secret, decode_text, visible};
+use crate::api::migration::MigrationStatus;
+use crate::model::{Instant, Secret, decode_text, duration, visible};
 use crate::runtime::tokio::Tokio;
 use crate::runtime::{Runtime, sleep};
 use crate::state::migration::{MigrationPhase, MigrationSource};
+use check::Verdict;
 use serde_json::json;
 use std::io::{Read, Write};
 use std::time::Duration;
@@ -53,11 +54,21 @@ const TIMEOUT: FlagSpec = value(
     "How long to wait for the step to complete.",
 )
 .or("2m");
-const BACK: FlagSpec = switch("back", "The host moves back to Consul.");
-const FORCE: FlagSpec = switch(
-    "force",
-    "Switch although the fence cannot hold, or hosts have not moved.",
-);
+const SWITCH_FLAGS: &[FlagSpec] = &[
+    switch(
+        "drop-set-aside",
+        "Switch without the rows that are set aside, and list them.",
+    ),
+    switch(
+        "force",
+        "Switch although the fence cannot hold, or hosts have not moved.",
+    ),
+    value(
+        "max-pause",
+        "duration",
+        "The longest time for which the switch may hold requests.",
+    ),
+];
 const ROUTE: &str = "/v1/operator/migration";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_FILE_BYTES: u64 = 400 << 10;
@@ -74,18 +85,18 @@ pub(super) const COMMANDS: &[CliCommand] = &[
     CliCommand {
         name: "migrate check",
         arguments: "",
-        about: "Reads a Consul cluster, and reports what would not work in Muster.",
+        about: "Rehearses a migration, and reports what would not work in Muster.",
         example: "-consul-addr=10.0.0.1:8500",
-        flags: || [SOURCE_FLAGS, &[FORMAT]].concat(),
-        action: Action::Report(|call| check(&source(call)?, OutputFormat::of(&call.args)?)),
+        flags: || [SOURCE_FLAGS, &[TIMEOUT, FORMAT], CLIENT_FLAGS].concat(),
+        action: Action::Report(check::run),
     },
     CliCommand {
         name: "migrate host",
         arguments: "NAME",
         about: "Keeps a host's services visible while you replace its agent.",
         example: "web-1",
-        flags: || [&[BACK, TIMEOUT, FORMAT], CLIENT_FLAGS].concat(),
-        action: Action::Report(host),
+        flags: || [host::FLAGS, &[TIMEOUT, FORMAT], CLIENT_FLAGS].concat(),
+        action: Action::Report(host::run),
     },
     CliCommand {
         name: "migrate start",
@@ -108,8 +119,16 @@ pub(super) const COMMANDS: &[CliCommand] = &[
         arguments: "",
         about: "Fences Consul, and takes over its keys, sessions, ACLs and queries.",
         example: "",
-        flags: || [&[FORCE, TIMEOUT, FORMAT], CLIENT_FLAGS].concat(),
-        action: Action::Report(take_over),
+        flags: || [SWITCH_FLAGS, &[TIMEOUT, FORMAT], CLIENT_FLAGS].concat(),
+        action: Action::Report(run_switch),
+    },
+    CliCommand {
+        name: "migrate takeover",
+        arguments: "FILE",
+        about: "Ends a migration from a backup, after Consul's servers were lost.",
+        example: "backup.snap",
+        flags: || [&[TIMEOUT, FORMAT], CLIENT_FLAGS].concat(),
+        action: Action::Report(takeover::run),
     },
 ];
 
@@ -159,123 +178,52 @@ fn source(call: &Invocation<'_>) -> Result<MigrationSource, String> {
     })
 }
 
-/// Needs no Muster agent, and changes nothing.
-fn check(source: &MigrationSource, format: OutputFormat) -> CommandResult {
-    let read = Tokio::block_on(async {
-        let consul = ConsulClient::<Tokio>::new(source.clone()).await?;
-        Ok::<_, String>((
-            consul.survey().await?,
-            consul.snapshot().await?,
-            consul.catalog().await?,
-        ))
-    });
-    let (survey, mut snapshot, catalog) =
-        read.map_err(|why| format!("Error reading Consul: {}", visible(&why)))?;
-    let gaps = survey
-        .fence_gaps(snapshot.rows.acl.iter().cloned())
-        .into_iter()
-        .map(|gap| format!("The switch will need -force: {gap}."));
-    let busy = catalog
-        .nodes
-        .values()
-        .filter(|rows| rows.services.contains_key(SERVERS) && rows.services.len() > 1);
-    let warnings: Vec<String> = gaps
-        .chain(busy.map(|rows| {
-            format!(
-                "The server {} has services, and cannot move before the switch.",
-                rows.node.0.name
-            )
-        }))
-        .collect();
-    if let Err(why) = snapshot.rows.encode() {
-        snapshot
-            .report
-            .add(ImportAction::Refused, "conflicting rows", 1, &why);
-    }
-    let is_ready = snapshot.report.check().is_ok();
-    let acls = survey
-        .default_policy
-        .as_ref()
-        .map_or("no ACLs".to_owned(), |policy| {
-            format!("default policy {policy}")
-        });
-    let report = match format {
-        OutputFormat::Json => Report::json(
-            &json!({"Consul": survey, "Import": snapshot.report, "Warnings": warnings, "Ready": is_ready}),
-        ),
-        OutputFormat::Pretty => Report::line(format!(
-            "{}\n{}\n{}{}",
-            visible(&format!(
-                "Consul {}, datacenter {}, {acls}",
-                survey.version, survey.datacenter
-            )),
-            import_table(&snapshot.report),
-            warnings
-                .iter()
-                .map(|warning| format!("{}\n", visible(warning)))
-                .collect::<String>(),
-            if is_ready {
-                "This cluster can be migrated."
-            } else {
-                "This cluster cannot be migrated until the refused rows are changed."
-            },
-        )),
-    };
-    Ok(Report {
-        code: (!is_ready).into(),
-        ..report
-    })
-}
-
 fn start(call: &Invocation<'_>) -> CommandResult {
     let source = source(call)?;
-    // Reading Consul may take minutes, so a wrong address of the agent is reported first.
-    call.client()?
-        .send(
-            "GET",
-            "/v1/status/leader",
-            QueryParams::default(),
-            Vec::new(),
-        )
-        .map_err(|why| format!("Error: {why}"))?;
-    let checked = check(&source, OutputFormat::of(&call.args)?)?;
-    if checked.code != 0 {
-        return Ok(checked);
-    }
-    show(
-        call,
-        &step(call, "start", json!(source).to_string().into(), |status| {
-            status.lag_millis.is_some()
-        })?,
-    )
-}
+    let format = OutputFormat::of(&call.args)?;
 
-fn host(call: &Invocation<'_>) -> CommandResult {
-    let name = call.args.only_word("NAME")?;
-    let status = step(call, &format!("host/{}", path(name)), Vec::new(), |_| true)?;
-    let is_moving = status
-        .hosts
-        .iter()
-        .any(|host| host.node.eq_ignore_ascii_case(name) && host.agent == HostPlace::Moving);
-    Ok(match OutputFormat::of(&call.args)? {
-        OutputFormat::Json => Report::json(&status),
-        OutputFormat::Pretty if is_moving => Report::line(format!(
-            "Both clusters keep the services of {} for 5 minutes. Replace its agent now.",
-            visible(name)
-        )),
-        OutputFormat::Pretty => Report::line(format!("{} has already moved.", visible(name))),
+    // Reading Consul may take minutes, so a wrong address of the agent is reported first.
+    let before: MigrationStatus = call
+        .client()?
+        .json(ROUTE, QueryParams::default())
+        .map_err(|why| format!("Error: {why}"))?;
+
+    // A running migration sets rows aside, and must be able to replace its token regardless.
+    let verdict = Verdict::of_consul(&source)?;
+    if before.phase.is_none() && !verdict.can_start() {
+        return Ok(verdict.report(format));
+    }
+
+    let body = json!(source).to_string().into();
+    let status = step(call, "start", body, |status| status.lag_millis.is_some())?;
+    Ok(Report {
+        err: verdict
+            .warnings()
+            .map(|it| format!("Warning: {}.\n", visible(&it)))
+            .collect(),
+        ..show(call, &status)?
     })
 }
 
-fn take_over(call: &Invocation<'_>) -> CommandResult {
+fn run_switch(call: &Invocation<'_>) -> CommandResult {
     call.args.no_words()?;
-    match step(call, "switch", Vec::new(), |status| {
+    let (first, deadline) = request_step(call, "switch", Vec::new())?;
+    let dropped = first.set_aside.clone();
+
+    let has_ended = |status: &MigrationStatus| {
         matches!(
             status.phase,
             Some(MigrationPhase::Following | MigrationPhase::Switched)
         )
-    })? {
-        status if status.phase == Some(MigrationPhase::Switched) => show(call, &status),
+    };
+    match await_step(call, first, deadline, has_ended)? {
+        status if status.phase == Some(MigrationPhase::Switched) => show(
+            call,
+            &MigrationStatus {
+                set_aside: dropped,
+                ..status
+            },
+        ),
         status if status.aborted => {
             Err("The switch was aborted, and Consul still decides.".to_owned())
         }
@@ -307,32 +255,53 @@ fn status(call: &Invocation<'_>) -> CommandResult {
     )
 }
 
-/// Requests a step, and polls until it `is_done`. An election in between is no error.
+/// Requests a step, and polls until it `is_done`.
 fn step(
     call: &Invocation<'_>,
     name: &str,
     body: Vec<u8>,
     is_done: fn(&MigrationStatus) -> bool,
 ) -> Result<MigrationStatus, String> {
+    let (status, deadline) = request_step(call, name, body)?;
+    await_step(call, status, deadline, is_done)
+}
+
+/// Returns the leader's response, and the end of `-timeout`.
+fn request_step(
+    call: &Invocation<'_>,
+    name: &str,
+    body: Vec<u8>,
+) -> Result<(MigrationStatus, Instant), String> {
     OutputFormat::of(&call.args)?;
-    let (client, deadline) = (
-        call.client()?,
-        Tokio::now()
-            + call
-                .args
-                .duration("timeout")?
-                .unwrap_or(Duration::from_secs(120)),
-    );
-    let query = ["force", "back"]
-        .into_iter()
-        .filter(|flag| call.args.is_on(flag))
-        .fold(QueryParams::default(), |query, flag| query.with(flag, true));
-    let (agent, target) = (client.remote(&call.args), format!("{ROUTE}/{name}"));
-    let response =
-        Tokio::block_on(agent.wait("PUT", &target, query, body, deadline.since(Tokio::now())))
-            .map_err(|why| format!("Error: {why}"))?;
-    let mut status =
-        Ok(decoded::<MigrationStatus>(&response.body).map_err(|why| format!("Error: {why}"))?);
+    let limit = call
+        .args
+        .duration("timeout")?
+        .unwrap_or(Duration::from_secs(120));
+    let deadline = Tokio::now() + limit;
+
+    let max_pause = call.args.duration("max-pause")?.map(duration::format);
+    let mut query = QueryParams::default().with_some("max-pause", max_pause);
+    for flag in ["force", "drop-set-aside", "back", "cancel"] {
+        query = query.with_some(flag, call.args.is_on(flag).then_some(true));
+    }
+
+    let agent = call.client()?.remote(&call.args);
+    let target = format!("{ROUTE}/{name}");
+    let response = Tokio::block_on(agent.wait("PUT", &target, query, body, limit))
+        .map_err(|why| format!("Error: {why}"))?;
+    let status = decoded(&response.body).map_err(|why| format!("Error: {why}"))?;
+    Ok((status, deadline))
+}
+
+/// Polls until the status `is_done`. An election in between is no error.
+fn await_step(
+    call: &Invocation<'_>,
+    first: MigrationStatus,
+    deadline: Instant,
+    is_done: fn(&MigrationStatus) -> bool,
+) -> Result<MigrationStatus, String> {
+    let client = call.client()?;
+    let mut status = Ok(first);
     let mut printed = String::new();
     loop {
         let obstacle = match status {
@@ -374,8 +343,21 @@ fn show(call: &Invocation<'_>, status: &MigrationStatus) -> CommandResult {
         ("Errors", status.errors.join("; ")),
         ("Last switch", status.failure.clone()),
     ];
+    let has_switched = status.phase == Some(MigrationPhase::Switched);
+    let set_aside = status.set_aside.iter().map(|row| {
+        (
+            if has_switched { "Dropped" } else { "Set aside" },
+            row.clone(),
+        )
+    });
+    let warnings = status
+        .warnings
+        .iter()
+        .map(|warning| ("Warning", warning.clone()));
     let facts: Vec<_> = facts
         .into_iter()
+        .chain(set_aside)
+        .chain(warnings)
         .filter(|(_, text)| !text.is_empty())
         .map(|(name, text)| [format!("{name}:"), text])
         .collect();

@@ -1,0 +1,605 @@
+//! What happens to two clusters that run side by side for weeks, and the exits from that.
+
+use super::migrate::{APP_RULES, MUSTER, agent, await_leader, commands};
+use super::{Agent, LONG, ROOT, Site, string, text};
+use crate::process::slow_link::relay;
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use std::os::unix::fs::{MetadataExt, chown, symlink};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use std::{fs, thread};
+
+const NOTHING: &Value = &Value::Null;
+const SERVER: [&str; 2] = ["-server", "-bootstrap-expect=1"];
+
+/// One server of each cluster.
+struct ServerPair {
+    old: Agent,
+    new: Agent,
+    mover: String,
+    site: Site,
+}
+
+impl ServerPair {
+    fn new(test: &str, consul: &PathBuf, flags: &[&str]) -> ServerPair {
+        let site = Site::new(test);
+        let old = agent(&site, 1, consul, &[&SERVER, flags].concat());
+        let new = agent(&site, 2, &MUSTER.into(), &SERVER);
+        [&old, &new].into_iter().for_each(await_server);
+
+        let mover = old.must(
+            ROOT,
+            "PUT /v1/acl/token",
+            &json!({"Policies": [{"Name": "global-management"}]}),
+        );
+        ServerPair {
+            mover: string(&mover["SecretID"]),
+            old,
+            new,
+            site,
+        }
+    }
+
+    fn source(&self, address: &str) -> String {
+        format!("-consul-addr={address} -consul-token={}", self.mover)
+    }
+
+    fn start(&self, address: &str) {
+        self.new.prints(
+            ROOT,
+            &format!("migrate start {}", self.source(address)),
+            &[],
+        );
+    }
+
+    fn refuses(&self, line: &str, why: &str) {
+        let (code, printed) = self.new.run(ROOT, line, &[]);
+        assert!(code == 1 && printed.contains(why), "{line}: {printed}");
+    }
+}
+
+fn await_server(server: &Agent) {
+    await_leader(server);
+    server.until("it is in the catalog", || {
+        text(&server.ask(ROOT, "GET /v1/health/service/consul", "").body).contains("serfHealth")
+    });
+}
+
+/// Locks the key `lock`, and returns the session.
+fn lock(agent: &Agent, token: &str, session: &Value) -> String {
+    let session = string(&agent.must(token, "PUT /v1/session/create", session)["ID"]);
+    assert_eq!(
+        agent.must(
+            token,
+            &format!("PUT /v1/kv/lock?acquire={session}"),
+            NOTHING
+        ),
+        true
+    );
+    session
+}
+
+/// Runs a line of the page in the site's folder, where `consul` and `muster` are those programs.
+fn run_line(site: &Site, consul: &Path, agent: &Agent, line: &str) {
+    for (name, program) in [("consul", consul), ("muster", Path::new(MUSTER))] {
+        if !site.folder.join(name).exists() {
+            symlink(program, site.folder.join(name)).expect("a link");
+        }
+    }
+
+    let path = format!("{}:/usr/bin:/bin", site.folder.display());
+    let variables = [
+        ("PATH", &*path),
+        ("CONSUL_HTTP_ADDR", &agent.http),
+        ("CONSUL_HTTP_TOKEN", ROOT),
+    ];
+    let mut shell = Command::new("sh");
+    let output = shell
+        .args(["-c", line])
+        .env_clear()
+        .envs(variables)
+        .current_dir(&site.folder)
+        .output()
+        .expect("sh runs");
+    assert!(
+        output.status.success(),
+        "{line}: {}{}",
+        text(&output.stdout),
+        text(&output.stderr)
+    );
+}
+
+fn with_real_consul(test: impl FnOnce(&PathBuf)) {
+    if let Some(consul) = crate::skip::program(&["consul"]) {
+        test(&consul);
+    }
+}
+
+#[test]
+fn watches_share_their_queries_and_stay_within_the_limit() {
+    let pair = ServerPair::new("beside-watches", &MUSTER.into(), &[]);
+    let ServerPair { old, new, .. } = &pair;
+    pair.start(&old.http);
+
+    let write = |value: &str| {
+        for first in (0..140).step_by(35) {
+            let set =
+                |key| json!({"KV": {"Verb": "set", "Key": format!("k{key}"), "Value": value}});
+            old.must(ROOT, "PUT /v1/txn", &(first..first + 35).map(set).collect());
+        }
+    };
+    let blocked = |agent: &Agent| {
+        let metrics = agent.must(ROOT, "GET /v1/agent/metrics", NOTHING);
+        let gauges = metrics["Gauges"].as_array().expect("a list").iter();
+        let blocking = gauges.filter(|it| string(&it["Name"]).ends_with("rpc.queries_blocking"));
+        blocking.filter_map(|it| it["Value"].as_f64()).sum::<f64>() as usize
+    };
+    let watch = |key: usize| {
+        let index = &new.must(ROOT, &format!("GET /v1/kv/k{key}"), NOTHING)[0]["ModifyIndex"];
+        format!("GET /v1/kv/k{key}?raw&index={index}")
+    };
+
+    // Five of the blocking queries at the old cluster are the copies'.
+    for (keys, upstream) in [(2, 2 + 5), (140, 129 + 5)] {
+        write("MQ==");
+        let lines = Vec::from_iter((0..140).map(|number| watch(number % keys)));
+        thread::scope(|scope| {
+            let watches = Vec::from_iter(
+                lines
+                    .iter()
+                    .map(|line| scope.spawn(|| new.must(ROOT, line, NOTHING))),
+            );
+            old.until("the watches have arrived", || blocked(old) >= upstream);
+            new.must(ROOT, "PUT /v1/session/create", NOTHING);
+            assert!(blocked(old) <= upstream);
+
+            write("Mg==");
+            assert!(
+                watches
+                    .into_iter()
+                    .all(|watch| watch.join().expect("an answer") == 2)
+            );
+        });
+    }
+}
+
+#[test]
+fn a_watch_leaves_a_frozen_server() {
+    let site = Site::new("beside-frozen");
+    let join = format!("-retry-join={}", site.address(1));
+    let old = [1, 2, 3].map(|host| {
+        site.agent(host, &["-server", "-bootstrap-expect=3", &join])
+            .started()
+    });
+    let new = site.agent(4, &SERVER).started();
+    new.until("both have a leader", || {
+        old[0].put("a", "1") && new.leader().is_some()
+    });
+
+    let addresses = old.each_ref().map(|it| it.http.as_str()).join(",");
+    new.prints("", "migrate start -consul-addr", &[&addresses]);
+    let index = &new.must("", "GET /v1/kv/a", NOTHING)[0]["ModifyIndex"];
+
+    thread::scope(|scope| {
+        let watch = scope.spawn(|| {
+            new.must(
+                "",
+                &format!("GET /v1/kv/a?raw&index={index}&wait=10m"),
+                NOTHING,
+            )
+        });
+        old[0].await_gauge("rpc.queries_blocking", 3);
+        old[0].signal(Signal::STOP);
+
+        new.until("the others accept a write", || old[1].put("a", "2"));
+        assert_eq!(watch.join().expect("an answer"), 2);
+    });
+    old[0].signal(Signal::CONT);
+}
+
+/// For each test of the fence: whether the relay has seen one, and whether it holds back changes of ACLs.
+static HAS_FENCE: [AtomicBool; 2] = [const { AtomicBool::new(false) }; 2];
+static HOLDS_ACLS: [AtomicBool; 2] = [const { AtomicBool::new(false) }; 2];
+
+/// A relay holds back the snapshot, and then the lifting of the fence.
+fn abort_behind_the_fence<const TEST: usize>(pair: &ServerPair) {
+    let ServerPair { old, new, .. } = pair;
+    let address = format!("{}:8500", pair.site.address(9));
+    relay(&address, old.http.clone(), |bytes| {
+        if bytes.starts_with(b"PUT /v1/acl/") {
+            HAS_FENCE[TEST].store(true, Ordering::SeqCst);
+            while HOLDS_ACLS[TEST].load(Ordering::SeqCst) {
+                thread::sleep(Duration::from_millis(10));
+            }
+        }
+        let is_held =
+            bytes.starts_with(b"GET /v1/snapshot") && HAS_FENCE[TEST].load(Ordering::SeqCst);
+        if is_held { LONG } else { Duration::ZERO }
+    });
+
+    let app = old.token(APP_RULES).secret;
+    let reader = old.token(r#"key_prefix "" { policy = "read" }"#).secret;
+    old.must(ROOT, "PUT /v1/kv/secret", &json!(1));
+    pair.start(&address);
+    let renewal = format!(
+        "PUT /v1/session/renew/{}",
+        lock(new, &app, &json!({"TTL": "10m"}))
+    );
+    pair.refuses(
+        "migrate switch -max-pause=1ms",
+        "the pause would last about",
+    );
+
+    let direct_writes = || [ROOT, &app].map(|token| old.ask(token, "PUT /v1/kv/a", "").status);
+    new.must(ROOT, "PUT /v1/operator/migration/switch", NOTHING);
+    new.until("the pause has begun", || {
+        text(&new.ask(&app, "PUT /v1/kv/b", "").body)
+            .contains("the migration from Consul is switching")
+    });
+    assert_eq!(direct_writes(), [403; 2]);
+    assert_eq!(
+        [&app, &reader].map(|token| new.ask(token, &renewal, "").status),
+        [200, 403]
+    );
+
+    HOLDS_ACLS[TEST].store(true, Ordering::SeqCst);
+    assert_eq!(
+        new.must(ROOT, "PUT /v1/operator/migration/abort", NOTHING)["Phase"],
+        "lifting"
+    );
+    let forwarded = [
+        (&app, "PUT /v1/kv/b"),
+        (&app, "PUT /v1/kv/secret"),
+        (&reader, "PUT /v1/kv/b"),
+    ];
+    assert_eq!(
+        forwarded.map(|(token, line)| new.ask(token, line, "").status),
+        [200, 403, 403]
+    );
+
+    let operations =
+        json!([{"KV": {"Verb": "set", "Key": "b"}}, {"KV": {"Verb": "get-tree", "Key": "s"}}]);
+    let results = new.must(&app, "PUT /v1/txn", &operations)["Results"].to_string();
+    assert!(
+        results.contains(r#""b""#) && !results.contains("secret"),
+        "{results}"
+    );
+    assert_eq!(direct_writes(), [403; 2]);
+
+    HOLDS_ACLS[TEST].store(false, Ordering::SeqCst);
+    new.prints(ROOT, "migrate abort", &[]);
+    new.until("the fence is gone", || {
+        let is_marked = |list| {
+            old.must(ROOT, &format!("GET /v1/acl/{list}"), NOTHING)
+                .to_string()
+                .contains("fence")
+        };
+        direct_writes() == [200; 2] && !["policies", "tokens"].into_iter().any(is_marked)
+    });
+}
+
+#[test]
+fn requests_pass_the_fence_with_their_own_rights() {
+    abort_behind_the_fence::<0>(&ServerPair::new("beside-fence", &MUSTER.into(), &[]));
+}
+
+#[test]
+fn real_consul_is_fenced_and_gets_its_rights_back() {
+    with_real_consul(|consul| {
+        abort_behind_the_fence::<1>(&ServerPair::new("beside-consul-fence", consul, &[]))
+    });
+}
+
+fn take_over(consul: &PathBuf, test: &str) {
+    let mut pair = ServerPair::new(test, consul, &[]);
+    let (kept, revoked) = (pair.old.token(APP_RULES), pair.old.token(APP_RULES));
+    pair.old.must(ROOT, "PUT /v1/kv/a", &json!(1));
+    lock(&pair.old, ROOT, &json!({"Node": "n1"}));
+    run_line(
+        &pair.site,
+        consul,
+        &pair.old,
+        "consul snapshot save backup.snap",
+    );
+
+    pair.start(&pair.old.http);
+    pair.new.must(ROOT, "PUT /v1/kv/a", &json!(2));
+    pair.new.must(
+        ROOT,
+        &format!("DELETE /v1/acl/token/{}", revoked.accessor),
+        NOTHING,
+    );
+
+    let backup = pair.site.folder.join("backup.snap");
+    let backup = backup.to_str().expect("UTF-8");
+    pair.refuses(
+        &format!("migrate takeover {backup}"),
+        "Consul still responds",
+    );
+    pair.refuses(&format!("migrate takeover {backup}"), "The backup is ");
+    pair.old.kill();
+    pair.refuses(
+        &format!("snapshot restore {backup}"),
+        "muster migrate takeover",
+    );
+
+    for line in commands("If Consul is lost before the switch") {
+        run_line(&pair.site, consul, &pair.new, line);
+    }
+    pair.new.kill();
+    pair.new.start();
+    await_leader(&pair.new);
+
+    assert_eq!(pair.new.must(&kept.secret, "GET /v1/kv/a?raw", NOTHING), 1);
+    assert_eq!(
+        pair.new.ask(&revoked.secret, "GET /v1/kv/a", "").status,
+        403
+    );
+    assert!(pair.new.must(ROOT, "GET /v1/kv/lock", NOTHING)[0]["Session"].is_null());
+    assert_eq!(pair.new.must(&kept.secret, "PUT /v1/kv/a", &json!(3)), true);
+}
+
+#[test]
+fn a_backup_replaces_a_lost_cluster_and_revives_no_token() {
+    take_over(&MUSTER.into(), "beside-takeover");
+}
+
+#[test]
+fn real_consul_is_replaced_by_its_backup() {
+    with_real_consul(|consul| take_over(consul, "beside-consul-takeover"));
+}
+
+#[test]
+fn real_consul_has_rows_that_are_set_aside_and_statuses_of_its_own() {
+    with_real_consul(|consul| {
+        let pair = ServerPair::new(
+            "beside-consul-rows",
+            consul,
+            &["-hcl=limits { kv_max_value_size = 2000000 }"],
+        );
+        let ServerPair { old, new, .. } = &pair;
+        let check = format!("migrate check {}", pair.source(&old.http));
+        assert!(
+            new.prints(ROOT, &check, &[])
+                .contains("limits.kv_max_value_size is 2000000")
+        );
+        pair.start(&old.http);
+
+        let moved = new.ask(ROOT, "GET /v1/kv/app//port?raw", "");
+        assert_eq!(moved.status, 301, "{}", text(&moved.body));
+
+        let policy = |name: &str, rules: &str| {
+            old.must(
+                ROOT,
+                "PUT /v1/acl/policy",
+                &json!({"Name": name, "Rules": rules}),
+            )
+        };
+        policy("odd", r#"service_prefix { policy = "read" }"#);
+        policy("agents", r#"agent_prefix "" { policy = "read" }"#);
+        let tokens = [
+            json!([{"Name": "agents"}]),
+            json!([{"Name": "agents"}, {"Name": "odd"}]),
+        ]
+        .map(|policies| {
+            string(&old.must(ROOT, "PUT /v1/acl/token", &json!({"Policies": policies}))["SecretID"])
+        });
+        let rights = || {
+            tokens
+                .each_ref()
+                .map(|token| new.ask(token, "GET /v1/agent/self", "").status)
+        };
+
+        pair.refuses("migrate switch", r#"rows are set aside: policy "odd""#);
+        assert_eq!(rights(), [200, 403]);
+        assert!(
+            new.prints(ROOT, "migrate status", &[])
+                .contains("Set aside:")
+        );
+        pair.refuses(&check, "until the refused rows are changed");
+
+        assert!(
+            new.prints(ROOT, "migrate switch -drop-set-aside", &[])
+                .contains("Dropped:")
+        );
+        assert_eq!(rights(), [200, 403]);
+    });
+}
+
+#[test]
+fn a_move_lists_the_locks_and_can_be_cancelled() {
+    let pair = ServerPair::new("beside-cancel", &MUSTER.into(), &[]);
+    let ServerPair { old, new, site, .. } = &pair;
+    let host = agent(
+        site,
+        3,
+        &MUSTER.into(),
+        &[&format!("-retry-join={}", old.address)],
+    );
+    old.until("the host is there", || {
+        old.has("/v1/health/node/n3", "serfHealth")
+    });
+    lock(&host, ROOT, NOTHING);
+    pair.start(&old.http);
+
+    pair.refuses(
+        "migrate host -data-dir=/nonexistent n3",
+        "Nothing was changed",
+    );
+    assert!(!old.has("/v1/catalog/nodes", "n3-moving"));
+    assert!(
+        new.prints(ROOT, "migrate host n3", &[])
+            .contains("\n  lock")
+    );
+    pair.refuses("migrate switch -force", "host -cancel n3");
+
+    new.prints(ROOT, "migrate host -cancel n3", &[]);
+    assert!(
+        [old, new]
+            .iter()
+            .all(|it| !it.has("/v1/catalog/nodes", "n3-moving"))
+    );
+    new.prints(ROOT, "migrate switch -force", &[]);
+}
+
+#[test]
+fn files_in_consuls_directory_stay_readable_for_its_user() {
+    let site = Site::new("beside-owner");
+    let root = site.folder.join("n1");
+    fs::create_dir_all(root.join("serf")).expect("a directory");
+    fs::write(root.join("serf/local.snapshot"), "clock: 1\n").expect("written");
+
+    // Only root can act as another user. For the rest, the owner stays the same.
+    let owner = Some(fs::metadata(&root).expect("it exists").uid())
+        .filter(|it| *it != 0)
+        .unwrap_or(2001);
+    for path in [&root, &root.join("serf")] {
+        chown(path, Some(owner), None).expect("given away");
+    }
+
+    let agent = site
+        .agent(1, &["-encrypt=c2ltdWxhdGVkIGdvc3NpcA=="])
+        .started();
+    agent.until("it serves", || agent.json("/v1/agent/services").is_some());
+    agent.must(
+        "",
+        "PUT /v1/agent/service/register",
+        &json!({"Name": "web"}),
+    );
+
+    // The MD5 of the ID.
+    let file = "services/2567a5ec9705eb7ac2c984033e06189d";
+    agent.until("Consul has its file", || root.join(file).exists());
+    for path in [
+        file,
+        "services",
+        "checks/state",
+        "serf/local.keyring",
+        "node-id",
+    ] {
+        assert_eq!(
+            fs::metadata(root.join(path)).expect(path).uid(),
+            owner,
+            "{path}"
+        );
+    }
+}
+
+fn move_servers_alone(consul: &PathBuf, test: &str) {
+    let site = Site::new(test);
+    let (old_dir, new_dir) = (site.folder.join("n1"), site.folder.join("own"));
+    fs::create_dir(&new_dir).expect("a directory");
+
+    let mut server = agent(&site, 1, consul, &SERVER);
+    await_server(&server);
+    server.must(
+        ROOT,
+        "PUT /v1/agent/service/register",
+        &json!({"Name": "web"}),
+    );
+    let session = lock(&server, ROOT, NOTHING);
+
+    for line in commands("A cluster of servers alone") {
+        match line {
+            "systemctl stop consul" => server.kill(),
+            "systemctl start muster" => {
+                server = agent(
+                    &site,
+                    1,
+                    &MUSTER.into(),
+                    &[
+                        SERVER[0],
+                        SERVER[1],
+                        &format!("-data-dir={}", new_dir.display()),
+                    ],
+                );
+                await_leader(&server);
+            }
+            _ => {
+                let [old_dir, new_dir] = [&old_dir, &new_dir].map(|it| it.to_str().expect("UTF-8"));
+                let line = line
+                    .replace("/opt/consul", old_dir)
+                    .replace("/var/lib/muster", new_dir);
+                run_line(&site, consul, &server, &line.replace("sudo -u muster ", ""));
+            }
+        }
+    }
+
+    server.until("its service is back", || {
+        server.has("/v1/catalog/services", "web")
+    });
+    assert!(server.has("/v1/agent/services", "web") && server.has("/v1/kv/lock", &session));
+}
+
+#[test]
+fn servers_alone_move_in_place() {
+    move_servers_alone(&MUSTER.into(), "beside-alone");
+}
+
+#[test]
+fn real_consul_servers_alone_move_in_place() {
+    with_real_consul(|consul| move_servers_alone(consul, "beside-consul-alone"));
+}
+
+fn move_federation(consul: &PathBuf, test: &str) {
+    let site = Site::new(test);
+    let settings = format!(
+        r#"-hcl=primary_datacenter = "dc1" retry_interval_wan = "1s" acl {{ enable_token_replication = true tokens {{ replication = {ROOT:?} }} }}"#
+    );
+    let federation = |program: &PathBuf, host: u8| {
+        let join = format!("-retry-join-wan={}", site.address(host));
+        let primary = agent(&site, host, program, &[SERVER[0], SERVER[1], &settings]);
+        await_server(&primary);
+        let secondary = agent(
+            &site,
+            host + 1,
+            program,
+            &[SERVER[0], SERVER[1], &settings, &join, "-datacenter=dc2"],
+        );
+        primary.until("it reaches dc2", || {
+            primary.ask(ROOT, "PUT /v1/kv/probe?dc=dc2", "").status == 200
+        });
+        [primary, secondary]
+    };
+    let (old, new) = (federation(consul, 1), federation(&MUSTER.into(), 3));
+
+    let app = old[0].token(APP_RULES).secret;
+    for (number, server) in old.iter().enumerate() {
+        server.until("it knows the token", || {
+            server.ask(&app, "PUT /v1/kv/a", &number.to_string()).status == 200
+        });
+    }
+    for line in commands("A federation") {
+        run_line(
+            &site,
+            consul,
+            &new[0],
+            &line.replace("consul-1", &old[0].address),
+        );
+    }
+    drop(old);
+
+    for (server, other, value) in [(&new[0], "dc2", "1"), (&new[1], "dc1", "0")] {
+        let line = format!("GET /v1/kv/a?raw&dc={other}");
+        server.until("it reads the other datacenter", || {
+            text(&server.ask(&app, &line, "").body) == value
+        });
+    }
+    let later = new[0].token(APP_RULES).secret;
+    new[1].until("ACLs are replicated", || {
+        new[1].ask(&later, "GET /v1/kv/a", "").status == 200
+    });
+}
+
+#[test]
+fn a_federation_moves_with_a_short_stop() {
+    move_federation(&MUSTER.into(), "beside-federation");
+}
+
+#[test]
+fn real_consul_federation_moves_with_a_short_stop() {
+    with_real_consul(|consul| move_federation(consul, "beside-consul-federation"));
+}
