@@ -13,6 +13,9 @@ use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+/// Marks the one task after a compromise that only the first revocation reports.
+pub(crate) const LAUNCH_TEMPLATE: &str = "launch template";
+
 /// How long a join token lasts by default.
 pub const JOIN_TOKEN_TTL: Duration = Duration::from_secs(3600);
 const MAX_JOIN_TOKEN_TTL: Duration = Duration::from_secs(30 * 24 * 3600);

@@ -121,6 +121,13 @@ pub(super) fn identity(reader: &mut SettingsReader<'_>, server: bool) -> Identit
             modes.join(" and ")
         ));
     }
+
+    // An unset variable of a template must not found an open cluster.
+    let secret = reader.settings.text("bootstrap_secret");
+    if secret.is_some_and(|text| text.trim().is_empty()) && mode(reader) == IdentityMode::Files {
+        reader.broken("bootstrap_secret is empty, so the cluster would be open: set it to the output of 'muster keygen', or remove it".to_owned());
+    }
+
     let join_token = given(reader, "join_token")
         .map(JoinToken::parse)
         .transpose();

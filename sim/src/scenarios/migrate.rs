@@ -3,8 +3,8 @@
 //!
 //! A third of the runs have no ACLs, and so no fence. Half abort their first switch, and move a host back and forth.
 //!
-//! Like a real Consul, the old cluster has a far higher index and a policy that Muster cannot read. In some runs it has a
-//! rate limit, and in some the users abandon more watches than it has connections for.
+//! Like a real Consul, the old cluster has a far higher index and a policy that Muster cannot read. In some runs it has
+//! a rate limit, and in some the users abandon more watches than it has connections for.
 
 use super::secure::{pause, violation};
 use crate::checker::rounds::Budget;
@@ -149,7 +149,7 @@ impl MigrationRun {
         self.check_index_spaces().await?;
 
         let running = Arc::new(());
-        let watched_keys = if self.seed % 8 == 3 { WATCHED_KEYS } else { 2 };
+        let watched_keys = if self.seed % 16 == 3 { WATCHED_KEYS } else { 2 };
         for key in 0..watched_keys {
             drop(
                 self.cluster

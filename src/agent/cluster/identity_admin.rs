@@ -5,8 +5,8 @@ use crate::agent::cluster::requests::{AttemptEnd, Router};
 use crate::agent::support::directory::ServerEntry;
 use crate::agent::wire::{AgentResponse, Refusal};
 use crate::api::identity::{
-    CaRotation, IdentityOperation, IdentityOutcome, ListedIdentity, ListedJoinToken, NewJoinToken,
-    NodeRevocation,
+    CaRotation, IdentityOperation, IdentityOutcome, LAUNCH_TEMPLATE, ListedIdentity,
+    ListedJoinToken, NewJoinToken, NodeRevocation,
 };
 use crate::config::{Config, IdentityMode};
 use crate::gossip::{Member, MemberStatus};
@@ -367,7 +367,7 @@ impl<R: Runtime> Router<R> {
         self.commit_identity(IdentityCommand::RevokeJoinToken(id.clone()))
             .await?;
         Ok(Some(format!(
-            "Replace the join token {id} in your launch template. It was withdrawn, because {node} had it."
+            "Replace the join token {id} in your {LAUNCH_TEMPLATE}. It was withdrawn, because {node} had it."
         )))
     }
 

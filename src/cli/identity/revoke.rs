@@ -1,7 +1,7 @@
 //! `node revoke`.
 
 use super::rotate;
-use crate::api::identity::NodeRevocation;
+use crate::api::identity::{LAUNCH_TEMPLATE, NodeRevocation};
 use crate::cli::args::{FlagSpec, switch, value};
 use crate::cli::call::Invocation;
 use crate::cli::client::{QueryParams, decoded, path};
@@ -9,6 +9,7 @@ use crate::cli::keyring;
 use crate::cli::report::{CommandResult, Report};
 use serde_json::Value;
 use std::fmt::Write;
+use std::io;
 use std::time::Duration;
 
 pub(super) const FLAGS: &[FlagSpec] = &[
@@ -67,12 +68,18 @@ fn recover(call: &Invocation<'_>, name: &str) -> CommandResult {
         return Err("-compromised always rotates the gossip key".to_owned());
     }
 
+    check_agent(call, name)?;
+
     let old_root = active_root(call);
     let tasks = revoke(call, "compromised", name)?.warnings;
+    // The next run no longer knows the node's join token, and this one may be interrupted.
+    for task in tasks.iter().filter(|task| task.contains(LAUNCH_TEMPLATE)) {
+        let _ = io::Write::write_fmt(&mut io::stderr(), format_args!("{task}\n"));
+    }
+
     let mut text = format!("Revoked node {name}.\n");
     let replaced = replace_secrets(call, name, old_root.as_deref(), &mut text);
 
-    // Also after a failure, because the next run no longer knows the node's join token.
     text += "\nWhat you must still do:\n";
     for (number, task) in (1..).zip(tasks) {
         let _ = writeln!(text, "  {number}. {task}");
@@ -88,6 +95,31 @@ fn recover(call: &Invocation<'_>, name: &str) -> CommandResult {
             )),
         ),
     })
+}
+
+/// Refuses an agent through which the later steps would fail. One that does not answer fails the first.
+fn check_agent(call: &Invocation<'_>, name: &str) -> Result<(), String> {
+    let own: Value = call
+        .client()?
+        .json("/v1/agent/self", QueryParams::default())
+        .unwrap_or_default();
+    let config = &own["Config"];
+
+    if config["NodeName"]
+        .as_str()
+        .is_some_and(|it| it.eq_ignore_ascii_case(name))
+    {
+        return Err(format!(
+            "This agent is {name} itself, which must not be trusted: give -http-addr of another server. Nothing was changed."
+        ));
+    }
+    if config["Server"] == false && own["Stats"]["serf_lan"]["encrypted"] != "false" {
+        return Err(
+            "Only a server can rotate the gossip key: give -http-addr of one. Nothing was changed."
+                .to_owned(),
+        );
+    }
+    Ok(())
 }
 
 /// Adds a line to `done` for each step.

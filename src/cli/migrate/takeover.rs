@@ -17,6 +17,9 @@ use std::fs::File;
 use std::io::{self, BufReader, Seek};
 use std::time::Duration;
 
+/// More than Consul can have used since the backup. Clients have seen those indexes, so none may be used again.
+const LOST_INDEXES: u64 = 1 << 32;
+
 pub(super) fn run(call: &Invocation<'_>) -> CommandResult {
     let file = call.args.only_word("FILE")?;
     OutputFormat::of(&call.args)?;
@@ -66,6 +69,11 @@ fn read(file: &str) -> Result<(Meta, ConsulSnapshot), String> {
     let reader = ArchiveReader::open(BufReader::new(opened)).map_err(|error| error.to_string())?;
 
     let meta = reader.meta().clone();
+    if !meta.is_consul() {
+        return Err(
+            "it is a snapshot of Muster's: give one from 'consul snapshot save'".to_owned(),
+        );
+    }
     Ok((
         meta,
         import_archive(reader).map_err(|error| error.to_string())?,
@@ -73,16 +81,14 @@ fn read(file: &str) -> Result<(Meta, ConsulSnapshot), String> {
 }
 
 /// An archive in Muster's format. A server would refuse Consul's for a single unreadable row.
-fn convert(snapshot: ConsulSnapshot, meta: &Meta) -> Result<FileBody, String> {
+fn convert(mut snapshot: ConsulSnapshot, meta: &Meta) -> Result<FileBody, String> {
+    snapshot.rows.index = snapshot.rows.index.saturating_add(LOST_INDEXES);
+    let index = snapshot.rows.index;
     let sections = snapshot.rows.encode()?;
 
     let write = || -> io::Result<FileBody> {
         let mut copy = File::from(memfd_create("backup", MemfdFlags::CLOEXEC)?);
-        write_encoded(
-            &copy,
-            sections.into_iter(),
-            Meta::new(meta.index, meta.term, 0),
-        )?;
+        write_encoded(&copy, sections.into_iter(), Meta::new(index, meta.term, 0))?;
         copy.rewind()?;
         FileBody::of_rest(copy)
     };

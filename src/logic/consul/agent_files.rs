@@ -9,6 +9,7 @@ use crate::model::{
 };
 use md5::{Digest, Md5};
 use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The fields of `ChkType` that a registration has too.
@@ -124,69 +125,105 @@ fn read_check(file: ConsulRow<'_>) -> Result<StoredRecord, String> {
     })
 }
 
-/// The name and content of Consul's file for `record`, if Consul can take it.
-///
-/// Every release finds a file under the MD5 of its ID, and newer ones rename it. Empty fields are left out, because
-/// older releases reject those that they do not know.
-pub(crate) fn write_agent_file(record: &StoredRecord) -> Option<(String, Value)> {
-    let (id, token, fields) = match record {
-        StoredRecord::Service { spec, .. } if is_proxy(spec) => return None,
-        StoredRecord::Service { spec, token } => {
-            // Consul would refuse to start.
-            let mut spec = spec.clone();
-            drop_rejected_meta(&mut spec);
-            (
-                spec.id.clone(),
-                token,
-                json!({"Service": service_json(&spec)}),
-            )
-        }
-        StoredRecord::Check { definition, .. } => (
-            definition.id.clone(),
-            &definition.token,
-            check_fields(definition),
-        ),
-        StoredRecord::State(_) | StoredRecord::Life(_) => return None,
-    };
+/// The fields of `ChkType` that Consul 1.7 lacks. It skips a check that has one, and its service would then pass.
+const LATER_FIELDS: &str =
+    "DisableRedirects TCPUseTLS UDP H2PING H2PingUseTLS TLSServerName FailuresBeforeWarning";
 
-    let name = format!("{:032x}", u128::from_be_bytes(Md5::digest(id).into()));
-    Some((
-        name,
-        merged(fields, json!({"Token": token, "Source": "remote"})),
-    ))
+/// Writes Muster's records for the Consul agent that has used a directory.
+pub(crate) struct AgentFileWriter {
+    /// The [`LATER_FIELDS`] that no file of that agent has. It writes all fields that it knows, even empty ones.
+    unknown_fields: BTreeSet<&'static str>,
+    /// By service ID. In Muster a check without a token uses its service's.
+    tokens: BTreeMap<String, String>,
 }
 
-fn check_fields(definition: &CheckDefinition) -> Value {
-    let mut check = json!({
-        "CheckID": definition.id, "Name": definition.name, "Notes": definition.notes, "ServiceID": definition.service_id,
-        "Status": "critical",
-    });
-    if definition.probe == Probe::Maintenance {
-        check["Type"] = "maintenance".into();
-        return json!({"Check": check, "ChkType": null});
+impl AgentFileWriter {
+    pub fn new(consuls: impl Iterator<Item = Value>, records: &[StoredRecord]) -> AgentFileWriter {
+        let mut unknown_fields = BTreeSet::from_iter(LATER_FIELDS.split_whitespace());
+        for file in consuls {
+            unknown_fields.retain(|field| file["ChkType"].get(field).is_none());
+        }
+
+        let tokens = records.iter().filter_map(|record| match record {
+            StoredRecord::Service { spec, token } => Some((spec.id.clone(), token.clone())),
+            _ => None,
+        });
+        AgentFileWriter {
+            unknown_fields,
+            tokens: tokens.collect(),
+        }
     }
 
-    let thresholds = definition.thresholds;
-    let common = json!({
-        "Timeout": definition.timeout.map(nanos), "DeregisterCriticalServiceAfter": definition.deregister_after.map(nanos),
-        "SuccessBeforePassing": thresholds.success_before_passing, "FailuresBeforeCritical": thresholds.failures_before_critical,
-        "FailuresBeforeWarning": thresholds.failures_before_warning, "OutputMaxSize": definition.output_limit,
-    });
+    /// The name and content of Consul's file for a service or check. Every release finds a file under the MD5 of its
+    /// ID, and newer ones rename it.
+    pub fn write(&self, record: &StoredRecord) -> Option<(String, Value)> {
+        let (id, token, fields) = match record {
+            StoredRecord::Service { spec, .. } if is_proxy(spec) => return None,
+            StoredRecord::Service { spec, token } => {
+                // Consul would refuse to start.
+                let mut accepted = spec.clone();
+                drop_rejected_meta(&mut accepted);
+                (&spec.id, token, json!({"Service": service_json(&accepted)}))
+            }
+            StoredRecord::Check { definition, .. } => {
+                let inherited = self
+                    .tokens
+                    .get(&definition.service_id)
+                    .filter(|_| definition.token.is_empty());
+                (
+                    &definition.id,
+                    inherited.unwrap_or(&definition.token),
+                    self.check_fields(definition),
+                )
+            }
+            StoredRecord::State(_) | StoredRecord::Life(_) => return None,
+        };
 
-    let kind = match probe_fields(&definition.probe, definition.interval) {
-        Some((kind, probe)) => {
-            check["Type"] = kind.into();
-            compact(merged(probe, common))
+        let name = format!("{:032x}", u128::from_be_bytes(Md5::digest(id).into()));
+        Some((
+            name,
+            merged(fields, json!({"Token": token, "Source": "remote"})),
+        ))
+    }
+
+    fn check_fields(&self, definition: &CheckDefinition) -> Value {
+        let mut check = json!({
+            "CheckID": definition.id, "Name": definition.name, "Notes": definition.notes, "ServiceID": definition.service_id,
+            "Status": "critical",
+        });
+        if definition.probe == Probe::Maintenance {
+            check["Type"] = "maintenance".into();
+            return json!({"Check": check, "ChkType": null});
         }
-        // Without the check, its service would pass.
-        None => {
+
+        let probe = probe_fields(&definition.probe, definition.interval)
+            .map(|(kind, fields)| (kind, compact(fields)));
+        let is_known = |fields: &Value| {
+            self.unknown_fields
+                .iter()
+                .all(|field| fields.get(field).is_none())
+        };
+        let Some((kind, probe)) = probe.filter(|(_, fields)| is_known(fields)) else {
+            // Without the check, its service would pass.
             check["Notes"] =
-                "Consul cannot run this check of Muster's, so it stays critical: register another"
+                "Consul may be unable to run this check, so it stays critical: register it again"
                     .into();
-            json!({"TTL": nanos(Duration::from_secs(1))})
-        }
-    };
-    json!({"Check": check, "ChkType": kind})
+            return json!({"Check": check, "ChkType": {"TTL": nanos(Duration::from_secs(1))}});
+        };
+
+        let thresholds = definition.thresholds;
+        let before_warning = thresholds
+            .failures_before_warning
+            .filter(|_| !self.unknown_fields.contains("FailuresBeforeWarning"));
+        let common = json!({
+            "Timeout": definition.timeout.map(nanos), "DeregisterCriticalServiceAfter": definition.deregister_after.map(nanos),
+            "SuccessBeforePassing": thresholds.success_before_passing, "FailuresBeforeCritical": thresholds.failures_before_critical,
+            "FailuresBeforeWarning": before_warning, "OutputMaxSize": definition.output_limit,
+        });
+
+        check["Type"] = kind.into();
+        json!({"Check": check, "ChkType": merged(probe, compact(common))})
+    }
 }
 
 /// Consul's type of a check, and its fields.

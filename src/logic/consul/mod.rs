@@ -15,7 +15,7 @@ pub(crate) mod sessions;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use agent_files::write_agent_file;
+pub(crate) use agent_files::AgentFileWriter;
 pub use agent_files::{ConsulFile, is_member_file, read_agent_file};
 pub use export::{export, only_in_muster};
 pub use import::{ConsulSnapshot, import_archive, import_state};

@@ -93,12 +93,14 @@ pub(crate) fn cancel(state: &State, host: &NodeName) -> Result<CatalogCommand, S
 
 /// What a leader has observed of the moves, by host.
 #[derive(Debug, Default)]
-pub(super) struct Bridges(BTreeMap<Arc<str>, MoveProgress>);
+pub(super) struct HostBridges(BTreeMap<Arc<str>, MoveProgress>);
 
 #[derive(Debug, Default)]
 struct MoveProgress {
     /// The instances that the new agent has had at some time.
     seen: BTreeSet<String>,
+    /// Those of them that have been healthy there.
+    passed: BTreeSet<String>,
     /// Since when each instance has had an equal copy in the old cluster. The empty ID stands for the node.
     copied: BTreeMap<String, Instant>,
     /// Since when the new agent has had its node in the catalog, and any instance.
@@ -106,7 +108,7 @@ struct MoveProgress {
     instance_since: Option<Instant>,
 }
 
-impl Bridges {
+impl HostBridges {
     /// The bridges that are still needed, by host.
     pub fn plan(
         &mut self,
@@ -171,14 +173,12 @@ impl MoveProgress {
         (host, wanted): (&NodeRows, &NodeRows),
         copy: Option<&NodeRows>,
     ) -> bool {
-        let lacks_others = self.has_synced(now, host);
+        let has_synced = self.has_synced(now, host);
         self.seen.extend(wanted.services.keys().cloned());
 
         for id in Vec::from_iter(bridge.services.keys().cloned()) {
             let Some(instance) = wanted.services.get(&id) else {
-                if lacks_others
-                    || self.seen.contains(&id)
-                    || checks_of(bridge, &id).any(is_critical)
+                if has_synced || self.seen.contains(&id) || checks_of(bridge, &id).any(is_critical)
                 {
                     bridge.services.remove(&id);
                 }
@@ -186,7 +186,12 @@ impl MoveProgress {
             };
 
             bridge.services.insert(id.clone(), instance.clone());
-            let has_failed = checks_of(host, &id).any(|check| is_critical(check) && has_run(check));
+            // A TTL check can be failed without an output. Its last status is taken over with the data directory.
+            let has_verdict = |check: &CheckSpec| {
+                has_run(check) || self.passed.contains(&id) || check.kind == "ttl" && has_synced
+            };
+            let has_failed =
+                checks_of(host, &id).any(|check| is_critical(check) && has_verdict(check));
             if has_failed || checks_of(bridge, &id).any(is_critical) {
                 bridge.services.remove(&id);
                 continue;
@@ -195,6 +200,14 @@ impl MoveProgress {
                 continue;
             }
 
+            // An agent may register an instance a moment before its checks.
+            if wanted
+                .checks
+                .values()
+                .any(|(check, _)| check.service_id == id)
+            {
+                self.passed.insert(id.clone());
+            }
             bridge.checks.retain(|_, (check, _)| check.service_id != id);
             let own_checks = wanted
                 .checks

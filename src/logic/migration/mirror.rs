@@ -1,6 +1,6 @@
 //! Mirrors the two catalogs. A node belongs to the cluster that its agent is in, and the other has a marked copy.
 
-use super::bridge::{BRIDGE, BRIDGE_SUFFIX, Bridges, TARGET_KEY};
+use super::bridge::{BRIDGE, BRIDGE_SUFFIX, HostBridges, TARGET_KEY};
 use crate::api::migration::{HostPlace, MigrationHost};
 use crate::logic::consul::catalog::{
     drop_orphaned_checks, drop_rejected_meta, is_proxy, read_check, read_node, read_service,
@@ -68,7 +68,7 @@ pub(crate) struct SideChanges {
 /// Plans the rounds of one leader.
 #[derive(Debug, Default)]
 pub(crate) struct CatalogMirror {
-    bridges: Bridges,
+    bridges: HostBridges,
 }
 
 /// Parses Consul's dump of its catalog.

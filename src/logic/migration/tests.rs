@@ -246,6 +246,13 @@ fn the_bridge_gives_way_instance_by_instance() {
         "db=new -job -slow -web",
         "the agent never had slow"
     );
+
+    changes(11, &[["db", "old", "passing", ""]]);
+    assert_eq!(
+        changes(12, &[unchecked]),
+        "-db -job -slow -web",
+        "db was failed without a note"
+    );
 }
 
 #[test]

@@ -110,6 +110,10 @@ fn one_command_replaces_what_a_stolen_server_knew() {
         BTreeSet::from_iter(ids.map(string).chain(keys))
     };
     let known = secrets();
+    for (agent, why) in [(&stolen, "n3 itself"), (&agents[2], "Only a server")] {
+        let (code, printed) = agent.run(&root, "node revoke", &["-compromised", "n3"]);
+        assert!(code == 1 && printed.contains(why), "{printed}");
+    }
     stolen.kill();
     await_writes(server, &root);
 

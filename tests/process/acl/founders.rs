@@ -150,3 +150,14 @@ fn a_launch_template_admits_its_names_and_their_identities_expire() {
     });
     assert_refused(instance(5, "web-3"), "by 3 nodes, its limit");
 }
+
+#[test]
+fn an_empty_secret_founds_no_open_cluster() {
+    let site = Site::new("founders-empty");
+    let flags = [
+        "-server",
+        "-bootstrap-expect=1",
+        r#"-hcl=bootstrap_secret = """#,
+    ];
+    assert_refused(site.agent(1, &flags).started(), "bootstrap_secret is empty");
+}

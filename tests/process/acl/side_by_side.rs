@@ -298,11 +298,22 @@ fn take_over(consul: &PathBuf, test: &str) {
     let (kept, revoked) = (pair.old.token(APP_RULES), pair.old.token(APP_RULES));
     pair.old.must(ROOT, "PUT /v1/kv/a", &json!(1));
     lock(&pair.old, ROOT, &json!({"Node": "n1"}));
+    let format = if consul.as_os_str() == MUSTER {
+        "-format=consul"
+    } else {
+        ""
+    };
+    run_line(
+        &pair.site,
+        consul,
+        &pair.new,
+        "muster snapshot save own.snap",
+    );
     run_line(
         &pair.site,
         consul,
         &pair.old,
-        "consul snapshot save backup.snap",
+        &format!("consul snapshot save {format} backup.snap"),
     );
 
     pair.start(&pair.old.http);
@@ -320,7 +331,21 @@ fn take_over(consul: &PathBuf, test: &str) {
         "Consul still responds",
     );
     pair.refuses(&format!("migrate takeover {backup}"), "The backup is ");
+    let modify_index =
+        |pair: &ServerPair| pair.new.must(ROOT, "GET /v1/kv/a", NOTHING)[0]["ModifyIndex"].as_u64();
+    for _ in 0..50 {
+        pair.new.must(ROOT, "PUT /v1/kv/a", &json!(2));
+    }
+    let last_seen = modify_index(&pair);
+
     pair.old.kill();
+    pair.refuses(
+        &format!(
+            "migrate takeover {}",
+            backup.replace("backup.snap", "own.snap")
+        ),
+        "a snapshot of Muster's",
+    );
     pair.refuses(
         &format!("snapshot restore {backup}"),
         "muster migrate takeover",
@@ -340,6 +365,7 @@ fn take_over(consul: &PathBuf, test: &str) {
     );
     assert!(pair.new.must(ROOT, "GET /v1/kv/lock", NOTHING)[0]["Session"].is_null());
     assert_eq!(pair.new.must(&kept.secret, "PUT /v1/kv/a", &json!(3)), true);
+    assert!(modify_index(&pair) > last_seen);
 }
 
 #[test]
@@ -486,6 +512,48 @@ fn files_in_consuls_directory_stay_readable_for_its_user() {
             "{path}"
         );
     }
+}
+
+#[test]
+fn real_consul_starts_again_with_the_current_health() {
+    with_real_consul(|consul| {
+        let site = Site::new("beside-consul-back");
+        let register = |agent: &Agent, name: &str, check: Value| {
+            agent.must(
+                "",
+                "PUT /v1/agent/service/register",
+                &json!({"Name": name, "Check": check}),
+            );
+        };
+        let open = |program: &PathBuf| {
+            let mut agent = site.agent(1, &["-hcl=disable_update_check = true"]);
+            agent.program.clone_from(program);
+            let agent = agent.started();
+            agent.until("it serves", || agent.json("/v1/agent/services").is_some());
+            agent
+        };
+        let old = open(consul);
+        register(&old, "fails", json!({"TTL": "1h"}));
+        old.must("", "PUT /v1/agent/check/pass/service:fails", NOTHING);
+        drop(old);
+
+        let mut new = open(&MUSTER.into());
+        register(&new, "passes", json!({"TTL": "1h"}));
+        register(
+            &new,
+            "newer",
+            json!({"TCP": format!("{}:1", new.address), "TCPUseTLS": true, "Interval": "1s"}),
+        );
+        new.must("", "PUT /v1/agent/check/pass/service:passes", NOTHING);
+        new.must("", "PUT /v1/agent/check/fail/service:fails", NOTHING);
+        new.signal(Signal::INT);
+        assert_eq!(new.ended(LONG), Some(0));
+
+        let checks = open(consul).must("", "GET /v1/agent/checks", NOTHING);
+        let statuses = ["fails", "passes", "newer"]
+            .map(|name| checks[format!("service:{name}")]["Status"].clone());
+        assert_eq!(statuses, ["critical", "passing", "critical"]);
+    });
 }
 
 fn move_servers_alone(consul: &PathBuf, test: &str) {

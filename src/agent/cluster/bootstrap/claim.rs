@@ -56,6 +56,8 @@ pub(super) struct ClaimWrites {
     failure: Option<io::ErrorKind>,
     /// Whether a write started and has not succeeded.
     is_unfinished: bool,
+    /// The missing proposer that was last logged.
+    missing_proposer: Option<NodeId>,
 }
 
 impl ClaimWrites {
@@ -109,6 +111,19 @@ impl<R: Runtime> Bootstrap<R> {
             ClaimDecision::Granted => true,
             ClaimDecision::Refuse => false,
             ClaimDecision::Grant => self.write_claim(&mut writes, servers).await,
+            // Only an operator can know that it is gone. If it is merely cut off, it may have formed its cluster.
+            ClaimDecision::AskFirst(proposer)
+                if self.router.directory().find(proposer).is_none() =>
+            {
+                if writes.missing_proposer.replace(proposer) != Some(proposer) {
+                    tracing::warn!(
+                        %proposer,
+                        "this server has agreed to form a cluster with a server that is gone: start that one, or if its data \
+                         directory was wiped, delete {CLAIM_FILE} in this server's data_dir"
+                    );
+                }
+                false
+            }
             ClaimDecision::AskFirst(proposer) => {
                 self.is_given_up(proposer, held).await
                     && self.write_claim(&mut writes, servers).await

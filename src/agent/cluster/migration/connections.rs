@@ -11,7 +11,7 @@ use crate::runtime::{Runtime, timeout};
 use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The kinds of requests that do not block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl Drop for WatchSlot<'_> {
 
 pub(super) struct ConnectionBudget<R> {
     /// By [`RequestClass`].
-    permits: [Semaphore; 3],
+    permits: [Arc<Semaphore>; 3],
     shares: OnceLock<ConnectionShares>,
     ledger: Arc<WatchLedger>,
     runtime: PhantomData<fn() -> R>,
@@ -75,7 +75,8 @@ fn by_class(shares: ConnectionShares) -> [usize; 3] {
 impl<R: Runtime> ConnectionBudget<R> {
     pub fn new(ledger: Arc<WatchLedger>) -> ConnectionBudget<R> {
         ConnectionBudget {
-            permits: by_class(ConnectionShares::SMALLEST).map(Semaphore::new),
+            permits: by_class(ConnectionShares::SMALLEST)
+                .map(|share| Arc::new(Semaphore::new(share))),
             shares: OnceLock::new(),
             ledger,
             runtime: PhantomData,
@@ -98,10 +99,10 @@ impl<R: Runtime> ConnectionBudget<R> {
         &self,
         class: RequestClass,
         deadline: Instant,
-    ) -> Result<SemaphorePermit<'_>, ConsulError> {
+    ) -> Result<OwnedSemaphorePermit, ConsulError> {
         let permit = timeout::<R, _>(
             deadline.since(R::now()),
-            self.permits[class as usize].acquire(),
+            self.permits[class as usize].clone().acquire_owned(),
         )
         .await;
         permit.ok().and_then(Result::ok).ok_or(ConsulError::Busy)

@@ -25,14 +25,14 @@ type RoundFuture = BoxFuture<'static, Result<ConsulResponse, ConsulError>>;
 type RoundKey = (Option<SecretDigest>, String, Option<ConsulIndex>);
 
 #[derive(Default)]
-struct Rounds {
+struct WatchRounds {
     begun: u64,
     /// Each with its number. A round ends with its last client.
     running: BTreeMap<RoundKey, (u64, WeakShared<RoundFuture>)>,
 }
 
 #[derive(Default, Clone)]
-pub(super) struct SharedWatches(Arc<Mutex<Rounds>>);
+pub(super) struct SharedWatches(Arc<Mutex<WatchRounds>>);
 
 /// Removes a round from the table when it completes or is dropped.
 struct RoundEntry {
@@ -55,7 +55,7 @@ impl Drop for RoundEntry {
 }
 
 impl SharedWatches {
-    fn rounds(&self) -> MutexGuard<'_, Rounds> {
+    fn rounds(&self) -> MutexGuard<'_, WatchRounds> {
         self.0.lock().expect("no panic while held")
     }
 

@@ -119,7 +119,9 @@ impl<R: Runtime> Router<R> {
                             self.read_proven(raft, query, options, &hold).await
                         }
                         RouteTarget::There { addr, relay } => {
-                            Box::pin(self.read_there(addr, relay, query, options, &hold)).await
+                            let end =
+                                Box::pin(self.read_there(addr, relay, query, options, &hold)).await;
+                            self.marked_if_consuls(query, end)
                         }
                         RouteTarget::Nobody => AttemptEnd::Again,
                     }
@@ -143,6 +145,18 @@ impl<R: Runtime> Router<R> {
             }
             Box::pin(self.hold(&mut hold, relay)).await?;
         }
+    }
+
+    /// A leader of release 0.3 does not say that an answer is Consul's. A server can tell by itself.
+    fn marked_if_consuls(
+        &self,
+        query: &Query,
+        mut end: AttemptEnd<Answered>,
+    ) -> AttemptEnd<Answered> {
+        if let (AttemptEnd::Done(Ok(answered)), Some(raft)) = (&mut end, self.raft()) {
+            answered.optional.is_of_consul |= is_consuls(query, &raft.view());
+        }
+        end
     }
 
     /// The wait of a blocking query, without jitter.

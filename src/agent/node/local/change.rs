@@ -99,7 +99,7 @@ impl<R: Runtime> LocalAgent<R> {
     async fn write(&self, mut files: Vec<FileChange>) -> Result<(), LocalError> {
         files.retain(|change| records::file_of(change).folder != RecordFolder::States);
         if !files.is_empty() {
-            self.0.registrations_written.notify_one();
+            self.0.records_written.notify_one();
         }
         records::write(&self.0.disk, &files)
             .await

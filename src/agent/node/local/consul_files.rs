@@ -1,30 +1,26 @@
-//! Shares the registrations in a data directory with a Consul agent that has run there, and may run there again.
+//! Takes up the registrations in a data directory that a Consul agent has used. `hand_back.rs` is the other direction.
 //!
 //! Each of Consul's files is copied once, or a service that is deregistered later would return with the next start. It
-//! is copied again if Consul has run here meanwhile. In the other direction, Consul's files follow the registrations a
-//! moment after each change. That is never worth failing a registration, or a shutdown.
+//! is copied again if Consul has run here meanwhile.
 
-use super::{LocalAgent, records};
+use super::records;
 use crate::config::{ScriptChecks, runs_programs};
-use crate::logic::consul::{ConsulFile, is_member_file, read_agent_file, write_agent_file};
+use crate::logic::consul::{ConsulFile, is_member_file, read_agent_file};
 use crate::logic::local::{FileChange, RecordFile, RecordFolder, StoredRecord};
-use crate::runtime::{Disk, Runtime, replace_file, sleep};
+use crate::runtime::{Disk, Runtime, replace_file};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::io;
-use std::time::Duration;
 
 /// For each file that was copied, a CRC-32 and the name of the copy.
-const TAKEN_FILE: &str = "consul-files.json";
+pub(super) const TAKEN_FILE: &str = "consul-files.json";
 /// In a file that Muster wrote for Consul: the checksum of Consul's last run by then.
-const WRITTEN_AFTER: &str = "MusterWrittenAfter";
-/// Between two updates of Consul's files, each of which reads all registrations.
-const HAND_BACK_PAUSE: Duration = Duration::from_millis(500);
+pub(super) const WRITTEN_AFTER: &str = "MusterWrittenAfter";
 
 /// The contents of [`TAKEN_FILE`], by path.
-type TakenFiles = BTreeMap<String, (u32, String)>;
+pub(super) type TakenFiles = BTreeMap<String, (u32, String)>;
 
-fn read_taken<D: Disk>(disk: &D) -> io::Result<Option<TakenFiles>> {
+pub(super) fn read_taken<D: Disk>(disk: &D) -> io::Result<Option<TakenFiles>> {
     let invalid = |error| {
         io::Error::other(format!(
             "{TAKEN_FILE}: {error}: delete it to take up all of Consul's files again"
@@ -37,7 +33,7 @@ fn read_taken<D: Disk>(disk: &D) -> io::Result<Option<TakenFiles>> {
 }
 
 /// Every run of Consul changes this file.
-fn member_file<D: Disk>(disk: &D) -> io::Result<Vec<u8>> {
+pub(super) fn member_file<D: Disk>(disk: &D) -> io::Result<Vec<u8>> {
     let bytes = records::existing(disk, "serf/local.snapshot")?;
     Ok(bytes
         .filter(|bytes| is_member_file(bytes))
@@ -119,89 +115,6 @@ pub(super) async fn take_up<R: Runtime>(
     records::write(disk, &removals.chain(changes).collect::<Vec<_>>()).await?;
     replace_file(disk, TAKEN_FILE, &serde_json::to_vec(&taken)?).await?;
     Ok(true)
-}
-
-impl<R: Runtime> LocalAgent<R> {
-    /// Keeps Consul's files current, in a directory that is shared with it.
-    pub(super) async fn keep_consuls_files(&self) {
-        if !self.0.is_shared_with_consul {
-            return;
-        }
-
-        loop {
-            self.update_consuls_files().await;
-            sleep::<R>(HAND_BACK_PAUSE).await;
-            self.0.registrations_written.notified().await;
-        }
-    }
-
-    pub(super) async fn update_consuls_files(&self) {
-        if !self.0.is_shared_with_consul {
-            return;
-        }
-
-        let _no_changes = self.0.changing.lock().await;
-        if let Err(error) = hand_back::<R>(&self.0.disk).await {
-            tracing::warn!(%error, "cannot update Consul's files: Consul would start here with older registrations");
-        }
-    }
-}
-
-/// Makes Consul's files of services and checks match Muster's. Those that were skipped stay.
-async fn hand_back<R: Runtime>(disk: &R::Disk) -> io::Result<()> {
-    let before = read_taken(disk)?.unwrap_or_default();
-    let last_run = crc32fast::hash(&member_file(disk)?);
-    let mut taken = before.clone();
-
-    for folder in [RecordFolder::Services, RecordFolder::Checks] {
-        let is_here = |path: &str| {
-            path.rsplit_once('/')
-                .is_some_and(|(dir, _)| dir == folder.path())
-        };
-        let originals = before.iter().filter(|(path, _)| is_here(path));
-        let mut originals =
-            BTreeMap::from_iter(originals.map(|(path, (_, copy))| (copy.clone(), path.clone())));
-
-        for name in disk.list(folder.path())? {
-            let file = RecordFile { folder, name };
-            let Some(bytes) = records::existing(disk, &format!("{}/{}", folder.path(), file.name))?
-            else {
-                continue;
-            };
-            let original = originals.remove(&file.name);
-            let Ok(record) = StoredRecord::decode(&file, &bytes) else {
-                continue;
-            };
-            let Some((name, mut json)) = write_agent_file(&record) else {
-                continue;
-            };
-
-            let path = original.unwrap_or_else(|| format!("{}/{name}", folder.path()));
-            json[WRITTEN_AFTER] = last_run.into();
-            let wanted = json.to_string().into_bytes();
-
-            let is_current = |bytes: Vec<u8>| {
-                bytes == wanted
-                    || read_agent_file(folder, &bytes, R::wall())
-                        .is_ok_and(|read| read.is_some_and(|it| it.record == record))
-            };
-            if !records::existing(disk, &path)?.is_some_and(is_current) {
-                replace_file(disk, &path, &wanted).await?;
-                taken.insert(path, (crc32fast::hash(&wanted) ^ last_run, file.name));
-            }
-        }
-
-        for path in originals.into_values() {
-            records::remove(disk, &path)?;
-            taken.remove(&path);
-        }
-        disk.sync_dir(folder.path()).await?;
-    }
-
-    if taken != before {
-        replace_file(disk, TAKEN_FILE, &serde_json::to_vec(&taken)?).await?;
-    }
-    Ok(())
 }
 
 fn permitted(file: ConsulFile, scripts: ScriptChecks) -> Result<StoredRecord, String> {

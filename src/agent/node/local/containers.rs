@@ -66,7 +66,7 @@ impl<R: Runtime> LocalAgent<R> {
     async fn write_containers(&self, mut files: Vec<FileChange>) -> Result<(), String> {
         files.retain(|change| records::file_of(change).folder != RecordFolder::States);
         if !files.is_empty() {
-            self.0.registrations_written.notify_one();
+            self.0.records_written.notify_one();
         }
         let written = records::write_together(&self.0.disk, files).await;
         written.map_err(|error| LocalError::Disk(error.to_string()).to_string())

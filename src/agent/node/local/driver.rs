@@ -95,6 +95,7 @@ impl<R: Runtime> LocalAgent<R> {
                     .put_back_states(Arc::unwrap_or_clone(states));
             }
             works = written.is_ok();
+            self.0.records_written.notify_one();
             drop(unkept);
             self.pause_unless_somebody_waits(backoff).await;
         }

@@ -11,6 +11,7 @@ mod consul_files;
 mod containers;
 mod core;
 mod driver;
+mod hand_back;
 mod life;
 mod lint_log;
 mod records;
@@ -63,7 +64,7 @@ struct SharedLocal<R: Runtime> {
     /// Whether a Consul agent has run in the data directory.
     is_shared_with_consul: bool,
     /// Signals that Consul's files are outdated.
-    registrations_written: Notify,
+    records_written: Notify,
     /// The last persisted restart counter. Held during a write.
     life: tokio::sync::Mutex<u64>,
     /// Held while check states are written, because a round may outlive the task that started it.
@@ -191,7 +192,7 @@ impl<R: Runtime> LocalAgent<R> {
             aliases: Notify::new(),
             alias_tokens: Notify::new(),
             is_shared_with_consul: consul_files::is_shared(&disk),
-            registrations_written: Notify::new(),
+            records_written: Notify::new(),
             disk,
             life: tokio::sync::Mutex::new(life),
             writing: Arc::default(),
