@@ -150,6 +150,17 @@ impl TwoClusters {
             text(&output.stderr),
             self.new.said()
         );
+
+        // The next line would run sooner than a person can type it, and a follower may lack the token until then.
+        if line.ends_with("> mover.token") {
+            let token = fs::read_to_string(self.site.folder.join("mover.token"));
+            let token = token.expect("the token");
+            for server in &self.old {
+                server.until("it has applied the token", || {
+                    server.ask(token.trim(), "GET /v1/agent/self", "").status == 200
+                });
+            }
+        }
     }
 
     fn is_real(&self) -> bool {
