@@ -121,7 +121,7 @@ pub(crate) fn lifted_fields(original: &AclRow, own: &AclTables) -> Value {
     merged(fields, json!({"Description": description(original)}))
 }
 
-/// The same with the rules spelled anew. Newer releases of Consul apply some texts that they refuse to write.
+/// The same with the rules in canonical form. Newer releases of Consul apply some texts that they refuse to write.
 pub(crate) fn respelled_fields(original: &AclRow, own: &AclTables) -> Option<Value> {
     let AclRow::Policy(policy) = original else {
         return None;
