@@ -6,15 +6,19 @@ use crate::agent::http::answer::Stream;
 use crate::agent::http::body::ApiBody;
 use crate::agent::http::reply::{self, HttpReply};
 use crate::agent::http::routes::Verb;
-use crate::agent::http::{Backend, LeaveTrace, PoolKind};
+use crate::agent::http::{AnswerSource, Backend, LeaveTrace, PoolKind, RequestError};
 use crate::api::ApiError;
 use crate::api::agent::MEMBER_FIELDS;
 use crate::api::monitor::{LogLevelShape, wanted_level};
+use crate::api::operator::PeerSelector;
+use crate::api::read::ReadMode;
 use crate::api::reload::ReloadReport;
 use crate::filter::Filter;
-use crate::logic::query::is_long;
+use crate::logic::query::{Query, ReadOptions, Rows, is_long};
 use crate::model::quote;
 use crate::runtime::{Runtime, sleep};
+use crate::state::checks::SERF_HEALTH;
+use crate::state::{CatalogCommand, Command};
 use futures_util::StreamExt;
 use hyper::StatusCode;
 use hyper::header::HeaderValue;
@@ -174,10 +178,17 @@ pub(super) async fn force_leave<B: Backend>(
     if trace == LeaveTrace::Pruned && pool == PoolKind::Lan {
         revoked = call.backend.revoke_pruned(call.requester, &name).await;
     }
-    let left = call
+    let mut left = call
         .backend
         .force_leave(name.to_string(), pool, trace)
         .await;
+    if left.is_err() && pool == PoolKind::Lan {
+        left = match remove_forgotten(call, &name).await {
+            Ok(true) => Ok(()),
+            Ok(false) => left,
+            Err(error) => Err(error),
+        };
+    }
 
     match revoked.map_err(ApiError::from) {
         Ok(Some(revocation)) => Ok(reply::json(call.layout, &revocation)),
@@ -190,6 +201,54 @@ pub(super) async fn force_leave<B: Backend>(
             ).into();
             Err(error)
         }
+    }
+}
+
+/// Removes a node from Raft and the catalog, and returns whether either had it. Gossip forgets the members that are
+/// down while all agents restart, so no leave can be announced for them.
+async fn remove_forgotten<B: Backend>(
+    call: &RequestContext<'_, B>,
+    name: &str,
+) -> Result<bool, RequestError> {
+    let (backend, requester) = (call.backend, call.requester);
+
+    let Ok(raft) = backend
+        .raft_configuration(requester, AnswerSource::Any, None)
+        .await
+    else {
+        return Ok(false);
+    };
+    let server = raft.servers.into_iter().find(|server| server.node == name);
+    let is_server = server.is_some();
+    if let Some(server) = server {
+        let peer = PeerSelector::Id(server.id);
+        backend.remove_peer(requester, peer, None).await?;
+    }
+
+    let query = Query::WholeNode {
+        node: name.to_owned(),
+    };
+    let options = ReadOptions {
+        mode: ReadMode::Stale { max_age: None },
+        ..ReadOptions::default()
+    };
+    let found = call.read(query, options).await.ok();
+    let Some(Rows::WholeNode(Some(row))) = found.as_ref().map(|found| &*found.answer.rows) else {
+        return Ok(is_server);
+    };
+
+    // Without this check the node is external, and never was a member.
+    if !row.checks.iter().any(|check| check.id() == SERF_HEALTH) {
+        return Ok(is_server);
+    }
+    let deregister = Command::Catalog(CatalogCommand::DeregisterNode {
+        node: row.node.spec.name.clone(),
+        only_id: row.node.spec.id,
+    });
+    match backend.write(requester, deregister, None).await {
+        // The token may lack `node:write`. The leader removes the row of an absent member by itself, only later.
+        Err(RequestError::Denied(_)) if is_server => Ok(true),
+        written => written.map(|_| true),
     }
 }
 
