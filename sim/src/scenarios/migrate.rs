@@ -9,6 +9,7 @@
 use super::secure::{pause, violation};
 use crate::checker::rounds::Budget;
 use crate::checker::{self, Action, Mode};
+use crate::harness::operator::aged_archive;
 use crate::harness::script::{configure, cut, heal, note, plan, until};
 use crate::harness::workload::{Connection, HistoryRecorder, KvClient, RequestResult};
 use crate::harness::{Cluster, Findings, RealAgent};
@@ -18,13 +19,9 @@ use crate::world::runtime::{KernelWait, Sim};
 use crate::world::{self, now};
 use bytes::Bytes;
 use muster::agent::ShutdownMode;
-use muster::model::AclId;
 use muster::runtime::sleep;
-use muster::state::acl::{AclPolicy, AclRow, AclVersion, AuthRow, PolicySpec};
-use muster::state::archive::{ArchiveReader, Meta, write_encoded};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::io::Cursor;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -38,8 +35,10 @@ const TIMEOUT: Duration = Duration::from_secs(180);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// For each old server: enough to last until the fence is set.
-const DIRECT_WRITES: u32 = 60;
-const OLD_INDEX: u64 = 50_000_000;
+const DIRECT_WRITES: u32 = 300;
+/// Delays of the old cluster's disks. With the longer ones, a write that was authorized before the fence commits only
+/// after all the steps between the fence and the snapshot.
+const OLD_DISK_DELAYS_MS: [u64; 3] = [30, 150, 300];
 /// More than may wait at the old cluster.
 const WATCHED_KEYS: u32 = 140;
 /// For a read from the cache of an agent that has just forwarded a read.
@@ -200,44 +199,9 @@ impl MigrationRun {
             .send(OLD[0], "GET snapshot", Bytes::new())
             .await
             .ok_or_else(|| failed("save"))?;
-        let state = ArchiveReader::open(&archive[..]).and_then(ArchiveReader::load);
-        let mut rows = state.map_err(|_| failed("read"))?.rows();
+        let aged = aged_archive(&archive, self.has_acls).ok_or_else(|| failed("read"))?;
 
-        rows.index += OLD_INDEX;
-        for entry in &mut rows.entries {
-            Arc::make_mut(entry).modify_index = rows.index;
-        }
-        if self.has_acls {
-            let policy = AclPolicy {
-                id: AclId::from_u128(0x0dd),
-                spec: PolicySpec {
-                    name: "odd".to_owned(),
-                    rules: r#"service_prefix { policy = "read" }"#.into(),
-                    ..PolicySpec::default()
-                },
-                version: AclVersion {
-                    hash: [0; 32],
-                    create_index: rows.index,
-                    modify_index: rows.index,
-                },
-            };
-            rows.acl
-                .push(AuthRow::Acl(AclRow::Policy(Arc::new(policy)), None));
-        }
-
-        let mut aged = Cursor::new(Vec::new());
-        let meta = Meta::new(rows.index, 1, 0);
-        write_encoded(
-            &mut aged,
-            rows.encode().expect("rows of a state").into_iter(),
-            meta,
-        )
-        .expect("it is in memory");
-
-        match self
-            .send(OLD[0], "PUT snapshot", aged.into_inner().into())
-            .await
-        {
+        match self.send(OLD[0], "PUT snapshot", aged).await {
             Some((200, _)) => Ok(()),
             _ => Err(failed("restore")),
         }
@@ -356,10 +320,10 @@ impl MigrationRun {
             }
             acknowledged
         };
-        // A write then takes longer to commit than the request for the snapshot takes to arrive.
+        let delay = *Prng::new(self.seed, "migrate-disks", 0).pick(&OLD_DISK_DELAYS_MS);
         let slowed = OLD.map(|host| {
             self.cluster.faults.inject(
-                &Fault::SlowDisk(FaultTarget::At(host), Duration::from_millis(30)),
+                &Fault::SlowDisk(FaultTarget::At(host), Duration::from_millis(delay)),
                 None,
             )
         });

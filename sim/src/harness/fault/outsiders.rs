@@ -44,6 +44,11 @@ pub(crate) fn agents(plan: &Plan) -> Vec<(HostId, Role, Vec<HostId>)> {
 
 /// Keeps the outsiders out of the scenario's record, and the clones' hosts off until they are needed.
 pub(crate) fn prepare(nodes: &Nodes, plan: &Plan) {
+    if plan.has(Feature::Migration) && plan.seed % 5 == 1 {
+        let limits = json!({"request_limits": {"mode": "enforcing", "write_rate": 15}});
+        configure(OLD_SERVER, "limits", limits);
+    }
+
     for (host, ..) in agents(plan) {
         world::with(|w| w.seen_elsewhere.insert(host, Records::default()));
 

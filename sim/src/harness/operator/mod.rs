@@ -26,7 +26,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use migration::follow_old_cluster;
+pub(crate) use migration::{aged_archive, follow_old_cluster};
 
 const FINISHES: &str = "E1-runbook-finishes";
 
